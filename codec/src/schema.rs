@@ -67,9 +67,11 @@ pub const TEMPLATE_CHANGE: Schema = schema(19, "template change", 1, RECORD_MAX)
 pub const CALENDARS: Schema = schema(20, "calendars", 1, RECORD_MAX);
 /// A block of fast grants.
 pub const BLOCK: Schema = schema(21, "block", 1, RECORD_MAX);
+/// A row of daily usage.
+pub const USAGE: Schema = schema(22, "usage", 1, RECORD_MAX);
 
 /// Every schema that this version can read, by ordinal.
-pub const SCHEMAS: [Schema; 21] = [
+pub const SCHEMAS: [Schema; 22] = [
     CHECKPOINT,
     META,
     RESOURCE,
@@ -91,6 +93,7 @@ pub const SCHEMAS: [Schema; 21] = [
     TEMPLATE_CHANGE,
     CALENDARS,
     BLOCK,
+    USAGE,
 ];
 
 const fn schema(ordinal: u8, name: &'static str, version: u8, bytes_max: usize) -> Schema {

@@ -18,10 +18,11 @@ use std::time::{Duration, Instant};
 
 use criterion::{Criterion, Throughput};
 use ratequeue_limiter::{
-    Acquire, Algorithm, CheckpointGeneration, Command, Condition, DeleteResource, EventKind,
-    Extent, Kind, LEVEL_MAX, LaneName, LeaseId, LeaseSpec, LeaseState, LimitDraft, LimitName, Load,
-    LogTime, Metadata, NamePattern, Priority, PutResource, QueueSpec, Release, Reply, RequestId,
-    ResourceName, ResourceSpec, State, TtlMs, WaitMs,
+    Acquire, Algorithm, BeginPeriod, BudgetEntry, Calendar, CalendarPeriod, CheckpointGeneration,
+    Command, Condition, Cost, DeleteResource, EventKind, Extent, Kind, LEVEL_MAX, LaneName,
+    LeaseId, LeaseSpec, LeaseState, LimitDraft, LimitName, Load, LogTime, Metadata, NamePattern,
+    PriceKey, Priority, PutResource, QueueSpec, Release, Reply, RequestId, ResourceName,
+    ResourceSpec, State, TtlMs, WaitMs, ZoneName,
 };
 
 /// That of the program.
@@ -53,6 +54,11 @@ struct Group {
     carried: Option<CheckpointGeneration>,
     /// Log time between two rounds.
     step_us: u64,
+    /// The load of each acquire, and the usage that its release reports.
+    load: Load,
+    used: Option<Load>,
+    /// If not empty, each acquire has one of them.
+    metadata: Vec<Metadata>,
 }
 
 fn concurrency(quota: u64) -> LimitDraft {
@@ -99,24 +105,31 @@ impl Group {
             random: 0x9e37_79b9,
             carried: None,
             step_us: STEP_US,
+            load: Load::Scalar(1),
+            used: None,
+            metadata: Vec::new(),
         };
 
         for n in 0..resources {
             let resource = ResourceName::new(&format!("resource-{n:08}")).expect("a name");
             group.names.push(resource.clone());
-            let request = RequestId::new(&format!("put-{n}")).expect("an id");
             group.now = group.now.after_us(1_000_000);
-            let put = PutResource {
-                request,
-                resource,
-                spec: spec.clone(),
-                condition: Condition::Any,
-                pattern: None,
-            };
-            group.apply(Command::PutResource(put));
+            group.put(resource, spec.clone(), None);
         }
 
         group
+    }
+
+    fn put(&mut self, resource: ResourceName, spec: ResourceSpec, pattern: Option<NamePattern>) {
+        let request = RequestId::new(&format!("put-{}", self.index)).expect("an id");
+        let condition = Condition::Any;
+        self.apply(Command::PutResource(PutResource {
+            request,
+            resource,
+            spec,
+            condition,
+            pattern,
+        }));
     }
 
     fn apply(&mut self, command: Command) -> Option<LeaseId> {
@@ -140,10 +153,10 @@ impl Group {
         self.random
     }
 
-    /// The lanes in turn, so that each has the same number of waiters.
-    fn next_lane(&self) -> Option<LaneName> {
-        let at = self.requests.checked_rem(self.lanes.len() as u64)?;
-        self.lanes.get(usize::try_from(at).ok()?).cloned()
+    /// The values in turn, so that each has the same number of requests.
+    fn next_of<T: Clone>(&self, values: &[T]) -> Option<T> {
+        let at = self.requests.checked_rem(values.len() as u64)?;
+        values.get(usize::try_from(at).ok()?).cloned()
     }
 
     fn acquires(&mut self, count: u64) -> Vec<Acquire> {
@@ -153,12 +166,12 @@ impl Group {
             Acquire {
                 request: RequestId::new(&format!("request-{:012}", group.requests)).expect("an id"),
                 resource: group.names[at].clone(),
-                load: Load::Scalar(1),
+                load: group.load.clone(),
                 priority: Priority::DEFAULT,
                 wait_ms: WaitMs::new(86_400_000).expect("a wait"),
                 ttl_ms: None,
-                metadata: Metadata::default(),
-                lane: group.next_lane(),
+                metadata: group.next_of(&group.metadata).unwrap_or_default(),
+                lane: group.next_of(&group.lanes),
                 alternatives: Vec::new(),
             }
         };
@@ -185,7 +198,7 @@ impl Group {
                 self.now = self.now.after_us(self.step_us);
                 self.apply(Command::Acquire(acquire));
                 if let Some(lease) = self.held.pop_front() {
-                    self.apply(Command::Release(Release::new(lease, None)));
+                    self.apply(Command::Release(Release::new(lease, self.used.clone())));
                 }
             }
             took += start.elapsed();
@@ -235,6 +248,57 @@ fn three_limits() -> Group {
     )
 }
 
+/// The same with loads of input and output, which each release corrects.
+fn model() -> Group {
+    let tokens = |input, output| {
+        let name = |name| LimitName::new(name).expect("a name");
+        Load::Map(BTreeMap::from([(name("input"), input), (name("output"), output)]).into())
+    };
+    Group { load: tokens(1_000, 500), used: Some(tokens(900, 200)), ..three_limits() }
+}
+
+/// The same for 50 tenants in lanes, with 500 users in the metadata.
+fn tenants() -> Group {
+    let lane = |n| LaneName::new(&format!("tenant-{n}")).expect("a name");
+    let user = |n| Metadata::new([("user".to_owned(), format!("user-{n}"))].into()).expect("valid");
+    Group { lanes: (0..50).map(lane).collect(), metadata: (0..500).map(user).collect(), ..model() }
+}
+
+/// The same with prices, daily usage, a monthly cap for each tenant and a daily one for each user.
+fn budgets() -> Group {
+    let mut group = tenants();
+    let spend = Cost::Dimension(LimitName::new("spend").expect("a name"));
+    for (name, period, cost) in
+        [("tenant", CalendarPeriod::Month, spend), ("user", CalendarPeriod::Day, Cost::One)]
+    {
+        let cap = LimitDraft {
+            period: Some(period),
+            window_ms: None,
+            cost: Some(cost),
+            ..rate(Algorithm::FixedWindow)
+        };
+        let template = ResourceName::new(name).expect("a name").of_template();
+        group.put(template, spec(&[("cap", cap)]), NamePattern::new(&format!("{name}:*")).ok());
+        let calendar = Calendar { period, zone: ZoneName::UTC };
+        let remaining_ms = period.length_ms();
+        group.apply(Command::BeginPeriod(BeginPeriod { calendar, number: 0, remaining_ms }));
+    }
+
+    let price = |(key, price)| (PriceKey::new(key).expect("a key"), price);
+    let entry = |entry| BudgetEntry::new(entry).expect("an entry");
+    let plain = group.state.resource(&group.names[0]).expect("a resource");
+    let billed = ResourceSpec {
+        budgets: ["tenant:{lane}", "user:{metadata.user}"].map(entry).into(),
+        prices: BTreeMap::from([("input", 2_500_000), ("output", 10_000_000)].map(price)).into(),
+        usage_days: 35,
+        ..(*plain.spec).clone()
+    };
+    group.put(plain.name, billed, None);
+    group.rounds(500);
+    assert_eq!((group.state.resources_len(), group.state.usage_rows()), (551, 50));
+    group
+}
+
 /// One slot, and so many leases in the queue for it.
 fn waiting(count: u64) -> Group {
     let mut group = Group::new(1, &spec(&[("slots", concurrency(1))]));
@@ -255,13 +319,8 @@ fn lanes(count: u64) -> Group {
 fn put_template(group: &mut Group, quota: u64) {
     let window_ms = Some(31 * 86_400_000);
     let monthly = LimitDraft { quota: Some(quota), window_ms, ..rate(Algorithm::SlidingWindow) };
-    group.apply(Command::PutResource(PutResource {
-        request: RequestId::new(&format!("template-{quota}")).expect("an id"),
-        resource: ResourceName::new("all").expect("a name").of_template(),
-        spec: spec(&[("monthly", monthly)]),
-        condition: Condition::Any,
-        pattern: NamePattern::new("resource-*").ok(),
-    }));
+    let template = ResourceName::new("all").expect("a name").of_template();
+    group.put(template, spec(&[("monthly", monthly)]), NamePattern::new("resource-*").ok());
 }
 
 /// So many instances of one template, each with usage that keeps it from being evicted.
@@ -437,7 +496,25 @@ fn memory() {
     drop((waiting, idle));
 }
 
+/// Runs 20,000 rounds of one case, for `valgrind --tool=callgrind --toggle-collect='*State*::apply'`.
+fn count_instructions(case: &str) {
+    let mut group = match case {
+        "plain" => uncontended(1),
+        "three-limits" => three_limits(),
+        "queued" => waiting(100),
+        "model" => model(),
+        "tenants" => tenants(),
+        "budgets" => budgets(),
+        _ => panic!("unknown case {case}"),
+    };
+    group.rounds(20_000);
+}
+
 fn main() {
+    if let Some(case) = std::env::args().skip_while(|arg| arg != "--instructions").nth(1) {
+        return count_instructions(&case);
+    }
+
     // What docs/performance.md has of it.
     if std::env::args().any(|arg| arg == "--ratios") {
         ratio("100 and 1000000 resources", uncontended(100), uncontended(1_000_000));
@@ -449,6 +526,12 @@ fn main() {
         ratio("100 and 100000 lanes", lanes(100), lanes(100_000));
         ratio("100 and 1000000 instances", instances(100), instances(1_000_000));
         template_change();
+        return;
+    }
+
+    if std::env::args().any(|arg| arg == "--budgets") {
+        ratio("the same requests without and with budgets", tenants(), budgets());
+        ratio("no lanes or metadata, and budgets", model(), budgets());
         return;
     }
 

@@ -235,3 +235,21 @@ pub const RESET_SKEW_MS: u64 = 300_000;
 pub const EARLY_OBSERVATION_MS: u64 = 60_000;
 /// Neither of these two times exceeds the period divided by this number.
 pub const RESET_SKEW_DIVISOR: u64 = 12;
+/// Entries of `budgets` and `shadow_budgets` together.
+pub const BUDGETS_MAX: usize = 4;
+/// Bytes of one such entry.
+pub const BUDGET_ENTRY_LEN_MAX: usize = 320;
+/// Approximate bytes of the bill of an ended lease.
+pub const REMEMBERED_BILL_BYTES: u64 = 128;
+/// Prices of one resource.
+pub const PRICES_MAX: usize = 16;
+/// The number of units that a price is for.
+pub const PRICE_UNITS: u64 = 1_000_000;
+/// Largest `usage_days` of a resource.
+pub const USAGE_DAYS_MAX: u64 = 400;
+/// Rows of daily usage in one group. Beyond it, each day has one further row for all new usage.
+pub const USAGE_ROWS_MAX: usize = 1_000_000;
+/// The interval at which such rows expire, in microseconds.
+pub const USAGE_EXPIRY_US: u64 = 60_000_000;
+/// The leader corrects the estimated end of a calendar period that is off by more milliseconds.
+pub const PERIOD_END_ERROR_MS: u64 = 1_000;

@@ -45,14 +45,17 @@ pub use model::api_key::{Action, ApiKey, BadKeyId, KeyId, Scope, SecretDigest};
 pub use model::block::{
     Adopt, BlockEvent, CloseBlock, GrantPath, HolderId, OpenBlock, Settle, SyncBlocks, Units,
 };
+pub use model::budget::{Ineligible, Unpriced};
 pub use model::calendar::{BeginPeriod, Calendar, CalendarPeriod};
 pub use model::command::{
     Acquire, Call, Cancel, ChangeKey, ClaimName, Command, Condition, DeleteResource, Detach,
     Extend, FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, Pause, PutClaimed,
     PutResource, Reattach, Recharge, Release, Resume, SetUsage, UnclaimName,
 };
+pub use model::daily::{UsageFilter, UsageKey, UsageRow};
 pub use model::event::{
-    BucketChange, Corrections, Event, EventKind, QueueCounts, Rejection, UsageChange,
+    BucketChange, BudgetEvent, Corrections, EndDetails, Event, EventKind, QueueCounts, Rejection,
+    UsageChange,
 };
 pub use model::feedback::{
     Feedback, FeedbackSpec, PaceCause, PauseCause, PauseView, ProviderQuota, WorkOutcome,
@@ -60,23 +63,24 @@ pub use model::feedback::{
 pub use model::lane::{LaneAmounts, LaneSpec, LaneUsage};
 pub use model::lease_id::{BadLeaseId, LeaseId};
 pub use model::level::{
-    Features, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST,
-    LEVEL_KEYS, LEVEL_MAX, LEVEL_NAMES, LEVEL_PACE, LEVEL_SHARING,
+    Features, LEVEL_BATCH, LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_FAIRNESS, LEVEL_FAST,
+    LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX, LEVEL_NAMES, LEVEL_PACE, LEVEL_SHARING,
 };
 pub use model::load::{BadLoad, Load};
 pub use model::name::{
-    BadName, KeyName, LaneKey, LaneName, LimitName, NamePattern, Placement, RequestId,
-    ResourceName, ZoneName,
+    BadName, BudgetEntry, KeyName, LaneKey, LaneName, LimitName, NamePattern, Placement, PriceKey,
+    RequestId, ResourceName, RowName, ZoneName,
 };
 pub use model::numbers::{Bounds, Metadata, OutOfBounds, Priority, TtlMs, WaitMs};
 pub use model::outcome::{
-    Blocked, ClaimView, End, Grant, LaneLimits, LeaseState, LeaseView, LimitUsage, LiveLeases,
-    Outcome, PastClaims, Phase, QueueHead, QueuePosition, Refusal, Released, Reply, ResourceFilter,
-    ResourceUsage, ResourceView,
+    BillView, Blocked, BudgetFault, BudgetRefusal, ClaimView, End, Grant, LaneLimits, LeaseState,
+    LeaseView, LimitUsage, LiveLeases, Outcome, PastClaims, Phase, QueueHead, QueuePosition,
+    Refusal, Released, Reply, ResourceFilter, ResourceUsage, ResourceView,
 };
 pub use model::patch::{
     FeedbackPatch, LanePatch, LeasePatch, LimitPatch, Patch, QueuePatch, ResourcePatch,
 };
+pub use model::price::{Prices, SPEND};
 pub use model::spec::{
     Algorithm, Cost, Grants, InvalidResource, Kind, LeaseSpec, LimitDraft, LimitSpec, QueueSpec,
     ResourceSpec, Rule, TrueUp,
@@ -85,6 +89,7 @@ pub use model::time::LogTime;
 pub use state::blocks::Block;
 pub use state::calendar::{Calendars, CurrentPeriod};
 pub use state::check::Broken;
+pub use state::daily::UsageRecord;
 pub use state::lanes::LaneRecord;
 pub use state::lease::LeaseRecord;
 pub use state::names::{Catalog, NameReservation};

@@ -33,7 +33,7 @@ const OUTCOMES_LISTED_MAX: usize = 12;
 /// Reports that `sync` applies before it fails.
 const REPORTS_MAX: usize = 5;
 /// So many scripts there are: one that is lost is missed.
-const SCRIPTS: usize = 314;
+const SCRIPTS: usize = 337;
 
 struct Script {
     twins: Twins,
@@ -191,6 +191,7 @@ impl Script {
                         lease,
                         used: language::used(args)?,
                         feedback: language::feedback(args)?,
+                        billed: language::billing::billed(args)?,
                     }),
                 )
             }
@@ -377,6 +378,7 @@ impl Script {
             "due" => state
                 .next_due()
                 .map_or("due: never".to_owned(), |at| format!("due: {}", print::time(at.0))),
+            "usage" => language::billing::usage(state, args)?,
             "now" => format!("now: {}", print::time(state.now().0)),
             "size" => {
                 let early = state.forgotten_early();

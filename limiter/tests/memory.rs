@@ -176,7 +176,7 @@ fn a_lease_stays_within_its_memory_bound_in_every_stage() {
         assert_takes(what, live, bound);
 
         let given_back = bytes_each(&mut state, LogTime(60_000_000), |_| Command::Tick);
-        assert_takes("one that has ended", live + given_back, 350);
+        assert_takes("one that has ended", live + given_back, 358);
     }
 }
 

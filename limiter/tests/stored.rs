@@ -156,7 +156,7 @@ fn level_4_fields_have_fixed_numbers_and_set_the_level() {
     assert_eq!(stored(Command::Extend(Extend::new(lease, None))), (1, vec![5, 7, 8, 0]));
 
     let feedback = Feedback { outcome: Some(WorkOutcome::Throttled), ..Feedback::default() };
-    let release = Release { lease, used: None, feedback: feedback.clone() };
+    let release = Release { billed: None, lease, used: None, feedback: feedback.clone() };
     let bytes = [&[4, 7, 8][..], &MARKER, &[1, 1, 2, 0, 0], &[0, 0]].concat();
     assert_eq!(stored(Command::Release(release)), (4, bytes));
     let extend = Extend { lease, ttl_ms: None, used: Some(Load::Scalar(9)), feedback };
@@ -190,8 +190,18 @@ fn pace_commands() -> Vec<Command> {
         Command::PutResource(put),
         patch(Patch::Set(true)),
         patch(Patch::Reset),
-        Command::Release(Release { lease, used: None, feedback: feedback(Some(90), Some(40)) }),
-        Command::Release(Release { lease, used: None, feedback: feedback(None, Some(40)) }),
+        Command::Release(Release {
+            billed: None,
+            lease,
+            used: None,
+            feedback: feedback(Some(90), Some(40)),
+        }),
+        Command::Release(Release {
+            billed: None,
+            lease,
+            used: None,
+            feedback: feedback(None, Some(40)),
+        }),
         Command::Extend(Extend { feedback: feedback(Some(90), None), ..Extend::new(lease, None) }),
     ]
 }
@@ -225,7 +235,7 @@ fn a_resource_with_a_cut_pace_keeps_its_bytes() {
     };
     for (key, feedback) in [("a", observed), ("b", throttled)] {
         let Reply::Acquired(lease) = apply(acquire(key, Load::Scalar(200))) else { unreachable!() };
-        apply(Command::Release(Release { lease: lease.id, used: None, feedback }));
+        apply(Command::Release(Release { billed: None, lease: lease.id, used: None, feedback }));
     }
 
     let usage = state.usage(&ResourceName::new("api").unwrap(), state.now()).unwrap();

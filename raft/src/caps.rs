@@ -212,7 +212,7 @@ pub const START_TIMEOUT: Duration = Duration::from_millis(500);
 /// The longest time between two comparisons of the calendars with the wall clock, which may jump.
 pub const CALENDAR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The largest error that the estimated end of a calendar period may have, in milliseconds.
-pub const PERIOD_END_ERROR_MS: u64 = 2_000;
+pub const PERIOD_END_ERROR_MS: u64 = ratequeue_limiter::caps::PERIOD_END_ERROR_MS;
 
 /// The longest time that a commit index waits for an append to carry it.
 pub const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(5);

@@ -75,13 +75,15 @@ pub const KIND_TEMPLATE_CHANGE: u8 = 10;
 pub const KIND_CALENDARS: u8 = 11;
 /// Record kind 12: a block of fast grants.
 pub const KIND_BLOCK: u8 = 12;
+/// Record kind 13: a row of daily usage.
+pub const KIND_USAGE: u8 = 13;
 
 /// Length of a record key.
 pub const RECORD_KEY_BYTES: usize = 9;
 
 /// Returns true if `kind` is valid in a record key.
 pub fn is_record_kind(kind: u8) -> bool {
-    (KIND_META..=KIND_BLOCK).contains(&kind)
+    (KIND_META..=KIND_USAGE).contains(&kind)
 }
 
 /// Returns the key of a slot's header.

@@ -1,19 +1,22 @@
 //! A set of ids ordered by a coarse time slot. Neighboring ids of one slot share a bitmap.
 
 use std::collections::BTreeMap;
+use std::marker::PhantomData;
 
-use crate::model::ids::ResourceId;
+use crate::collections::paged::Id;
 
 /// Pairs of a slot and an id.
 #[derive(Debug, Default)]
-pub(crate) struct IdSchedule(BTreeMap<(u64, u64), u64>);
+pub(crate) struct IdSchedule<K>(BTreeMap<(u64, u64), u64>, PhantomData<K>);
 
-impl IdSchedule {
-    pub fn insert(&mut self, slot: u64, ResourceId(id): ResourceId) {
+impl<K: Id> IdSchedule<K> {
+    pub fn insert(&mut self, slot: u64, id: K) {
+        let id: u64 = id.into();
         *self.0.entry((slot, id / 64)).or_default() |= 1 << (id % 64);
     }
 
-    pub fn remove(&mut self, slot: u64, ResourceId(id): ResourceId) {
+    pub fn remove(&mut self, slot: u64, id: K) {
+        let id: u64 = id.into();
         let Some(bits) = self.0.get_mut(&(slot, id / 64)) else { return };
         *bits &= !(1 << (id % 64));
         if *bits == 0 {
@@ -21,14 +24,15 @@ impl IdSchedule {
         }
     }
 
-    pub fn contains(&self, slot: u64, ResourceId(id): ResourceId) -> bool {
+    pub fn contains(&self, slot: u64, id: K) -> bool {
+        let id: u64 = id.into();
         self.0.get(&(slot, id / 64)).is_some_and(|bits| bits & (1 << (id % 64)) != 0)
     }
 
     /// The lowest id of the earliest slot.
-    pub fn first(&self) -> Option<(u64, ResourceId)> {
+    pub fn first(&self) -> Option<(u64, K)> {
         let ((slot, block), bits) = self.0.first_key_value()?;
-        Some((*slot, ResourceId(block * 64 + u64::from(bits.trailing_zeros()))))
+        Some((*slot, K::from(block * 64 + u64::from(bits.trailing_zeros()))))
     }
 
     /// O(n).

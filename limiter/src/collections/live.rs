@@ -5,8 +5,10 @@ use std::ops::{Deref, DerefMut};
 
 use crate::collections::lane_order::LaneOrder;
 use crate::collections::queue::Queue;
+use crate::collections::sums::Sums;
 use crate::model::block::{Units, units_of};
 use crate::model::ids::LeaseSeq;
+use crate::model::name::LaneName;
 use crate::model::spec::LimitSpec;
 use crate::model::time::LogTime;
 
@@ -27,7 +29,12 @@ pub(crate) struct Leases {
     pub lanes: Option<Box<LaneOrder>>,
     /// The sums over the blocks of fast grants, while there are any.
     pub blocks: Option<Box<Reservations>>,
+    /// With `fail_fast`: the costs of the held leases.
+    pub costs: Option<Box<HeldCosts>>,
 }
+
+/// The costs of held leases by lane, and of all of them under `None`.
+pub(crate) type HeldCosts = Sums<Option<LaneName>>;
 
 /// The capacity that the blocks of one resource reserve.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -61,6 +68,7 @@ pub(crate) static NONE: Leases = Leases {
     timers: BTreeSet::new(),
     lanes: None,
     blocks: None,
+    costs: None,
 };
 
 impl LiveLeases {

@@ -3,13 +3,13 @@
 use crate::caps;
 use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
+use crate::lease::budgets::Quote;
 use crate::lease::transitions::Submission;
 use crate::model::command::{Acquire, NO_CALL};
 use crate::model::event::{EventKind, Rejection};
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::name::LaneName;
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Reply};
-use crate::model::time::LogTime;
 use crate::state::admission::Request;
 use crate::state::admission::terms::Terms;
 use crate::state::lanes::Lane;
@@ -19,10 +19,12 @@ use crate::state::store::indexes::Retained;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
-/// The decision of one resource on an acquire that it does not refuse.
+/// The decision of one resource on an acquire that it does not refuse outright.
 enum Admission {
-    Granted,
+    Granted(Option<Box<Quote>>),
     Queued,
+    /// It would wait in vain.
+    Hopeless(Box<Refusal>),
 }
 
 impl State {
@@ -60,30 +62,34 @@ impl State {
         let mut queued: Option<(ResourceId, Terms)> = None;
         let mut others = Vec::new();
         let mut refused: Option<(ResourceId, Refusal)> = None;
+        let mut wait_ms = 0;
         for &id in ids {
             let terms = self.records.resource(id)?.spec.terms(acquire, self.level());
-            match (self.admission(id, acquire, &terms, entry.now), &mut queued) {
-                (Ok(Admission::Granted), _) => {
+            let refusal = match self.admission(entry, (id, ids), acquire, &terms) {
+                Ok(Admission::Granted(quote)) => {
                     let seq = self.create_lease(entry, id, submission, terms, None)?;
-                    self.grant(entry, id, seq)?;
+                    self.grant(entry, id, seq, quote)?;
                     return Ok(seq);
                 }
-                (Ok(Admission::Queued), None) => queued = Some((id, terms)),
-                (Ok(Admission::Queued), Some((_, first))) => {
-                    first.wait_ms = first.wait_ms.max(terms.wait_ms);
-                    others.push(id);
+                Ok(Admission::Queued) => {
+                    wait_ms = wait_ms.max(terms.wait_ms);
+                    others.extend(queued.is_some().then_some(id));
+                    queued.get_or_insert((id, terms));
+                    continue;
                 }
-                (Err(refusal), _) if !is_pool => {
-                    return Err(self.refuse(entry, id, acquire, refusal)?);
+                Ok(Admission::Hopeless(refusal)) => {
+                    // Leaving this queue out must not shorten the wait in the others.
+                    wait_ms = wait_ms.max(terms.wait_ms);
+                    *refusal
                 }
-                (Err(refusal), _) => {
-                    refused.take_if(|(_, other)| retry_after_ms(&refusal) < retry_after_ms(other));
-                    refused.get_or_insert((id, refusal));
-                }
-            }
+                Err(refusal) => refusal,
+            };
+            refused.take_if(|(_, other)| retry_after_ms(&refusal) < retry_after_ms(other));
+            refused.get_or_insert((id, refusal));
         }
 
         if let Some((id, mut terms)) = queued {
+            terms.wait_ms = wait_ms;
             if is_pool {
                 // The resource that grants it spells the load.
                 terms.load = acquire.load.clone();
@@ -106,7 +112,8 @@ impl State {
     ) -> Result<Refusal, InvariantViolation> {
         if let Some(rejection) = Rejection::of(&refusal) {
             let (load, priority) = (acquire.load.total(), acquire.priority.get());
-            let refused = EventKind::Refused { load, priority, rejection };
+            let budget = refusal.budget().map(str::to_owned);
+            let refused = EventKind::Refused { load, priority, rejection, budget };
             entry.emit_in(self.records.resource(id)?, acquire.lane.as_ref(), refused);
         }
         Ok(refusal)
@@ -140,31 +147,47 @@ impl State {
         }
     }
 
-    /// Decides whether one resource grants an acquire at once, queues it or refuses it.
+    /// Decides whether one of the members of an acquire grants it at once, queues it or refuses it.
     fn admission(
         &mut self,
-        id: ResourceId,
+        entry: &mut Entry,
+        (id, members): (ResourceId, &[ResourceId]),
         acquire: &Acquire,
         terms: &Terms,
-        now: LogTime,
     ) -> Result<Admission, Refusal> {
         let (load, lane) = (&terms.load, acquire.lane.as_ref().unwrap_or(&DEFAULT_LANE));
-        if let Some(refusal) = self.records.resource(id)?.impossible_in(lane, load) {
+        let (resource, now) = (self.records.resource(id)?, entry.now);
+        if let Some(refusal) = resource.impossible_in(lane, load) {
             return Err(refusal);
+        }
+        let mut quote = None;
+        if resource.spec.is_billed() {
+            let mut result = self.quote(entry, id, load, (lane, &acquire.metadata));
+            if let Err(Refusal::Budget(refusal)) = &mut result {
+                self.estimate_budget(refusal, id, load, now);
+            }
+            quote = Some(result?);
         }
         self.open_lane(now, id, lane)?;
 
         let resource = self.records.resource(id)?;
         let request = Request { load, priority: acquire.priority.get(), lane, seq: LeaseSeq::NEW };
         let turn = if self.admits(resource.with_id(id), request, now) {
-            Admission::Granted
+            Admission::Granted(quote)
         } else {
             let blocked = || self.blocked(resource.with_id(id), request, now);
+            let without_wait = || match resource.paused(now) {
+                Some(pause) => Refusal::Paused { retry_after_ms: pause.retry_after_ms() },
+                None => Refusal::LimitExceeded(blocked()),
+            };
             if terms.wait_ms == 0 {
-                return Err(match resource.paused(now) {
-                    Some(pause) => Refusal::Paused { retry_after_ms: pause.retry_after_ms() },
-                    None => Refusal::LimitExceeded(blocked()),
-                });
+                return Err(without_wait());
+            }
+            let deadline = || now.after_ms(self.longest_wait_ms(members, acquire));
+            if resource.spec.fail_fast
+                && self.is_hopeless(resource.with_id(id), request, deadline())
+            {
+                return Ok(Admission::Hopeless(Box::new(without_wait())));
             }
             if !self.has_queue_space(resource.with_id(id), lane) {
                 return Err(Refusal::QueueFull(blocked()));
@@ -177,6 +200,12 @@ impl State {
             Admission::Queued
         };
         if self.lease_space() == 0 { Err(Refusal::TooManyLeases) } else { Ok(turn) }
+    }
+
+    /// The longest wait that any member allows an acquire.
+    fn longest_wait_ms(&self, members: &[ResourceId], acquire: &Acquire) -> u64 {
+        let members = members.iter().filter_map(|id| self.records.resources.get(*id));
+        members.map(|member| member.spec.terms(acquire, self.level()).wait_ms).fold(0, u64::max)
     }
 
     /// Returns true if a request may join the queue. One lane cannot fill it for those with few waiters.
@@ -198,6 +227,7 @@ fn retry_after_ms(refusal: &Refusal) -> u64 {
         Refusal::Paused { retry_after_ms } | Refusal::NoLaneSpace { retry_after_ms } => {
             *retry_after_ms
         }
+        Refusal::Budget(refusal) => retry_after_ms(&refusal.fault.refusal()),
         _ => u64::MAX,
     }
 }

@@ -18,6 +18,7 @@ use crate::model::numbers::{Metadata, Priority};
 use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::spec::{Cost, Grants};
 use crate::model::time::LogTime;
+use crate::state::bill::Adoption;
 use crate::state::blocks::Block;
 use crate::state::blocks::size::trim;
 use crate::state::lease::{Client, DEFAULT_LANE, Ended, LeaseRecord, LeaseStage};
@@ -114,6 +115,7 @@ impl State {
             entry.emit(current, EventKind::UsageWarning);
         }
         if was_adopted {
+            self.count_adopted(lease.number(), &load, acquire.lane)?;
             return self.settle_adopted(entry, resource, lease, load);
         }
 
@@ -218,6 +220,9 @@ impl State {
                 permit_record(block, lease, RequestId::unkeyed(owner, lease.seq), entry.now);
             // The client has presented the id, so its grant is not late.
             record.progress.get_or_insert_default().recharges = caps::RECHARGES_MAX;
+            if state.records.resource(record.resource)?.spec.usage_days > 0 {
+                record.bill.get_or_insert_default().adoption = Some(Box::new(Adoption::Unsettled));
+            }
             state.hold_permit(entry, id, lease.number(), record, GrantPath::Adopted)
         })?;
         Ok(Reply::Noted)
@@ -238,7 +243,7 @@ impl State {
                 .collect();
             // Two specs of one entry can have the same version, as when an override is reverted.
             let may_open = resource.effective_index != entry.index
-                && resource.spec.grants == Grants::Fast
+                && resource.spec.effective_grants() == Grants::Fast
                 && resource.pattern().is_none()
                 && !resource.has_waiting()
                 && resource.paused_until().max(resource.recalled_until()) <= entry.now
@@ -304,5 +309,6 @@ fn permit_record(block: &Block, lease: LeaseId, request: RequestId, now: LogTime
         progress: None,
         share: None,
         is_fast: true,
+        bill: None,
     }
 }

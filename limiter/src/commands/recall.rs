@@ -38,7 +38,7 @@ impl State {
                 | Refusal::LaneQueueFull { blocked, .. },
             ) => Some(blocked),
             // Another member of a pool may be held up only by its blocks.
-            Err(Refusal::Paused { .. }) => None,
+            Err(Refusal::Paused { .. } | Refusal::Budget(_)) => None,
             Ok(_) | Err(_) => return outcome,
         };
         for name in &names {

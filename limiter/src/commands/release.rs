@@ -1,5 +1,6 @@
 //! Commands sent by the holder of a lease: release and extend. Both can report usage and feedback.
 
+use crate::lease::billing::Statement;
 use crate::lease::usage::Report;
 use crate::model::command::{Extend, Release};
 use crate::model::ids::ResourceId;
@@ -7,17 +8,17 @@ use crate::model::lease_id::LeaseId;
 use crate::model::numbers::TtlMs;
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Released, Reply};
 use crate::state::lease::LeaseStage;
-use crate::state::store::records::EditLease;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 impl State {
     pub(crate) fn release(&mut self, entry: &mut Entry, release: &Release) -> Outcome {
-        let Release { lease, used, feedback } = release;
+        let Release { lease, used, feedback, billed } = release;
+        let statement = Statement { used: used.as_ref(), billed: billed.as_ref() };
         self.with_lease(entry, *lease, |state, entry, id| {
             match &state.records.lease(lease.number())?.stage {
                 LeaseStage::Waiting { .. } => {
-                    Ok(state.release_live(entry, lease.number(), None)?)
+                    Ok(state.release_live(entry, lease.number(), Statement::default())?)
                 }
                 LeaseStage::Held(_) => {
                     state.check_feedback(id, feedback)?;
@@ -26,7 +27,7 @@ impl State {
                         *lease,
                         feedback,
                         Report::Final,
-                        |state, entry| state.release_live(entry, lease.number(), used.as_ref()),
+                        |state, entry| state.release_live(entry, lease.number(), statement),
                     )?)
                 }
                 LeaseStage::Ended(end) if end.state == LeaseState::Expired => {
@@ -46,7 +47,8 @@ impl State {
         id: ResourceId,
         release: &Release,
     ) -> Result<(), Refusal> {
-        let Release { lease, used, feedback } = release;
+        let Release { lease, used, feedback, billed } = release;
+        let statement = Statement { used: used.as_ref(), billed: billed.as_ref() };
         let progress = self.records.lease(lease.number())?.progress.as_ref();
         let is_retry = progress.is_some_and(|progress| progress.is_released);
         if is_retry || !self.level().counts_all_usage() || !self.is_alive(id) {
@@ -55,24 +57,33 @@ impl State {
 
         self.check_feedback(id, feedback)?;
         self.with_feedback(entry, *lease, feedback, Report::Final, |state, entry| {
-            used.as_ref().map_or(Ok(()), |used| state.debit_usage(entry, *lease, used))
+            let (seq, record) = (lease.number(), state.records.lease(lease.number())?);
+            let counted = (record.reported(), record.spend());
+            let usage =
+                used.as_ref().map_or(Ok(None), |used| state.debit_usage(entry, *lease, used))?;
+            let is_waived =
+                state.correct_bill(entry, seq, statement, usage.as_ref(), Report::Running)?;
+            if is_waived { Ok(()) } else { state.count_excess(seq, counted, usage) }
         })?;
-        let EditLease { lease: record, changes, .. } = self.records.lease_mut(lease.number())?;
-        let record = changes.edit(lease.number().key(), record);
+        let record = self.records.edit_lease(lease.number())?;
+        record.bill.iter_mut().for_each(|bill| bill.close(&mut self.indexes.charged));
         record.progress.insert(Box::default()).is_released = true;
         Ok(())
     }
 
     /// The response to a release, which is the same for every retry.
     fn release_reply(&self, id: LeaseId) -> Outcome {
-        let LeaseStage::Ended(end) = &self.records.lease(id.number())?.stage else {
+        let lease = self.records.lease(id.number())?;
+        let LeaseStage::Ended(end) = &lease.stage else {
             return Err(InvariantViolation::new("a released lease has not ended").into());
         };
         match end.state {
             LeaseState::Released | LeaseState::Cancelled => {
                 let corrections = end.corrections.as_deref().cloned().unwrap_or_default();
                 let (refunded, debited) = (corrections.refunded, corrections.debited);
-                Ok(Reply::Released(Released { id, state: end.state, refunded, debited }))
+                let (state, spend) = (end.state, lease.spend());
+                let unpriced = lease.bill.as_ref().and_then(|bill| bill.unpriced.clone());
+                Ok(Reply::Released(Released { id, state, refunded, debited, spend, unpriced }))
             }
             LeaseState::Expired => Err(Refusal::LeaseExpired),
             state @ (LeaseState::TimedOut
@@ -100,7 +111,10 @@ impl State {
                 state.set_deadline(entry.now, seq, entry.now.after_ms(ttl_ms))?;
             }
             Ok(state.with_feedback(entry, *lease, feedback, Report::Running, |state, entry| {
-                used.as_ref().map_or(Ok(()), |used| state.debit_usage(entry, *lease, used))
+                let Some(used) = used else { return Ok(()) };
+                let usage = state.debit_usage(entry, *lease, used)?;
+                let statement = Statement { used: Some(used), billed: None };
+                state.correct_bill(entry, seq, statement, usage.as_ref(), Report::Running).map(drop)
             })?)
         })?;
         self.lease_reply(seq, entry.now).map(Reply::Extended)

@@ -22,6 +22,7 @@ impl State {
         left = self.sweep_resets(entry, left);
         left = self.sweep_templates(entry, left);
         left = self.evict_instances(entry, left);
+        left = self.sweep_daily_usage(left);
         entry.work_left = entry.work_left - share + left;
     }
 

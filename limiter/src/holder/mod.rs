@@ -346,7 +346,7 @@ impl State {
     fn may_open(&self, name: &ResourceName) -> Result<(), Miss> {
         let (id, record) = self.find_current(name).ok_or(Miss::Ineligible)?;
         let allows_blocks = record.spec.limits.values().all(|limit| limit.rule.allows_blocks());
-        if record.spec.grants != Grants::Fast || !allows_blocks {
+        if record.spec.effective_grants() != Grants::Fast || !allows_blocks {
             return Err(Miss::Ineligible);
         }
         let is_recalled = self.live(id).has_waiting()
@@ -371,6 +371,7 @@ fn grant_view(
 ) -> Grant {
     let charged = spec.limits.iter().map(|(name, limit)| (name.clone(), load.cost(&limit.cost)));
     Grant {
+        bill: None,
         fencing_token,
         charged: charged.filter(|(_, cost)| *cost > 0).collect(),
         deadline: now.after_ms(ttl_ms),

@@ -106,7 +106,7 @@ impl State {
         refusal.map_or(Ok(()), |refusal| self.reject(entry, seq, id, refusal))
     }
 
-    /// Grants waiters from the head of the queue while they fit.
+    /// Grants waiters from the head of the queue while they fit, or rejects them if a budget does.
     fn grant_queue(
         &mut self,
         entry: &mut Entry,
@@ -134,8 +134,18 @@ impl State {
                 }
                 break;
             }
-            self.leave_pool(entry, seq, id)?;
-            self.grant(entry, id, seq)?;
+            match resource.spec.is_billed().then(|| self.quote_waiter(entry, id, seq)).transpose() {
+                Ok(quote) => {
+                    self.leave_pool(entry, seq, id)?;
+                    self.grant(entry, id, seq, quote)?;
+                }
+                Err(Refusal::Internal(_)) => {
+                    return Err(InvariantViolation::new(
+                        "the budgets of a waiter cannot be checked",
+                    ));
+                }
+                Err(refusal) => self.reject(entry, seq, id, refusal)?,
+            }
             steps -= 1;
         }
 

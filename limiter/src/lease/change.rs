@@ -1,15 +1,13 @@
 //! Creates a resource, replaces its spec and deletes it, keeping its leases and lanes in step.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::caps;
 use crate::model::event::EventKind;
-use crate::model::feedback::FeedbackSpec;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::name::ResourceName;
 use crate::model::outcome::Refusal;
-use crate::model::spec::{Cost, Grants, LeaseSpec, QueueSpec, ResourceSpec};
+use crate::model::spec::{Cost, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::calendar::Periods;
 use crate::state::resource::{Resource, ResourceRecord, Role};
@@ -34,19 +32,11 @@ impl State {
         meta.resources_made += 1;
         let id = ResourceId(meta.resources_made);
 
-        let nothing = ResourceSpec {
-            limits: BTreeMap::new(),
-            queue: QueueSpec::default(),
-            lease: LeaseSpec::default(),
-            feedback: FeedbackSpec::default(),
-            lanes: BTreeMap::new(),
-            grants: Grants::default(),
-        };
         let mut record = ResourceRecord {
             name,
             version: 0,
             effective_index: entry.index,
-            spec: Arc::new(nothing),
+            spec: Arc::default(),
             counters: Box::default(),
             limits_made: 0,
             sweep: None,
@@ -116,6 +106,7 @@ impl State {
                 resource.push_waiter(seq, lease);
             }
         }
+        self.recount_held_costs(id)?;
         self.respec_lanes(at, id, &before)
     }
 

@@ -59,6 +59,7 @@ impl State {
         let age_us = entry.now.since_us(attempt_of(self.records.lease(lease.number())?).sent_at);
         let observations = self.observations(entry.now, lease.number(), feedback)?;
 
+        self.note_outcome(lease.number(), feedback.outcome)?;
         self.follow_limits(entry.now, lease.number(), feedback)?;
         match feedback.outcome {
             Some(WorkOutcome::Throttled) => self.apply_rejection(entry, lease, feedback)?,

@@ -99,7 +99,7 @@ impl State {
         held
     }
 
-    /// Continues the sweep, with up to half of the budget. Returns the steps left.
+    /// Continues the sweep, with up to half of the steps. Returns those left.
     pub(crate) fn sweep_lanes(
         &mut self,
         now: LogTime,

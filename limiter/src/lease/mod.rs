@@ -5,12 +5,16 @@
 //! client disconnects or returns (`client`), on a report (`usage`, `feedback`), on late delivery
 //! (`recharge`), and when an ended lease is evicted (`retention`). `lanes`, `lane_accounts`,
 //! `lane_turns` and `pool` keep the lane and the places of a lease in step with it. `change`,
-//! `lane_changes` and `instance` do the same for the spec.
+//! `lane_changes` and `instance` do the same for the spec, `budgets` and `billing` for its budgets
+//! and its spend, and `daily` for daily usage.
 
 pub(crate) mod access;
 pub(crate) mod advance;
+pub(crate) mod billing;
+pub(crate) mod budgets;
 pub(crate) mod change;
 pub(crate) mod client;
+pub(crate) mod daily;
 pub(crate) mod feedback;
 pub(crate) mod instance;
 pub(crate) mod lane_accounts;

@@ -83,6 +83,7 @@ impl State {
         }
         let id = lease.resource;
         self.correct_lane(entry.now, id, seq, |_| Some(Correction::Undelivered));
+        self.refund_budgets(entry, seq)?;
         self.end(entry, seq, ending)
     }
 }

@@ -1,9 +1,9 @@
 //! Releases a lease, for its holder or for a client that has left.
 
+use crate::lease::billing::Statement;
 use crate::lease::transitions::Ending;
 use crate::lease::usage::Report;
 use crate::model::ids::LeaseSeq;
-use crate::model::load::Load;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
@@ -14,16 +14,23 @@ impl State {
         &mut self,
         entry: &mut Entry,
         seq: LeaseSeq,
-        used: Option<&Load>,
+        statement: Statement<'_>,
     ) -> Result<(), InvariantViolation> {
         entry.advance_on_exit = true;
         let lease = self.records.lease(seq)?;
         let ending = if lease.is_held() {
+            let has_bill = lease.bill.is_some();
             self.abort_deferral(entry, seq)?;
             let mut ending = Ending::of(LeaseState::Released);
-            if let Some(used) = used {
+            if let Some(used) = statement.used {
                 (ending.corrections, ending.used) =
                     self.true_up(entry, seq, used, Report::Final)?;
+            }
+            ending.is_waived = has_bill
+                && self.correct_bill(entry, seq, statement, ending.used.as_ref(), Report::Final)?;
+            if statement.used.is_some() && ending.used.is_none() {
+                // An empty report confirms the running totals.
+                ending.used = self.records.lease(seq)?.reported();
             }
             ending
         } else if self.level().rejects_left_over()
@@ -45,7 +52,7 @@ impl State {
         if self.records.lease(seq)?.is_held() && self.level().refunds_undelivered() {
             self.lapse(entry, seq)
         } else {
-            self.release_live(entry, seq, None)
+            self.release_live(entry, seq, Statement::default())
         }
     }
 }

@@ -18,10 +18,12 @@
 
 use crate::caps;
 use crate::collections::index;
+use crate::lease::budgets::Quote;
 use crate::model::block::GrantPath;
 use crate::model::command::Acquire;
-use crate::model::event::{Corrections, EventKind, Rejection, UsageChange};
+use crate::model::event::{Corrections, EndDetails, EventKind, Rejection, UsageChange};
 use crate::model::ids::{LeaseSeq, ResourceId};
+use crate::model::load::Load;
 use crate::model::numbers::TtlMs;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::time::LogTime;
@@ -56,19 +58,49 @@ pub(crate) struct Ending {
     pub state: LeaseState,
     pub refusal: Option<Box<Refusal>>,
     pub corrections: Corrections,
-    /// The scalar usage reported by the release.
-    pub used: Option<u64>,
+    /// The usage reported by the release.
+    pub used: Option<Load>,
+    /// True if the provider throttled the lease, so that it does not count.
+    pub is_waived: bool,
 }
 
 impl Ending {
     /// An end without further details.
     pub fn of(state: LeaseState) -> Self {
-        Self { state, refusal: None, corrections: Corrections::default(), used: None }
+        Self {
+            state,
+            refusal: None,
+            corrections: Corrections::default(),
+            used: None,
+            is_waived: false,
+        }
     }
 
     /// An end imposed by the server, with its reason.
     pub fn refused(state: LeaseState, refusal: Refusal) -> Self {
         Self { refusal: Some(Box::new(refusal)), ..Self::of(state) }
+    }
+
+    /// Returns true if a client may have done work under the lease.
+    fn is_used(&self) -> bool {
+        matches!(self.state, LeaseState::Released | LeaseState::Expired)
+    }
+
+    fn details(&self, lease: &LeaseRecord) -> Option<Box<EndDetails>> {
+        if !self.is_used() {
+            let budget = self.refusal.as_ref()?.budget()?.to_owned();
+            return Some(Box::new(EndDetails { budget: Some(budget), ..EndDetails::default() }));
+        }
+        let usage = self.used.as_ref().unwrap_or(&lease.load);
+        let dimensions = matches!(usage, Load::Map(_)).then(|| usage.clone());
+        (dimensions.is_some() || lease.bill.is_some()).then(|| {
+            Box::new(EndDetails {
+                dimensions,
+                spend: lease.spend(),
+                is_waived: self.is_waived,
+                budget: None,
+            })
+        })
     }
 }
 
@@ -119,6 +151,7 @@ impl State {
             progress: None,
             share,
             is_fast: false,
+            bill: None,
         };
         self.insert_lease(seq, lease);
         Ok(seq)
@@ -179,13 +212,14 @@ impl State {
         })
     }
 
-    /// Charges a new or waiting lease to all limits of its only resource, `id`, and makes it held.
-    /// They must all fit.
+    /// Charges a new or waiting lease to all limits of its only resource, `id`, and to the budgets of
+    /// its quote, and makes it held. They must all fit.
     pub(crate) fn grant(
         &mut self,
         entry: &mut Entry,
         id: ResourceId,
         seq: LeaseSeq,
+        quote: Option<Box<Quote>>,
     ) -> Result<(), InvariantViolation> {
         let level = self.level();
         self.charge_lane(entry.now, id, seq)?;
@@ -200,7 +234,8 @@ impl State {
         let meta = changes.edit(RecordKey::Meta, meta);
         meta.fencing_token += 1;
         let (fencing_token, log_index) = (meta.fencing_token, entry.index);
-        self.hold(entry, seq, GrantStamp { fencing_token, log_index, path: GrantPath::Committed })
+        self.hold(entry, seq, GrantStamp { fencing_token, log_index, path: GrantPath::Committed })?;
+        quote.map_or(Ok(()), |quote| self.charge_budgets(entry, seq, *quote))
     }
 
     /// Makes a new or waiting lease held, and charges it.
@@ -254,6 +289,7 @@ impl State {
         resource.live.queue.remove(lease.priority, seq);
         let is_new = resource.live.held.insert(seq);
         debug_assert!(is_new, "a lease is granted once");
+        resource.add_held_cost(lease);
         timer.map(|at| resource.live.timers.remove(&(at, seq)));
         resource.live.timers.extend(lease.timer().map(|at| (at, seq)));
         debug_assert!(!lease.is_overdue(entry.now), "a new grant is not overdue");
@@ -321,7 +357,7 @@ impl State {
         &mut self,
         entry: &mut Entry,
         seq: LeaseSeq,
-        ending: Ending,
+        mut ending: Ending,
     ) -> Result<(), InvariantViolation> {
         let state = ending.state;
         debug_assert!(
@@ -345,6 +381,7 @@ impl State {
             LeaseStage::Held(holding) => {
                 let existed = resource.live.held.remove(&seq);
                 debug_assert!(existed, "a held lease is listed");
+                resource.remove_held_cost(lease);
                 resource.live.deferred.remove(&seq);
                 let record = changes.edit(id.key(), &mut resource.record);
                 record.limits_mut().for_each(|mut limit| limit.free(&lease.load));
@@ -360,9 +397,13 @@ impl State {
         resource.live.shrink();
 
         let rejection = ending.refusal.as_deref().and_then(Rejection::of);
-        let corrections = ending.corrections.boxed();
         let lease = changes.edit(seq.key(), lease);
-        let used = ending.used.or_else(|| lease.progress.as_ref()?.usage.total);
+        ending.used = ending.used.or_else(|| lease.reported());
+        let is_counted = resource.spec.usage_days > 0 && ending.is_used() && !ending.is_waived;
+        let (details, corrections) = (ending.details(lease), ending.corrections.boxed());
+        if let Some(bill) = lease.bill.as_mut().filter(|_| state != LeaseState::Expired) {
+            bill.close(&mut self.indexes.charged);
+        }
         lease.finish(Ended {
             state,
             at: entry.now,
@@ -382,10 +423,11 @@ impl State {
             state,
             rejection,
             corrections,
-            used,
+            used: ending.used.as_ref().map(Load::total),
+            details,
         };
         entry.emit_in(resource, lease.named_lane(), ended);
-        Ok(())
+        if is_counted { self.count_lease(seq, ending.used) } else { Ok(()) }
     }
 
     /// Evicts an ended lease, which frees its request id. The caller updates the eviction order.
@@ -418,7 +460,9 @@ impl State {
         if let Some(lease) = self.records.leases.remove(seq) {
             let request_hash = self.indexes.requests.hash(lease.request.as_str());
             self.indexes.requests.remove(request_hash, Retained::Lease(seq).number());
-            self.records.changes.remove(seq.key(), lease);
+            if let Some(bill) = &mut self.records.changes.remove(seq.key(), lease).bill {
+                bill.close(&mut self.indexes.charged);
+            }
         }
     }
 }

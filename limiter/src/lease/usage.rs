@@ -44,20 +44,21 @@ impl State {
         Ok(())
     }
 
-    /// Debits the usage of a held or expired lease beyond what it has been charged.
+    /// Debits the usage of a held or expired lease beyond what it has been charged. Returns its
+    /// usage.
     pub(crate) fn debit_usage(
         &mut self,
         entry: &mut Entry,
         lease: LeaseId,
         used: &Load,
-    ) -> Result<(), InvariantViolation> {
-        let (Corrections { debited, .. }, _) =
+    ) -> Result<Option<Load>, InvariantViolation> {
+        let (Corrections { debited, .. }, usage) =
             self.true_up(entry, lease.number(), used, Report::Running)?;
         if !debited.is_empty() {
             let resource = self.records.lease_mut(lease.number())?.resource;
             entry.emit(resource, EventKind::Debited { lease, debited });
         }
-        Ok(())
+        Ok(usage)
     }
 
     /// Spends the surplus of a release on the waiters that it lets through, and drops the rest.
@@ -94,14 +95,15 @@ impl State {
         Ok(())
     }
 
-    /// Applies a usage report. Returns the corrections and the lease's scalar usage.
+    /// Applies a usage report. Returns the corrections, and the lease's usage unless the report is
+    /// empty.
     pub(crate) fn true_up(
         &mut self,
         entry: &mut Entry,
         seq: LeaseSeq,
         used: &Load,
         report: Report,
-    ) -> Result<(Corrections, Option<u64>), InvariantViolation> {
+    ) -> Result<(Corrections, Option<Load>), InvariantViolation> {
         let level = self.level();
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let used = if level.aliases_dimensions() {
@@ -121,7 +123,9 @@ impl State {
             (Cost::Load, _) => usage.sum(&lease.load, &used),
             (Cost::Dimension(name), Load::Map(map)) => map.get(name).map(|_| usage.highest(name)),
         };
-        usage.total = actual(&usage, &Cost::Load).or(usage.total);
+        let total = actual(&usage, &Cost::Load);
+        usage.total = total.or(usage.total);
+        let complete = total.map(|total| usage.complete(&lease.load, &used, total));
 
         let (mut corrections, mut of_lane) = (Corrections::default(), LaneCorrections::new());
         let record = changes.edit(lease.resource.key(), &mut resource.record);
@@ -165,7 +169,7 @@ impl State {
             changes.edit(seq.key(), lease).progress.get_or_insert_default().usage = usage.clone();
         }
         self.true_up_lane(entry, seq, report, (&before, &usage), &of_lane)?;
-        Ok((corrections, usage.total))
+        Ok((corrections, complete))
     }
 
     /// Applies a report to the lane of its lease, given the usage before and after it.
@@ -208,7 +212,35 @@ fn aliased(used: &Load, lease: &LeaseRecord, spec: &ResourceSpec) -> Load {
     used.aliased(|name| in_load(name) || spec.counts(name))
 }
 
+impl LeaseRecord {
+    /// The usage according to the running totals; `None` without any.
+    pub(crate) fn reported(&self) -> Option<Load> {
+        let usage = &self.progress.as_ref()?.usage;
+        let total = usage.total?;
+        if usage.dimensions.is_empty() {
+            return Some(Load::Scalar(total));
+        }
+        Some(usage.complete(&self.load, &Load::Map(usage.dimensions.clone().into()), total))
+    }
+}
+
 impl ReportedUsage {
+    /// Completes a recorded report to its [`ReportedUsage::sum`]. The result is a map if the
+    /// dimensions account for all of that.
+    fn complete(&self, load: &Load, used: &Load, total: u64) -> Load {
+        if used.total() == total {
+            return used.clone();
+        }
+        let mut all = self.dimensions.clone();
+        if let Load::Map(map) = used {
+            let omitted = load.dimensions().filter(|(name, _)| !map.contains_key(*name));
+            all.extend(omitted.map(|(name, units)| (name.clone(), self.highest(name).max(units))));
+        }
+        Some(Load::Map(all.into()))
+            .filter(|all| all.total() == total)
+            .unwrap_or(Load::Scalar(total))
+    }
+
     /// Raises the running totals to a report.
     fn record(&mut self, used: &Load) {
         if let Load::Scalar(units) = used {

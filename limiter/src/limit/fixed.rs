@@ -14,7 +14,7 @@ pub(crate) struct Fixed {
     /// whichever period is current.
     pub generation: u64,
     pub used: u64,
-    /// The estimated end of the period. No decision depends on it.
+    /// The estimated end of the period. Only an early rejection depends on it.
     pub ends_at: LogTime,
 }
 

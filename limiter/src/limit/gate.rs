@@ -170,6 +170,16 @@ impl Gate {
         self.meters.is_some()
     }
 
+    /// The usage that binds until a time whatever the pace, with the configured rule for it: that of
+    /// the admitted meter, or the debits that do not end by then.
+    pub(super) fn unpaced_at(&self, at: LogTime) -> Option<(Rule, &Usage)> {
+        if let Some(Meters { admitted, .. }) = &self.meters {
+            return Some((admitted.rule, &admitted.usage));
+        }
+        let mirror = self.mirror.as_ref().filter(|_| self.debit_ends.is_none_or(|ends| at < ends));
+        mirror.map(|mirror| (self.rule, &mirror.usage))
+    }
+
     /// The highest pace that the configuration and the provider's headers allow.
     pub(super) fn ceiling(&self) -> u64 {
         let reported = self.provider_limit.filter(|_| self.settings.adaptive);

@@ -167,11 +167,25 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         let cost = self.cost(load);
         if cost == 0 && level.gates_empty_loads() && load.mentions(&self.spec.cost) {
             1
-        } else if self.gate().is_some_and(Gate::is_metered) {
-            cost
         } else {
-            self.needed_of_counter(cost)
+            self.needed_for(cost)
         }
+    }
+
+    /// The units that must be free for a cost.
+    pub fn needed_for(&self, cost: u64) -> u64 {
+        if self.gate().is_some_and(Gate::is_metered) { cost } else { self.needed_of_counter(cost) }
+    }
+
+    /// Returns false if a rate limit cannot have `needed` units free by the deadline, even at its
+    /// full quota, without blocks, and after a refund of `refundable` units.
+    pub fn may_fit_by(&self, needed: u64, refundable: u128, deadline: LogTime) -> bool {
+        let may_fit = |(rule, usage): (Rule, &Usage)| {
+            usage.may_fit_by(rule, needed.min(rule.capacity()), refundable, deadline)
+        };
+        needed == 0
+            || (may_fit((self.spec.rule, &self.counter.usage))
+                && self.gate().and_then(|gate| gate.unpaced_at(deadline)).is_none_or(may_fit))
     }
 
     fn needed_of_counter(&self, cost: u64) -> u64 {

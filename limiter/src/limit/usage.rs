@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::caps;
 use crate::limit::bucket::{Bucket, BucketRates};
 use crate::limit::fixed::Fixed;
 use crate::limit::window::{Window, WindowRates};
@@ -119,6 +120,26 @@ impl Usage {
                 Fit::ALWAYS
             }
             Self::Concurrency(_) | Self::Fixed(_) => Fit::OnRelease,
+        }
+    }
+
+    /// Returns false if a cost cannot fit by the deadline, even after a refund of `refundable` units.
+    pub(super) fn may_fit_by(
+        &self,
+        rule: Rule,
+        cost: u64,
+        refundable: u128,
+        deadline: LogTime,
+    ) -> bool {
+        match self {
+            Self::Concurrency(_) => true,
+            Self::Fixed(fixed) if fixed.ends_at <= deadline.after_ms(caps::PERIOD_END_ERROR_MS) => {
+                true
+            }
+            Self::Bucket(_) | Self::Window(_) | Self::Fixed(_) => {
+                let kept = u128::from(self.used(rule, deadline)).saturating_sub(refundable);
+                kept + u128::from(cost) <= rule.capacity().into()
+            }
         }
     }
 

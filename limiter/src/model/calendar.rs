@@ -55,6 +55,11 @@ pub struct Calendar {
     pub zone: ZoneName,
 }
 
+impl Calendar {
+    /// The calendar of daily usage. The number of a period is its start in Unix seconds.
+    pub const UTC_DAYS: Self = Self { period: CalendarPeriod::Day, zone: ZoneName::UTC };
+}
+
 /// Reports the current period of a calendar, by the leader's wall clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BeginPeriod {
@@ -62,6 +67,6 @@ pub struct BeginPeriod {
     pub calendar: Calendar,
     /// A number that is higher for every later period.
     pub number: i64,
-    /// The time until the period ends. It affects only estimates.
+    /// The time until the period ends. No grant depends on it.
     pub remaining_ms: u64,
 }

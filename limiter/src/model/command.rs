@@ -13,8 +13,8 @@ use crate::model::calendar::BeginPeriod;
 use crate::model::feedback::Feedback;
 use crate::model::lease_id::LeaseId;
 use crate::model::level::{
-    LEVEL_CALLERS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS,
-    LEVEL_SHARING,
+    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST,
+    LEVEL_KEYS, LEVEL_SHARING,
 };
 use crate::model::load::Load;
 use crate::model::name::{
@@ -96,7 +96,8 @@ impl Command {
     pub fn validate(&self) -> Result<(), OutOfBounds> {
         match self {
             Self::Acquire(acquire) | Self::Call(Call { acquire, .. }) => acquire.validate(),
-            Self::Release(Release { used, feedback, .. }) => {
+            Self::Release(Release { used, feedback, billed, .. }) => {
+                billed.as_ref().map_or(Ok(()), validate_billed)?;
                 validate_report(used.as_ref(), feedback)
             }
             Self::Extend(Extend { ttl_ms, used, feedback, .. }) => {
@@ -245,6 +246,14 @@ fn validate_report(used: Option<&Load>, feedback: &Feedback) -> Result<(), OutOf
     feedback.validate()
 }
 
+fn validate_billed(billed: &Load) -> Result<(), OutOfBounds> {
+    if billed.dimensions().next().is_none() {
+        let max = caps::DIMENSIONS_PER_LOAD_MAX;
+        return Err(OutOfBounds(format!("billed must be a map of 1 to {max} dimensions")));
+    }
+    billed.validate().map_err(|bad| OutOfBounds(format!("billed: {bad}")))
+}
+
 /// The precondition of a change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
@@ -385,14 +394,16 @@ pub struct Release {
     pub used: Option<Load>,
     /// The provider's response.
     pub feedback: Feedback,
+    /// The complete usage in dimensions that do not overlap. It decides only the spend.
+    pub billed: Option<Load>,
 }
-stored!(Release: [lease] used [] { 1: feedback since LEVEL_FEEDBACK });
+stored!(Release: [lease] used [] { 1: feedback since LEVEL_FEEDBACK, 2: billed since LEVEL_BUDGETS });
 
 impl Release {
     /// A release without feedback.
     #[must_use]
     pub fn new(lease: LeaseId, used: Option<Load>) -> Self {
-        Self { lease, used, feedback: Feedback::default() }
+        Self { lease, used, feedback: Feedback::default(), billed: None }
     }
 }
 

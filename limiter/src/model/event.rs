@@ -3,8 +3,9 @@
 use crate::model::block::{BlockEvent, GrantPath};
 use crate::model::feedback::{PaceCause, PauseView, WorkOutcome};
 use crate::model::lease_id::LeaseId;
-use crate::model::name::{LaneName, LimitName, NamePattern, ResourceName};
-use crate::model::outcome::{LeaseState, Refusal};
+use crate::model::load::Load;
+use crate::model::name::{BudgetEntry, LaneName, LimitName, NamePattern, ResourceName};
+use crate::model::outcome::{BudgetFault, LeaseState, Refusal};
 use crate::model::spec::Cost;
 
 /// An effect of an applied entry.
@@ -108,6 +109,8 @@ pub enum EventKind {
         corrections: Option<Box<Corrections>>,
         /// The total usage, if any was reported. Unreported dimensions count as charged.
         used: Option<u64>,
+        /// Further details, if there are any.
+        details: Option<Box<EndDetails>>,
     },
     /// An acquire was refused and left no lease.
     Refused {
@@ -117,6 +120,8 @@ pub enum EventKind {
         priority: u8,
         /// The reason.
         rejection: Rejection,
+        /// The budget at fault, if any.
+        budget: Option<String>,
     },
     /// The resource's spec was changed.
     LimitsChanged {
@@ -200,6 +205,49 @@ pub enum EventKind {
         /// The units in use now.
         used: u64,
     },
+    /// A budget was charged or corrected, or a request was over one.
+    Budget(BudgetEvent),
+}
+
+/// An effect on a budget. These events are for statistics and checks, and are not published.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BudgetEvent {
+    /// The event's resource was charged as a budget, right after the grant of the lease.
+    Charged {
+        /// The lease of the other resource.
+        lease: LeaseId,
+        /// The nonzero units by limit.
+        charged: Vec<(LimitName, u64)>,
+        /// True for a shadow budget that would have rejected the lease, and was debited.
+        is_over: bool,
+    },
+    /// Such a charge was corrected.
+    Corrected {
+        /// The lease of the other resource.
+        lease: LeaseId,
+        /// The refunds and debits.
+        corrections: Box<Corrections>,
+    },
+    /// A budget of the event's resource rejected a request, or would have rejected a grant.
+    Over {
+        /// The budget as it is configured.
+        entry: BudgetEntry,
+        /// True for a shadow budget.
+        is_shadow: bool,
+    },
+}
+
+/// The details of an end that most leases lack.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct EndDetails {
+    /// The reported usage of a released or expired lease, or else its load, if that is a map.
+    pub dimensions: Option<Load>,
+    /// The spend of a released or expired lease with prices.
+    pub spend: Option<u64>,
+    /// True if the provider throttled the lease, so that budgets and daily usage do not count it.
+    pub is_waived: bool,
+    /// The budget that rejected the lease.
+    pub budget: Option<String>,
 }
 
 /// The corrections made at the end of a lease: nonzero units by limit, in name order.
@@ -236,6 +284,12 @@ pub enum Rejection {
     ResourceDeleted,
     /// The resource is paused, and the request does not wait.
     Paused,
+    /// A budget does not exist.
+    BudgetNotFound,
+    /// A budget is not eligible.
+    InvalidBudget,
+    /// The load has no price, or the request gives a budget no valid name.
+    BadRequest,
 }
 
 impl Rejection {
@@ -252,6 +306,17 @@ impl Rejection {
             Refusal::TooManyLeases => Self::TooManyLeases,
             Refusal::ResourceDeleted => Self::ResourceDeleted,
             Refusal::Paused { .. } => Self::Paused,
+            Refusal::Unpriced(_) => Self::BadRequest,
+            Refusal::Budget(refusal) => match refusal.fault {
+                BudgetFault::LimitExceeded(_) => Self::LimitExceeded,
+                BudgetFault::Paused { .. } => Self::Paused,
+                BudgetFault::TooManyInstances => Self::QueueFull,
+                BudgetFault::LoadExceedsCapacity { .. } => Self::LoadExceedsCapacity,
+                BudgetFault::DimensionNeeded { .. } => Self::DimensionNeeded,
+                BudgetFault::NotFound => Self::BudgetNotFound,
+                BudgetFault::Ineligible(_) => Self::InvalidBudget,
+                BudgetFault::BadName => Self::BadRequest,
+            },
             Refusal::ResourceNotFound
             | Refusal::InvalidResource(_)
             | Refusal::VersionConflict { .. }

@@ -41,6 +41,8 @@ ids! {
     LaneId;
     /// A block of fast grants, which has the number of its first permit.
     BlockId;
+    /// A row of daily usage.
+    RowId;
 }
 
 impl ResourceId {

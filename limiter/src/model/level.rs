@@ -10,7 +10,7 @@
 //! | 2 | Detached leases and `claim_ms`; gating a load of 0; one work allowance per entry; an identical put is a no-op; estimates are not stored; retention is bounded in bytes; names of up to 256 characters with `@ / + = ~ [ ]`; released names are retained |
 //! | 3 | API keys; forwarding commands in batches |
 //! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained; lanes, templates, calendar windows and pools; fast grants |
-//! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names; capped blocks, early and refunded write-offs, and recalls after a rejection; lanes that share the limit that binds, and lane settings by prefix; setting usage; instances that return to an enclosing template |
+//! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names; capped blocks, early and refunded write-offs, and recalls after a rejection; lanes that share the limit that binds, and lane settings by prefix; setting usage; instances that return to an enclosing template; budgets, prices, daily usage and early rejection |
 
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,8 @@ pub const LEVEL_ESCAPES: u32 = 5;
 pub const LEVEL_BLOCK_CAP: u32 = 5;
 /// Adds lanes that share the limit that binds, lane settings by prefix, and setting usage.
 pub const LEVEL_FAIRNESS: u32 = 5;
+/// Adds budgets, prices, daily usage and early rejection.
+pub const LEVEL_BUDGETS: u32 = 5;
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u32 = LEVEL_PACE;
 

@@ -1,5 +1,6 @@
 //! The load of an acquire.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,6 +12,19 @@ use crate::model::name::LimitName;
 use crate::model::numbers::Bounds;
 use crate::model::spec::Cost;
 use crate::model::stored::{Anchor, next};
+
+/// The dimensions that have two spellings.
+const ALIASES: [(&str, &str); 2] = [("input", "input_tokens"), ("output", "output_tokens")];
+
+/// Looks a dimension up by its name, or else by its other spelling.
+pub(crate) fn find_dimension<K: Borrow<str>>(map: &BTreeMap<K, u64>, name: &str) -> Option<u64> {
+    // In so small a map, comparing for equality is quicker than searching.
+    let find = |name: &str| map.iter().find(|(key, _)| (*key).borrow() == name).map(|(_, n)| *n);
+    find(name).or_else(|| {
+        let (short, long) = ALIASES.into_iter().find(|pair| name == pair.0 || name == pair.1)?;
+        find(if name == short { long } else { short })
+    })
+}
 
 /// The weight of a request: one number, or one per dimension.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +84,7 @@ impl Load {
     pub(crate) fn aliased(&self, is_known: impl Fn(&str) -> bool) -> Self {
         let mut load = self.clone();
         let Self::Map(map) = &mut load else { return load };
-        for (short, long) in [("input", "input_tokens"), ("output", "output_tokens")] {
+        for (short, long) in ALIASES {
             let find = |name: &str| map.keys().find(|key| key.as_str() == name).cloned();
             if let (Some(from), None) = (find(short), find(long))
                 && is_known(long)
@@ -86,12 +100,17 @@ impl Load {
     }
 
     /// The entries of a map; none for a scalar.
-    pub(crate) fn dimensions(&self) -> impl Iterator<Item = (&LimitName, u64)> {
+    pub fn dimensions(&self) -> impl Iterator<Item = (&LimitName, u64)> {
         let map = match self {
             Self::Map(map) => Some(map.iter()),
             Self::Scalar(_) => None,
         };
         map.into_iter().flatten().map(|(name, units)| (name, *units))
+    }
+
+    /// The units of a dimension in either spelling, if the load has it.
+    pub(crate) fn dimension(&self, name: &str) -> Option<u64> {
+        if let Self::Map(map) = self { find_dimension(map, name) } else { None }
     }
 
     /// Returns false if the load omits the dimension that `cost` counts.

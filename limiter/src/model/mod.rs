@@ -2,8 +2,10 @@
 
 pub(crate) mod api_key;
 pub(crate) mod block;
+pub(crate) mod budget;
 pub(crate) mod calendar;
 pub(crate) mod command;
+pub(crate) mod daily;
 pub(crate) mod event;
 pub(crate) mod feedback;
 pub(crate) mod ids;
@@ -15,6 +17,7 @@ pub(crate) mod name;
 pub(crate) mod numbers;
 pub(crate) mod outcome;
 pub(crate) mod patch;
+pub(crate) mod price;
 pub(crate) mod spec;
 pub(crate) mod stored;
 pub(crate) mod stored_queue;

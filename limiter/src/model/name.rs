@@ -137,6 +137,29 @@ name! {
     ZoneName, check_zone_name, read: check_zone_name
 }
 
+name! {
+    /// An entry of `budgets`: a resource name, or a prefix followed by `{lane}` or `{metadata.KEY}`.
+    BudgetEntry, check_budget_entry, read: check_budget_entry
+}
+name! {
+    /// The subject of a price: a dimension other than `spend`, `one` or `load`.
+    PriceKey, check_price_key, read: check_price_key
+}
+name! {
+    /// The resource or the lane of a row of daily usage, or the start of such a name.
+    RowName, check_row_name, read: check_row_name
+}
+
+impl RowName {
+    /// The resource and the lane of usage that has no row of its own. It sorts before all names.
+    pub const OTHER: Self = Self(arcstr::literal!("(other)"));
+    pub(crate) const EMPTY: Self = Self(ArcStr::new());
+
+    pub(crate) fn pair(resource: &ResourceName, lane: &LaneName) -> (Self, Self) {
+        (Self(resource.0.clone()), Self(lane.0.clone()))
+    }
+}
+
 impl LaneName {
     /// The name of the lane of requests that name none.
     pub const DEFAULT: Self = Self(arcstr::literal!("default"));
@@ -169,6 +192,10 @@ impl LaneKey {
     pub fn lane(&self) -> Option<LaneName> {
         self.prefix().is_none().then(|| LaneName(self.0.clone()))
     }
+}
+
+impl LimitName {
+    pub(crate) const SPEND: Self = Self(arcstr::literal!("spend"));
 }
 
 impl ZoneName {
@@ -256,6 +283,34 @@ fn check_lane_name(text: &str) -> Result<(), BadName> {
 
 fn check_lane_key(text: &str) -> Result<(), BadName> {
     if text == "*" { Ok(()) } else { check_lane_name(text.strip_suffix('*').unwrap_or(text)) }
+}
+
+fn check_budget_entry(text: &str) -> Result<(), BadName> {
+    const WHY: &str = "must be a resource name, or the start of one followed by one {lane} or \
+        {metadata.KEY}, such as tenant:{lane}";
+    let is_key = |key: &str| {
+        !key.is_empty() && !key.chars().any(|c| c.is_control() || matches!(c, '{' | '}'))
+    };
+    let is_valid = match text.strip_suffix('}').and_then(|text| text.split_once('{')) {
+        None => check_resource_name(text).is_ok(),
+        Some((prefix, field)) => {
+            (1..caps::RESOURCE_NAME_LEN_MAX).contains(&prefix.len())
+                && is_encoded(prefix)
+                && (field == "lane" || field.strip_prefix("metadata.").is_some_and(is_key))
+        }
+    };
+    check("a budget", WHY, is_valid && text.len() <= caps::BUDGET_ENTRY_LEN_MAX)
+}
+
+fn check_price_key(text: &str) -> Result<(), BadName> {
+    const WHY: &str = "must be one, load, or a dimension other than spend: 1 to 32 characters of \
+        a-z 0-9 _ that start with a letter";
+    let is_dimension = text != "spend" && check_limit_name(text).is_ok();
+    check("the key of a price", WHY, is_dimension || matches!(text, "one" | "load"))
+}
+
+fn check_row_name(text: &str) -> Result<(), BadName> {
+    check("a name", "must be at most 256 characters", text.len() <= caps::RESOURCE_NAME_LEN_MAX)
 }
 
 fn check_zone_name(text: &str) -> Result<(), BadName> {

@@ -47,6 +47,8 @@ impl Bounds {
     pub const WEIGHT: Self = Self { min: 1, max: caps::LANE_WEIGHT_MAX };
     /// Bounds of the number of resources in a pool.
     pub const POOL: Self = Self { min: 2, max: caps::POOL_RESOURCES_MAX as u64 };
+    /// Bounds of `usage_days`.
+    pub const USAGE_DAYS: Self = Self { min: 0, max: caps::USAGE_DAYS_MAX };
 
     /// Checks the value of a field.
     pub(crate) fn check(self, field: impl fmt::Display, number: u64) -> Result<(), OutOfBounds> {

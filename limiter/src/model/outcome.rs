@@ -2,18 +2,22 @@
 
 use std::sync::Arc;
 
+use serde::de::SeqAccess;
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::model::api_key::ApiKey;
+use crate::model::budget::{Ineligible, Unpriced};
 use crate::model::feedback::{PaceCause, PauseCause, PauseView};
 use crate::model::lease_id::LeaseId;
-use crate::model::level::{LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::level::{
+    LEVEL_BUDGETS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING,
+};
 use crate::model::load::Load;
 use crate::model::name::{LaneName, LimitName, NamePattern, Placement, ResourceName};
 use crate::model::numbers::{Metadata, OutOfBounds};
 use crate::model::spec::{Cost, InvalidResource, ResourceSpec};
-use crate::model::stored::stored;
+use crate::model::stored::{Anchor, stored, unit_variant};
 use crate::model::time::LogTime;
 
 /// The result of a command, identical on every replica. A refusal changes nothing, except for
@@ -216,6 +220,71 @@ pub enum Refusal {
         /// The estimated time until one is.
         retry_after_ms: u64,
     },
+    /// A budget of the resource rejects the request.
+    #[error("budget {}: {}", .0.budget, .0.fault.refusal())]
+    Budget(Box<BudgetRefusal>),
+    /// The resource has prices, and they do not cover the load.
+    #[error("load: {0}")]
+    Unpriced(Unpriced),
+}
+
+impl Refusal {
+    /// The name of the budget at fault, if any.
+    #[must_use]
+    pub fn budget(&self) -> Option<&str> {
+        if let Self::Budget(refusal) = self { Some(&refusal.budget) } else { None }
+    }
+}
+
+/// A rejection by a budget.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BudgetRefusal {
+    /// The name of the budget, or its entry if that expands to no valid name.
+    pub budget: String,
+    /// The reason.
+    pub fault: BudgetFault,
+}
+
+/// The reason why a budget rejects a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "most variants are those of Refusal")]
+pub enum BudgetFault {
+    LimitExceeded(Blocked),
+    Paused { retry_after_ms: u64 },
+    TooManyInstances,
+    LoadExceedsCapacity { limit: LimitName, cost: u64, capacity: u64 },
+    DimensionNeeded { limit: LimitName, dimension: LimitName },
+    NotFound,
+    Ineligible(Ineligible),
+    BadName,
+}
+
+impl BudgetFault {
+    /// The refusal of a resource that has the same response.
+    #[must_use]
+    pub fn refusal(&self) -> Refusal {
+        match self.clone() {
+            Self::LimitExceeded(blocked) => Refusal::LimitExceeded(blocked),
+            Self::Paused { retry_after_ms } => Refusal::Paused { retry_after_ms },
+            Self::TooManyInstances => Refusal::TooManyInstances,
+            Self::LoadExceedsCapacity { limit, cost, capacity } => {
+                Refusal::LoadExceedsCapacity { limit, cost, capacity }
+            }
+            Self::DimensionNeeded { limit, dimension } => {
+                Refusal::DimensionNeeded { limit, dimension }
+            }
+            Self::NotFound => Refusal::ResourceNotFound,
+            Self::Ineligible(why) => Refusal::InvalidResource(InvalidResource::new(
+                "budgets",
+                format!("cannot include this resource: {why}"),
+            )),
+            Self::BadName => Refusal::Malformed(format!(
+                "the lane or metadata value must not be empty, and must give a resource name of at \
+                 most {} characters",
+                caps::RESOURCE_NAME_LEN_MAX
+            )),
+        }
+    }
 }
 
 impl From<OutOfBounds> for Refusal {
@@ -225,7 +294,7 @@ impl From<OutOfBounds> for Refusal {
 }
 
 /// The reasons why a request cannot be granted.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Blocked {
     /// The exhausted limits in name order, or a single `None` if only the queue or a pause blocks.
     pub violated: Vec<Option<LimitName>>,
@@ -267,6 +336,12 @@ pub enum LeaseState {
     Rejected,
     /// Granted, but never received by its client.
     Lapsed,
+}
+
+impl<'de> Anchor<'de> for LeaseState {
+    fn finish<A: SeqAccess<'de>>(tag: u64, _: &mut A) -> Result<Self, A::Error> {
+        unit_variant(tag)
+    }
 }
 
 impl LeaseState {
@@ -426,12 +501,28 @@ pub struct Grant {
     pub late_after_ms: Option<u64>,
     /// False below level 4, where older peers could not decode an age.
     pub has_age: bool,
+    /// The spend and the charges to budgets, if any.
+    pub bill: Option<Box<BillView>>,
 }
 stored!(Grant: [] fencing_token [charged, deadline, expires_in_ms, waited_ms, log_index] {
     1: granted_ago_ms since LEVEL_FEEDBACK,
     2: late_after_ms since LEVEL_FEEDBACK,
     3: has_age since LEVEL_FEEDBACK,
+    4: bill since LEVEL_BUDGETS,
 });
+
+/// The spend of a held lease, and its charges to budgets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BillView {
+    /// The spend so far; `None` without prices.
+    pub spend: Option<u64>,
+    /// The nonzero charges of the grant, by budget and limit.
+    pub budgets: Vec<(ResourceName, Vec<(LimitName, u64)>)>,
+    /// The shadow budgets that would have rejected the grant.
+    pub over_budget: Vec<String>,
+    /// The reason why the last report left the spend unchanged, if it did.
+    pub unpriced: Option<Unpriced>,
+}
 
 impl Grant {
     /// Accounts for time that has passed since this view was taken.
@@ -463,7 +554,7 @@ pub struct End {
 }
 
 /// The result of a release.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Released {
     /// The lease.
     pub id: LeaseId,
@@ -473,7 +564,15 @@ pub struct Released {
     pub refunded: Vec<(LimitName, u64)>,
     /// The nonzero debits, in name order.
     pub debited: Vec<(LimitName, u64)>,
+    /// The final spend; `None` without prices.
+    pub spend: Option<u64>,
+    /// The reason why the report left the spend unchanged, if it did.
+    pub unpriced: Option<Unpriced>,
 }
+stored!(Released: [id] state [refunded, debited] {
+    1: spend since LEVEL_BUDGETS,
+    2: unpriced since LEVEL_BUDGETS,
+});
 
 /// The usage of one limit.
 #[derive(Debug, Clone, PartialEq, Eq)]

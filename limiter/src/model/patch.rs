@@ -8,8 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::model::calendar::CalendarPeriod;
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::{LaneAmounts, LaneSpec};
-use crate::model::level::{LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE, LEVEL_SHARING};
-use crate::model::name::{LaneKey, LimitName, ZoneName};
+use crate::model::level::{
+    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE, LEVEL_SHARING,
+};
+use crate::model::name::{BudgetEntry, LaneKey, LimitName, PriceKey, ZoneName};
 use crate::model::spec::{
     Algorithm, Cost, Grants, InvalidResource, Kind, LeaseSpec, LimitDraft, QueueSpec, ResourceSpec,
     TrueUp,
@@ -154,11 +156,26 @@ pub struct ResourcePatch {
     pub lanes: Patch<BTreeMap<LaneKey, Option<LanePatch>>>,
     /// The way in which leases are granted.
     pub grants: Patch<Grants>,
+    /// The whole list of budgets.
+    pub budgets: Patch<Vec<BudgetEntry>>,
+    /// The whole list of shadow budgets.
+    pub shadow_budgets: Patch<Vec<BudgetEntry>>,
+    /// Prices to change or add; `None` removes one.
+    pub prices: Patch<BTreeMap<PriceKey, Option<u64>>>,
+    /// The days for which daily usage is kept.
+    pub usage_days: Patch<u64>,
+    /// `queue.fail_fast`, which a reset of `queue` also resets.
+    pub fail_fast: Patch<bool>,
 }
 stored!(ResourcePatch: [] limits [queue, lease] {
     1: feedback since LEVEL_FEEDBACK,
     2: lanes since LEVEL_SHARING,
     3: grants since LEVEL_FAST,
+    4: budgets since LEVEL_BUDGETS,
+    5: shadow_budgets since LEVEL_BUDGETS,
+    6: prices since LEVEL_BUDGETS,
+    7: usage_days since LEVEL_BUDGETS,
+    8: fail_fast since LEVEL_BUDGETS,
 });
 
 impl ResourcePatch {
@@ -246,7 +263,7 @@ impl ResourceSpec {
 
         match &patch.queue {
             Patch::Keep => {}
-            Patch::Reset => next.queue = QueueSpec::default(),
+            Patch::Reset => (next.queue, next.fail_fast) = Default::default(),
             Patch::Set(change) => {
                 let default = QueueSpec::default();
                 change
@@ -288,6 +305,13 @@ impl ResourceSpec {
             .lanes
             .merge(&mut next.lanes, |lanes, key, lane| lane.apply(lanes.entry(key).or_default()));
         patch.grants.apply_or_default(&mut next.grants, Grants::Committed);
+        patch.budgets.apply_or_default(&mut next.budgets, Vec::new());
+        patch.shadow_budgets.apply_or_default(&mut next.shadow_budgets, Vec::new());
+        let mut prices = (*self.prices).clone();
+        patch.prices.merge(&mut prices, |prices, key, price| _ = prices.insert(key, *price));
+        next.prices = prices.into();
+        patch.usage_days.apply_or_default(&mut next.usage_days, 0);
+        patch.fail_fast.apply_or_default(&mut next.fail_fast, false);
         next.validate()?;
         Ok(next)
     }

@@ -12,14 +12,17 @@ use crate::caps;
 use crate::model::calendar::{Calendar, CalendarPeriod};
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::{self, LaneSpec};
-use crate::model::level::{LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::level::{
+    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING,
+};
 use crate::model::load::Load;
-use crate::model::name::{LaneKey, LaneName, LimitName, NamePattern, ZoneName};
+use crate::model::name::{BudgetEntry, LaneKey, LaneName, LimitName, NamePattern, ZoneName};
 use crate::model::numbers::Bounds;
+use crate::model::price::{Prices, SPEND};
 use crate::model::stored::{Anchor, Extensible, stored, unit_variant};
 
-/// The complete, valid configuration of a resource.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The complete, valid configuration of a resource. The default lacks only its limits.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResourceSpec {
     /// 1 to 16 limits. An acquire is charged to all of them, or to none.
     pub limits: BTreeMap<LimitName, LimitSpec>,
@@ -33,11 +36,26 @@ pub struct ResourceSpec {
     pub lanes: BTreeMap<LaneKey, LaneSpec>,
     /// The way in which leases are granted.
     pub grants: Grants,
+    /// The resources that each grant is charged to as well.
+    pub budgets: Vec<BudgetEntry>,
+    /// Further budgets, which never reject a request.
+    pub shadow_budgets: Vec<BudgetEntry>,
+    /// The prices from which the spend of a lease follows.
+    pub prices: Prices,
+    /// The days for which daily usage is kept, 0 to 400.
+    pub usage_days: u64,
+    /// `queue.fail_fast`: a request whose wait cannot succeed is rejected on arrival.
+    pub fail_fast: bool,
 }
 stored!(ResourceSpec: [] limits [queue, lease] {
     1: feedback since LEVEL_FEEDBACK,
     2: lanes since LEVEL_SHARING,
     3: grants since LEVEL_FAST,
+    4: budgets since LEVEL_BUDGETS,
+    5: shadow_budgets since LEVEL_BUDGETS,
+    6: prices since LEVEL_BUDGETS,
+    7: usage_days since LEVEL_BUDGETS,
+    8: fail_fast since LEVEL_BUDGETS,
 });
 
 /// The way in which a resource grants leases.
@@ -459,8 +477,7 @@ impl ResourceSpec {
             .into_iter()
             .map(|(name, draft)| draft.finish(&name).map(|spec| (name, spec)))
             .collect::<Result<_, _>>()?;
-        let (feedback, lanes, grants) = Default::default();
-        let spec = Self { limits, queue, lease, feedback, lanes, grants };
+        let spec = Self { limits, queue, lease, ..Self::default() };
         spec.validate()?;
         Ok(spec)
     }
@@ -492,6 +509,46 @@ impl ResourceSpec {
         spec.validate().map(|()| spec)
     }
 
+    /// The budgets and then the shadow budgets, each with true if it is one of the latter.
+    pub fn budget_entries(&self) -> impl Iterator<Item = (&BudgetEntry, bool)> {
+        let shadows = self.shadow_budgets.iter().map(|entry| (entry, true));
+        self.budgets.iter().map(|entry| (entry, false)).chain(shadows)
+    }
+
+    /// Returns true if grants have budgets or prices.
+    #[must_use]
+    pub fn is_billed(&self) -> bool {
+        !self.budgets.is_empty() || !self.shadow_budgets.is_empty() || !self.prices.is_empty()
+    }
+
+    /// The way in which leases are really granted. A block reserves nothing of a budget.
+    #[must_use]
+    pub fn effective_grants(&self) -> Grants {
+        if self.is_billed() { Grants::Committed } else { self.grants }
+    }
+
+    fn validate_billing(&self) -> Result<(), InvalidResource> {
+        let invalid = |field: &str, allowed: String| Err(InvalidResource::new(field, allowed));
+        if self.budget_entries().count() > caps::BUDGETS_MAX {
+            let max = caps::BUDGETS_MAX;
+            return invalid(
+                "budgets",
+                format!("and shadow_budgets may have {max} entries together"),
+            );
+        }
+        if self.prices.len() > caps::PRICES_MAX {
+            return invalid("prices", format!("must have at most {} entries", caps::PRICES_MAX));
+        }
+        if let Some((key, _)) = self.prices.iter().find(|(_, n)| !Bounds::LOAD.contains(**n)) {
+            return invalid(&format!("prices.{key}"), must_be(Bounds::LOAD));
+        }
+        if !self.prices.is_empty() && self.counts(SPEND) {
+            let allowed = "cannot be combined with a limit on spend: put that limit in a budget";
+            return invalid("prices", allowed.to_owned());
+        }
+        Ok(())
+    }
+
     /// Checks that a block can reserve everything that a grant needs.
     fn validate_fast(&self) -> Result<(), InvalidResource> {
         let mut limits = self.limits.iter();
@@ -513,9 +570,10 @@ impl ResourceSpec {
         lane::settings(&self.lanes, name)
     }
 
-    /// The calendars of the fixed windows.
+    /// The calendars of the fixed windows and of daily usage.
     pub(crate) fn calendars(&self) -> impl Iterator<Item = Calendar> {
-        self.limits.values().filter_map(LimitSpec::calendar)
+        let days = (self.usage_days > 0).then_some(Calendar::UTC_DAYS);
+        self.limits.values().filter_map(LimitSpec::calendar).chain(days)
     }
 
     /// The feature level needed to decode this spec.
@@ -572,6 +630,7 @@ impl ResourceSpec {
             ("lease.max_ttl_ms", self.lease.max_ttl_ms, Bounds::DURATION_MS),
             ("feedback.max_pause_ms", self.feedback.max_pause_ms, Bounds::WAIT_MS),
             ("feedback.headroom_percent", self.feedback.headroom_percent, Bounds::HEADROOM_PERCENT),
+            ("usage_days", self.usage_days, Bounds::USAGE_DAYS),
         ] {
             if !bounds.contains(number) {
                 return Err(InvalidResource::new(field, must_be(bounds)));
@@ -585,6 +644,7 @@ impl ResourceSpec {
             ));
         }
 
+        self.validate_billing()?;
         if self.grants == Grants::Fast {
             self.validate_fast()?;
         }

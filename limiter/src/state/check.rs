@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::caps;
+use crate::collections::sums::Sums;
 use crate::limit::Usage;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::outcome::LeaseState;
@@ -44,12 +45,15 @@ impl State {
             self.check_work_conserving(id, resource)?;
             self.check_lanes(id, resource)?;
             self.check_deferred_and_dimensions(resource)?;
+            self.check_held_costs(resource)?;
         }
         self.check_leases()?;
         self.check_retained()?;
         self.check_names()?;
         self.check_templates()?;
         self.check_blocks()?;
+        self.check_bills()?;
+        self.check_daily_usage()?;
         self.check_calendars_counted()?;
         self.check_claims()
     }
@@ -284,6 +288,23 @@ impl State {
         }
 
         Ok(())
+    }
+
+    /// Only leases that can still report have charges to budgets, and those are indexed.
+    fn check_bills(&self) -> Result<(), Broken> {
+        let mut charged = Sums::default();
+        for (seq, lease) in self.records.leases.iter() {
+            let Some(bill) = &lease.bill else { continue };
+            let is_expired =
+                matches!(&lease.stage, LeaseStage::Ended(end) if end.state == LeaseState::Expired);
+            ensure(lease.is_held() || is_expired || bill.budgets.is_empty(), || {
+                format!("lease {seq} cannot report, but has charges to budgets")
+            })?;
+            bill.list(&mut charged);
+        }
+        ensure(charged == self.indexes.charged, || {
+            "the index of charged budgets is wrong".to_owned()
+        })
     }
 
     /// The retained bytes add up, and only live leases have a client.

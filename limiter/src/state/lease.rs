@@ -22,6 +22,7 @@ use crate::model::spec::ResourceSpec;
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::admission::Request;
+use crate::state::bill::Bill;
 use crate::state::lanes::standing::{Measure, UsageRatio};
 use crate::state::stored::lease::{StoredEnd, StoredLease};
 
@@ -49,6 +50,8 @@ pub struct LeaseRecord {
     pub(crate) share: Option<Box<Share>>,
     /// True if it was granted from a block.
     pub(crate) is_fast: bool,
+    /// `None` unless the lease has to do with budgets, prices or daily usage.
+    pub(crate) bill: Option<Box<Bill>>,
 }
 
 /// The lane and the pool of a lease.
@@ -262,6 +265,10 @@ impl LeaseRecord {
         }
     }
 
+    pub(crate) fn spend(&self) -> Option<u64> {
+        self.bill.as_ref()?.spend
+    }
+
     pub(crate) fn recharges(&self) -> u64 {
         self.progress.as_ref().map_or(0, |progress| progress.recharges)
     }
@@ -289,7 +296,8 @@ impl LeaseRecord {
     pub(crate) fn retained_bytes(&self) -> u64 {
         let text = self.resource_name.as_str().len() + self.request.as_str().len();
         let text = text + self.named_lane().map_or(0, |lane| lane.as_str().len());
-        caps::REMEMBERED_LEASE_BYTES + text as u64 + self.metadata_bytes()
+        let bill = if self.bill.is_some() { caps::REMEMBERED_BILL_BYTES } else { 0 };
+        caps::REMEMBERED_LEASE_BYTES + bill + text as u64 + self.metadata_bytes()
     }
 
     pub(crate) fn metadata_bytes(&self) -> u64 {

@@ -6,6 +6,7 @@
 //! | `resource`, `lease` | The two main records |
 //! | `admission` | The terms of a request, whether it fits, and whose turn it is |
 //! | `lanes`, `templates`, `calendar` | Sharing a limit |
+//! | `bill`, `daily` | The spend and the budgets of a lease; usage by day |
 //! | `feedback` | Pauses and the adaptive pace |
 //! | `blocks` | Capacity reserved for fast grants |
 //! | `names` | The catalog of resource names |
@@ -15,9 +16,11 @@
 //! | `check` | The invariants, as checks that tests run after every step |
 
 pub(crate) mod admission;
+pub(crate) mod bill;
 pub(crate) mod blocks;
 pub(crate) mod calendar;
 pub(crate) mod check;
+pub(crate) mod daily;
 pub(crate) mod feedback;
 pub(crate) mod lanes;
 pub(crate) mod lease;

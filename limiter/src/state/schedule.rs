@@ -23,6 +23,7 @@ impl State {
             .map(|(at, _)| *at)
             .into_iter()
             .chain(eviction)
+            .chain(self.next_usage_work())
             .chain(self.next_block_timer())
             .min()
     }

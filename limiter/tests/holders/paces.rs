@@ -30,7 +30,12 @@ impl World {
         let grant = self.grants.iter_mut().rfind(|grant| grant.lease == view.id).unwrap();
         grant.until = self.now;
         let before = self.pace(nth);
-        self.commit(vec![Command::Release(Release { lease: view.id, used: None, feedback })]);
+        self.commit(vec![Command::Release(Release {
+            billed: None,
+            lease: view.id,
+            used: None,
+            feedback,
+        })]);
         if self.pace(nth) >= before {
             return;
         }

@@ -22,13 +22,15 @@
 //! period PERIOD NUMBER left=T [zone=ZONE]: the leader reports the period of a calendar
 //! ```
 //! `SETTINGS` is `weight.3/max.tpm.10/reserve.tpm.5/max_waiting.2`. A calendar window is
-//! `fixed/10/period.day/zone.CET`. `fast.rs` has the words for fast grants.
+//! `fixed/10/period.day/zone.CET`. `fast.rs` has the words for fast grants, and `billing.rs` those
+//! for budgets.
 //!
 //! `RULE` is `window/10/60s`, `bucket/10/60s`, `concurrency/2` or `rate/10/60s`, and then fields:
 //! `/burst.5`, `/cost.input`, `/true_up.none`, `/overdraft.true`. `CHANGE` is fields: `quota.20/burst.null`. A lease
 //! is named by the key of its request.
 
 pub mod api_key;
+pub mod billing;
 pub mod fast;
 pub mod print;
 pub mod sharing;
@@ -244,7 +246,7 @@ pub fn put(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PutResource> 
     let (mut limits, mut rest) = (BTreeMap::new(), ResourcePatch::default());
     rest.grants = take(args, "grants").map_or(Ok(Patch::Keep), |text| set(text, fast::grants))?;
     for arg in args.rest_key() {
-        if !sharing::add_lane(arg, &mut rest)? {
+        if !sharing::add_lane(arg, &mut rest)? && !billing::add_setting(arg, &mut rest)? {
             limits.insert(limit_name(arg)?, limit_draft(&arg.value)?);
         }
     }
@@ -327,7 +329,7 @@ pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResour
             "feedback" => patch.feedback = Patch::Reset,
             "queue" => patch.queue = Patch::Reset,
             "lease" => patch.lease = Patch::Reset,
-            _ if sharing::add_lane(arg, &mut patch)? => {}
+            _ if sharing::add_lane(arg, &mut patch)? || billing::add_setting(arg, &mut patch)? => {}
             _ if value == "null" => _ = patch.limits.insert(limit_name(arg)?, None),
             _ => _ = patch.limits.insert(limit_name(arg)?, Some(limit_patch(value)?)),
         }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use ratequeue_limiter::{
-    BlockEvent, Blocked, ClaimView, Cost, Event, EventKind, FeedbackSpec, GrantPath, Grants,
-    LaneAmounts, LaneLimits, LeaseId, LeaseView, LimitName, Load, Outcome, PaceCause, PauseView,
-    Phase, Placement, Refusal, Reply, ResourceUsage, ResourceView, Rule, TrueUp, Units, caps,
+    BillView, BlockEvent, Blocked, BudgetEvent, ClaimView, Cost, Event, EventKind, FeedbackSpec,
+    GrantPath, Grants, LaneAmounts, LaneLimits, LeaseId, LeaseView, LimitName, Load, Outcome,
+    PaceCause, PauseView, Phase, Placement, Refusal, Reply, ResourceUsage, ResourceView, Rule,
+    TrueUp, Units, caps,
 };
 
 /// More events than this are counted rather than listed.
@@ -108,6 +109,9 @@ pub fn refusal(refusal: &Refusal) -> String {
         Refusal::Paused { retry_after_ms } => {
             format!("paused, retry after {}", ms(*retry_after_ms))
         }
+        Refusal::Budget(by) => {
+            format!("budget {}, {}", by.budget, self::refusal(&by.fault.refusal()))
+        }
         Refusal::KeyNotFound => "key-not-found".to_owned(),
         Refusal::KeysExist => "keys-exist".to_owned(),
         Refusal::TooManyKeys => "too-many-keys".to_owned(),
@@ -129,6 +133,7 @@ pub fn refusal(refusal: &Refusal) -> String {
         | Refusal::NoLaneSpace { .. }
         | Refusal::ClaimConflict(_)
         | Refusal::TemplateConflict(_)
+        | Refusal::Unpriced(_)
         | Refusal::TemplateInUse
         | Refusal::TooManyTemplates
         | Refusal::TooManyInstances
@@ -140,6 +145,13 @@ pub fn refusal(refusal: &Refusal) -> String {
             format!("name-past: was in {}, number {}", places.join(", "), past.number)
         }
     }
+}
+
+fn bill(BillView { spend, budgets, over_budget, unpriced }: &BillView) -> String {
+    let charges = budgets.iter().map(|(name, charged)| format!(", {name} {}", amounts(charged)));
+    let over = over_budget.iter().map(|name| format!(", over {name}"));
+    let budgets: String = charges.chain(over).collect();
+    prefixed(", spend ", *spend) + &budgets + &prefixed(", warning: ", unpriced.as_ref())
 }
 
 /// A lease without its name.
@@ -158,14 +170,15 @@ pub fn lease(view: &LeaseView) -> String {
             time(place.waits_until.0)
         ),
         Phase::Held(grant) => format!(
-            "held, token {}, charged {}, waited {}, until {} (in {}), granted @{}{}",
+            "held, token {}, charged {}, waited {}, until {} (in {}), granted @{}{}{}",
             grant.fencing_token,
             amounts(&grant.charged),
             ms(grant.waited_ms),
             time(grant.deadline.0),
             ms(grant.expires_in_ms),
             grant.log_index,
-            if view.is_fast { ", fast" } else { "" }
+            if view.is_fast { ", fast" } else { "" },
+            grant.bill.as_deref().map(bill).unwrap_or_default()
         ),
         Phase::Ended(end) => {
             let token = end.fencing_token.map_or(String::new(), |token| format!(", token {token}"));
@@ -344,7 +357,10 @@ pub fn outcome(outcome: &Outcome) -> String {
         Ok(Reply::Acquired(view)) => lease(view),
         Ok(Reply::Extended(view)) => format!("extended, {}", lease(view)),
         Ok(Reply::Released(released)) => {
-            released.state.as_str().to_owned() + &corrected(&released.refunded, &released.debited)
+            released.state.as_str().to_owned()
+                + &corrected(&released.refunded, &released.debited)
+                + &prefixed(", spend ", released.spend)
+                + &prefixed(", warning: ", released.unpriced.as_ref())
         }
         Ok(Reply::Noted) => "noted".to_owned(),
         Ok(Reply::Claimed { claim: made, fresh }) => {
@@ -393,12 +409,21 @@ impl Labels {
                     self.of(*lease)
                 )
             }
-            EventKind::Ended { lease, load, state: end, corrections, .. } => {
+            EventKind::Ended { lease, load, state: end, corrections, details, .. } => {
+                let details = details.clone().unwrap_or_default();
+                let details =
+                    prefixed(", spend ", details.spend) + &prefixed(" by ", details.budget);
                 let corrected = corrections.as_deref().map(|c| corrected(&c.refunded, &c.debited));
                 let corrected = corrected.unwrap_or_default();
-                format!("{name}: {} {}, load {load}{corrected}", self.of(*lease), end.as_str())
+                format!(
+                    "{name}: {} {}, load {load}{corrected}{details}",
+                    self.of(*lease),
+                    end.as_str()
+                )
             }
-            EventKind::Refused { load, .. } => format!("{name}: refused, load {load}"),
+            EventKind::Refused { load, budget, .. } => {
+                format!("{name}: refused, load {load}{}", prefixed(" by ", budget.as_ref()))
+            }
             EventKind::LimitsChanged { version } => {
                 format!("{name}: limits changed, version {version}")
             }
@@ -437,6 +462,22 @@ impl Labels {
                 format!("{name}: usage of {limit} set to {used}")
             }
             EventKind::Block(event) => format!("{name}: {}", self.block_event(event)),
+            EventKind::Budget(event) => format!("{name}: {}", self.budget_event(event)),
+        }
+    }
+
+    fn budget_event(&self, event: &BudgetEvent) -> String {
+        match event {
+            BudgetEvent::Charged { lease, charged, is_over } => {
+                let verb = if *is_over { "debited" } else { "charged" };
+                format!("{} {verb} {}", self.of(*lease), amounts(charged))
+            }
+            BudgetEvent::Corrected { lease, corrections: made } => {
+                format!("{} corrected{}", self.of(*lease), corrected(&made.refunded, &made.debited))
+            }
+            BudgetEvent::Over { entry, is_shadow } => {
+                format!("over the {}budget {entry}", if *is_shadow { "shadow " } else { "" })
+            }
         }
     }
 
@@ -494,6 +535,8 @@ impl Labels {
                 EventKind::Paced { .. } => "paced",
                 EventKind::Withdrawn { .. } => "withdrawn",
                 EventKind::Block(_) => "block changed",
+                EventKind::Budget(BudgetEvent::Over { .. }) => "over a budget",
+                EventKind::Budget(_) => "changed as a budget",
             };
             let name = event.pattern.as_ref().map_or(event.resource.as_str(), |all| all.as_str());
             *counts.entry(format!("{name}: {kind}")).or_default() += 1;

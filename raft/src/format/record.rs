@@ -19,6 +19,7 @@ pub(crate) fn stored_key(key: RecordKey) -> (u8, u64) {
         RecordKey::TemplateChange(id) => (keys::KIND_TEMPLATE_CHANGE, id),
         RecordKey::Calendars => (keys::KIND_CALENDARS, 0),
         RecordKey::Block(id) => (keys::KIND_BLOCK, id),
+        RecordKey::Usage(id) => (keys::KIND_USAGE, id),
     }
 }
 
@@ -37,6 +38,7 @@ pub(crate) fn encode(record: &Record) -> Result<Vec<u8>, CodecError> {
         Record::TemplateChange(change) => codec::encode(schema::TEMPLATE_CHANGE, change),
         Record::Calendars(calendars) => codec::encode(schema::CALENDARS, calendars),
         Record::Block(block) => codec::encode(schema::BLOCK, block),
+        Record::Usage(row) => codec::encode(schema::USAGE, row),
     }
 }
 
@@ -69,6 +71,8 @@ fn decode(kind: u8, id: u64, value: &[u8]) -> Result<(RecordKey, Record), SlotEr
             .map(|calendars| (RecordKey::Calendars, Record::Calendars(calendars))),
         keys::KIND_BLOCK => codec::decode(schema::BLOCK, value)
             .map(|block| (RecordKey::Block(id), Record::Block(block))),
+        keys::KIND_USAGE => codec::decode(schema::USAGE, value)
+            .map(|row| (RecordKey::Usage(id), Record::Usage(row))),
         _ => return Err(SlotError::Sink(format!("record {kind}/{id} is of an unknown kind"))),
     };
 

@@ -104,6 +104,21 @@ impl State {
         higher.plus(own(seq)).plus(Sum { count, load })
     }
 
+    /// The time until the reset of the fixed windows that a request does not fit beside the reserves.
+    fn reset_ms(
+        &self,
+        resource: ResourceRef<'_>,
+        request: Request<'_>,
+        now: LogTime,
+    ) -> Option<u64> {
+        let resets = resource.limits().filter_map(|limit| {
+            let (_, ends_at) = limit.counter.period()?;
+            let fit = self.limit_fit(resource, &limit, request, now);
+            (fit == Fit::OnRelease && now < ends_at).then(|| ends_at.in_ms(now))
+        });
+        resets.max()
+    }
+
     /// Estimates the time until a request and everything ahead of it have fit. At least 1 ms.
     pub(crate) fn estimate_ms(
         &self,
@@ -138,6 +153,7 @@ impl State {
             let (parts, own) = (resource.parts(lane, now), lane.queue.before(priority, seq));
             let in_ms = |fit: Fit| fit.time().map(|at| at.in_ms(now).max(1));
             let shared_ms = in_ms(self.shared_fit(resource, request, now));
+            let shared_ms = shared_ms.or_else(|| self.reset_ms(resource, request, now));
             estimate_ms = estimate_ms.max(shared_ms.unwrap_or(caps::RETRY_AFTER_CONCURRENCY_MS));
             if own.count == 0 {
                 let reserved_ms = in_ms(self.reserved_fit(resource, lane, request, now));

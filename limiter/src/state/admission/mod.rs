@@ -10,7 +10,8 @@
 //!    its block has reserved the space.
 //!
 //! A request that fails step 2 or 3 waits, and passes them again whenever its resource advances.
-//! [`estimate`] tells it why, and for about how long.
+//! [`estimate`] tells it why, and for about how long. Two tests reject it instead: a [`budget`] is
+//! checked on arrival and again before the grant, and a wait may be [`hopeless`].
 //!
 //! # Invariants
 //!
@@ -18,8 +19,10 @@
 //! - A waiter is overtaken only by a higher priority, by another lane's turn or by a reserve.
 //! - The next waiter never waits while it fits, unless the entry's work allowance is spent.
 
+pub(crate) mod budget;
 pub(crate) mod estimate;
 pub(crate) mod fit;
+pub(crate) mod hopeless;
 pub(crate) mod terms;
 pub(crate) mod turn;
 

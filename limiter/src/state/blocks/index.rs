@@ -42,7 +42,7 @@ impl State {
     /// The way in which a resource grants leases; `None` if it does not exist.
     #[must_use]
     pub fn grants(&self, name: &ResourceName) -> Option<Grants> {
-        self.find_current(name).map(|(_, record)| record.spec.grants)
+        self.find_current(name).map(|(_, record)| record.spec.effective_grants())
     }
 
     /// Returns true if `owner` may have received this id as a permit that is not a lease yet.

@@ -12,9 +12,11 @@ use crate::collections::index::Index;
 use crate::collections::paged::Paged;
 use crate::collections::past::PastClaimIndex;
 use crate::collections::prefixes::Prefixes;
+use crate::collections::sums::Sums;
 use crate::model::ids::{BlockId, LeaseSeq, ResourceId};
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::time::LogTime;
+use crate::state::daily::UsageIndex;
 use crate::state::lease::{LeaseRecord, LeaseStage};
 use crate::state::resource::{Resource, ResourceRecord};
 use crate::state::store::records::Records;
@@ -52,12 +54,13 @@ pub(crate) struct Indexes {
     /// Instances that are not idle, by name.
     pub busy: BTreeMap<ResourceName, ResourceId>,
     /// Idle instances, by the interval of their eviction.
-    pub idle: IdSchedule,
+    pub idle: IdSchedule<ResourceId>,
     /// Lanes by the hash of their resource and name.
     pub lanes: Index,
     /// Resources with a fixed window that have waiters or lanes, and so must notice a reset at once.
     pub awaiting_reset: BTreeSet<ResourceId>,
-    /// Resources that a pool's lease has changed and that need advancing. Empty between commands.
+    /// Budgets and pool members that were changed on the side, and need advancing.
+    /// Empty between commands.
     pub touched: VecDeque<ResourceId>,
     /// Blocks by the name of their resource, which may have been deleted since.
     pub blocks: BTreeMap<ResourceName, Vec<BlockId>>,
@@ -66,6 +69,9 @@ pub(crate) struct Indexes {
     /// The permits of all blocks that are not leases yet.
     pub permits: u64,
     pub quiet: Quiet,
+    /// The charges that leases can still correct, by budget.
+    pub charged: Sums<ResourceId>,
+    pub usage: UsageIndex,
 }
 
 /// The times by which the resources without leases have nothing left that runs out. Calendar periods
@@ -183,12 +189,14 @@ impl Indexes {
                 indexes.requests.hash(lease.request.as_str()),
                 Retained::Lease(seq).number(),
             );
+            lease.bill.iter().for_each(|bill| bill.list(&mut indexes.charged));
             if let LeaseStage::Ended(end) = &lease.stage {
                 ended.push((end.at, seq));
                 indexes.retained_bytes += lease.retained_bytes();
             }
         }
         indexes.ended = ended.into_iter().collect();
+        records.usage.iter().for_each(|(id, row)| indexes.usage.insert(id, row));
 
         for (id, change) in records.remembered.iter() {
             indexes.requests.insert(
@@ -235,6 +243,7 @@ fn link_lease(
         LeaseStage::Waiting { .. } => resource.push_waiter(seq, lease),
         LeaseStage::Held(_) => {
             resource.live.held.insert(seq);
+            resource.add_held_cost(lease);
             resource.live.deferred.extend(lease.is_deferred().then_some(seq));
         }
         LeaseStage::Ended(_) => {}

@@ -28,11 +28,15 @@ impl ChangeKey {
 
 impl State {
     pub(crate) fn find_resource(&self, name: &ResourceName) -> Option<ResourceId> {
-        let is = |id| self.records.resources.name(ResourceId(id)) == Some(name);
-        self.indexes
-            .name_index
-            .find(self.indexes.name_index.hash(name.as_str()), is)
-            .map(ResourceId)
+        self.find_named(name.as_str())
+    }
+
+    /// Like [`State::find_resource`], for text that has not been validated.
+    pub(crate) fn find_named(&self, name: &str) -> Option<ResourceId> {
+        let is = |id| {
+            self.records.resources.name(ResourceId(id)).is_some_and(|own| own.as_str() == name)
+        };
+        self.indexes.name_index.find(self.indexes.name_index.hash(name), is).map(ResourceId)
     }
 
     /// Finds the lease or change with this request id.

@@ -10,14 +10,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::collections::paged::Paged;
 use crate::model::api_key::ApiKey;
-use crate::model::ids::{BlockId, LaneId, LeaseSeq, ResourceId};
-use crate::model::level::{Features, LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::ids::{BlockId, LaneId, LeaseSeq, ResourceId, RowId};
+use crate::model::level::{Features, LEVEL_BUDGETS, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::name::RequestId;
 use crate::model::outcome::{Reply, ResourceView};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::blocks::Block;
 use crate::state::calendar::Calendars;
+use crate::state::daily::UsageRecord;
 use crate::state::lanes::{Lane, LaneRecord};
 use crate::state::lease::LeaseRecord;
 use crate::state::names::{Catalog, NameReservation};
@@ -135,6 +136,8 @@ kinds! {
     Calendars holds Calendars on calendars;
     /// A block of fast grants, by the lease number of its first permit.
     Block(seq: u64) holds Block on blocks;
+    /// A row of daily usage.
+    Usage(id: u64) holds UsageRecord on usage;
 }
 
 impl ResourceId {
@@ -161,6 +164,12 @@ impl BlockId {
     }
 }
 
+impl RowId {
+    pub fn key(self) -> RecordKey {
+        RecordKey::Usage(self.0)
+    }
+}
+
 /// The tracker of all records.
 pub(crate) type RecordChanges = ChangeTracker<RecordKey, Record>;
 
@@ -179,6 +188,7 @@ pub(crate) struct Records {
     pub template_changes: BTreeMap<u64, Tracked<TemplateChange>>,
     pub calendars: Option<Tracked<Calendars>>,
     pub blocks: BTreeMap<BlockId, Tracked<Block>>,
+    pub usage: Paged<RowId, Tracked<UsageRecord>>,
     pub changes: RecordChanges,
     /// The counters at recent cuts, by the generation that each began. A slot has no later record.
     cuts: VecDeque<(CheckpointGeneration, Meta)>,
@@ -210,6 +220,7 @@ impl Records {
             template_changes: BTreeMap::new(),
             calendars: None,
             blocks: BTreeMap::new(),
+            usage: Paged::default(),
             changes,
             cuts: VecDeque::new(),
         }
@@ -271,6 +282,7 @@ impl Records {
                 RecordKey::RememberedRequest(id) => id > then.requests_remembered,
                 RecordKey::Resource(id) => id > then.resources_made,
                 RecordKey::Lane(id) => id > then.lanes_made,
+                RecordKey::Usage(id) => id > then.rows_made,
                 RecordKey::TemplateChange(number) => number > then.template_changes,
                 RecordKey::Meta
                 | RecordKey::Calendars
@@ -340,6 +352,13 @@ impl Records {
             .ok_or_else(|| InvariantViolation::new("an indexed lease is missing"))
     }
 
+    /// The record of a lease that must exist, for editing.
+    pub fn edit_lease(&mut self, seq: LeaseSeq) -> Result<&mut LeaseRecord, InvariantViolation> {
+        let lease = self.leases.get_mut(seq);
+        let lease = lease.ok_or_else(|| InvariantViolation::new("an indexed lease is missing"))?;
+        Ok(self.changes.edit(seq.key(), lease))
+    }
+
     /// A lease together with its resource, for editing.
     pub fn lease_mut(&mut self, seq: LeaseSeq) -> Result<EditLease<'_>, InvariantViolation> {
         self.place_mut(seq, None)
@@ -383,10 +402,15 @@ pub struct Meta {
     pub(crate) lanes_made: u64,
     /// The number of the last template change that had instances to reach.
     pub(crate) template_changes: u64,
+    pub(crate) rows_made: u64,
+    /// The number of times that usage went to an overflow row.
+    pub(crate) usage_overflow: u64,
 }
 stored!(Meta: [] now [leases_made, resources_made, requests_remembered, fencing_token, forgotten_early] {
     1: lanes_made since LEVEL_SHARING,
     2: template_changes since LEVEL_SHARING,
+    3: rows_made since LEVEL_BUDGETS,
+    4: usage_overflow since LEVEL_BUDGETS,
 });
 
 /// The retained response to a change.

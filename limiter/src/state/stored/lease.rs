@@ -4,13 +4,14 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::model::event::Corrections;
 use crate::model::ids::ResourceId;
-use crate::model::level::{LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::level::{LEVEL_BUDGETS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::load::Load;
 use crate::model::name::{LimitName, RequestId, ResourceName};
 use crate::model::numbers::Metadata;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
+use crate::state::bill::Bill;
 use crate::state::lease::{Client, Ended, Holding, LeaseRecord, LeaseStage, Progress, Share};
 
 /// The resource id of a lease, which anchors the record's extensions.
@@ -19,11 +20,13 @@ struct Extended {
     progress: Option<Box<Progress>>,
     share: Option<Box<Share>>,
     is_fast: bool,
+    bill: Option<Box<Bill>>,
 }
 stored!(Extended: [] resource [] {
     1: progress since LEVEL_FEEDBACK,
     2: share since LEVEL_SHARING,
     3: is_fast since LEVEL_FAST,
+    4: bill since LEVEL_BUDGETS,
 });
 
 /// The serialized form.
@@ -65,6 +68,7 @@ impl Serialize for LeaseRecord {
                 progress: self.progress.clone(),
                 share: self.share.clone(),
                 is_fast: self.is_fast,
+                bill: self.bill.clone(),
             },
             resource_name: &self.resource_name,
             request: &self.request,
@@ -152,6 +156,7 @@ impl From<StoredLease> for LeaseRecord {
             progress: stored.extended.progress,
             share: stored.extended.share,
             is_fast: stored.extended.is_fast,
+            bill: stored.extended.bill,
             resource_name: stored.resource_name,
             request: stored.request,
             body: stored.body,

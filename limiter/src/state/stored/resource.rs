@@ -10,8 +10,9 @@ use crate::limit::{Counter, Limit, Usage};
 use crate::model::feedback::FeedbackSpec;
 use crate::model::ids::LeaseSeq;
 use crate::model::lane::LaneSpec;
-use crate::model::level::{LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE, LEVEL_SHARING};
-use crate::model::name::{LaneKey, LimitName, ResourceName};
+use crate::model::level::{LEVEL_BUDGETS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE, LEVEL_SHARING};
+use crate::model::name::{BudgetEntry, LaneKey, LimitName, ResourceName};
+use crate::model::price::Prices;
 use crate::model::spec::{Grants, LeaseSpec, LimitSpec, QueueSpec, ResourceSpec};
 use crate::model::stored::stored;
 use crate::state::feedback::pause::PauseState;
@@ -26,6 +27,11 @@ struct Extended {
     sharing: Option<Box<Sharing>>,
     grants: Grants,
     gates: Gates,
+    budgets: Vec<BudgetEntry>,
+    shadow_budgets: Vec<BudgetEntry>,
+    prices: Prices,
+    usage_days: u64,
+    fail_fast: bool,
 }
 stored!(Extended: [] version [] {
     1: feedback since LEVEL_FEEDBACK,
@@ -34,6 +40,11 @@ stored!(Extended: [] version [] {
     4: sharing since LEVEL_SHARING,
     5: grants since LEVEL_FAST,
     6: gates since LEVEL_PACE,
+    7: budgets since LEVEL_BUDGETS,
+    8: shadow_budgets since LEVEL_BUDGETS,
+    9: prices since LEVEL_BUDGETS,
+    10: usage_days since LEVEL_BUDGETS,
+    11: fail_fast since LEVEL_BUDGETS,
 });
 
 /// The gates of a resource, by the id of their counter.
@@ -88,6 +99,11 @@ impl Serialize for ResourceRecord {
                 sharing: self.sharing.clone(),
                 grants: self.spec.grants,
                 gates: gates_of(&self.counters),
+                budgets: self.spec.budgets.clone(),
+                shadow_budgets: self.spec.shadow_budgets.clone(),
+                prices: self.spec.prices.clone(),
+                usage_days: self.spec.usage_days,
+                fail_fast: self.spec.fail_fast,
             },
             effective_index: self.effective_index,
             limits: LimitForms(self),
@@ -131,7 +147,20 @@ impl TryFrom<StoredResource> for ResourceRecord {
             })
             .unzip();
 
-        let Extended { version, feedback, pause, lanes, sharing, grants, gates } = stored.extended;
+        let Extended {
+            version,
+            feedback,
+            pause,
+            lanes,
+            sharing,
+            grants,
+            gates,
+            budgets,
+            shadow_budgets,
+            prices,
+            usage_days,
+            fail_fast,
+        } = stored.extended;
         attach_gates(&mut counters, gates);
         Ok(Self {
             name: stored.name,
@@ -146,6 +175,11 @@ impl TryFrom<StoredResource> for ResourceRecord {
                 feedback,
                 lanes,
                 grants,
+                budgets,
+                shadow_budgets,
+                prices,
+                usage_days,
+                fail_fast,
             }),
             counters: counters.into(),
             limits_made: stored.limits_made,

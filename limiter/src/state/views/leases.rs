@@ -238,6 +238,9 @@ impl State {
             };
             blocked.retry_after_ms = resource.filter(|found| !found.deleted).map_or(1, estimate);
         }
+        if let Refusal::Budget(refusal) = &mut refusal {
+            self.estimate_budget(refusal, lease.resource, &lease.load, at.max(self.now()));
+        }
 
         refusal
     }
@@ -276,6 +279,7 @@ impl State {
             granted_ago_ms: if has_age { age_ms } else { 0 },
             late_after_ms: resource.and_then(|resource| late_after_ms(resource, lease, level)),
             has_age,
+            bill: lease.bill.as_ref().map(|bill| Box::new(bill.view())),
         }
     }
 

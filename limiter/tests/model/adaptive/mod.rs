@@ -261,7 +261,7 @@ impl Run {
             .seen
             .extend((existed && books.usage.is_none() && changed.is_none()).then_some("evicted"));
 
-        if let core::Command::Release(core::Release { lease, used, feedback })
+        if let core::Command::Release(core::Release { lease, used, feedback, .. })
         | core::Command::Extend(core::Extend { lease, used, feedback, .. }) = command
             && self.places.get(lease) == Some(&name)
         {

@@ -224,7 +224,7 @@ impl Model {
         ids.into_iter().for_each(|id| self.visit(id));
     }
 
-    /// Forgets what is old, at the end of an entry, at most `budget` records.
+    /// Forgets what is old, at the end of an entry, at most `steps` records.
     pub fn end(&mut self, steps: usize) {
         for _ in 0..steps {
             let lease = (0..self.leases.len())

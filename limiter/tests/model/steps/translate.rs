@@ -315,11 +315,13 @@ pub fn command(
             calls: calls.iter().map(|(request, call)| (lease_of(*request), *call)).collect(),
             for_good: *for_good,
         }),
-        Command::Release { request, report } => core::Command::Release(core::Release {
-            lease: lease_of(*request),
-            used: report.used.map(used),
-            feedback: feedback(report),
-        }),
+        Command::Release { billed: None, request, report } => {
+            core::Command::Release(core::Release {
+                lease: lease_of(*request),
+                used: report.used.map(used),
+                feedback: feedback(report),
+            })
+        }
         Command::Extend { request, ttl_ms, report } => core::Command::Extend(core::Extend {
             lease: lease_of(*request),
             ttl_ms: ttl_ms.map(ttl),

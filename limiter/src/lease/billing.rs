@@ -1,0 +1,194 @@
+//! Corrects the spend of a lease, and its charges to budgets, to what its holder reports.
+
+use crate::caps;
+use crate::lease::usage::Report;
+use crate::limit::gate::Origin;
+use crate::limit::{Counter, Limit};
+use crate::model::event::{BudgetEvent, Corrections, UsageChange};
+use crate::model::feedback::WorkOutcome;
+use crate::model::ids::LeaseSeq;
+use crate::model::load::{Load, find_dimension};
+use crate::model::spec::TrueUp;
+use crate::state::admission::budget::Amounts;
+use crate::state::bill::{Bill, BudgetCharge};
+use crate::state::lease::{LeaseRecord, LeaseStage};
+use crate::state::violation::InvariantViolation;
+use crate::state::{Entry, State};
+
+/// The usage in a release or an extend, as the holder sent it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Statement<'a> {
+    pub used: Option<&'a Load>,
+    pub billed: Option<&'a Load>,
+}
+
+/// A correction of all charges to budgets.
+#[derive(Debug, Clone, Copy)]
+enum Adjustment<'a> {
+    /// To the actual usage, as far as `true_up` allows.
+    To(Amounts<'a>, Report),
+    /// No work was done.
+    Undo,
+}
+
+impl State {
+    /// Records whether the provider has throttled a held or expired lease.
+    pub(crate) fn note_outcome(
+        &mut self,
+        seq: LeaseSeq,
+        outcome: Option<WorkOutcome>,
+    ) -> Result<(), InvariantViolation> {
+        let Some(outcome @ (WorkOutcome::Ok | WorkOutcome::Throttled)) = outcome else {
+            return Ok(());
+        };
+        let (lease, is_throttled) = (self.records.lease(seq)?, outcome == WorkOutcome::Throttled);
+        if lease.bill.is_some()
+            || (is_throttled
+                && lease.is_held()
+                && self.records.resource(lease.resource)?.spec.usage_days > 0)
+        {
+            self.records.edit_lease(seq)?.bill.get_or_insert_default().is_throttled = is_throttled;
+        }
+        Ok(())
+    }
+
+    /// Applies a statement to the bill of a lease. `usage` is its `used`, completed by the load and
+    /// the running totals. Returns true if the lease costs nothing, because it was throttled.
+    pub(crate) fn correct_bill(
+        &mut self,
+        entry: &mut Entry,
+        seq: LeaseSeq,
+        statement: Statement<'_>,
+        usage: Option<&Load>,
+        report: Report,
+    ) -> Result<bool, InvariantViolation> {
+        let lease = self.records.edit_lease(seq)?;
+        let is_waived = is_waived(lease, statement);
+        let Some(bill) = &mut lease.bill else { return Ok(false) };
+        if !is_waived {
+            bill.reprice(statement, usage, report);
+            let amounts = Amounts { load: usage, spend: bill.spend };
+            if let (Report::Running, Some(progress)) = (report, &lease.progress) {
+                let totals = [
+                    Load::Scalar(progress.usage.scalar),
+                    Load::Map(progress.usage.dimensions.clone().into()),
+                ];
+                let spends = totals.iter().filter_map(|total| bill.prices.spend(total).ok());
+                bill.floor = spends.fold(bill.floor, u64::max);
+            }
+            self.adjust_budgets(entry, seq, Adjustment::To(amounts, report))?;
+        } else if report == Report::Final {
+            (bill.spend, bill.unpriced) = (bill.spend.and(Some(0)), None);
+            self.refund_budgets(entry, seq)?;
+        }
+        Ok(is_waived)
+    }
+
+    /// Refunds all charges of a lease to its budgets, whatever their `true_up`.
+    pub(crate) fn refund_budgets(
+        &mut self,
+        entry: &mut Entry,
+        seq: LeaseSeq,
+    ) -> Result<(), InvariantViolation> {
+        self.adjust_budgets(entry, seq, Adjustment::Undo)
+    }
+
+    fn adjust_budgets(
+        &mut self,
+        entry: &mut Entry,
+        seq: LeaseSeq,
+        adjustment: Adjustment<'_>,
+    ) -> Result<(), InvariantViolation> {
+        let record = self.records.edit_lease(seq)?;
+        let Some(mut bill) = record.bill.take() else { return Ok(()) };
+        // A recharge moves only the charges to the resource, and an expired lease refunds nothing.
+        let at =
+            if let LeaseStage::Held(holding) = &record.stage { holding.granted } else { entry.now };
+        let (lease, origin) = (record.id(seq), Origin { at, is_rejected: false });
+        // These go with the next event of the lease's own resource.
+        let pending = std::mem::take(&mut entry.buckets);
+
+        for budget in &mut bill.budgets {
+            if !self.reach_budget(entry, budget.id)? {
+                continue;
+            }
+            let mut made = Corrections::default();
+            for mut limit in self.records.edit_resource(budget.id)?.limits_mut() {
+                if let Some(own) =
+                    budget.limits.iter_mut().find(|own| own.charge.id == limit.counter.id)
+                {
+                    let (refunded, debited) = own.adjust(entry, &mut limit, adjustment, origin);
+                    limit.list(refunded, &mut made.refunded);
+                    limit.list(debited, &mut made.debited);
+                }
+            }
+            if made != Corrections::default() || !entry.buckets.is_empty() {
+                let corrected = BudgetEvent::Corrected { lease, corrections: Box::new(made) };
+                self.emit_for_budget(entry, budget.id, corrected)?;
+            }
+        }
+        entry.buckets = pending;
+        self.records.edit_lease(seq)?.bill = Some(bill);
+        Ok(())
+    }
+}
+
+/// Returns true if the provider has throttled a lease, and no report has any output.
+fn is_waived(lease: &LeaseRecord, Statement { used, billed }: Statement<'_>) -> bool {
+    let outputs = used.into_iter().chain(billed).filter_map(|load| load.dimension("output"));
+    let earlier = lease
+        .progress
+        .iter()
+        .filter_map(|progress| find_dimension(&progress.usage.dimensions, "output"));
+    lease.bill.as_ref().is_some_and(|bill| bill.is_throttled)
+        && outputs.chain(earlier).all(|units| units == 0)
+}
+
+impl Bill {
+    /// Prices a report. Only a final one can lower the spend.
+    fn reprice(&mut self, statement: Statement<'_>, usage: Option<&Load>, report: Report) {
+        self.unpriced = None;
+        let (Some(spend), Some(usage)) = (&mut self.spend, statement.billed.or(usage)) else {
+            return;
+        };
+        let floor = if report == Report::Final { self.floor } else { *spend };
+        match self.prices.spend(usage) {
+            Ok(price) => *spend = price.max(floor).min(caps::LOAD_MAX),
+            Err(part) => self.unpriced = Some(part),
+        }
+    }
+}
+
+impl BudgetCharge {
+    /// Corrects the charge. Returns the units refunded and those debited.
+    fn adjust(
+        &mut self,
+        entry: &mut Entry,
+        limit: &mut Limit<'_, &mut Counter>,
+        adjustment: Adjustment<'_>,
+        origin: Origin,
+    ) -> (u64, u64) {
+        let (charge, now) = (&self.charge, entry.now);
+        let age_us = now.since_us(origin.at);
+        let Adjustment::To(amounts, report) = adjustment else {
+            entry.buckets.extend(limit.bucket_refund(charge, charge.amount, age_us));
+            return (limit.refund(charge, charge.amount, origin, now), 0);
+        };
+        let Some(actual) = amounts.units(&limit.spec.cost) else { return (0, 0) };
+
+        if actual > self.counted && limit.spec.true_up != TrueUp::None {
+            let excess = actual - self.counted;
+            let debited = limit.debit(excess, now);
+            (self.counted, self.dropped) = (actual, self.dropped + (excess - debited));
+            entry.buckets.extend(limit.bucket_change(UsageChange::Charged(debited)));
+            return (0, debited);
+        }
+        // A running total may have debited for an estimated dimension that then went unused.
+        let unused = (self.counted - self.dropped).saturating_sub(actual).min(charge.amount);
+        if report == Report::Running || unused == 0 || limit.spec.true_up != TrueUp::Both {
+            return (0, 0);
+        }
+        entry.buckets.extend(limit.bucket_refund(charge, unused, age_us));
+        (limit.refund_unused(charge, unused, origin, now).0, 0)
+    }
+}

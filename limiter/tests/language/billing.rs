@@ -1,0 +1,58 @@
+//! The words for budgets, prices, daily usage and early rejection.
+//!
+//! ```text
+//! put and patch: [budgets='ENTRY ENTRY'] [shadow='ENTRY ENTRY'] [prices=KEY.N/KEY.null] [usage_days=N] [fail_fast=true]
+//! release KEY [billed=DIM.N/DIM.N]
+//! usage [prefix=TEXT] [lane=LANE] [from=DAY] [to=DAY]: the rows of daily usage
+//! ```
+
+use goldenscript::{Argument, ArgumentConsumer};
+use ratequeue_limiter::{BudgetEntry, Load, PriceKey, ResourcePatch, State, UsageFilter, UsageRow};
+
+use super::{Result, load, number, set, sharing, take};
+
+/// Adds one of these settings to a patch. Returns false for any other argument.
+pub fn add_setting(arg: &Argument, patch: &mut ResourcePatch) -> Result<bool> {
+    let entries = |text: &str| text.split(' ').map(|entry| Ok(BudgetEntry::new(entry)?)).collect();
+    let price = |text: &str| {
+        let (key, price) = text.split_once('.').ok_or("a price is KEY.N")?;
+        Ok((PriceKey::new(key)?, (price != "null").then(|| number(price)).transpose()?))
+    };
+    match arg.key.as_deref().unwrap_or_default() {
+        "budgets" => patch.budgets = set(&arg.value, entries)?,
+        "shadow" => patch.shadow_budgets = set(&arg.value, entries)?,
+        "prices" => patch.prices = set(&arg.value, |text| text.split('/').map(price).collect())?,
+        "usage_days" => patch.usage_days = set(&arg.value, number)?,
+        "fail_fast" => patch.fail_fast = set(&arg.value, number)?,
+        _ => return Ok(false),
+    }
+    Ok(true)
+}
+
+pub fn billed(args: &mut ArgumentConsumer<'_>) -> Result<Option<Load>> {
+    take(args, "billed").map(load).transpose()
+}
+
+/// Lists the rows, in pages of two.
+pub fn usage(state: &State, args: &mut ArgumentConsumer<'_>) -> Result<String> {
+    let filter = UsageFilter {
+        prefix: take(args, "prefix").unwrap_or_default().to_owned(),
+        lane: sharing::lane(args)?,
+        from: take(args, "from").map_or(Ok(i32::MIN), number)?,
+        to: take(args, "to").map_or(Ok(i32::MAX), number)?,
+    };
+    let next =
+        |(_, after): &(_, Option<_>)| Some(state.daily_usage(&filter, Some(after.as_ref()?), 2));
+    let pages = std::iter::successors(Some(state.daily_usage(&filter, None, 2)), next);
+    let lines: Vec<_> = pages.flat_map(|(rows, _)| rows).map(row).collect();
+    Ok(if lines.is_empty() { "no usage".to_owned() } else { lines.join("\n") })
+}
+
+fn row(UsageRow { key, leases, used, dimensions, spend, estimated }: UsageRow) -> String {
+    let dimensions: String = dimensions.iter().map(|(name, n)| format!(" {name}={n}")).collect();
+    let spend = spend.map_or(String::new(), |spend| format!(", spend {spend}"));
+    format!(
+        "{} {} day {}: {leases} leases, {estimated} estimated, used {used}{dimensions}{spend}",
+        key.resource, key.lane, key.day
+    )
+}
