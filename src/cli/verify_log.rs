@@ -14,7 +14,8 @@ use super::resource_name;
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 use crate::verify_log::{
-    BlockDecision, Breach, Decision, DecisionKind, Report, Verifier, cost_name, path_name,
+    BlockDecision, Breach, BudgetDecision, Decision, DecisionKind, Report, Verifier, cost_name,
+    path_name,
 };
 
 /// The log to read.
@@ -256,8 +257,23 @@ fn describe(decision: &Decision) -> String {
             write!(line, "pace of {limit} is its quota")
         }
         DecisionKind::Block(step) => write!(line, "{}", describe_block(step)),
+        DecisionKind::Budget(effect) => write!(line, "{}", describe_budget(effect)),
     };
     line
+}
+
+fn describe_budget(effect: &BudgetDecision) -> String {
+    match effect {
+        BudgetDecision::BudgetCharged { lease, units, over, .. } => {
+            format!("charged for {lease}: {units:?}{}", if *over { ", over budget" } else { "" })
+        }
+        BudgetDecision::BudgetCorrected { lease, refunded, debited, .. } => {
+            format!("corrected for {lease}: refunded {refunded:?}, debited {debited:?}")
+        }
+        BudgetDecision::OverBudget { entry, shadow } => {
+            format!("over the {}budget {entry}", if *shadow { "shadow " } else { "" })
+        }
+    }
 }
 
 fn describe_block(step: &BlockDecision) -> String {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use ratequeue_limiter::{
-    BlockEvent, Command, Cost, Event, EventKind, GrantPath, LeaseId, LimitName, Load, NamePattern,
-    ResourceName, State, Units,
+    BlockEvent, BudgetEvent, Command, Cost, Event, EventKind, GrantPath, LeaseId, LimitName, Load,
+    NamePattern, ResourceName, State, Units,
 };
 use ratequeue_raft::Replayed;
 use serde::{Serialize, Serializer};
@@ -163,6 +163,46 @@ pub enum DecisionKind {
     /// A block of fast grants changed.
     #[serde(untagged)]
     Block(BlockDecision),
+    /// A budget was charged or corrected, or a request was over one.
+    #[serde(untagged)]
+    Budget(BudgetDecision),
+}
+
+/// An effect on a budget.
+#[derive(Debug, Clone, Serialize)]
+#[serde(tag = "decision", rename_all = "snake_case")]
+pub enum BudgetDecision {
+    /// The resource was charged as a budget of a lease.
+    BudgetCharged {
+        /// The lease.
+        #[serde(skip)]
+        id: LeaseId,
+        /// The lease id as the API shows it.
+        lease: String,
+        /// The units by limit.
+        units: BTreeMap<String, u64>,
+        /// True for a shadow budget that would have rejected the lease.
+        over: bool,
+    },
+    /// Such a charge was corrected.
+    BudgetCorrected {
+        /// The lease.
+        #[serde(skip)]
+        id: LeaseId,
+        /// The lease id as the API shows it.
+        lease: String,
+        /// The refunds by limit.
+        refunded: BTreeMap<String, u64>,
+        /// The debits by limit.
+        debited: BTreeMap<String, u64>,
+    },
+    /// A budget of the resource rejected a request, or would have rejected a grant.
+    OverBudget {
+        /// The budget as it is configured.
+        entry: String,
+        /// True for a shadow budget.
+        shadow: bool,
+    },
 }
 
 /// A step in the life of a block, which the lease number of its first permit identifies.
@@ -313,8 +353,31 @@ impl DecisionKind {
                 Self::Paced { limit: limit.to_string(), pace: *pace, cause }
             }
             EventKind::Withdrawn { lease } => Self::Withdrawn { lease: shown(*lease) },
+            EventKind::Budget(effect) => Self::Budget(BudgetDecision::of(group, effect)),
             EventKind::Block(step) => {
                 Self::Block(BlockDecision::of(group, &event.resource, step, state))
+            }
+        }
+    }
+}
+
+impl BudgetDecision {
+    fn of(group: &str, effect: &BudgetEvent) -> Self {
+        match effect {
+            BudgetEvent::Charged { lease, charged, is_over } => Self::BudgetCharged {
+                id: *lease,
+                lease: format!("{group}.{lease}"),
+                units: amounts(charged),
+                over: *is_over,
+            },
+            BudgetEvent::Corrected { lease, corrections } => Self::BudgetCorrected {
+                id: *lease,
+                lease: format!("{group}.{lease}"),
+                refunded: amounts(&corrections.refunded),
+                debited: amounts(&corrections.debited),
+            },
+            BudgetEvent::Over { entry, is_shadow } => {
+                Self::OverBudget { entry: entry.to_string(), shadow: *is_shadow }
             }
         }
     }

@@ -27,7 +27,7 @@ use ratequeue_raft::Replayed;
 use serde::Serialize;
 
 use blocks::Blocks;
-pub use decision::{BlockDecision, Decision, DecisionKind, cost_name, path_name};
+pub use decision::{BlockDecision, BudgetDecision, Decision, DecisionKind, cost_name, path_name};
 use lanes::Lanes;
 use limit::{Check, Count, Held, Peak};
 use pace::Meters;
@@ -305,6 +305,7 @@ impl Verifier {
             }
             DecisionKind::Queued { .. }
             | DecisionKind::Refused { .. }
+            | DecisionKind::Budget(_)
             | DecisionKind::UsageWarning
             | DecisionKind::Paced { .. }
             | DecisionKind::Withdrawn { .. }

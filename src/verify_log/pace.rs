@@ -134,6 +134,7 @@ impl Meters {
                 | DecisionKind::Refunded(_)
                 | DecisionKind::Observed(_)
                 | DecisionKind::Paused { .. }
+                | DecisionKind::Budget(_)
                 | DecisionKind::UsageWarning
                 | DecisionKind::Resumed
                 | DecisionKind::Withdrawn { .. } => {}

@@ -75,6 +75,7 @@ impl Group {
             },
             lanes: Default::default(),
             grants: Grants::Committed,
+            ..ResourceSpec::default()
         };
         let request = self.request();
         let resource = api();
