@@ -80,6 +80,7 @@ pub const ROUTES: &[(&str, &str, Needs)] = &[
     ("PATCH", "/v1/templates/{name}", Needs::Template(Action::Resources)),
     ("DELETE", "/v1/templates/{name}", Needs::Template(Action::Resources)),
     ("GET", "/v1/stats", Needs::Filtered(Action::Read)),
+    ("GET", "/v1/usage", Needs::Filtered(Action::Read)),
     ("GET", "/v1/events", Needs::Filtered(Action::Read)),
     ("GET", "/metrics", Needs::Metrics),
     ("GET", "/v1/cluster", Needs::AnyKey),

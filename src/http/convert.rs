@@ -1,5 +1,7 @@
 //! Conversions between the wire types and the limiter's commands and views.
 
+mod billing;
+pub mod days;
 pub mod lanes;
 
 use std::collections::BTreeMap;
@@ -116,9 +118,18 @@ fn spec_with(
 
     let lanes = lanes::specs(&resource.lanes)?;
     let grants = resource.grants.map(Into::into).unwrap_or_default();
-    ResourceSpec::new(limits, queue, lease)
-        .and_then(|spec| spec.with_feedback(feedback)?.with_lanes(lanes)?.with_grants(grants))
-        .map_err(invalid)
+    let spec = ResourceSpec {
+        budgets: billing::entries("budgets", &resource.budgets)?,
+        shadow_budgets: billing::entries("shadow_budgets", &resource.shadow_budgets)?,
+        prices: billing::prices(&resource.prices)?.into(),
+        usage_days: resource.usage_days.unwrap_or_default(),
+        fail_fast: resource.queue.fail_fast.unwrap_or_default(),
+        ..ResourceSpec::new(limits, queue, lease)
+            .and_then(|spec| spec.with_feedback(feedback)?.with_lanes(lanes)?.with_grants(grants))
+            .map_err(invalid)?
+    };
+    spec.validate().map_err(invalid)?;
+    Ok(spec)
 }
 
 fn saturating_u32(n: u64) -> u32 {
@@ -193,6 +204,13 @@ pub fn resource_patch(change: &ResourceUpdate) -> Result<ResourcePatch, Failure>
         feedback,
         lanes,
         grants: patch(change.grants, Into::into),
+        budgets: try_patch(&change.budgets, |all| billing::entries("budgets", all))?,
+        shadow_budgets: try_patch(&change.shadow_budgets, |all| {
+            billing::entries("shadow_budgets", all)
+        })?,
+        prices: try_patch(&change.prices, billing::prices)?,
+        usage_days: patch(change.usage_days, |days| days),
+        fail_fast: patch(change.fail_fast, |is_on| is_on),
     })
 }
 
@@ -217,7 +235,19 @@ pub fn resource_view(view: &ResourceView, placement: &str) -> ResourceDetail {
 
 /// Converts a definition. The name, placement and version of the result are empty.
 pub fn settings(spec: &ResourceSpec) -> ResourceDetail {
-    let ResourceSpec { limits, queue, lease, feedback, lanes, grants } = spec;
+    let ResourceSpec {
+        limits,
+        queue,
+        lease,
+        feedback,
+        lanes,
+        grants,
+        budgets,
+        shadow_budgets,
+        prices,
+        usage_days,
+        fail_fast,
+    } = spec;
     let mut resource = ResourceDetail::default();
     resource.limits = limits.iter().map(|(name, spec)| (name.to_string(), spec.into())).collect();
     resource.queue = Queue {
@@ -234,6 +264,10 @@ pub fn settings(spec: &ResourceSpec) -> ResourceDetail {
         Grants::Fast => "fast",
     };
     resource.grants = Some(grants.to_owned());
+    resource.budgets = budgets.iter().map(ToString::to_string).collect();
+    resource.shadow_budgets = shadow_budgets.iter().map(ToString::to_string).collect();
+    resource.prices = prices.iter().map(|(key, price)| (key.to_string(), *price)).collect();
+    (resource.usage_days, resource.fail_fast) = (*usage_days, *fail_fast);
     resource
 }
 
@@ -337,7 +371,7 @@ pub fn released(Updated { value, warnings }: Updated<Released>, group: &str) -> 
         refunded: amounts(&value.refunded),
         debited: amounts(&value.debited),
     });
-    released.warnings = warnings;
+    (released.spend, released.warnings) = (value.spend, warnings);
     released
 }
 
@@ -379,6 +413,9 @@ pub fn lease(view: &LeaseView, group: &str, in_full: bool) -> LeaseDetail {
             lease.waited_ms = Some(grant.waited_ms);
             lease.log_index = Some(grant.log_index);
             lease.granted_ago_ms = grant.has_age.then_some(grant.granted_ago_ms);
+            if let Some(bill) = &grant.bill {
+                billing::add_bill(&mut lease, bill);
+            }
         }
         Phase::Ended(end) => {
             lease.fencing_token = end.fencing_token;

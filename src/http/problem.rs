@@ -4,7 +4,8 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ratequeue_api::{ErrorCode, Problem};
 use ratequeue_limiter::{
-    Blocked, ClaimView, LeaseState, OutOfBounds, PauseCause, Refusal, ResourceName,
+    Blocked, BudgetFault, BudgetRefusal, ClaimView, LeaseState, OutOfBounds, PauseCause, Refusal,
+    ResourceName, SPEND,
 };
 use ratequeue_raft::{ChangeError, Group, SubmitError};
 
@@ -50,9 +51,8 @@ impl Failure {
         SubmitError::UnknownOutcome.into()
     }
 
-    fn paused(retry_after_ms: u64) -> Self {
-        let detail =
-            format!("The resource is paused and wait_ms is 0. Retry in about {retry_after_ms} ms.");
+    fn paused(what: &str, retry_after_ms: u64) -> Self {
+        let detail = format!("{what} Retry in about {retry_after_ms} ms.");
         Self::named(Problem::PAUSED, detail).retry_after(retry_after_ms)
     }
 
@@ -140,6 +140,8 @@ impl Failure {
         let code = self.code();
         match self.status() {
             _ if self.is_wrong_region => Verdict::WrongRegion,
+            // The resource is here, even if its budget is missing.
+            _ if self.problem.budget().is_some() => Verdict::Refused,
             _ if code == ErrorCode::ResourceNotFound => Verdict::NotFound,
             404 if self.problem.code_name() == Problem::TEMPLATE_NOT_FOUND => Verdict::NotFound,
             503 => Verdict::Unavailable { no_effect: code.no_effect() },
@@ -164,6 +166,9 @@ const LAST_ADMINISTRATOR: &str = "This is the last valid API key with the cluste
 const TOO_MANY_LEASES: &str = "This group has reached its maximum number of leases. Release some.";
 const COST_HINT: &str = "If this limit should count requests, set its \"cost\" to \"one\".";
 const NOT_NOW: &str = "The lease cannot be granted now, and wait_ms is 0.";
+const NOT_IN_TIME: &str = "The lease cannot be granted within its wait, so it was not queued.";
+const PAUSED: &str = "The resource is paused and wait_ms is 0.";
+const PAUSED_TOO_LONG: &str = "The resource is paused for longer than the request may wait.";
 const QUEUE_FULL: &str = "The lease cannot be granted now, and the queue is full.";
 const WAITED: &str = "The wait timed out before the lease could be granted.";
 const LEASE_OF_BEFORE: &str = "This lease no longer exists. It ended, or it was acquired after the backup from \
@@ -206,13 +211,18 @@ impl From<Refusal> for Failure {
             Refusal::LimitExceeded(blocked) => {
                 Self::blocked(ErrorCode::LimitExceeded, NOT_NOW, blocked)
             }
-            Refusal::Paused { retry_after_ms } => Self::paused(*retry_after_ms),
+            Refusal::Paused { retry_after_ms } => Self::paused(PAUSED, *retry_after_ms),
             Refusal::QueueFull(blocked) => Self::blocked(ErrorCode::QueueFull, QUEUE_FULL, blocked),
             Refusal::WaitTimeout(blocked) => Self::blocked(ErrorCode::WaitTimeout, WAITED, blocked),
+            Refusal::LoadExceedsCapacity { limit, .. } if limit.as_str() == SPEND => {
+                Self::new(ErrorCode::LoadExceedsCapacity, text)
+            }
             Refusal::LoadExceedsCapacity { .. } => {
                 Self::new(ErrorCode::LoadExceedsCapacity, format!("{text} {COST_HINT}"))
             }
-            Refusal::DimensionNeeded { .. } | Refusal::Malformed(_) => Self::bad_request(text),
+            Refusal::DimensionNeeded { .. } | Refusal::Malformed(_) | Refusal::Unpriced(_) => {
+                Self::bad_request(text)
+            }
             Refusal::Internal(_) => {
                 tracing::error!("{refusal}");
                 Self::new(
@@ -274,8 +284,45 @@ impl From<Refusal> for Failure {
             // The service turns a patch of an instance into a put, unless it has just changed.
             Refusal::IsInstance { .. } => Self::new(ErrorCode::NoQuorum, MOVED),
             Refusal::MemberNotFound(name) => not_found(name).about(name.as_str()),
+            Refusal::Budget(refusal) => over_budget(refusal, None),
         }
     }
+}
+
+/// Explains a rejection by a budget of a resource in `group`.
+fn over_budget(BudgetRefusal { budget, fault }: &BudgetRefusal, group: Option<&Group>) -> Failure {
+    let text = || format!("Budget {budget}: {}.", fault.refusal());
+    let mut failure = match fault {
+        BudgetFault::LimitExceeded(blocked) => {
+            let what =
+                format!("Budget {budget} cannot fit the request, which never waits for a budget.");
+            Failure::blocked(ErrorCode::LimitExceeded, &what, blocked)
+        }
+        BudgetFault::Paused { retry_after_ms } => {
+            Failure::paused(&format!("Budget {budget} is paused."), *retry_after_ms)
+        }
+        BudgetFault::TooManyInstances => {
+            Failure::new(ErrorCode::QueueFull, text()).retry_after(BUSY_RETRY_MS)
+        }
+        BudgetFault::LoadExceedsCapacity { .. } => {
+            Failure::new(ErrorCode::LoadExceedsCapacity, text())
+        }
+        BudgetFault::DimensionNeeded { .. } | BudgetFault::BadName => Failure::bad_request(text()),
+        BudgetFault::NotFound => {
+            let placement = group.map_or("of the resource", Group::name);
+            let detail = format!(
+                "Budget {budget} is not a resource and matches no template in the placement \
+    {placement}. A budget must have the same placement as its resource."
+            );
+            Failure::new(ErrorCode::ResourceNotFound, detail)
+        }
+        BudgetFault::Ineligible(why) => {
+            let detail = format!("budgets names {budget}, which cannot be a budget: {why}.");
+            Failure::new(ErrorCode::InvalidResource, detail)
+        }
+    };
+    failure.problem.set_budget(budget);
+    failure
 }
 
 fn not_found(name: &ResourceName) -> Failure {
@@ -304,8 +351,8 @@ impl From<ServiceError> for Failure {
     fn from(error: ServiceError) -> Self {
         let ServiceError { cause, resource, group, index } = error;
         let is_wrong_region = matches!(*cause, Cause::WrongRegion);
-        let mut failure =
-            Self { index, group, is_wrong_region, ..caused(*cause, resource.as_ref()) };
+        let failure = caused(*cause, resource.as_ref(), group.as_ref());
+        let mut failure = Self { index, group, is_wrong_region, ..failure };
         let named = resource.map(|resource| resource.template_name().to_owned());
         failure.problem.resource = failure.problem.resource.take().or(named);
         failure
@@ -313,13 +360,20 @@ impl From<ServiceError> for Failure {
 }
 
 #[expect(clippy::too_many_lines, reason = "one arm for each cause")]
-fn caused(cause: Cause, resource: Option<&ResourceName>) -> Failure {
+fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) -> Failure {
     if let (Cause::Refused(Refusal::ResourceNotFound), Some(name)) = (&cause, resource) {
         return not_found(name);
     }
     let name = resource.map_or("It", ResourceName::template_name);
     match cause {
-        Cause::Refused(refusal) => refusal.into(),
+        Cause::Refused(Refusal::Budget(refusal)) => over_budget(&refusal, group),
+        Cause::Hopeless(Refusal::LimitExceeded(blocked)) => {
+            Failure::blocked(ErrorCode::LimitExceeded, NOT_IN_TIME, &blocked)
+        }
+        Cause::Hopeless(Refusal::Paused { retry_after_ms }) => {
+            Failure::paused(PAUSED_TOO_LONG, retry_after_ms)
+        }
+        Cause::Refused(refusal) | Cause::Hopeless(refusal) => refusal.into(),
         Cause::Unavailable(error) => error.into(),
         Cause::NotRead(not_read) => not_read.into(),
         Cause::LeaseBeforeRestore => Failure::new(ErrorCode::LeaseNotFound, LEASE_OF_BEFORE),

@@ -15,7 +15,9 @@ use bytes::Bytes;
 use ratequeue_api::cluster::{ChangeAnswer, ChangeRequest, ClusterView, NodeReport, NodeView};
 use ratequeue_api::event::EventType;
 use ratequeue_codec::{self as codec, CodecError, schema};
-use ratequeue_limiter::{NamePattern, ResourceFilter, ResourceName, ResourceView};
+use ratequeue_limiter::{
+    NamePattern, ResourceFilter, ResourceName, ResourceView, UsageFilter, UsageKey, UsageRow,
+};
 use ratequeue_raft::TransportError;
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +50,8 @@ pub enum PeerCall {
     Matching(ResourceQuery),
     /// Lists the region's templates. Needs feature level 4.
     Templates(PageQuery),
+    /// Lists the region's daily usage. Needs feature level 5.
+    Usage(UsageQuery),
 }
 
 /// A query for one page of a list in name order.
@@ -65,6 +69,17 @@ pub struct PageQuery {
 pub struct ResourceQuery {
     pub page: PageQuery,
     pub filter: ResourceFilter,
+}
+
+/// A query for one page of daily usage.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsageQuery {
+    pub filter: UsageFilter,
+    pub after: Option<UsageKey>,
+    /// The page size.
+    pub max: usize,
+    /// If set, only the resources that one of these patterns covers.
+    pub readable: Option<Vec<NamePattern>>,
 }
 
 /// A buffered API request, which can be resent.
@@ -93,6 +108,7 @@ pub enum PeerAnswer {
     Events(EventsPage),
     Report(#[serde(with = "as_json")] NodeReport),
     Templates(RegionPage<TemplateView>),
+    Usage(RegionPage<UsageRow>),
 }
 
 /// A template and its number of instances.
@@ -102,7 +118,7 @@ pub struct TemplateView {
     pub instances: u64,
 }
 
-/// A page of a region's resources or templates, in name order.
+/// A page of a region's resources, templates or daily usage, in name order.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionPage<T = ResourceView> {
     pub items: Vec<T>,
@@ -271,6 +287,7 @@ impl PeerAnswer {
             | Self::Exists(_)
             | Self::Resources(_)
             | Self::Templates(_)
+            | Self::Usage(_)
             | Self::Events(_)
             | Self::Report(_) => Ok(self),
         }

@@ -3,7 +3,7 @@
 //! Batching is only a faster way to the log: the commands of one request that belong to the same
 //! group travel to its leader in one frame. Each item then continues as a single request does.
 
-use ratequeue_limiter::{Call, Command, Extend, LEVEL_PACE, Release};
+use ratequeue_limiter::{Call, Command, Extend, LEVEL_BUDGETS, LEVEL_PACE, Release, WorkOutcome};
 use ratequeue_raft::{Applied, Group, SubmitError};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -74,6 +74,14 @@ impl Submission {
             && group.level() < LEVEL_PACE
         {
             feedback.quotas.clear();
+        }
+        // On a release these affect only the bill, which no lease has in such a group.
+        if let Command::Release(Release { feedback, billed, .. }) = &mut command
+            && (billed.is_some() || feedback.outcome == Some(WorkOutcome::Ok))
+            && group.level() < LEVEL_BUDGETS
+        {
+            feedback.outcome.take_if(|outcome| *outcome == WorkOutcome::Ok);
+            *billed = None;
         }
         Self { group: group.clone(), command, batched: None }
     }

@@ -28,6 +28,9 @@ pub enum Cause {
     /// The limiter rejected the command.
     #[error("{0}")]
     Refused(Refusal),
+    /// An acquire was rejected on arrival, because it could not be granted within its wait.
+    #[error("{0}")]
+    Hopeless(Refusal),
     /// The group could not decide. [`SubmitError`] tells whether the command may have taken effect.
     #[error("{0}")]
     Unavailable(SubmitError),
@@ -163,7 +166,8 @@ impl ServiceError {
                 Refusal::ClaimOutdated { .. } | Refusal::NamePast(_) | Refusal::Internal(_),
             ) => false,
             Cause::Refused(_) | Cause::Unavailable(SubmitError::Overloaded) => true,
-            Cause::LivesElsewhere { .. }
+            Cause::Hopeless(_)
+            | Cause::LivesElsewhere { .. }
             | Cause::BeingCreated { .. }
             | Cause::PlacementMismatch { .. }
             | Cause::NoPlacement { .. }
@@ -198,6 +202,18 @@ impl ServiceError {
     pub fn after_effect(mut self) -> Self {
         if let Cause::Unavailable(error) = &mut *self.cause {
             *error = SubmitError::UnknownOutcome;
+        }
+        self
+    }
+
+    /// Adjusts the error of an acquire that may wait. `fail_fast`, or a `max_wait_ms` of 0,
+    /// rejects it like one that may not.
+    #[must_use]
+    pub fn despite_wait(mut self) -> Self {
+        if let Cause::Refused(refusal @ (Refusal::LimitExceeded(_) | Refusal::Paused { .. })) =
+            &*self.cause
+        {
+            *self.cause = Cause::Hopeless(refusal.clone());
         }
         self
     }

@@ -296,7 +296,8 @@ async fn update(
         warnings::uncounted(&resource, "used", used)
     });
     let stripped = is_stripped.then(|| warnings::FEEDBACK_IGNORED.to_owned());
-    Ok((reply, uncounted.into_iter().chain(stripped).collect(), index))
+    let unpriced = warnings::unpriced(&reply, used.is_some());
+    Ok((reply, uncounted.into_iter().chain(stripped).chain(unpriced).collect(), index))
 }
 
 /// Checks that the client owns the lease or has `action` on its resource. Returns true for the

@@ -29,7 +29,7 @@ pub struct Page<T> {
 }
 
 /// The page of a placement, or `None` if it did not respond.
-type Part<T> = (Option<RegionPage<T>>, String);
+pub(super) type Part<T> = (Option<RegionPage<T>>, String);
 
 impl Service {
     /// Lists the resources of all regions. `render` builds the response on the thread that reads
@@ -113,7 +113,7 @@ impl Service {
     }
 }
 
-async fn ask_other_regions<T>(
+pub(super) async fn ask_other_regions<T>(
     member: &Member,
     call: &PeerCall,
     page: fn(PeerAnswer) -> Option<RegionPage<T>>,
@@ -143,7 +143,7 @@ fn merge<T>(parts: Vec<Part<T>>, max: usize, name: fn(&T) -> &ResourceName) -> P
 }
 
 /// Builds a page from items that include one more than `max` if another page follows.
-fn cut<T>(mut items: Vec<T>, max: usize) -> RegionPage<T> {
+pub(super) fn cut<T>(mut items: Vec<T>, max: usize) -> RegionPage<T> {
     let more = items.len() > max;
     items.truncate(max);
     RegionPage { items, more }

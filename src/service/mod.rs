@@ -7,6 +7,7 @@
 mod acquire;
 mod batch;
 mod cluster;
+mod daily;
 mod disconnect;
 pub mod error;
 mod events;
@@ -34,6 +35,7 @@ use ratequeue_raft::{Group, NodeId};
 
 pub use crate::auth::{Caller, Denied};
 pub use acquire::{AcquireItem, Acquired};
+pub use daily::{UsagePage, UsageQuery};
 pub use error::{Cause, ServiceError};
 pub use events::{EventCursor, EventQuery, EventStream, StreamItem, original_kinds, wire_pause};
 pub use keys::KeyDraft;

@@ -55,6 +55,7 @@ impl<A: ApiHandler> PeerHandler for Dispatcher<A> {
                 PeerCall::Matching(query) => {
                     service.region_resources(query).await.map(PeerAnswer::Resources)
                 }
+                PeerCall::Usage(query) => service.region_usage(query).await.map(PeerAnswer::Usage),
                 PeerCall::Templates(query) => {
                     service.region_templates(query).await.map(PeerAnswer::Templates)
                 }

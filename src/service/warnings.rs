@@ -1,8 +1,8 @@
 //! Warnings about requests that are accepted but probably mistaken.
 
 use ratequeue_limiter::{
-    Cost, Grants, LaneKey, LaneSpec, LimitName, Load, Patch, ResourcePatch, ResourceSpec,
-    ResourceView, Rule, caps,
+    Cost, Grants, LaneKey, LaneSpec, LimitName, Load, Patch, Phase, Reply, ResourcePatch,
+    ResourceSpec, ResourceView, Rule, caps,
 };
 
 /// The warning for a release or extend whose newer fields were dropped.
@@ -22,6 +22,20 @@ pub fn uncounted(view: &ResourceView, field: &str, load: &Load) -> Option<String
             known.join(", ")
         )
     })
+}
+
+/// Warns about a release, or an extend with `used`, whose report could not be priced.
+pub fn unpriced(reply: &Reply, has_used: bool) -> Option<String> {
+    let why = if let Reply::Released(released) = reply {
+        released.unpriced.as_ref()?
+    } else if let (Reply::Extended(view), true) = (reply, has_used)
+        && let Phase::Held(grant) = &view.phase
+    {
+        grant.bill.as_ref()?.unpriced.as_ref()?
+    } else {
+        return None;
+    };
+    Some(format!("The lease keeps the spend that was charged, because {why}."))
 }
 
 /// Warns about a definition that was put or patched. `without_cost` are the limits that the request

@@ -41,10 +41,10 @@ const HEADER_INTEGER_MAX: u64 = 999_999_999_999_999;
                  ("ratelimit" = String, description = "The remaining quota of each limit"))),
         (status = 202, description = "Not granted: the lease was still waiting when hold_ms ended. Retry with the same Idempotency-Key", body = LeaseDetail,
          headers(("location" = String, description = "The path of the lease"))),
-        (status = 404, description = "The resource does not exist, and no template matches its name"),
+        (status = 404, description = "The resource or one of its budgets does not exist, and no template matches its name"),
         (status = 410, description = "The lease of this idempotency key has ended"),
-        (status = 422, description = "The load can never fit, or the idempotency key was used for another request"),
-        (status = 429, description = "A limit is exhausted, the resource is paused, the queue is full, or the wait timed out"),
+        (status = 422, description = "The load can never fit, a budget is not eligible, or the idempotency key was used for another request"),
+        (status = 429, description = "The resource or a budget is exhausted or paused, the queue is full, or the wait timed out"),
     )
 )]
 pub async fn acquire(
@@ -71,9 +71,9 @@ pub async fn acquire(
                  ("ratelimit" = String, description = "The remaining quota of each limit"))),
         (status = 202, description = "Not granted: the lease was still waiting when hold_ms ended. Retry with the same Idempotency-Key", body = LeaseDetail,
          headers(("location" = String, description = "The path of the lease"))),
-        (status = 404, description = "One of the resources does not exist"),
+        (status = 404, description = "One of the resources, or a budget, does not exist"),
         (status = 410, description = "The lease of this idempotency key has ended"),
-        (status = 422, description = "The resources have different placements, the load fits none of them, or the idempotency key was used for another request"),
+        (status = 422, description = "The resources have different placements, the load fits none of them, a budget is not eligible, or the idempotency key was used for another request"),
         (status = 429, description = "No resource can grant or queue the request, or the wait timed out"),
     )
 )]

@@ -5,8 +5,9 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use ratequeue_api::caps::{CURSOR_LEN_MAX, HOLD_MS_MAX, PAGE_ITEMS_DEFAULT, PAGE_ITEMS_MAX};
+use ratequeue_api::lease::Load;
 use ratequeue_api::{ExtendOptions, LeaseDetail, List, ReleaseOptions, ReleasedDetail};
-use ratequeue_limiter::{Extend, Phase, Release, TtlMs, WorkOutcome};
+use ratequeue_limiter::{Extend, Phase, Release, TtlMs};
 use serde::Deserialize;
 
 use super::respond;
@@ -84,13 +85,12 @@ pub async fn release(
 /// Validates a release.
 pub fn release_item(
     lease: LeasePath,
-    body: ReleaseOptions,
+    mut body: ReleaseOptions,
     context: RequestContext,
 ) -> Result<ReleaseItem, Failure> {
-    let (used, mut feedback) = convert::report(body)?;
-    // On a release `ok` has no effect, and without it the command needs no newer feature level.
-    feedback.outcome.take_if(|outcome| *outcome == WorkOutcome::Ok);
-    let release = Release { lease: lease.id, used, feedback };
+    let billed = body.billed.take().map(|map| convert::load(Load::Map(map))).transpose()?;
+    let (used, feedback) = convert::report(body)?;
+    let release = Release { lease: lease.id, used, feedback, billed };
     Ok(ReleaseItem { group: lease.group, release, context })
 }
 

@@ -3,6 +3,7 @@
 pub mod acquire;
 pub mod batch;
 pub mod cluster;
+pub mod daily;
 pub mod dashboard;
 pub mod events;
 pub mod keys;

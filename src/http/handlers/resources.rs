@@ -209,7 +209,8 @@ pub async fn pause(
 
 /// Resume a resource
 ///
-/// Ends a pause of either cause. Has no effect if the resource is not paused.
+/// Ends a pause of either cause. It also clears the debits from `observed` and resets the adaptive
+/// pace, even if the resource is not paused.
 #[utoipa::path(
     post, path = "/v1/resources/{name}/resume", tag = "resources",
     params(("name" = String, Path)),
@@ -285,18 +286,25 @@ pub async fn list(
         max: page_items(params.limit)?,
         readable: request.caller().readable(),
     };
-    let bad = |field, bad| Failure::bad_request(format!("{field}: {bad}."));
-    let prefix = params.prefix.unwrap_or_default();
-    // `.` and `..` are not names, but can start one.
-    if !matches!(prefix.as_str(), "" | "." | "..") {
-        ResourceName::new(&prefix).map_err(|why| bad("prefix", why))?;
-    }
+    let prefix = name_prefix(params.prefix)?;
+    let bad = |why| Failure::bad_request(format!("template: {why}."));
     let template = params.template.as_deref().map(ResourceName::new).transpose();
-    let template = template.map_err(|why| bad("template", why))?.map(|name| name.of_template());
+    let template = template.map_err(bad)?.map(|name| name.of_template());
 
     let no_instances = params.instances == Some(false);
     let query = ResourceQuery { page, filter: ResourceFilter { prefix, template, no_instances } };
     Ok(service.list_resources(query, page_response).await?)
+}
+
+/// Validates the `prefix` of a list.
+pub fn name_prefix(prefix: Option<String>) -> Result<String, Failure> {
+    let prefix = prefix.unwrap_or_default();
+    // `.` and `..` are not names, but can start one.
+    if !matches!(prefix.as_str(), "" | "." | "..") {
+        ResourceName::new(&prefix)
+            .map_err(|why| Failure::bad_request(format!("prefix: {why}.")))?;
+    }
+    Ok(prefix)
 }
 
 /// Parses the cursor of a list that is ordered by name.

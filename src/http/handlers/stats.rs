@@ -105,6 +105,7 @@ fn wire_limit(
     stats.quota_utilization = Some(ratio(limit.quota_used, limit.paced_quota()));
     let is_rate = limit.window_ms.is_some() || limit.resets_in_ms.is_some();
     stats.open = spec.feedback.adaptive && is_rate && limit.quota >= core::caps::OPEN_QUOTA;
+    stats.counts_spend = convert::cost_name(&limit.cost) == core::SPEND;
     (stats.reserved, stats.debited) = (limit.reserved, limit.debited);
     (stats.pace, stats.provider_limit) = (limit.pace, limit.provider_limit);
     stats.pace_cause = limit.pace_cause.map(|cause| cause.as_str().to_owned());

@@ -11,7 +11,8 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::handlers::{
-    acquire, batch, cluster, dashboard, events, keys, leases, resources, stats, templates, usage,
+    acquire, batch, cluster, daily, dashboard, events, keys, leases, resources, stats, templates,
+    usage,
 };
 use crate::service::Service;
 
@@ -28,7 +29,7 @@ use crate::service::Service;
         (name = "resources", description = "Resources and their limits"),
         (name = "templates", description = "One definition for every resource name with a prefix"),
         (name = "leases", description = "Acquiring, extending and releasing leases"),
-        (name = "monitoring", description = "Statistics, events, health checks and metrics"),
+        (name = "monitoring", description = "Statistics, daily usage, events, health checks and metrics"),
         (name = "cluster", description = "Bootstrap and membership"),
         (name = "keys", description = "API keys and their scopes")
     ),
@@ -51,6 +52,7 @@ pub fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(leases::list))
         .routes(routes!(stats::stats))
         .routes(routes!(stats::series))
+        .routes(routes!(daily::list))
         .routes(routes!(events::events))
         .routes(routes!(leases::get))
         .routes(routes!(leases::release))

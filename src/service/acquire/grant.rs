@@ -123,9 +123,10 @@ impl Service {
             Ok(decided) => decided,
             Err(error) => {
                 // The rejection of a pool concerns none of its resources in particular.
-                let Acquire { resource, alternatives, .. } = &item.acquire;
+                let Acquire { resource, alternatives, wait_ms, .. } = &item.acquire;
                 let is_about_first = alternatives.is_empty() || error.is_not_found();
                 let error = if is_about_first { error.about(resource) } else { error };
+                let error = if wait_ms.get() > 0 { error.despite_wait() } else { error };
                 return self.finish(guard, &item.context.caller, Err(error));
             }
         };

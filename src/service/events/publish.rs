@@ -7,7 +7,7 @@ use ratequeue_api::detail::EventDetail;
 use ratequeue_api::event::EventType;
 use ratequeue_api::{ErrorCode, Pause, Problem};
 use ratequeue_limiter::{
-    Event, EventKind, LeaseState, PauseView, Rejection, ResourceName, WorkOutcome,
+    EndDetails, Event, EventKind, LeaseState, Load, PauseView, Rejection, ResourceName, WorkOutcome,
 };
 use ratequeue_raft::{EventBatch, Group, JournalEntry};
 
@@ -118,6 +118,7 @@ fn public_kind(kind: &EventKind) -> Option<EventType> {
         | EventKind::Observed { .. }
         | EventKind::Deferred { .. }
         | EventKind::Block(_)
+        | EventKind::Budget(_)
         | EventKind::Withdrawn { .. }
         | EventKind::Recharged { .. } => return None,
     })
@@ -128,7 +129,9 @@ fn reason(rejection: Rejection) -> String {
         Rejection::LimitExceeded => ErrorCode::LimitExceeded,
         Rejection::QueueFull => ErrorCode::QueueFull,
         Rejection::LoadExceedsCapacity => ErrorCode::LoadExceedsCapacity,
-        Rejection::DimensionNeeded => ErrorCode::BadRequest,
+        Rejection::DimensionNeeded | Rejection::BadRequest => ErrorCode::BadRequest,
+        Rejection::BudgetNotFound => ErrorCode::ResourceNotFound,
+        Rejection::InvalidBudget => ErrorCode::InvalidResource,
         Rejection::TooManyLeases => ErrorCode::TooManyRequests,
         Rejection::ResourceDeleted => ErrorCode::ResourceDeleted,
         Rejection::Paused => return Problem::PAUSED.to_owned(),
@@ -176,10 +179,15 @@ fn describe(mut detail: EventDetail, event: &Event) -> EventDetail {
     if let EventKind::Granted { fencing_token, waited_us, path, .. } = kind {
         detail.fast = path.is_fast();
         (detail.fencing_token, detail.waited_ms) = (Some(*fencing_token), Some(waited_us / 1000));
-    } else if let EventKind::Ended { rejection, used, .. } = kind {
+    } else if let EventKind::Ended { rejection, used, details, .. } = kind {
         (detail.reason, detail.used) = (rejection.map(reason), *used);
-    } else if let EventKind::Refused { rejection, .. } = kind {
-        detail.reason = Some(reason(*rejection));
+        if let Some(EndDetails { dimensions, spend, budget, is_waived: _ }) = details.as_deref() {
+            let dimensions = dimensions.iter().flat_map(Load::dimensions);
+            detail.dimensions = dimensions.map(|(name, units)| (name.to_string(), units)).collect();
+            (detail.spend, detail.budget) = (*spend, budget.clone());
+        }
+    } else if let EventKind::Refused { rejection, budget, .. } = kind {
+        (detail.reason, detail.budget) = (Some(reason(*rejection)), budget.clone());
     } else if let EventKind::LimitsChanged { version } = kind {
         detail.version = Some(*version);
     } else if let EventKind::Paused(pause) = kind {

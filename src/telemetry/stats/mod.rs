@@ -308,6 +308,7 @@ impl Stats {
             | EventKind::Recharged { .. }
             | EventKind::Withdrawn { .. }
             | EventKind::UsageSet { .. }
+            | EventKind::Budget(_)
             | EventKind::Paused(_) => {}
             // An idle holder renews its block, and a late settle was counted at its adoption.
             EventKind::Block(_)

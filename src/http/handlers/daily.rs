@@ -1,0 +1,96 @@
+//! The handler that lists daily usage.
+
+use axum::extract::State;
+use axum::response::Response;
+use ratequeue_api::List;
+use ratequeue_api::daily::DailyUsage;
+use ratequeue_limiter::{RowName, UsageFilter, UsageKey, UsageRow};
+use serde::Deserialize;
+use time::{Date, OffsetDateTime};
+
+use super::leases::{bad_cursor, page_items};
+use super::resources::name_prefix;
+use crate::http::convert::{days, lanes};
+use crate::http::extract::{BufferedRequest, QueryParams};
+use crate::http::problem::Failure;
+use crate::http::response::json_response;
+use crate::service::{Service, UsagePage, UsageQuery};
+
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ListParams {
+    /// Lists only the resources whose names start with this text.
+    prefix: Option<String>,
+    /// Lists only this lane. `default` selects the leases without one.
+    lane: Option<String>,
+    /// The first UTC day. Defaults to the start of the current month, or of the month of `to` if
+    /// that is earlier.
+    #[param(format = Date)]
+    from: Option<String>,
+    /// The last UTC day, inclusive. Defaults to the end of the current month, or of the month of
+    /// `from` if that is later.
+    #[param(format = Date)]
+    to: Option<String>,
+    /// Page size. Defaults to 100.
+    limit: Option<u64>,
+    /// The `next_cursor` of the previous page.
+    cursor: Option<String>,
+}
+
+/// List daily usage
+///
+/// Lists one row for each resource, lane and UTC day, in that order, from all regions. Only resources
+/// with `usage_days` have rows. A page includes every release that was acknowledged before it was
+/// requested, except those of the placements in `unreachable`. The row `(other)` needs `read` on `*`.
+#[utoipa::path(
+    get, path = "/v1/usage", tag = "monitoring", params(ListParams),
+    responses((status = 200, description = "One page of rows", body = List<DailyUsage>))
+)]
+pub async fn list(
+    State(service): State<Service>,
+    QueryParams(params): QueryParams<ListParams>,
+    request: BufferedRequest,
+) -> Result<Response, Failure> {
+    let cursor = params.cursor.as_deref().filter(|text| !text.is_empty());
+    let (after, today) =
+        cursor.map(|text| parse_cursor(text).ok_or_else(bad_cursor)).transpose()?.unzip();
+    let today = today.unwrap_or_else(|| OffsetDateTime::now_utc().date());
+    let (from, to) = days::range(params.from.as_deref(), params.to.as_deref(), today)?;
+    let (prefix, lane) = (name_prefix(params.prefix)?, lanes::named(params.lane.as_deref())?);
+    let query = UsageQuery {
+        filter: UsageFilter { prefix, lane, from, to },
+        after,
+        max: page_items(params.limit)?,
+        readable: request.caller().readable(),
+    };
+    Ok(service.list_usage(query, move |page| page_response(page, today)).await?)
+}
+
+/// A cursor has the date of the first page, so that the default month cannot change between pages.
+fn cursor_text(UsageKey { resource, lane, day }: &UsageKey, today: Date) -> String {
+    format!("{resource},{lane},{day},{today}")
+}
+
+fn parse_cursor(text: &str) -> Option<(UsageKey, Date)> {
+    let [resource, lane, day, today] = *text.splitn(4, ',').collect::<Vec<_>>() else {
+        return None;
+    };
+    let (resource, lane) = (RowName::new(resource).ok()?, RowName::new(lane).ok()?);
+    Some((UsageKey { resource, lane, day: day.parse().ok()? }, days::parse(today)?))
+}
+
+fn page_response(UsagePage { rows, more, unreachable }: UsagePage, today: Date) -> Response {
+    let next_cursor = rows.last().filter(|_| more).map(|row| cursor_text(&row.key, today));
+    let items: Vec<_> = rows.into_iter().map(wire_row).collect();
+    json_response(&List { items, next_cursor, unreachable })
+}
+
+fn wire_row(UsageRow { key, leases, used, dimensions, spend, estimated }: UsageRow) -> DailyUsage {
+    let mut row = DailyUsage::default();
+    row.day = days::format(key.day);
+    (row.resource, row.lane) = (key.resource.to_string(), key.lane.to_string());
+    (row.leases, row.estimated) = (leases, estimated);
+    (row.used, row.dimensions, row.spend) = (used, dimensions, spend);
+    row
+}

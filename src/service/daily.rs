@@ -1,0 +1,184 @@
+//! Lists the daily usage of all groups.
+//!
+//! Rows outlive their resource, so a name that has moved can have a row for one lane and day in two
+//! groups. Each group also has its own overflow row. Rows with the same key are summed. Each group
+//! returns its first rows after the cursor, so every part of a sum is on the same page.
+//!
+//! Usage is billed, so a replica is read only after it has caught up with its leader.
+
+use ratequeue_limiter::{LEVEL_BUDGETS, NamePattern, RowName, UsageKey, UsageRow, caps};
+use ratequeue_raft::Group;
+
+use super::Service;
+use super::error::ServiceError;
+use super::lists::{Part, ask_other_regions, cut};
+pub use crate::node::peer_calls::UsageQuery;
+use crate::node::peer_calls::{PeerAnswer, PeerCall, RegionPage};
+use crate::node::slow_reads::PIECE;
+
+/// Rows of all groups, in the order of their keys.
+#[derive(Debug, Default)]
+pub struct UsagePage {
+    pub rows: Vec<UsageRow>,
+    /// Another page follows.
+    pub more: bool,
+    /// Placements that did not respond.
+    pub unreachable: Vec<String>,
+}
+
+impl Service {
+    /// Lists daily usage. `render` builds the response on the thread that reads the page.
+    ///
+    /// # Errors
+    /// This node's region is unavailable, or too many lists are queued.
+    pub async fn list_usage<T: Send + 'static>(
+        &self,
+        query: UsageQuery,
+        render: impl FnOnce(UsagePage) -> T + Send + 'static,
+    ) -> Result<T, ServiceError> {
+        let member = self.node.joined_member()?;
+        let (region, global) = (member.region.clone(), member.global.clone());
+        let (of_region, of_global) = tokio::join!(region.read_barrier(), global.read_barrier());
+        of_region?;
+
+        // Below that level no row exists, and other nodes may not know the request.
+        let mut parts = Vec::new();
+        if global.level() >= LEVEL_BUDGETS {
+            let page =
+                |answer| if let PeerAnswer::Usage(page) = answer { Some(page) } else { None };
+            parts = ask_other_regions(member, &PeerCall::Usage(query.clone()), page).await;
+        }
+        let read = move || {
+            for (group, is_current) in [(region, true), (global, of_global.is_ok())] {
+                parts.push((is_current.then(|| rows_of(&group, &query)), group.name().to_owned()));
+            }
+            render(merge(parts, query.max))
+        };
+        Ok(self.node.lists.run(read).await?)
+    }
+
+    /// Lists the daily usage of this node's region.
+    ///
+    /// # Errors
+    /// As [`Service::list_usage`].
+    pub async fn region_usage(
+        &self,
+        query: UsageQuery,
+    ) -> Result<RegionPage<UsageRow>, ServiceError> {
+        let region = self.node.joined_member()?.region.clone();
+        region.read_barrier().await?;
+        Ok(self.node.lists.run(move || rows_of(&region, &query)).await?)
+    }
+}
+
+/// Reads a page in chunks. A filter that few rows pass takes up to one pass over all of them.
+fn rows_of(group: &Group, query: &UsageQuery) -> RegionPage<UsageRow> {
+    let UsageQuery { filter, after, max, readable } = query;
+    let is_readable = |row: &UsageRow| {
+        let name = &row.key.resource;
+        let covers = |own: &NamePattern| *name != RowName::OTHER && own.covers(name.as_str());
+        readable.as_ref().is_none_or(|patterns| patterns.iter().any(covers))
+    };
+
+    let (mut rows, mut after) = (Vec::new(), after.clone());
+    while rows.len() <= *max {
+        let (chunk, last) = group.read(|state| state.daily_usage(filter, after.as_ref(), PIECE));
+        rows.extend(chunk.into_iter().filter(is_readable));
+        after = match readable {
+            Some(patterns) => last.and_then(|last| skip_uncovered(last, patterns)),
+            None => last,
+        };
+        if after.is_none() {
+            break;
+        }
+    }
+    cut(rows, *max)
+}
+
+/// Moves a position past the rows that no pattern can match. Returns `None` if no others follow.
+fn skip_uncovered(at: UsageKey, patterns: &[NamePattern]) -> Option<UsageKey> {
+    let (name, prefixes) = (at.resource.as_str(), patterns.iter().map(NamePattern::prefix));
+    if prefixes.clone().any(|prefix| name.starts_with(prefix)) {
+        return Some(at);
+    }
+    let next = prefixes.filter(|prefix| *prefix > name).min()?;
+    Some(UsageKey { resource: RowName::new(next).ok()?, lane: RowName::new("").ok()?, day: 0 })
+}
+
+fn merge(parts: Vec<Part<UsageRow>>, max: usize) -> UsagePage {
+    let mut all = UsagePage::default();
+    for (page, placement) in parts {
+        match page {
+            Some(page) => {
+                all.more |= page.more;
+                all.rows.extend(page.items);
+            }
+            None => all.unreachable.push(placement),
+        }
+    }
+    all.rows.sort_by(|one, other| one.key.cmp(&other.key));
+    all.rows.dedup_by(|row, sum| {
+        let is_same = row.key == sum.key;
+        if is_same {
+            add(sum, row);
+        }
+        is_same
+    });
+    all.more |= all.rows.len() > max;
+    all.rows.truncate(max);
+    all
+}
+
+/// Adds a row of another group, within the bounds of one row.
+fn add(sum: &mut UsageRow, row: &UsageRow) {
+    let add = |sum: &mut u64, units| *sum = sum.saturating_add(units).min(caps::LOAD_MAX);
+    add(&mut sum.leases, row.leases);
+    add(&mut sum.estimated, row.estimated);
+    add(&mut sum.used, row.used);
+    if let Some(spend) = row.spend {
+        add(sum.spend.get_or_insert(0), spend);
+    }
+    for (name, units) in &row.dimensions {
+        add(sum.dimensions.entry(name.clone()).or_default(), *units);
+    }
+    while sum.dimensions.len() > caps::DIMENSIONS_PER_LOAD_MAX {
+        sum.dimensions.pop_last();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ratequeue_api::caps::PAGE_ITEMS_MAX;
+
+    use super::*;
+
+    /// A row with every number and every dimension at its maximum.
+    fn full_row(name: &RowName, initial: char) -> UsageRow {
+        let max = caps::LOAD_MAX;
+        let dimensions = (0..caps::DIMENSIONS_PER_LOAD_MAX).map(|n| format!("{initial}{n:031}"));
+        UsageRow {
+            key: UsageKey { resource: name.clone(), lane: name.clone(), day: i32::MAX },
+            leases: max,
+            used: max,
+            dimensions: dimensions.map(|name| (name, max)).collect(),
+            spend: Some(max),
+            estimated: max,
+        }
+    }
+
+    #[test]
+    fn the_largest_page_fits_a_peer_frame() {
+        let name = RowName::new(&"n".repeat(caps::RESOURCE_NAME_LEN_MAX)).unwrap();
+        let items = (0..PAGE_ITEMS_MAX).map(|_| full_row(&name, 'a')).collect();
+        let answer = PeerAnswer::Usage(RegionPage { items, more: true });
+        assert_eq!(PeerAnswer::decode(&answer.encode().unwrap()).unwrap(), answer);
+    }
+
+    #[test]
+    fn the_overflow_rows_of_all_groups_become_one_bounded_row() {
+        let part =
+            |initial| (Some(cut(vec![full_row(&RowName::OTHER, initial)], 1)), String::new());
+        let page = merge(vec![part('b'), part('a'), part('a')], 1);
+        assert_eq!((page.rows, page.more), (vec![full_row(&RowName::OTHER, 'a')], false));
+    }
+}
