@@ -294,8 +294,8 @@ fn budgets() -> Group {
         ..(*plain.spec).clone()
     };
     group.put(plain.name, billed, None);
-    group.rounds(500);
-    assert_eq!((group.state.resources_len(), group.state.usage_rows()), (551, 50));
+    group.rounds(50);
+    assert_eq!((group.state.resources_len(), group.state.usage_rows()), (101, 50));
     group
 }
 

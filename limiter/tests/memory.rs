@@ -12,10 +12,10 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Acquire, Algorithm, ClaimName, CloseBlock, Command, Condition, Cost, Extent, Grants, HolderId,
-    Kind, LEVEL_MAX, LeaseId, LeaseSpec, LimitDraft, LimitName, Load, LogTime, Metadata,
-    NamePattern, OpenBlock, Placement, Priority, PutResource, QueueSpec, RequestId, ResourceName,
-    ResourceSpec, Settle, State, SyncBlocks, WaitMs, caps,
+    Acquire, Algorithm, BeginPeriod, Calendar, ClaimName, CloseBlock, Command, Condition, Cost,
+    Extent, Grants, HolderId, Kind, LEVEL_MAX, LaneName, LeaseId, LeaseSpec, LimitDraft, LimitName,
+    Load, LogTime, Metadata, NamePattern, OpenBlock, Placement, Priority, PutResource, QueueSpec,
+    RequestId, ResourceName, ResourceSpec, Settle, State, SyncBlocks, WaitMs, caps,
 };
 
 /// How many of each thing are made.
@@ -82,6 +82,17 @@ fn bytes_each(state: &mut State, at: LogTime, command: impl Fn(u64) -> Command) 
     grown.bytes_current / i64::try_from(MADE).unwrap()
 }
 
+/// The growth for each thing by two checkpoints, which end the tracking of earlier changes.
+fn bytes_after_checkpoints(state: &mut State) -> i64 {
+    let freed = allocation_counter::measure(|| {
+        for _ in 0..2 {
+            state.freeze(Extent::Full).unwrap();
+            state.abandon();
+        }
+    });
+    freed.bytes_current / i64::try_from(MADE).unwrap()
+}
+
 /// Seldom is a bound so far away that it says nothing.
 fn assert_takes(what: &str, bytes: i64, bound: i64) {
     println!("{what}: {bytes} bytes");
@@ -138,14 +149,7 @@ fn an_idle_instance_takes_at_most_200_bytes_and_its_name() {
     for minutes in 1..=2 {
         bytes += bytes_each(&mut state, start.after_ms(minutes * 61_000), |_| Command::Tick);
     }
-    // Two checkpoints end the tracking of the changes that the leases made.
-    let freed = allocation_counter::measure(|| {
-        for _ in 0..2 {
-            state.freeze(Extent::Full).unwrap();
-            state.abandon();
-        }
-    });
-    bytes += freed.bytes_current / i64::try_from(MADE).unwrap();
+    bytes += bytes_after_checkpoints(&mut state);
 
     assert_eq!((state.resources_len() as u64, state.leases_live()), (MADE, 0));
     let bound = 200 + i64::try_from(name(0).len()).unwrap();
@@ -213,12 +217,35 @@ fn unused_permits_take_one_page_until_their_neighbor_is_evicted() {
     for minutes in 1..=2 {
         bytes += bytes_each(&mut state, LogTime(0).after_ms(minutes * 61_000), |_| Command::Tick);
     }
-    let freed = allocation_counter::measure(|| {
-        for _ in 0..2 {
-            state.freeze(Extent::Full).unwrap();
-            state.abandon();
-        }
-    });
-    bytes += freed.bytes_current / i64::try_from(MADE).unwrap();
+    bytes += bytes_after_checkpoints(&mut state);
     assert_takes("one that was evicted", bytes, 50);
+}
+
+#[test]
+fn a_usage_row_takes_at_most_300_bytes_and_its_names() {
+    for (dimensions, bound) in [(2, 210), (16, 300)] {
+        let Command::PutResource(mut put) = put("api", slots(MADE)) else { panic!("not a put") };
+        put.spec.usage_days = 35;
+        let day = BeginPeriod { calendar: Calendar::UTC_DAYS, number: 0, remaining_ms: 1_000_000 };
+        let mut state = State::at_level(LEVEL_MAX);
+        state.apply(0, LogTime(0), vec![Command::PutResource(put), Command::BeginPeriod(day)]);
+
+        let units = |n| (LimitName::new(&format!("d{n:02}")).unwrap(), 10_000_000_000);
+        let load = Load::Map((0..dimensions).map(units).collect::<BTreeMap<_, _>>().into());
+        let mut bytes = bytes_each(&mut state, LogTime(0), |nth| {
+            let Command::Acquire(acquire) = acquire("api", nth) else { panic!("not an acquire") };
+            let lane = LaneName::new(&format!("{nth:08}")).ok();
+            Command::Acquire(Acquire { lane, load: load.clone(), ..acquire })
+        });
+        for minutes in 1..=2 {
+            bytes +=
+                bytes_each(&mut state, LogTime(0).after_ms(minutes * 61_000), |_| Command::Tick);
+        }
+        bytes += bytes_after_checkpoints(&mut state);
+
+        assert_eq!(state.usage_rows() as u64, MADE);
+        let names = 3 + 8 + 3 * dimensions;
+        assert_takes("a row", bytes - names, bound);
+        assert_takes("a loaded row", bytes_loaded(&state) - names, bound);
+    }
 }

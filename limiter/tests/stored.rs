@@ -474,3 +474,44 @@ fn setting_the_usage_and_the_causes_of_a_refusal_keep_their_bytes() {
         Blocked { violated, ceilings, pause, is_behind_deferred, is_reserved, retry_after_ms: 5 };
     assert_eq!(hex(&blocked), "0100ffffffffffffffffff01020100030104010005");
 }
+
+#[test]
+fn budgets_prices_and_daily_usage_keep_their_bytes() {
+    use ratequeue_limiter::{BudgetEntry, LEVEL_BUDGETS, PriceKey};
+
+    let entries = |entry| Patch::Set(vec![BudgetEntry::new(entry).unwrap()]);
+    let patch = ResourcePatch {
+        budgets: entries("t:{lane}"),
+        shadow_budgets: entries("missing"),
+        prices: Patch::Set([(PriceKey::new("input").unwrap(), Some(2_500_000))].into()),
+        usage_days: Patch::Set(35),
+        fail_fast: Patch::Set(true),
+        ..ResourcePatch::default()
+    };
+    let (resource, condition) = (ResourceName::new("api").unwrap(), Condition::Any);
+    let patch =
+        Command::PatchResource(PatchResource { request: request("p"), resource, patch, condition });
+    let Command::PutResource(mut budget) = put("t:default") else { panic!("not a put") };
+    budget.spec.limits.remove("slots");
+    let day = BeginPeriod { calendar: Calendar::UTC_DAYS, number: 86_400, remaining_ms: 1_000 };
+    let input =
+        |units| Load::Map(BTreeMap::from([(LimitName::new("input").unwrap(), units)]).into());
+
+    let mut state = State::at_level(LEVEL_BUDGETS);
+    let setup =
+        vec![put("api"), Command::PutResource(budget), patch.clone(), Command::BeginPeriod(day)];
+    state.apply(1, LogTime(0), setup);
+    let acquires = ["a", "b", "c"].map(|key| acquire(key, input(400)));
+    let mut outcomes = state.apply(2, LogTime(1), acquires.into()).outcomes;
+    let Ok(Reply::Acquired(lease)) = &outcomes[0] else { panic!("{outcomes:?}") };
+    let release =
+        Command::Release(Release { billed: Some(input(7)), ..Release::new(lease.id, None) });
+    outcomes.extend(state.apply(3, LogTime(2), vec![release.clone()]).outcomes);
+
+    assert_eq!([patch.level(), release.level()], [LEVEL_BUDGETS; 2]);
+    let mut lines = format!("commands: {}\noutcomes: {}\n", hex(&[patch, release]), hex(&outcomes));
+    for (key, record) in state.to_records() {
+        lines += &format!("{key:?}: {}\n", hex(&(key, &record)));
+    }
+    assert_eq!(lines, include_str!("stored/budgets.hex"), "\nthe format changed:\n{lines}");
+}

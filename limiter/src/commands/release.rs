@@ -36,7 +36,9 @@ impl State {
                 LeaseStage::Ended(_) => Ok(()),
             }
         })?;
-        self.spend_surplus(entry, *lease)?;
+        if !entry.surplus.is_empty() {
+            self.spend_surplus(entry, *lease)?;
+        }
         self.release_reply(*lease)
     }
 

@@ -20,7 +20,9 @@ impl State {
         let lease = self.records.lease(seq)?;
         let ending = if lease.is_held() {
             let has_bill = lease.bill.is_some();
-            self.abort_deferral(entry, seq)?;
+            if lease.is_deferred() {
+                self.abort_deferral(entry, seq)?;
+            }
             let mut ending = Ending::of(LeaseState::Released);
             if let Some(used) = statement.used {
                 (ending.corrections, ending.used) =

@@ -364,8 +364,11 @@ impl State {
             !matches!(state, LeaseState::Waiting | LeaseState::Held),
             "{state:?} is not an end state"
         );
-        let id = self.records.lease(seq)?.resource;
-        self.leave_pool(entry, seq, id)?;
+        let lease = self.records.lease(seq)?;
+        let id = lease.resource;
+        if lease.pool().is_some() {
+            self.leave_pool(entry, seq, id)?;
+        }
         if ending.used.is_none() && state != LeaseState::Lapsed {
             self.settle_unreported(id, seq);
         }

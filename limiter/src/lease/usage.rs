@@ -130,7 +130,9 @@ impl State {
         let (mut corrections, mut of_lane) = (Corrections::default(), LaneCorrections::new());
         let record = changes.edit(lease.resource.key(), &mut resource.record);
         for mut limit in record.limits_mut().filter(|limit| limit.spec.rule.is_rate()) {
-            let Some(actual) = actual(&usage, &limit.spec.cost) else { continue };
+            let cost = &limit.spec.cost;
+            let actual = if *cost == Cost::Load { total } else { actual(&usage, cost) };
+            let Some(actual) = actual else { continue };
             let charge = match &lease.stage {
                 LeaseStage::Held(holding) => match limit.charge_in(&holding.charges) {
                     None => continue,

@@ -86,8 +86,8 @@ impl Load {
         let Self::Map(map) = &mut load else { return load };
         for (short, long) in ALIASES {
             let find = |name: &str| map.keys().find(|key| key.as_str() == name).cloned();
-            if let (Some(from), None) = (find(short), find(long))
-                && is_known(long)
+            if is_known(long)
+                && let (Some(from), None) = (find(short), find(long))
                 && !is_known(short)
                 && let Ok(to) = LimitName::new(long)
             {

@@ -598,13 +598,14 @@ impl ResourceSpec {
     }
 
     /// Returns true if the resource has dimension limits, yet no limit counts any part of this
-    /// non-empty map. That usually means a misspelled dimension.
+    /// non-empty map. That usually means a misspelled dimension, unless a price or a budget counts it.
     #[must_use]
     pub fn ignores(&self, load: &Load) -> bool {
         let costs = || self.limits.values().map(|limit| &limit.cost);
         load.dimensions().next().is_some()
             && !costs().any(|cost| *cost == Cost::Load)
             && costs().any(|cost| cost.dimension().is_some())
+            && !self.is_billed()
             && !load
                 .aliased(|name| self.counts(name))
                 .dimensions()

@@ -105,7 +105,8 @@ impl Entry {
         let pattern = resource.instance().map(|instance| instance.pattern.clone());
         let (resource, lane) = (resource.name.clone(), lane.cloned());
         // The vector keeps its allocation for the next event.
-        let buckets = self.buckets.drain(..).collect();
+        let buckets =
+            if self.buckets.is_empty() { Box::default() } else { self.buckets.drain(..).collect() };
         self.events.push(Event { resource, standing, lane, pattern, kind, buckets });
     }
 

@@ -1,5 +1,6 @@
-//! The promises of lanes and templates that take many leases to test.
+//! The promises of lanes, templates and daily usage that take many leases to test.
 
+mod daily;
 mod isolation;
 mod lanes;
 mod many_lanes;

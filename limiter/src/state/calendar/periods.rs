@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::caps;
+use crate::limit::Counter;
 use crate::model::calendar::Calendar;
 use crate::model::spec::{InvalidResource, ResourceSpec};
 use crate::model::time::LogTime;
@@ -12,9 +13,22 @@ use crate::state::check::{Broken, ensure};
 use crate::state::resource::ResourceRecord;
 use crate::state::store::records::RecordKey;
 
+/// The most calendars for which a scan is quicker than a search.
+const PERIODS_SCANNED_MAX: usize = 8;
+
 impl ResourceRecord {
     /// The periods that the fixed windows should be in but are not, by the index of their limit.
     pub(crate) fn missed_periods(&self, periods: &Periods) -> Vec<(usize, (u64, LogTime))> {
+        // A generation belongs to one calendar, so the usual case needs no comparison of time zones.
+        let is_current = |counted| {
+            periods
+                .values()
+                .take(PERIODS_SCANNED_MAX)
+                .any(|it| (it.generation, it.ends_at) == counted)
+        };
+        if self.counters.iter().filter_map(Counter::period).all(is_current) {
+            return Vec::new();
+        }
         let missed = self.limits().enumerate().filter_map(|(nth, limit)| {
             let counted = limit.counter.period()?;
             let current = periods.get(&limit.spec.calendar()?)?;

@@ -46,56 +46,48 @@ pub struct UsageRecord {
     key: UsageKey,
     /// The interval of [`caps::USAGE_EXPIRY_US`] at whose start it expires.
     expiry: u32,
-    is_priced: bool,
-    leases: u64,
-    estimated: u64,
-    used: u64,
-    spend: u64,
-    /// Pairs of a name and its units in postcard, which takes a fraction of the memory of a map.
-    dimensions: Box<[u8]>,
+    /// The sums in postcard: the four totals, then each dimension's name and units. That takes a
+    /// fraction of the memory of numbers and a map.
+    sums: Box<[u8]>,
 }
 
 impl UsageRecord {
     fn new(key: UsageKey, expiry: u32) -> Self {
-        let (is_priced, leases, estimated, used, spend, dimensions) = Default::default();
-        Self { key, expiry, is_priced, leases, estimated, used, spend, dimensions }
-    }
-
-    fn dimensions(&self) -> Dimensions<'_> {
-        let (mut all, mut rest) = (Dimensions::new(), &*self.dimensions);
-        while let Ok((pair, after)) = postcard::take_from_bytes(rest) {
-            all.push(pair);
-            rest = after;
-        }
-        all
-    }
-
-    fn add(&mut self, more: &Increment<'_>) {
-        let add = |sum: &mut u64, units| *sum = sum.saturating_add(units).min(caps::LOAD_MAX);
-        add(&mut self.leases, more.leases);
-        add(&mut self.estimated, more.estimated);
-        add(&mut self.used, more.used);
-        add(&mut self.spend, more.spend.unwrap_or(0));
-        self.is_priced |= more.spend.is_some();
-
-        let mut all = self.dimensions();
-        for &(name, units) in &more.dimensions {
-            if let Some((_, sum)) = all.iter_mut().find(|(own, _)| *own == name) {
-                add(sum, units);
-            } else if all.len() < caps::DIMENSIONS_PER_LOAD_MAX {
-                all.push((name, units));
-            }
-        }
-        let bytes = Vec::with_capacity(self.dimensions.len());
-        let bytes =
-            all.into_iter().try_fold(bytes, |bytes, pair| postcard::to_extend(&pair, bytes));
-        self.dimensions = bytes.unwrap_or_default().into();
+        Self { key, expiry, sums: Box::default() }
     }
 
     fn sums(&self) -> Increment<'_> {
-        let Self { leases, estimated, used, .. } = *self;
-        let spend = self.is_priced.then_some(self.spend);
-        Increment { leases, estimated, used, spend, dimensions: self.dimensions() }
+        let ((leases, estimated, used, spend), mut rest) =
+            postcard::take_from_bytes(&self.sums).unwrap_or_default();
+        let mut dimensions = Dimensions::new();
+        while let Ok((pair, after)) = postcard::take_from_bytes(rest) {
+            dimensions.push(pair);
+            rest = after;
+        }
+        Increment { leases, estimated, used, spend, dimensions }
+    }
+
+    fn add(&mut self, more: &Increment<'_>) {
+        let add = |sum: u64, units| sum.saturating_add(units).min(caps::LOAD_MAX);
+        let Increment { leases, estimated, used, spend, mut dimensions } = self.sums();
+        let spend = spend.into_iter().chain(more.spend).reduce(add);
+        let totals =
+            (add(leases, more.leases), add(estimated, more.estimated), add(used, more.used), spend);
+        for &(name, units) in &more.dimensions {
+            if let Some((_, sum)) = dimensions.iter_mut().find(|(own, _)| *own == name) {
+                *sum = add(*sum, units);
+            } else if dimensions.len() < caps::DIMENSIONS_PER_LOAD_MAX {
+                dimensions.push((name, units));
+            }
+        }
+
+        let bytes =
+            postcard::to_extend(&totals, Vec::with_capacity(self.sums.len())).and_then(|bytes| {
+                dimensions
+                    .into_iter()
+                    .try_fold(bytes, |bytes, pair| postcard::to_extend(&pair, bytes))
+            });
+        self.sums = bytes.unwrap_or_default().into();
     }
 
     fn view(&self) -> UsageRow {

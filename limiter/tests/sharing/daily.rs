@@ -1,0 +1,72 @@
+//! The bounds of daily usage.
+
+use ratequeue_limiter::{
+    Acquire, BeginPeriod, Calendar, Command, Cost, LimitName, Load, RecordKey, Release, Reply,
+    ResourceSpec, State, UsageFilter, UsageKey, UsageRow, caps,
+};
+
+use super::{Group, slots, spec};
+
+const DAY_MS: u64 = 86_400_000;
+
+fn counting() -> Group {
+    let mut group = Group::with(&ResourceSpec { usage_days: 1, ..spec(slots(1, Cost::One), &[]) });
+    let day = BeginPeriod { calendar: Calendar::UTC_DAYS, number: 0, remaining_ms: DAY_MS };
+    group.decide(Command::BeginPeriod(day)).unwrap();
+    group
+}
+
+fn run(group: &mut Group, lane: &str, load: Load) {
+    let acquire = Acquire { load, ..group.wait(lane, 0) };
+    let Ok(Reply::Acquired(lease)) = group.decide(Command::Acquire(acquire)) else {
+        panic!("rejected")
+    };
+    group.decide(Command::Release(Release::new(lease.id, None))).unwrap();
+}
+
+fn first_rows(group: &Group) -> Vec<UsageRow> {
+    let filter = UsageFilter { prefix: String::new(), lane: None, from: 0, to: 0 };
+    group.state.daily_usage(&filter, None, 10).0
+}
+
+#[test]
+fn a_row_keeps_16_dimensions_and_sums_that_json_holds() {
+    let mut group = counting();
+    for nth in 0..34 {
+        let units = (LimitName::new(&format!("d{}", nth / 2)).unwrap(), caps::LOAD_MAX);
+        run(&mut group, "a", Load::Map(std::sync::Arc::new([units].into())));
+    }
+    let row = first_rows(&group).remove(0);
+    assert_eq!((row.leases, row.used), (34, caps::LOAD_MAX));
+    assert_eq!(Vec::from_iter(row.dimensions.into_values()), [caps::LOAD_MAX; 16]);
+}
+
+#[test]
+fn usage_beyond_a_million_rows_overflows_and_rows_expire_in_bounded_steps() {
+    let mut group = counting();
+    run(&mut group, "z", Load::Scalar(1));
+    // Copies of that row for later days fill the table much sooner than leases would.
+    let (_, row) = group.state.to_records().last().unwrap();
+    let stored = postcard::to_stdvec(&row).unwrap();
+    let ((kind, key), sums) = postcard::take_from_bytes::<(u8, UsageKey)>(&stored).unwrap();
+    let copies = (1..).zip(100..).take(caps::USAGE_ROWS_MAX - 2).map(|(day, id)| {
+        let mut bytes = postcard::to_stdvec(&(kind, UsageKey { day, ..key.clone() })).unwrap();
+        bytes.extend(sums);
+        (RecordKey::Usage(id), postcard::from_bytes(&bytes).unwrap())
+    });
+    group.state = State::from_records(group.state.to_records().chain(copies)).unwrap();
+
+    for (lane, load) in [("a", 1), ("b", 10), ("c", 100), ("a", 1_000)] {
+        run(&mut group, lane, Load::Scalar(load));
+    }
+    let rows = first_rows(&group);
+    let used: Vec<_> = rows.iter().map(|row| (row.key.lane.as_str(), row.used)).collect();
+    assert_eq!(used, [("(other)", 110), ("a", 1_001), ("z", 1)]);
+    assert_eq!(group.state.usage_overflow(), 2);
+
+    group.now = group.now.after_ms(2 * DAY_MS);
+    group.decide(Command::Tick).unwrap();
+    let expired = caps::USAGE_ROWS_MAX + 1 - group.state.usage_rows();
+    assert!((1..=caps::WORK_PER_ENTRY_MAX).contains(&expired), "{expired}");
+    assert!(group.state.next_due().is_some_and(|due| due <= group.now));
+}
