@@ -11,9 +11,10 @@ use tokio_util::task::TaskTracker;
 
 use crate::args::OnUnavailable;
 use crate::local::{Decision, Grant};
+use crate::options::Options;
 use crate::provider::request::{Request, Tokens};
 use crate::rejection::Rejection;
-use crate::resources::{Place, Resource};
+use crate::resources::Resource;
 use crate::state::Proxy;
 
 /// Length of a long poll, and the further silence after which the cluster counts as unavailable.
@@ -39,12 +40,12 @@ pub async fn admit(
     proxy: &Proxy,
     resource: &Resource,
     request: &Request,
-    place: &Place,
+    options: &Options,
 ) -> Result<(Permit, Tokens), Rejection> {
     let (began, mut estimate, mut retries) = (Instant::now(), resource.estimate(request), 0);
     loop {
         let rejection =
-            match admit_load(proxy, resource, &request.load(estimate), place, began).await {
+            match admit_load(proxy, resource, &request.load(estimate), options, began).await {
                 Ok(permit) => return Ok((permit, estimate)),
                 Err(rejection) => rejection,
             };
@@ -67,7 +68,7 @@ async fn admit_load(
     proxy: &Proxy,
     resource: &Resource,
     load: &Load,
-    place: &Place,
+    Options { place, metadata }: &Options,
     began: Instant,
 ) -> Result<Permit, Rejection> {
     let choice = proxy.args.on_unavailable;
@@ -81,6 +82,7 @@ async fn admit_load(
                 load: load.clone(),
                 wait_ms: millis(wait),
                 priority: place.priority.into(),
+                metadata: metadata.clone(),
                 ..AcquireRequest::default()
             });
             request.lane.clone_from(&place.lane);

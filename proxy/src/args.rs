@@ -41,7 +41,8 @@ pub struct Args {
     /// Lane of requests without a RateQueue-Lane header
     #[arg(long, value_name = "NAME", value_parser = lane)]
     pub(crate) lane: Option<String>,
-    /// Remove the RateQueue-Lane and RateQueue-Priority headers without obeying them
+    /// Remove the RateQueue-Lane, RateQueue-Priority and RateQueue-Metadata headers without obeying
+    /// them
     #[arg(long)]
     pub(crate) ignore_headers: bool,
     /// Maximum time in the queue; the resource's own maximum also applies

@@ -16,12 +16,13 @@ use crate::body::{Received, Unread};
 use crate::buffer::Space;
 use crate::exchange::{Exchange, Relay};
 use crate::metrics::Counted;
+use crate::options::Options;
 use crate::origin;
 use crate::provider::attempt::Attempt;
 use crate::provider::request::{self, Endpoint, decoded_path};
 use crate::provider::{Provider, bedrock, header};
 use crate::rejection::Rejection;
-use crate::resources::{MODEL, Place};
+use crate::resources::MODEL;
 use crate::state::Proxy;
 
 /// Paths below this are served by the proxy itself.
@@ -86,18 +87,14 @@ async fn forward(
     proxy: &Arc<Proxy>,
     provider: &'static Provider,
     url: Url,
-    mut head: Parts,
+    head: Parts,
     body: Unread,
 ) -> Result<Response<Relay>, Rejection> {
     check_origin(proxy, &head)?;
     if header(&head.headers, "upgrade").eq_ignore_ascii_case("websocket") {
         return Err(Rejection::bad_request("WebSocket connections are not supported"));
     }
-    if proxy.args.ignore_headers {
-        head.headers.remove("ratequeue-priority");
-        head.headers.remove("ratequeue-lane");
-    }
-    let place = Place { priority: priority(proxy, &head)?, lane: lane(proxy, &head)? };
+    let options = Options::read(&proxy.args, &head.headers)?;
     let mut space = proxy.buffer.space();
     let (body, request) = read(proxy, provider, &head, &url, body, &mut space).await?;
     let is_metered = request.endpoint != Endpoint::Unmetered;
@@ -106,7 +103,8 @@ async fn forward(
     if let Some(name) = resource_name(proxy, &head, &request)? {
         let resource = proxy.resources.get(&name);
         let (began, _waiting) = (Instant::now(), Counted::new(&proxy.metrics.waiting));
-        let admission = space.wait(&resource, &place, admit(proxy, &resource, &request, &place));
+        let admission =
+            space.wait(&resource, &options.place, admit(proxy, &resource, &request, &options));
         match proxy.stopping.run_until_cancelled(admission).await.ok_or_else(shutting_down)? {
             Ok((permit, load)) => {
                 proxy.metrics.wait_seconds.observe(began.elapsed().as_secs_f64());
@@ -182,26 +180,6 @@ fn resource_name(
 
 fn has_optional_model(proxy: &Proxy, request: &request::Request) -> bool {
     request.is_model_optional && proxy.args.resource.contains(MODEL)
-}
-
-fn priority(proxy: &Proxy, head: &Parts) -> Result<u8, Rejection> {
-    match head.headers.get("ratequeue-priority").map(HeaderValue::as_bytes) {
-        None => Ok(proxy.args.priority),
-        Some([digit @ b'0'..=b'9']) => Ok(digit - b'0'),
-        Some(_) => Err(Rejection::bad_request("RateQueue-Priority must be 0 (first) to 9 (last)")),
-    }
-}
-
-fn lane(proxy: &Proxy, head: &Parts) -> Result<Option<String>, Rejection> {
-    let mut values = head.headers.get_all("ratequeue-lane").iter().filter(|v| !v.is_empty());
-    match (values.next().map(HeaderValue::to_str), values.next()) {
-        (None, _) => Ok(proxy.args.lane.clone()),
-        (Some(Ok(lane)), None) if name::is_lane(lane) => Ok(Some(lane.to_owned())),
-        (Some(_), _) => Err(Rejection::bad_request(
-            "RateQueue-Lane must be one name of 1 to 128 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ], \
-             with other characters percent-encoded",
-        )),
-    }
 }
 
 /// Reads and inspects a body. One above `--max-body` is rejected if it is a prompt, or if it may be

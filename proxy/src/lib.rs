@@ -30,6 +30,7 @@ mod handler;
 mod links;
 mod local;
 mod metrics;
+mod options;
 mod origin;
 mod provider;
 mod reads;

@@ -18,13 +18,22 @@ pub struct Rejection {
     pub code: &'static str,
     pub message: String,
     pub retry_after_ms: Option<u64>,
+    /// The budget at fault. `code` then says nothing about the resource.
+    pub budget: Option<String>,
     /// The value of `x-should-retry`, which the OpenAI and Anthropic SDKs obey.
     pub should_retry: bool,
 }
 
 impl Rejection {
     pub fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
-        Self { status, code, message: message.into(), retry_after_ms: None, should_retry: false }
+        Self {
+            status,
+            code,
+            message: message.into(),
+            retry_after_ms: None,
+            budget: None,
+            should_retry: false,
+        }
     }
 
     pub fn bad_request(message: impl Into<String>) -> Self {
@@ -44,15 +53,15 @@ impl Rejection {
         self.code == UNAVAILABLE
     }
 
+    /// Returns true if the resource itself can never grant the load.
     pub fn is_too_large(&self) -> bool {
-        self.code == ErrorCode::LoadExceedsCapacity.as_str()
+        self.budget.is_none() && self.code == ErrorCode::LoadExceedsCapacity.as_str()
     }
 
     /// Returns true if the resource does not exist, or is outside the scope of the proxy's key.
     pub fn lacks_resource(&self) -> bool {
-        [ErrorCode::ResourceNotFound, ErrorCode::Forbidden]
-            .iter()
-            .any(|it| it.as_str() == self.code)
+        let codes = [ErrorCode::ResourceNotFound, ErrorCode::Forbidden];
+        self.budget.is_none() && codes.iter().any(|it| it.as_str() == self.code)
     }
 
     pub fn response(&self, provider: &Provider) -> Response<String> {
@@ -67,6 +76,9 @@ impl Rejection {
         headers.insert("ratequeue-error", HeaderValue::from_static(self.code));
         if let Some(ms) = self.retry_after_ms {
             headers.insert(RETRY_AFTER, ms.div_ceil(1_000).into());
+        }
+        if let Some(budget) = self.budget.as_ref().and_then(|name| name.parse().ok()) {
+            headers.insert("ratequeue-budget", budget);
         }
         response
     }
@@ -85,9 +97,12 @@ impl From<ClientError> for Rejection {
                 return Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message);
             }
         };
+        let budget = problem.budget().map(str::to_owned);
         let status = match problem.status {
             429 => StatusCode::TOO_MANY_REQUESTS,
             400 | 422 => StatusCode::BAD_REQUEST,
+            // One tenant's missing budget must not make a gateway retry, or avoid this deployment.
+            404 if budget.is_some() => StatusCode::BAD_REQUEST,
             // RateQueue's own 401 or 404 must not be mistaken for the provider's.
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
@@ -95,7 +110,7 @@ impl From<ClientError> for Rejection {
         let code = if is_pause { Problem::PAUSED } else { problem.code.as_str() };
         let resource = problem.resource.map(|name| format!("{name}: ")).unwrap_or_default();
         let rejection = Self::new(status, code, format!("{resource}{}", problem.detail));
-        Self { retry_after_ms: problem.retry_after_ms, ..rejection }
+        Self { retry_after_ms: problem.retry_after_ms, budget, ..rejection }
     }
 }
 

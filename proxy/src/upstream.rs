@@ -12,6 +12,7 @@ use reqwest::{Body, Certificate, Url};
 use crate::Error;
 use crate::args::Args;
 use crate::links::Links;
+use crate::options;
 use crate::provider::attempt::End;
 use crate::provider::{header, is_supported_encoding};
 use crate::rejection::{Rejection, find_cause};
@@ -28,8 +29,8 @@ const HOP_BY_HOP: [&str; 8] = [
     "transfer-encoding",
     "upgrade",
 ];
-/// Request headers that are addressed to the proxy.
-const CONSUMED: [&str; 4] = ["host", "expect", "ratequeue-priority", "ratequeue-lane"];
+/// Standard request headers that are addressed to the proxy.
+const CONSUMED: [&str; 2] = ["host", "expect"];
 
 /// A request that got no response.
 #[derive(Debug)]
@@ -105,7 +106,7 @@ impl Upstream {
     ) -> Result<Response<Body>, SendError> {
         let links = Links::new(&self.base, &headers);
         remove_hop_by_hop(&mut headers);
-        for name in CONSUMED {
+        for name in CONSUMED.into_iter().chain(options::HEADERS) {
             headers.remove(name);
         }
         if is_metered {

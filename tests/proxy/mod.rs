@@ -1,6 +1,7 @@
 //! `ratequeue proxy` as a process, between a real node and a scripted upstream.
 
 mod adaptive;
+mod budgets;
 mod buffer;
 mod charges;
 mod feedback;

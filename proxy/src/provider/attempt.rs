@@ -8,6 +8,7 @@ use ratequeue_api::feedback::Observation;
 use ratequeue_api::lease::Load;
 use serde_json::Value;
 
+use super::bill::Bill;
 use super::caps::Caps;
 use super::estimate::Estimates;
 use super::limits::{Definition, Limits};
@@ -15,7 +16,7 @@ use super::meter::{Framing, Meter, Reading};
 use super::quota::{self, Context, Quota};
 use super::request::{Endpoint, Request, Tokens};
 use super::usage::Usage;
-use super::{DATA, bedrock, errors, header, time};
+use super::{DATA, errors, header, time};
 
 /// The way in which an attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +34,7 @@ pub enum End {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Feedback {
     pub used: Usage,
+    pub bill: Bill,
     pub outcome: Outcome,
     pub retry_after_ms: Option<u64>,
     /// True if a complete response to a prompt had no usage in a known format.
@@ -61,6 +63,8 @@ impl Feedback {
             let used = [("input".to_owned(), input), ("output".to_owned(), output)];
             report.used = Some(Load::Map(used.into()));
         }
+        // The client omits this for a lease without prices.
+        report.billed = self.bill.dimensions();
         report.outcome = Some(self.outcome).filter(|outcome| *outcome != Outcome::Ok);
         report.retry_after_ms = self.retry_after_ms;
         self.observations(limits)
@@ -122,10 +126,10 @@ impl Attempt {
             };
         let encoding = header(headers, "content-encoding");
         let meter = if has_usage {
-            Some(Meter::new(request, status, framing, encoding, bedrock::usage_in(headers)))
+            Some(Meter::new(request, status, framing, encoding, Reading::of_headers(headers)))
         } else {
             let for_error =
-                || Meter::new(request, status, Framing::Unknown, encoding, Usage::UNKNOWN);
+                || Meter::new(request, status, Framing::Unknown, encoding, Reading::default());
             (status >= 400).then(for_error)
         };
         self.response = Some(Response {
@@ -182,7 +186,8 @@ impl Attempt {
         let Some(mut response) = self.response.take() else {
             let is_free = end == End::Unsent && self.request.prompt.is_some();
             let used = if is_free { Usage::ZERO } else { Usage::UNKNOWN };
-            return Feedback { used, outcome: Outcome::Failed, ..feedback };
+            let bill = if end == End::Unsent { Bill::FREE } else { Bill::default() };
+            return Feedback { used, bill, outcome: Outcome::Failed, ..feedback };
         };
 
         let meter = response.meter.take();
@@ -210,6 +215,11 @@ impl Attempt {
         } else if used.input.max(used.output) > Some(0) {
             feedback.used = used;
         }
+        feedback.bill = if response.status >= 300 {
+            Bill::FREE
+        } else {
+            reading.bill.with_text(reading.text())
+        };
         if status == 429 {
             feedback.quotas = quota::in_error(error);
         }

@@ -124,7 +124,7 @@ fn every_table_has_a_test() {
     tables.sort_unstable();
     assert_eq!(
         tables.join(" "),
-        "caps detect exchanges requests responses streams too_large usage"
+        "bills caps detect exchanges requests responses streams too_large usage"
     );
 }
 
@@ -218,14 +218,19 @@ fn exchanges_match_the_shared_cases() {
     }
 }
 
-fn run_step(case: &Value, step: &Value, resource: &Definition, estimates: &mut Estimates) {
-    let path = step.get("path").unwrap_or(&case["path"]);
-    let target = json!({"provider": case["provider"], "host": case["host"], "path": path});
-    let request = request(&target, &body(step, "request"));
-    let load = estimates.estimate(&request, resource, Instant::now());
-    let mut seen = json!({"load": request.load(load)});
+#[test]
+fn bills_match_the_shared_cases() {
+    for case in cases("bills") {
+        let (request, mut estimates) = (request(case, b"{}"), Estimates::default());
+        let mut attempt = Attempt::new(request.clone(), first_estimate(&request));
+        let (end, resource) = (respond(&mut attempt, case, &mut estimates), Definition::default());
+        let report = attempt.finish(end, &mut estimates, &resource).report(&resource.limits);
+        assert_eq!(json!(report.billed), case["billed"], "{case}");
+    }
+}
 
-    let mut attempt = Attempt::new(request, load);
+/// Passes the response of a step to an attempt, and returns how it ends.
+fn respond(attempt: &mut Attempt, step: &Value, estimates: &mut Estimates) -> End {
     let (end, has_response) = match text(step, "end") {
         "" | "eof" => (End::Complete, true),
         "closed" => (End::Cancelled, true),
@@ -236,9 +241,21 @@ fn run_step(case: &Value, step: &Value, resource: &Definition, estimates: &mut E
     };
     if has_response {
         let is_stream = step.get("stream").is_some();
-        receive(&mut attempt, step, [if is_stream { STREAM } else { JSON }, ""], estimates);
+        receive(attempt, step, [if is_stream { STREAM } else { JSON }, ""], estimates);
         attempt.push(&body(step, if is_stream { "stream" } else { "body" }));
     }
+    end
+}
+
+fn run_step(case: &Value, step: &Value, resource: &Definition, estimates: &mut Estimates) {
+    let path = step.get("path").unwrap_or(&case["path"]);
+    let target = json!({"provider": case["provider"], "host": case["host"], "path": path});
+    let request = request(&target, &body(step, "request"));
+    let load = estimates.estimate(&request, resource, Instant::now());
+    let mut seen = json!({"load": request.load(load)});
+
+    let mut attempt = Attempt::new(request, load);
+    let end = respond(&mut attempt, step, estimates);
     let early = attempt.early().map(|early| early.used).filter(|used| *used != Usage::UNKNOWN);
     let feedback = attempt.finish(end, estimates, resource);
     seen["used"] = used(feedback.used);

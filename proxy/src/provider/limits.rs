@@ -14,6 +14,9 @@ pub struct Definition {
     pub limits: Limits,
     pub queue: Queue,
     pub feedback: FeedbackSettings,
+    pub budgets: Vec<String>,
+    pub shadow_budgets: Vec<String>,
+    pub prices: BTreeMap<String, u64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -44,11 +47,15 @@ pub struct Limit {
 }
 
 impl Definition {
-    /// Returns false for a resource that may hold a budget of real tokens.
+    /// Returns false for a resource that may need the real usage.
     pub(super) fn only_mirrors_provider(&self) -> bool {
         let mirrors =
             |limit: &Limit| matches!(&*limit.cost, "one" | "load") && limit.window_ms() <= DAY_MS;
-        self.feedback.adaptive && self.limits.values().filter(|limit| limit.is_rate()).all(mirrors)
+        self.feedback.adaptive
+            && self.budgets.is_empty()
+            && self.shadow_budgets.is_empty()
+            && self.prices.is_empty()
+            && self.limits.values().filter(|limit| limit.is_rate()).all(mirrors)
     }
 }
 

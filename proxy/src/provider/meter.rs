@@ -2,9 +2,11 @@
 
 use std::io::{self, Write};
 
+use hyper::HeaderMap;
 use serde_json::Value;
 
 use super::bedrock::{self, Frames};
+use super::bill::Bill;
 use super::decode::Decoder;
 use super::json::{Members, strings};
 use super::request::{Endpoint, Request};
@@ -24,6 +26,7 @@ const LINE_START_BYTES: usize = 16;
 #[derive(Debug, Default)]
 pub struct Reading {
     pub usage: Usage,
+    pub bill: Bill,
     /// The first error.
     pub error: Option<Value>,
     /// True after the first event.
@@ -34,6 +37,15 @@ pub struct Reading {
 }
 
 impl Reading {
+    /// Starts with the usage that the response's headers report.
+    pub fn of_headers(headers: &HeaderMap) -> Self {
+        Self {
+            usage: bedrock::usage_in(headers),
+            bill: Bill::in_headers(headers),
+            ..Self::default()
+        }
+    }
+
     /// Returns the tokens of text that have passed since the stream last reported its output.
     pub fn text(&self) -> u64 {
         tokens(self.text_bytes)
@@ -50,17 +62,18 @@ impl Reading {
 pub struct Meter(Decoder<Parser>);
 
 impl Meter {
-    /// `usage` is the report in the response's headers.
+    /// `reading` is the result before the body.
     pub fn new(
         request: &Request,
         status: u16,
         framing: Framing,
         encoding: &str,
-        usage: Usage,
+        reading: Reading,
     ) -> Self {
         let format = request.provider.format().filter(|_| framing != Framing::Unknown);
         let text_paths = format.map_or(&[][..], |format| &format.stream_text);
-        let paths = [&DATA.usage.roots[..], &DATA.usage.input_only_roots, text_paths];
+        let paths =
+            [&DATA.usage.roots[..], &DATA.usage.input_only_roots, &DATA.billing.roots, text_paths];
         let paths = paths.into_iter().flatten().map(String::as_str).chain(errors::paths());
         let parser = Parser {
             generates: request.endpoint == Endpoint::Generate,
@@ -71,7 +84,7 @@ impl Meter {
             members: Members::new(paths, MEMBER_BYTES_MAX),
             line_start: Vec::new(),
             frames: Frames::default(),
-            reading: Reading { usage, ..Reading::default() },
+            reading,
         };
         Self(Decoder::new(encoding, DECODED_BYTES_MAX, parser))
     }
@@ -218,6 +231,7 @@ impl Parser {
             return;
         }
 
+        reading.bill.update(&event, self.generates);
         let usage = Usage::read(&event, self.generates, self.counts_cached);
         reading.usage.input = usage.input.or(reading.usage.input);
         if usage.output.is_some() {

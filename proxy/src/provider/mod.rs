@@ -8,6 +8,7 @@
 //!   attempt.rs   the feedback for one request and its response
 //!   meter.rs     the events of a response body
 //!   usage.rs     the token counts in an event
+//!   bill.rs      the same counts, as the provider bills them
 //!   errors.rs    the outcome and the delay of an error
 //!   bedrock.rs   the paths and binary streams of Amazon Bedrock
 //!   quota.rs     rate-limit headers, and the limits that they apply to
@@ -15,6 +16,7 @@
 
 pub mod attempt;
 pub mod bedrock;
+mod bill;
 mod caps;
 #[cfg(test)]
 mod cases;
@@ -49,6 +51,7 @@ struct Data {
     detect: Vec<Detection>,
     estimate: EstimateRules,
     usage: usage::UsagePaths,
+    billing: bill::BillingPaths,
     formats: BTreeMap<String, Format>,
     plain_error: Value,
     units: BTreeMap<String, quota::Unit>,

@@ -7,15 +7,15 @@ use super::DATA;
 use super::json::{COUNT_MAX, count, select};
 
 /// Sums of paths. The first sum whose first path has a count applies.
-type Alternatives = Vec<Vec<String>>;
+pub(super) type Alternatives = Vec<Vec<String>>;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct UsagePaths {
     pub roots: Vec<String>,
     pub input_only_roots: Vec<String>,
     input: Alternatives,
-    output: Alternatives,
-    total: Alternatives,
+    pub output: Alternatives,
+    pub total: Alternatives,
     cached: Alternatives,
     parts: String,
     pub not_after: Vec<String>,
@@ -47,11 +47,7 @@ impl Usage {
 /// Returns `None` if the object has no count.
 fn read_object(object: &Value, generates: bool, counts_cached: bool) -> Option<Usage> {
     let paths = &DATA.usage;
-    let with_parts = |alternatives| {
-        let parts = object.get(&paths.parts).and_then(Value::as_array).into_iter().flatten();
-        let of_parts = sum(parts.filter_map(|part| read(part, alternatives)));
-        read(object, alternatives).max((of_parts > 0).then_some(of_parts))
-    };
+    let with_parts = |alternatives| read_with_parts(object, alternatives);
     let (mut input, mut output) = (with_parts(&paths.input), with_parts(&paths.output));
     let total = read(object, &paths.total);
     if (input, output) == (None, None) {
@@ -63,7 +59,14 @@ fn read_object(object: &Value, generates: bool, counts_cached: bool) -> Option<U
     Some(Usage { input: input.map(|input| input.saturating_sub(free)), output })
 }
 
-fn read(object: &Value, alternatives: &Alternatives) -> Option<u64> {
+/// Returns the count of an object, or the sum over its parts if that is larger.
+pub(super) fn read_with_parts(object: &Value, alternatives: &Alternatives) -> Option<u64> {
+    let parts = object.get(&DATA.usage.parts).and_then(Value::as_array).into_iter().flatten();
+    let of_parts = sum(parts.filter_map(|part| read(part, alternatives)));
+    read(object, alternatives).max((of_parts > 0).then_some(of_parts))
+}
+
+pub(super) fn read(object: &Value, alternatives: &Alternatives) -> Option<u64> {
     alternatives.iter().find_map(|paths| {
         count(object, paths.first()?)?;
         Some(sum(paths.iter().filter_map(|path| count(object, path))))

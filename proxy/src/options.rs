@@ -1,0 +1,79 @@
+//! The `RateQueue-*` request headers, which set the options of an acquire.
+
+use std::collections::BTreeMap;
+
+use hyper::HeaderMap;
+use hyper::header::HeaderValue;
+use percent_encoding::percent_decode_str;
+use ratequeue_api::caps::{METADATA_BYTES_MAX, METADATA_PAIRS_MAX};
+use ratequeue_api::name;
+
+use crate::args::Args;
+use crate::rejection::Rejection;
+use crate::resources::Place;
+
+const PRIORITY: &str = "ratequeue-priority";
+const LANE: &str = "ratequeue-lane";
+const METADATA: &str = "ratequeue-metadata";
+/// These headers are never forwarded.
+pub const HEADERS: [&str; 3] = [PRIORITY, LANE, METADATA];
+
+#[derive(Debug)]
+pub struct Options {
+    pub place: Place,
+    pub metadata: BTreeMap<String, String>,
+}
+
+impl Options {
+    pub fn read(args: &Args, headers: &HeaderMap) -> Result<Self, Rejection> {
+        let headers = if args.ignore_headers { &HeaderMap::new() } else { headers };
+        let place = Place { priority: priority(args, headers)?, lane: lane(args, headers)? };
+        Ok(Self { place, metadata: metadata(headers)? })
+    }
+}
+
+fn priority(args: &Args, headers: &HeaderMap) -> Result<u8, Rejection> {
+    match headers.get(PRIORITY).map(HeaderValue::as_bytes) {
+        None => Ok(args.priority),
+        Some([digit @ b'0'..=b'9']) => Ok(digit - b'0'),
+        Some(_) => Err(Rejection::bad_request("RateQueue-Priority must be 0 (first) to 9 (last)")),
+    }
+}
+
+fn lane(args: &Args, headers: &HeaderMap) -> Result<Option<String>, Rejection> {
+    let mut values = headers.get_all(LANE).iter().filter(|v| !v.is_empty());
+    match (values.next().map(HeaderValue::to_str), values.next()) {
+        (None, _) => Ok(args.lane.clone()),
+        (Some(Ok(lane)), None) if name::is_lane(lane) => Ok(Some(lane.to_owned())),
+        (Some(_), _) => Err(Rejection::bad_request(
+            "RateQueue-Lane must be one name of 1 to 128 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ], \
+             with other characters percent-encoded",
+        )),
+    }
+}
+
+/// Reads `KEY=VALUE` pairs. Commas separate them too, because `fetch` and gateways join repeated
+/// headers. Both parts are percent-decoded, so a value selects the same budget as in a client.
+fn metadata(headers: &HeaderMap) -> Result<BTreeMap<String, String>, Rejection> {
+    let invalid = |why: &str| Rejection::bad_request(format!("RateQueue-Metadata {why}"));
+    let syntax = || invalid("must be KEY=VALUE, with commas and non-ASCII text percent-encoded");
+    let (mut metadata, mut bytes) = (BTreeMap::new(), 0);
+    for header in headers.get_all(METADATA) {
+        let pairs = header.to_str().map_err(|_| syntax())?.split(',').map(str::trim);
+        for pair in pairs.filter(|pair| !pair.is_empty()) {
+            let pair = pair.split_once('=').map(|(key, value)| (key.trim(), value.trim()));
+            let (key, value) = pair.filter(|(key, _)| !key.is_empty()).ok_or_else(syntax)?;
+            let decode = |text| percent_decode_str(text).decode_utf8().map_err(|_| syntax());
+            let (key, value) = (decode(key)?, decode(value)?);
+            if metadata.insert(key.to_string(), value.to_string()).is_some() {
+                return Err(invalid(&format!("has the key {key:?} twice")));
+            }
+            bytes += key.len() + value.len();
+            if metadata.len() > METADATA_PAIRS_MAX || bytes > METADATA_BYTES_MAX {
+                let max = format!("{METADATA_PAIRS_MAX} pairs or {METADATA_BYTES_MAX} bytes");
+                return Err(invalid(&format!("has more than {max}")));
+            }
+        }
+    }
+    Ok(metadata)
+}

@@ -1,0 +1,108 @@
+//! The tokens that a provider bills, in dimensions that do not overlap.
+//!
+//! For a prompt of 1,000 tokens with 800 from the cache, OpenAI reports an input of 1,000 and
+//! Anthropic one of 200. Both become 200 `input` and 800 `cache_read`.
+
+use std::collections::BTreeMap;
+
+use hyper::HeaderMap;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::json::{COUNT_MAX, parse_count, select};
+use super::usage::{Alternatives, read, read_with_parts};
+use super::{DATA, header};
+
+#[derive(Debug, Deserialize)]
+pub(super) struct BillingPaths {
+    pub roots: Vec<String>,
+    input: Alternatives,
+    cache_read: Alternatives,
+    cache_write: Alternatives,
+    includes_cache: Vec<String>,
+    /// Header names by dimension.
+    headers: BTreeMap<String, String>,
+}
+
+/// The counts that a response has reported so far.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Bill {
+    input: Option<u64>,
+    cache_read: Option<u64>,
+    cache_write: Option<u64>,
+    output: Option<u64>,
+}
+
+impl Bill {
+    pub const FREE: Self =
+        Self { input: Some(0), cache_read: None, cache_write: None, output: None };
+
+    pub(super) fn in_headers(headers: &HeaderMap) -> Self {
+        let [input, cache_read, cache_write, output] =
+            ["input", "cache_read", "cache_write", "output"].map(|dimension| {
+                parse_count(header(headers, DATA.billing.headers.get(dimension)?))
+            });
+        Self { input, cache_read, cache_write, output }
+    }
+
+    /// Replaces the counts that a body or an event reports.
+    pub(super) fn update(&mut self, event: &Value, generates: bool) {
+        let find = |roots: &[String]| {
+            let objects = roots.iter().flat_map(|root| select(event, root));
+            objects.map(|object| Self::read(object, generates)).find(|it| *it != Self::default())
+        };
+        let input_only = || Some(Self { output: None, ..find(&DATA.usage.input_only_roots)? });
+        let found = find(&DATA.billing.roots).or_else(|| find(&DATA.usage.roots));
+        let Some(new) = found.or_else(input_only) else { return };
+        *self = Self {
+            input: new.input.or(self.input),
+            cache_read: new.cache_read.or(self.cache_read),
+            cache_write: new.cache_write.or(self.cache_write),
+            output: new.output.or(self.output),
+        };
+    }
+
+    fn read(object: &Value, generates: bool) -> Self {
+        let paths = &DATA.billing;
+        let [mut input, mut cache_read, mut cache_write, mut output] =
+            [&paths.input, &paths.cache_read, &paths.cache_write, &DATA.usage.output]
+                .map(|alternatives| read_with_parts(object, alternatives));
+        let total = read(object, &DATA.usage.total);
+        if (input, output) == (None, None) && !generates {
+            input = total;
+        }
+        if let Some(input) = &mut input {
+            if paths.includes_cache.iter().any(|path| !select(object, path).is_empty()) {
+                for cached in cache_read.iter_mut().chain(&mut cache_write) {
+                    *cached = (*cached).min(*input);
+                    *input -= *cached;
+                }
+            }
+            // Some providers count reasoning or audio only in the total.
+            let prompt = *input + cache_read.unwrap_or(0) + cache_write.unwrap_or(0);
+            output = output.max(total.and_then(|total| total.checked_sub(prompt)));
+        }
+        Self { input, cache_read, cache_write, output }
+    }
+
+    /// Adds the tokens of text that a stream has not reported.
+    pub(super) fn with_text(self, tokens: u64) -> Self {
+        Self { output: Some(self.output.unwrap_or(0) + tokens), ..self }
+    }
+
+    /// Returns `billed` for the release, or `None` if the input is unknown.
+    pub fn dimensions(self) -> Option<BTreeMap<String, u64>> {
+        let Self { input, cache_read, cache_write, output } = self;
+        let mut units = BTreeMap::from([("input".to_owned(), input?)]);
+        // The server rejects a larger sum.
+        let mut left = COUNT_MAX.saturating_sub(input?);
+        for (name, n) in
+            [("cache_read", cache_read), ("cache_write", cache_write), ("output", output)]
+        {
+            let n = n.unwrap_or(0).min(left);
+            left -= n;
+            units.extend((n > 0).then(|| (name.to_owned(), n)));
+        }
+        Some(units)
+    }
+}

@@ -1,0 +1,118 @@
+//! Metadata, budgets and billed usage.
+
+use serde_json::{Value, json};
+
+use super::setup::{NOWHERE, ProxyProcess, RESOURCE, Setup, USAGE, Upstream, rejected, send};
+use crate::harness::Node;
+
+/// The price of the first estimate of a chat request: 10 tokens of input and 200 of output.
+const ESTIMATE: u64 = 2_025;
+
+/// Gives the user `default` a budget of `quota` millionths. No other user has a budget.
+async fn start(quota: u64, flags: &[&str]) -> Setup {
+    let setup = Setup::start(flags).await;
+    let cap = json!({"kind": "rate", "quota": quota, "window_ms": 3_600_000, "cost": "spend"});
+    setup.node.client.create("user:default", json!({"cap": cap})).await;
+    let patch = json!({
+        "budgets": ["user:{metadata.user}"],
+        "prices": {"input": 2_500_000, "output": 10_000_000, "cache_read": 1_250_000},
+    });
+    setup.node.client.patch(&format!("/v1/resources/{RESOURCE}"), patch).await.is(200);
+    setup
+}
+
+async fn spent(setup: &Setup) -> Value {
+    setup.stats_at("/held", 0).await;
+    setup.node.client.stats("user:default").await["limits"]["cap"]["used"].take()
+}
+
+#[tokio::test]
+async fn metadata_reaches_the_lease_and_not_the_upstream() {
+    let setup = Setup::start(&[]).await;
+    let with = |text: &str| setup.proxy.chat().header("RateQueue-Metadata", text);
+    let response = send(with("user=ann, team = a=b").header("RateQueue-Metadata", "job=%C3%BC%2C"));
+    let (seen, peer) = setup.upstream.next().await;
+    assert!(!seen.contains("ratequeue"), "{seen}");
+    let lease = &setup.node.client.leases(RESOURCE, "held").await[0];
+    assert_eq!(lease["metadata"], json!({"user": "ann", "team": "a=b", "job": "ü,"}));
+    peer.respond(200, "", USAGE).await;
+    assert_eq!(response.await.unwrap().status(), 200);
+
+    let many: String = (0..17).map(|n| format!("k{n}=1,")).collect();
+    for text in
+        ["ann", "=ann", "a=1,a=2", "a=ü", "a=%FF", &many, &format!("a={}", "x".repeat(1_024))]
+    {
+        let error = rejected(with(text), 400, "bad-request", false).await;
+        assert!(error.to_string().contains("RateQueue-Metadata"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_budget_pays_for_cached_tokens_at_their_price_and_not_for_errors() {
+    let setup = start(1_000_000, &[]).await;
+    let usage = json!({"usage": {
+        "prompt_tokens": 1_000,
+        "completion_tokens": 100,
+        "prompt_tokens_details": {"cached_tokens": 800},
+    }});
+    setup.exchange(200, "", usage.to_string()).await.text().await.unwrap();
+    assert_eq!([spent(&setup).await, setup.tokens_used().await], [2_500, 1_100]);
+
+    for status in [400, 500] {
+        assert_eq!(setup.exchange(status, "", "{}").await.status(), status);
+        assert_eq!(spent(&setup).await, 2_500, "{status}");
+    }
+    let unconnected = ProxyProcess::start(&setup.node.url(), NOWHERE, "llm/m", &[]).await;
+    rejected(unconnected.chat(), 502, "upstream-failed", true).await;
+    assert_eq!(spent(&setup).await, 2_500);
+
+    let (mut response, mut peer) = setup.stream("").await;
+    peer.chunk(&format!("data: {usage}\n\n")).await;
+    response.chunk().await.unwrap();
+    drop(peer);
+    assert_eq!(spent(&setup).await, 5_000, "a cut stream bills its known usage");
+}
+
+#[tokio::test]
+async fn an_exhausted_budget_is_named_and_ignored_headers_cannot_avoid_it() {
+    let setup = start(ESTIMATE, &["--on-unavailable", "allow", "--ignore-headers"]).await;
+    setup.exchange(200, "", "{}").await.text().await.unwrap();
+    assert_eq!(spent(&setup).await, ESTIMATE, "unknown usage keeps the estimate");
+
+    let request = setup.proxy.chat().header("RateQueue-Metadata", "user=other");
+    let error = rejected(request, 429, "limit-exceeded", false).await;
+    assert!(error["error"]["message"].as_str().unwrap().contains("user:default"), "{error}");
+    let response = send(setup.proxy.chat()).await.unwrap();
+    assert_eq!(response.headers()["ratequeue-budget"], "user:default");
+}
+
+#[tokio::test]
+async fn a_missing_or_small_budget_says_nothing_about_the_resource() {
+    let (node, upstream) = (Node::start().await, Upstream::start().await);
+    let (client, flags) = (&node.client, ["--on-unavailable", "allow"]);
+    let tokens = |quota| json!({"t": {"kind": "rate", "quota": quota, "window_ms": 3_600_000}});
+    client.create("user:small", tokens(100)).await;
+    client.create("user:default", tokens(1_000)).await;
+    // The proxy cannot read an instance before its first grant, so it learns from rejections.
+    let budgets = ["user:{metadata.user}"];
+    let template = json!({"match": "new/*", "limits": tokens(1_000), "budgets": budgets});
+    client.put("/v1/templates/new", template).await.is(201);
+    let proxy = ProxyProcess::start(&node.url(), &upstream.url, "new/{model}", &flags).await;
+
+    let small = proxy.chat().header("RateQueue-Metadata", "user=small");
+    rejected(small, 400, "load-exceeds-capacity", false).await;
+    // The second request would be forwarded without a lease if its resource were missing.
+    for request in [proxy.chat(), proxy.chat_at("/models/chat/completions")] {
+        let request = request.header("RateQueue-Metadata", "user=unknown");
+        rejected(request, 400, "resource-not-found", false).await;
+    }
+
+    let response = send(proxy.chat());
+    let (_, peer) = upstream.next().await;
+    assert_eq!(
+        client.leases("new%2Fm", "held").await[0]["load"],
+        json!({"input": 10, "output": 200})
+    );
+    peer.respond(200, "", USAGE).await;
+    assert_eq!(response.await.unwrap().status(), 200);
+}
