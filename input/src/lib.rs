@@ -7,5 +7,6 @@ pub mod caps;
 pub mod duration;
 pub mod env;
 pub mod file;
+pub mod money;
 pub mod number;
 pub mod text;

@@ -13,8 +13,9 @@ use tokio::process::{Child, Command};
 
 use super::completions::resource_names;
 use super::exec::{self, FailurePipe};
-use super::messages::failed_or_unsupported;
+use super::messages::{failed_fast, failed_or_unsupported};
 use super::names::lane_id;
+use super::output::warn;
 use super::{DEFAULT_LANE, Server, duration, failed, resource_name};
 use crate::exit::{self, Exit, Failed};
 use crate::server::signals::{Ending, Signals};
@@ -27,6 +28,7 @@ const SHORTENED_BY_MS: u64 = 5_000;
 /// The lease is renewed while the command runs and released when it exits. The command gets
 /// RATEQUEUE_LEASE_ID, RATEQUEUE_FENCING_TOKEN and RATEQUEUE_RESOURCE in its environment.
 /// RATEQUEUE_FAST is 1 for a fast grant, whose token is unsafe for fencing, and 0 otherwise.
+/// RATEQUEUE_SPEND is the spend charged, in millionths, or empty if the resource has no prices.
 ///
 /// Several resources form a pool: the first one that can grant the lease is charged, and
 /// RATEQUEUE_RESOURCE names it.
@@ -45,6 +47,9 @@ pub struct Acquire {
     /// where necessary [default: default]
     #[arg(long, value_parser = lane_id, value_name = "NAME")]
     lane: Option<String>,
+    /// Text to attach to the lease, which may select a budget, such as user=ann (repeatable)
+    #[arg(long, value_parser = parse_metadata, value_name = "KEY=VALUE")]
+    metadata: Vec<(String, String)>,
     /// Load to acquire: a number, or dimensions such as input=1200,output=800
     #[arg(long, default_value = "1", value_parser = parse_load, value_name = "N")]
     load: Load,
@@ -104,6 +109,12 @@ pub fn parse_load(text: &str) -> Result<Load, InvalidLoad> {
     Ok(Load::Map(dimensions))
 }
 
+fn parse_metadata(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').filter(|(key, _)| !key.trim().is_empty());
+    let (key, value) = pair.ok_or("expected KEY=VALUE, such as user=ann")?;
+    Ok((key.trim().to_owned(), value.to_owned()))
+}
+
 impl Acquire {
     pub async fn run(self) -> Result<Exit, Failed> {
         // Install handlers first, so that a signal cannot leave a waiter in the queue.
@@ -126,6 +137,9 @@ impl Acquire {
             ));
         }
         self.warn_if_ttl_capped(held.lease());
+        for budget in held.detail().over_budget.iter().filter(|_| !self.quiet) {
+            warn(&format!("the shadow budget {budget} would have rejected this request"));
+        }
         let (child, failure_pipe) = match self.spawn(&held) {
             Ok(spawned) => spawned,
             Err(error) => {
@@ -147,7 +161,7 @@ impl Acquire {
         outcome
     }
 
-    fn request(&self) -> AcquireOptions {
+    fn request(&self) -> Result<AcquireOptions, Failed> {
         let mut options = AcquireOptions::default();
         options.load = self.load.clone();
         options.wait_ms = duration::ms(self.wait);
@@ -155,7 +169,12 @@ impl Acquire {
         options.ttl_ms = self.ttl.map(duration::ms);
         // Older servers reject the field.
         options.lane = self.lane.clone().filter(|lane| lane != DEFAULT_LANE);
-        options
+        for (key, value) in &self.metadata {
+            if options.metadata.insert(key.clone(), value.clone()).is_some() {
+                return Err(Failed::new(Exit::Usage, format!("--metadata {key:?} is given twice")));
+            }
+        }
+        Ok(options)
     }
 
     /// Waits for a grant or a signal. Without a grant, nothing is left on the server.
@@ -164,7 +183,7 @@ impl Acquire {
         client: &Client,
         signals: &mut Signals,
     ) -> Result<WaitResult, Failed> {
-        let mut acquisition = client.request_any(&self.resources).options(self.request()).start();
+        let mut acquisition = client.request_any(&self.resources).options(self.request()?).start();
         let mut announced = false;
         let on_wait = |lease: &Lease| {
             if !announced && !self.quiet {
@@ -187,9 +206,11 @@ impl Acquire {
             give_up(&mut acquisition).await;
         }
         let is_pool = self.resources.len() > 1;
-        outcome.map_err(
-            |error| if is_pool { failed_or_unsupported(error, "pools") } else { failed(error) },
-        )
+        outcome.map_err(|error| match failed_fast(&error).filter(|_| !self.wait.is_zero()) {
+            Some(early) => early,
+            None if is_pool => failed_or_unsupported(error, "pools"),
+            None => failed(error),
+        })
     }
 
     /// Waits for the command to exit, and stops it if the lease is lost.
@@ -247,6 +268,7 @@ impl Acquire {
                 held.lease().fencing_token.unwrap_or_default().to_string(),
             )
             .env("RATEQUEUE_FAST", if held.detail().fast { "1" } else { "0" })
+            .env("RATEQUEUE_SPEND", held.detail().spend.map(|n| n.to_string()).unwrap_or_default())
             .spawn()
             .map_err(|error| exec::cannot_run(program, &error))?;
         Ok((child, failure_pipe))

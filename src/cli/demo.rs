@@ -1,4 +1,5 @@
-//! `ratequeue dev --demo`: simulated tenants that share one token limit, through the ordinary client.
+//! `ratequeue dev --demo`: simulated tenants that share one token limit and each have a budget,
+//! through the ordinary client.
 
 use std::convert::Infallible;
 use std::fs::{self, DirBuilder};
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ratequeue_api::client::{Client, ClientError, Report};
-use ratequeue_api::{ResourceDetail, Secret};
+use ratequeue_api::{Load, ResourceDetail, Secret};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -27,7 +28,7 @@ struct Tenant {
     idle_ms: Range<u64>,
 }
 
-/// Together they want more than the quota, so `batch` always has a backlog.
+/// Together they want more than the quota, so `batch` has a backlog.
 static TENANTS: [Tenant; 3] = [
     Tenant { lane: "chat", workers: 4, tokens: 200..900, idle_ms: 500..4_000 },
     Tenant { lane: "search", workers: 2, tokens: 100..400, idle_ms: 200..2_000 },
@@ -70,18 +71,25 @@ pub fn welcome(url: &str) -> String {
     )
 }
 
-/// Creates the resource, and runs the tenants until the future is dropped.
+/// Creates the budgets and the resource, and runs the tenants until the future is dropped.
 pub async fn run(url: &str, key: Option<Secret>, ca: Option<&Path>) -> Result<(), Failed> {
     let mut client = Client::new(url, key, REQUEST_TIMEOUT).map_err(failed)?;
     if let Some(ca) = ca {
         client = client.with_ca(ca).map_err(failed)?;
     }
+    // `batch` reaches this cap. It resets every minute, so no tenant is stopped for long.
+    let cap = json!({"kind": "rate", "period": "minute", "quota": 300_000, "cost": "spend"});
+    let tenants = json!({"match": "tenant:*", "limits": {"spend_per_minute": cap}});
+    client.put_template("tenants", &tenants).await.map_err(failed)?;
     let definition = json!({
         "limits": {
             "tpm": {"kind": "rate", "algorithm": "token_bucket", "quota": 120_000, "window_ms": 60_000, "burst": 6_000},
             "slots": {"kind": "concurrency", "quota": 8},
         },
         "lanes": {"chat": {"weight": 3}, "search": {"weight": 2}, "batch": {"weight": 1}},
+        "budgets": ["tenant:{lane}"],
+        "prices": {"input": 2_500_000, "output": 10_000_000},
+        "usage_days": 35,
     });
     client.put_resource_as::<ResourceDetail>(RESOURCE, &definition).await.map_err(failed)?;
 
@@ -92,7 +100,7 @@ pub async fn run(url: &str, key: Option<Secret>, ca: Option<&Path>) -> Result<()
 
 async fn work(client: &Client, tenant: &Tenant) -> Infallible {
     loop {
-        // The user may have paused, changed or deleted the resource.
+        // The budget may be exhausted, or the user may have paused, changed or deleted the resource.
         if let Err(error) = request(client, tenant).await {
             tracing::debug!(lane = tenant.lane, %error, "a simulated request failed");
             sleep(Duration::from_secs(1)).await;
@@ -104,8 +112,13 @@ async fn work(client: &Client, tenant: &Tenant) -> Infallible {
 /// Acquires an estimate, works for a millisecond for each token, and reports the usage.
 async fn request(client: &Client, tenant: &Tenant) -> Result<(), ClientError> {
     let estimate = rand::random_range(tenant.tokens.clone());
-    let lease = client.request(RESOURCE).lane(tenant.lane).load(estimate).wait(WAIT).hold().await?;
-    let used = rand::random_range(estimate / 2..=estimate);
+    let input = estimate / 2;
+    let split = |total: u64| {
+        Load::Map([("input".to_owned(), input), ("output".to_owned(), total - input)].into())
+    };
+    let lease =
+        client.request(RESOURCE).lane(tenant.lane).load(split(estimate)).wait(WAIT).hold().await?;
+    let used = rand::random_range(input..=estimate);
     sleep(Duration::from_millis(used)).await;
-    lease.release_with(&Report::default().used(used.into())).await.map(drop)
+    lease.release_with(&Report::default().used(split(used))).await.map(drop)
 }

@@ -1,7 +1,11 @@
 //! `ratequeue lease`.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand, ValueEnum};
-use ratequeue_api::{LeaseDetail as View, LeaseState, Load, ReleaseRequest, Released};
+use ratequeue_api::client::Report;
+use ratequeue_api::{LeaseDetail as View, LeaseState, Load, ReleasedDetail};
+use ratequeue_input::money;
 
 use super::acquire::parse_load;
 use super::completions::resource_names;
@@ -64,6 +68,10 @@ pub struct Release {
     /// charge]
     #[arg(long, value_parser = parse_load, value_name = "N")]
     used: Option<Load>,
+    /// Complete usage that the provider bills, such as input=200,cache_read=800,output=100; sets only
+    /// the spend [default: --used]
+    #[arg(long, value_parser = parse_billed, value_name = "NAME=N,...")]
+    billed: Option<BTreeMap<String, u64>>,
     #[command(flatten)]
     server: Server,
 }
@@ -72,6 +80,15 @@ pub struct Release {
 enum State {
     Held,
     Waiting,
+}
+
+fn parse_billed(text: &str) -> Result<BTreeMap<String, u64>, String> {
+    let load = parse_load(text).map_err(|why| why.to_string())?;
+    // The client would release the lease without a value that the server rejects.
+    match serde_json::from_value(serde_json::json!(load)).map_err(|why| why.to_string())? {
+        Load::Map(units) => Ok(units),
+        Load::One(_) => Err("expected dimensions such as input=200,output=100".to_owned()),
+    }
 }
 
 impl Lease {
@@ -122,10 +139,11 @@ impl Get {
 impl Release {
     async fn run(self) -> Result<Exit, Failed> {
         let client = self.server.client()?;
-        let request = ReleaseRequest { used: self.used.clone() };
+        let mut report = Report::default();
+        (report.used, report.billed) = (self.used, self.billed);
         let mut failures = Failures::default();
         for id in &self.ids {
-            match client.release(id, &request).await {
+            match client.release_detailed(id, &report).await {
                 Ok(released) => print(&describe(&released)),
                 Err(error) => failures.say(id, &failed(error)),
             }
@@ -134,13 +152,14 @@ impl Release {
     }
 }
 
-fn describe(released: &Released) -> String {
-    let amounts = |what: &str, amounts: &std::collections::BTreeMap<String, u64>| {
+fn describe(released: &ReleasedDetail) -> String {
+    let amounts = |what: &str, amounts: &BTreeMap<String, u64>| {
         if amounts.is_empty() { String::new() } else { format!(", {what} {}", pairs(amounts)) }
     };
     let corrections =
         amounts("refunded", &released.refunded) + &amounts("debited", &released.debited);
-    format!("{}: {}{corrections}\n", released.id, name(released.state))
+    let spend = released.spend.map(|n| format!(", spend {}", money::show(n))).unwrap_or_default();
+    format!("{}: {}{corrections}{spend}\n", released.id, name(released.state))
 }
 
 const LANE_COLUMN: usize = 2;
@@ -157,7 +176,7 @@ const TITLES: [&str; 10] = [
     "METADATA",
 ];
 
-/// Formats one row per lease. The lane has a column only if a lease names one.
+/// Formats one row per lease. Lanes, spend and budgets have a column only if a lease has any.
 fn rows(leases: &[View]) -> String {
     let (mut titles, mut rows) = (TITLES.to_vec(), leases.iter().map(row).collect::<Vec<_>>());
     if leases.iter().any(|lease| lease.lane.is_some()) {
@@ -166,7 +185,21 @@ fn rows(leases: &[View]) -> String {
             row.insert(LANE_COLUMN, text_of(lane(lease)));
         }
     }
+    let spend: Vec<_> = leases.iter().map(|lease| lease.spend.map(money::show)).collect();
+    for (title, cells) in [("SPEND", spend), ("BUDGETS", leases.iter().map(budgets).collect())] {
+        if cells.iter().any(Option::is_some) {
+            titles.push(title);
+            rows.iter_mut().zip(cells).for_each(|(row, value)| row.push(cell(value)));
+        }
+    }
     table(&titles, &rows)
+}
+
+/// Lists the budgets of a lease, and marks the shadow budgets that would have rejected it.
+fn budgets(lease: &View) -> Option<String> {
+    let within = lease.budgets.keys().filter(|name| !lease.over_budget.contains(name)).cloned();
+    let over = lease.over_budget.iter().map(|name| format!("{name}(over)"));
+    Some(within.chain(over).collect::<Vec<_>>().join(",")).filter(|list| !list.is_empty())
 }
 
 fn lane(lease: &View) -> &str {

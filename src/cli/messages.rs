@@ -3,6 +3,7 @@
 use ratequeue_api::client::ClientError;
 use ratequeue_api::{ErrorCode, Problem};
 
+use super::duration;
 use super::output::printable;
 use crate::exit::{Exit, Failed};
 
@@ -26,6 +27,40 @@ pub fn failed_or_unsupported(error: ClientError, feature: &str) -> Failed {
     Failed::new(Exit::Refused, format!("this server has no {feature}: it needs version 0.2"))
 }
 
+/// Like [`failed`], for an acquire that was allowed to wait. Returns `None` unless the resource
+/// rejected it early.
+pub fn failed_fast(error: &ClientError) -> Option<Failed> {
+    let ClientError::Problem(problem) = error else { return None };
+    (is_blocked(problem) && problem.budget().is_none()).then(|| {
+        let (what, retry) = (blocked(problem), retry(problem));
+        let text = format!("{what} It cannot be granted within the wait.{retry}");
+        Failed::new(exit(problem), printable(&text))
+    })
+}
+
+fn is_blocked(problem: &Problem) -> bool {
+    problem.code == ErrorCode::LimitExceeded || problem.code_name() == Problem::PAUSED
+}
+
+/// Names the cause of a 429. The server's detail explains `wait_ms`, which is --wait here.
+fn blocked(problem: &Problem) -> String {
+    let violated = problem.violated.as_deref().filter(|_| problem.code == ErrorCode::LimitExceeded);
+    let cause = match (violated, problem.budget()) {
+        (Some([limits @ .., _]), Some(budget)) => {
+            format!(": blocked by {} of the budget {budget}", limits.join(", "))
+        }
+        (_, Some(budget)) => format!(": blocked by the budget {budget}"),
+        (Some(limits), None) => format!(": blocked by {}", limits.join(", ")),
+        (None, None) => String::new(),
+    };
+    format!("{} ({}){cause}.", problem.title, problem.code_name())
+}
+
+fn retry(problem: &Problem) -> String {
+    let delay = problem.retry_after_ms.map(duration::rough);
+    delay.map(|delay| format!(" Retry in about {delay}.")).unwrap_or_default()
+}
+
 fn exit(problem: &Problem) -> Exit {
     use ErrorCode::{Forbidden, LimitExceeded, QueueFull, Unauthenticated, Unknown, WaitTimeout};
 
@@ -42,11 +77,10 @@ fn text(problem: &Problem) -> String {
     // The title "Malformed request" would blame a request that the user did not write.
     let what = if problem.code == ErrorCode::BadRequest {
         format!("rejected ({}): {}", problem.code.as_str(), problem.detail)
-    } else if problem.code == ErrorCode::LimitExceeded || problem.code_name() == Problem::PAUSED {
-        // The detail explains `wait_ms`, which the command line calls --wait.
-        let limits = problem.violated.as_ref().filter(|_| problem.code == ErrorCode::LimitExceeded);
-        let limits = limits.map(|limits| format!(": blocked by {}", limits.join(", ")));
-        format!("{} ({}){}.", problem.title, problem.code_name(), limits.unwrap_or_default())
+    } else if problem.code == ErrorCode::LimitExceeded && problem.budget().is_some() {
+        blocked(problem) + &retry(problem)
+    } else if is_blocked(problem) {
+        blocked(problem)
     } else {
         problem.to_string()
     };
@@ -59,10 +93,14 @@ fn text(problem: &Problem) -> String {
 
 /// Suggests a command or flag.
 fn advice(problem: &Problem) -> Option<&'static str> {
-    use ErrorCode::{LeaseNotFound, LimitExceeded, ResourceNotFound, Unauthenticated};
+    use ErrorCode::{LeaseNotFound, ResourceNotFound, Unauthenticated};
 
     let code = problem.code;
-    if code == ResourceNotFound {
+    if problem.budget().is_some() {
+        (code == ResourceNotFound).then_some(
+            "Create the budget with `ratequeue template create` or `ratequeue resource create`.",
+        )
+    } else if code == ResourceNotFound {
         Some(
             "Run `ratequeue resource list` to see all resources, or `ratequeue resource create` to add one.",
         )
@@ -72,7 +110,7 @@ fn advice(problem: &Problem) -> Option<&'static str> {
         Some("Use --force to delete it anyway.")
     } else if code == LeaseNotFound {
         Some("Run `ratequeue lease list RESOURCE` to see its leases.")
-    } else if code == LimitExceeded || problem.code_name() == Problem::PAUSED {
+    } else if is_blocked(problem) {
         Some("Use --wait TIME to wait in the queue.")
     } else if code == Unauthenticated {
         Some("Pass a key with --api-key or RATEQUEUE_API_KEY.")

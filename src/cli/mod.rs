@@ -28,6 +28,7 @@ mod tail;
 mod template;
 mod this_node;
 mod top;
+mod usage;
 mod verify;
 mod verify_log;
 
@@ -77,6 +78,7 @@ enum Command {
     Backup(backup::Backup),
     Restore(restore::Restore),
     Stats(stats::Stats),
+    Usage(usage::Usage),
     Tail(tail::Tail),
     Top(top::Top),
     /// List, inspect and release leases
@@ -149,6 +151,7 @@ fn dispatch() -> Result<Exit, Failed> {
         Command::Backup(backup) => block_on(backup.run()),
         Command::Restore(restore) => restore.run(),
         Command::Stats(stats) => block_on(stats.run()),
+        Command::Usage(usage) => block_on(usage.run()),
         Command::Tail(tail) => block_on(tail.run()),
         Command::Top(top) => block_on(top.run()),
         Command::Lease(lease) => block_on(lease.run()),

@@ -26,6 +26,11 @@ pub fn name_of(text: &str) -> String {
     if is_plain(stem) { name::part(stem) + star } else { text.to_owned() }
 }
 
+/// Parses the value of `--prefix`. `user:*` is how a template and an API key write `user:`.
+pub fn prefix_of(text: &str) -> Option<String> {
+    Some(name_of(text).trim_end_matches('*').to_owned()).filter(|prefix| !prefix.is_empty())
+}
+
 fn split_star(text: &str) -> (&str, &str) {
     text.strip_suffix('*').map_or((text, ""), |stem| (stem, "*"))
 }

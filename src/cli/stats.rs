@@ -177,7 +177,7 @@ fn row(
         oldest,
         limit.clone(),
         pace::quota_cell(usage),
-        usage.quota_use().0.to_string(),
+        pace::used_cell(usage),
         pace::remaining_cell(usage),
         format!("{:.1}", rates.granted_per_s),
         format!("{:.1}", rates.released_per_s),

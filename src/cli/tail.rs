@@ -4,6 +4,7 @@ use clap::Args;
 use ratequeue_api::client::{EventsRequest, StreamMessage};
 use ratequeue_api::detail::EventDetail;
 use ratequeue_api::event::EventType;
+use ratequeue_input::money;
 
 use super::completions::resource_names;
 use super::names::{lane_or_text, resource_or_text, text_of};
@@ -117,8 +118,14 @@ fn line(event: &EventDetail) -> String {
     if let Some(used) = event.used {
         append(format!("used {used}"));
     }
+    if let Some(spend) = event.spend {
+        append(format!("spend {}", money::show(spend)));
+    }
     if let Some(reason) = &event.reason {
         append(reason.clone());
+    }
+    if let Some(budget) = &event.budget {
+        append(format!("budget {budget}"));
     }
     if let Some(pause) = &event.paused {
         append(describe_pause(pause));

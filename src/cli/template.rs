@@ -12,7 +12,7 @@ use super::messages::failed_or_unsupported;
 use super::output::{Failures, json, print, table};
 use super::resource::definition::Definition;
 use super::resource::fallback::Fallback;
-use super::resource::settings::{Settings, complete};
+use super::resource::settings::Settings;
 use super::resource::view::{self, LIMIT_TITLES, limit_cells};
 use super::resource::{diff, incomplete, print_changes, print_update};
 use super::{Server, resource_name};
@@ -24,6 +24,7 @@ const EXAMPLES: &str = "\
 Examples:
   ratequeue template create users --match 'user:*' --rate 60/1m --calendar 1000/day
   ratequeue acquire user:42 -- ./job
+  ratequeue template create tenants --match 'tenant:*' --spend 100/month
   ratequeue template create openai --match 'openai/*' --preset openai";
 
 #[derive(Debug, Subcommand)]
@@ -172,7 +173,7 @@ impl Set {
         let mut update = self.settings.update()?;
         let client = self.server.client()?;
         let old = fetch(&client, &self.name).await?;
-        complete(&mut update, &old)?;
+        self.settings.complete(&mut update, &old)?;
         let new = client.patch_template(&self.name, &update).await.map_err(failed)?;
 
         if self.json {
@@ -202,6 +203,7 @@ fn describe(template: &TemplateDetail) -> String {
         ("max waiting", template.queue.max_waiting.to_string()),
     ];
     fields.extend(view::timing(template));
+    fields.extend(view::accounting(template));
     let limits =
         template.limits.iter().map(|(name, limit)| limit_cells(template, name, limit).to_vec());
     let limits = table(&LIMIT_TITLES, &limits.collect::<Vec<_>>());

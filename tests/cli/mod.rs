@@ -4,6 +4,7 @@ mod acquire;
 mod adaptive;
 mod audit;
 mod bench;
+mod budgets;
 mod cert;
 mod errors;
 mod fast;
@@ -16,6 +17,7 @@ mod resources;
 mod sharing;
 mod shell;
 mod top;
+mod usage;
 
 use std::process::{Output, Stdio};
 
@@ -45,6 +47,11 @@ pub fn ended(output: &Output, code: i32) -> String {
 /// Runs the program against a node.
 pub async fn against(client: &Client, args: &[&str]) -> Output {
     run(args, &[("RATEQUEUE_URL", &client.url())]).await
+}
+
+/// Like [`against`], with arguments that are separated by spaces.
+pub async fn cli(client: &Client, line: &str) -> Output {
+    against(client, &line.split(' ').collect::<Vec<_>>()).await
 }
 
 /// Runs the program against a node, with this on its standard input.

@@ -1,6 +1,7 @@
 //! The Rust client, against real nodes and against servers that misbehave.
 
 mod batch;
+mod budgets;
 mod builder;
 mod credentials;
 mod fake;

@@ -27,6 +27,13 @@ async fn the_demo_runs_three_tenants_and_leaves_no_trace() {
     })
     .await;
 
+    eventually("a tenant has a budget and daily spend", || async {
+        let rows = demo.client.get("/v1/usage?lane=chat").await.body;
+        let has_budget = demo.client.get("/v1/resources/tenant:chat").await.is_success();
+        (has_budget && rows["items"][0]["spend"].as_u64() > Some(0)).then_some(())
+    })
+    .await;
+
     let directories = || fs::read_dir(temporary.path()).unwrap().count();
     assert_eq!(directories(), 1);
     demo.stop().await;

@@ -12,8 +12,9 @@ use ratequeue_api::{ErrorCode, Problem, Queue, ResourceConfig, ResourceDetail, T
 use ratequeue_limiter::{FeedbackSpec, ResourceName};
 use serde::Deserialize;
 
-use super::check::{Checker, prefix, rejection};
+use super::check::{Checker, rejection};
 use super::fallback::Fallback;
+use super::order::{self, Stage};
 use super::{diff, files, print_changes};
 use crate::cli::output::Failures;
 use crate::cli::progress::Progress;
@@ -30,7 +31,8 @@ const LOOKUPS_PER_PAGE: usize = 200;
 /// Files are TOML, JSON or YAML, with a `[resources.NAME.limits.LIMIT]` table for each limit.
 /// A `[templates.NAME]` table has the same fields and `match`. Durations may have a unit, as in
 /// `window = "1m"`. The flags of `create` work as keys, as in `preset = "openai"`. The `--json`
-/// output of `get` and `list` is accepted too. If one definition fails, the others are still applied.
+/// output of `get` and `list` is accepted too. Budgets are written before the definitions that name
+/// them. If one definition fails, the others are still applied.
 #[derive(Debug, Args)]
 pub struct Apply {
     /// Files, directories of .toml, .json and .yaml files, or - for standard input
@@ -73,46 +75,11 @@ impl Apply {
         let (applier, fallback) = (Applier { client, checker }, fallback.map_err(failed)?);
         let mut report = Report::new(total, self.dry_run);
 
-        // Templates come first, because they decide the placement of the names that they match.
-        for round in rounds(&templates) {
-            let outcomes = stream::iter(round).map(async |(name, wanted)| {
-                let label = format!("template {name}");
-                let (pattern, config) = wanted.clone().into_parts();
-                let apply = async |config: &ResourceConfig| {
-                    applier.template(name, &TemplateConfig::new(&pattern, config.clone())).await
-                };
-                let outcome = fallback.send(&label, &config, apply).await;
-                (label, outcome)
-            });
-            report.print(outcomes.buffered(CONCURRENCY)).await?;
+        for stage in order::stages(templates, resources) {
+            applier.stage(&stage, fallback, &mut report).await?;
         }
-
-        // A dry run has no write that would reveal an outdated list.
-        let new = if self.dry_run { BTreeSet::new() } else { applier.unlisted(&resources).await };
-        let outcomes = stream::iter(&resources).map(async |(name, wanted)| {
-            let is_new = new.contains(name.as_str());
-            let apply =
-                async |config: &ResourceConfig| applier.resource(name, config, is_new).await;
-            (name.clone(), fallback.send(name, wanted, apply).await)
-        });
-        report.print(outcomes.buffered(CONCURRENCY)).await?;
         report.finish()
     }
-}
-
-/// Groups templates so that each comes after those that enclose it. The templates of one round do
-/// not overlap, so their order does not matter.
-fn rounds(templates: &BTreeMap<String, TemplateConfig>) -> Vec<BTreeMap<&String, &TemplateConfig>> {
-    let mut sorted: Vec<_> = templates.iter().collect();
-    sorted.sort_by(|(_, a), (_, b)| prefix(&a.pattern).cmp(prefix(&b.pattern)));
-    let (mut rounds, mut enclosing) = (BTreeMap::<usize, BTreeMap<_, _>>::new(), Vec::new());
-    for (name, template) in sorted {
-        let prefix = prefix(&template.pattern);
-        enclosing.retain(|outer: &&str| prefix.starts_with(outer));
-        rounds.entry(enclosing.len()).or_default().insert(name, template);
-        enclosing.push(prefix);
-    }
-    rounds.into_values().collect()
 }
 
 /// The only field that is needed from a listed or written resource.
@@ -128,6 +95,36 @@ struct Applier {
 }
 
 impl Applier {
+    async fn stage(
+        &self,
+        Stage { templates, resources }: &Stage,
+        fallback: Fallback,
+        report: &mut Report,
+    ) -> Result<(), Failed> {
+        // Templates come first, because they decide the placement of the names that they match.
+        for round in order::rounds(templates) {
+            let outcomes = stream::iter(round).map(async |(name, wanted)| {
+                let label = format!("template {name}");
+                let (pattern, config) = wanted.clone().into_parts();
+                let apply = async |config: &ResourceConfig| {
+                    self.template(name, &TemplateConfig::new(&pattern, config.clone())).await
+                };
+                let outcome = fallback.send(&label, &config, apply).await;
+                (label, outcome)
+            });
+            report.print(outcomes.buffered(CONCURRENCY)).await?;
+        }
+
+        // A dry run has no write that would reveal an outdated list.
+        let new = if report.dry_run { BTreeSet::new() } else { self.unlisted(resources).await };
+        let outcomes = stream::iter(resources).map(async |(name, wanted)| {
+            let is_new = new.contains(name.as_str());
+            let apply = async |config: &ResourceConfig| self.resource(name, config, is_new).await;
+            (name.clone(), fallback.send(name, wanted, apply).await)
+        });
+        report.print(outcomes.buffered(CONCURRENCY)).await
+    }
+
     /// Returns the names that the resource list lacks, which saves a lookup for each. The list may
     /// be outdated or filtered, so this is only a hint.
     async fn unlisted<'a>(
@@ -185,9 +182,8 @@ impl Applier {
 
     async fn template(&self, name: &str, wanted: &TemplateConfig) -> Result<Outcome, ClientError> {
         ResourceName::new(name).map_err(bad_name)?;
-        // A server of version 0.2 rejects the field even at its default.
-        let wanted = &mut wanted.clone();
-        wanted.feedback.adaptive.take_if(|adaptive| !*adaptive);
+        let (pattern, config) = wanted.clone().into_parts();
+        let body = &TemplateConfig::new(pattern, without_newer_defaults(&config));
         let current = self.client.template(name).await.map_err(|error| {
             if error.code() != Some(ErrorCode::NotFound) {
                 return error;
@@ -195,16 +191,15 @@ impl Applier {
             let detail = "This server has no templates: it needs version 0.2.";
             rejection(Problem::new(ErrorCode::NotFound, detail))
         })?;
-        let outcome = match current.as_ref().map(|current| diff::planned_template(current, wanted))
-        {
+        let outcome = match current.as_ref().map(|current| diff::planned_template(current, body)) {
             Some(changes) if changes.is_empty() => return Ok(Outcome::Unchanged),
             Some(changes) => Outcome::Changed(changes),
             None => Outcome::Created(diff::created(wanted)),
         };
         if let Some(checker) = &self.checker {
-            checker.template(name, wanted, current.as_ref()).await?;
+            checker.template(name, body, current.as_ref()).await?;
         } else {
-            self.client.put_template(name, wanted).await?;
+            self.client.put_template(name, body).await?;
         }
         Ok(outcome)
     }
@@ -222,6 +217,8 @@ fn without_newer_defaults(config: &ResourceConfig) -> ResourceConfig {
     config.feedback.max_pause_ms.take_if(|ms| *ms == feedback.max_pause_ms);
     config.feedback.headroom_percent.take_if(|percent| *percent == feedback.headroom_percent);
     config.feedback.adaptive.take_if(|adaptive| !*adaptive);
+    config.queue.fail_fast.take_if(|fail_fast| !*fail_fast);
+    config.usage_days.take_if(|days| *days == 0);
     for limit in config.limits.values_mut() {
         limit.overdraft.take_if(|overdraft| !*overdraft);
     }
@@ -308,7 +305,8 @@ mod tests {
         let slots = json!({"kind": "concurrency", "quota": 1});
         let printed = json!({
             "limits": {"slots": {"kind": "concurrency", "quota": 1, "overdraft": false}},
-            "queue": {"max_waiting": 10_000, "claim_ms": 5_000},
+            "queue": {"max_waiting": 10_000, "claim_ms": 5_000, "fail_fast": false},
+            "budgets": [], "shadow_budgets": [], "prices": {}, "usage_days": 0,
             "feedback": {"max_pause_ms": 60_000, "headroom_percent": 0, "adaptive": false},
         });
         let sent = json!(without_newer_defaults(&from_value(printed).unwrap()));

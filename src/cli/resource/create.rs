@@ -14,6 +14,7 @@ const EXAMPLES: &str = "\
 Examples:
   ratequeue resource create openai/gpt-4o --preset openai --rpm 500 --tpm 90000
   ratequeue resource create openai/o3 --preset openai
+  ratequeue resource create llm --preset openai --budget 'tenant:{lane}' --price input=2.50,output=10
   ratequeue resource create claude --preset anthropic --rpm 500 --itpm 60000 --otpm 30000
   ratequeue resource create partner-api --rate 100/1m --concurrency 8
   ratequeue resource create embeddings --load-rate 2M/1m

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{ArgGroup, Args, ValueEnum};
+use ratequeue_api::caps::USAGE_DAYS_MAX;
 use ratequeue_api::config::{Grants, RateAlgorithm};
 use ratequeue_api::lane::LaneConfig;
 use ratequeue_api::resource::Kind;
@@ -16,6 +17,7 @@ use serde_json::{Map, Value};
 
 use super::presets::{self, PRESETS};
 use super::settings::insert;
+use super::spend::{parse_price, parse_spend};
 use crate::cli::duration;
 use crate::cli::names::name_of;
 use crate::document::relaxed::{self, Mismatch, Rules};
@@ -57,6 +59,10 @@ pub struct Definition {
     /// (repeatable)
     #[arg(long, group = "limits", value_parser = parse_calendar, value_name = "N/PERIOD")]
     calendar: Vec<(String, LimitConfig)>,
+    /// Maximum spend of a budget per calendar period, in whole currency, such as 100/month; adds a
+    /// limit named `spend_per_month` (repeatable)
+    #[arg(long, group = "limits", value_parser = parse_spend, value_name = "AMOUNT/PERIOD")]
+    spend: Vec<(String, LimitConfig)>,
     /// IANA time zone in which calendar periods start [default: UTC, or that of the preset]
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
@@ -69,6 +75,23 @@ pub struct Definition {
     /// `pro:*` or `*`, applies to each lane with that prefix that has no closer settings.
     #[arg(long, value_parser = parse_lane, value_name = "NAME,KEY=N,...")]
     lane: Vec<(String, LaneConfig)>,
+    /// Resource to charge together with each grant, such as 'tenant:{lane}' (repeatable)
+    ///
+    /// NAME may end in {lane} or {metadata.KEY}. A request that does not fit a budget is rejected
+    /// without waiting for it.
+    #[arg(long, value_name = "NAME")]
+    budget: Vec<String>,
+    /// Like --budget, but never rejects a request (repeatable)
+    #[arg(long, value_name = "NAME")]
+    shadow_budget: Vec<String>,
+    /// Prices per million units, in whole currency, such as input=2.50,output=10
+    ///
+    /// KEY is a dimension, `one` for each acquire, or `load` for a load without dimensions.
+    #[arg(long, value_delimiter = ',', value_parser = parse_price, value_name = "KEY=AMOUNT,...")]
+    price: Vec<(String, u64)>,
+    /// Days to keep daily usage for `ratequeue usage`, up to 400 [default: 0, or 35 for a preset]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(..=USAGE_DAYS_MAX), value_name = "N")]
+    usage_days: Option<u64>,
     /// Pace rate limits by the provider's headers and 429s, never above their quotas [default: on
     /// for a preset]
     #[arg(long)]
@@ -76,6 +99,9 @@ pub struct Definition {
     /// Maximum time that a request may wait in the queue
     #[arg(long, value_parser = duration::parse, value_name = "TIME")]
     max_wait: Option<Duration>,
+    /// Reject a request at once if it cannot be granted within its wait, even with an empty queue
+    #[arg(long)]
+    fail_fast: bool,
     /// Region that serves the resource, or `global` [default: the region of the node]
     #[arg(long, value_name = "REGION")]
     placement: Option<String>,
@@ -209,6 +235,15 @@ impl Definition {
             "rate" => self.rate = Some(parse_rate(text)?),
             "load_rate" => self.load_rate = Some(parse_load_rate(text)?),
             "calendar" => self.calendar.push(parse_calendar(text)?),
+            "spend" => self.spend.push(parse_spend(text)?),
+            "budget" => self.budget.push(text.to_owned()),
+            "shadow_budget" => self.shadow_budget.push(text.to_owned()),
+            "price" => {
+                for price in text.split(',') {
+                    self.price.push(parse_price(price)?);
+                }
+            }
+            "fail_fast" => self.fail_fast = text.parse()?,
             "time_zone" => self.time_zone = Some(text.to_owned()),
             "concurrency" => self.concurrency = Some(quota(text)?),
             "adaptive" => self.adaptive = text.parse()?,
@@ -245,6 +280,8 @@ impl Definition {
             config.limits.extend(limit.map(|limit| (name.to_owned(), limit)));
         }
         add_all(&mut config.limits, &self.calendar, "limit")?;
+        add_all(&mut config.limits, &self.spend, "limit")?;
+        add_all(&mut config.prices, &self.price, "price")?;
         add_all(&mut config.lanes, &self.lane, "lane")?;
         if self.time_zone.is_some() {
             let limits = config.limits.values_mut();
@@ -259,6 +296,10 @@ impl Definition {
         config.placement.clone_from(&self.placement);
         config.grants = self.grants.map(Grants::from);
         config.queue.max_wait_ms = self.max_wait.map(duration::ms).or(config.queue.max_wait_ms);
+        config.queue.fail_fast = self.fail_fast.then_some(true);
+        config.budgets.clone_from(&self.budget);
+        config.shadow_budgets.clone_from(&self.shadow_budget);
+        config.usage_days = self.usage_days.or(config.usage_days).filter(|days| *days > 0);
         Ok(config)
     }
 }

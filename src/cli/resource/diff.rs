@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use ratequeue_api::config::{FeedbackConfig, Grants};
 use ratequeue_api::template::TemplateDetail;
 use ratequeue_api::{ResourceConfig, ResourceDetail, TemplateConfig};
+use ratequeue_input::money;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::spend::SPEND;
 use crate::cli::output::NONE;
 use crate::http::validate::{READ_ONLY, normalized};
 
@@ -16,7 +18,8 @@ type Fields = BTreeMap<String, Value>;
 
 /// Lists the fields of a new resource or template.
 pub fn created(config: &impl Serialize) -> Vec<String> {
-    flatten(config).into_iter().map(|(field, value)| format!("{field}: {value}")).collect()
+    let fields = flatten(config);
+    fields.keys().map(|field| format!("{field}: {}", show(&fields, field))).collect()
 }
 
 /// Lists the changes that replacing `current` with `config` would make.
@@ -49,10 +52,18 @@ pub fn between(old: &ResourceDetail, new: &ResourceDetail) -> Vec<String> {
 fn compare(old: &Fields, new: &Fields) -> Vec<String> {
     let fields: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let changed = fields.into_iter().filter(|field| old.get(*field) != new.get(*field));
-    let show = |value: Option<&Value>| value.map_or_else(|| NONE.to_owned(), ToString::to_string);
-    changed
-        .map(|field| format!("{field}: {} -> {}", show(old.get(field)), show(new.get(field))))
-        .collect()
+    changed.map(|field| format!("{field}: {} -> {}", show(old, field), show(new, field))).collect()
+}
+
+/// Formats the value of a field. Money is followed by its amount in whole currency.
+fn show(fields: &Fields, field: &str) -> String {
+    let Some(value) = fields.get(field) else { return NONE.to_owned() };
+    let cost = field.strip_suffix(".quota").and_then(|limit| fields.get(&format!("{limit}.cost")));
+    let is_money = field.starts_with("prices.") || cost.is_some_and(|cost| cost == SPEND);
+    match value.as_u64().filter(|_| is_money) {
+        Some(millionths) => format!("{value} ({})", money::show(millionths)),
+        None => value.to_string(),
+    }
 }
 
 fn settings(resource: &ResourceDetail) -> Fields {

@@ -1,4 +1,5 @@
-//! Sends the 0.2.0 definition of a preset to a cluster that has no adaptive resources.
+//! Sends the 0.2.0 definition of a preset to a cluster that has no adaptive resources or daily
+//! usage.
 
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::{ErrorCode, Problem, ResourceConfig};
@@ -18,13 +19,13 @@ pub struct Fallback {
 }
 
 impl Fallback {
-    /// Reads the feature level if one of the definitions is an adaptive preset. A rejection reveals
+    /// Reads the feature level if one of the definitions is a preset. A rejection reveals
     /// the level too, but only after the client has retried it for the whole request timeout.
     pub async fn prepare<'a>(
         client: &Client,
         configs: impl IntoIterator<Item = &'a ResourceConfig>,
     ) -> Result<Self, ClientError> {
-        if configs.into_iter().all(|config| presets::older(config).is_none()) {
+        if configs.into_iter().all(|config| older(config).is_none()) {
             return Ok(Self { is_needed: false });
         }
         let level = match client.cluster().await {
@@ -42,10 +43,10 @@ impl Fallback {
         config: &ResourceConfig,
         send: impl AsyncFn(&ResourceConfig) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let Some(older) = presets::older(config) else { return send(config).await };
+        let Some(older) = older(config) else { return send(config).await };
         if !self.is_needed {
             match send(config).await {
-                Err(error) if lacks_adaptive(&error) => {}
+                Err(error) if is_too_new(&error) => {}
                 result => return result,
             }
         }
@@ -58,15 +59,25 @@ impl Fallback {
             return Err(ClientError::Problem(Box::new(problem)));
         };
         let sent = send(&older).await?;
+        let losses = [
+            (older.feedback.adaptive != config.feedback.adaptive).then_some("is not adaptive"),
+            (older.usage_days != config.usage_days).then_some("keeps no daily usage"),
+        ];
+        let losses = losses.into_iter().flatten().collect::<Vec<_>>().join(" and ");
         warn(&format!(
-            "{name} is not adaptive, which needs {NEEDED}. Using the preset's definition of 0.2.0."
+            "{name} {losses}, which needs {NEEDED}. Using the preset's definition of 0.2.0."
         ));
         Ok(sent)
     }
 }
 
-fn lacks_adaptive(error: &ClientError) -> bool {
+fn older(config: &ResourceConfig) -> Option<Older> {
+    presets::older(config).or_else(|| presets::older_unpaced(config))
+}
+
+fn is_too_new(error: &ClientError) -> bool {
     let is_unknown_field = matches!(error, ClientError::Problem(problem)
-        if problem.status == 400 && problem.detail.contains("adaptive"));
+        if problem.status == 400
+            && ["adaptive", "usage_days"].iter().any(|field| problem.detail.contains(field)));
     is_unknown_field || error.code() == Some(ErrorCode::FeatureNotEnabled)
 }

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
-use super::shorthand;
+use super::{shorthand, spend};
 use crate::cli::output::{printable, warn};
 use crate::document::{Document, Format, InvalidDocument, dotted_thousands};
 use crate::exit::{Exit, Failed};
@@ -20,6 +20,8 @@ use crate::http::validate::READ_ONLY;
 
 /// Maximum number of directory entries, of any type.
 const ENTRIES_MAX: usize = 10_000;
+/// Maximum number of warnings about one file.
+const WARNINGS_MAX: usize = 20;
 
 /// The definitions in a set of files, by name.
 #[derive(Debug, Default)]
@@ -216,10 +218,12 @@ fn parse(text: &str, format: Format) -> Result<Definitions, InvalidDocument> {
             }
             let section = |name| root.get(name).and_then(Value::as_object).into_iter().flatten();
             for (name, value) in section("resources") {
-                add(&mut found.resources, document, name, value, &["resources", name])?;
+                let path = ["resources", name];
+                add(&mut found.resources, &mut found.warnings, document, name, value, &path)?;
             }
             for (name, value) in section("templates") {
-                add(&mut found.templates, document, name, value, &["templates", name])?;
+                let path = ["templates", name];
+                add(&mut found.templates, &mut found.warnings, document, name, value, &path)?;
             }
         }
     }
@@ -241,9 +245,9 @@ impl Definitions {
         let settings: Map<_, _> =
             settings.map(|(key, value)| (key.clone(), value.clone())).collect();
         let added = if settings.contains_key("match") {
-            add(&mut self.templates, document, name, &settings.into(), path)
+            add(&mut self.templates, &mut self.warnings, document, name, &settings.into(), path)
         } else {
-            add(&mut self.resources, document, name, &settings.into(), path)
+            add(&mut self.resources, &mut self.warnings, document, name, &settings.into(), path)
         };
         added.map_err(|error| error.about(name))
     }
@@ -251,11 +255,15 @@ impl Definitions {
 
 fn add<T: serde::de::DeserializeOwned>(
     all: &mut BTreeMap<String, T>,
+    warnings: &mut Vec<InvalidDocument>,
     document: &Document<'_>,
     name: &str,
     value: &Value,
     path: &[&str],
 ) -> Result<(), InvalidDocument> {
+    let doubts = spend::check(value).map_err(|error| document.locate(path, error))?;
+    let doubts = doubts.into_iter().take(WARNINGS_MAX.saturating_sub(warnings.len()));
+    warnings.extend(doubts.map(|doubt| InvalidDocument::new(None, doubt).about(name)));
     let expanded = shorthand::expand(value).map_err(|error| document.locate(path, error))?;
     let Object(definition) = document.convert(&expanded, path).map_err(|error| {
         let rest = rest_of_name(value).filter(|_| document.format == Format::Toml);

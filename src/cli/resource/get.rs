@@ -51,6 +51,7 @@ fn fields(resource: &ResourceDetail, stats: &StatsDetail) -> String {
         ("waiting", format!("{} (max {})", stats.queue_depth, resource.queue.max_waiting)),
     ]);
     fields.extend(view::timing(resource));
+    fields.extend(view::accounting(resource));
     fields.extend(resource.paused.as_ref().map(|pause| ("paused", describe_pause(pause))));
     fields.extend(pace::notes(&stats.limits));
     fields.extend(describe_blocks(stats).map(|blocks| ("reservations", blocks)));
@@ -64,10 +65,7 @@ fn limits(resource: &ResourceDetail, stats: &StatsDetail) -> String {
     let rows = resource.limits.iter().map(|(name, limit)| {
         let usage = stats.limits.get(name);
         let mut row = limit_cells(resource, name, limit).to_vec();
-        row.extend([
-            cell(usage.map(|usage| usage.quota_use().0)),
-            cell(usage.map(pace::remaining_cell)),
-        ]);
+        row.extend([cell(usage.map(pace::used_cell)), cell(usage.map(pace::remaining_cell))]);
         row
     });
     table(&[&LIMIT_TITLES[..], &["USED", "REMAINING"]].concat(), &rows.collect::<Vec<_>>())

@@ -9,7 +9,7 @@ use ratequeue_api::client::Client;
 use super::describe_pause;
 use super::view::{LIMIT_TITLES, limit_cells};
 use crate::cli::completions::template_names;
-use crate::cli::names::name_of;
+use crate::cli::names::prefix_of;
 use crate::cli::output::{cell, json, notes, print, table};
 use crate::cli::{Server, failed, resource_name};
 use crate::exit::{Exit, Failed};
@@ -55,10 +55,8 @@ pub async fn all(
     enough: usize,
 ) -> Result<(Vec<ResourceDetail>, Option<Failed>), Failed> {
     let (mut views, mut cursor, mut unreachable) = (Vec::new(), None, BTreeSet::new());
-    let prefix = filter.prefix.as_deref().map(name_of);
+    let prefix = filter.prefix.as_deref().and_then(prefix_of);
     let (prefix, template) = (prefix.as_deref(), filter.template.as_deref());
-    // `user:*` is how a template and an API key write the prefix `user:`.
-    let prefix = prefix.map(|text| text.trim_end_matches('*')).filter(|text| !text.is_empty());
     loop {
         let page = client.resources_matching(prefix, template, PAGE_ITEMS, cursor.as_deref()).await;
         let page = page.map_err(failed)?;

@@ -10,12 +10,14 @@ pub mod fallback;
 mod files;
 mod get;
 mod list;
+mod order;
 pub mod pace;
 mod pause;
 mod presets;
 mod set;
 pub mod settings;
 mod shorthand;
+pub mod spend;
 pub mod usage;
 pub mod view;
 

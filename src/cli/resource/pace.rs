@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ratequeue_api::detail::LimitStatsDetail;
 
+use super::spend::units;
 use crate::cli::output::{NONE, printable};
 
 /// Stands for an open quota, which is a ceiling that means "unknown".
@@ -15,11 +16,15 @@ pub fn is_unknown(usage: &LimitStatsDetail) -> bool {
 }
 
 pub fn quota_cell(usage: &LimitStatsDetail) -> String {
-    if usage.open { OPEN.to_owned() } else { usage.quota.to_string() }
+    if usage.open { OPEN.to_owned() } else { units(usage.quota, usage.counts_spend) }
+}
+
+pub fn used_cell(usage: &LimitStatsDetail) -> String {
+    units(usage.quota_use().0, usage.counts_spend)
 }
 
 pub fn remaining_cell(usage: &LimitStatsDetail) -> String {
-    if is_unknown(usage) { NONE.to_owned() } else { usage.remaining.to_string() }
+    if is_unknown(usage) { NONE.to_owned() } else { units(usage.remaining, usage.counts_spend) }
 }
 
 /// Describes a pace: `tpm at 30000 (the provider reports this limit)`, `tpm at its quota`.
@@ -37,7 +42,8 @@ pub fn describe(limit: &str, pace: Option<u64>, cause: Option<&str>) -> String {
 /// Explains a token bucket whose REMAINING is far from its quota because of a small burst.
 fn burst_note((name, limit): (&String, &LimitStatsDetail)) -> Option<String> {
     let is_small = limit.capacity < limit.pace.unwrap_or(limit.quota) && !limit.open;
-    is_small.then(|| format!("{name} grants at most its burst of {} at once", limit.capacity))
+    let burst = units(limit.capacity, limit.counts_spend);
+    is_small.then(|| format!("{name} grants at most its burst of {burst} at once"))
 }
 
 /// Explains below a table why REMAINING is not QUOTA less USED.

@@ -104,6 +104,7 @@ pub fn older(config: &ResourceConfig) -> Option<Older> {
 
     let mut older = config.clone();
     older.feedback.adaptive = None;
+    older.usage_days.take_if(|days| preset.usage_days() == Some(*days));
     for (name, limit) in matching {
         let burst = preset.burst(name, limit.quota, false).or(limit.burst);
         older.limits.entry(name.clone()).and_modify(|limit| limit.burst = burst);
@@ -113,6 +114,24 @@ pub fn older(config: &ResourceConfig) -> Option<Older> {
         older.feedback.headroom_percent = Some(preset.fallback.headroom_percent);
     }
     Some(Older::Definition(Box::new(older)))
+}
+
+/// Returns the older form of a preset whose pace a file has turned off, or `None` for any other
+/// definition.
+pub fn older_unpaced(config: &ResourceConfig) -> Option<Older> {
+    let days = config.usage_days.filter(|_| config.feedback.adaptive != Some(true))?;
+    let is_source = |preset: &Preset| {
+        let has_burst = |(name, limit): (&String, &LimitConfig)| {
+            preset.limits.contains_key(name)
+                && limit.burst == preset.burst(name, limit.quota, false)
+        };
+        preset.usage_days() == Some(days) && config.limits.iter().any(has_burst)
+    };
+    PRESETS.values().any(is_source).then(|| {
+        let mut older = config.clone();
+        older.usage_days = None;
+        Older::Definition(Box::new(older))
+    })
 }
 
 /// Returns the burst for a new quota or a new `feedback.adaptive`, if the limit still has the burst
@@ -137,6 +156,10 @@ pub fn rescaled_burst(
 }
 
 impl Preset {
+    fn usage_days(&self) -> Option<u64> {
+        self.settings.get("usage_days")?.as_u64()
+    }
+
     /// Returns the burst of a token bucket in the adaptive definition, or in that of 0.2.0.
     fn burst(&self, limit: &str, quota: u64, adaptive: bool) -> Option<u64> {
         let shape = self.limits.get(limit)?;

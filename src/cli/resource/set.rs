@@ -5,7 +5,7 @@ use ratequeue_api::ResourceDetail;
 use ratequeue_api::client::{Client, ClientError};
 
 use super::check::prefix;
-use super::settings::{Settings, complete};
+use super::settings::Settings;
 use super::{not_found, print_update};
 use crate::cli::completions::resource_names;
 use crate::cli::output::{json, print};
@@ -22,6 +22,9 @@ Examples:
   ratequeue resource set openai/gpt-4o lanes.chat.weight=4 lanes.batch.max.tpm=45000
   ratequeue resource set openai/gpt-4o 'lanes.pro:*.max.tpm=20000'
   ratequeue resource set openai/gpt-4o --grants fast
+  ratequeue resource set openai/gpt-4o 'budgets=tenant:{lane}' usage_days=90 queue.fail_fast=true
+  ratequeue resource set openai/gpt-4o --price input=2.50,output=10
+  ratequeue resource set tenant:acme --spend 500/month
   ratequeue resource set gemini rpd.period=day rpd.time_zone=America/Los_Angeles";
 
 /// Change individual settings of a resource
@@ -52,7 +55,7 @@ impl Set {
             Some(resource) => resource,
             None => future_instance(&client, &self.name).await?,
         };
-        complete(&mut update, &old)?;
+        self.settings.complete(&mut update, &old)?;
         let new: ResourceDetail =
             client.patch_resource(&self.name, &update).await.map_err(failed)?;
 

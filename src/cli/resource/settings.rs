@@ -3,20 +3,24 @@
 use clap::Args;
 use ratequeue_api::config::{Grants, LimitUpdate, RateAlgorithm};
 use ratequeue_api::detail::LimitDetail;
-use ratequeue_api::{ResourceDetail, ResourceUpdate};
+use ratequeue_api::{LimitConfig, ResourceDetail, ResourceUpdate};
 use ratequeue_input::number;
 use serde_json::{Map, Value, json};
 
 use super::definition::GrantMode;
+use super::spend::{self, parse_price, parse_spend};
 use super::{presets, view};
 use crate::cli::names::name_of;
-use crate::document::relaxed::{self, Rules};
+use crate::cli::output::warn;
+use crate::document::relaxed::{self, Mismatch, Rules};
 use crate::exit::{Exit, Failed};
 
 /// Top-level fields of a resource. Any other first part of a key is the name of a limit.
 const SECTIONS: [&str; 6] = ["limits", "queue", "lease", "feedback", "lanes", "placement"];
-/// A top-level field without parts. `grants.FIELD` refers to a limit.
-const GRANTS: &str = "grants";
+/// Top-level fields that are set as a whole. `grants.FIELD` refers to a limit.
+const WHOLE: [&str; 3] = ["grants", "usage_days", "prices"];
+/// Top-level lists, whose items are separated by commas.
+const LISTS: [&str; 2] = ["budgets", "shadow_budgets"];
 
 /// The changes to make.
 #[derive(Debug, Args)]
@@ -26,11 +30,21 @@ pub struct Settings {
     /// KEY is LIMIT.FIELD, queue.FIELD, lease.FIELD, feedback.FIELD or lanes.LANE.FIELD. Write
     /// limits.LIMIT.FIELD if a limit has one of those names. Fields that end in _ms also accept
     /// durations such as 5m. The value `null` restores a default, or removes a limit or a lane.
-    #[arg(required_unless_present = "grants", value_parser = parse_setting, value_name = "KEY=VALUE")]
+    ///
+    /// KEY may also be usage_days, prices.KEY, budgets or shadow_budgets. The last two take the whole
+    /// list, separated by commas. Money is in millionths here, unlike in --price and --spend.
+    #[arg(required_unless_present_any = ["grants", "price", "spend"], value_parser = parse_setting, value_name = "KEY=VALUE")]
     settings: Vec<Setting>,
     /// How leases are granted; the same as grants=MODE
     #[arg(long, value_enum, value_name = "MODE")]
     grants: Option<GrantMode>,
+    /// Prices to add or change, per million units and in whole currency, such as input=2.50
+    #[arg(long, value_delimiter = ',', value_parser = parse_price, value_name = "KEY=AMOUNT,...")]
+    price: Vec<(String, u64)>,
+    /// Maximum spend in whole currency, such as 100/month; adds or changes the limit
+    /// `spend_per_month` (repeatable)
+    #[arg(long, value_parser = parse_spend, value_name = "AMOUNT/PERIOD")]
+    spend: Vec<(String, LimitConfig)>,
 }
 
 #[derive(Debug, Clone)]
@@ -52,6 +66,15 @@ enum InvalidSetting {
 }
 
 fn parse_setting(text: &str) -> Result<Setting, InvalidSetting> {
+    if let Some((key, items)) = text.split_once('=').filter(|(key, _)| LISTS.contains(&key.trim()))
+    {
+        let value = match items.trim() {
+            "" => return Err(InvalidSetting::Syntax),
+            items => serde_json::from_str::<Option<Vec<String>>>(items)
+                .map_or_else(|_| items.split(',').map(str::trim).collect(), Value::from),
+        };
+        return Ok(Setting { path: vec![key.trim().to_owned()], value });
+    }
     // The name of a lane may contain `=`.
     let (key, text) = text.rsplit_once('=').ok_or(InvalidSetting::Syntax)?;
     let (key, text) = (key.trim(), text.trim());
@@ -63,7 +86,13 @@ fn parse_setting(text: &str) -> Result<Setting, InvalidSetting> {
     if text.is_empty() || path.iter().any(String::is_empty) {
         return Err(InvalidSetting::Syntax);
     }
-    if key != GRANTS && path.first().is_some_and(|first| !SECTIONS.contains(&first.as_str())) {
+    // `prices.quota` refers to a limit with that name.
+    if key.strip_prefix("prices.").is_some_and(|field| !is_limit_field(field)) {
+        return Ok(Setting { path, value: (text != "null").then_some(text).into() });
+    }
+    if !WHOLE.contains(&key)
+        && path.first().is_some_and(|first| !SECTIONS.contains(&first.as_str()))
+    {
         path.insert(0, "limits".to_owned());
     }
 
@@ -79,6 +108,10 @@ fn parse_setting(text: &str) -> Result<Setting, InvalidSetting> {
         [section, _] if section == "lanes" && !value.is_null() => Err(InvalidSetting::NoLaneField),
         _ => Ok(Setting { path, value }),
     }
+}
+
+fn is_limit_field(field: &str) -> bool {
+    relaxed::convert::<LimitUpdate>(&json!({field: null}), Rules::SETTINGS).is_ok()
 }
 
 /// Splits `LANE.FIELD` from the right, because the name of a lane may contain dots.
@@ -109,19 +142,71 @@ impl Settings {
     /// Builds the merge patch.
     pub fn update(&self) -> Result<ResourceUpdate, Failed> {
         let mut patch = Map::new();
-        patch.extend(self.grants.map(|mode| (GRANTS.to_owned(), json!(Grants::from(mode)))));
-        for Setting { path, value } in &self.settings {
+        patch.extend(self.grants.map(|mode| ("grants".to_owned(), json!(Grants::from(mode)))));
+        let under = |section: &str, key: &String, value| Setting {
+            path: vec![section.to_owned(), key.clone()],
+            value,
+        };
+        let prices = self.price.iter().map(|(key, price)| under("prices", key, json!(price)));
+        let caps = self.spend.iter().map(|(name, limit)| under("limits", name, json!(limit)));
+        let flags: Vec<Setting> = prices.chain(caps).collect();
+        for Setting { path, value } in flags.iter().chain(&self.settings) {
             insert(&mut patch, path, value).ok_or_else(|| {
                 Failed::new(Exit::Usage, format!("{} is set more than once", path.join(".")))
             })?;
         }
-        relaxed::convert(&Value::Object(patch), Rules::SETTINGS)
+        self.check_prices()
+            .and_then(|()| relaxed::convert(&Value::Object(patch), Rules::SETTINGS))
             .map_err(|error| Failed::new(Exit::Usage, error.to_string()))
+    }
+
+    fn check_prices(&self) -> Result<(), Mismatch> {
+        for Setting { path, value } in &self.settings {
+            if let [section, key] = path.as_slice() {
+                let warnings = spend::check(&json!({section: {key: value}}))?;
+                warnings.iter().for_each(|warning| warn(&warning.to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the patch against the current definition, and completes it.
+    pub fn complete(
+        &self,
+        update: &mut ResourceUpdate,
+        resource: &ResourceDetail,
+    ) -> Result<(), Failed> {
+        for (name, change) in &update.limits {
+            let Some(change) = change else { continue };
+            let cost = change.cost.as_ref().or(resource.limits.get(name).map(|it| &it.cost));
+            if cost.and_then(Option::as_deref) == Some(spend::SPEND)
+                && self.spend.iter().all(|(flag, _)| flag != name)
+                && let Some(warning) = change.quota.flatten().and_then(spend::amount_warning)
+            {
+                warn(&format!("{name}.quota: {warning}"));
+            }
+        }
+        prefer_limits(update, resource);
+        complete(update, resource)
     }
 }
 
+/// Makes `prices=null` remove a limit of that name, as it did before the setting existed.
+fn prefer_limits(update: &mut ResourceUpdate, resource: &ResourceDetail) {
+    macro_rules! redirect {
+        ($($field:ident),*) => {$(
+            let name = stringify!($field);
+            if update.$field == Some(None) && resource.limits.contains_key(name) {
+                update.$field = None;
+                update.limits.insert(name.to_owned(), None);
+            }
+        )*};
+    }
+    redirect!(prices, budgets, shadow_budgets, usage_days);
+}
+
 /// Rejects misspelled names, and fills in the fields that follow from the changes.
-pub fn complete(update: &mut ResourceUpdate, resource: &ResourceDetail) -> Result<(), Failed> {
+fn complete(update: &mut ResourceUpdate, resource: &ResourceDetail) -> Result<(), Failed> {
     for (name, change) in &mut update.limits {
         match (resource.limits.get(name), change) {
             (Some(limit), Some(change)) => switch_window(change, limit),

@@ -15,6 +15,9 @@ use super::presets::{self, Older};
 use crate::cli::names::name_of;
 use crate::document::relaxed::Mismatch;
 
+/// The flags that may have a list of values.
+const REPEATABLE: [&str; 5] = ["calendar", "spend", "price", "budget", "shadow_budget"];
+
 /// Returns a definition that has only the fields of the API, and names in place of lanes' text.
 pub fn expand(value: &Value) -> Result<Cow<'_, Value>, Mismatch> {
     let mut expanded = expand_flags(value)?;
@@ -38,6 +41,8 @@ fn expand_flags(value: &Value) -> Result<Cow<'_, Value>, Mismatch> {
         let mismatch = |message| Mismatch { path: vec![key.clone()], message };
         if !set(&mut flags, key, value).map_err(mismatch)? {
             fields.push((key, value));
+        } else if entries.clone().any(|(field, _)| field.strip_suffix('s') == Some(key)) {
+            return Err(mismatch(format!("use either {key} or {key}s")));
         }
     }
     if fields.len() == entries.count() {
@@ -65,18 +70,29 @@ fn build(flags: &Definition, value: &Value) -> Result<ResourceConfig, String> {
     let is_off = |pointer| value.pointer(pointer) == Some(&Value::Bool(false));
     match presets::older(&config).filter(|_| is_off("/adaptive") || is_off("/feedback/adaptive")) {
         None => Ok(config),
-        Some(Older::Definition(plain)) => Ok(*plain),
+        Some(Older::Definition(mut plain)) => {
+            plain.usage_days = config.usage_days;
+            Ok(*plain)
+        }
         Some(Older::NeedsUpgrade) => Err("a preset without quotas must be adaptive".to_owned()),
     }
 }
 
-/// Returns true if the key stands for a flag. Only `calendar` may have a list of values.
+/// Returns true if the key stands for a flag.
 fn set(flags: &mut Definition, key: &str, value: &Value) -> Result<bool, String> {
     match value {
         Value::String(text) => flags.set(key, text).map_err(|why| why.to_string()),
         Value::Number(_) | Value::Bool(_) => set(flags, key, &value.to_string().into()),
-        Value::Array(items) if key == "calendar" => {
+        Value::Array(items) if REPEATABLE.contains(&key) => {
             items.iter().try_fold(true, |all, item| Ok(all && set(flags, key, item)?))
+        }
+        Value::Object(prices) if key == "price" => {
+            prices.iter().try_fold(true, |_, (name, amount)| {
+                // JSON would print a small float with an exponent.
+                let number = amount.as_f64().map(|amount| amount.to_string());
+                let amount = number.as_deref().or(amount.as_str()).unwrap_or_default();
+                set(flags, key, &format!("{name}={amount}").into())
+            })
         }
         // YAML reads `{tpm: 90,000}` as two keys.
         Value::Null if key.len() == 3 && key.bytes().all(|c| c.is_ascii_digit()) => {

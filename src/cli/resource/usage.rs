@@ -8,10 +8,10 @@ use ratequeue_api::client::ClientError;
 use ratequeue_api::usage::{self, LaneLimit, LaneLimits};
 use ratequeue_input::number;
 
-use super::pace;
+use super::{pace, spend};
 use crate::cli::completions::resource_names;
 use crate::cli::names::{lane_or_text, resource_name, resource_or_text, text_of};
-use crate::cli::output::{cell, json, notes, print, table};
+use crate::cli::output::{cell, json, notes, print, table, warn};
 use crate::cli::{Server, duration, failed};
 use crate::exit::{Exit, Failed};
 
@@ -49,7 +49,7 @@ pub struct SetUsage {
     name: String,
     #[command(flatten)]
     target: Target,
-    /// Units in use, at most the quota
+    /// Units in use, at most the quota. Spend is in millionths, so 12.5M is 12.50
     #[arg(required = true, value_parser = parse_used, value_name = "LIMIT=N")]
     used: Vec<(String, u64)>,
     /// Set the ceilings of this lane instead of the limits
@@ -88,7 +88,14 @@ impl SetUsage {
             }
         }
         let (client, lane) = (self.target.server.client()?, self.lane.as_deref());
-        self.target.print(lane, client.set_usage(&self.name, lane, used).await)
+        let result = client.set_usage(&self.name, lane, used.clone()).await;
+        for (name, limit) in result.iter().flat_map(|usage| &usage.limits) {
+            let amount = used.get(name.as_str()).filter(|_| limit.counts_spend);
+            if let Some(warning) = amount.copied().and_then(spend::amount_warning) {
+                warn(&format!("{name}: {warning}"));
+            }
+        }
+        self.target.print(lane, result)
     }
 }
 
@@ -127,7 +134,7 @@ fn limits(usage: &usage::Usage) -> String {
         vec![
             name.clone(),
             pace::quota_cell(limit),
-            limit.quota_use().0.to_string(),
+            pace::used_cell(limit),
             pace::remaining_cell(limit),
             cell(usage.resets_in_ms.get(name).map(|ms| duration::rough(*ms))),
         ]

@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use ratequeue_api::ResourceDetail;
 use ratequeue_api::detail::LimitDetail;
 use ratequeue_api::lane::{LaneDetail, LaneStats};
+use ratequeue_input::money;
 use ratequeue_limiter::caps::OPEN_QUOTA;
 
 use super::pace::OPEN;
+use super::spend::{SPEND, units};
 use crate::cli::duration::show;
 use crate::cli::names::text_of;
 use crate::cli::output::{cell, pairs, printable, table};
@@ -27,7 +29,9 @@ pub fn is_open(resource: &ResourceDetail, limit: &LimitDetail) -> bool {
 
 pub fn limit_cells(resource: &ResourceDetail, name: &str, limit: &LimitDetail) -> [String; 8] {
     let is_open = is_open(resource, limit);
-    let amount = |n: u64| if is_open && n >= OPEN_QUOTA { OPEN.to_owned() } else { n.to_string() };
+    let counts_spend = limit.cost.as_deref() == Some(SPEND);
+    let amount =
+        |n: u64| if is_open && n >= OPEN_QUOTA { OPEN.to_owned() } else { units(n, counts_spend) };
     let zone = limit.time_zone.as_deref().unwrap_or("UTC");
     let period = limit.period.as_ref().map(|period| format!("{period}@{zone}"));
     [
@@ -51,7 +55,7 @@ pub fn timing(resource: &ResourceDetail) -> Vec<(&'static str, String)> {
     let ResourceDetail { queue, lease, feedback, .. } = resource;
     let ttl = format!("{} (max {})", show(lease.default_ttl_ms), show(lease.max_ttl_ms));
     let mut fields = vec![
-        ("max wait", show(queue.max_wait_ms)),
+        ("max wait", show(queue.max_wait_ms) + if resource.fail_fast { ", fail fast" } else { "" }),
         ("claim timeout", show(queue.claim_ms)),
         ("lease TTL", ttl),
     ];
@@ -61,6 +65,20 @@ pub fn timing(resource: &ResourceDetail) -> Vec<(&'static str, String)> {
         ("feedback", format!("max pause {pause}, headroom {headroom}%{adaptive}"))
     }));
     fields.extend(resource.grants.clone().map(|grants| ("grants", grants)));
+    fields
+}
+
+/// Returns the budgets, prices and usage retention as labeled values, where they are set.
+pub fn accounting(resource: &ResourceDetail) -> Vec<(&'static str, String)> {
+    let ResourceDetail { budgets, shadow_budgets, prices, usage_days, .. } = resource;
+    let mut fields: Vec<_> = budgets.iter().map(|entry| ("budget", entry.clone())).collect();
+    fields.extend(shadow_budgets.iter().map(|entry| ("shadow budget", entry.clone())));
+    if !prices.is_empty() {
+        let prices: Vec<_> =
+            prices.iter().map(|(key, n)| format!("{key}={}", money::show(*n))).collect();
+        fields.push(("prices", format!("{} per million", prices.join(","))));
+    }
+    fields.extend((*usage_days > 0).then(|| ("usage days", usage_days.to_string())));
     fields
 }
 

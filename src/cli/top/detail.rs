@@ -8,6 +8,7 @@ use ratatui::text::Line;
 use ratatui::widgets::{Paragraph, Row, Table, Wrap};
 use ratequeue_api::detail::LimitStatsDetail;
 use ratequeue_api::{LeaseDetail as Lease, Load};
+use ratequeue_input::money;
 
 use super::explain::{blockers, rule, waits_for};
 use super::format::{bar, compact, count, duration, percent, rate};
@@ -92,6 +93,7 @@ fn limits(detail: &Detail, most: usize) -> (Table<'_>, usize) {
         if pace::is_unknown(usage) {
             return Row::new([name.as_str().into(), rule.into(), right(compact(used))]);
         }
+        let compact = if usage.counts_spend { money::show_cents } else { compact };
         let bar = Line::from(bar(used, quota, usize::from(BAR_WIDTH)));
         Row::new([
             Line::from(name.as_str()),

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use ratequeue_api::detail::{LimitDetail, StatsDetail};
 use ratequeue_api::watch::QueueHead;
+use ratequeue_input::money;
 
 use super::format::{count, duration};
 use crate::cli::DEFAULT_LANE;
 use crate::cli::names::text_of;
 use crate::cli::output::{NONE, printable};
+use crate::cli::resource::spend::SPEND;
 use crate::cli::resource::{describe_blocks, describe_pause, pace};
 
 type Limits = BTreeMap<String, LimitDetail>;
@@ -18,6 +20,7 @@ const CEILING: &str = "lane:";
 
 /// Describes a limit: `90,000 per minute, burst 30,000`, `20 concurrent`, `open, per day`.
 pub fn rule(limit: &LimitDetail, is_open: bool) -> String {
+    let count = if limit.cost.as_deref() == Some(SPEND) { money::show } else { count };
     let window = match (limit.window_ms, &limit.period) {
         (None, None) => return format!("{} concurrent", count(limit.quota)),
         (None, Some(period)) => format!("calendar {}", printable(period)),

@@ -1,0 +1,100 @@
+//! Money in definitions.
+//!
+//! `--price` and `--spend`, and their keys in a file, take whole currency. The fields of the API
+//! take millionths. Mixing them up is wrong by a factor of a million, so a field that looks like
+//! whole currency gets an error or a warning.
+
+use ratequeue_api::LimitConfig;
+use ratequeue_api::config::RateAlgorithm;
+use ratequeue_api::resource::Kind;
+use ratequeue_input::{money, number};
+use serde_json::Value;
+
+use crate::document::relaxed::Mismatch;
+
+/// The cost of a limit on money.
+pub const SPEND: &str = "spend";
+/// A price below this many millionths was probably meant as whole currency.
+const PRICE_PLAUSIBLE_MIN: u64 = 1_000;
+/// The same for the quota or usage of a limit.
+const AMOUNT_PLAUSIBLE_MIN: u64 = 100_000;
+
+/// Parses one price, such as `input=2.50`.
+pub fn parse_price(text: &str) -> Result<(String, u64), String> {
+    let (key, amount) = text.split_once('=').ok_or(
+        "expected KEY=AMOUNT, such as input=2.50. A comma separates prices, so an amount has none",
+    )?;
+    let key = key.trim();
+    Ok((key.to_owned(), money::parse(amount).map_err(|why| format!("{key}: {why}"))?))
+}
+
+/// Parses a cap such as `100/month`, and returns the limit with its name.
+pub fn parse_spend(text: &str) -> Result<(String, LimitConfig), String> {
+    let expected = "expected an amount per minute, hour, day, week or month, such as 100/month";
+    let (amount, period) = text.split_once('/').ok_or(expected)?;
+    let period = period.trim().to_ascii_lowercase();
+    let quota = money::parse(amount).map_err(|why| why.to_string())?;
+    if quota == 0 {
+        return Err("expected an amount above 0. To stop all spending, pause the budget".into());
+    }
+
+    let mut limit = LimitConfig::new(Kind::Rate, quota);
+    limit.algorithm = Some(RateAlgorithm::FixedWindow);
+    limit.period = Some(serde_json::from_value(period.as_str().into()).map_err(|_| expected)?);
+    limit.cost = Some(SPEND.to_owned());
+    Ok((format!("spend_per_{period}"), limit))
+}
+
+/// Formats the units of a limit.
+pub fn units(n: u64, counts_spend: bool) -> String {
+    if counts_spend { money::show(n) } else { n.to_string() }
+}
+
+/// Returns a warning if the quota or usage of a limit on spend looks like whole currency.
+pub fn amount_warning(n: u64) -> Option<String> {
+    warning(n, AMOUNT_PLAUSIBLE_MIN)
+}
+
+fn warning(n: u64, plausible_min: u64) -> Option<String> {
+    (1..plausible_min).contains(&n).then(|| {
+        format!("money is in millionths, so {n} means {}. For {n}.00, write {n}M", money::show(n))
+    })
+}
+
+/// Checks the money in a definition or patch as the user wrote it, and returns warnings.
+pub fn check(definition: &Value) -> Result<Vec<Mismatch>, Mismatch> {
+    let section = |name| definition.get(name).and_then(Value::as_object).into_iter().flatten();
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let at = |path: &[&str], message| Mismatch {
+        path: path.iter().map(|key| (*key).to_owned()).collect(),
+        message,
+    };
+
+    let mut warnings = Vec::new();
+    for (key, price) in section("prices") {
+        let (text, path) = (text(price), ["prices", key]);
+        let whole = number::amount(&text).ok();
+        let warning = whole.and_then(|n| warning(n, PRICE_PLAUSIBLE_MIN));
+        if let Ok(meant) = money::parse(&text)
+            && (whole.is_none() || warning.is_some() && text.contains('.'))
+        {
+            let message = format!(
+                "prices are in millionths: write {meant} for {}. The flag --price, and the key `price` in a file, take whole currency",
+                money::show(meant)
+            );
+            return Err(at(&path, message));
+        }
+        warnings.extend(warning.map(|message| at(&path, message)));
+    }
+    for (name, limit) in section("limits") {
+        let counts_spend = limit.get("cost").is_some_and(|cost| cost == SPEND);
+        let Some(quota) = limit.get("quota").filter(|_| counts_spend).map(text) else { continue };
+        let path = ["limits", name, "quota"];
+        if let Ok(n) = number::amount(&quota) {
+            warnings.extend(amount_warning(n).map(|message| at(&path, message)));
+        } else if let Ok(meant) = money::parse(&quota) {
+            return Err(at(&path, format!("spend is in millionths: write {meant} for {quota}")));
+        }
+    }
+    Ok(warnings)
+}

@@ -1,0 +1,103 @@
+//! `ratequeue usage`.
+
+mod report;
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use ratequeue_api::ErrorCode;
+use ratequeue_api::caps::PAGE_ITEMS_MAX;
+use ratequeue_api::client::ClientError;
+use ratequeue_api::daily::UsageFilter;
+
+use self::report::{Column, Report};
+use super::names::{lane_or_text, prefix_of};
+use super::output::print;
+use super::resource::incomplete;
+use super::{Server, failed};
+use crate::exit::{Exit, Failed};
+
+const EXAMPLES: &str = "\
+Examples:
+  ratequeue usage --by lane
+  ratequeue usage --prefix openai/ --lane acme --by day
+  ratequeue usage --from 2026-12-01 --to 2026-12-31 --by lane,resource --csv > december.csv";
+
+/// Show daily usage and spend by resource and lane
+///
+/// Only resources with usage_days record usage. A lease counts on the UTC day on which it ends.
+/// ESTIMATED is the number of leases that reported no usage, and count with their load. If a region
+/// is unreachable, the rest is printed and the command fails.
+///
+/// `resource usage` shows what remains of a limit or a budget.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Usage {
+    /// Show only resources whose names start with this text
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<String>,
+    /// Show only this lane
+    #[arg(long, value_parser = lane_or_text, value_name = "NAME")]
+    lane: Option<String>,
+    /// First day [default: the start of the current month]
+    #[arg(long, value_name = "YYYY-MM-DD")]
+    from: Option<String>,
+    /// Last day, inclusive [default: the end of the current month]
+    #[arg(long, value_name = "YYYY-MM-DD")]
+    to: Option<String>,
+    /// Sum and sort by these columns, separated by commas
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "COLUMNS")]
+    #[arg(default_value = "resource,lane,day")]
+    by: Vec<Column>,
+    /// Print JSON, with spend in millionths
+    #[arg(long)]
+    json: bool,
+    /// Print CSV, with spend in whole currency and a column for each dimension
+    #[arg(long, conflicts_with = "json")]
+    csv: bool,
+    #[command(flatten)]
+    server: Server,
+}
+
+impl Usage {
+    pub async fn run(self) -> Result<Exit, Failed> {
+        let client = self.server.client()?;
+        let mut filter = UsageFilter::default();
+        filter.prefix = self.prefix.as_deref().and_then(prefix_of);
+        (filter.lane, filter.from, filter.to) = (self.lane, self.from, self.to);
+
+        let mut report = Report::new(self.by);
+        let (mut cursor, mut unreachable) = (None, BTreeSet::new());
+        loop {
+            let page = client.daily_usage(&filter, PAGE_ITEMS_MAX, cursor.as_deref()).await;
+            let page = page.map_err(failed_or_too_old)?;
+            page.items.iter().for_each(|row| report.add(row));
+            unreachable.extend(page.unreachable);
+            cursor = page.next_cursor;
+            if cursor.is_none() {
+                break;
+            }
+        }
+
+        if self.json {
+            print(&report.json());
+        } else if self.csv {
+            print(&report.csv());
+        } else {
+            print(&report.table());
+            if report.is_empty() && unreachable.is_empty() {
+                eprintln!(
+                    "ratequeue: no usage found. Resources record it only with usage_days, as in `ratequeue resource set NAME usage_days=35`"
+                );
+            }
+        }
+        incomplete(unreachable).map_or(Ok(Exit::Done), Err)
+    }
+}
+
+fn failed_or_too_old(error: ClientError) -> Failed {
+    if error.code() != Some(ErrorCode::NotFound) {
+        return failed(error);
+    }
+    Failed::new(Exit::Refused, "this server has no daily usage: it needs version 0.3")
+}

@@ -1,0 +1,169 @@
+//! Sums rows of daily usage, and formats them as a table, JSON or CSV.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::ValueEnum;
+use ratequeue_api::daily::DailyUsage;
+use ratequeue_input::money;
+use serde::Serialize;
+
+use crate::cli::names::text_of;
+use crate::cli::output::{cell, json, pairs, printable, table, warn};
+
+/// Maximum number of dimensions with a column in the CSV. Clients choose their names.
+const DIMENSION_COLUMNS_MAX: usize = 64;
+const SUM_TITLES: [&str; 4] = ["leases", "estimated", "used", "spend"];
+
+/// A column that identifies a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Column {
+    Day,
+    Resource,
+    Lane,
+}
+
+impl Column {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Day => "day",
+            Self::Resource => "resource",
+            Self::Lane => "lane",
+        }
+    }
+
+    fn of(self, row: &DailyUsage) -> &str {
+        match self {
+            Self::Day => &row.day,
+            Self::Resource => &row.resource,
+            Self::Lane => &row.lane,
+        }
+    }
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Sum {
+    leases: u64,
+    used: u64,
+    dimensions: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spend: Option<u64>,
+    estimated: u64,
+}
+
+impl Sum {
+    fn add(&mut self, row: &DailyUsage) {
+        let add = |sum: &mut u64, n: u64| *sum = sum.saturating_add(n);
+        add(&mut self.leases, row.leases);
+        add(&mut self.used, row.used);
+        add(&mut self.estimated, row.estimated);
+        if let Some(spend) = row.spend {
+            add(self.spend.get_or_insert(0), spend);
+        }
+        for (name, units) in &row.dimensions {
+            add(self.dimensions.entry(name.clone()).or_default(), *units);
+        }
+    }
+
+    fn counts(&self) -> [String; 3] {
+        [self.leases, self.estimated, self.used].map(|n| n.to_string())
+    }
+}
+
+/// Usage, summed by the values of some columns.
+#[derive(Debug)]
+pub struct Report {
+    by: Vec<Column>,
+    sums: BTreeMap<Vec<String>, Sum>,
+    total: Sum,
+}
+
+impl Report {
+    pub fn new(mut by: Vec<Column>) -> Self {
+        let mut seen = BTreeSet::new();
+        by.retain(|column| seen.insert(column.name()));
+        Self { by, sums: BTreeMap::new(), total: Sum::default() }
+    }
+
+    pub fn add(&mut self, row: &DailyUsage) {
+        let key = self.by.iter().map(|column| column.of(row).to_owned()).collect();
+        self.sums.entry(key).or_default().add(row);
+        self.total.add(row);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.sums.is_empty()
+    }
+
+    fn key_titles(&self) -> impl Iterator<Item = &'static str> {
+        self.by.iter().map(|column| column.name())
+    }
+
+    /// Formats a table, which ends with the total if it has several rows.
+    pub fn table(&self) -> String {
+        let row = |mut cells: Vec<String>, sum: &Sum, dimensions| {
+            cells.resize(self.by.len(), String::new());
+            cells.extend(sum.counts());
+            cells.extend([cell(sum.spend.map(money::show)), dimensions]);
+            cells
+        };
+        let mut rows = Vec::new();
+        for (key, sum) in &self.sums {
+            let names = key.iter().map(|name| text_of(name)).collect();
+            rows.push(row(names, sum, pairs(&sum.dimensions)));
+        }
+        if rows.len() > 1 {
+            rows.push(row(vec!["(total)".to_owned()], &self.total, String::new()));
+        }
+        let titles = self.key_titles().chain(SUM_TITLES).chain(["dimensions"]);
+        let titles: Vec<String> = titles.map(str::to_uppercase).collect();
+        table(&titles.iter().map(String::as_str).collect::<Vec<_>>(), &rows)
+    }
+
+    /// Formats the rows of the API, without the columns that were summed over.
+    pub fn json(&self) -> String {
+        #[derive(Serialize)]
+        struct Row<'a> {
+            #[serde(flatten)]
+            key: BTreeMap<&'a str, &'a String>,
+            #[serde(flatten)]
+            sum: &'a Sum,
+        }
+        let rows = self.sums.iter();
+        let rows = rows.map(|(key, sum)| Row { key: self.key_titles().zip(key).collect(), sum });
+        json(&rows.collect::<Vec<_>>())
+    }
+
+    pub fn csv(&self) -> String {
+        let dimensions = self.largest_dimensions();
+        let titles = self.key_titles().chain(SUM_TITLES).map(str::to_owned);
+        let mut text = csv_line(titles.chain(dimensions.iter().map(|name| format!("used_{name}"))));
+        for (key, sum) in &self.sums {
+            let spend = sum.spend.map(money::show_fixed).unwrap_or_default();
+            let units = dimensions.iter().map(|name| sum.dimensions.get(*name).unwrap_or(&0));
+            let cells = key.iter().cloned().chain(sum.counts()).chain([spend]);
+            text += &csv_line(cells.chain(units.map(u64::to_string)));
+        }
+        text
+    }
+
+    fn largest_dimensions(&self) -> BTreeSet<&String> {
+        let mut all: Vec<_> = self.total.dimensions.iter().collect();
+        if all.len() > DIMENSION_COLUMNS_MAX {
+            warn(&format!(
+                "only the {DIMENSION_COLUMNS_MAX} largest dimensions have a column. --json has all"
+            ));
+        }
+        all.sort_by_key(|(_, units)| Reverse(**units));
+        all.into_iter().take(DIMENSION_COLUMNS_MAX).map(|(name, _)| name).collect()
+    }
+}
+
+/// Joins cells. Names stay percent-encoded, so they contain no separator of any locale, and need no
+/// quotes. An apostrophe keeps a spreadsheet from reading one as a formula.
+fn csv_line(cells: impl Iterator<Item = String>) -> String {
+    let as_text = |cell: String| {
+        if cell.starts_with(['=', '+', '-', '@']) { format!("'{cell}") } else { cell }
+    };
+    printable(&cells.map(as_text).collect::<Vec<_>>().join(",")) + "\n"
+}

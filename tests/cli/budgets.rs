@@ -1,0 +1,200 @@
+//! Budgets, prices and early rejection in flags, files and output.
+
+use std::process::{Output, Stdio};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::time::timeout;
+
+use super::held::HeldNode;
+use super::{cli, ended, fed, said};
+use crate::harness::{Client, Node, program};
+
+const TENANTS: &str = "template create tenants --match tenant:* --spend 0.01/month";
+const LLM: &str = "resource create llm --preset openai --tpm 90k --budget tenant:{lane} \
+    --price input=2.50,output=10 --price cache_read=1.25 --fail-fast";
+
+/// Checks the output of a command, with its columns separated by single spaces.
+async fn shows(client: &Client, line: &str, parts: &[&str]) {
+    let shown = ended(&cli(client, line).await, 0).split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(parts.iter().all(|part| shown.contains(part)), "{line}: {shown}");
+}
+
+async fn apply(client: &Client, file: &str) -> Output {
+    fed(client, &["resource", "apply", "-"], file).await
+}
+
+async fn resource(client: &Client, name: &str) -> Value {
+    client.get(&format!("/v1/resources/{name}")).await.is(200).body.clone()
+}
+
+async fn start() -> Node {
+    let node = Node::start().await;
+    shows(&node.client, TENANTS, &["spend_per_month.quota: 10000 (0.01)"]).await;
+    shows(&node.client, LLM, &["prices.input: 2500000 (2.50)", "usage_days: 35"]).await;
+    node
+}
+
+#[tokio::test]
+async fn flags_keys_and_fields_define_the_same_resource() {
+    let node = start().await;
+    let client = &node.client;
+    let prices = "prices cache_read=1.25,input=2.50,output=10.00 per million";
+    let parts = [prices, "budget tenant:{lane}", "fail fast", "usage days 35"];
+    shows(client, "resource get llm", &parts).await;
+    shows(client, "template get tenants", &["0.01 month@UTC"]).await;
+
+    for settings in [
+        "budget: 'tenant:{lane}', fail_fast: true, price: {input: 2.5, output: 10, cache_read: 1.25}",
+        "budget: ['tenant:{lane}'], fail_fast: true, price: 'input=2.5,output=10,cache_read=1.25'",
+        "budgets: ['tenant:{lane}'], queue: {fail_fast: true}, usage_days: 35, \
+         prices: {input: 2500000, output: 10M, cache_read: 1.25M}",
+    ] {
+        let file = format!(
+            "templates:\n  tenants: {{match: 'tenant:*', spend: 0.01/month}}\n\
+             resources:\n  llm: {{preset: openai, tpm: 90k, {settings}}}\n"
+        );
+        let applied = apply(client, &file).await;
+        assert_eq!(ended(&applied, 0), "template tenants: unchanged\nllm: unchanged\n");
+        assert_eq!(said(&applied, 0, &[]), "");
+    }
+    let printed = ended(&cli(client, "resource get llm --json").await, 0);
+    assert_eq!(ended(&apply(client, &printed).await, 0), "llm: unchanged\n");
+}
+
+#[tokio::test]
+async fn set_merges_prices_and_replaces_lists() {
+    let node = start().await;
+    let client = &node.client;
+    let line = "resource set llm --price input=3 prices.cache_read=null prices.one=5k budgets=null \
+        shadow_budgets=tenant:{lane},tenant:a=b usage_days=7 queue.fail_fast=false";
+    shows(client, line, &["2500000 (2.50) -> 3000000 (3.00)", "queue.fail_fast: true -> -"]).await;
+    let llm = resource(client, "llm").await;
+    assert_eq!(llm["prices"], json!({"input": 3_000_000, "output": 10_000_000, "one": 5_000}));
+    assert_eq!(llm["shadow_budgets"], json!(["tenant:{lane}", "tenant:a=b"]));
+    assert_eq!((llm.get("budgets"), &llm["usage_days"]), (None, &json!(7)));
+
+    let line = "resource set tenant:acme --spend 500/month --spend 20/day";
+    shows(client, line, &["10000 (0.01) -> 500000000 (500.00)", "- -> 20000000 (20.00)"]).await;
+
+    // A limit may have the name of a setting.
+    ended(&cli(client, "resource set llm prices.kind=concurrency prices.quota=5").await, 0);
+    shows(client, "resource set llm prices=null", &["limits.prices.quota: 5 -> -"]).await;
+    assert_eq!(resource(client, "llm").await["prices"], llm["prices"]);
+}
+
+#[tokio::test]
+async fn money_in_the_wrong_notation_is_explained() {
+    let node = start().await;
+    let client = &node.client;
+    for (flags, cause) in [
+        ("--price input=$2", "currency symbol"),
+        ("--price input=2,50", "A comma separates prices"),
+        ("--price input=1,input=2", "given twice"),
+        ("--spend 1,000/month", "digit grouping"),
+        ("--spend 0/month", "above 0"),
+        ("--spend 5/year", "100/month"),
+        ("--usage-days 401", "400"),
+    ] {
+        said(&cli(client, &format!("resource create r --rate 1/s {flags}")).await, 2, &[cause]);
+    }
+    for (setting, code, cause) in [
+        ("prices: {input: 2.50}", 2, "line 4: resources.r.prices.input: prices are in millionths"),
+        ("prices: {input: 10.00}", 2, "write 10000000 for 10.00"),
+        ("prices: {input: $2}", 2, "2.50 is 2500000"),
+        ("prices: {input: 10}", 0, "10 means 0.00001"),
+        ("price: input=1\n    prices: {output: 1M}", 2, "either price or prices"),
+        ("limits: {m: {kind: rate, period: day, cost: spend, quota: 9.5}}", 2, "write 9500000"),
+        ("limits: {m: {kind: rate, period: day, cost: spend, quota: 100}}", 0, "write 100M"),
+        ("budgets: ['tenant:{team}']", 1, "budgets"),
+    ] {
+        let file = format!("resources:\n  r:\n    rate: 1/s\n    {setting}\n");
+        said(&fed(client, &["resource", "apply", "--dry-run", "-"], &file).await, code, &[cause]);
+    }
+    said(&cli(client, "resource set llm prices.input=3.00").await, 2, &["write 3000000"]);
+    said(&cli(client, "resource set-usage tenant:a spend_per_month=5").await, 0, &["write 5M"]);
+    said(&cli(client, "template set tenants spend_per_month.quota=200").await, 0, &["write 200M"]);
+}
+
+#[tokio::test]
+async fn apply_writes_budgets_before_the_definitions_that_name_them() {
+    let node = Node::start().await;
+    let file = "
+templates:
+  models: {match: 'm/*', rate: 1/s, budgets: [total, 'tenant:{lane}']}
+  tenants: {match: 'tenant:*', rate: 1/s}
+resources:
+  a: {rate: 1/s, shadow_budgets: [z]}
+  tenant:big: {rate: 9/s}
+  total: {rate: 1/s}
+  z: {rate: 1/s}
+";
+    let applied = apply(&node.client, file).await;
+    assert_eq!(said(&applied, 0, &[]), "");
+    let shown = ended(&applied, 0);
+    let order: Vec<_> = shown.lines().filter_map(|line| line.strip_suffix(": created")).collect();
+    assert_eq!(order, ["template tenants", "tenant:big", "total", "z", "template models", "a"]);
+}
+
+#[tokio::test]
+async fn presets_and_defaults_apply_at_feature_level_4() {
+    let node = HeldNode::start(4).await;
+    let file = "
+resources:
+  paced: {preset: openai, rpm: 60}
+  unpaced: {preset: openai, rpm: 60, adaptive: false}
+  plain: {rate: 1/s, budgets: [], prices: {}, usage_days: 0, queue: {fail_fast: false}}
+";
+    let warnings = ["paced is not adaptive and keeps no daily", "unpaced keeps no daily usage"];
+    said(&apply(&node.client, file).await, 0, &warnings);
+    let file = "resources:\n  r: {preset: openai, rpm: 60, budget: b}\n";
+    said(&fed(&node.client, &["resource", "apply", "--dry-run", "-"], file).await, 1, &["level 5"]);
+}
+
+#[tokio::test]
+async fn leases_events_and_errors_show_budgets_and_spend() {
+    let node = start().await;
+    let client = &node.client;
+    ended(&cli(client, "resource set llm feedback.adaptive=false tpm.burst=90k").await, 0);
+    let mut tail = program();
+    let mut tail =
+        tail.args(["tail", "--url", &node.url()]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
+    // Cause events until one arrives, which shows that the stream is open.
+    while timeout(Duration::from_millis(200), lines.next_line()).await.is_err() {
+        client.granted("llm", json!({"load": {"input": 0}})).await;
+    }
+
+    let body = json!({"lane": "acme", "load": {"input": 1_000, "output": 500}});
+    let id = client.granted("llm", body).await.id();
+    shows(client, "lease list llm", &["SPEND BUDGETS", "0.0075 tenant:acme"]).await;
+    let acquire = "acquire llm --lane acme --load output=700 --wait 1m -- printenv RATEQUEUE_SPEND";
+    let cause = "blocked by spend_per_month of the budget tenant:acme. Retry in about";
+    assert!(!said(&cli(client, acquire).await, 75, &[cause]).contains("--wait"));
+
+    said(&cli(client, &format!("lease release {id} --billed Input=1")).await, 2, &["--billed"]);
+    let release = format!("lease release {id} --billed input=200,cache_read=800,output=100");
+    shows(client, &release, &["released, spend 0.0025"]).await;
+    for command in ["resource usage", "resource get", "stats"] {
+        shows(client, &format!("{command} tenant:acme"), &[" 0.01 ", " 0.0025 0.0075"]).await;
+    }
+    shows(client, acquire, &["7000"]).await;
+    for part in ["limit-exceeded budget tenant:acme", "spend 0.0025"] {
+        let seen = async { while !lines.next_line().await.unwrap().unwrap().contains(part) {} };
+        timeout(Duration::from_secs(30), seen).await.expect(part);
+    }
+}
+
+#[tokio::test]
+async fn acquire_reports_shadow_budgets_and_early_rejections() {
+    let node = Node::start().await;
+    let client = &node.client;
+    ended(&cli(client, "template create users --match user:* --rate 1/h").await, 0);
+    let create = "resource create r --rate 2/h --fail-fast --shadow-budget user:{metadata.user}";
+    ended(&cli(client, create).await, 0);
+    let acquire = "acquire r --metadata user=ann --wait 1m -- true";
+    assert_eq!(said(&cli(client, acquire).await, 0, &[]), "");
+    said(&cli(client, acquire).await, 0, &["shadow budget user:ann would have rejected"]);
+    said(&cli(client, acquire).await, 75, &["blocked by rate. It cannot be granted within"]);
+}

@@ -1,0 +1,69 @@
+//! `ratequeue usage`.
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+use super::{cli, ended, said};
+use crate::harness::{Client, Node};
+
+async fn usage(client: &Client, flags: &str) -> String {
+    ended(&cli(client, &format!("usage --from 2020-01-01 {flags}")).await, 0)
+}
+
+#[tokio::test]
+async fn usage_is_filtered_summed_and_exported() {
+    let node = Node::start().await;
+    let client = &node.client;
+    said(&cli(client, "usage").await, 0, &["no usage found", "usage_days"]);
+    for resource in ["a --price input=2.50,output=10", "b"] {
+        let create = format!("resource create {resource} --load-rate 1M/h --usage-days 2");
+        ended(&cli(client, &create).await, 0);
+    }
+    for (resource, lane) in [("a", "M%C3%BCller"), ("b", "M%C3%BCller"), ("b", "=1+1")] {
+        let body = json!({"lane": lane, "load": {"input": 3_000, "output": 1_000}});
+        let id = client.granted(resource, body).await.id();
+        let used = json!({"used": {"input": 300, "output": 100}});
+        client.post(&format!("/v1/leases/{id}/release"), used).await.is(200);
+    }
+
+    let rows: Value = serde_json::from_str(&usage(client, "--json").await).unwrap();
+    assert_eq!(rows, client.get("/v1/usage?from=2020-01-01").await.body["items"]);
+    assert_eq!(
+        usage(client, "--by lane").await,
+        "LANE     LEASES  ESTIMATED  USED  SPEND    DIMENSIONS\n\
+         =1+1     1       0          400   -        input=300,output=100\n\
+         Müller   2       0          800   0.00175  input=600,output=200\n\
+         (total)  3       0          1200  0.00175\n"
+    );
+    assert_eq!(
+        usage(client, "--by lane,resource --csv").await,
+        "lane,resource,leases,estimated,used,spend,used_input,used_output\n\
+         '=1+1,b,1,0,400,,300,100\n\
+         M%C3%BCller,a,1,0,400,0.001750,300,100\n\
+         M%C3%BCller,b,1,0,400,,300,100\n"
+    );
+    let filtered = usage(client, "--prefix b* --lane Müller --by resource --csv").await;
+    assert_eq!(filtered.lines().skip(1).collect::<Vec<_>>(), ["b,1,0,400,,300,100"]);
+    assert_eq!(usage(client, "--to 2020-01-31 --json").await, "[]\n");
+    said(&cli(client, "usage --from 01/02/2026").await, 1, &["from"]);
+}
+
+#[tokio::test]
+async fn usage_reads_every_page() {
+    let node = Node::start().await;
+    let client = &node.client;
+    ended(&cli(client, "resource create r --rate 1M/h --usage-days 2").await, 0);
+    join_all((0..5).map(async |batch| {
+        let item = |n| json!({"resource": "r", "lane": format!("{batch}-{n}")});
+        let items: Vec<_> = (0..210).map(item).collect();
+        let granted = client.post("/v1/acquire:batch", json!({"items": items})).await;
+        let leases = granted.body["items"].as_array().unwrap().iter();
+        let items: Vec<_> = leases.map(|lease| json!({"id": lease["id"]})).collect();
+        client.post("/v1/release:batch", json!({"items": items})).await.is(200);
+    }))
+    .await;
+    assert_eq!(
+        usage(client, "--by resource --csv").await.lines().last(),
+        Some("r,1050,1050,1050,")
+    );
+}

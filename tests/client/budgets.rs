@@ -1,0 +1,106 @@
+//! Budgets, prices, daily usage and early rejection through the Rust client.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use ratequeue_api::client::{Client, LeaseRequest, Report};
+use ratequeue_api::daily::UsageFilter;
+use ratequeue_api::{ErrorCode, Load, ResourceDetail, ResourceUpdate};
+use serde_json::json;
+
+use crate::harness::{NodeInside, concurrency, rate};
+
+const HOUR_MS: u64 = 3_600_000;
+const WAIT: Duration = Duration::from_secs(60);
+
+/// Starts a node on which each tenant can afford two requests.
+async fn start(slots: u64) -> (NodeInside, Client) {
+    let node = NodeInside::start().await;
+    let client = Client::new(&node.url(), None, Duration::from_secs(30)).unwrap();
+    for (name, quota, cost) in [("tenant", 15_000, "spend"), ("user", 1, "one")] {
+        let cap = json!({"kind": "rate", "quota": quota, "window_ms": HOUR_MS, "cost": cost});
+        let template = json!({"match": format!("{name}:*"), "limits": {"cap": cap}});
+        client.put_template(name, &template).await.unwrap();
+    }
+    let llm = json!({
+        "limits": concurrency(slots),
+        "budgets": ["tenant:{lane}"],
+        "shadow_budgets": ["user:{metadata.user}"],
+        "prices": {"input": 2_500_000, "output": 10_000_000, "cache_read": 1_250_000},
+        "usage_days": 2,
+    });
+    node.client.put("/v1/resources/llm", llm).await.is(201);
+    (node, client)
+}
+
+fn request<'a>(client: &'a Client, lane: &str) -> LeaseRequest<'a> {
+    let load = Load::Map([("input".to_owned(), 1_000), ("output".to_owned(), 500)].into());
+    client.request("llm").lane(lane).metadata("user", "ann").load(load).wait(WAIT)
+}
+
+#[tokio::test]
+async fn batches_carry_budgets_spend_and_billed_usage() {
+    let (_node, client) = start(10).await;
+    let results = join_all([(); 3].map(|()| request(&client, "acme").hold())).await;
+    let (held, mut rejected): (Vec<_>, Vec<_>) = results.into_iter().partition(Result::is_ok);
+    let held: Vec<_> = held.into_iter().flatten().collect();
+    assert_eq!(held.len(), 2);
+    let error = rejected.remove(0).unwrap_err();
+    assert_eq!(
+        (error.code(), error.budget()),
+        (Some(ErrorCode::LimitExceeded), Some("tenant:acme"))
+    );
+    let lease = held[0].detail();
+    assert_eq!((lease.spend, lease.budgets["tenant:acme"]["cap"]), (Some(7_500), 7_500));
+    let over: Vec<_> = held.iter().flat_map(|held| &held.detail().over_budget).collect();
+    assert_eq!(over, ["user:ann"]);
+
+    let report = Report::default().billed([("input", 200), ("cache_read", 800), ("output", 100)]);
+    held[0].report(&report.clone().used(Load::Map([("input".into(), 1)].into()))).await.unwrap();
+    for released in join_all(held.into_iter().map(|held| held.release_detailed(&report))).await {
+        assert_eq!(released.unwrap().spend, Some(2_500));
+    }
+    assert_eq!(client.usage("tenant:acme", None).await.unwrap().limits["cap"].used, 5_000);
+
+    let mut filter = UsageFilter::default();
+    (filter.lane, filter.from) = (Some("acme".to_owned()), Some("2020-01-01".to_owned()));
+    let rows = client.daily_usage(&filter, 10, None).await.unwrap().items;
+    assert_eq!(rows.iter().filter_map(|row| row.spend).sum::<u64>(), 5_000);
+}
+
+#[tokio::test]
+async fn a_waiter_learns_which_budget_ran_out() {
+    let (_node, client) = start(1).await;
+    let mut first = Some(request(&client, "acme").hold().await.unwrap());
+    let mut second = request(&client, "acme").start();
+    let waited = second.hold(|_| {
+        if let Some(held) = first.take() {
+            held.release_in_background(Report::default().billed([("output", 1_000)]));
+        }
+    });
+    assert_eq!(waited.await.unwrap_err().budget(), Some("tenant:acme"));
+    second.give_up().await.unwrap();
+    request(&client, "other").hold().await.unwrap();
+}
+
+#[tokio::test]
+async fn invalid_billed_usage_does_not_prevent_the_release() {
+    let (_node, client) = start(1).await;
+    let held = request(&client, "acme").hold().await.unwrap();
+    let released = held.release_detailed(&Report::default().billed([("Not a name", 1)])).await;
+    assert_eq!(released.unwrap().spend, Some(7_500));
+}
+
+#[tokio::test]
+async fn a_hopeless_request_fails_without_joining_the_queue() {
+    let (node, client) = start(1).await;
+    node.client.create("r", rate(1, HOUR_MS)).await;
+    let mut update = ResourceUpdate::default();
+    update.fail_fast = Some(Some(true));
+    assert!(client.patch_resource::<ResourceDetail>("r", &update).await.unwrap().fail_fast);
+    client.request("r").hold().await.unwrap().release_with(&Report::default()).await.unwrap();
+
+    let mut acquisition = client.request("r").wait(WAIT).start();
+    let error = acquisition.hold(|_| panic!("the request waits")).await.unwrap_err();
+    assert_eq!((error.code(), error.budget()), (Some(ErrorCode::LimitExceeded), None));
+}
