@@ -3,6 +3,7 @@ import { createRequire } from "node:module";
 import type { Page } from "@playwright/test";
 import { perMinute, slots, type Worker } from "./client.ts";
 import { expect, live, resourceUrl, test } from "./fixtures.ts";
+import { spendPerMonth } from "./tenants.ts";
 
 const axeSource = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
@@ -34,11 +35,21 @@ async function seed(worker: Worker): Promise<void> {
       ...perMinute("tpm", 1_000),
       ...slots(2),
     },
-    { lanes: { batch: { weight: 2, max: { tpm: 500 } } } },
+    {
+      lanes: { batch: { weight: 2, max: { tpm: 500 } } },
+      budgets: ["user-budget:{lane}"],
+      prices: { load: 2_500_000 },
+      usage_days: 35,
+    },
   );
   await worker.putTemplate("users", "user:*", slots(1));
   await worker.acquire("user:a-long-name-that-has-to-be-wrapped-somewhere-on-a-narrow-screen");
   await worker.put("idle", slots(1));
+  await worker.putTemplate("budgets", "user-budget:*", spendPerMonth(100));
+  await worker.consume("azure/gpt-4.1[eastus]:a-long-name-that-has-to-be-cut-somewhere", [
+    { lane: "x".repeat(64) },
+    { load: 10 },
+  ]);
   for (let i = 0; i < 4; i++) {
     await worker.acquire("azure/gpt-4.1[eastus]:a-long-name-that-has-to-be-cut-somewhere", {
       load: 10,
@@ -59,8 +70,16 @@ const VIEWS: [string, string, (page: Page) => Promise<void>][] = [
       await expect(page.locator(".chart canvas")).toHaveCount(6);
     },
   ],
-  ["templates", "#/templates", (page) => expect(page.locator("[data-template]")).toBeVisible()],
+  ["templates", "#/templates", (page) => expect(page.locator("[data-template]").first()).toBeVisible()],
   ["template", "#/t/users", (page) => expect(page.locator("[data-instance]")).toBeVisible()],
+  [
+    "usage",
+    "#/usage?prefix=azure",
+    async (page) => {
+      await expect(page.locator(".day-chart canvas")).toBeVisible();
+      await expect(page.locator("[data-budget]")).toHaveCount(3);
+    },
+  ],
   ["cluster", "#/cluster", async (page) => expect(page.locator("[data-node]").first()).toBeVisible()],
   ["new", "#/new", async (page) => expect(page.getByLabel("Name")).toBeVisible()],
 ];

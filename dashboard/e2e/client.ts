@@ -19,17 +19,20 @@ interface Call {
 
 interface Options {
   key?: string;
+  apiKey?: string | undefined;
   signal?: AbortSignal;
 }
 
 /** Longer than it takes to elect a leader. */
 const PATIENCE_MS = 20_000;
+const BATCH = 100;
 
 /** A call, repeated with its key while the cluster can not decide it: on a busy machine that happens for a moment. */
 async function send(url: string, method: string, body: unknown, options: Options = {}): Promise<Response> {
   const headers = {
     "content-type": "application/json",
     "idempotency-key": options.key ?? crypto.randomUUID(),
+    ...(options.apiKey && { authorization: `Bearer ${options.apiKey}` }),
   };
   const init = { method, headers, body: JSON.stringify(body), signal: options.signal ?? null };
   for (const end = Date.now() + PATIENCE_MS; ; await soon()) {
@@ -45,7 +48,23 @@ async function read<T>(answer: Response): Promise<T> {
 }
 
 export class Worker {
-  constructor(readonly url: string) {}
+  constructor(
+    readonly url: string,
+    readonly apiKey?: string,
+  ) {}
+
+  #send(url: string, method: string, body: unknown, options: Options = {}): Promise<Response> {
+    return send(url, method, body, { ...options, apiKey: this.apiKey });
+  }
+
+  async #batch(action: "acquire" | "release", items: unknown[]): Promise<Held[]> {
+    const body = await read<{ items: Held[] }>(
+      await this.#send(`${this.url}/v1/${action}:batch`, "POST", { items }),
+    );
+    const failed = body.items.find((item) => "code" in item);
+    if (failed) throw new Error(JSON.stringify(failed));
+    return body.items;
+  }
 
   #resource(name: string, rest = ""): string {
     return `${this.url}/v1/resources/${encodeURIComponent(name)}${rest}`;
@@ -57,7 +76,7 @@ export class Worker {
     limits: Record<string, unknown>,
     more: Record<string, unknown> = {},
   ): Promise<void> {
-    await read(await send(this.#resource(name), "PUT", { limits, ...more }));
+    await read(await this.#send(this.#resource(name), "PUT", { limits, ...more }));
   }
 
   async putTemplate(
@@ -66,7 +85,7 @@ export class Worker {
     limits: Record<string, unknown>,
     more: Record<string, unknown> = {},
   ): Promise<void> {
-    await read(await send(`${this.url}/v1/templates/${name}`, "PUT", { match, limits, ...more }));
+    await read(await this.#send(`${this.url}/v1/templates/${name}`, "PUT", { match, limits, ...more }));
   }
 
   async get<T>(path: string): Promise<T> {
@@ -75,7 +94,9 @@ export class Worker {
 
   /** Joins the queues of a pool without waiting for the grant. */
   async acquireAny(names: string[]): Promise<Held> {
-    return read(await send(`${this.url}/v1/acquire`, "POST", { any_of: names, wait_ms: 60_000, hold_ms: 0 }));
+    return read(
+      await this.#send(`${this.url}/v1/acquire`, "POST", { any_of: names, wait_ms: 60_000, hold_ms: 0 }),
+    );
   }
 
   /** Deletes every template and resource, with the leases that wait for it. */
@@ -84,17 +105,17 @@ export class Worker {
       items: [],
     }));
     for (const { name } of templates.items) {
-      await send(`${this.url}/v1/templates/${name}?force=true`, "DELETE", undefined);
+      await this.#send(`${this.url}/v1/templates/${name}?force=true`, "DELETE", undefined);
     }
     const { items } = await read<{ items: { name: string }[] }>(await fetch(`${this.url}/v1/resources`));
-    await Promise.all(items.map(({ name }) => send(this.#resource(name), "DELETE", undefined)));
+    await Promise.all(items.map(({ name }) => this.#send(this.#resource(name), "DELETE", undefined)));
     if (items.length > 0) await this.deleteAll();
   }
 
   /** Acquires, and comes back at once with a place in the queue when it does not fit. */
   async acquire(name: string, more: Call = {}): Promise<Held> {
     const body = { wait_ms: 60_000, hold_ms: 0, ...more };
-    return read(await send(this.#resource(name, "/acquire"), "POST", body));
+    return read(await this.#send(this.#resource(name, "/acquire"), "POST", body));
   }
 
   /** Acquires, and comes back once it is granted. */
@@ -102,13 +123,35 @@ export class Worker {
     const options = { key: crypto.randomUUID(), signal };
     for (;;) {
       const body = { wait_ms: 60_000, ...call };
-      const lease = await read<Held>(await send(this.#resource(name, "/acquire"), "POST", body, options));
+      const lease = await read<Held>(
+        await this.#send(this.#resource(name, "/acquire"), "POST", body, options),
+      );
       if (lease.state === "held") return lease;
     }
   }
 
+  /** Acquires a lease for each call, and releases it with its load as the usage. */
+  async consume(resource: string, calls: Call[]): Promise<void> {
+    for (let start = 0; start < calls.length; start += BATCH) {
+      const batch = calls.slice(start, start + BATCH);
+      const leases = await this.#batch(
+        "acquire",
+        batch.map((call) => ({ resource, ...call })),
+      );
+      await this.#batch(
+        "release",
+        leases.map(({ id }, i) => ({ id, used: batch[i]?.load })),
+      );
+    }
+  }
+
+  async createKey(action: string, pattern: string): Promise<string> {
+    const body = { name: action, scopes: [{ action, resources: [pattern] }] };
+    return (await read<{ key: string }>(await this.#send(`${this.url}/v1/keys`, "POST", body))).key;
+  }
+
   async release(id: string, report: Record<string, unknown> = {}): Promise<void> {
-    await send(`${this.url}/v1/leases/${encodeURIComponent(id)}/release`, "POST", report);
+    await this.#send(`${this.url}/v1/leases/${encodeURIComponent(id)}/release`, "POST", report);
   }
 }
 

@@ -17,12 +17,16 @@ export class Node {
     readonly args: string[],
     public url = "",
     readonly binary = BINARY,
+    public env: Record<string, string> = {},
   ) {
     this.process = this.#spawn();
   }
 
   #spawn(): ChildProcess {
-    const child = spawn(this.binary, this.args, { stdio: ["ignore", "pipe", "pipe"] });
+    const child = spawn(this.binary, this.args, {
+      stdio: ["ignore", "pipe", "pipe"],
+      env: { ...process.env, ...this.env },
+    });
     const keep = (chunk: Buffer) => {
       this.output += chunk.toString();
     };
@@ -45,6 +49,12 @@ export class Node {
       await soon();
     }
     throw new Error(`the node did not say ${what}:\n${this.output}`);
+  }
+
+  /** Reads the node's address from its output, and waits until it serves requests. */
+  async ready(): Promise<void> {
+    this.url = (await this.says(/listens on (http:\/\/[\d.]+:\d+)[,.]/))[1] ?? "";
+    await until(async () => (await fetch(`${this.url}/readyz`)).ok);
   }
 
   async kill(how: NodeJS.Signals = "SIGKILL"): Promise<void> {
@@ -108,25 +118,37 @@ async function clusterOf(nodes: Node[], data: string): Promise<Cluster> {
   };
 }
 
-/** A single node, optionally held at a feature level. */
-export async function oneNode(level?: number): Promise<Cluster> {
+async function singleNode(args: string[], env: Record<string, string> = {}): Promise<Cluster> {
   const data = await mkdtemp(join(tmpdir(), "ratequeue-e2e-"));
-  const held = `node --cluster ../cluster-configs/one-node.toml --id 1 --peer 127.0.0.1:0 --feature-level-max ${level}`;
-  const node = new Node([...(level ? held.split(" ") : ["dev"]), "--http", "127.0.0.1:0", "--data", data]);
-  node.url = (await node.says(/listens on (http:\/\/[\d.]+:\d+)[,.]/))[1] ?? "";
-  await until(async () => (await fetch(`${node.url}/readyz`)).ok);
+  const node = new Node([...args, "--http", "127.0.0.1:0", "--data", data], "", BINARY, env);
+  await node.ready();
   return clusterOf([node], data);
 }
 
-/** Three nodes of one region, each a process of its own. */
-export async function threeNodes(name = "e2e"): Promise<Cluster> {
+/** A development node with further flags and environment variables. */
+export function devNode(flags: string[], env: Record<string, string> = {}): Promise<Cluster> {
+  return singleNode(["dev", ...flags], env);
+}
+
+/** A single node, optionally held at a feature level. */
+export function oneNode(level?: number): Promise<Cluster> {
+  const held = `node --cluster ../cluster-configs/one-node.toml --id 1 --peer 127.0.0.1:0 --feature-level-max ${level}`;
+  return singleNode(level ? held.split(" ") : ["dev"]);
+}
+
+/** Three nodes, each a process of its own, spread over the regions in turn. */
+export async function threeNodes(name = "e2e", regions = ["eu"]): Promise<Cluster> {
   const data = await mkdtemp(join(tmpdir(), "ratequeue-e2e-"));
   const ports = await freePorts(6);
   const lines = [1, 2, 3].map(
     (id) => `  { id = ${id}, http = "127.0.0.1:${ports[id - 1]}", peer = "127.0.0.1:${ports[id + 2]}" },`,
   );
   const file = join(data, "cluster.toml");
-  await writeFile(file, `name = "${name}"\n\n[regions.eu]\nnodes = [\n${lines.join("\n")}\n]\n`);
+  const tables = regions.map((region, r) => {
+    const own = lines.filter((_, i) => i % regions.length === r);
+    return `[regions.${region}]\nnodes = [\n${own.join("\n")}\n]\n`;
+  });
+  await writeFile(file, `name = "${name}"\n\n${tables.join("\n")}`);
 
   const nodes = [1, 2, 3].map(
     (id) =>

@@ -4,7 +4,7 @@ import { readFile } from "node:fs/promises";
 import { createServer, request } from "node:http";
 import { extname, resolve } from "node:path";
 
-const DIST = resolve(import.meta.dirname, "../dist");
+const DIST = resolve(import.meta.dirname, "..", process.env.DASHBOARD_OUT ?? "dist");
 const TYPES: Record<string, string> = {
   ".html": "text/html; charset=utf-8",
   ".js": "text/javascript",

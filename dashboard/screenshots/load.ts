@@ -80,7 +80,7 @@ const JOBS: Job[] = [
 ];
 
 /** The same numbers from 0 to 1 each time, by the generator of Park and Miller. */
-function numbers(seed: number): () => number {
+export function numbers(seed: number): () => number {
   let state = seed;
   return () => {
     state = (state * 48_271) % 2_147_483_647;

@@ -2,7 +2,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { keyVersion } from "./api/client.ts";
 import { cluster } from "./live/cluster.ts";
-import { type Route, route } from "./router.ts";
+import { pageOf, type Route, route } from "./router.ts";
 import { KeyBanner, KeyDialog } from "./ui/key-dialog.tsx";
 import { LinkBadge, LostBanner, shownLink } from "./ui/link-badge.tsx";
 import { Empty } from "./ui/parts.tsx";
@@ -13,6 +13,7 @@ import { OverviewPage } from "./views/overview/page.tsx";
 import { ResourcePage } from "./views/resource/page.tsx";
 import { TemplatesPage } from "./views/templates/list.tsx";
 import { TemplatePage } from "./views/templates/page.tsx";
+import { UsagePage } from "./views/usage/page.tsx";
 import { textOf } from "./words/names.ts";
 
 function NavLink({ to, on, children }: { to: string; on: boolean; children: ComponentChildren }) {
@@ -60,6 +61,9 @@ function Header({ view }: { view: Route["view"] }) {
           <NavLink to="#/templates" on={view === "templates" || view === "template"}>
             Templates
           </NavLink>
+          <NavLink to="#/usage" on={view === "usage"}>
+            Usage
+          </NavLink>
           <NavLink to="#/cluster" on={view === "cluster"}>
             Cluster
           </NavLink>
@@ -88,6 +92,8 @@ function View({ of }: { of: Route }) {
       return <TemplatesPage key={key} />;
     case "template":
       return <TemplatePage key={`${of.name}@${key}`} name={of.name} />;
+    case "usage":
+      return <UsagePage key={key} query={of.query} />;
     case "cluster":
       return <ClusterPage key={key} />;
     case "new":
@@ -107,6 +113,7 @@ function title(of: Route): string {
   const names = {
     overview: "Overview",
     templates: "Templates",
+    usage: "Usage",
     cluster: "Cluster",
     new: "New resource",
     unknown: "Not found",
@@ -124,7 +131,7 @@ export function App() {
     document.title = title(shown);
     if (first.current) first.current = false;
     else main.current?.focus({ preventScroll: true });
-  }, [shown]);
+  }, [pageOf(shown)]);
 
   return (
     <>

@@ -8,6 +8,7 @@ import "./styles/base.css";
 import "./styles/parts.css";
 import "./styles/overview.css";
 import "./styles/resource.css";
+import "./styles/usage.css";
 
 startTheme();
 startRouter();

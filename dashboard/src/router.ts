@@ -1,13 +1,16 @@
 // Routes by the URL fragment, so that the server needs to serve only one page.
 
 import { signal } from "@preact/signals";
+import { query } from "./api/client.ts";
 import { escapeBidi } from "./words/escape.ts";
+import { parseUsageQuery, type UsageQuery } from "./words/usage-query.ts";
 
 export type Route =
   | { view: "overview" }
   | { view: "resource"; name: string }
   | { view: "templates" }
   | { view: "template"; name: string }
+  | { view: "usage"; query: UsageQuery }
   | { view: "cluster" }
   | { view: "new" }
   | { view: "unknown"; path: string };
@@ -16,6 +19,7 @@ export function parseRoute(hash: string): Route {
   const path = hash.replace(/^#/, "").replace(/\?.*$/, "") || "/";
   if (path === "/") return { view: "overview" };
   if (path === "/cluster") return { view: "cluster" };
+  if (path === "/usage") return { view: "usage", query: parseUsageQuery(hash.replace(/^[^?]*/, "")) };
   if (path === "/new") return { view: "new" };
   if (path === "/templates") return { view: "templates" };
   if (/^\/[rt]\/./.test(path)) {
@@ -39,12 +43,26 @@ export function templateHref(name: string): string {
   return `#/t/${encodeURIComponent(name)}`;
 }
 
+export function usageHref(of: Partial<UsageQuery>): string {
+  return `#/usage${query(of)}`;
+}
+
+export function showUsage(of: UsageQuery): void {
+  location.hash = usageHref(of);
+}
+
+/** Identifies the page of a route. A change of only the query keeps the focus and the scroll position. */
+export function pageOf(of: Route): string {
+  return "name" in of ? `${of.view}/${of.name}` : of.view;
+}
+
 export const route = signal<Route>({ view: "overview" });
 
 export function startRouter(): void {
   const read = () => {
+    const before = pageOf(route.value);
     route.value = parseRoute(location.hash);
-    scrollTo(0, 0);
+    if (pageOf(route.value) !== before) scrollTo(0, 0);
   };
   addEventListener("hashchange", read);
   read();

@@ -130,6 +130,7 @@ test("a new preset that is not adaptive has small bursts and needs a quota", () 
   const { body } = form("openai", { adaptive: false });
   expect(body.feedback).not.toHaveProperty("adaptive");
   expect(body.limits.tpm).toMatchObject({ quota: 90_000, burst: 3600 });
+  expect(body.usage_days).toBe(35);
   expect(form("openai", { adaptive: false, values: { rpm: "", tpm: "" } }).errors).toHaveProperty("rpm");
 });
 

@@ -18,9 +18,10 @@ export type LaneStats = Schemas["LaneStats"];
 export type LaneLimits = Schemas["LaneLimits"];
 export type Pause = Schemas["Pause"];
 export type Feedback = Partial<Schemas["FeedbackSettings"]>;
+type Queue = Schemas["Queue"] & Required<Omit<Schemas["Queue"], "fail_fast">>;
 export type Resource = With<
   Schemas["ResourceView"],
-  { queue: Required<Schemas["Queue"]>; feedback?: Feedback; lanes?: Record<string, Lane>; template?: string }
+  { queue: Queue; feedback?: Feedback; lanes?: Record<string, Lane>; template?: string }
 >;
 export type Template = Resource & Pick<Schemas["TemplateView"], "match" | "instances">;
 export type LimitStats = With<Schemas["LimitStats"], { capacity?: number | undefined; pace_cause?: string }>;
@@ -30,6 +31,8 @@ export type ResourceStats = With<
   { limits: Record<string, LimitStats>; throughput?: Schemas["Throughput"] }
 >;
 export type Lease = Schemas["Lease"];
+export type DailyUsage = Schemas["DailyUsage"];
+export type KeyView = Schemas["KeyView"];
 export type Series = Schemas["ResourceSeries"];
 export type Column = Series["held"];
 export type StatsRange = Schemas["StatsSeries"];

@@ -30,14 +30,31 @@ interface Props {
 
 const HEIGHT = 130;
 
-function options(props: Props, width: number, onCursor: (index: number | null) => void): uPlot.Options {
+export function axisStyle(): uPlot.Axis {
   const colors = palette();
-  const axis = {
+  return {
     stroke: colors["text-3"],
     font: "11px system-ui, sans-serif",
     grid: { stroke: colors.line, width: 1 },
     ticks: { show: false },
   };
+}
+
+/** Keeps a chart as wide as its parent. Returns a function that destroys the chart. */
+export function fitWidth(chart: uPlot, parent: HTMLElement): () => void {
+  const resized = new ResizeObserver(() => {
+    if (parent.clientWidth > 0) chart.setSize({ width: parent.clientWidth, height: chart.height });
+  });
+  resized.observe(parent);
+  return () => {
+    resized.disconnect();
+    chart.destroy();
+  };
+}
+
+function options(props: Props, width: number, onCursor: (index: number | null) => void): uPlot.Options {
+  const colors = palette();
+  const axis = axisStyle();
   return {
     width,
     height: HEIGHT,
@@ -108,15 +125,7 @@ export function Chart(props: Props) {
     if (!parent) return;
     const chart = new uPlot(options(props, parent.clientWidth, setCursor), data(times, lines), parent);
     plot.current = chart;
-    const resized = new ResizeObserver(() => {
-      if (parent.clientWidth > 0) chart.setSize({ width: parent.clientWidth, height: HEIGHT });
-    });
-    resized.observe(parent);
-    return () => {
-      resized.disconnect();
-      chart.destroy();
-      plot.current = null;
-    };
+    return fitWidth(chart, parent);
   }, [shape]);
 
   useEffect(() => {

@@ -10,6 +10,9 @@ interface FieldProps {
   hint?: string;
   error?: string | undefined;
   numeric?: boolean;
+  /** Allows a decimal point in a numeric field. */
+  decimal?: boolean;
+  date?: boolean;
   /** Takes two columns of a grid. */
   wide?: boolean;
   placeholder?: string;
@@ -40,6 +43,8 @@ export function Field({
   hint,
   error,
   numeric,
+  decimal,
+  date,
   wide,
   placeholder,
   suggestions,
@@ -51,8 +56,8 @@ export function Field({
     <Frame id={id} label={label} wide={wide}>
       <input
         id={id}
-        type="text"
-        inputMode={numeric ? "numeric" : "text"}
+        {...(date ? { type: "date" } : { type: "text" })}
+        inputMode={decimal ? "decimal" : numeric ? "numeric" : "text"}
         autocomplete="off"
         spellcheck={false}
         aria-invalid={error ? "true" : undefined}

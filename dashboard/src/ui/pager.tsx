@@ -1,12 +1,12 @@
-interface Props {
+interface Props<T> {
   /** The cursors that led to the current page. Empty on the first page. */
-  cursors: string[];
-  next: string | null;
-  onChange: (cursors: string[]) => void;
+  cursors: T[];
+  next: T | null;
+  onChange: (cursors: T[]) => void;
 }
 
 /** The Previous and Next buttons of a list that is paged by cursor. */
-export function Pager({ cursors, next, onChange }: Props) {
+export function Pager<T>({ cursors, next, onChange }: Props<T>) {
   if (cursors.length === 0 && next === null) return null;
   return (
     <div class="pager">
@@ -22,7 +22,7 @@ export function Pager({ cursors, next, onChange }: Props) {
         type="button"
         class="button small"
         disabled={next === null || next === cursors.at(-1)}
-        onClick={() => next && onChange([...cursors, next])}
+        onClick={() => next !== null && onChange([...cursors, next])}
       >
         Next
       </button>

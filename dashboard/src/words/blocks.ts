@@ -3,6 +3,7 @@
 import type { Head, Lease, Limit, LimitStats, Pause, Resource, ResourceStats } from "../api/types.ts";
 import { count, countdown, plural } from "./format.ts";
 import { reserved } from "./lanes.ts";
+import { isSpend, unitsOf } from "./money.ts";
 import { textOf } from "./names.ts";
 import { isUnknown } from "./pace.ts";
 
@@ -52,21 +53,28 @@ export function capacity(stats: LimitStats, limit: Limit | undefined): number {
   );
 }
 
-function rateSentence(name: string, head: Head, stats: LimitStats, most: number): Sentence {
+function rateSentence(name: string, head: Head, stats: LimitStats, limit: Limit | undefined): Sentence {
+  const [most, units] = [capacity(stats, limit), unitsOf(limit)];
   const need = head.needs[name] ?? 0;
-  const said = `: ${count(stats.used)} of ${count(most)} used, ${count(need)} needed next`;
+  const said = `: ${units(stats.used)} of ${units(most)} used, ${units(need)} needed next`;
   // The headroom and the even spacing of grants can keep a part of the window unavailable.
   if (stats.remaining < most - stats.used - (stats.reserved ?? 0)) {
-    return [code(name), " is at its pace", `${said}, ${count(stats.remaining)} free now`];
+    return [code(name), " is at its pace", `${said}, ${units(stats.remaining)} free now`];
   }
   const isBurst = most < (stats.pace ?? stats.quota);
   return [isBurst ? "The burst of " : "", code(name), " is full", said];
 }
 
-function concurrencySentence(name: string, head: Head, stats: LimitStats, most: number): Sentence {
+function concurrencySentence(
+  name: string,
+  head: Head,
+  stats: LimitStats,
+  limit: Limit | undefined,
+): Sentence {
+  const [most, units] = [capacity(stats, limit), unitsOf(limit)];
   const need = head.needs[name] ?? 1;
-  const said = `: ${count(stats.used)} of ${count(most)} held`;
-  return [code(name), " is full", said, need > 1 ? `, ${count(need)} needed next` : ""];
+  const said = `: ${units(stats.used)} of ${units(most)} held`;
+  return [code(name), " is full", said, need > 1 ? `, ${units(need)} needed next` : ""];
 }
 
 function when(head: Head, limits: Record<string, Limit>, inBlocks: boolean): string {
@@ -121,7 +129,7 @@ export function blocking(
       name,
       head,
       now,
-      most,
+      limit,
     );
     if (now.reserved) sentence.push(` (${count(now.reserved)} reserved for fast grants)`);
     return reserves > 0 ? [...sentence, ` (lanes reserve ${count(reserves)})`] : sentence;
@@ -180,14 +188,24 @@ export function alerts({ recent, skipped, deferred }: ResourceStats): string[] {
 }
 
 /** The state of a resource whose queue is empty. */
-export function idle(stats: ResourceStats, limits: Record<string, Limit>): Sentence {
+export function idle(
+  stats: ResourceStats,
+  limits: Record<string, Limit>,
+  settings?: Pick<Resource, "budgets" | "queue">,
+): Sentence {
   const full = Object.entries(stats.limits)
     .filter(
       ([name, now]) => now.used >= capacity(now, limits[name]) || (now.remaining === 0 && !now.reserved),
     )
     .map(([name]) => name);
-  if (full.length === 0) return ["No limit is full: the next request is granted immediately"];
-  return [...names(full), full.length === 1 ? " is full" : " are full", ": the next request will wait"];
+  if (full.length === 0) {
+    const when = settings?.budgets?.length ? "if its budgets allow it" : "immediately";
+    return [`No limit is full: the next request is granted ${when}`];
+  }
+  const state = [...names(full), full.length === 1 ? " is full" : " are full"];
+  if (Object.values(limits).some(isSpend))
+    return [...state, ": resources that enforce this budget reject its requests"];
+  return [...state, `: the next request will wait${settings?.queue.fail_fast ? " or fail fast" : ""}`];
 }
 
 /**

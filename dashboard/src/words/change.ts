@@ -3,10 +3,10 @@
 
 import type { Algorithm, Grants, Limit, Period, Resource, ResourceStats } from "../api/types.ts";
 import { capacity } from "./blocks.ts";
-import { count } from "./format.ts";
 import { grantsOf } from "./grants.ts";
-import { exactDuration, parseAmount, parseDuration } from "./input.ts";
+import { exactDuration, parseAmount, parseDuration, parseMoney } from "./input.ts";
 import { costOf, costWords, isOpen, limitWords } from "./limits.ts";
+import { isSpend, money, unitsOf } from "./money.ts";
 import { OPEN_QUOTA } from "./presets.ts";
 
 export interface LimitDraft {
@@ -45,14 +45,18 @@ export function isAdaptive(resource: Resource): boolean {
   return resource.feedback?.adaptive === true;
 }
 
+function fieldText(limit: Limit, units: number): string {
+  return isSpend(limit) ? money(units).replaceAll(",", "") : String(units);
+}
+
 /** An open quota, and a burst that equals the quota, are empty fields. */
 export function draftOf(limit: Limit, adaptive: boolean, edits?: Partial<LimitDraft>): LimitDraft {
   return {
-    quota: isOpen(limit, adaptive) ? "" : String(limit.quota),
+    quota: isOpen(limit, adaptive) ? "" : fieldText(limit, limit.quota),
     cost: costOf(limit),
     algorithm: limit.algorithm ?? "sliding_window",
     window: limit.window_ms == null ? "" : exactDuration(limit.window_ms),
-    burst: limit.burst == null || limit.burst === limit.quota ? "" : String(limit.burst),
+    burst: limit.burst == null || limit.burst === limit.quota ? "" : fieldText(limit, limit.burst),
     period: limit.period ?? "day",
     timeZone: limit.time_zone ?? "UTC",
     ...edits,
@@ -62,7 +66,8 @@ export function draftOf(limit: Limit, adaptive: boolean, edits?: Partial<LimitDr
 /** Returns the limit that a draft describes. The fields of other algorithms become null. */
 function limitOf(limit: Limit, draft: LimitDraft, adaptive: boolean): { next: Limit; errors: DraftErrors } {
   const open = adaptive && limit.kind === "rate" && draft.quota.trim() === "";
-  const quota = parseAmount(open ? String(Math.max(limit.quota, OPEN_QUOTA)) : draft.quota);
+  const parse = isSpend(draft) ? parseMoney : parseAmount;
+  const quota = open ? { value: Math.max(limit.quota, OPEN_QUOTA) } : parse(draft.quota);
   const cost = draft.cost.trim();
   const next: Limit = { ...limit, quota: quota.value ?? limit.quota };
   const errors: DraftErrors = { quota: quota.error };
@@ -83,7 +88,7 @@ function limitOf(limit: Limit, draft: LimitDraft, adaptive: boolean): { next: Li
   if (algorithm !== "token_bucket") {
     if (limit.overdraft) next.overdraft = null;
   } else if (draft.burst.trim() !== "") {
-    const burst = parseAmount(draft.burst);
+    const burst = parse(draft.burst);
     next.burst = burst.value ?? null;
     errors.burst = burst.error;
   } else if (limit.burst === limit.quota) {
@@ -104,16 +109,17 @@ function effect(name: string, next: Limit, stats: ResourceStats | null): string 
   const now = stats?.limits[name];
   // The pace may stay below the new quota.
   if (!now || now.pace !== undefined || next.quota >= OPEN_QUOTA) return "";
+  const units = unitsOf(next);
   const free = capacity({ ...now, capacity: undefined }, next) - now.used;
   if (free < 0) {
-    if (next.period) return ` ${count(now.used)} are used: nothing is granted until the reset.`;
+    if (next.period) return ` ${units(now.used)} are used: nothing is granted until the reset.`;
     const how = next.kind === "concurrency" ? "released" : "refilled";
-    return ` ${count(now.used)} are used: nothing is granted until ${count(-free + 1)} are ${how}.`;
+    return ` ${units(now.used)} are used: nothing is granted until ${units(-free + 1)} are ${how}.`;
   }
   const need = stats?.head?.needs[name];
-  const room = ` ${count(now.used)} are used, so ${free === 0 ? "none" : count(free)} would be free`;
+  const room = ` ${units(now.used)} are used, so ${free === 0 ? "none" : units(free)} would be free`;
   if (need === undefined) return `${room}.`;
-  return `${room}; the first request needs ${count(need)} and ${need <= free ? "would fit" : "would still wait"}.`;
+  return `${room}; the first request needs ${units(need)} and ${need <= free ? "would fit" : "would still wait"}.`;
 }
 
 function previewLine(

@@ -1,8 +1,9 @@
 // Pure functions that describe events.
 
-import type { EventKind, LogEvent } from "../api/types.ts";
+import type { EventKind, Limit, LogEvent } from "../api/types.ts";
 import { pauseWords } from "./blocks.ts";
 import { count, duration, load } from "./format.ts";
+import { money, unitsOf } from "./money.ts";
 import { textOf } from "./names.ts";
 import { pacedEventWords } from "./pace.ts";
 
@@ -27,7 +28,7 @@ export function toneOf(kind: EventKind): "good" | "bad" | "warm" | "plain" {
   }
 }
 
-export function decisionWords(event: LogEvent): string {
+export function decisionWords(event: LogEvent, limits: Record<string, Limit> = {}): string {
   const weighs = [
     event.lane && `lane ${textOf(event.lane)}`,
     event.load !== undefined && `load ${load(event.load)}`,
@@ -42,7 +43,9 @@ export function decisionWords(event: LogEvent): string {
     case "queued":
       return [...weighs, `priority ${event.priority}`].join(", ");
     case "rejected":
-      return [...weighs, event.reason ?? ""].filter(Boolean).join(", ");
+      return [...weighs, event.reason, event.budget && `budget ${textOf(event.budget)}`]
+        .filter(Boolean)
+        .join(", ");
     case "limit_changed":
       return `version ${count(event.version)}, at log index ${event.log_index}`;
     case "leader_changed":
@@ -52,12 +55,20 @@ export function decisionWords(event: LogEvent): string {
     case "paced":
       return pacedEventWords(event);
     case "usage_set":
-      return [...weighs, `${event.limit} set to ${count(event.used)} used`].join(", ");
+      return [...weighs, `${event.limit} set to ${unitsOf(limits[event.limit ?? ""])(event.used)} used`].join(
+        ", ",
+      );
     case "throttled":
       return "the provider rejected the request";
     case "usage_warning":
       return "no limit counts the reported dimensions";
     default:
-      return [...weighs, ...(event.used === undefined ? [] : [`used ${count(event.used)}`])].join(", ");
+      return [
+        ...weighs,
+        event.used != null && `used ${count(event.used)}`,
+        event.spend != null && `spend ${money(event.spend)}`,
+      ]
+        .filter(Boolean)
+        .join(", ");
   }
 }

@@ -8,7 +8,7 @@ const short = new Intl.NumberFormat("en", { notation: "compact", maximumFraction
 /** The placeholder for an unknown value. */
 export const NONE = "–";
 
-export function count(n: number | null | undefined): string {
+export function count(n: number | bigint | null | undefined): string {
   return n == null || Number.isNaN(n) ? NONE : whole.format(n);
 }
 

@@ -15,6 +15,9 @@ export function grantsOf(resource: Resource): Grants {
 /** Describes the blocks and the share of fast grants. Blocks can outlast a change to `committed`. */
 export function fastWords(resource: Resource, { blocks = 0, throughput }: ResourceStats): string {
   if (resource.grants !== "fast" && blocks === 0) return "";
+  const { budgets = [], shadow_budgets = [], prices = {} } = resource;
+  if (blocks === 0 && budgets.length + shadow_budgets.length + Object.keys(prices).length > 0)
+    return "Fast grants have no effect: a resource with budgets or prices commits every grant.";
   const held = blocks === 0 ? "No blocks are reserved" : `${plural(blocks, "block")} reserved`;
   if (!throughput?.granted_per_s) return `${held}; no recent grants.`;
   const fast = throughput.fast_per_s ?? 0;

@@ -1,5 +1,7 @@
 // Parses numbers and durations as people type them. Ambiguous input is an error, never a guess.
 
+import { MILLION, money } from "./money.ts";
+
 export type Parsed = { value: number; error?: undefined } | { value?: undefined; error: string };
 
 /** The server's bounds. */
@@ -53,6 +55,14 @@ export function parseAmount(text: string): Parsed {
   const value = scaled(number, SCALES.get(suffix) ?? 1n);
   if (!value) return { error: "Enter a whole number from 1, such as 500, 90,000 or 90k." };
   return value > AMOUNT_MAX ? { error: "The maximum is 2^53." } : { value: Number(value) };
+}
+
+/** Parses an amount of money above 0 into millionths. A comma is rejected, because `1,500` may mean 1.5. */
+export function parseMoney(text: string): Parsed {
+  const typed = normalize(text);
+  const value = /^[\d.]+$/.test(typed) ? scaled(typed, MILLION) : null;
+  if (!value) return { error: "Enter an amount above 0 with up to six decimals, such as 1500 or 2.50." };
+  return value > AMOUNT_MAX ? { error: `The maximum is ${money(AMOUNT_MAX)}.` } : { value: Number(value) };
 }
 
 /** Parses a duration such as `60 s`, `1.5s`, `1h30m` or `2 min 5 s` into milliseconds. */

@@ -1,7 +1,8 @@
 // Descriptions of limits and queue settings.
 
 import type { Limit, Period, Resource } from "../api/types.ts";
-import { count, duration, plural, window } from "./format.ts";
+import { duration, plural, window } from "./format.ts";
+import { isSpend, unitsOf } from "./money.ts";
 import { OPEN_QUOTA } from "./presets.ts";
 
 /** The start of each period. */
@@ -26,13 +27,14 @@ export function periodWords(limit: Limit): string {
 
 /** `90,000 a minute, bursts of 30,000`, `20 at once`, `1,000 a day, reset at midnight (UTC)`. */
 export function limitWords(limit: Limit, adaptive?: boolean): string {
-  if (limit.kind === "concurrency") return `${count(limit.quota)} at once`;
+  const units = unitsOf(limit);
+  if (limit.kind === "concurrency") return `${units(limit.quota)} at once`;
   const open = isOpen(limit, adaptive);
-  const base = `${open ? "as many as the provider allows" : count(limit.quota)} ${periodWords(limit)}`;
+  const base = `${open ? "as many as the provider allows" : units(limit.quota)} ${periodWords(limit)}`;
   if (limit.period) return `${base}, reset ${PERIODS[limit.period]} (${limit.time_zone ?? "UTC"})`;
   const burst = limit.burst ?? limit.quota;
   if (limit.algorithm !== "token_bucket" || (open && burst >= OPEN_QUOTA)) return base;
-  return `${base}, bursts of ${count(burst)}`;
+  return `${base}, bursts of ${units(burst)}`;
 }
 
 export function costOf(limit: Limit): string {
@@ -43,6 +45,7 @@ export function costOf(limit: Limit): string {
 export function costWords(limit: Limit): string {
   const cost = costOf(limit);
   if (cost === "one") return "counts requests";
+  if (isSpend(limit)) return "counts spend";
   return cost === "load" ? "counts the load" : `counts the ${cost} of the load`;
 }
 
@@ -50,5 +53,8 @@ export function costWords(limit: Limit): string {
 export function queueWords(resource: Resource): string {
   if (resource.queue.max_wait_ms === 0 || resource.queue.max_waiting === 0)
     return "No queue: a request that does not fit is rejected.";
-  return `Up to ${plural(resource.queue.max_waiting, "request")} may wait, each for at most ${duration(resource.queue.max_wait_ms)}.`;
+  const early = resource.queue.fail_fast
+    ? " Fail fast: a request that cannot be granted within its wait is rejected at once."
+    : "";
+  return `Up to ${plural(resource.queue.max_waiting, "request")} may wait, each for at most ${duration(resource.queue.max_wait_ms)}.${early}`;
 }

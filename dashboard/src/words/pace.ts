@@ -3,6 +3,7 @@
 import type { Limit, LimitStats, LogEvent, ResourceStats } from "../api/types.ts";
 import { count } from "./format.ts";
 import { periodWords } from "./limits.ts";
+import { unitsOf } from "./money.ts";
 
 const CAUSES: Record<string, string> = {
   provider_limit: "the provider reports this limit",
@@ -24,15 +25,15 @@ export function isUnknown(now: LimitStats): boolean {
 export function paceWords(limit: Limit, now: LimitStats): string {
   if (isUnknown(now)) return "The provider has not reported this quota yet.";
   if (now.pace === undefined) return "";
-  return `Paced at ${count(now.pace)} ${periodWords(limit)}${because(now.pace_cause)}.`;
+  return `Paced at ${unitsOf(limit)(now.pace)} ${periodWords(limit)}${because(now.pace_cause)}.`;
 }
 
 /** Explains the part of the usage that no lease of this resource caused. */
-export function debitWords(now: LimitStats): string {
+export function debitWords(now: LimitStats, limit?: Limit): string {
   if (!now.debited) return "";
   // A debit of an open quota is as large as that quota.
   if (isUnknown(now)) return "It admits only what the provider reported as remaining.";
-  return `${count(now.debited)} are debited, because the provider reported less remaining.`;
+  return `${unitsOf(limit)(now.debited)} are debited, because the provider reported less remaining.`;
 }
 
 export function pacedEventWords({ limit, pace, cause }: LogEvent): string {

@@ -9,7 +9,7 @@ type Template = Omit<Limit, "quota"> & { burst_ms?: number };
 export interface Preset {
   description: string;
   limits: Record<string, Template>;
-  settings: { queue: { max_wait_ms: number }; feedback: Feedback };
+  settings: { queue: { max_wait_ms: number }; feedback: Feedback; usage_days: number };
   /** The differences of the definition that is not adaptive. */
   fallback: { burst_ms: Record<string, number>; headroom_percent: number };
 }
@@ -17,6 +17,7 @@ export interface Preset {
 export interface Definition {
   limits: Record<string, Limit>;
   feedback?: Feedback;
+  usage_days?: number;
 }
 
 export const PRESETS = presets as unknown as Record<string, Preset>;
@@ -73,5 +74,7 @@ export function presetFallback<T extends Definition>(definition: T): T | "needs_
   if (feedback.headroom_percent === preset.settings.feedback.headroom_percent) {
     feedback.headroom_percent = preset.fallback.headroom_percent;
   }
-  return { ...definition, limits, feedback };
+  const fallback = { ...definition, limits, feedback };
+  if (fallback.usage_days === preset.settings.usage_days) delete fallback.usage_days;
+  return fallback;
 }

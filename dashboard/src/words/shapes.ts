@@ -122,6 +122,7 @@ export interface Made {
     limits: Record<string, Limit>;
     queue?: { max_wait_ms: number };
     feedback?: Feedback;
+    usage_days?: number;
   };
   errors: Record<string, string>;
 }
@@ -151,10 +152,10 @@ export function make(shape: Shape, draft: Draft): Made {
   if (adaptiveOf(shape, draft)) {
     body.feedback = { ...body.feedback, adaptive: true };
   } else {
-    // The bursts of a preset are safe only under a pace.
+    // The bursts of a preset are safe only under a pace. Its daily usage is kept.
     const fallback = presetFallback(body);
     if (fallback === "needs_upgrade") errors[shape.fields[0]?.key ?? ""] ??= "Set at least one quota.";
-    else body = fallback ?? body;
+    else body = { ...body, ...fallback };
   }
   if (draft.placement) body.placement = draft.placement;
   // A cluster below the feature level of fast grants may reject the field, so the default is left out.

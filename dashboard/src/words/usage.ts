@@ -2,7 +2,7 @@
 
 import type { Limit, LimitStats, Series } from "../api/types.ts";
 import { capacity } from "./blocks.ts";
-import { count } from "./format.ts";
+import { unitsOf } from "./money.ts";
 
 /** Returns the units used in the last window, and their bound. An older server reports only the backlog. */
 export function quotaUse(now: LimitStats, limit: Limit | undefined): { used: number; most: number } {
@@ -24,5 +24,6 @@ export function burstWords(limit: Limit, now: LimitStats): string {
   const { used, most } = quotaUse(now, limit);
   const burst = capacity(now, limit);
   if (limit.algorithm !== "token_bucket" || (used === now.used && most === burst)) return "";
-  return `${count(now.remaining)} of a burst of ${count(burst)} can be granted now.`;
+  const units = unitsOf(limit);
+  return `${units(now.remaining)} of a burst of ${units(burst)} can be granted now.`;
 }

@@ -86,6 +86,7 @@ export function CreatePage() {
                 {limit.kind === "rate" && <span class="muted">, {costWords(limit)}</span>}
               </li>
             ))}
+            {made.body.usage_days && <li>Daily usage is kept for {made.body.usage_days} days.</li>}
           </ul>
           <Snippets name={name} limits={made.body.limits} waitMs={waitMs} />
           <Code label="Create it with curl" text={curlPut(NODE_URL, name, made.body)} />

@@ -1,4 +1,4 @@
-// Creates a resource, and falls back if the cluster does not support adaptive resources.
+// Creates a resource, and falls back if the cluster does not support adaptive resources and daily usage.
 
 import { ApiError, call, idempotencyKey, resourcePath } from "../../api/client.ts";
 import type { Resource } from "../../api/types.ts";
@@ -19,22 +19,31 @@ async function put(name: string, body: Definition): Promise<Created> {
 }
 
 /** During an upgrade, the node may forward the request to a leader of version 0.2.0. */
-function lacksAdaptive({ problem }: ApiError): boolean {
-  return problem.code === "feature-not-enabled" || /unknown field.*adaptive/.test(problem.detail);
+function lacksFeature({ problem }: ApiError): boolean {
+  return (
+    problem.code === "feature-not-enabled" || /unknown field.*(adaptive|usage_days)/.test(problem.detail)
+  );
 }
 
 export async function createResource(name: string, body: Definition): Promise<Created> {
   try {
     return await put(name, body);
   } catch (failure) {
-    if (!(failure instanceof ApiError && lacksAdaptive(failure))) throw failure;
+    if (!(failure instanceof ApiError && lacksFeature(failure))) throw failure;
+    const { usage_days, ...unrecorded } = body;
+    if (usage_days && !body.feedback?.adaptive) {
+      return {
+        ...(await put(name, unrecorded)),
+        warning: `The resource records no daily usage, which needs ${NEEDED}.`,
+      };
+    }
     const fallback = presetFallback(body);
     if (fallback === null) throw failure;
     if (fallback === "needs_upgrade") {
       const detail = `A preset without quotas needs ${NEEDED}. Enter the provider's quotas, or finish the upgrade.`;
       throw new ApiError({ ...failure.problem, detail });
     }
-    const warning = `The resource is not adaptive, which needs ${NEEDED}. It has the preset's definition of 0.2.0.`;
+    const warning = `The resource is not adaptive and records no daily usage: both need ${NEEDED}. It has the preset's definition of 0.2.0.`;
     return { ...(await put(name, fallback)), warning };
   }
 }

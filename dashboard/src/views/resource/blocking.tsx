@@ -50,7 +50,7 @@ export function Blocking({ model, resource }: Props) {
           : !paused &&
             stats.queue_depth === 0 && (
               <p>
-                <Words of={idle(stats, resource.limits)} />.
+                <Words of={idle(stats, resource.limits, resource)} />.
               </p>
             )}
         {!head && !paused && stats.queue_depth > 0 && <p>This node does not report the cause.</p>}

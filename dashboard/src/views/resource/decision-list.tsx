@@ -1,14 +1,14 @@
 // The recent events of a resource, newest first.
 
 import { useState } from "preact/hooks";
-import type { LogEvent } from "../../api/types.ts";
+import type { LogEvent, Resource } from "../../api/types.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
 import { Empty } from "../../ui/parts.tsx";
 import { decisionWords, toneOf } from "../../words/decisions.ts";
 import { moment, shortId } from "../../words/format.ts";
 
-function Decision({ event }: { event: LogEvent }) {
+function Decision({ event, resource }: { event: LogEvent; resource: Resource | null }) {
   return (
     <tr>
       <td class="num muted" title={`log index ${event.log_index}`}>
@@ -18,7 +18,7 @@ function Decision({ event }: { event: LogEvent }) {
         <span class={`tone ${toneOf(event.kind)}`}>{event.kind.replace("_", " ")}</span>
       </td>
       <td>{event.id ? <code title={event.id}>{shortId(event.id)}</code> : <span class="muted">–</span>}</td>
-      <td class="break rest">{decisionWords(event)}</td>
+      <td class="break rest">{decisionWords(event, resource?.limits)}</td>
     </tr>
   );
 }
@@ -58,7 +58,11 @@ export function DecisionList({ model }: { model: ResourceModel }) {
             </thead>
             <tbody>
               {shown.map((event) => (
-                <Decision key={`${event.group}:${event.log_index}:${event.ordinal}`} event={event} />
+                <Decision
+                  key={`${event.group}:${event.log_index}:${event.ordinal}`}
+                  event={event}
+                  resource={model.resource.value}
+                />
               ))}
             </tbody>
           </table>

@@ -1,12 +1,15 @@
 import type { ComponentChildren } from "preact";
 import type { Lease } from "../../api/types.ts";
 import { shortId } from "../../words/format.ts";
+import { money } from "../../words/money.ts";
 import { textOf } from "../../words/names.ts";
 
-/** Returns the lane, the pool and the metadata of a lease. Clients choose them, so they are text only. */
+/** Returns the lane, spend, exceeded shadow budgets, pool and metadata of a lease, as text only. */
 export function tagsOf(lease: Lease): [key: string, value: string][] {
   const tags = Object.entries(lease.metadata ?? {});
   if (lease.any_of) tags.unshift(["any of", lease.any_of.map(textOf).join(", ")]);
+  if (lease.over_budget?.length) tags.unshift(["over budget", lease.over_budget.map(textOf).join(", ")]);
+  if (lease.spend != null) tags.unshift(["spend", money(lease.spend)]);
   if (lease.lane) tags.unshift(["lane", textOf(lease.lane)]);
   return tags;
 }

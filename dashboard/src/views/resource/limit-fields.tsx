@@ -5,6 +5,7 @@ import { Field, SelectField } from "../../ui/field.tsx";
 import type { Choice } from "../../ui/parts.tsx";
 import type { DraftErrors, LimitDraft } from "../../words/change.ts";
 import { limitWords, PERIODS } from "../../words/limits.ts";
+import { isSpend } from "../../words/money.ts";
 
 const ALGORITHMS: Choice<Algorithm>[] = [
   { value: "sliding_window", label: "Sliding window" },
@@ -12,7 +13,7 @@ const ALGORITHMS: Choice<Algorithm>[] = [
   { value: "fixed_window", label: "Calendar" },
 ];
 const PERIOD_CHOICES = (Object.keys(PERIODS) as Period[]).map((value) => ({ value, label: value }));
-const COSTS = ["one", "load", "input", "output"];
+const COSTS = ["one", "load", "input", "output", "spend"];
 
 interface Props {
   name: string;
@@ -29,6 +30,7 @@ export function LimitFields({ name, limit, adaptive, draft, errors, onEdit }: Pr
     error: errors?.[key],
     onInput: (value: string) => onEdit({ [key]: value }),
   });
+  const amount = isSpend(draft) ? { decimal: true, hint: "In currency, such as 2.50." } : { numeric: true };
   const algorithm = limit.kind === "rate" ? draft.algorithm : null;
   return (
     <fieldset class="limit-edit">
@@ -38,7 +40,7 @@ export function LimitFields({ name, limit, adaptive, draft, errors, onEdit }: Pr
       <Field
         label={algorithm ? "Quota" : "At once"}
         placeholder={algorithm && adaptive ? "the provider's" : ""}
-        numeric
+        {...amount}
         {...bind("quota")}
       />
       {algorithm === "fixed_window" && (
@@ -62,7 +64,7 @@ export function LimitFields({ name, limit, adaptive, draft, errors, onEdit }: Pr
         <Field label="Window" placeholder="1 min" {...bind("window")} />
       )}
       {algorithm === "token_bucket" && (
-        <Field label="Burst" placeholder="same as the quota" numeric {...bind("burst")} />
+        <Field label="Burst" placeholder="same as the quota" {...amount} {...bind("burst")} />
       )}
       <Field label="Cost" suggestions={COSTS} {...bind("cost")} />
       {algorithm && (

@@ -3,19 +3,21 @@ import type { Snapshot } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
 import { Meter, Words } from "../../ui/parts.tsx";
 import { pieces } from "../../words/blocks.ts";
-import { count, duration, moment } from "../../words/format.ts";
+import { duration, moment } from "../../words/format.ts";
 import { fastWords } from "../../words/grants.ts";
 import { costWords, isOpen, limitWords, queueWords } from "../../words/limits.ts";
+import { unitsOf } from "../../words/money.ts";
 import { debitWords, isUnknown, paceWords } from "../../words/pace.ts";
 import { burstWords, quotaUse } from "../../words/usage.ts";
 
 function Usage({ limit, open, now }: { limit: Limit; open: boolean; now: LimitStats | undefined }) {
+  const units = unitsOf(limit);
   const { used, most } = now ? quotaUse(now, limit) : { used: undefined, most: limit.quota };
   if (now ? isUnknown(now) : open) {
     return (
       <div class="limit-use">
         <span>
-          <b class="num">{count(used)}</b> used
+          <b class="num">{units(used)}</b> used
         </span>
       </div>
     );
@@ -24,10 +26,10 @@ function Usage({ limit, open, now }: { limit: Limit; open: boolean; now: LimitSt
   return (
     <div class="limit-use">
       <span>
-        <b class="num">{count(used)}</b> of {count(most)} {limit.kind === "rate" ? "used" : "held"}
+        <b class="num">{units(used)}</b> of {units(most)} {limit.kind === "rate" ? "used" : "held"}
         {reserved > 0 && (
           <>
-            , <b class="num">{count(reserved)}</b> reserved
+            , <b class="num">{units(reserved)}</b> reserved
           </>
         )}
       </span>
@@ -41,7 +43,7 @@ function Usage({ limit, open, now }: { limit: Limit; open: boolean; now: LimitSt
 
 function Notes({ limit, now }: { limit: Limit; now: LimitStats }) {
   const burst = isUnknown(now) ? "" : burstWords(limit, now);
-  const notes = [burst, paceWords(limit, now), debitWords(now)].filter(Boolean).join(" ");
+  const notes = [burst, paceWords(limit, now), debitWords(now, limit)].filter(Boolean).join(" ");
   return (
     <>
       {notes && <p class="why">{notes}</p>}

@@ -9,6 +9,7 @@ import { shownLink } from "../../ui/link-badge.tsx";
 import { Empty, Problem } from "../../ui/parts.tsx";
 import { moment } from "../../words/format.ts";
 import { textOf } from "../../words/names.ts";
+import { Accounting } from "./accounting.tsx";
 import { Blocking } from "./blocking.tsx";
 import { Charts } from "./charts.tsx";
 import { DecisionList } from "./decision-list.tsx";
@@ -115,6 +116,7 @@ export function ResourcePage({ name }: { name: string }) {
         <Blocking model={model} resource={resource} />
         <LimitList resource={resource} snapshot={snapshot} />
       </div>
+      <Accounting resource={resource} prefix={name} />
       <LaneList resource={resource} stats={snapshot?.stats} />
       <Charts key={model.region} name={name} region={model.region} />
       <QueueList model={model} />

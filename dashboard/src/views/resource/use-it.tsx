@@ -4,15 +4,18 @@ import { Code } from "../../ui/parts.tsx";
 import { curlAcquire, python, pythonWrap } from "../../words/snippets.ts";
 
 /**
- * Returns an example load for the resource: a number for each dimension that a limit counts, or a single
- * number.
+ * Returns an example load for the resource: a number for each dimension that has a limit or a price, or
+ * a single number.
  */
-export function exampleLoad(resource: Pick<Resource, "limits">): Load {
+export function exampleLoad(resource: Pick<Resource, "limits">, prices: Resource["prices"] = {}): Load {
   const limits = Object.values(resource.limits);
-  const dimensions = limits
-    .map((limit) => limit.cost)
-    .filter((cost) => cost && cost !== "one" && cost !== "load");
+  const priced = Object.keys(prices).filter((name) => !name.startsWith("cache_"));
+  const dimensions = [...limits.map((limit) => limit.cost), ...priced].filter(
+    (cost) => cost && cost !== "one" && cost !== "load",
+  );
   if (dimensions.length > 0) return Object.fromEntries(dimensions.map((name) => [name, 100]));
+  // A priced resource rejects a load that has no price.
+  if (Object.keys(prices).length > 0 && prices.load === undefined) return 0;
   const weighed = limits.filter((limit) => limit.kind === "rate" && (limit.cost ?? "load") === "load");
   // A large quota suggests that the load counts something like tokens.
   const many =
@@ -22,8 +25,13 @@ export function exampleLoad(resource: Pick<Resource, "limits">): Load {
 }
 
 /** The snippets that use a resource. */
-export function Snippets({ name, limits, waitMs }: Pick<Resource, "name" | "limits"> & { waitMs: number }) {
-  const load = exampleLoad({ limits });
+export function Snippets({
+  name,
+  limits,
+  prices,
+  waitMs,
+}: Pick<Resource, "name" | "limits"> & { prices?: Resource["prices"]; waitMs: number }) {
+  const load = exampleLoad({ limits }, prices);
   const countsTokens = Object.keys(limits).some((limit) => /^[io]?tp[md]$/.test(limit));
   return (
     <>
@@ -38,7 +46,12 @@ export function UseIt({ resource }: { resource: Resource }) {
   return (
     <section class="card list" aria-label="Use it">
       <h2>Use it</h2>
-      <Snippets name={resource.name} limits={resource.limits} waitMs={resource.queue.max_wait_ms} />
+      <Snippets
+        name={resource.name}
+        limits={resource.limits}
+        prices={resource.prices}
+        waitMs={resource.queue.max_wait_ms}
+      />
     </section>
   );
 }

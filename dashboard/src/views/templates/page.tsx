@@ -6,6 +6,7 @@ import type { Template } from "../../api/types.ts";
 import { usePolled } from "../../live/polled.ts";
 import { Empty, Problem } from "../../ui/parts.tsx";
 import { textOf } from "../../words/names.ts";
+import { Accounting } from "../resource/accounting.tsx";
 import { EditLimits } from "../resource/edit-limits.tsx";
 import { LaneList } from "../resource/lane-list.tsx";
 import { LimitList } from "../resource/limit-list.tsx";
@@ -54,6 +55,7 @@ export function TemplatePage({ name }: { name: string }) {
         <LimitList resource={template} />
         <LaneList resource={template} />
       </div>
+      <Accounting resource={template} prefix={template.match.slice(0, -1)} />
       <Instances template={template} />
       {editing && (
         <EditLimits

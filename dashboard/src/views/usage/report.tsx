@@ -1,0 +1,119 @@
+// Reads the rows of daily usage, and shows their totals, chart and table.
+
+import { useMemo, useState } from "preact/hooks";
+import { type Listing, readPages } from "../../api/pages.ts";
+import type { DailyUsage } from "../../api/types.ts";
+import type { Definitions } from "../../live/budgets.ts";
+import { useLoaded } from "../../live/loaded.ts";
+import { showUsage } from "../../router.ts";
+import { Problem, Segments } from "../../ui/parts.tsx";
+import { chartDays, chartLayers, type Sum, sumOf } from "../../words/daily.ts";
+import { count, plural } from "../../words/format.ts";
+import { money, roundedMoney } from "../../words/money.ts";
+import { textOf } from "../../words/names.ts";
+import type { Measure, UsageFilter, UsageQuery } from "../../words/usage-query.ts";
+import { DayChart } from "./day-chart.tsx";
+import { NoUsage } from "./no-usage.tsx";
+import { UsageTable } from "./table.tsx";
+
+/** 100,000 rows: a month of 1,000 lanes on three resources. */
+const PAGES_MAX = 100;
+const LABELS: Record<Measure, string> = { spend: "Spend", used: "Used", leases: "Leases" };
+
+interface Props {
+  query: UsageQuery;
+  filter: UsageFilter;
+}
+
+function Totals({ total, measures, partial }: { total: Sum; measures: Measure[]; partial: boolean }) {
+  return (
+    <dl class="totals">
+      {measures.map((measure) => (
+        <div key={measure}>
+          <dt>{LABELS[measure]}</dt>
+          <dd data-total={measure} title={measure === "spend" ? money(total.spend) : undefined}>
+            {partial && "at least "}
+            {measure === "spend" ? roundedMoney(total.spend) : count(total[measure])}
+          </dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+function Figures({ query, filter, listing }: Props & { listing: Listing<DailyUsage> }) {
+  const rows = listing.items;
+  const total = useMemo(() => sumOf(rows), [rows]);
+  const measures: [Measure, ...Measure[]] =
+    total.spend === null ? ["used", "leases"] : ["spend", "used", "leases"];
+  const measure = measures.find((each) => each === query.show) ?? measures[0];
+  const hasOneLane = rows.every((row) => row.lane === rows[0]?.lane);
+  const split = query.by === "resource" || hasOneLane ? "resource" : "lane";
+  const days = useMemo(() => chartDays(rows, filter), [rows]);
+  const layers = useMemo(() => chartLayers(rows, days, split, measure), [rows, split, measure]);
+
+  return (
+    <>
+      <section class="card list wide-list" aria-label="By day">
+        <div class="section-head">
+          <h2>By day</h2>
+          <Segments
+            name="measure"
+            label="Measure"
+            value={measure}
+            choices={measures.map((value) => ({ value, label: LABELS[value] }))}
+            onChange={(show) => showUsage({ ...query, show })}
+          />
+          <Totals
+            total={total}
+            measures={measures}
+            partial={listing.truncated || listing.unreachable.length > 0}
+          />
+        </div>
+        <DayChart
+          title={`${LABELS[measure]} by day`}
+          days={days}
+          layers={layers}
+          isMoney={measure === "spend"}
+        />
+      </section>
+      <UsageTable rows={rows} total={total} measure={measure} query={query} />
+    </>
+  );
+}
+
+function truncationWords(rows: DailyUsage[]): string {
+  const last = rows.at(-1);
+  const end = last ? `, up to lane ${textOf(last.lane)} of ${textOf(last.resource)}` : "";
+  return `These figures are incomplete: they cover the first ${plural(rows.length, "row")}${end}. Narrow the filters, or run "ratequeue usage" for all rows.`;
+}
+
+export function Report({
+  query,
+  filter,
+  refreshes,
+  definitions,
+}: Props & { refreshes: number; definitions: Definitions | null }) {
+  const [progress, onProgress] = useState(0);
+  const read = (signal: AbortSignal) => {
+    onProgress(0);
+    return readPages<DailyUsage>("/v1/usage", { ...filter }, { pagesMax: PAGES_MAX, signal, onProgress });
+  };
+  const { value: listing, error, loading } = useLoaded(read, [refreshes]);
+  const unreachable = listing?.unreachable ?? [];
+
+  return (
+    <div aria-busy={loading}>
+      {error && <Problem text={error} />}
+      {loading && (!listing || progress > 0) && (
+        <p class="note">Loading… {progress > 0 && plural(progress, "row")}</p>
+      )}
+      {unreachable.length > 0 && (
+        <Problem text={`The usage of ${unreachable.join(", ")} may be missing: the region is unreachable.`} />
+      )}
+      {listing?.truncated && <Problem text={truncationWords(listing.items)} />}
+      {listing?.items.length === 0 && <NoUsage filter={filter} definitions={definitions} />}
+      {listing && listing.items.length > 0 && <Figures query={query} filter={filter} listing={listing} />}
+    </div>
+  );
+}

@@ -1,0 +1,130 @@
+// The usage by lane, resource or day, a page at a time.
+
+import { useLayoutEffect, useMemo, useState } from "preact/hooks";
+import type { DailyUsage } from "../../api/types.ts";
+import { resourceHref, showUsage, usageHref } from "../../router.ts";
+import { Pager } from "../../ui/pager.tsx";
+import { type Choice, Figure, Meter, Segments } from "../../ui/parts.tsx";
+import { dimensionWords, type Group, groupRows, OVERFLOW, type Sum } from "../../words/daily.ts";
+import { count } from "../../words/format.ts";
+import { money, roundedMoney } from "../../words/money.ts";
+import { textOf } from "../../words/names.ts";
+import type { Grouping, Measure, UsageQuery } from "../../words/usage-query.ts";
+
+const PAGE = 15;
+const HEADS = { lane: "Lane", resource: "Resource", day: "Day" };
+const SHARES: Record<Measure, string> = {
+  spend: "Share of spend",
+  used: "Share of usage",
+  leases: "Share of leases",
+};
+const GROUPINGS: Choice<Grouping>[] = [
+  { value: "both", label: "Lane and resource" },
+  { value: "lane", label: "Lane" },
+  { value: "resource", label: "Resource" },
+  { value: "day", label: "Day" },
+];
+
+type Column = keyof typeof HEADS;
+
+interface Props {
+  total: Sum;
+  measure: Measure;
+  query: UsageQuery;
+}
+
+/** A resource links to its page. A lane or a day narrows the report. */
+function Name({ column, name, query }: { column: Column; name: string; query: UsageQuery }) {
+  if (name === OVERFLOW) return <>{name}</>;
+  const narrowed = column === "lane" ? { lane: name } : { from: name, to: name };
+  const href = column === "resource" ? resourceHref(name) : usageHref({ ...query, ...narrowed, by: "" });
+  return <a href={href}>{textOf(name)}</a>;
+}
+
+function Row({ group, columns, total, measure, query }: Props & { group: Group; columns: Column[] }) {
+  const [part, whole] = [group[measure], total[measure]];
+  return (
+    <tr data-usage={group.key}>
+      {columns.map((column) => (
+        <td key={column} class="main break">
+          <Name column={column} name={group.rows[0][column]} query={query} />
+        </td>
+      ))}
+      <td class="rest muted break">{dimensionWords(group.rows)}</td>
+      <Figure label="Used" text={count(group.used)} />
+      <Figure label="Leases" text={count(group.leases)} />
+      {total.estimated > 0 && <Figure label="Estimated" text={count(group.estimated)} />}
+      {total.spend !== null && (
+        <td
+          class="right num"
+          data-label="Spend"
+          title={group.spend === null ? "No prices" : money(group.spend)}
+        >
+          {roundedMoney(group.spend)}
+        </td>
+      )}
+      <td class="bar">
+        <Meter ratio={part !== null && whole ? Number(part) / Number(whole) : null} neutral />
+      </td>
+    </tr>
+  );
+}
+
+export function UsageTable({ rows, ...props }: Props & { rows: DailyUsage[] }) {
+  const { total, measure, query } = props;
+  const by = query.by || "both";
+  const columns: Column[] = by === "both" ? ["lane", "resource"] : [by];
+  const groups = useMemo(() => groupRows(rows, by, measure), [rows, by, measure]);
+  const [starts, setStarts] = useState<number[]>([]);
+  useLayoutEffect(() => setStarts([]), [groups]);
+  const start = starts.at(-1) ?? 0;
+  const end = Math.min(start + PAGE, groups.length);
+
+  return (
+    <section class="card list wide-list breakdown" aria-label="Breakdown">
+      <div class="section-head">
+        <h2>Breakdown</h2>
+        <Segments
+          name="by"
+          label="Group by"
+          value={by}
+          choices={GROUPINGS}
+          onChange={(by) => showUsage({ ...query, by })}
+        />
+        <span class="grow" />
+        {groups.length > PAGE && (
+          <span class="muted num">
+            {count(start + 1)} to {count(end)} of {count(groups.length)}
+          </span>
+        )}
+        <Pager cursors={starts} next={end < groups.length ? end : null} onChange={setStarts} />
+      </div>
+      <table class="stack figures-table">
+        <thead>
+          <tr>
+            {columns.map((column) => (
+              <th key={column}>{HEADS[column]}</th>
+            ))}
+            <th>Dimensions</th>
+            <th class="right">Used</th>
+            <th class="right">Leases</th>
+            {total.estimated > 0 && <th class="right">Estimated</th>}
+            {total.spend !== null && <th class="right">Spend</th>}
+            <th class="bar">{SHARES[measure]}</th>
+          </tr>
+        </thead>
+        <tbody>
+          {groups.slice(start, end).map((group) => (
+            <Row key={group.key} group={group} columns={columns} {...props} />
+          ))}
+        </tbody>
+      </table>
+      {total.estimated > 0 && (
+        <p class="why">An estimated lease reported no usage, and counts with its load.</p>
+      )}
+      {rows.some((row) => row.resource === OVERFLOW) && (
+        <p class="why">{OVERFLOW} is usage that arrived while the server held its maximum number of rows.</p>
+      )}
+    </section>
+  );
+}

@@ -1,0 +1,45 @@
+import { expect, test } from "vitest";
+import { budgetRanges, entryText, isShadow, rangesToList, remainderWords } from "../src/words/budgets.ts";
+
+const ENTRIES = { budgets: ["tenant:{lane}", "user:root", "all"], shadow_budgets: ["user:{metadata.user}"] };
+
+function listed(lane: string, search: string): string[] {
+  const twice = [...budgetRanges(ENTRIES, lane), ...budgetRanges(ENTRIES, lane)];
+  return rangesToList(twice, search).map(({ start, isPrefix }) => (isPrefix ? `${start}*` : start));
+}
+
+test("each budget is listed once, in name order", () => {
+  expect(listed("", "")).toEqual(["all", "tenant:*", "user:*"]);
+  expect(listed("acme", "")).toEqual(["all", "tenant:acme", "user:*"]);
+});
+
+test("a search takes the start of a name, or of a tenant's id", () => {
+  expect(listed("", "tenant:ac")).toEqual(["tenant:ac*"]);
+  expect(listed("", "acme")).toEqual(["tenant:acme*", "user:acme*"]);
+});
+
+test("a budget that any entry enforces is not a shadow budget", () => {
+  const ranges = budgetRanges(ENTRIES, "");
+  expect(["user:ann", "user:root", "tenant:a"].filter((name) => isShadow(ranges, name))).toEqual([
+    "user:ann",
+  ]);
+});
+
+test("an entry's prefix is decoded", () => {
+  expect(entryText("org%7C{lane}")).toBe("org|{lane}");
+});
+
+test("a remainder is never rounded to zero, and a debt is shown", () => {
+  const quota = 1_000_000;
+  const words = (cost: string, used: number) =>
+    remainderWords(
+      { kind: "rate", quota, cost },
+      { quota, used, remaining: Math.max(0, quota - used), utilization: used / quota },
+    );
+  expect([999_999, quota, 1_300_000].map((used) => words("spend", used))).toEqual([
+    "0.000001 left",
+    "0.00 left",
+    "0.30 over",
+  ]);
+  expect(words("one", 1)).toBe("999,999 left");
+});

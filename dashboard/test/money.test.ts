@@ -1,0 +1,80 @@
+import { expect, test } from "vitest";
+import type { Limit, LogEvent, Resource, ResourceStats } from "../src/api/types.ts";
+import { exampleLoad } from "../src/views/resource/use-it.tsx";
+import { blocking, plain } from "../src/words/blocks.ts";
+import { type LimitDraft, preview } from "../src/words/change.ts";
+import { decisionWords } from "../src/words/decisions.ts";
+import { parseMoney } from "../src/words/input.ts";
+import { money, roundedMoney } from "../src/words/money.ts";
+
+const cap: Limit = {
+  kind: "rate",
+  algorithm: "token_bucket",
+  quota: 1_500_000_001,
+  burst: 2_125_000,
+  window_ms: 60_000,
+  cost: "spend",
+};
+
+function edit(fields: Partial<LimitDraft>) {
+  const budget = { limits: { cap }, queue: { max_wait_ms: 0 } } as unknown as Resource;
+  return preview(budget, { limits: new Map([["cap", fields]]) }, null);
+}
+
+test.each([
+  [0, "0.00", "0.00"],
+  [1, "0.000001", "0.000001"],
+  [7_500, "0.0075", "0.0075"],
+  [2_504_999, "2.504999", "2.50"],
+  [999_995_000, "999.995", "1,000.00"],
+  [2 ** 53 - 1, "9,007,199,254.740991", "9,007,199,254.74"],
+])("%d millionths are %s, or about %s", (millionths, exact, rounded) => {
+  expect([money(millionths), roundedMoney(millionths)]).toEqual([exact, rounded]);
+});
+
+test("parses money exactly", () => {
+  const texts = ["100", " 2.50 ", "1.005", "0.000001", "9007199254.740992"];
+  expect(texts.map((text) => parseMoney(text).value)).toEqual([1e8, 2_500_000, 1_005_000, 1, 2 ** 53]);
+});
+
+test.each(["", ".", "0", "-1", "$5", "1,500", "1e3", "5k", "1.2.3", "0.0000001", "9007199254.740993"])(
+  "rejects %j as money",
+  (text) => {
+    expect(parseMoney(text)).toEqual({ error: expect.any(String) });
+  },
+);
+
+test("a limit on spend is edited in currency, and untouched amounts stay as they are", () => {
+  expect(edit({ window: "1 h" }).patch).toEqual({ limits: { cap: { window_ms: 3_600_000 } } });
+  const change = edit({ quota: "200", burst: "0.5" });
+  expect(change.patch).toEqual({ limits: { cap: { quota: 200_000_000, burst: 500_000 } } });
+  expect(change.lines).toEqual([
+    "cap: 1,500.000001 a minute, bursts of 2.125 → 200.00 a minute, bursts of 0.50.",
+  ]);
+  expect(edit({ cost: "one" }).errors.get("cap")?.quota).toContain("whole number");
+});
+
+test("a wait for a limit on spend is explained in currency", () => {
+  const stats = {
+    head: { violated: ["cap"], needs: { cap: 500_000 } },
+    limits: { cap: { quota: cap.quota, used: 2_000_000, remaining: 125_000 } },
+  } as unknown as ResourceStats;
+  expect(blocking(stats, { cap }).map(plain)).toEqual([
+    "The burst of `cap` is full: 2.00 of 2.125 used, 0.50 needed next",
+  ]);
+});
+
+test("decisions name the budget and the spend", () => {
+  const words = (event: Partial<LogEvent>) => decisionWords(event as LogEvent, { cap });
+  expect(words({ kind: "rejected", reason: "paused", budget: "t:a%7C1" })).toBe("paused, budget t:a|1");
+  expect(words({ kind: "released", used: 0, spend: 0 })).toBe("used 0, spend 0.00");
+  expect(words({ kind: "expired", spend: 7_500 })).toBe("spend 0.0075");
+  expect(words({ kind: "usage_set", limit: "cap", used: 2_000_000 })).toBe("cap set to 2.00 used");
+});
+
+test("the example load has only parts with a price", () => {
+  const load = (prices: Record<string, number>) => exampleLoad({ limits: {} }, prices);
+  expect(load({ input: 1, cache_read: 1, output: 1, one: 1 })).toEqual({ input: 100, output: 100 });
+  expect(load({ load: 0 })).toBe(1);
+  expect(load({ one: 5 })).toBe(0);
+});
