@@ -6,6 +6,7 @@
 
 mod acquire;
 mod batch;
+pub mod budget_warnings;
 mod cluster;
 mod daily;
 mod disconnect;

@@ -46,6 +46,13 @@ impl Service {
         let member = self.node.member()?;
         let group = member.group_of(&member.locate(name)?.placement)?;
         group.read_barrier().await.ok()?;
+        self.applied_spec(name)
+    }
+
+    /// Like [`Service::local_spec`], without waiting for the replica to catch up.
+    pub fn applied_spec(&self, name: &ResourceName) -> Option<Arc<ResourceSpec>> {
+        let member = self.node.member()?;
+        let group = member.group_of(&member.locate(name)?.placement)?;
         Some(group.read(|state| state.resource(name).or_else(|| state.template_of(name)))?.spec)
     }
 

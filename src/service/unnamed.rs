@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
-use ratequeue_limiter::{Cost, LimitName, Load, ResourceName, ResourceView};
+use ratequeue_limiter::{Cost, LimitName, Load, ResourceName, ResourceView, SPEND};
 
 /// The number of grants without a dimension from which each has a warning.
 const OMISSIONS_MIN: u8 = 10;
@@ -60,6 +60,10 @@ impl UnnamedDimensions {
         let mut counted: Vec<&LimitName> = Vec::new();
         for (name, limit) in &resource.spec.limits {
             let Cost::Dimension(dimension) = &limit.cost else { continue };
+            // The prices of other resources supply this one.
+            if dimension.as_str() == SPEND {
+                continue;
+            }
             let is_named = map.keys().any(|key| key == dimension || is_alias(key, dimension));
             let mut histories = self.0.lock();
             if histories.len() >= ENTRIES_MAX {

@@ -45,13 +45,17 @@ pub fn of_definition<'a>(
     without_cost: impl Iterator<Item = &'a String>,
 ) -> Vec<String> {
     let never_fast = spec.limits.keys().filter_map(|name| never_fast(spec, name)).collect();
-    [missing_cost(spec, without_cost), misleading_costs(spec), never_fast].concat()
+    let mut all = [missing_cost(spec, without_cost), misleading_costs(spec), never_fast].concat();
+    if spec.grants != spec.effective_grants() {
+        all.push("No grant can be fast, because the resource has budgets or prices.".to_owned());
+    }
+    all
 }
 
 /// Explains why a limit keeps a resource with fast grants from making any.
 pub fn never_fast(spec: &ResourceSpec, name: &LimitName) -> Option<String> {
     let rule = spec.limits.get(name)?.rule;
-    if spec.grants != Grants::Fast || rule.allows_blocks() {
+    if spec.effective_grants() != Grants::Fast || rule.allows_blocks() {
         return None;
     }
     let reason = if !rule.is_rate() {

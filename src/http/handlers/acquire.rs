@@ -37,7 +37,7 @@ const HEADER_INTEGER_MAX: u64 = 999_999_999_999_999;
     request_body = AcquireOptions,
     responses(
         (status = 200, description = "The lease is held", body = LeaseDetail,
-         headers(("ratelimit-policy" = String, description = "The limits of the resource"),
+         headers(("ratelimit-policy" = String, description = "The limits of the resource, without its budgets"),
                  ("ratelimit" = String, description = "The remaining quota of each limit"))),
         (status = 202, description = "Not granted: the lease was still waiting when hold_ms ended. Retry with the same Idempotency-Key", body = LeaseDetail,
          headers(("location" = String, description = "The path of the lease"))),
@@ -67,7 +67,7 @@ pub async fn acquire(
     request_body = PoolRequest,
     responses(
         (status = 200, description = "The lease is held", body = LeaseDetail,
-         headers(("ratelimit-policy" = String, description = "The limits of the resource that granted"),
+         headers(("ratelimit-policy" = String, description = "The limits of the resource that granted, without its budgets"),
                  ("ratelimit" = String, description = "The remaining quota of each limit"))),
         (status = 202, description = "Not granted: the lease was still waiting when hold_ms ended. Retry with the same Idempotency-Key", body = LeaseDetail,
          headers(("location" = String, description = "The path of the lease"))),

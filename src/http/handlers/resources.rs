@@ -17,7 +17,7 @@ use crate::http::convert;
 use crate::http::extract::{BufferedRequest, Precondition, QueryParams, RequestKey, ResourcePath};
 use crate::http::problem::Failure;
 use crate::http::response::json_response;
-use crate::service::{Attempt, Page, PageQuery, ResourceQuery, Service, warnings};
+use crate::service::{Attempt, Page, PageQuery, ResourceQuery, Service, budget_warnings, warnings};
 
 /// The body of a request that takes no fields.
 #[derive(Debug, Deserialize)]
@@ -102,16 +102,20 @@ pub async fn put_with(
 ) -> Result<Response, Failure> {
     let (context, placement) = (request.into_context(), body.placement.as_deref());
     let before = match body.lanes.len() {
-        0 | 1 => None,
+        0 | 1 => service.applied_spec(&put.resource),
         _ => service.local_spec(&put.resource).await,
     };
     let change =
         |condition| service.put(PutResource { condition, ..put.clone() }, placement, &context);
-    Ok(respond_in(first_match(precondition, change).await?, |put, group| {
+    let routed = first_match(precondition, change).await?;
+    let unusable = budget_warnings::unusable(&routed, |put| &put.resource).await;
+    Ok(respond_in(routed, |put, group| {
         let without_cost = body.limits.iter().filter(|(_, limit)| limit.cost.is_none());
         let spec = &put.resource.spec;
         let mut warnings = warnings::of_definition(spec, without_cost.map(|(name, _)| name));
         warnings.extend(warnings::lost_lane_settings(before.as_deref(), spec));
+        warnings.extend(budget_warnings::dropped(before.as_deref(), spec));
+        warnings.extend(unusable);
         let status = if put.created { StatusCode::CREATED } else { StatusCode::OK };
         (status, render(&put.resource, group, warnings)).into_response()
     }))
@@ -167,7 +171,9 @@ pub async fn patch_with(
         let command = Command::PatchResource(PatchResource { condition, ..patch.clone() });
         service.change(&patch.resource, command, placement, &context)
     };
-    Ok(respond_in(first_match(precondition, change).await?, |view, group| {
+    let routed = first_match(precondition, change).await?;
+    let unusable = budget_warnings::unusable(&routed, |view| view).await;
+    Ok(respond_in(routed, |view, group| {
         // A patch that sets `kind` defines the limit; one that sets only a quota does not.
         let without_cost = body.limits.iter().filter_map(|(name, limit)| {
             let limit = limit.as_ref()?;
@@ -177,6 +183,7 @@ pub async fn patch_with(
         let mut warnings = warnings::of_definition(&view.spec, without_cost);
         warnings.extend(warnings::unscaled_bursts(&view.spec, &patch.patch));
         warnings.extend(warnings::lost_lane_settings(before.as_deref(), &view.spec));
+        warnings.extend(unusable);
         render(&view, group, warnings)
     }))
 }

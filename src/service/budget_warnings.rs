@@ -1,0 +1,69 @@
+//! Warnings about the budgets of a definition. None is an error, so files apply in any order.
+
+use std::ops::Bound;
+
+use ratequeue_limiter::{
+    BudgetEntry, Ineligible, LogTime, ResourceFilter, ResourceName, ResourceSpec, ResourceView,
+    State,
+};
+
+use super::{Decided, Routed};
+use crate::node::slow_reads::PIECE;
+
+/// Warns about each budget that applied to a name `before` a put, and is now in neither list.
+pub fn dropped(before: Option<&ResourceSpec>, spec: &ResourceSpec) -> Vec<String> {
+    let earlier = before.into_iter().flat_map(ResourceSpec::budget_entries);
+    let dropped = earlier.filter(|(entry, _)| spec.budget_entries().all(|(own, _)| own != *entry));
+    let warning = |(entry, is_shadow)| {
+        format!(
+            "Budget \"{entry}\" is no longer charged, because a put replaces the whole definition. \
+             To keep it, list it in \"{}\".",
+            if is_shadow { "shadow_budgets" } else { "budgets" }
+        )
+    };
+    dropped.map(warning).collect()
+}
+
+/// Warns about each missing or ineligible budget in the result of a put or patch.
+pub async fn unusable<T>(changed: &Routed<T>, view: fn(&T) -> &ResourceView) -> Vec<String> {
+    let Routed::Local(Decided { value, group, index, .. }) = changed else { return Vec::new() };
+    let resource = view(value);
+    // A follower may not have applied a budget that was created just before.
+    if resource.spec.budget_entries().next().is_none()
+        || group.wait_applied(index.unwrap_or_default()).await.is_err()
+    {
+        return Vec::new();
+    }
+    let warning = |(entry, is_shadow)| {
+        let budgets = group.read_now(|state, now| candidates(state, entry, now));
+        let effect = if is_shadow { "are listed as over budget" } else { "are rejected" };
+        let problem = if budgets.is_empty() {
+            format!("has no resource or template in the placement {}", group.name())
+        } else {
+            budgets.iter().find_map(|budget| ineligible(budget, resource))?
+        };
+        Some(format!("Budget \"{entry}\" {problem}. Requests that need it {effect}."))
+    };
+    resource.spec.budget_entries().filter_map(warning).collect()
+}
+
+/// Returns the definitions that an entry can lead to: for a prefix, the template that matches all
+/// of its names, and the first resources.
+fn candidates(state: &State, entry: &BudgetEntry, now: LogTime) -> Vec<ResourceView> {
+    let name = ResourceName::new(entry.prefix().unwrap_or(entry.as_str())).ok();
+    let template = name.as_ref().and_then(|name| state.template_of(name));
+    let Some(prefix) = entry.prefix() else {
+        return name.and_then(|name| state.resource(&name)).or(template).into_iter().collect();
+    };
+    let filter = ResourceFilter { prefix: prefix.to_owned(), template: None, no_instances: true };
+    let (resources, _) = state.resources_matching(&filter, Bound::Unbounded, PIECE, now);
+    // No value is empty, so the prefix itself is never the name.
+    template.into_iter().chain(resources).filter(|view| view.name.as_str() != prefix).collect()
+}
+
+fn ineligible(budget: &ResourceView, resource: &ResourceView) -> Option<String> {
+    let itself = (budget.name == resource.name).then_some(Ineligible::Itself);
+    let why = itself.or_else(|| budget.spec.ineligible_for(&resource.spec))?;
+    let kind = if budget.name.is_template() { "template" } else { "resource" };
+    Some(format!("cannot use the {kind} {}, because {why}", budget.name.template_name()))
+}
