@@ -68,6 +68,9 @@ fn expose_state(out: &mut Exposition, of: &[&str], group: &Group) {
     out.count(&table::RESOURCES, of, resources);
     out.count(&table::LEASES_LIVE, of, leases);
     out.count(&table::FORGOTTEN_EARLY, of, forgotten);
+    let (rows, overflow) = group.read(|state| (state.usage_rows() as u64, state.usage_overflow()));
+    out.count(&table::USAGE_ROWS, of, rows);
+    out.count(&table::USAGE_OVERFLOW, of, overflow);
 }
 
 /// Adds the reachability of the other regions.

@@ -1,5 +1,6 @@
 //! Renders the Prometheus metrics that `table` defines. Only the last text is kept between scrapes.
 
+mod billing;
 mod exposition;
 mod groups;
 mod process;

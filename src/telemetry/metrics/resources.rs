@@ -9,13 +9,11 @@ use ratequeue_limiter::{
 };
 use ratequeue_raft::Group;
 
+use super::billing;
 use super::exposition::Exposition;
-use super::table;
+use super::table::{self, OTHER};
 use crate::telemetry::fast::FastCounts;
 use crate::telemetry::stats::{CHUNK, LISTED_MAX, Stats, Tally, Units, ratio};
-
-/// The label for the sum of unlisted resources, limits or lanes. It is not a valid name for any.
-const OTHER: &str = "(other)";
 
 /// The resources of both groups that are not listed.
 #[derive(Debug, Default)]
@@ -58,6 +56,7 @@ pub(super) fn expose(out: &mut Exposition, stats: &Stats, groups: [&Group; 2]) {
     }
 
     expose_tally(out, OTHER, &others.tally);
+    billing::expose(out, OTHER, &ResourceSpec::default(), &others.tally);
     if let Some(live) = others.live {
         expose_live(out, OTHER, &live);
     }
@@ -112,6 +111,7 @@ fn expose_templates(
             if let Some(tally) = counted.remove(&pattern) {
                 expose_tally(out, pattern.as_str(), &tally);
                 expose_lane_grants(out, pattern.as_str(), &view.spec, &tally);
+                billing::expose(out, pattern.as_str(), &view.spec, &tally);
             } else if listed.len() + counted.len() >= LISTED_MAX {
                 continue;
             }
@@ -161,6 +161,7 @@ fn expose_listed(
             if let Some(tally) = counted.get(*name) {
                 expose_tally(out, name.as_str(), tally);
                 expose_lane_grants(out, name.as_str(), &spec, tally);
+                billing::expose(out, name.as_str(), &spec, tally);
             }
         }
     }

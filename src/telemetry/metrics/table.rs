@@ -1,5 +1,8 @@
 //! The definition of every metric. `make fix` copies this table to `docs/reference/metrics.md`.
 
+/// The label for the sum of whatever has no series of its own. It is not a valid name.
+pub(super) const OTHER: &str = "(other)";
+
 /// A metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metric {
@@ -49,6 +52,12 @@ table! {
         "Total load of released and expired leases, summed over its dimensions.";
     LOAD_USED: Counter "ratequeue_load_used_total", "units", ["resource"],
         "Total usage of the same leases. A lease that reported none counts with its load.";
+    DIMENSION_USED: Counter "ratequeue_dimension_used_total", "units", ["resource", "lane", "dimension"],
+        "Usage of released and expired leases by dimension. Beyond 16 in a lane, dimensions are summed as (other).";
+    SPEND: Counter "ratequeue_spend_total", "millionths", ["resource", "lane"],
+        "Spend of released and expired leases, in millionths of the currency of the prices.";
+    OVER_BUDGET: Counter "ratequeue_over_budget_total", "requests", ["resource", "budget", "shadow"],
+        "Requests that a budget rejected, and grants that a shadow budget would have rejected. The budget is the unexpanded entry.";
     THROTTLED: Counter "ratequeue_throttled_total", "reports", ["resource"],
         "Provider 429s that clients reported with the outcome throttled.";
     USAGE_WARNINGS: Counter "ratequeue_usage_warnings_total", "requests", ["resource"],
@@ -85,6 +94,8 @@ table! {
         "Leases granted in each lane that has settings. The other lanes are summed as (other).";
     LANE_GRANTED_LOAD: Counter "ratequeue_lane_granted_load_total", "units", ["resource", "lane"],
         "Total load of the same leases, summed over its dimensions.";
+    LANE_USED: Counter "ratequeue_lane_used_total", "units", ["resource", "lane"],
+        "Total usage of the lane's released and expired leases. A lease that reported none counts with its load.";
     LANE_QUEUE_DEPTH: Gauge "ratequeue_lane_queue_depth", "leases", ["resource", "lane"],
         "Waiting leases of the lane. Leader only.";
     LANE_HELD: Gauge "ratequeue_lane_held", "leases", ["resource", "lane"],
@@ -125,6 +136,10 @@ table! {
         "Waiting and held leases. Leader only.";
     FORGOTTEN_EARLY: Counter "ratequeue_forgotten_early_total", "records", ["group"],
         "Ended leases and changes that were evicted before their 60 s retention ended. Leader only.";
+    USAGE_ROWS: Gauge "ratequeue_usage_rows", "rows", ["group"],
+        "Rows of daily usage. From 1,000,000 on, usage without a row overflows. Leader only.";
+    USAGE_OVERFLOW: Counter "ratequeue_usage_overflow_total", "leases", ["group"],
+        "Leases whose daily usage went to the row (other), since the group was created. Leader only.";
     DEFECTS: Counter "ratequeue_defects_total", "defects", ["group"],
         "Invariant violations that this node detected in the state. Always a bug in RateQueue.";
     EVENTS_MISSED: Counter "ratequeue_events_missed_total", "gaps", [],

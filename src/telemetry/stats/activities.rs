@@ -4,13 +4,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    BucketChange, Corrections, LimitUsage, NamePattern, ResourceName, ResourceUsage,
+    BucketChange, BudgetEvent, Corrections, LimitUsage, NamePattern, ResourceName, ResourceUsage,
 };
 
 use super::activity::{Activity, Counts, RECENT_S, Tally};
 use super::lanes::GrantedIn;
 use super::pinned::Pinned;
 use super::series::Series;
+use super::usage::Used;
 use super::windows::Windows;
 use crate::telemetry::fast::FastCounts;
 
@@ -107,6 +108,29 @@ impl Activities {
         activity.granted(second, lane, load);
         if is_counted && let Some(tally) = exported(activity, &mut self.templates) {
             tally.lanes.add_exported(lane, load);
+        }
+    }
+
+    /// Returns the exported sums in which the usage of a lane counts.
+    pub(super) fn used(&mut self, name: &ResourceName, lane: GrantedIn<'_>) -> &mut Used {
+        let activity = self.by_resource.get_mut(name);
+        let tally = activity.and_then(|activity| exported(activity, &mut self.templates));
+        tally.map_or(&mut self.unlisted.used.others, |tally| tally.used.of(lane))
+    }
+
+    /// Counts an effect on a budget. Its charges are not counted as grants, so that a sum over
+    /// resources has each lease once. They show in the usage of its limits.
+    pub(super) fn count_budget(&mut self, name: &ResourceName, event: &BudgetEvent) {
+        match event {
+            BudgetEvent::Charged { .. } => {}
+            BudgetEvent::Corrected { corrections, .. } => self.correct(name, corrections),
+            BudgetEvent::Over { entry, is_shadow } => {
+                let activity = self.by_resource.get_mut(name);
+                match activity.and_then(|activity| exported(activity, &mut self.templates)) {
+                    Some(tally) => tally.over(*is_shadow).count(entry),
+                    None => self.unlisted.over(*is_shadow).others += 1,
+                }
+            }
         }
     }
 

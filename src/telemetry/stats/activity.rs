@@ -9,6 +9,8 @@ use ratequeue_limiter::{GrantPath, LaneName, NamePattern};
 use super::corrected::Corrected;
 use super::histogram::Histogram;
 use super::lanes::{ByLane, GrantedIn, Grants};
+use super::over_budget::OverBudget;
+use super::usage::UsedByLane;
 use super::windows::Windows;
 use crate::telemetry::fast::FastCounts;
 
@@ -47,16 +49,26 @@ pub struct Tally {
     pub counts: Counts,
     pub corrected: Corrected,
     pub lanes: ByLane,
+    pub used: UsedByLane,
+    pub over_budget: OverBudget,
+    pub over_shadow_budget: OverBudget,
     /// Counted by this node's holders, whether or not it leads.
     pub holder: FastCounts,
 }
 
 impl Tally {
-    /// Adds another tally, merging its limits into `others` and ignoring its lanes.
+    /// Adds the tally of a group's unlisted resources, which keeps no lane or budget apart.
     pub fn add(&mut self, other: &Self) {
         self.counts.add(&other.counts);
         self.holder.add(other.holder);
         self.corrected.add_all_to_others(&other.corrected);
+        self.used.others.add(&other.used.others);
+        self.over_budget.others += other.over_budget.others;
+        self.over_shadow_budget.others += other.over_shadow_budget.others;
+    }
+
+    pub(super) fn over(&mut self, is_shadow: bool) -> &mut OverBudget {
+        if is_shadow { &mut self.over_shadow_budget } else { &mut self.over_budget }
     }
 }
 

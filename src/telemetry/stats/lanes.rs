@@ -39,7 +39,7 @@ pub struct ByLane {
     others: Grants,
 }
 
-fn is_configured(lane: &LaneName, spec: Option<&ResourceSpec>) -> bool {
+pub(super) fn is_configured(lane: &LaneName, spec: Option<&ResourceSpec>) -> bool {
     spec.is_some_and(|spec| spec.lanes.contains_key(lane.as_str()))
 }
 

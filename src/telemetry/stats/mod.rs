@@ -6,9 +6,11 @@ mod activity;
 mod corrected;
 mod histogram;
 mod lanes;
+mod over_budget;
 mod pinned;
 mod ranges;
 pub mod series;
+mod usage;
 mod windows;
 
 use std::collections::BTreeMap;
@@ -18,8 +20,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use ratequeue_limiter::{
-    BlockEvent, Corrections, Event, EventKind, LeaseState, LimitUsage, NamePattern, ResourceName,
-    ResourceSpec, WorkOutcome,
+    BlockEvent, Corrections, EndDetails, Event, EventKind, LeaseState, LimitUsage, NamePattern,
+    ResourceName, ResourceSpec, WorkOutcome,
 };
 use ratequeue_raft::{
     AtomicHistogram, EntrySource, EventBatch, EventsError, Group, HistogramCounts, JournalEntry,
@@ -90,13 +92,13 @@ fn unix_ms() -> u64 {
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Reads the definitions of the resources that granted in a named lane. Without such a grant the
-/// state is not locked.
+/// Reads the definitions of the resources that granted or ended a lease in a named lane. Without
+/// such a lease the state is not locked.
 fn specs_of_lanes(group: &Group, events: &[Event]) -> BTreeMap<ResourceName, Arc<ResourceSpec>> {
     let mut specs = BTreeMap::new();
     for Event { resource, lane, kind, .. } in events {
         if lane.is_some()
-            && matches!(kind, EventKind::Granted { .. })
+            && matches!(kind, EventKind::Granted { .. } | EventKind::Ended { .. })
             && !specs.contains_key(resource)
         {
             let view = group.read(|state| state.resource(resource));
@@ -231,11 +233,13 @@ impl Stats {
             for event in events.iter().filter(|event| !event.resource.is_template()) {
                 self.count(activities, event, second, is_counted);
                 activities.count_buckets(&event.resource, &event.buckets, at_ms);
+                let named =
+                    |lane| GrantedIn::Named(lane, specs.get(&event.resource).map(Arc::as_ref));
+                let lane = event.lane.as_ref().map_or(GrantedIn::Default, named);
                 if let EventKind::Granted { load, .. } = event.kind {
-                    let named =
-                        |lane| GrantedIn::Named(lane, specs.get(&event.resource).map(Arc::as_ref));
-                    let lane = event.lane.as_ref().map_or(GrantedIn::Default, named);
                     activities.granted(&event.resource, second, is_counted, (lane, load));
+                } else if is_counted && let Some((total, details)) = usage_of(&event.kind) {
+                    activities.used(&event.resource, lane).add_lease(total, details);
                 }
             }
             activities.has_recent = true;
@@ -298,6 +302,7 @@ impl Stats {
                 let corrections = Corrections { refunded: Vec::new(), debited: debited.clone() };
                 activities.correct(&event.resource, &corrections);
             }
+            EventKind::Budget(of) if is_counted => activities.count_budget(&event.resource, of),
             EventKind::Queued { .. }
             | EventKind::Reported { .. }
             | EventKind::Debited { .. }
@@ -383,6 +388,14 @@ impl Stats {
     pub fn waits(&self) -> HistogramCounts {
         self.waits.counts()
     }
+}
+
+/// Returns the usage of a lease that has ended, if daily usage would count it.
+fn usage_of(kind: &EventKind) -> Option<(u64, Option<&EndDetails>)> {
+    let EventKind::Ended { state, load, used, details, .. } = kind else { return None };
+    let is_used = matches!(state, LeaseState::Released | LeaseState::Expired)
+        && details.as_ref().is_none_or(|details| !details.is_waived);
+    is_used.then(|| (used.unwrap_or(*load), details.as_deref()))
 }
 
 /// Administrative events do not start tracking a resource. Nor do the rejections that follow a
