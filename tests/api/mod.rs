@@ -3,12 +3,14 @@
 mod acquire;
 mod agreement;
 mod batches;
+mod billing;
 mod calendar;
 mod causes;
 mod delivery;
 mod disconnect;
 mod event_readers;
 mod events;
+mod fail_fast;
 mod fast;
 mod fast_stats;
 mod feedback;

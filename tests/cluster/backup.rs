@@ -26,7 +26,7 @@ async fn cli(cluster: &Cluster, key: &str, args: &[&str]) -> Output {
     run(&[args, &["--cluster", file]].concat(), &[("RATEQUEUE_API_KEY", key)]).await
 }
 
-async fn restore(cluster: &Cluster, id: u64, backup: &str) -> Output {
+pub async fn restore(cluster: &Cluster, id: u64, backup: &str) -> Output {
     let (id_text, data) = (id.to_string(), cluster.node(id).data.to_str().unwrap().to_owned());
     let args = ["restore", "--from", backup, "--id", &id_text, "--data", &data];
     cli(cluster, "", &args).await
@@ -105,7 +105,7 @@ impl Given {
     }
 }
 
-async fn lose_everything(cluster: &mut Cluster) {
+pub async fn lose_everything(cluster: &mut Cluster) {
     for member in cluster.members.values_mut() {
         member.kill().await;
         fs::remove_dir_all(&member.data).unwrap();

@@ -21,6 +21,7 @@
 mod addresses;
 mod advertise;
 mod backup;
+mod billing;
 mod bootstrap;
 mod bootstrap_auto;
 mod bootstrap_failures;

@@ -5,6 +5,7 @@
 // Each test binary compiles this module, and none uses all of it.
 #![allow(dead_code, unused_imports)]
 
+pub mod billing;
 mod fast;
 mod http;
 mod in_process;

@@ -1,0 +1,157 @@
+//! Acquires of a resource that has budgets.
+
+use serde_json::{Value, json};
+
+use crate::api::requests::{becomes, keyed, open_call};
+use crate::harness::billing::cap;
+use crate::harness::{NodeInside, concurrency, rate};
+
+/// A node with a resource `r`, on which each tenant may use a load of 10.
+async fn tenants(limits: Value) -> NodeInside {
+    let node = NodeInside::start().await;
+    node.client.define("tenants", json!({"match": "tenant:*", "limits": cap(10, "load")})).await;
+    node.client.define("r", json!({"limits": limits, "budgets": ["tenant:{lane}"]})).await;
+    node
+}
+
+#[tokio::test]
+async fn a_grant_charges_its_budget_once_and_a_rejection_charges_nothing() {
+    let node = tenants(cap(100, "load")).await;
+    let client = &node.client;
+    for _ in 0..2 {
+        let lease = keyed(client, "same", json!({"lane": "acme", "load": 8})).await;
+        assert_eq!(lease.is(200).body["budgets"], json!({"tenant:acme": {"cap": 8}}));
+        assert_eq!(client.lease(&lease.id()).await.body["budgets"], lease.body["budgets"]);
+    }
+    let over = client.acquire("r", json!({"lane": "acme", "load": 3, "wait_ms": 60_000})).await;
+    over.blames("tenant:acme", 429, "limit-exceeded");
+    assert_eq!((over.str("resource"), &over.body["violated"]), ("r", &json!(["cap"])));
+    assert!(over.u64("retry_after_ms") > 3_000_000);
+
+    client.granted("r", json!({"lane": "acme", "load": 2})).await;
+    client.granted("r", json!({})).await;
+    for (name, used) in [("r", 11), ("tenant:acme", 10), ("tenant:default", 1)] {
+        assert_eq!(client.cap_used(name).await, used, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn each_fault_has_the_same_error_alone_in_a_batch_and_in_a_pool() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    for name in ["r", "other"] {
+        client
+            .define(name, json!({"limits": cap(100, "load"), "budgets": ["b:{metadata.b}"]}))
+            .await;
+    }
+    for (name, limits) in [
+        ("b:spent", cap(5, "load")),
+        ("b:queued", cap(10, "load")),
+        ("b:paused", cap(5, "load")),
+        ("b:small", cap(4, "load")),
+        ("b:slots", concurrency(9)),
+        ("b:money", cap(5, "spend")),
+        ("b:input", cap(5, "input")),
+    ] {
+        client.create(name, limits).await;
+    }
+    client.granted("b:spent", json!({})).await;
+    client.granted("b:queued", json!({})).await;
+    client.waiting("b:queued", json!({"load": 10})).await;
+    client.post("/v1/resources/b:paused/pause", json!({})).await.is(200);
+
+    for (value, budget, status, code, words) in [
+        ("queued", "b:queued", 429, "limit-exceeded", "Blocked by: queue"),
+        ("spent", "b:spent", 429, "limit-exceeded", "Blocked by: cap"),
+        ("paused", "b:paused", 429, "paused", "is paused"),
+        ("small", "b:small", 422, "load-exceeds-capacity", "cap"),
+        ("a|b", "b:a%7Cb", 404, "resource-not-found", "placement local"),
+        ("slots", "b:slots", 422, "invalid-resource", "concurrency"),
+        ("money", "b:money", 422, "invalid-resource", "no prices"),
+        ("input", "b:input", 400, "bad-request", "dimension"),
+        ("", "b:{metadata.b}", 400, "bad-request", "empty"),
+        (&"|".repeat(90), "b:{metadata.b}", 400, "bad-request", "256"),
+    ] {
+        let body = json!({"load": 5, "metadata": {"b": value}, "wait_ms": 60_000});
+        let (mut item, mut pool) = (body.clone(), body.clone());
+        (item["resource"], pool["any_of"]) = (json!("r"), json!(["r", "other"]));
+        let alone = client.acquire("r", body).await;
+        alone.blames(budget, status, code).says(&[words]);
+        client.post("/v1/acquire", pool).await.blames(budget, status, code).says(&[words]);
+        let batch = client.post("/v1/acquire:batch", json!({"items": [item]})).await;
+        for field in ["status", "code", "budget", "violated", "resource"] {
+            assert_eq!(batch.body["items"][0][field], alone.body[field], "{}", batch.text);
+        }
+    }
+    assert_eq!([client.cap_used("r").await, client.cap_used("other").await], [0, 0]);
+}
+
+#[tokio::test]
+async fn a_waiter_gets_the_error_of_the_budget_that_rejects_it_at_its_turn() {
+    let node = tenants(concurrency(1)).await;
+    let client = &node.client;
+    let held = client.granted("r", json!({})).await;
+    let body = json!({"lane": "acme", "wait_ms": 60_000, "hold_ms": 0});
+    let polled = keyed(client, "polled", body.clone()).await.is(202).id();
+    let open = open_call(client, json!({"lane": "acme"})).await;
+    client.granted("tenant:acme", json!({"load": 10})).await;
+    client.release(&held.id()).await.is(200);
+
+    becomes(client, &polled, "rejected").await;
+    for rejected in [open.await.unwrap(), keyed(client, "polled", body).await] {
+        rejected.blames("tenant:acme", 429, "limit-exceeded");
+        assert!(rejected.u64("retry_after_ms") > 3_000_000);
+    }
+
+    let held = client.granted("r", json!({})).await;
+    let open = open_call(client, json!({})).await;
+    client.patch("/v1/resources/r", json!({"budgets": ["gone"]})).await.is(200);
+    client.release(&held.id()).await.is(200);
+    open.await.unwrap().blames("gone", 404, "resource-not-found").says(&["placement local"]);
+}
+
+#[tokio::test]
+async fn an_exhausted_tenant_with_1000_waiters_blocks_no_other() {
+    let node = tenants(concurrency(1)).await;
+    let client = &node.client;
+    let held = client.granted("r", json!({})).await;
+    let items = vec![json!({"resource": "r", "lane": "acme", "wait_ms": 60_000}); 250];
+    for _ in 0..4 {
+        client.post("/v1/acquire:batch", json!({"items": items})).await.is(200);
+    }
+    assert_eq!(client.stats("r").await["queue_depth"], 1_000);
+    let other = open_call(client, json!({"lane": "other"})).await;
+    client.granted("tenant:acme", json!({"load": 10})).await;
+    client.release(&held.id()).await.is(200);
+
+    client.release(&other.await.unwrap().is(200).id()).await.is(200);
+    client.granted("r", json!({"lane": "other", "wait_ms": 10_000})).await;
+    assert_eq!(client.cap_used("tenant:acme").await, 10);
+}
+
+#[tokio::test]
+async fn five_calls_to_a_paused_resource_charge_no_budget() {
+    let node = tenants(rate(100, 60_000)).await;
+    let client = &node.client;
+    client.post("/v1/resources/r/pause", json!({})).await.is(200);
+    for wait_ms in 0..5 {
+        let rejected = client.acquire("r", json!({"load": 2, "wait_ms": wait_ms})).await;
+        assert!(rejected.is(429).body["budget"].is_null());
+    }
+    client.post("/v1/resources/r/resume", json!({})).await.is(200);
+    client.granted("r", json!({"load": 10})).await;
+}
+
+#[tokio::test]
+async fn a_shadow_budget_counts_and_can_then_be_enforced() {
+    let node = tenants(rate(100, 60_000)).await;
+    let client = &node.client;
+    let shadow = json!({"budgets": null, "shadow_budgets": ["tenant:{lane}"]});
+    client.patch("/v1/resources/r", shadow).await.is(200);
+    for over in [Value::Null, json!(["tenant:default"])] {
+        assert_eq!(client.granted("r", json!({"load": 6})).await.body["over_budget"], over);
+    }
+    client.patch("/v1/resources/r", json!({"budgets": ["tenant:{lane}"]})).await.is(200);
+    client.acquire("r", json!({})).await.blames("tenant:default", 429, "limit-exceeded");
+    assert_eq!(client.cap_used("tenant:default").await, 12);
+}

@@ -1,0 +1,107 @@
+//! `GET /v1/usage`.
+
+use futures::future::join_all;
+use ratequeue_api::path::segment;
+use serde_json::{Value, json};
+
+use crate::harness::billing::{prices, stable_day};
+use crate::harness::{Client, NodeInside, eventually, rate};
+
+async fn use_once(client: &Client, resource: &str, lane: &str) {
+    let lease = client.granted(&segment(resource).to_string(), json!({"lane": lane})).await;
+    client.release(&lease.id()).await.is(200);
+}
+
+fn kept(placement: &str) -> Value {
+    json!({"limits": rate(100_000, 60_000), "usage_days": 35, "placement": placement})
+}
+
+async fn names(client: &Client, query: &str) -> Vec<String> {
+    let name = |row: &Value| ["resource", "lane"].map(|it| row[it].as_str().unwrap()).join(" ");
+    client.daily_usage(query).await.iter().map(name).collect()
+}
+
+#[tokio::test]
+async fn a_row_sums_released_and_expired_leases_and_outlives_its_resource() {
+    let (day, node) = (stable_day().await, NodeInside::start().await);
+    let client = &node.client;
+    client.define("r", kept("local")).await;
+    client.patch("/v1/resources/r", json!({"prices": prices()})).await.is(200);
+    let lease = client.granted("r", json!({"load": {"input": 1_000, "output": 3_000}})).await;
+    assert!(client.daily_usage("").await.is_empty());
+    client.release_with(&lease, json!({"used": {"input": 300, "output": 100}})).await.is(200);
+    client.granted("r", json!({"load": {"input": 10}, "ttl_ms": 500})).await;
+    eventually("it expires", || async { (client.stats("r").await["held"] == 0).then_some(()) })
+        .await;
+    client.delete("/v1/resources/r").await.is(204);
+
+    let row = json!({
+        "day": day, "resource": "r", "lane": "default", "leases": 2, "used": 410,
+        "dimensions": {"input": 310, "output": 100}, "spend": 1_775, "estimated": 1,
+    });
+    assert_eq!(client.daily_usage("lane=default").await, [row]);
+}
+
+#[tokio::test]
+async fn rows_are_filtered_and_paged_across_groups() {
+    let (day, node) = (stable_day().await, NodeInside::start().await);
+    let (client, long, mut all) = (&node.client, "z".repeat(256), Vec::new());
+    for (name, placement) in [("a/1", "local"), ("a/2", "global"), (&long, "local")] {
+        client.define(name, kept(placement)).await;
+        for lane in ["x%2Cy", "y+"] {
+            use_once(client, name, lane).await;
+            all.push(format!("{name} {lane}"));
+        }
+    }
+    for query in ["", "limit=1", "limit=3", "from=2000-01-01", &format!("from={day}&to={day}")] {
+        assert_eq!(names(client, query).await, all, "{query}");
+    }
+    assert_eq!(names(client, "prefix=a%2F&lane=y%2B&limit=1").await, ["a/1 y+", "a/2 y+"]);
+    for query in ["prefix=b", "lane=x", "to=2000-01-01", "from=9999-12-31"] {
+        assert!(names(client, query).await.is_empty(), "{query}");
+    }
+    assert!(client.get("/v1/usage?limit=6").await.is(200).body["next_cursor"].is_null());
+}
+
+#[tokio::test]
+async fn a_key_reads_only_the_rows_of_its_resources() {
+    let (_, node) = (stable_day().await, NodeInside::with_keys().await);
+    let lanes: Vec<_> = (0..70).map(|n| n.to_string()).collect();
+    for (name, count) in [("a", 70), ("b", 2), ("c", 70), ("d1", 1), ("e", 1)] {
+        node.client.define(name, kept("local")).await;
+        join_all(lanes[..count].iter().map(|lane| use_once(&node.client, name, lane))).await;
+    }
+    let reader = node.client.scoped("read", &["b", "d*"]).await;
+    assert_eq!(names(&reader, "limit=1").await, ["b 0", "b 1", "d1 0"]);
+    assert_eq!(names(&node.client.scoped("read", &["*1"]).await, "").await, ["d1 0"]);
+    assert_eq!(names(&node.client, "").await.len(), 144);
+}
+
+#[tokio::test]
+async fn a_bad_parameter_is_named() {
+    let node = NodeInside::start().await;
+    for query in [
+        "from=2026-02-29",
+        "from=2026-1-1",
+        "from=",
+        "from=2026-12-02&to=2026-12-01",
+        "to=2026-13-01",
+        "to=2026-12-01T00:00:00Z",
+        "to=-2026-12-01",
+        "to=12026-12-01",
+        "limit=0",
+        "limit=1001",
+        "cursor=r",
+        "cursor=r,l,x,2026-12-01",
+        "prefix=a*",
+        "lane=a%20b",
+        "day=1",
+    ] {
+        let (name, _) = query.split_once('=').unwrap();
+        node.client
+            .get(&format!("/v1/usage?{query}"))
+            .await
+            .problem(400, "bad-request")
+            .says(&[name]);
+    }
+}

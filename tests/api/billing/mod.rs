@@ -1,0 +1,7 @@
+//! Budgets, prices and daily usage.
+
+mod budgets;
+mod daily;
+mod monitoring;
+mod prices;
+mod settings;

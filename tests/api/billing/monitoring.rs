@@ -1,0 +1,119 @@
+//! Budgets, spend and usage in events, statistics and metrics.
+
+use std::time::Duration;
+
+use ratequeue_api::client::{Client, EventsRequest, StreamMessage};
+use serde_json::{Value, json};
+
+use crate::api::metrics::{sample, samples};
+use crate::harness::billing::{cap, prices};
+use crate::harness::{NodeInside, concurrency, eventually};
+
+/// A node with a priced resource `r`, on which each tenant may spend 10,000.
+async fn priced() -> NodeInside {
+    let node = NodeInside::start().await;
+    let mut limits = cap(10_000, "spend");
+    limits["cap"]["algorithm"] = json!("token_bucket");
+    node.client.define("tenants", json!({"match": "tenant:*", "limits": limits})).await;
+    let resource = json!({
+        "limits": concurrency(1), "prices": prices(), "lanes": {"acme": {"weight": 2}},
+        "budgets": ["tenant:{lane}"], "shadow_budgets": ["user:{metadata.a\"b}"],
+    });
+    node.client.define("r", resource).await;
+    node
+}
+
+fn chat(lane: &str) -> Value {
+    json!({"lane": lane, "load": {"input": 1_000, "output": 500}})
+}
+
+fn used() -> Value {
+    json!({"used": {"input": 1_000, "output": 150}})
+}
+
+/// Returns the metrics once they have a line.
+async fn metrics_with(node: &NodeInside, line: &str) -> String {
+    let read =
+        || async { Some(node.client.get("/metrics").await.text).filter(|it| it.contains(line)) };
+    eventually(line, read).await
+}
+
+#[tokio::test]
+async fn events_have_the_budget_the_spend_and_the_dimensions() {
+    let (node, timeout) = (priced().await, Duration::from_secs(10));
+    let mut events =
+        Client::new(&node.url(), None, timeout).unwrap().events(&EventsRequest::default());
+    events.next_detail().await.unwrap();
+    let lease = node.client.granted("r", chat("acme")).await;
+    node.client.acquire("r", chat("acme")).await.is(429);
+    node.client.waiting("r", chat("other")).await;
+    node.client.patch("/v1/resources/r", json!({"budgets": ["gone"]})).await.is(200);
+    node.client.release_with(&lease, used()).await.is(200);
+
+    for expected in [
+        json!({"kind": "granted"}),
+        json!({"kind": "rejected", "reason": "limit-exceeded", "budget": "tenant:acme"}),
+        json!({"kind": "queued"}),
+        json!({"kind": "limit_changed"}),
+        json!({"kind": "released", "spend": 4_000, "dimensions": used()["used"]}),
+        json!({"kind": "rejected", "reason": "resource-not-found", "budget": "gone"}),
+    ] {
+        let message = tokio::time::timeout(timeout, events.next_detail()).await.unwrap().unwrap();
+        let StreamMessage::Event(event) = message else { panic!("{message:?}") };
+        for field in ["kind", "reason", "budget", "spend", "dimensions"] {
+            assert_eq!(json!(event)[field], expected[field], "{event:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn metrics_and_statistics_show_actual_usage_and_budgets() {
+    let node = priced().await;
+    let client = &node.client;
+    let throttled = json!({"outcome": "throttled"});
+    for (lane, report) in
+        [("acme", used()), ("b", used()), ("default", json!({})), ("c", throttled)]
+    {
+        client.release_with(&client.granted("r", chat(lane)).await, report).await.is(200);
+    }
+    client.acquire("r", chat("acme")).await.is(429);
+
+    let text = metrics_with(&node, r#"budget="tenant:{lane}",shadow="false"} 1"#).await;
+    for (metric, labels, value) in [
+        ("over_budget", r#""r",budget="user:{metadata.a\"b}",shadow="true""#, 4),
+        ("spend", r#""r",lane="acme""#, 4_000),
+        ("spend", r#""r",lane="(other)""#, 11_500),
+        ("lane_used", r#""r",lane="acme""#, 1_150),
+        ("dimension_used", r#""r",lane="acme",dimension="output""#, 150),
+        ("dimension_used", r#""r",lane="(other)",dimension="input""#, 2_000),
+        ("acquires", r#""tenant:*",outcome="granted""#, 0),
+        ("usage_overflow", r#""local""#, 0),
+    ] {
+        let found = sample(&text, &format!("ratequeue_{metric}_total"), &[labels]);
+        assert_eq!(found, f64::from(value), "{metric} {labels}");
+    }
+    // A token bucket does not refund what has drained.
+    let refunded = sample(&text, "ratequeue_refunded_units_total", &["tenant:*"]);
+    assert!((14_000.0..=14_500.0).contains(&refunded), "{refunded}");
+
+    let cap = &client.stats("tenant:acme").await["limits"]["cap"];
+    assert_eq!((&cap["quota_used"], &cap["counts_spend"]), (&json!(4_000), &json!(true)));
+    eventually("the history has the budget's utilization", || async {
+        let series = client.get("/v1/stats?resource=tenant:acme").await;
+        let history = &series.is(200).body["resources"]["tenant:acme"]["quota_utilization"]["cap"];
+        (history.as_array()?.last()? == 0.4).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn clients_cannot_add_series_without_bound() {
+    let node = NodeInside::start().await;
+    node.client.create("r", concurrency(1)).await;
+    for name in (0..20).map(|n| format!("n{n}")) {
+        let lease = node.client.granted("r", json!({"lane": name, "load": {&name: 1}})).await;
+        node.client.release(&lease.id()).await.is(200);
+    }
+    let text = metrics_with(&node, r#"dimension="(other)"} 4"#).await;
+    assert_eq!(samples(&text, "ratequeue_dimension_used_total").len(), 16 + 1);
+}

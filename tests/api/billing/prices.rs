@@ -1,0 +1,107 @@
+//! The spend of a lease.
+
+use serde_json::{Value, json};
+
+use crate::harness::billing::{cap, prices};
+use crate::harness::{Answer, Client, NodeInside, rate};
+
+/// A node with a priced resource `r` and its budget `money`.
+async fn priced(limits: Value) -> NodeInside {
+    let node = NodeInside::start().await;
+    node.client.create("money", cap(1_000_000, "spend")).await;
+    node.client
+        .define("r", json!({"limits": limits, "budgets": ["money"], "prices": prices()}))
+        .await;
+    node
+}
+
+async fn chat(client: &Client) -> Answer {
+    client.granted("r", json!({"load": {"input": 1_000, "output": 500}, "wait_ms": 10_000})).await
+}
+
+#[tokio::test]
+async fn billed_usage_is_charged_at_the_prices_of_the_grant() {
+    let node = priced(rate(90_000, 60_000)).await;
+    let client = &node.client;
+    let lease = chat(client).await;
+    assert_eq!((lease.u64("spend"), &lease.body["charged"]), (7_500, &json!({"tpm": 1_500})));
+    assert_eq!(lease.body["budgets"], json!({"money": {"cap": 7_500}}));
+
+    client.patch("/v1/resources/r", json!({"prices": {"output": 1}})).await.is(200);
+    let billed = json!({"input": 200, "cache_read": 800, "output": 100});
+    for _ in 0..2 {
+        let released = client.release_with(&lease, json!({"billed": billed})).await;
+        assert_eq!(released.warns(&[]).u64("spend"), 2_500);
+    }
+    assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 1_500);
+
+    // This is how clients report a provider's 400.
+    let item = json!({"id": chat(client).await.id(), "outcome": "failed", "billed": {"input": 0}});
+    let batch = client.post("/v1/release:batch", json!({"items": [item]})).await;
+    assert_eq!(batch.body["items"][0]["spend"], 0, "{}", batch.text);
+    assert_eq!(client.cap_used("money").await, 2_500);
+}
+
+#[tokio::test]
+async fn a_throttled_lease_is_free_unless_its_retry_succeeds() {
+    let node = priced(rate(90_000, 60_000)).await;
+    let client = &node.client;
+    for (report, spend) in [(json!({}), 0), (json!({"outcome": "ok"}), 7_500)] {
+        let lease = chat(client).await;
+        client
+            .extend(&lease.id(), json!({"outcome": "throttled", "retry_after_ms": 1}))
+            .await
+            .is(200);
+        assert_eq!(client.release_with(&lease, report).await.u64("spend"), spend);
+        assert_eq!(client.cap_used("money").await, spend);
+    }
+}
+
+#[tokio::test]
+async fn an_unpriced_load_is_rejected_and_an_unpriced_report_warns() {
+    let node = priced(cap(100, "one")).await;
+    let client = &node.client;
+    for (load, word) in [
+        (json!(5), "prices.load"),
+        (json!({"images": 1}), "prices.images"),
+        (json!({"spend": 1}), "spend"),
+    ] {
+        client
+            .acquire("r", json!({"load": load}))
+            .await
+            .problem(400, "bad-request")
+            .says(&["load", word]);
+    }
+    let huge = client.acquire("r", json!({"load": {"output": 1_u64 << 52}})).await;
+    huge.problem(422, "load-exceeds-capacity").says(&["spend"]);
+
+    let lease = chat(client).await;
+    for billed in [
+        json!(5),
+        json!({}),
+        json!({"input": -1}),
+        json!({"Input": 1}),
+        json!({"a": 1_u64 << 53, "b": 1}),
+    ] {
+        let released = client.release_with(&lease, json!({"billed": billed})).await;
+        released.problem(400, "bad-request").says(&["billed"]);
+    }
+    client.extend(&lease.id(), json!({"used": {"images": 1}})).await.warns(&["prices.images"]);
+    client.extend(&lease.id(), json!({})).await.warns(&[]);
+    let released = client.release_with(&lease, json!({"billed": {"audio": 1}})).await;
+    assert_eq!(released.warns(&["prices.audio"]).u64("spend"), 7_500);
+    assert_eq!(client.cap_used("money").await, 7_500);
+}
+
+#[tokio::test]
+async fn spend_and_priced_dimensions_cause_no_warning() {
+    let node = priced(cap(90_000, "output")).await;
+    let client = &node.client;
+    let lease = client.granted("r", json!({"load": {"input": 5}})).await;
+    client.release_with(lease.warns(&[]), json!({"used": {"input": 4}})).await.warns(&[]);
+    client.patch("/v1/resources/money", json!({"limits": rate(100, 60_000)})).await.warns(&[]);
+    for _ in 0..11 {
+        client.granted("money", json!({"load": {"input": 1}})).await.warns(&[]);
+    }
+    assert_eq!(client.stats("r").await["recent"]["usage_warnings"], 0);
+}

@@ -1,0 +1,106 @@
+//! The settings in a put, a patch and a response, with their errors and warnings.
+
+use serde_json::{Map, Value, json};
+
+use crate::harness::billing::{cap, prices};
+use crate::harness::{NodeInside, concurrency};
+
+const R: &str = "/v1/resources/r";
+
+fn limited(mut settings: Value) -> Value {
+    settings.as_object_mut().unwrap().entry("limits").or_insert(cap(100_000, "load"));
+    settings
+}
+
+#[tokio::test]
+async fn settings_round_trip_and_are_omitted_at_their_defaults() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    let settings = json!({
+        "budgets": ["b", "a:{lane}"], "shadow_budgets": ["u:{metadata.user}"], "prices": prices(),
+        "usage_days": 400, "queue": {"fail_fast": true},
+    });
+    let fields = ["/budgets", "/shadow_budgets", "/prices", "/usage_days", "/queue/fail_fast"];
+    let mut template = settings.clone();
+    template["match"] = json!("t:*");
+    for (path, body) in [(R, &settings), ("/v1/templates/t", &template)] {
+        client.put(path, limited(body.clone())).await.is(201);
+        let again = client.put(path, client.get(path).await.body).await;
+        assert_eq!(fields.map(|it| again.body.pointer(it)), fields.map(|it| settings.pointer(it)));
+
+        let patch = json!({"budgets": ["c"], "prices": {"output": null, "input": 0, "one": 7}});
+        let patched = client.patch(path, patch).await.body;
+        assert_eq!(patched["budgets"], json!(["c"]));
+        assert_eq!(patched["prices"], json!({"input": 0, "one": 7, "cache_read": 1_250_000}));
+
+        let nulls = settings.as_object().unwrap().keys().map(|key| (key.clone(), Value::Null));
+        let reset = client.patch(path, nulls.collect()).await;
+        assert_eq!(fields.map(|it| reset.is(200).body.pointer(it)), [None; 5]);
+    }
+}
+
+#[tokio::test]
+async fn a_bad_setting_names_its_field_and_changes_nothing() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    let before = client.define("r", limited(json!({}))).await;
+    let many: Map<_, _> = (0..17).map(|n| (format!("d{n}"), json!(1))).collect();
+    let mut cases = vec![
+        (json!({"budgets": "a"}), 400, "budgets"),
+        (json!({"budgets": [1]}), 400, "budgets"),
+        (json!({"budgets": ["a", "a"]}), 400, "budgets names a twice"),
+        (json!({"budgets": ["a", "b", "c", "d", "e"]}), 400, "budgets"),
+        (json!({"prices": [1]}), 400, "prices"),
+        (json!({"prices": {"spend": 1}}), 400, "prices.spend"),
+        (json!({"prices": {"Input": 1}}), 400, "prices.Input"),
+        (json!({"prices": {"input": 2.5}}), 400, "prices.input"),
+        (json!({"prices": {"input": -1}}), 400, "prices.input"),
+        (json!({"prices": {"input": (1_u64 << 53) + 1}}), 400, "prices.input"),
+        (json!({"prices": many}), 400, "prices"),
+        (json!({"usage_days": 401}), 400, "usage_days"),
+        (json!({"usage_days": "many"}), 400, "usage_days"),
+        (json!({"queue": {"fail_fast": "maybe"}}), 400, "queue.fail_fast"),
+        (json!({"fail_fast": true}), 400, "fail_fast"),
+        (json!({"budgets": ["a", "b", "c"], "shadow_budgets": ["d", "e"]}), 422, "shadow_budgets"),
+        (json!({"prices": prices(), "limits": cap(5, "spend")}), 422, "prices"),
+    ];
+    for entry in ["", "{lane}", "a:{lane}x", "a:{lane}{lane}", "a:{user}", "a:{metadata.}", "a:*"] {
+        cases.push((json!({"shadow_budgets": ["a", entry]}), 400, "shadow_budgets[1]"));
+    }
+    for (settings, status, field) in cases {
+        let code = if status == 400 { "bad-request" } else { "invalid-resource" };
+        client.patch(R, settings.clone()).await.problem(status, code).says(&[field]);
+        let mut body = limited(settings);
+        client.put(R, body.clone()).await.problem(status, code).says(&[field]);
+        body["match"] = json!("t:*");
+        client.put("/v1/templates/t", body).await.problem(status, code).says(&[field]);
+    }
+    assert_eq!(client.get(R).await.body, before.body);
+}
+
+#[tokio::test]
+async fn a_definition_warns_about_budgets_that_cannot_work() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    client.define("tenants", json!({"match": "tenant:*", "limits": cap(5, "spend")})).await;
+    client.create("team:a", cap(5, "one")).await;
+    client.create("slots", concurrency(1)).await;
+    client.define("elsewhere", limited(json!({"placement": "global"}))).await;
+    client.define("r", limited(json!({}))).await;
+
+    for (entry, words) in [
+        ("elsewhere", "no resource or template in the placement local"),
+        ("user:{lane}", "no resource or template"),
+        ("slots", "concurrency"),
+        ("r", "itself"),
+        ("tenant:{lane}", "template tenants, because it limits spend"),
+    ] {
+        client.patch(R, json!({"budgets": [entry]})).await.warns(&[words]);
+        client.put(R, limited(json!({"shadow_budgets": [entry]}))).await.warns(&[words]);
+        client.put(R, limited(json!({}))).await.warns(&["no longer charged"]);
+    }
+    let budgets = ["tenant:{lane}", "tenant:all", "tenant:eu:{lane}", "team:{lane}"];
+    client.put(R, limited(json!({"budgets": budgets, "prices": prices()}))).await.warns(&[]);
+    client.patch(R, json!({"grants": "fast"})).await.warns(&["budgets or prices"]);
+    client.patch(R, json!({"budgets": null, "prices": null})).await.warns(&[]);
+}

@@ -1,0 +1,200 @@
+//! Budgets, prices and daily usage through failover, restore, upgrade and relaying.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::backup::{lose_everything, restore};
+use crate::cluster::{Cluster, GLOBAL, done, failed};
+use crate::harness::billing::{cap, stable_day};
+use crate::harness::{Answer, Client, concurrency, eventually, run};
+use crate::regions::{EU, US, near};
+use crate::turn::Turn;
+
+/// Retries a request with one key at each node in turn, until it is decided.
+async fn decide(nodes: &[Client], path: &str, key: &str, body: &Value) -> Answer {
+    let (mut nodes, headers) = (nodes.iter().cycle(), [("Idempotency-Key", key)]);
+    eventually("a node decides", || {
+        let sent = nodes.next().unwrap().try_call(Method::POST, path, &headers, Some(body.clone()));
+        async { sent.await.ok().filter(|answer| ![202, 503].contains(&answer.status)) }
+    })
+    .await
+}
+
+#[tokio::test]
+async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::formed(3).await;
+    cluster.at(1).define("tenants", json!({"match": "tenant:*", "limits": cap(100, "one")})).await;
+    for model in ["m0", "m1"] {
+        cluster
+            .at(1)
+            .define(model, json!({"limits": concurrency(3), "budgets": ["tenant:{lane}"]}))
+            .await;
+    }
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let (nodes, delivered) =
+        ([1, 2, 3].map(|id| cluster.at(id).clone()), RefCell::new(BTreeSet::new()));
+    let work = async |worker: usize| {
+        let (mut nodes, path) = (nodes.clone(), format!("/v1/resources/m{}/acquire", worker % 2));
+        nodes.rotate_left(worker % 3);
+        for key in (0..=100).map(|n| format!("{worker}-{n}")) {
+            let lease =
+                decide(&nodes, &path, &key, &json!({"lane": "acme", "wait_ms": 60_000})).await;
+            if lease.status != 200 {
+                lease.blames("tenant:acme", 429, "limit-exceeded");
+                return;
+            }
+            assert!(delivered.borrow_mut().insert(lease.id()));
+            if delivered.borrow().len() == 40 {
+                cluster.node(leader).signal(rustix::process::Signal::KILL);
+            }
+            decide(&nodes, &format!("/v1/leases/{}/release", lease.id()), &key, &json!({}))
+                .await
+                .is(200);
+        }
+    };
+    join_all((0..50).map(work)).await;
+    cluster.node_mut(leader).ended().await;
+
+    assert_eq!(delivered.borrow().len(), 100);
+    assert_eq!(cluster.at(follower).cap_used("tenant:acme").await, 100);
+    cluster.node_mut(follower).kill().await;
+    done(&run(&["verify-log", "--data", cluster.node(follower).data.to_str().unwrap()], &[]).await);
+}
+
+#[tokio::test]
+async fn usage_and_open_bills_survive_a_repeated_release_a_failover_and_a_restore() {
+    let _turn = Turn::shared();
+    let (day, mut cluster) = (stable_day().await, Cluster::formed(3).await);
+    let (leader, node) = (cluster.leader().await, cluster.at(cluster.follower().await).clone());
+    node.define("tenants", json!({"match": "tenant:*", "limits": cap(20_000, "spend")})).await;
+    let resource = json!({
+        "limits": concurrency(2), "budgets": ["tenant:{lane}"], "prices": {"load": 2_000_000},
+        "usage_days": 35, "queue": {"fail_fast": true},
+    });
+    let defined = node.define("r", resource).await;
+    let body = json!({"lane": "acme", "load": 4_000, "ttl_ms": 600_000});
+    let (first, second) = (node.granted("r", body.clone()).await, node.granted("r", body).await);
+    let release = async |lease: &Answer, ended: u64| {
+        assert_eq!(node.release_with(lease, json!({"used": 400})).await.is(200).u64("spend"), 800);
+        let row = json!({
+            "day": day, "resource": "r", "lane": "acme", "leases": ended, "used": 400 * ended,
+            "dimensions": {}, "spend": 800 * ended, "estimated": 0,
+        });
+        assert_eq!(node.daily_usage("").await, [row]);
+        assert_eq!(node.cap_used("tenant:acme").await, 16_000 - 7_200 * ended);
+    };
+    release(&first, 1).await;
+    release(&first, 1).await;
+
+    cluster.node_mut(leader).kill().await;
+    tokio::join!(cluster.leader(), cluster.leader_of(GLOBAL));
+    release(&first, 1).await;
+
+    cluster.node_mut(leader).start().await;
+    let file = cluster.tree().path().join("backup").to_str().unwrap().to_owned();
+    done(&run(&["backup", "--cluster", cluster.file.to_str().unwrap(), "--to", &file], &[]).await);
+    lose_everything(&mut cluster).await;
+    for id in 1..=3 {
+        done(&restore(&cluster, id, &file).await);
+    }
+    cluster.start().await;
+    cluster.init().await;
+    release(&first, 1).await;
+    release(&second, 2).await;
+    assert_eq!(node.get("/v1/resources/r").await.body, defined.body);
+    cluster.agree(&[1, 2, 3]).await;
+}
+
+#[tokio::test]
+async fn budgets_keep_to_their_region_and_usage_spans_all() {
+    let _turn = Turn::shared();
+    let (_, mut cluster) = (stable_day().await, near(&[(EU, 3), (US, 1)]).await);
+    let node = cluster.at(1).clone();
+    for placement in [EU, GLOBAL, US] {
+        node.delete("/v1/resources/r").await;
+        node.define(
+            "r",
+            json!({"limits": concurrency(9), "usage_days": 1, "placement": placement}),
+        )
+        .await;
+        for lane in ["all", placement] {
+            let lease = node.granted("r", json!({"lane": lane, "load": {"input": 5}})).await;
+            node.release(&lease.id()).await.is(200);
+        }
+    }
+    for id in [2, 4] {
+        let rows = cluster.at(id).daily_usage("limit=1").await;
+        let rows: Value =
+            rows.iter().map(|row| json!([row["lane"], row["dimensions"]["input"]])).collect();
+        assert_eq!(rows, json!([["all", 15], [EU, 5], [GLOBAL, 5], [US, 5]]));
+    }
+
+    node.define("b:eu", json!({"limits": cap(9, "spend"), "placement": EU})).await;
+    let billed =
+        json!({"budgets": ["b:{lane}"], "prices": {"one": 5_000_000, "load": 0, "input": 1}});
+    node.patch("/v1/resources/r", billed).await.warns(&[US]);
+    node.define("b:us", json!({"limits": cap(9, "spend"), "placement": US})).await;
+    node.acquire("r", json!({"lane": "eu"}))
+        .await
+        .blames("b:eu", 404, "resource-not-found")
+        .says(&[US]);
+    let item =
+        json!({"id": node.granted("r", json!({"lane": "us"})).await.id(), "billed": {"input": 1}});
+    let batch = node.post("/v1/release:batch", json!({"items": [item]})).await;
+    assert_eq!(batch.body["items"][0]["spend"], 6, "{}", batch.text);
+    let batch =
+        node.post("/v1/acquire:batch", json!({"items": [{"resource": "r", "lane": "us"}]})).await;
+    assert_eq!(batch.body["items"][0]["budget"], "b:us", "{}", batch.text);
+    eventually("the metrics show that neither rejection was retried", || async {
+        cluster.at(4).get("/metrics").await.text.contains("shadow=\"false\"} 2\n").then_some(())
+    })
+    .await;
+
+    cluster.node_mut(4).kill().await;
+    let page = node.get("/v1/usage?lane=eu-west-1").await;
+    assert!(page.is(200).body["unreachable"].as_array().unwrap().contains(&json!(US)));
+    assert_eq!(page.body["items"][0]["used"], 5);
+    failed(&run(&["usage", "--url", &node.url()], &[]).await, 1, &["the list is incomplete", US]);
+}
+
+#[tokio::test]
+async fn the_settings_need_level_5_but_a_release_and_a_read_of_usage_do_not() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described_in(&[(EU, 1), (US, 1)]);
+    cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
+    cluster.write();
+    cluster.node_mut(2).level_max = Some(4);
+    cluster.start().await;
+    cluster.init().await;
+    let node = cluster.at(1).clone();
+    node.create("r", concurrency(1)).await;
+    let settings = [
+        ("budgets", json!(["b"])),
+        ("shadow_budgets", json!(["b"])),
+        ("prices", json!({"one": 1})),
+        ("usage_days", json!(1)),
+        ("queue", json!({"fail_fast": true})),
+    ]
+    .map(|(field, value)| json!({"limits": concurrency(1), field: value}));
+    for body in &settings {
+        node.put("/v1/resources/r", body.clone()).await.problem(503, "feature-not-enabled");
+        node.patch("/v1/resources/r", body.clone()).await.problem(503, "feature-not-enabled");
+    }
+    let report = json!({"billed": {"input": 1}, "outcome": "throttled", "retry_after_ms": 60_000});
+    node.release_with(&node.granted("r", json!({})).await, report).await.warns(&[]);
+    node.acquire("r", json!({})).await.problem(429, "paused");
+    assert!(node.daily_usage("").await.is_empty());
+
+    cluster.node_mut(2).stop().await;
+    cluster.node_mut(2).level_max = None;
+    cluster.node_mut(2).start().await;
+    eventually("the level rises", || async { node.is_at_the_level().await.then_some(()) }).await;
+    for body in settings {
+        node.put("/v1/resources/r", body).await.is(200);
+    }
+}

@@ -1,0 +1,101 @@
+//! Definitions and requests for the tests of budgets, prices and daily usage.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use ratequeue_api::path::segment;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::http::{Answer, Client};
+
+const DAY_S: u64 = 86_400;
+
+/// An hourly limit named `cap`.
+pub fn cap(quota: u64, cost: &str) -> Value {
+    json!({"cap": {"kind": "rate", "quota": quota, "window_ms": 3_600_000, "cost": cost}})
+}
+
+/// Prices of 2.50, 10 and 1.25 per million tokens.
+pub fn prices() -> Value {
+    json!({"input": 2_500_000, "output": 10_000_000, "cache_read": 1_250_000})
+}
+
+/// Returns the time until the UTC day ends.
+pub fn rest_of_day() -> Duration {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    Duration::from_secs(DAY_S - now.as_secs() % DAY_S)
+}
+
+/// Returns the UTC date. In the last minute of a day, it first waits for the next one.
+pub async fn stable_day() -> String {
+    if let left @ ..60 = rest_of_day().as_secs() {
+        tokio::time::sleep(Duration::from_secs(left + 2)).await;
+    }
+    time::OffsetDateTime::now_utc().date().to_string()
+}
+
+impl Client {
+    /// Creates a resource, or a template if the definition has a `match`.
+    pub async fn define(&self, name: &str, body: Value) -> Answer {
+        let kind = if body["match"].is_null() { "resources" } else { "templates" };
+        let path = format!("/v1/{kind}/{}", segment(name));
+        self.decided(Method::PUT, &path, &[], Some(body)).await.is(201).clone()
+    }
+
+    /// Releases a lease with a report.
+    pub async fn release_with(&self, lease: &Answer, report: Value) -> Answer {
+        let path = format!("/v1/leases/{}/release", lease.id());
+        self.decided(Method::POST, &path, &[], Some(report)).await
+    }
+
+    /// Returns the usage of a budget's [`cap`].
+    pub async fn cap_used(&self, budget: &str) -> u64 {
+        let path = format!("/v1/resources/{}/usage", segment(budget));
+        let usage = self.decided(Method::GET, &path, &[], None).await;
+        usage.is(200).body["limits"]["cap"]["used"].as_u64().unwrap()
+    }
+
+    /// Returns all pages of daily usage.
+    pub async fn daily_usage(&self, query: &str) -> Vec<Value> {
+        let (mut rows, mut cursor) = (Vec::new(), String::new());
+        loop {
+            let path = format!("/v1/usage?{query}&cursor={}", segment(&cursor));
+            let page = self.decided(Method::GET, &path, &[], None).await;
+            assert!(page.is(200).body["unreachable"].is_null(), "{}", page.text);
+            rows.extend_from_slice(page.body["items"].as_array().unwrap());
+            let Some(next) = page.body["next_cursor"].as_str() else { return rows };
+            cursor = next.to_owned();
+        }
+    }
+
+    /// Returns a client with a new API key, which has one scope.
+    pub async fn scoped(&self, action: &str, patterns: &[&str]) -> Self {
+        let key = json!({"name": "scoped", "scopes": [{"action": action, "resources": patterns}]});
+        self.with_key(self.post("/v1/keys", key).await.is(201).str("key"))
+    }
+}
+
+impl Answer {
+    /// Asserts a success with one warning for each of these texts, in order.
+    #[track_caller]
+    pub fn warns(&self, texts: &[&str]) -> &Self {
+        let found = self.body["warnings"].as_array().cloned().unwrap_or_default();
+        let matches = found.iter().zip(texts).all(|(it, text)| it.as_str().unwrap().contains(text));
+        let is_expected = self.is_success() && found.len() == texts.len() && matches;
+        assert!(is_expected, "{}\nreturned {}", self.call, self.text);
+        self
+    }
+
+    /// Asserts a problem that a budget caused.
+    #[track_caller]
+    pub fn blames(&self, budget: &str, status: u16, code: &str) -> &Self {
+        assert_eq!(self.problem(status, code).says(&[budget]).str("budget"), budget);
+        let retry_after =
+            self.body["retry_after_ms"].as_u64().map(|ms| ms.div_ceil(1_000).to_string());
+        assert_eq!(retry_after.is_some(), status == 429, "{}", self.text);
+        assert_eq!(self.header("retry-after"), retry_after.as_deref());
+        assert_eq!(self.header("ratelimit"), None);
+        assert!(!self.text.contains("wait_ms"), "{}", self.text);
+        self
+    }
+}
