@@ -230,8 +230,17 @@ fn describe(decision: &Decision) -> String {
             let waited = waited_us / 1_000;
             write!(line, "granted {lease}, token {fencing_token}, after {waited} ms")
         }
+        DecisionKind::Ended { lease, state, budget: Some(budget), .. } => {
+            write!(line, "{state} {lease}, budget {budget}")
+        }
+        DecisionKind::Ended { lease, state, spend: Some(spend), .. } => {
+            write!(line, "{state} {lease}, spend {spend}")
+        }
         DecisionKind::Ended { lease, state, .. } => write!(line, "{state} {lease}"),
-        DecisionKind::Refused { load } => write!(line, "refused a load of {load}"),
+        DecisionKind::Refused { load, budget: Some(budget) } => {
+            write!(line, "refused a load of {load}, budget {budget}")
+        }
+        DecisionKind::Refused { load, budget: None } => write!(line, "refused a load of {load}"),
         DecisionKind::LimitsChanged { version } => {
             write!(line, "limits changed, version {version}")
         }

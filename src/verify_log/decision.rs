@@ -87,11 +87,20 @@ pub enum DecisionKind {
         /// The usage that its release reported.
         #[serde(skip)]
         used: Option<Load>,
+        /// The spend of a released or expired lease with prices.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        spend: Option<u64>,
+        /// The budget that rejected it, if any.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        budget: Option<String>,
     },
     /// An acquire was refused, and left no lease.
     Refused {
         /// Its scalar load.
         load: u64,
+        /// The budget that rejected it, if any.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        budget: Option<String>,
     },
     /// The limits were changed.
     LimitsChanged {
@@ -315,7 +324,7 @@ impl DecisionKind {
                 waited_us: *waited_us,
                 path: *path,
             },
-            EventKind::Ended { lease, state: end, corrections, .. } => {
+            EventKind::Ended { lease, state: end, corrections, details, .. } => {
                 let corrections = corrections.as_deref();
                 Self::Ended {
                     id: *lease,
@@ -324,9 +333,13 @@ impl DecisionKind {
                     refunded: corrections.map(|c| amounts(&c.refunded)).unwrap_or_default(),
                     debited: corrections.map(|c| amounts(&c.debited)).unwrap_or_default(),
                     used: usage.get(lease).and_then(|used| used.cloned()),
+                    spend: details.as_ref().and_then(|details| details.spend),
+                    budget: details.as_ref().and_then(|details| details.budget.clone()),
                 }
             }
-            EventKind::Refused { load, .. } => Self::Refused { load: *load },
+            EventKind::Refused { load, budget, .. } => {
+                Self::Refused { load: *load, budget: budget.clone() }
+            }
             EventKind::LimitsChanged { version } => Self::LimitsChanged { version: *version },
             EventKind::Deleted => Self::Deleted,
             EventKind::Debited { lease, debited } => Self::Debited(correction(lease, debited)),

@@ -94,6 +94,21 @@ impl Count {
         self.used_units()
     }
 
+    /// The units that will still be in use at a later time, rounded up.
+    pub fn used_by(&self, later: LogTime) -> u64 {
+        let window = window_us(self.rule);
+        match &self.used {
+            Used::Held(sum) | Used::Fixed { sum, .. } => *sum,
+            Used::Window { charges, sum } => {
+                let left = charges.iter().take_while(|charge| charge.at.after_us(window) <= later);
+                left.fold(*sum, |sum, charge| sum.saturating_sub(charge.units))
+            }
+            &Used::Bucket { excess, at } => {
+                Self { used: Used::Bucket { excess, at }, ..*self }.used_at(later)
+            }
+        }
+    }
+
     /// The name of the rule in the API.
     pub fn rule(&self) -> &'static str {
         match self.rule {

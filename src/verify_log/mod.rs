@@ -6,8 +6,12 @@
 //! change of its template on, and the ceilings and reserves of lanes from the last change of their
 //! resource. Setting the usage restarts the count of that limit and of the lanes. The pace of a
 //! window longer than a minute is not recounted.
+//!
+//! `accounts/` verifies budgets, prices, daily usage and early rejections.
 
+mod accounts;
 mod blocks;
+mod budgets;
 mod decision;
 mod fast;
 mod lanes;
@@ -20,12 +24,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ratequeue_limiter::{
-    LEVEL_FEEDBACK, LEVEL_PACE, LeaseId, Load, LogTime, Phase, ResourceName, ResourceSpec, State,
-    caps as core_caps,
+    LEVEL_FEEDBACK, LEVEL_PACE, LeaseId, LeaseView, Load, LogTime, Phase, ResourceName,
+    ResourceSpec, State, caps as core_caps,
 };
 use ratequeue_raft::Replayed;
 use serde::Serialize;
 
+use accounts::Accounts;
 use blocks::Blocks;
 pub use decision::{BlockDecision, BudgetDecision, Decision, DecisionKind, cost_name, path_name};
 use lanes::Lanes;
@@ -40,6 +45,9 @@ const BREACHES_NAMED_MAX: usize = 100;
 pub struct Verifier {
     group: String,
     resources: BTreeMap<ResourceName, Ledger>,
+    accounts: Accounts,
+    /// The last entry that changed a template.
+    template_changed: u64,
     /// Reports on deleted resources.
     gone: Vec<Report>,
     breaches: Vec<Breach>,
@@ -67,7 +75,8 @@ struct Ledger {
     held_most: u64,
     /// No grant is allowed before this time.
     paused_until: LogTime,
-    /// For an instance: the log index of the template version that is being counted.
+    /// For an instance: the log index of the template version that is being counted, or 0 if
+    /// that is unknown.
     template_index: Option<u64>,
 }
 
@@ -82,7 +91,7 @@ pub struct Report {
     /// second report, `adaptive_window`. `lane_max` and `lane_reserve` report the grants that came
     /// closest to a ceiling, and to the reserve of another lane.
     pub rule: &'static str,
-    /// The number of grants.
+    /// The number of grants, including those that were charged to it as a budget.
     pub grants: u64,
     /// The most leases held at once.
     pub held_most: u64,
@@ -104,7 +113,7 @@ pub struct Breach {
     pub index: u64,
     /// The resource.
     pub resource: String,
-    /// The limit; `None` for a breach of the fencing token order, of a pause or of a block.
+    /// The limit; `None` unless its bound was violated.
     pub limit: Option<String>,
     /// A description.
     pub detail: String,
@@ -116,6 +125,7 @@ impl Verifier {
     pub fn new(group: &str, state: &State) -> Self {
         let mut verifier = Self {
             group: group.to_owned(),
+            accounts: Accounts::new(group, state),
             generation: state.last_generation(),
             level: state.feature_level(),
             ..Self::default()
@@ -132,7 +142,9 @@ impl Verifier {
                 if let Some(pause) = view.paused {
                     ledger.pause(pause.remaining_ms, state.now());
                 }
-                ledger.load_held(state, &view.name);
+                let held = held_leases(state, &view.name);
+                verifier.accounts.resume(state, &view.name, &held);
+                ledger.load_held(held);
                 ledger.blocks = Blocks::resume(state.blocks_of(&view.name));
                 ledger.recount_reserved();
                 ledger.meters.change(&ledger.spec, state.now(), false, !ledger.held.is_empty());
@@ -148,7 +160,11 @@ impl Verifier {
         let decisions = Decision::all(&self.group, replayed, state);
         let mut changes: HashMap<&ResourceName, u32> = HashMap::new();
         self.ended_blocks.clear();
+        self.accounts.begin(replayed, state);
         for decision in &decisions {
+            if decision.resource.is_template() {
+                self.template_changed = decision.index;
+            }
             if let DecisionKind::LimitsChanged { .. } = decision.kind {
                 *changes.entry(&decision.resource).or_default() += 1;
             } else if let DecisionKind::Block(BlockDecision::BlockEnded { block, .. }) =
@@ -158,14 +174,28 @@ impl Verifier {
             }
         }
 
-        for decision in decisions.iter().filter(|decision| !decision.resource.is_template()) {
+        let (events, no_leases) = (decisions.iter().zip(&replayed.applied.events), HashMap::new());
+        for (decision, event) in events.filter(|(decision, _)| !decision.resource.is_template()) {
             // The limits between two changes in one entry are unknown.
             let is_checked = changes.get(&decision.resource).is_none_or(|changes| *changes < 2);
             let is_checked = self.follow_template(decision, state) && is_checked;
             self.enter_periods(&decision.resource, state, false);
             let is_checked = is_checked && self.generation == state.last_generation();
             self.recount_parts(decision, is_checked);
+            if let DecisionKind::Budget(effect) = &decision.kind {
+                self.take_budget(decision, effect, state, is_checked);
+            }
+            let held = self.resources.get(&event.resource).map_or(&no_leases, |it| &it.held);
+            self.accounts.take(event, held, state);
             self.take(decision, state, is_checked);
+        }
+        for (resource, detail) in self.accounts.finish(replayed, state) {
+            self.add_breach(Breach {
+                index: replayed.id.index,
+                resource: resource.to_string(),
+                limit: None,
+                detail,
+            });
         }
         // The decisions of an entry with a reset may belong to either period, so they count in none.
         if self.generation != state.last_generation() {
@@ -203,7 +233,7 @@ impl Verifier {
             gone.iter().for_each(|id| drop(ledger.held.remove(id)));
             ledger.drop_stale_blocks(name, state, &self.ended_blocks);
             ledger.change(view.spec, LogTime(decision.time_us), false, true);
-            ledger.template_index = index.filter(|_| is_known);
+            ledger.template_index = if is_known { index } else { Some(0) };
             if view.paused.is_none() {
                 ledger.paused_until = LogTime(0);
             }
@@ -245,10 +275,18 @@ impl Verifier {
                     let ledger = self.resources.entry(name.clone());
                     let ledger = ledger.or_insert_with(|| Ledger::new(view.spec.clone()));
                     ledger.drop_stale_blocks(name, state, &self.ended_blocks);
+                    // An instance that is overridden may have followed its template without an event.
+                    let is_stale = ledger
+                        .template_index
+                        .take()
+                        .is_some_and(|index| index < self.template_changed);
+                    if is_stale && view.paused.is_none() {
+                        ledger.paused_until = LogTime(0);
+                    }
                     ledger.change(
                         view.spec,
                         at,
-                        is_checked,
+                        is_checked && !is_stale,
                         state.feature_level() >= LEVEL_FEEDBACK,
                     );
                 }
@@ -350,10 +388,14 @@ impl Verifier {
     }
 
     fn breach(&mut self, decision: &Decision, limit: Option<String>, detail: String) {
+        let resource = decision.resource.to_string();
+        self.add_breach(Breach { index: decision.index, resource, limit, detail });
+    }
+
+    fn add_breach(&mut self, breach: Breach) {
         self.breaches_len += 1;
         if self.breaches.len() < BREACHES_NAMED_MAX {
-            let resource = decision.resource.to_string();
-            self.breaches.push(Breach { index: decision.index, resource, limit, detail });
+            self.breaches.push(breach);
         }
     }
 
@@ -415,19 +457,10 @@ impl Ledger {
     }
 
     /// Counts the leases that are held before the first entry.
-    fn load_held(&mut self, state: &State, name: &ResourceName) {
-        let mut after = None;
-        loop {
-            let page = state.held(name, after, core_caps::WORK_PER_COMMAND_MAX, state.now());
-            let page = page.unwrap_or_default();
-            let Some(last) = page.last() else { break };
-            after = Some(last.id.seq);
-            for view in page {
-                if let Phase::Held(_) = view.phase {
-                    // The grant time is needed only for rate charges, which are unknown here.
-                    self.held.insert(view.id, Held { load: view.load, granted: LogTime(0) });
-                }
-            }
+    fn load_held(&mut self, leases: Vec<LeaseView>) {
+        for view in leases {
+            // The grant time is needed only for rate charges, which are unknown here.
+            self.held.insert(view.id, Held { load: view.load, granted: LogTime(0) });
         }
         self.recount_held();
     }
@@ -522,8 +555,17 @@ impl Ledger {
         units: &BTreeMap<String, u64>,
         at: LogTime,
     ) -> Vec<(String, String)> {
+        let granted = self.held.get(&id).map_or(at, |held| held.granted);
+        self.refund_charge((id, granted), units, at)
+    }
+
+    fn refund_charge(
+        &mut self,
+        (id, granted): (LeaseId, LogTime),
+        units: &BTreeMap<String, u64>,
+        at: LogTime,
+    ) -> Vec<(String, String)> {
         let held = self.held.get(&id);
-        let granted = held.map_or(at, |held| held.granted);
         let mut broken = Vec::new();
         for (name, units) in units {
             let Some(count) = self.limits.get_mut(name) else { continue };
@@ -591,6 +633,12 @@ impl Ledger {
         });
         counts.map(report).collect()
     }
+}
+
+fn held_leases(state: &State, name: &ResourceName) -> Vec<LeaseView> {
+    let mut held = state.held(name, None, usize::MAX, state.now()).unwrap_or_default();
+    held.retain(|view| matches!(view.phase, Phase::Held(_)));
+    held
 }
 
 #[cfg(test)]

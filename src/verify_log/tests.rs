@@ -7,12 +7,13 @@ use ratequeue_limiter::{
     Acquire, Command, Condition, Cost, Event, EventKind, Extend, Feedback, FeedbackSpec, GrantPath,
     Grants, LEVEL_KEYS, LEVEL_MAX, LeaseSpec, LimitName, LimitSpec, Metadata, Pause, Priority,
     PutResource, QueueSpec, Recharge, Release, Reply, RequestId, Rule, TrueUp, TtlMs, WaitMs,
-    WorkOutcome,
+    WorkOutcome, ZoneName,
 };
 use ratequeue_storage::LogId;
 
 use super::*;
 
+mod budgets;
 mod fast;
 mod lanes;
 mod pace;
@@ -150,7 +151,8 @@ fn api() -> ResourceName {
 /// A bucket whose burst is below its quota has overdraft.
 fn limit(rule: Rule) -> LimitSpec {
     let overdraft = rule.capacity() < rule.quota();
-    LimitSpec { rule, cost: Cost::Load, true_up: TrueUp::Both, overdraft, time_zone: None }
+    let time_zone = matches!(rule, Rule::FixedWindow { .. }).then_some(ZoneName::UTC);
+    LimitSpec { rule, cost: Cost::Load, true_up: TrueUp::Both, overdraft, time_zone }
 }
 
 /// A running total with feedback, or a late delivery.

@@ -25,6 +25,7 @@ impl Group {
     fn put_fast(&mut self, quota: u64, window_ms: u64) -> PutResource {
         let Command::PutResource(mut put) = self.put(rules(quota, window_ms)) else { panic!() };
         put.spec.grants = Grants::Fast;
+        put.spec.usage_days = 1;
         put.spec.limits.get_mut(&LimitName::new("slots").unwrap()).unwrap().cost = Cost::One;
         put
     }
@@ -108,7 +109,7 @@ impl Node {
 
 fn random_history(seed: u64, is_adaptive: bool) -> Vec<Decision> {
     let (mut random, mut group) = (StdRng::seed_from_u64(seed), Group::fast(1_000));
-    group.apply(0, vec![Command::RaiseLevel(LEVEL_MAX)]);
+    group.apply(0, vec![Command::RaiseLevel(LEVEL_MAX), budgets::day(0)]);
     if is_adaptive {
         group.is_adaptive = true;
         let put = group.put_fast(CAPACITY, 1_000);
@@ -328,7 +329,7 @@ fn the_blocks_of_a_deleted_instance_do_not_count_for_its_successor() {
     let mut deleted = api();
     for is_last in [false, true] {
         let (request, resource, condition) = (group.request(), deleted, Condition::Any);
-        let delete = DeleteResource { request, resource, condition, force: is_last };
+        let delete = DeleteResource { request, resource, condition, force: is_last, scope: None };
         let put = PutResource {
             resource: template.clone(),
             pattern: Some(NamePattern::new("a*").unwrap()),

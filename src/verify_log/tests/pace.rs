@@ -222,7 +222,7 @@ fn a_rejected_request_counts_against_the_quota_but_not_the_pace() {
 fn an_evicted_instance_starts_again_at_its_quota() {
     let mut group = Group::adaptive(100, 1_000);
     let (request, resource, condition) = (group.request(), api(), Condition::Any);
-    let delete = DeleteResource { request, resource, condition, force: false };
+    let delete = DeleteResource { request, resource, condition, force: false, scope: None };
     let put = PutResource {
         resource: ResourceName::new("all").unwrap().of_template(),
         pattern: Some(NamePattern::new("a*").unwrap()),

@@ -1,0 +1,180 @@
+//! Follows one lease from its grant to its last report.
+
+use ratequeue_limiter::{
+    EndDetails, LeaseState, LeaseView, Load, LogTime, Phase, ResourceName, ResourceSpec,
+    WorkOutcome, caps,
+};
+
+use super::balance::Balances;
+use super::charge::{Charge, Progress};
+use super::daily::Sums;
+use super::entry::{Entry, Version};
+use super::request::{Request, dimension};
+use super::usage::{Report, Usage};
+
+/// The recount of a lease with budgets, prices or daily usage.
+#[derive(Debug)]
+pub struct Bill {
+    pub resource: ResourceName,
+    version: Version,
+    /// The entry of the grant, and its time.
+    pub index: u64,
+    pub granted: LogTime,
+    /// `None` if its prices or some of its reports are unknown.
+    usage: Option<Usage>,
+    pub charges: Vec<Charge>,
+    end: Option<End>,
+    /// True after the first release of an expired lease, since only that counts.
+    is_released_late: bool,
+}
+
+#[derive(Debug)]
+struct End {
+    state: LeaseState,
+    at: LogTime,
+    /// The usage that daily usage has counted.
+    counted: Load,
+}
+
+impl Bill {
+    /// Starts the recount at a grant, of which the load and the definition may be unknown.
+    pub fn new(
+        entry: Entry<'_>,
+        resource: &ResourceName,
+        terms: Option<(Load, &ResourceSpec)>,
+    ) -> Self {
+        Self {
+            resource: resource.clone(),
+            version: entry.version(resource),
+            index: entry.index,
+            granted: entry.state.now(),
+            usage: terms.map(|(load, spec)| Usage::new(load, spec.prices.clone())),
+            charges: Vec::new(),
+            end: None,
+            is_released_late: false,
+        }
+    }
+
+    /// Takes the charges of a lease that is held at the checkpoint, if it has any.
+    pub fn resume(entry: Entry<'_>, lease: &LeaseView) -> Option<Self> {
+        let Phase::Held(grant) = &lease.phase else { return None };
+        let budgets = &grant.bill.as_ref().filter(|bill| !bill.budgets.is_empty())?.budgets;
+        let charges = budgets.iter().map(|(name, units)| Charge::new(entry, name, units)).collect();
+        Some(Self { charges, ..Self::new(entry, &lease.resource, None) })
+    }
+
+    /// Checks that a new lease has a price, and was charged to every budget that it must be.
+    pub fn check_grant(&self, entry: Entry<'_>, request: Request<'_>) -> Option<String> {
+        if !request.spec.prices.is_empty() && self.usage.as_ref()?.spend.is_none() {
+            return Some("has a load without a price".to_owned());
+        }
+        let is_charged = |name: &ResourceName| self.charges.iter().any(|it| it.budget == *name);
+        let is_usable = |name: &ResourceName| {
+            entry.state.has_resource(name)
+                && entry.spec(name).is_some_and(|budget| request.is_eligible(name, &budget))
+        };
+        let shadows = request.spec.shadow_budgets.iter();
+        let shadows = shadows.filter(|it| request.budget(it).is_some_and(|name| is_usable(&name)));
+        let mut due = request.spec.budgets.iter().chain(shadows);
+        let missed = due.find(|it| !request.budget(it).is_some_and(|name| is_charged(&name)))?;
+        Some(format!("was not charged to its budget {missed}"))
+    }
+
+    /// Returns true if the lease has neither budgets nor prices.
+    fn is_plain(&self) -> bool {
+        self.charges.is_empty() && self.usage.as_ref().is_none_or(|usage| usage.spend.is_none())
+    }
+
+    /// Applies a report. Returns the complete usage, if the report has one and it is known.
+    pub fn report(&mut self, entry: Entry<'_>, report: Report<'_>) -> Option<Load> {
+        // The limiter tracks the outcome of a plain lease only while its resource keeps daily usage.
+        let is_tracked = !self.is_plain() || entry.version(&self.resource) == self.version;
+        let spec = entry.spec(&self.resource).filter(|_| is_tracked);
+        self.usage.take_if(|_| spec.is_none());
+        let usage = self.usage.as_mut()?;
+        let used = usage.report(report, spec.as_deref()?);
+        for charge in self.charges.iter_mut().filter(|_| !usage.is_waived) {
+            charge.report(used.as_ref(), usage.spend, report.is_final);
+        }
+        used
+    }
+
+    /// Ends the lease, and checks the usage and the spend in its event.
+    pub fn end(
+        &mut self,
+        entry: Entry<'_>,
+        release: Report<'_>,
+        (state, used, details): (LeaseState, Option<u64>, &EndDetails),
+    ) -> Option<String> {
+        let is_released = state == LeaseState::Released;
+        let reported =
+            is_released.then(|| self.report(entry, Report { is_final: true, ..release }));
+        let total = used.or(self.usage.as_ref().map(|usage| usage.load.total())).unwrap_or(0);
+        let counted = details.dimensions.clone().unwrap_or(Load::Scalar(total));
+        let end = self.end.insert(End { state, at: entry.state.now(), counted });
+
+        let usage = self.usage.as_ref().filter(|_| state != LeaseState::Lapsed)?;
+        let due = reported.flatten().or_else(|| usage.total.is_none().then(|| usage.load.clone()));
+        if used != usage.total || due.is_some_and(|due| due != end.counted) {
+            Some(format!("ended with a usage of {total} that differs from its reports"))
+        } else if details.is_waived != (is_released && usage.is_waived) {
+            let verb = if details.is_waived { "was" } else { "was not" };
+            Some(format!("{verb} waived as throttled, contrary to its reports"))
+        } else {
+            let [spend, due] = [details.spend, usage.spend].map(|spend| spend.unwrap_or(0));
+            (details.spend != usage.spend)
+                .then(|| format!("ended with a spend of {spend}, but its prices give {due}"))
+        }
+    }
+
+    /// Applies a release after the expiry. Returns its addition to daily usage, if that is known.
+    pub fn release_late(&mut self, entry: Entry<'_>, release: Report<'_>) -> Option<Sums> {
+        if std::mem::replace(&mut self.is_released_late, true) {
+            return Some(Sums::default());
+        }
+        let End { at, counted, .. } = self.end.as_ref()?;
+        let (counted, name, state) = (counted.clone(), &self.resource, entry.state);
+        // The report is ignored if the resource has been deleted or evicted since.
+        let is_kept = state.now() < at.after_us(caps::REMEMBERED_US_MIN)
+            || (state.has_resource(name) && !state.is_instance(name));
+        let is_untracked = self.is_plain() && release.outcome == Some(WorkOutcome::Throttled);
+        self.usage.take_if(|_| !is_kept || is_untracked || entry.version(name) != self.version);
+
+        let spent = self.usage.as_ref()?.spend;
+        let used = self.report(entry, release).unwrap_or(Load::Scalar(0));
+        let usage = self.usage.as_ref()?;
+        if usage.is_waived {
+            return Some(Sums::default());
+        }
+        let dimensions = used.dimensions().map(|(name, units)| {
+            (
+                name.to_string(),
+                units.saturating_sub(dimension(&counted, name.as_str()).unwrap_or(0)),
+            )
+        });
+        let spend = usage.spend.zip(spent).map(|(spend, spent)| spend.saturating_sub(spent));
+        Some(Sums::of_excess(
+            used.total().saturating_sub(counted.total()),
+            spend,
+            dimensions.collect(),
+        ))
+    }
+
+    /// Returns true if the lease has ended, and can no longer report.
+    pub fn is_closed(&self) -> bool {
+        self.end.as_ref().is_some_and(|end| end.state != LeaseState::Expired)
+    }
+
+    /// Ends an entry, and returns its wrong corrections.
+    pub fn finish(&mut self, entry: Entry<'_>, balances: &mut Balances) -> Vec<String> {
+        let has_lapsed = self.end.as_ref().is_some_and(|end| end.state == LeaseState::Lapsed);
+        let is_waived = self.usage.as_ref().is_some_and(|usage| usage.is_waived);
+        let progress = Progress {
+            granted: self.granted,
+            is_recounted: self.usage.is_some(),
+            is_closed: self.is_closed(),
+            is_undone: has_lapsed || (self.is_closed() && is_waived),
+        };
+        self.charges.iter_mut().flat_map(|it| it.finish(entry, balances, progress)).collect()
+    }
+}

@@ -1,0 +1,266 @@
+//! Passes the events and reports of an entry to the bills, the balances and the daily rows.
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+
+use ratequeue_limiter::{
+    Acquire, BlockEvent, BudgetEvent, Command, Corrections, Event, EventKind, Extend, GrantPath,
+    LeaseId, LeaseState, LimitName, Refusal, Release, ResourceName, State,
+};
+use ratequeue_raft::Replayed;
+
+use super::balance::Balances;
+use super::bill::Bill;
+use super::charge::Charge;
+use super::daily::{Daily, Sums};
+use super::entry::Entry;
+use super::rejections;
+use super::request::Request;
+use super::usage::Report;
+use crate::verify_log::limit::Held;
+
+/// The recounts, and the breaches of the present entry.
+#[derive(Debug, Default)]
+pub struct Books {
+    group: String,
+    pub balances: Balances,
+    pub bills: HashMap<LeaseId, Bill>,
+    /// The number of bills at which those of evicted leases are dropped.
+    prune_at: usize,
+    daily: Daily,
+    /// The rejected acquires of the present entry whose events have yet to come.
+    pub rejected: VecDeque<Acquire>,
+    /// The leases that the present entry concerns.
+    touched: BTreeSet<LeaseId>,
+    breaches: Vec<(ResourceName, String)>,
+}
+
+impl Books {
+    pub fn new(group: &str, state: &State) -> Self {
+        Self { group: group.to_owned(), daily: Daily::new(state), ..Self::default() }
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others concern only the balances")]
+    pub fn take(&mut self, entry: Entry<'_>, event: &Event, held: &HashMap<LeaseId, Held>) {
+        let mut granted = None;
+        match &event.kind {
+            EventKind::Granted { lease, path, .. } if *path != GrantPath::Adopted => {
+                self.grant(entry, &event.resource, *lease, path.is_fast());
+            }
+            EventKind::Budget(BudgetEvent::Charged { lease, charged, is_over }) => {
+                let wrong = self.charge(entry, event, (*lease, charged, *is_over));
+                self.blame(&event.resource, *lease, wrong);
+            }
+            EventKind::Budget(BudgetEvent::Corrected { lease, corrections }) => {
+                granted = self.bills.get(lease).map(|bill| bill.granted);
+                self.correct(entry, &event.resource, *lease, corrections);
+            }
+            EventKind::Ended { lease, .. } => granted = held.get(lease).map(|held| held.granted),
+            EventKind::Block(BlockEvent::SettledLate { .. }) => {
+                self.daily.add_to_unknown_lane(&event.resource);
+            }
+            _ => {}
+        }
+        let wrong = self.check_rejection(entry, event, held);
+        self.breaches.extend(wrong.map(|detail| (event.resource.clone(), detail)));
+        self.balances.take(entry, event, granted.unwrap_or(entry.state.now()));
+    }
+
+    pub fn finish(&mut self, entry: Entry<'_>, replayed: &Replayed) -> Vec<(ResourceName, String)> {
+        self.apply_reports(entry, replayed);
+        for lease in std::mem::take(&mut self.touched) {
+            self.check_bill(entry, lease);
+        }
+        if self.bills.len() > self.prune_at {
+            self.bills.retain(|lease, _| entry.state.request(*lease).is_some());
+            self.prune_at = 2 * self.bills.len();
+        }
+        let breaches = std::mem::take(&mut self.breaches);
+        [breaches, self.balances.finish(entry), self.daily.finish(entry.state)].concat()
+    }
+
+    fn blame(
+        &mut self,
+        name: &ResourceName,
+        lease: LeaseId,
+        wrong: impl IntoIterator<Item = String>,
+    ) {
+        let describe = |wrong| (name.clone(), format!("the lease {}.{lease} {wrong}", self.group));
+        self.breaches.extend(wrong.into_iter().map(describe));
+    }
+
+    fn grant(&mut self, entry: Entry<'_>, resource: &ResourceName, lease: LeaseId, is_fast: bool) {
+        let spec = entry.spec(resource);
+        if spec.as_ref().is_some_and(|spec| !spec.is_billed() && spec.usage_days == 0) {
+            return;
+        }
+        // The permits of a block that is older than the budgets or prices are not billed.
+        let spec = spec.filter(|spec| !(is_fast && spec.is_billed()));
+        let load = entry.state.lease(lease, entry.state.now()).map(|view| view.load);
+        self.bills.insert(lease, Bill::new(entry, resource, load.zip(spec.as_deref())));
+        self.touched.insert(lease);
+    }
+
+    fn charge(
+        &mut self,
+        entry: Entry<'_>,
+        Event { resource: budget, standing, .. }: &Event,
+        (lease, charged, is_over): (LeaseId, &[(LimitName, u64)], bool),
+    ) -> Option<String> {
+        let foreign = || Some(format!("was charged to {budget}, which its grant does not name"));
+        let bill = self.bills.get_mut(&lease).filter(|bill| bill.index == entry.index);
+        let Some(bill) = bill else { return foreign() };
+        if bill.charges.iter().any(|charge| charge.budget == *budget) {
+            return Some(format!("was charged to {budget} twice"));
+        }
+        bill.charges.push(Charge::new(entry, budget, charged));
+
+        let (view, spec) =
+            (entry.state.lease(lease, entry.state.now())?, entry.spec(&bill.resource)?);
+        let request = Request::of(&view, &spec);
+        let is_enforced = request.names(&spec.budgets, budget);
+        let mut reasons = || rejections::reasons(entry, &mut self.balances, request, budget);
+        if !is_enforced && !request.names(&spec.shadow_budgets, budget) {
+            foreign()
+        } else if is_over && is_enforced {
+            Some(format!("was granted over the enforced budget {budget}"))
+        } else if is_over && reasons().is_some_and(|reasons| reasons.is_empty()) {
+            Some(format!("was counted as over the shadow budget {budget} without cause"))
+        } else if !is_over && standing.is_some_and(|counts| counts.queue_depth > 0) {
+            Some(format!("overtook the waiters of {budget}"))
+        } else {
+            bill.charges.last_mut()?.recount(entry, request, is_over)
+        }
+    }
+
+    fn correct(
+        &mut self,
+        entry: Entry<'_>,
+        budget: &ResourceName,
+        lease: LeaseId,
+        made: &Corrections,
+    ) {
+        self.touched.insert(lease);
+        let is_charged = if let Some(bill) = self.bills.get_mut(&lease) {
+            let charge = bill.charges.iter_mut().find(|charge| charge.budget == *budget);
+            charge.map(|charge| charge.correct(made)).is_some()
+                && !entry.was_deleted_after(budget, bill.index)
+        } else {
+            // A lease that expired before the checkpoint can still be debited.
+            let view = entry.state.lease(lease, entry.state.now());
+            made.refunded.is_empty() && view.is_none_or(|view| view.state() == LeaseState::Expired)
+        };
+        let wrong = || format!("corrected {budget}, where it has no open charge");
+        self.blame(budget, lease, (!is_charged).then(wrong));
+    }
+
+    fn check_rejection(
+        &mut self,
+        entry: Entry<'_>,
+        Event { resource, kind, .. }: &Event,
+        held: &HashMap<LeaseId, Held>,
+    ) -> Option<String> {
+        let balances = &mut self.balances;
+        if let EventKind::Ended { lease, rejection: Some(reason), details: Some(details), .. } =
+            kind
+        {
+            let (view, spec) =
+                (entry.state.lease(*lease, entry.state.now())?, entry.spec(resource)?);
+            let fault = (details.budget.as_deref()?, *reason);
+            return rejections::by_budget(entry, balances, Request::of(&view, &spec), fault);
+        }
+        let EventKind::Refused { budget, rejection, .. } = kind else { return None };
+        let acquire = rejections::is_judged(kind).then(|| self.rejected.pop_front())??;
+        let (Acquire { load, lane, metadata, .. }, spec) = (&acquire, entry.spec(resource)?);
+        let request = Request { resource, spec: &spec, load, lane: lane.as_ref(), metadata };
+        match budget {
+            Some(budget) => rejections::by_budget(entry, balances, request, (budget, *rejection)),
+            None => rejections::early(entry, balances, (request, &acquire), held),
+        }
+    }
+
+    /// Applies the extends of an entry, then its ends, and then the releases of expired leases. For
+    /// one lease, no other order is possible.
+    fn apply_reports(&mut self, entry: Entry<'_>, replayed: &Replayed) {
+        let (mut releases, mut late) = (HashMap::new(), Vec::new());
+        for (command, outcome) in replayed.commands.iter().zip(&replayed.applied.outcomes) {
+            if let (Command::Extend(Extend { lease, used, feedback, .. }), Ok(_)) =
+                (command, outcome)
+                && let Some(bill) = self.bills.get_mut(lease)
+            {
+                let (used, outcome) = (used.as_ref(), feedback.outcome);
+                bill.report(entry, Report { used, outcome, ..Report::default() });
+                self.touched.insert(*lease);
+            } else if let Command::Release(Release { lease, used, feedback, billed }) = command {
+                let (used, billed) = (used.as_ref(), billed.as_ref());
+                let report = Report { used, billed, outcome: feedback.outcome, is_final: false };
+                if outcome.is_ok() {
+                    releases.entry(*lease).or_insert(report);
+                } else if *outcome == Err(Refusal::LeaseExpired) {
+                    late.push((*lease, report));
+                }
+            }
+        }
+        replayed.applied.events.iter().for_each(|event| self.end(entry, event, &mut releases));
+        // The remaining releases are retries, which add nothing.
+        releases.into_keys().for_each(|lease| self.count(entry, lease, Some(Sums::default())));
+        for (lease, report) in late {
+            let excess = self.bills.get_mut(&lease).and_then(|it| it.release_late(entry, report));
+            self.touched.insert(lease);
+            self.count(entry, lease, excess);
+        }
+    }
+
+    fn end(
+        &mut self,
+        entry: Entry<'_>,
+        event: &Event,
+        releases: &mut HashMap<LeaseId, Report<'_>>,
+    ) {
+        let EventKind::Ended { lease, load, state, used, details, .. } = &event.kind else {
+            return;
+        };
+        let details = details.as_deref().cloned().unwrap_or_default();
+        let release = releases.remove(lease).unwrap_or_default();
+        if let Some(bill) = self.bills.get_mut(lease) {
+            let wrong = bill.end(entry, release, (*state, *used, &details));
+            self.blame(&event.resource, *lease, wrong);
+            self.touched.insert(*lease);
+        }
+        let counts =
+            matches!(state, LeaseState::Released | LeaseState::Expired) && !details.is_waived;
+        let more = if counts { Sums::of_lease(*load, *used, &details) } else { Sums::default() };
+        self.count(entry, *lease, Some(more));
+    }
+
+    /// Expects an addition to the daily usage of a lease's lane, if its resource keeps any.
+    fn count(&mut self, entry: Entry<'_>, lease: LeaseId, more: Option<Sums>) {
+        let Some(view) = entry.state.lease(lease, entry.state.now()) else {
+            // The entry has evicted the lease, so its row is unknown.
+            return self.daily.restart_if(more != Some(Sums::default()));
+        };
+        let spec = entry.spec(&view.resource);
+        if spec.as_ref().is_some_and(|spec| spec.usage_days == 0) {
+            return;
+        }
+        if view.is_fast && !self.bills.contains_key(&lease) {
+            // An adopted permit counts with the load and the lane of its settle.
+            self.daily.add_to_unknown_lane(&view.resource);
+        }
+        self.daily.add(&view.resource, view.lane.as_ref(), more.filter(|_| spec.is_some()));
+    }
+
+    fn check_bill(&mut self, entry: Entry<'_>, lease: LeaseId) {
+        let Some(bill) = self.bills.get_mut(&lease) else { return };
+        let (resource, mut wrong) = (bill.resource.clone(), bill.finish(entry, &mut self.balances));
+        if bill.index == entry.index
+            && let Some(view) = entry.state.lease(lease, entry.state.now()).filter(|it| !it.is_fast)
+            && let Some(spec) = entry.spec(&resource)
+        {
+            wrong.extend(bill.check_grant(entry, Request::of(&view, &spec)));
+        }
+        if bill.is_closed() {
+            self.bills.remove(&lease);
+        }
+        self.blame(&resource, lease, wrong);
+    }
+}

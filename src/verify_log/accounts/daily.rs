@@ -1,0 +1,179 @@
+//! Compares today's rows of daily usage with the leases that have ended.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use ratequeue_limiter::{
+    Calendar, CalendarPeriod, EndDetails, LaneName, Load, LogTime, ResourceName, RowName, State,
+    UsageFilter, UsageKey, UsageRow, caps,
+};
+
+const DAY_S: i64 = 24 * 60 * 60;
+
+/// The sums of a row, or an addition to them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Sums {
+    leases: u64,
+    estimated: u64,
+    used: u64,
+    spend: Option<u64>,
+    dimensions: BTreeMap<String, u64>,
+}
+
+/// The recount of one day.
+#[derive(Debug, Default)]
+pub struct Daily {
+    /// The day, and the generation of its period; `None` while any usage has yet to be dated.
+    day: Option<(i32, u64)>,
+    /// A row can expire from this time on, if the day has still not ended.
+    valid_until: LogTime,
+    overflow: u64,
+    /// The rows before the present entry, by resource and lane.
+    rows: HashMap<String, HashMap<String, Sums>>,
+    /// The resources that may have other rows than those.
+    incomplete: HashSet<ResourceName>,
+    /// The additions of the present entry; `None` for one that is unknown.
+    additions: BTreeMap<(ResourceName, LaneName), Vec<Option<Sums>>>,
+}
+
+impl Daily {
+    /// Starts from the rows of a state. O(rows).
+    pub fn new(state: &State) -> Self {
+        let Some((day, ends_at)) = today(state) else { return Self::default() };
+        let (mut daily, mut dated, mut after) = (Self::default(), 0, None);
+        let all = UsageFilter { prefix: String::new(), lane: None, from: i32::MIN, to: i32::MAX };
+        loop {
+            let (rows, next) = state.daily_usage(&all, after.as_ref(), caps::WORK_PER_COMMAND_MAX);
+            dated += rows.len();
+            for row in rows.into_iter().filter(|row| row.key.day == day.0) {
+                let lanes = daily.rows.entry(row.key.resource.to_string()).or_default();
+                lanes.insert(row.key.lane.to_string(), row.into());
+            }
+            let Some(next) = next else { break };
+            after = Some(next);
+        }
+        Self {
+            day: (dated == state.usage_rows()).then_some(day),
+            valid_until: ends_at.min(state.now()).after_ms(CalendarPeriod::Day.length_ms()),
+            overflow: state.usage_overflow(),
+            ..daily
+        }
+    }
+
+    /// Expects an addition to a row, which may be empty or unknown.
+    pub fn add(&mut self, resource: &ResourceName, lane: Option<&LaneName>, more: Option<Sums>) {
+        let lane = lane.cloned().unwrap_or(LaneName::DEFAULT);
+        self.additions.entry((resource.clone(), lane)).or_default().push(more);
+    }
+
+    /// Accepts an addition to any row of a resource.
+    pub fn add_to_unknown_lane(&mut self, resource: &ResourceName) {
+        self.rows.remove(resource.as_str());
+        self.incomplete.insert(resource.clone());
+    }
+
+    /// Reads all rows again after the entry, if it has added to an unknown one.
+    pub fn restart_if(&mut self, has_added: bool) {
+        self.day.take_if(|_| has_added);
+    }
+
+    /// Ends an entry, and returns its wrong rows.
+    pub fn finish(&mut self, state: &State) -> Vec<(ResourceName, String)> {
+        let Some(((day, _), _)) = today(state).filter(|(day, _)| self.day == Some(*day)) else {
+            *self = Self::new(state);
+            return Vec::new();
+        };
+        let mut found = Vec::new();
+        for ((resource, lane), additions) in std::mem::take(&mut self.additions) {
+            let row = read(state, &resource, &lane, day);
+            let has_overflowed = row.is_none() && self.overflow < state.usage_overflow();
+            let lanes = self.rows.entry(resource.to_string()).or_default();
+            let row = row.unwrap_or_default();
+            let before = lanes.insert(lane.to_string(), row.clone());
+            let before = before.or((!self.incomplete.contains(&resource)).then(Sums::default));
+            let due = before.and_then(|before| {
+                additions.into_iter().try_fold(before, |sums, more| Some(sums.plus(more?)))
+            });
+            if let Some(due) = due.filter(|_| !has_overflowed && state.now() < self.valid_until)
+                && let Some(difference) = row.difference(&due)
+            {
+                found.push((
+                    resource,
+                    format!("the daily usage of the lane {lane} has {difference}"),
+                ));
+            }
+        }
+        self.overflow = state.usage_overflow();
+        found
+    }
+}
+
+impl Sums {
+    /// The addition for a lease that was released or has expired.
+    pub fn of_lease(load: u64, used: Option<u64>, details: &EndDetails) -> Self {
+        let dimensions = details.dimensions.iter().flat_map(Load::dimensions);
+        Self {
+            leases: 1,
+            estimated: used.is_none().into(),
+            used: used.unwrap_or(load),
+            spend: details.spend,
+            dimensions: dimensions.map(|(name, units)| (name.to_string(), units)).collect(),
+        }
+    }
+
+    /// The addition for the release of an expired lease.
+    pub fn of_excess(used: u64, spend: Option<u64>, dimensions: BTreeMap<String, u64>) -> Self {
+        Self { used, spend, dimensions, ..Self::default() }
+    }
+
+    fn plus(mut self, more: Self) -> Self {
+        let add = |sum: &mut u64, units| *sum = sum.saturating_add(units).min(caps::LOAD_MAX);
+        add(&mut self.leases, more.leases);
+        add(&mut self.estimated, more.estimated);
+        add(&mut self.used, more.used);
+        more.spend.into_iter().for_each(|spend| add(self.spend.get_or_insert(0), spend));
+        for (name, units) in more.dimensions {
+            add(self.dimensions.entry(name).or_default(), units);
+        }
+        self
+    }
+
+    /// Describes the first sum that differs.
+    fn difference(&self, due: &Self) -> Option<String> {
+        let totals = [
+            ("leases", self.leases, due.leases),
+            ("estimated", self.estimated, due.estimated),
+            ("used", self.used, due.used),
+            ("spend", self.spend.unwrap_or(0), due.spend.unwrap_or(0)),
+        ];
+        // A full row takes no further dimension.
+        let has_space = self.dimensions.len() < caps::DIMENSIONS_PER_LOAD_MAX;
+        let names = self.dimensions.keys().chain(due.dimensions.keys().filter(|_| has_space));
+        let units = |sums: &Self, name: &str| sums.dimensions.get(name).copied().unwrap_or(0);
+        let dimensions = names.map(|name| (name.as_str(), units(self, name), units(due, name)));
+        let (name, sum, due) = totals.into_iter().chain(dimensions).find(|it| it.1 != it.2)?;
+        Some(format!("{name} {sum} instead of {due}"))
+    }
+}
+
+impl From<UsageRow> for Sums {
+    fn from(UsageRow { leases, estimated, used, spend, dimensions, .. }: UsageRow) -> Self {
+        Self { leases, estimated, used, spend, dimensions }
+    }
+}
+
+/// The current day with its generation, and its end.
+fn today(state: &State) -> Option<((i32, u64), LogTime)> {
+    let period = state.periods().get(&Calendar::UTC_DAYS)?;
+    let day = i32::try_from(period.number?.div_euclid(DAY_S)).ok()?;
+    Some(((day, period.generation), period.ends_at))
+}
+
+fn read(state: &State, resource: &ResourceName, lane: &LaneName, day: i32) -> Option<Sums> {
+    let filter =
+        UsageFilter { prefix: String::new(), lane: Some(lane.clone()), from: day, to: day };
+    let (resource, lane) =
+        (RowName::new(resource.as_str()).ok()?, RowName::new(lane.as_str()).ok()?);
+    let after = UsageKey { resource, lane, day: day.checked_sub(1)? };
+    let row = state.daily_usage(&filter, Some(&after), 1).0.pop()?;
+    (row.key.resource == after.resource).then(|| row.into())
+}

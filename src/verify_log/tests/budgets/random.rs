@@ -1,0 +1,175 @@
+//! Random histories of the real limiter, in which the recount must find no breach.
+
+use rand::seq::IndexedRandom;
+use ratequeue_limiter::{Call, DeleteResource, Detach, LaneKey, LaneSpec, SetUsage};
+
+use super::*;
+use crate::verify_log::tests::pace::assert_frequent;
+
+const MODELS: [&str; 2] = ["gpt", "model:a"];
+const BUDGETS: [&str; 4] = ["tenant:a", "tenant:default", "user:a%7C1", "team"];
+const DEFINED: [&str; 6] = ["gpt", "model:*", "tenant:*", "user:*", "team", "tenant:a"];
+
+struct History {
+    group: Group,
+    random: StdRng,
+    day: i64,
+}
+
+impl History {
+    fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
+        choices.choose(&mut self.random).unwrap().clone()
+    }
+
+    fn limit(&mut self, costs: &[&str]) -> LimitSpec {
+        let (cost, quota) = match self.pick(costs) {
+            "one" => (Cost::One, self.random.random_range(3..20)),
+            "load" => (Cost::Load, self.random.random_range(20..200)),
+            other => (Cost::Dimension(name(other)), self.random.random_range(20..200)),
+        };
+        let window_ms = self.pick(&[500, 5_000]);
+        let [_, window, bucket] = rules(quota, window_ms);
+        let paced = Rule::TokenBucket { quota, window_ms, burst: Some(2) };
+        let rule = self.pick(&[daily(quota * 2), daily(quota * 4), window, bucket, paced]);
+        let true_up = self.pick(&[TrueUp::Both, TrueUp::Both, TrueUp::DebitOnly, TrueUp::None]);
+        LimitSpec { cost, true_up, ..limit(rule) }
+    }
+
+    fn define(&mut self, target: &str) -> Command {
+        let mut spec = ResourceSpec::default();
+        (spec.feedback.max_pause_ms, spec.feedback.adaptive) = (100, self.random.random_bool(0.1));
+        (spec.fail_fast, spec.usage_days) = (self.random.random_bool(0.6), self.pick(&[0, 1, 1]));
+        if DEFINED[..2].contains(&target) {
+            spec.limits.insert(name("cap"), self.limit(&["load", "load", "input_tokens"]));
+            spec.limits.insert(name("slots"), limit(Rule::Concurrency { quota: 40 }));
+            let [tenant, user] = ["tenant:{lane}", "user:{metadata.user}"];
+            spec.budgets = entries(self.pick(&[&[tenant, "team"][..], &[tenant], &[user], &[]]));
+            spec.shadow_budgets = entries(self.pick(&[&[user, "tenant:a"][..], &[user], &[]]));
+            let keys = ["input", "output_tokens", "load", "one", "cache_read"];
+            let all = keys.map(|key| (key, self.pick(&[0, 300_000, 1_250_000])));
+            spec.prices = prices(&all[..self.pick(&[0, 2, 3, 5, 5])]);
+            if self.random.random_bool(0.2) {
+                let lane = LaneSpec { max: [(name("cap"), 20)].into(), ..LaneSpec::default() };
+                spec.lanes.insert(LaneKey::new("a").unwrap(), lane);
+            }
+        } else {
+            for limit in &["cap", "second"][..self.pick(&[1, 2])] {
+                spec.limits.insert(name(limit), self.limit(&["spend", "one", "load", "input"]));
+            }
+        }
+        self.group.define(target, spec)
+    }
+
+    fn load(&mut self, most: u64) -> Load {
+        let [a, b] = [(); 2].map(|()| self.random.random_range(0..most));
+        match self.random.random_range(0..14) {
+            0 => Load::Scalar(a),
+            1 => map(&[]),
+            2 | 3 => map(&[("input", a)]),
+            4 => map(&[("input_tokens", a), ("cache_read", b)]),
+            5 => map(&[("output", a), ("images", b % 2)]),
+            _ => tokens(a, b),
+        }
+    }
+
+    fn acquire(&mut self) -> Command {
+        let Command::Acquire(mut acquire) = self.group.acquire(0) else { panic!() };
+        let targets = if self.random.random_bool(0.04) { &BUDGETS[..] } else { &MODELS };
+        (acquire.resource, acquire.load) = (resource(self.pick(targets)), self.load(10));
+        if acquire.resource.as_str() == "gpt" && self.random.random_bool(0.2) {
+            acquire.alternatives.push(resource("model:a"));
+        }
+        acquire.lane = LaneName::new(self.pick(&["a", "b", ""])).ok();
+        acquire.wait_ms = WaitMs::new(self.pick(&[0, 100, 2_000])).unwrap();
+        let pair = self.pick(&[("user", "a|1"), ("user", "b"), ("user", ""), ("job", "b")]);
+        acquire.metadata = Metadata::new([(pair.0.into(), pair.1.into())].into()).unwrap();
+        Command::Call(Call { acquire, call: 1 })
+    }
+
+    fn report(&mut self) -> Command {
+        let recent = self.group.leases.iter().rev().nth(self.random.random_range(0..5));
+        let Some(&lease) = recent else { return Command::Tick };
+        let most = self.pick(&[5, 15, 15, 300]);
+        let used = self.random.random_bool(0.8).then(|| self.load(most));
+        let billed = self.random.random_bool(0.3).then(|| self.load(most));
+        let outcome = self.pick(&[WorkOutcome::Ok, WorkOutcome::Throttled, WorkOutcome::Failed]);
+        let outcome = self.random.random_bool(0.4).then_some(outcome);
+        let mut feedback = Feedback { outcome, ..Feedback::default() };
+        feedback.observed.extend(self.random.random_bool(0.03).then(|| (name("cap"), most)));
+        match self.random.random_range(0..12) {
+            0 => Command::Detach(Detach { calls: vec![(lease, 1)], for_good: true }),
+            1 => Command::Recharge(Recharge { lease }),
+            2..7 => Command::Extend(Extend { lease, ttl_ms: None, used, feedback }),
+            _ => Command::Release(Release { lease, used, feedback, billed }),
+        }
+    }
+
+    fn change(&mut self) -> Command {
+        let (request, defined) = (self.group.request(), self.pick(&DEFINED));
+        let target = self.pick(&[&BUDGETS[..], &MODELS].concat());
+        match self.random.random_range(0..12) {
+            0 => {
+                let (resource, condition) =
+                    (resource(self.pick(&[target, defined])), Condition::Any);
+                let force = resource.is_template();
+                Command::DeleteResource(DeleteResource {
+                    request,
+                    resource,
+                    condition,
+                    force,
+                    scope: None,
+                })
+            }
+            1 => {
+                let used = [(name("cap"), self.pick(&[0, 3, 20]))].into();
+                Command::SetUsage(SetUsage {
+                    request,
+                    resource: resource(target),
+                    lane: None,
+                    used,
+                })
+            }
+            2 => {
+                let for_ms = Some(self.pick(&[50, 1_000]));
+                Command::Pause(Pause { request, resource: resource(target), for_ms, reason: None })
+            }
+            3..6 => {
+                self.day += self.pick(&[0, 1]);
+                day(self.day)
+            }
+            _ => self.define(defined),
+        }
+    }
+}
+
+fn run(seed: u64) -> Vec<Decision> {
+    let mut history = History { group: Group::new(), random: StdRng::seed_from_u64(seed), day: 0 };
+    let puts = DEFINED[..5].iter().map(|name| history.define(name)).collect();
+    let mut decisions = history.group.apply(0, puts);
+    let changes = history.pick(&[0.02, 0.05, 0.2]);
+    for _ in 0..300 {
+        let commands =
+            (0..history.pick(&[1, 2, 5])).map(|_| match history.random.random::<f64>() {
+                draw if draw < changes => history.change(),
+                draw if draw < 0.6 => history.acquire(),
+                _ => history.report(),
+            });
+        let commands: Vec<_> = commands.collect();
+        let History { group, random, .. } = &mut history;
+        // Instances and ended leases are evicted in the long gaps.
+        let gap_us = if random.random_bool(0.01) { 100_000_000 } else { 100_000 };
+        decisions.extend(group.apply(random.random_range(0..gap_us), commands));
+        assert_eq!((group.audit.breaches().1, group.state.defects()), (&[][..], 0), "seed {seed}");
+        if random.random_bool(0.01) {
+            group.audit = Verifier::new("eu", &group.state);
+        }
+    }
+    decisions
+}
+
+#[test]
+fn the_limiters_accounts_match_their_recount() {
+    let decisions: Vec<_> = (0..40).flat_map(run).collect();
+    assert_frequent(&decisions, &["budget_charged", "budget_corrected", "over_budget", "spend"]);
+    assert_frequent(&decisions, &["rejected", "lapsed", "expired", "usage_set", "deleted"]);
+}
