@@ -59,6 +59,10 @@ impl InvalidDocument {
             ". The line has typographic quotes"
         } else if ["//", "/*", "#"].iter().any(|start| source.trim_start().starts_with(start)) {
             ". Comments start with # in TOML and YAML, and JSON has none"
+        } else if !source.contains(['"', '\''])
+            && ["{lane}", "{metadata."].iter().any(|part| source.contains(part))
+        {
+            ". Quote a budget that has braces, as in \"tenant:{lane}\""
         } else {
             ""
         };

@@ -95,6 +95,7 @@ async fn money_in_the_wrong_notation_is_explained() {
         ("--spend 1,000/month", "digit grouping"),
         ("--spend 0/month", "above 0"),
         ("--spend 5/year", "100/month"),
+        ("--budget 100/month", "that budget's --spend"),
         ("--usage-days 401", "400"),
     ] {
         said(&cli(client, &format!("resource create r --rate 1/s {flags}")).await, 2, &[cause]);
@@ -107,6 +108,7 @@ async fn money_in_the_wrong_notation_is_explained() {
         ("price: input=1\n    prices: {output: 1M}", 2, "either price or prices"),
         ("limits: {m: {kind: rate, period: day, cost: spend, quota: 9.5}}", 2, "write 9500000"),
         ("limits: {m: {kind: rate, period: day, cost: spend, quota: 100}}", 0, "write 100M"),
+        ("budgets: [tenant:{lane}]", 2, "Quote a budget"),
         ("budgets: ['tenant:{team}']", 1, "budgets"),
     ] {
         let file = format!("resources:\n  r:\n    rate: 1/s\n    {setting}\n");

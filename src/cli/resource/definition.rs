@@ -17,7 +17,7 @@ use serde_json::{Map, Value};
 
 use super::presets::{self, PRESETS};
 use super::settings::insert;
-use super::spend::{parse_price, parse_spend};
+use super::spend::{parse_budget, parse_price, parse_spend};
 use crate::cli::duration;
 use crate::cli::names::name_of;
 use crate::document::relaxed::{self, Mismatch, Rules};
@@ -79,10 +79,10 @@ pub struct Definition {
     ///
     /// NAME may end in {lane} or {metadata.KEY}. A request that does not fit a budget is rejected
     /// without waiting for it.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_parser = parse_budget, value_name = "NAME")]
     budget: Vec<String>,
     /// Like --budget, but never rejects a request (repeatable)
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_parser = parse_budget, value_name = "NAME")]
     shadow_budget: Vec<String>,
     /// Prices per million units, in whole currency, such as input=2.50,output=10
     ///
@@ -236,8 +236,8 @@ impl Definition {
             "load_rate" => self.load_rate = Some(parse_load_rate(text)?),
             "calendar" => self.calendar.push(parse_calendar(text)?),
             "spend" => self.spend.push(parse_spend(text)?),
-            "budget" => self.budget.push(text.to_owned()),
-            "shadow_budget" => self.shadow_budget.push(text.to_owned()),
+            "budget" => self.budget.push(parse_budget(text)?),
+            "shadow_budget" => self.shadow_budget.push(parse_budget(text)?),
             "price" => {
                 for price in text.split(',') {
                     self.price.push(parse_price(price)?);

@@ -45,6 +45,16 @@ pub fn parse_spend(text: &str) -> Result<(String, LimitConfig), String> {
     Ok((format!("spend_per_{period}"), limit))
 }
 
+/// Parses the name of a budget, which is easily confused with its cap.
+pub fn parse_budget(text: &str) -> Result<String, &'static str> {
+    if parse_spend(text).is_ok() || money::parse(text).is_ok() {
+        return Err(
+            "expected the name of a budget, such as 'tenant:{lane}'. The amount belongs in that budget's --spend",
+        );
+    }
+    Ok(text.to_owned())
+}
+
 /// Formats the units of a limit.
 pub fn units(n: u64, counts_spend: bool) -> String {
     if counts_spend { money::show(n) } else { n.to_string() }
@@ -79,7 +89,7 @@ pub fn check(definition: &Value) -> Result<Vec<Mismatch>, Mismatch> {
             && (whole.is_none() || warning.is_some() && text.contains('.'))
         {
             let message = format!(
-                "prices are in millionths: write {meant} for {}. The flag --price, and the key `price` in a file, take whole currency",
+                "prices are in millionths, and a dot does not group digits: write {meant} for {}. The flag --price, and the key `price` in a file, take whole currency",
                 money::show(meant)
             );
             return Err(at(&path, message));

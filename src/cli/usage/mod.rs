@@ -39,10 +39,10 @@ pub struct Usage {
     /// Show only this lane
     #[arg(long, value_parser = lane_or_text, value_name = "NAME")]
     lane: Option<String>,
-    /// First day [default: the start of the current month]
+    /// First day [default: the start of the current month, or of an earlier one in --to]
     #[arg(long, value_name = "YYYY-MM-DD")]
     from: Option<String>,
-    /// Last day, inclusive [default: the end of the current month]
+    /// Last day, inclusive [default: the end of the current month, or of a later one in --from]
     #[arg(long, value_name = "YYYY-MM-DD")]
     to: Option<String>,
     /// Sum and sort by these columns, separated by commas
