@@ -64,18 +64,19 @@ impl State {
     ) -> Result<bool, InvariantViolation> {
         let lease = self.records.edit_lease(seq)?;
         let is_waived = is_waived(lease, statement);
+        let is_extend = report == Report::Running && lease.is_held();
         let Some(bill) = &mut lease.bill else { return Ok(false) };
+        if let (true, Some(progress)) = (is_extend, &lease.progress) {
+            let totals = [
+                Load::Scalar(progress.usage.scalar),
+                Load::Map(progress.usage.dimensions.clone().into()),
+            ];
+            let spends = totals.iter().filter_map(|total| bill.prices.spend(total).ok());
+            bill.floor = spends.fold(bill.floor, u64::max);
+        }
         if !is_waived {
             bill.reprice(statement, usage, report);
             let amounts = Amounts { load: usage, spend: bill.spend };
-            if let (Report::Running, Some(progress)) = (report, &lease.progress) {
-                let totals = [
-                    Load::Scalar(progress.usage.scalar),
-                    Load::Map(progress.usage.dimensions.clone().into()),
-                ];
-                let spends = totals.iter().filter_map(|total| bill.prices.spend(total).ok());
-                bill.floor = spends.fold(bill.floor, u64::max);
-            }
             self.adjust_budgets(entry, seq, Adjustment::To(amounts, report))?;
         } else if report == Report::Final {
             (bill.spend, bill.unpriced) = (bill.spend.and(Some(0)), None);
@@ -147,15 +148,14 @@ fn is_waived(lease: &LeaseRecord, Statement { used, billed }: Statement<'_>) -> 
 impl Bill {
     /// Prices a report. Only a final one can lower the spend.
     fn reprice(&mut self, statement: Statement<'_>, usage: Option<&Load>, report: Report) {
-        self.unpriced = None;
-        let (Some(spend), Some(usage)) = (&mut self.spend, statement.billed.or(usage)) else {
-            return;
+        let Some(charged) = self.spend else { return };
+        let priced = statement.billed.or(usage).map(|usage| self.prices.spend(usage));
+        let (price, unpriced) = match priced.unwrap_or(Ok(charged)) {
+            Ok(price) if report == Report::Final => (price, None),
+            Ok(price) => (price.max(charged), None),
+            Err(part) => (charged, Some(part)),
         };
-        let floor = if report == Report::Final { self.floor } else { *spend };
-        match self.prices.spend(usage) {
-            Ok(price) => *spend = price.max(floor).min(caps::LOAD_MAX),
-            Err(part) => self.unpriced = Some(part),
-        }
+        (self.spend, self.unpriced) = (Some(price.max(self.floor).min(caps::LOAD_MAX)), unpriced);
     }
 }
 

@@ -211,7 +211,15 @@ fn usage_of(lease: &LeaseRecord) -> ReportedUsage {
 /// Spells the dimensions of `used` like those of the lease's load or, failing that, of the limits.
 fn aliased(used: &Load, lease: &LeaseRecord, spec: &ResourceSpec) -> Load {
     let in_load = |name: &str| lease.load.dimensions().any(|(key, _)| key.as_str() == name);
-    used.aliased(|name| in_load(name) || spec.counts(name))
+    let is_known = |name: &str| in_load(name) || spec.counts(name);
+    let used = used.aliased(is_known);
+    // A report of `input_tokens` would otherwise be billed on top of an estimate of `input`.
+    let has_long_name = || used.dimensions().any(|(name, _)| name.as_str().ends_with("_tokens"));
+    if (spec.is_billed() || spec.usage_days > 0) && has_long_name() {
+        used.shortened(is_known)
+    } else {
+        used
+    }
 }
 
 impl LeaseRecord {

@@ -82,14 +82,23 @@ impl Load {
     /// Renames `input` and `output` to `input_tokens` and `output_tokens` where only the long name
     /// is known, so that clients need not know which spelling a resource uses.
     pub(crate) fn aliased(&self, is_known: impl Fn(&str) -> bool) -> Self {
+        self.renamed(ALIASES, is_known)
+    }
+
+    /// The reverse of [`Load::aliased`], where only the short name is known.
+    pub(crate) fn shortened(&self, is_known: impl Fn(&str) -> bool) -> Self {
+        self.renamed(ALIASES.map(|(short, long)| (long, short)), is_known)
+    }
+
+    fn renamed(&self, pairs: [(&str, &str); 2], is_known: impl Fn(&str) -> bool) -> Self {
         let mut load = self.clone();
         let Self::Map(map) = &mut load else { return load };
-        for (short, long) in ALIASES {
+        for (old, new) in pairs {
             let find = |name: &str| map.keys().find(|key| key.as_str() == name).cloned();
-            if is_known(long)
-                && let (Some(from), None) = (find(short), find(long))
-                && !is_known(short)
-                && let Ok(to) = LimitName::new(long)
+            if is_known(new)
+                && let (Some(from), None) = (find(old), find(new))
+                && !is_known(old)
+                && let Ok(to) = LimitName::new(new)
             {
                 let map = Arc::make_mut(map);
                 let units = map.remove(&from);
