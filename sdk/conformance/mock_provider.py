@@ -6,7 +6,7 @@ The first path segment names an account with its own limits and counts, so an SD
 OpenAI and URL/ACCOUNT for the others. Other paths of an account return an empty list.
 
     PUT /_accounts/ACCOUNT    create or reset the account; the body has fields of Settings
-    GET /_accounts/ACCOUNT    {"requests", "rejected", "proxied", "active", "now", "charges", "last"}
+    GET /_accounts/ACCOUNT    {"requests", "rejected", "proxied", "active", "now", "charges", "bill", "last"}
 
 An unknown account is created with the default settings, and counts as its provider does. provider_mock/settings.py
 describes both. They follow the providers' documentation and recorded responses, never RateQueue's own rules, so that
@@ -15,6 +15,7 @@ a test can show where the two differ.
 "charges" lists what each admitted request was charged, as {"at", "requests", "tokens", "input", "output"}, with times
 in seconds since the account's first request. Its "produced" has the part that was charged after arrival, as
 [time, output tokens]. "last" is the latest request as {"method", "target", "headers", "body", "sha256"}.
+"bill" lists each admitted request for a model with prices: its "model", "user", tokens and exact decimal "cost".
 A request for an absolute URL is served like any other and counted as "proxied"; nothing is ever forwarded.
 """
 
@@ -139,7 +140,7 @@ class Connection:
             except (TypeError, ValueError) as error:
                 return self._send(400, {}, {"error": str(error)})
         account = self._accounts.setdefault(name, Account(Settings()))
-        return self._send(200, {}, {**account.counts, "now": account.now()})
+        return self._send(200, {}, {**account.counts, "bill": account.bill, "now": account.now()})
 
     def _list(self, account: Account, path: str) -> None:
         if not account.settings.github:
@@ -149,6 +150,9 @@ class Connection:
         return self._send(status, github_headers(account, resource), body)
 
     async def _generate(self, account: Account, provider: str, body: Json, stream: bool) -> None:
+        if status := account.error_status():
+            kind = "invalid_request_error" if status == 400 else "api_error"
+            return self._send(status, {}, {"type": "error", "error": {"type": kind, "message": "The request failed"}})
         admission = account.admit(provider, body, stream)
         if isinstance(admission, Rejection):
             return self._send(429, *too_many_requests(account, provider, admission))

@@ -5,7 +5,8 @@ from __future__ import annotations
 import math
 import random
 import time
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
+from decimal import Decimal
 
 from .limits import ALGORITHMS, FixedWindow, Limit
 from .prompts import Cache, Prompt, Usage
@@ -49,6 +50,7 @@ class Account:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.counts: Json = {"requests": 0, "rejected": 0, "proxied": 0, "active": 0, "charges": [], "last": None}
+        self.bill: list[Json] = []
         self.started: float | None = None
         self.limits: dict[str, Limit] = {}
         self.github = {"core": FixedWindow(5000, 3600, 0), "search": FixedWindow(30, 60, 0)}
@@ -72,10 +74,29 @@ class Account:
 
         for name, limit in self.limits.items():
             limit.charge(costs[name], now)
+        if self.settings.auto_cache and provider in ("openai", "azure"):
+            # Cached tokens count against OpenAI's limits, and writing them costs nothing extra.
+            prompt.mark_all_prefixes(self.settings.bytes_per_token)
+            read = self._cache.usage(prompt, now).cache_read
+            usage = Usage(prompt.tokens - read, cache_read=read)
         self._cache.store(prompt, now)
         if provider != "embeddings":
             usage.output = min(self._output(prompt, maximum, stream), maximum or LONGEST_OUTPUT)
+        self._add_to_bill(body, usage)
         return Admission(usage, counts == "usage", self._record(costs, now))
+
+    def error_status(self) -> int | None:
+        """Draw the status of a request that fails before it is admitted."""
+        fails = self.settings.error_fraction and self._random.random() < self.settings.error_fraction
+        return self._random.choice((400, 500)) if fails else None
+
+    def _add_to_bill(self, body: Json, usage: Usage) -> None:
+        prices = self.settings.prices.get(str(body.get("model")))
+        if prices and len(self.bill) < MAX_CHARGES:
+            tokens = asdict(usage)
+            cost = sum(Decimal(prices[name]) * count / 1_000_000 for name, count in tokens.items() if count)
+            user = body.get("user") or (body.get("metadata") or {}).get("user_id")
+            self.bill.append({"model": body["model"], "user": user, "cost": str(cost), **tokens})
 
     def produce(self, admission: Admission, tokens: int) -> None:
         """Count a part of a response's output."""

@@ -1,4 +1,4 @@
-"""The prompt of a request, and Anthropic's prompt cache."""
+"""The prompt of a request, and the prompt caches of Anthropic and OpenAI."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from .settings import Json
 PROMPT_KEYS = ("system", "instructions", "messages", "input", "contents", "content", "parts", "text")
 CACHE_TTL_S = 300
 MIN_CACHED_TOKENS = 1024
+CACHE_STEP_TOKENS = 128
 
 
 @dataclass
@@ -55,9 +56,14 @@ class Prompt:
                 self.prefixes[hash(self.text)] = math.ceil(size / bytes_per_token)
         self.tokens = math.ceil(size / bytes_per_token)
 
+    def mark_all_prefixes(self, bytes_per_token: float) -> None:
+        """Make the prompt cacheable without cache_control, in OpenAI's steps."""
+        for tokens in range(MIN_CACHED_TOKENS, self.tokens, CACHE_STEP_TOKENS):
+            self.prefixes[hash(self.text[: int(tokens * bytes_per_token)])] = tokens
+
 
 class Cache:
-    """Retains each prefix that ends at a cache_control block until five minutes after its last use."""
+    """Retains each prefix that may be cached until five minutes after its last use."""
 
     def __init__(self) -> None:
         self._expiries: dict[int, float] = {}

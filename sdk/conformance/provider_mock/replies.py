@@ -15,8 +15,10 @@ def event(data: Json) -> str:
 
 def openai_reply(request: Json, texts: list[str], usage: Usage) -> tuple[Json, list[str]]:
     head = {"id": "chatcmpl-1", "created": 1, "model": request.get("model")}
-    total = usage.input + usage.output
-    counts = {"prompt_tokens": usage.input, "completion_tokens": usage.output, "total_tokens": total}
+    prompt = usage.input + usage.cache_read
+    counts: Json = {"prompt_tokens": prompt, "completion_tokens": usage.output, "total_tokens": prompt + usage.output}
+    if usage.cache_read:
+        counts["prompt_tokens_details"] = {"cached_tokens": usage.cache_read}
     choice = {"index": 0, "message": {"role": "assistant", "content": "".join(texts)}, "finish_reason": "stop"}
     chunk = {**head, "object": "chat.completion.chunk"}
     parts = [event({**chunk, "choices": [{"index": 0, "delta": {"role": "assistant", "content": t}}]}) for t in texts]

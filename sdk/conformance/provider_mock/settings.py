@@ -73,6 +73,13 @@ class Settings:
     it open.
     """
 
+    prices: dict[str, dict[str, str]] = field(default_factory=dict)
+    """By model, the decimal prices of a million tokens of "input", "cache_read", "cache_write" and "output"."""
+    auto_cache: bool = False
+    """Cache the prompts of chat completions, as OpenAI does."""
+    error_fraction: float = 0
+    """Fraction of the requests that get a 400 or a 500, at random. They are not billed."""
+
     output: int | None = None
     """Output tokens of every response. Default: 100 to max_tokens, or for streams log-normal with a mean of 400."""
     mean_output: int | None = None
