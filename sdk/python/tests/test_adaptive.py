@@ -178,6 +178,18 @@ def test_a_preset_falls_back_on_an_older_cluster(
         assert client.stats("older")["limits"]["tpm"]["remaining"] < 4000
 
 
+def test_a_preset_with_other_feedback_loses_only_its_daily_usage(level_4: Cluster) -> None:
+    preset: Any = {**ratequeue.presets.openai(rpm=600), "feedback": {"max_pause_ms": 5}}
+    with ratequeue.Client(level_4.url) as client:
+        view = client.resources.put("edited", preset)
+    assert (view["feedback"]["max_pause_ms"], view.get("usage_days")) == (5, None)
+    with (
+        ratequeue.Client(level_4.url, retry_timeout=1) as client,
+        pytest.raises(ratequeue.Unavailable, match="not-enabled"),
+    ):
+        client.resources.put("capped", {**ratequeue.presets.openai(rpm=600), "budgets": ["edited"]})
+
+
 def test_an_adaptive_resource_that_is_no_preset_does_not_fall_back(released: Gateway) -> None:
     with ratequeue.Client(released.url) as client, pytest.raises(ratequeue.ConfigurationError, match="adaptive"):
         client.resources.put("own", {"limits": TPM, "feedback": {"adaptive": True}})

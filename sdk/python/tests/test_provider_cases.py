@@ -134,6 +134,19 @@ def test_a_sequence_of_exchanges(case: Any) -> None:
         assert "used" not in step or (feedback.used or {}) == step["used"], step
 
 
+@cases("bills")
+def test_only_a_priced_lease_has_a_bill(case: Any) -> None:
+    request, ending = request_of(case), case.get("end", "eof")
+    for priced in (True, False):
+        exchange = Exchange(request, "r", load_of(request, Estimates()), Estimates(), estimated=True, priced=priced)
+        if ending not in ("unsent", "no_response"):
+            headers = {**(STREAM if "stream" in case else JSON), **case.get("headers", {})}
+            reader = exchange.receive(case.get("status", 200), headers, CASES["now_unix"])
+            reader.feed(expanded(case.get("stream", case.get("body", ""))))
+        feedback = exchange.finish("broken" if ending == "no_response" else ending)
+        assert feedback.billed == (case["billed"] if priced else None)
+
+
 @pytest.mark.parametrize("case", profiles.data("presets.json")["cases"])
 def test_presets(case: Any) -> None:
     preset = getattr(ratequeue.presets, case["preset"])

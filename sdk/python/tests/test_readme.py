@@ -32,7 +32,7 @@ def test_the_examples_run(own_node: Node, monkeypatch: pytest.MonkeyPatch) -> No
         names["summarise"]("x" * 300)
         for name in ("openai_client", "plain"):
             names[name].close()
-        assert account.counts()["requests"] == 5
+        assert account.counts()["requests"] == 6
 
     with ratequeue.Client() as client:
         assert client.stats("openai/gpt-4o")["held"] == 0

@@ -43,12 +43,13 @@ def put(core: Core, name: str, definition: Definition, build: Callable[[Definiti
                 raise
             return (yield from _resend(core, request, error))
     except (Unavailable, ConfigurationError) as error:
-        if error.code != wire.FEATURE_NOT_ENABLED and not wire.rejects_field(error, "adaptive"):
+        if error.code != wire.FEATURE_NOT_ENABLED and not wire.rejects_field(error, "adaptive", "usage_days"):
             raise
         older = fallback(definition)
         assert older is not None
     response = yield from core.send(build(older))
-    warn_once(("preset", name), "%s is not adaptive and has smaller bursts, because that needs %s", name, _NEEDED)
+    loss = "is not adaptive, has smaller bursts and keeps" if is_adaptive(definition) else "keeps"
+    warn_once(("preset", name), "%s %s no daily usage, because that needs %s", name, loss, _NEEDED)
     return response
 
 
@@ -68,6 +69,10 @@ def fallback(definition: Definition) -> Optional[dict[str, Any]]:
         return None
     preset, names = found
     older = copy.deepcopy(dict(definition))
+    if _has_usage_days(older, preset):
+        del older["usage_days"]
+    if not is_adaptive(older):
+        return older
     limits, feedback = older["limits"], older["feedback"]
     if all(limits[name]["quota"] >= OPEN_QUOTA for name in names):
         raise ConfigurationError(
@@ -83,17 +88,19 @@ def fallback(definition: Definition) -> Optional[dict[str, Any]]:
 
 
 def _recognize(definition: Definition) -> Optional[tuple[Mapping[str, Any], list[str]]]:
-    """Returns the preset that an adaptive definition was made from, and the names of its unchanged limits."""
-    if not (
-        isinstance(definition, Mapping) and is_adaptive(definition) and isinstance(definition.get("limits"), Mapping)
-    ):
+    """Returns the preset whose newer settings a definition has, and the names of its unchanged limits."""
+    if not (isinstance(definition, Mapping) and isinstance(definition.get("limits"), Mapping)):
         return None
     matches = [
         (preset, [name for name, entry in preset["limits"].items() if _matches(definition["limits"].get(name), entry)])
         for preset in data("presets.json")["presets"].values()
     ]
     best = max(matches, key=lambda match: (len(match[1]), match[0]["fallback"]["headroom_percent"]))
-    return best if best[1] else None
+    return best if best[1] and (is_adaptive(definition) or _has_usage_days(definition, best[0])) else None
+
+
+def _has_usage_days(definition: Definition, preset: Mapping[str, Any]) -> bool:
+    return bool(definition.get("usage_days") == preset["settings"]["usage_days"])
 
 
 def _matches(limit: Any, entry: Mapping[str, Any]) -> bool:

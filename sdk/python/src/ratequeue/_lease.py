@@ -11,15 +11,17 @@ import threading
 import warnings
 import weakref
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any, Generic, Optional, Protocol, TypeVar
 from urllib.parse import unquote
 
 from . import _usage
+from ._billing import Bill, Billed
 from ._core import wire
 from ._core.durations import Duration
 from ._core.effects import Flow, MakeFlow
-from ._core.feedback import NO_FEEDBACK, Feedback, Observed, Outcome, checked
+from ._core.feedback import NO_FEEDBACK, Feedback, Observed, Outcome, check_billed, checked
 from ._core.flows import Core, Grant, Release
 from ._core.log import log, warn_once
 from ._core.wire import AcquireRequest, Load
@@ -149,13 +151,19 @@ class LeaseState(Generic[E]):
             log.debug("feedback for lease %s is left to its release: %s", self.id, error)
             self._in_flight = None
 
+    def set_billed(self, billed: Optional[Billed]) -> None:
+        """Replaces the bill of the release. A lease without a spend has none, so an older server never sees the field."""
+        if self.grant.view.spend is not None and not (self.released or self.inherited):
+            with self._lock:
+                self._deferred = replace(self._deferred, billed=billed)
+
     def add_final_feedback(self, feedback: Feedback) -> None:
         """Defers feedback to the release. Its ``observed`` does not make the caller wait for the release of a fast lease."""
         used, load = feedback.used, self.request.load
         if self.grant.debit is not None and used is not None:
             # Estimates err low, so a local limit that ignored the usage would admit too much.
             self.grant.debit({**load, **used} if isinstance(load, Mapping) and isinstance(used, Mapping) else used)
-        self.add_feedback(Feedback(used, feedback.outcome, feedback.retry_after_ms), defer=True)
+        self.add_feedback(Feedback(used, feedback.outcome, feedback.retry_after_ms, billed=feedback.billed), defer=True)
         with self._lock:
             self._queued = self._queued.merged(Feedback(observed=feedback.observed))
 
@@ -187,6 +195,7 @@ class BaseLease(Generic[E]):
         self._state = LeaseState(runner, request, grant, lost)
         self._renewer = LeaseRenewer(self._state)
         self._tally: Optional[_usage.Tally] = None
+        self._bill: Optional[Bill] = None
         self._finalizer = weakref.finalize(self, _on_collected, self._state, self._renewer)
         # The runner's own exit hook releases the lease.
         self._finalizer.atexit = False
@@ -225,6 +234,24 @@ class BaseLease(Generic[E]):
     def charged(self) -> Mapping[str, int]:
         """The amount charged to each limit. Empty when :attr:`degraded`."""
         return self._state.grant.view.charged
+
+    @property
+    def budgets(self) -> Mapping[str, Mapping[str, int]]:
+        """The amounts that the grant charged to budgets, by budget and limit."""
+        return self._state.grant.view.budgets or {}
+
+    @property
+    def over_budget(self) -> list[str]:
+        """The shadow budgets that would have rejected the acquire."""
+        return list(self._state.grant.view.over_budget)
+
+    @property
+    def spend(self) -> Optional[int]:
+        """The price of the load in millionths of the currency, or None if the resource has no prices.
+
+        Once the server has confirmed the release, this is the final spend.
+        """
+        return self._state.grant.view.spend
 
     @property
     def degraded(self) -> bool:
@@ -281,14 +308,19 @@ class BaseLease(Generic[E]):
                 "use a longer ttl for work that blocks the process."
             )
 
-    def report(self, used: Load) -> None:
+    def report(self, used: Load, *, billed: Optional[Mapping[str, int]] = None) -> None:
         """Records the total usage, in the unit of the load. The release sends it to the server.
 
         Usage below the load is refunded and usage above it is debited. The last report of each dimension counts. Raises
         :class:`~ratequeue.ConfigurationError` for an invalid amount, and :class:`~ratequeue.LeaseLost`; the usage of a lost
         lease is still sent.
+
+        ``billed`` is the complete usage in parts that do not overlap, such as ``{"input": 200, "cache_read": 800}``. It decides
+        the :attr:`spend` in place of ``used``, and has no effect without prices. Each report replaces it.
         """
-        self._state.add_feedback(Feedback(wire.check_load("used", used)), defer=True)
+        feedback = Feedback(wire.check_load("used", used))
+        self._state.set_billed(None if billed is None else check_billed(billed))
+        self._state.add_feedback(feedback, defer=True)
         self.check()
 
     def report_from(self, response: Any, *, provider: Optional[str] = None) -> Optional[Load]:
@@ -297,15 +329,23 @@ class BaseLease(Generic[E]):
         Call it on every chunk of a stream; it returns None for one without usage. OpenAI's chat streams include usage only
         with ``stream_options={"include_usage": True}``. ``provider`` selects whether cached tokens count. Raises
         :class:`~ratequeue.LeaseLost`.
+
+        With prices and a load that has ``input``, cached tokens are billed at their own prices. A response or an SDK's exception
+        with an HTTP error status bills no tokens.
         """
         if self._tally is None:
             self._tally = _usage.Tally()
         used = self._tally.used(self._state.request.load) if self._tally.add(response, provider) else None
+        billed = None
+        if self.spend is not None:
+            self._bill = self._bill or Bill()
+            billed = self._bill.add(response, self._state.request.load)
         if used is None:
             self._state.usage_missing = True
+            self._state.set_billed(billed)
             self.check()
         else:
-            self.report(used)
+            self.report(used, billed=billed)
         return used
 
     def feedback(

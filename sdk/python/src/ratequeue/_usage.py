@@ -11,6 +11,7 @@ from ._providers.profiles import COUNT_MAX, count, data, named, select
 _INPUT = ("input_tokens", "prompt_tokens", "input", "prompt")
 _OUTPUT = ("output_tokens", "completion_tokens", "output", "completion")
 _TOTAL = ("total_tokens", "tokens", "total")
+TOKEN_DIMENSIONS = (*_INPUT, *_OUTPUT, *_TOTAL)
 _LANGCHAIN_COUNTS_CACHED = ("openai", "azure_openai", "google_genai", "google_vertexai")
 
 
@@ -25,7 +26,7 @@ class Tally:
 
     def add(self, response: Any, provider: Optional[str] = None) -> bool:
         """Reads an SDK's response or stream event, or an HTTP response. Returns True if it has usage."""
-        response = _unwrap(response)
+        response = unwrap(response)
         return self.read(response, _counts_cached(response) if provider is None else named(provider)["counts_cached"])
 
     def read(self, body: Any, counts_cached: bool, generates: bool = True) -> bool:
@@ -36,7 +37,7 @@ class Tally:
                 prompt, output, total = _counts(usage, generates)
                 if (prompt, output, total) == (None, None, None):
                     continue
-                free = 0 if counts_cached else _sum(usage, shapes["cached"]) or 0
+                free = 0 if counts_cached else first_sum(usage, shapes["cached"]) or 0
                 if prompt is not None:
                     self.input = max(0, prompt - free)
                 if output is not None and roots == "roots":
@@ -71,13 +72,8 @@ def used(response: Any, load: Load, provider: Optional[str] = None) -> Optional[
 def _counts(usage: Any, generates: bool) -> tuple[Optional[int], Optional[int], Optional[int]]:
     """Returns the input, the output and the total of a usage object."""
     shapes = data()["usage"]
-    parts = list(select(usage, shapes["parts"] + ".*"))
-
-    def with_parts(alternatives: list[list[str]]) -> Optional[int]:
-        own, summed = _sum(usage, alternatives), sum(_sum(part, alternatives) or 0 for part in parts)
-        return min(summed, COUNT_MAX) if summed > (own or 0) else own
-
-    prompt, output, total = with_parts(shapes["input"]), with_parts(shapes["output"]), _sum(usage, shapes["total"])
+    prompt, output = with_parts(usage, shapes["input"]), with_parts(usage, shapes["output"])
+    total = first_sum(usage, shapes["total"])
     if not generates and prompt is None and output is None:
         prompt = total
     if prompt is not None and total is not None and total >= prompt:
@@ -86,14 +82,22 @@ def _counts(usage: Any, generates: bool) -> tuple[Optional[int], Optional[int], 
     return prompt, output, total
 
 
-def _sum(usage: Any, alternatives: list[list[str]]) -> Optional[int]:
+def with_parts(usage: Any, alternatives: list[list[str]]) -> Optional[int]:
+    """Returns a count of a usage object, or its sum over the object's iterations if that is larger."""
+    parts = select(usage, data()["usage"]["parts"] + ".*")
+    own, summed = first_sum(usage, alternatives), sum(first_sum(part, alternatives) or 0 for part in parts)
+    return min(summed, COUNT_MAX) if summed > (own or 0) else own
+
+
+def first_sum(usage: Any, alternatives: list[list[str]]) -> Optional[int]:
+    """Adds up the first alternative whose first path has a count."""
     for first, *others in alternatives:
         if (amount := count(usage, first)) is not None:
             return min(amount + sum(count(usage, path) or 0 for path in others), COUNT_MAX)
     return None
 
 
-def _unwrap(response: Any) -> Any:
+def unwrap(response: Any) -> Any:
     """Returns the parsed body of an HTTP response or of an SDK's raw response, and anything else unchanged."""
     if next(select(response, *data()["usage"]["roots"]), None) is not None:
         return response

@@ -10,10 +10,13 @@
 If the lease is not granted within ``ratequeue_timeout`` seconds, the task returns to the broker with the server's estimate as
 its countdown. This does not count as one of the task's own retries. The task loses its queue position, so tasks that must run
 in order need a longer ``ratequeue_timeout``. Inside the task, ``ratequeue.current_lease()`` returns the lease.
+
+A task that a budget rejects fails with that error, unless the budget will fit it within the longest countdown.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from typing import Any, Callable, NoReturn, Optional, Union
 from uuid import UUID
@@ -95,6 +98,8 @@ class RateQueueTask:
         headers = dict(request.headers or {})
         waits = headers[WAITS] = int(headers.get(WAITS, 0)) + 1
         if self.ratequeue_retries_max is not None and waits > self.ratequeue_retries_max:
+            raise error
+        if error.budget and (getattr(error, "retry_after", None) or math.inf) > self._countdown_max():
             raise error
         after = min(getattr(error, "retry_after", None) or self.ratequeue_retry, self._countdown_max())
         again = task.signature_from_request(request, countdown=after, retries=request.retries, headers=headers)

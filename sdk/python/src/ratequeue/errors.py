@@ -10,8 +10,11 @@ class RateQueueError(Exception):
     """Base class of all errors of this package.
 
     ``code`` is the server's error code, such as ``"limit-exceeded"``, or None if no server sent one. ``status`` is the
-    HTTP status, and ``request_id`` the idempotency key of the request.
+    HTTP status, and ``request_id`` the idempotency key of the request. ``budget`` is the name of the budget that failed an
+    acquire, or None. If it is set, the error describes that budget and not the resource.
     """
+
+    budget: Optional[str] = None
 
     def __init__(
         self,
@@ -48,11 +51,11 @@ class _Blocked(RateQueueError):
 
 
 class Rejected(_Blocked):
-    """An acquire that does not wait cannot be granted now."""
+    """An acquire cannot be granted now, and does not wait because of ``timeout=0``, a ``budget`` or ``queue.fail_fast``."""
 
 
 class Paused(Rejected):
-    """An acquire that does not wait found the resource paused, by an operator or after a provider's 429."""
+    """An acquire that does not wait found the resource or a ``budget`` paused, by an operator or after a provider's 429."""
 
 
 class WaitTimeout(_Blocked, TimeoutError):

@@ -25,7 +25,7 @@ async def acquire(client: AsyncClient, attempt: Attempt) -> Optional[Lease]:
     try:
         _, lease = await acquire_any(client, [attempt], attempt.options)
     except (NotFound, AuthError) as error:
-        if not attempt.optional or error.status == 401:
+        if not attempt.optional or error.status == 401 or error.budget:
             raise
         warn_once(("optional", attempt.resource), "requests for %r are not limited: %s", attempt.resource, error)
         return None
@@ -46,7 +46,11 @@ async def acquire_any(
             lease = await client.acquire(target, load, **options).open()
             break
         except LoadTooLarge as error:
-            if recaps == RECAPS_MAX or not (candidates[0].estimated and isinstance(load, dict) and load):
+            if (
+                error.budget
+                or recaps == RECAPS_MAX
+                or not (candidates[0].estimated and isinstance(load, dict) and load)
+            ):
                 raise
             for attempt in candidates:
                 if await client._resource(attempt.resource, fresh=True) is None:
@@ -55,7 +59,7 @@ async def acquire_any(
             if load == rejected:
                 raise
     attempt = by_resource[lease.resource]
-    attempt.start(core, load)
+    attempt.start(core, load, priced=lease.spend is not None)
     return attempt, lease
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import copy
 import functools
 from collections.abc import AsyncIterator, Mapping
-from typing import TYPE_CHECKING, Any, Callable, Literal, Optional
+from datetime import date
+from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, Union
 
 from .. import _definitions, _limited, _twins
 from .._acquire import reraise, return_none
@@ -19,6 +20,7 @@ from .._core.settings import RETRY_TIMEOUT, TRY_RETRY_TIMEOUT, CaFile, OnUnavail
 from .._core.wire import Load, Request, Response, Target, check_name
 from .._limited import LoadOf
 from .._runtime.loops import AsyncRunners
+from ..errors import Unavailable
 from .decorator import F, holding
 from .lease import Acquire, Lease
 
@@ -294,6 +296,22 @@ class AsyncClient:
         """
         return self._pages(functools.partial(admin.leases, resource, state, lane=lane))
 
+    def daily_usage(
+        self,
+        *,
+        prefix: Optional[str] = None,
+        lane: Optional[Id] = None,
+        start: Union[date, str, None] = None,
+        end: Union[date, str, None] = None,
+    ) -> AsyncIterator[dict[str, Any]]:
+        """Iterates over the usage by ``resource``, ``lane`` and UTC ``day``, in that order, fetching pages as needed.
+
+        A row also has ``leases``, ``estimated``, ``used``, ``dimensions``, and with prices ``spend`` in millionths. ``prefix``
+        selects resources. ``start`` and ``end`` are inclusive, and default to the current month. Needs RateQueue 0.3.0 and
+        ``usage_days`` on the resource. Raises :class:`Unavailable` after the last row if a region's rows are missing.
+        """
+        return self._pages(functools.partial(admin.daily_usage, prefix, lane, start, end), complete=True)
+
     async def aclose(self) -> None:
         """Waits briefly for pending releases, and closes the connections (with asyncio, those of the running loop).
 
@@ -349,14 +367,22 @@ class AsyncClient:
         self._core.known.store(copy.deepcopy(view))
         return view
 
-    async def _pages(self, page: Callable[[Optional[str]], Request]) -> AsyncIterator[dict[str, Any]]:
+    async def _pages(
+        self, page: Callable[[Optional[str]], Request], complete: bool = False
+    ) -> AsyncIterator[dict[str, Any]]:
         cursor: Optional[str] = None
+        missing: set[str] = set()
         while True:
-            items, cursor = responses.page(await self._send(page(cursor)))
+            response = await self._send(page(cursor))
+            items, cursor = responses.page(response)
+            if complete:
+                missing.update(responses.view(response).get("unreachable") or ())
             for item in items:
                 yield item
             if cursor is None:
-                return
+                break
+        if missing:
+            raise Unavailable(f"the list is incomplete: cannot reach {', '.join(sorted(missing))}", no_effect=True)
 
     async def _send(self, request: Request) -> Response:
         runner = await self._runners.current()

@@ -58,7 +58,7 @@ def acquire(
     ``on_unavailable``: the behavior when the cluster is unavailable. ``"deny"`` raises :class:`Unavailable`. ``"allow"``
     continues without a limit, and ``local(fraction)`` with a share of the last known limits, counted from zero in this process.
     Both apply after 3 s and set ``lease.degraded``.
-    ``metadata``: up to 16 pairs of strings, shown with the lease.
+    ``metadata``: up to 16 pairs of strings, shown with the lease. The lane and the metadata select budgets.
     ``on_wait``: called with the queue position (from 1) and the estimated seconds left, every 1 to 5 s. With asyncio it may be
     a coroutine function.
     ``retry_timeout``: seconds for which requests are retried while the cluster is unavailable. Default: the client's (20).
@@ -72,7 +72,8 @@ def acquire(
     Raises :class:`WaitTimeout`; :class:`Rejected` or its subclass :class:`Paused` if ``timeout`` is 0; :class:`QueueFull`;
     :class:`LoadTooLarge`; :class:`Unavailable`; :class:`LeaseLost` if the queue position was lost (15 s without contact);
     :class:`NotFound`; :class:`AuthError`; :class:`Conflict` if the key was used for a different request; and
-    :class:`ConfigurationError` for an invalid argument.
+    :class:`ConfigurationError` for an invalid argument. A budget and ``queue.fail_fast`` raise :class:`Rejected` with any
+    ``timeout``.
     """
     return Acquire(
         lambda: shared(base_url, api_key)._runners,

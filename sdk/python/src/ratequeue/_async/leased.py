@@ -94,11 +94,12 @@ async def send(policy: Policy, transport: Any, request: Any) -> Any:
 async def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
     """Sends a request under a lease, which is released when the response ends."""
     client: AsyncClient = policy.client(AsyncClient, shared)
-    response = None
+    response, is_signed = None, False
     try:
         sign = signing.signer_of(request) if attempt.has_waited else None
         if sign is not None:
             await sign(request)
+        is_signed = True
         with context.sending(policy, client._core.settings.urls, attempt.resource):
             response = await _installed(transport, request.url).handle_async_request(request)
         if attempt.has_waited and sign is None:
@@ -114,7 +115,7 @@ async def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: A
         # The transport has already read the body, as caches and mock transports do.
         reader.feed(response.content)
     except BaseException as error:
-        attempt.finish(lease, httpx_like.ending(error, request))
+        attempt.finish(lease, httpx_like.ending(error, request) if is_signed else "unsent")
         await lease._release(wait=False)
         if response is not None:
             await response.aclose()

@@ -83,7 +83,7 @@ class AsyncRouter:
             if deployments.is_retryable(error_here) and not candidate.health.is_down:
                 settings = deployments.failover_options(plan)
             # Waiting out a pause is better than trying a deployment that is down.
-            if not untried or (candidate.attempt.throttled and all(each.health.is_down for each in untried)):
+            if not untried or (candidate.attempt.spares_health and all(each.health.is_down for each in untried)):
                 raise failure or error_here
 
     async def _send(
@@ -98,7 +98,7 @@ class AsyncRouter:
         except Exception as error:
             # An error before the request was sent is most likely from the member's source of credentials.
             moves_on = bool(handed) or deployments.concerns_deployment(error)
-            if moves_on and not candidate.attempt.throttled:
+            if moves_on and not candidate.attempt.spares_health:
                 candidate.record_failure(error)
             else:
                 candidate.health.record_success()
@@ -167,7 +167,9 @@ async def _acquire_named(
     """Acquires any of the candidates. One whose resource does not exist gets its other name."""
     try:
         attempt, lease = await attempts.acquire_any(client, [each.attempt for each in candidates], settings)
-    except NotFound:
+    except NotFound as error:
+        if error.budget:
+            raise
         renamed = False
         for each in candidates:
             if each.has_other_name and await client._resource(each.attempt.resource, fresh=True) is None:

@@ -1,10 +1,11 @@
-"""Builders of the requests that manage resources and templates, and list leases."""
+"""Builders of the requests that manage resources and templates, and list leases and daily usage."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from typing import Any, Optional
+from datetime import date, datetime
+from typing import Any, Optional, Union
 from urllib.parse import quote, urlencode
 
 from ..errors import ConfigurationError
@@ -101,6 +102,25 @@ def leases(name: str, state: Optional[str], cursor: Optional[str], lane: Optiona
         raise ConfigurationError(f"state is {state!r}: expected 'held' or 'waiting', or None for both")
     lane_name = None if lane is None else check_lane(lane)
     return RESOURCES.get(name, "/leases" + _page_query(cursor, state=state, lane=lane_name))
+
+
+def daily_usage(
+    prefix: Optional[str],
+    lane: Optional[Id],
+    start: Union[date, str, None],
+    end: Union[date, str, None],
+    cursor: Optional[str],
+) -> Request:
+    days = {"from": _day("start", start), "to": _day("end", end)}
+    lane_name = None if lane is None else check_lane(lane)
+    return Request("GET", "/v1/usage" + _page_query(cursor, prefix=prefix, lane=lane_name, **days))
+
+
+def _day(argument: str, day: Union[date, str, None]) -> Optional[str]:
+    # The UTC day of a datetime may differ from its own.
+    if isinstance(day, datetime) or not (day is None or isinstance(day, (date, str))):
+        raise ConfigurationError(f"{argument} is {day!r}: expected a date without a time, or text such as '2026-12-01'")
+    return None if day is None else str(day)
 
 
 def _if_match(version: Optional[int]) -> dict[str, str]:

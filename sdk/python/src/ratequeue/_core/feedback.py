@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, Literal, Optional, TypedDict, Union
+from typing import Any, Literal, Optional, TypedDict, Union, cast
 
 from ..errors import ConfigurationError
 from . import wire
@@ -39,9 +39,16 @@ class Feedback:
     outcome: Outcome = "ok"
     retry_after_ms: Optional[int] = None
     observed: Mapping[str, Observation] = field(default_factory=dict)
+    billed: Optional[Mapping[str, int]] = None
+    """Only for the release of a lease that has a spend."""
 
     def __bool__(self) -> bool:
-        return self.used is not None or self.outcome != "ok" or self.retry_after_ms is not None or bool(self.observed)
+        return (
+            self.used is not None
+            or self.outcome != "ok"
+            or self.retry_after_ms is not None
+            or bool(self.observed or self.billed)
+        )
 
     def fields(self) -> dict[str, Any]:
         """Returns the fields of the request body. Defaults are omitted, because older servers reject unknown fields."""
@@ -52,6 +59,7 @@ class Feedback:
             "outcome": None if self.outcome == "ok" else self.outcome,
             "retry_after_ms": self.retry_after_ms,
             "observed": dict(self.observed) or None,
+            "billed": self.billed,
         }
         return {name: value for name, value in fields.items() if value is not None}
 
@@ -64,17 +72,20 @@ class Feedback:
             used = {**self.used, **newer.used}
         delays = [ms for ms in (self.retry_after_ms, newer.retry_after_ms) if ms is not None]
         outcome = max(self.outcome, newer.outcome, key=_BY_SEVERITY.index)
-        return Feedback(used, outcome, max(delays, default=None), {**self.observed, **newer.observed})
+        observed = {**self.observed, **newer.observed}
+        return Feedback(used, outcome, max(delays, default=None), observed, newer.billed or self.billed)
 
     def only_remaining(self) -> Feedback:
         """Drops the fields of ``observed`` that a server older than 0.3.0 rejects."""
         return replace(self, observed={name: {"remaining": seen["remaining"]} for name, seen in self.observed.items()})
 
     def reduced(self) -> Feedback:
-        """Drops the part that a server most likely rejected: ``observed``, then the outcome, then the usage."""
+        """Drops the part that a server most likely rejected: ``observed``, then the outcome, the usage and the bill."""
         if self.observed:
             return replace(self, observed={})
-        return Feedback(self.used) if self.outcome != "ok" else Feedback()
+        if self.outcome != "ok":
+            return Feedback(self.used, billed=self.billed)
+        return Feedback() if self.used is None else Feedback(billed=self.billed)
 
     def without_refund(self, load: Load) -> Feedback:
         """Raises a running total to at least ``load``, so that a release that carries it only debits."""
@@ -108,6 +119,13 @@ def checked(
         None if retry_after is None else wire.milliseconds("retry_after", retry_after, 0),
         {name: _observation(f"observed[{name!r}]", seen) for name, seen in (observed or {}).items()},
     )
+
+
+def check_billed(billed: Mapping[str, int]) -> Mapping[str, int]:
+    """Validates and copies a bill. Raises :class:`ConfigurationError`."""
+    if not (isinstance(billed, Mapping) and billed):
+        raise ConfigurationError(f"billed is {billed!r}: expected units by dimension, such as {{'input': 0}}")
+    return cast(Mapping[str, int], wire.check_load("billed", billed))
 
 
 def _observation(where: str, seen: Any) -> Observation:

@@ -356,9 +356,12 @@ class Core:
             raise
         except RateQueueError as error:
             attempt.outcome_unknown = attempt.outcome_unknown or error._outcome_unknown
-            if error.code in responses.NO_LEASE:
+            if request.wait > 0:
+                responses.explain_early_rejection(error)
+            has_ended = error.code in responses.NO_LEASE or error.budget is not None
+            if has_ended:
                 self._record_served(request)
-            if error.code in responses.NO_LEASE or not attempt.needs_cleanup:
+            if has_ended or not attempt.needs_cleanup:
                 attempt.clear()
             raise
 
@@ -651,6 +654,8 @@ class Core:
                 log.warning(_NOT_RELEASED, lease.id, error)
                 return True
 
+            if lease.spend is not None:
+                lease.spend = responses.final_spend(response, lease.spend)
             state = responses.release_state(response)
             if state in (None, "released", "cancelled"):
                 return True

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal, Optional, TypedDict
 
 Algorithm = Literal["sliding_window", "token_bucket", "fixed_window"]
@@ -52,7 +52,7 @@ class LimitSettings(_Limit, total=False):
     overdraft: bool
     """Grants a load above ``burst`` (up to ``quota``) when the bucket is full, and leaves the bucket in debt."""
     cost: str
-    """The charge per acquire: ``"one"``, ``"load"``, or the name of a dimension of the load."""
+    """The charge per acquire: ``"one"``, ``"load"``, the name of a dimension of the load, or in a budget ``"spend"``."""
     true_up: Literal["both", "debit_only", "none"]
     """The directions in which reported usage corrects a rate."""
 
@@ -68,6 +68,8 @@ class QueueSettings(TypedDict, total=False):
     """Milliseconds within which a disconnected waiter must claim its grant before it lapses: 0 to 60,000 (default 5,000).
     With 0, disconnected waiters are skipped.
     """
+    fail_fast: bool
+    """Rejects an acquire at once if it cannot be granted within its wait (default False). Needs RateQueue 0.3.0."""
 
 
 class LeaseSettings(TypedDict, total=False):
@@ -118,6 +120,16 @@ class ResourceSettings(_Resource, total=False):
     lease: LeaseSettings
     feedback: FeedbackSettings
     lanes: Mapping[str, LaneSettings]
+    budgets: Sequence[str]
+    """The resources that each grant also charges, such as ``"tenant:{lane}"`` or ``"user:{metadata.user}"``. This and the
+    following settings need RateQueue 0.3.0.
+    """
+    shadow_budgets: Sequence[str]
+    """Budgets that are charged, but reject nothing. Both lists together have at most 4 entries."""
+    prices: Mapping[str, int]
+    """Millionths of the currency per million units, by dimension: 2.50 per million tokens is ``2_500_000``."""
+    usage_days: int
+    """Days for which daily usage is kept: 0 (default) to 400."""
 
 
 class LimitChanges(TypedDict, total=False):
@@ -153,3 +165,7 @@ class ResourceChanges(TypedDict, total=False):
     lease: Optional[LeaseSettings]
     feedback: Optional[FeedbackSettings]
     lanes: Optional[Mapping[str, Optional[LaneChanges]]]
+    budgets: Optional[Sequence[str]]
+    shadow_budgets: Optional[Sequence[str]]
+    prices: Optional[Mapping[str, Optional[int]]]
+    usage_days: Optional[int]

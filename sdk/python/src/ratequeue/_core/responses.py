@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Optional
 
@@ -59,6 +59,10 @@ class LeaseView:
     """The grant was delivered late, and waits to be charged against the rate limits again."""
     fast: bool = False
     """The lease was granted from a node's block, without waiting for a commit."""
+    budgets: Optional[Mapping[str, Mapping[str, int]]] = None
+    over_budget: Sequence[str] = ()
+    spend: Optional[int] = None
+    """Replaced by the final spend after the release."""
 
 
 def lease(response: Response) -> LeaseView:
@@ -82,6 +86,9 @@ def lease(response: Response) -> LeaseView:
             retry_after=body.get("retry_after_ms", 0) / 1000,
             deferred=body.get("deferred") is True,
             fast=body.get("fast") is True,
+            budgets=body.get("budgets"),
+            over_budget=body.get("over_budget") or (),
+            spend=body.get("spend"),
         )
     except (KeyError, TypeError, AttributeError) as error:
         raise not_a_node(response) from error
@@ -90,6 +97,12 @@ def lease(response: Response) -> LeaseView:
 def release_state(response: Response) -> Optional[str]:
     """Returns the final state of a released lease, or None if the response has none."""
     return _text(_object(response).get("state"))
+
+
+def final_spend(response: Response, default: int) -> int:
+    """Returns the spend in the response to a release."""
+    spend = _object(response).get("spend")
+    return spend if isinstance(spend, int) else default
 
 
 def batch_items(response: Response, count: int) -> Optional[list[Response]]:
@@ -157,6 +170,16 @@ _DETAILS = {
     "paused": "The resource is paused and timeout is 0. Set a timeout to wait, or try again after retry_after.",
     "wait-timeout": "The lease was not granted in time. Use a longer timeout, or raise the resource's queue.max_wait_ms.",
 }
+_BUDGET_DETAILS = {
+    "limit-exceeded": "The budget {} cannot fit the load. A request never waits for a budget: raise it, or try again after "
+    "retry_after.",
+    "paused": "The budget {} is paused. A request never waits for a budget: resume it with client.resources.resume.",
+}
+_EARLY_DETAILS = {
+    "limit-exceeded": "The load cannot be granted within the wait that timeout and queue.max_wait_ms allow. Try again after "
+    "retry_after.",
+    "paused": "The resource is paused for longer than the request may wait. Try again after retry_after.",
+}
 # Replaces the advice to wait longer, by the start of an entry of ``violated``.
 _TIMEOUT_CAUSES = {
     "pause:manual": "The resource is paused. Resume it with client.resources.resume.",
@@ -188,11 +211,24 @@ def error(response: Response) -> RateQueueError:
         if _is_gateway_failure(status):
             return Unavailable(f"a gateway at {response.url} responded with status {status}", status=status)
         return not_a_node(response)
+    budget = _text(problem.get("budget"))
+    failure = _from_problem(response, problem, budget)
+    failure.budget = budget
+    return failure
 
-    code: str = problem["code"]
+
+def explain_early_rejection(failure: RateQueueError) -> None:
+    """Corrects the advice to set a timeout, for an acquire that had one."""
+    if failure.code in _EARLY_DETAILS:
+        failure.args = (str(failure).replace(_DETAILS[failure.code], _EARLY_DETAILS[failure.code]),)
+
+
+def _from_problem(response: Response, problem: Mapping[str, Any], budget: Optional[str]) -> RateQueueError:
+    code, status = problem["code"], response.status
     prefix = f"{problem['resource']}: " if problem.get("resource") else ""
     violated = tuple(problem.get("violated") or ())
-    text = f"{prefix}{_detail(code, violated) or problem.get('detail') or problem.get('title') or code}"
+    detail = _BUDGET_DETAILS.get(code, "").format(budget) if budget else _detail(code, violated)
+    text = f"{prefix}{detail or problem.get('detail') or problem.get('title') or code}"
     if violated and code != "paused":
         text = f"{text} Blocked by: {', '.join(violated)}."
 

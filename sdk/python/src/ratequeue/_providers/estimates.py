@@ -117,7 +117,9 @@ class Estimates:
 
 
 def _mirrors_provider(view: View) -> bool:
-    """Returns False for a resource that may hold a budget of real tokens."""
+    """Returns False for a resource whose limits, budgets or prices need the real tokens."""
+    if any(view.get(setting) for setting in ("budgets", "shadow_budgets", "prices")):
+        return False
     rates = [limit for limit in view["limits"].values() if limit.get("kind") == "rate"]
     return is_adaptive(view) and all(
         limit.get("cost") in ("one", "load") and (window_ms(limit) or 0) <= DAY_MS for limit in rates

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal, Optional
 
+from .._billing import NOTHING, Billed
 from .._core.feedback import Feedback, Observation, Outcome
 from .._core.limits import View
 from .._core.log import warn_once
@@ -21,16 +22,26 @@ Ending = Literal["eof", "closed", "broken", "unsent"]
 
 
 class Exchange:
-    """One HTTP attempt under a lease of ``resource``. ``estimated`` is False if the user gave the load."""
+    """One HTTP attempt under a lease of ``resource``.
+
+    ``estimated`` is False if the user gave the load, and ``priced`` is True if the lease has a spend.
+    """
 
     def __init__(
-        self, request: ProviderRequest, resource: str, load: Load, estimates: Estimates, estimated: bool
+        self,
+        request: ProviderRequest,
+        resource: str,
+        load: Load,
+        estimates: Estimates,
+        estimated: bool,
+        priced: bool = False,
     ) -> None:
         self._request = request
         self._resource = resource
         self._load = load
         self._estimates = estimates
         self._estimated = estimated
+        self._priced = priced
         # A load of 1 counts requests, so tokens must not be reported against it.
         self._counts_requests = load == 1 and bool(request.format)
         self._counts_tokens = not self._counts_requests and (request.has_prompt or estimated) and request.may_have_usage
@@ -49,7 +60,7 @@ class Exchange:
         self._quotas = list(quotas.in_headers(request.profile, headers, self._resource, identified, self._now_ms))
         if self._estimated and 200 <= status < 300:
             self._estimates.check_reservation(request, self._quotas)
-        self.response = ProviderResponse(request, status, headers, self._counts_tokens)
+        self.response = ProviderResponse(request, status, headers, self._counts_tokens, self._priced)
         return self.response
 
     @property
@@ -89,7 +100,8 @@ class Exchange:
         """Returns the feedback for the release, and learns from the usage."""
         response = self.response
         if response is None:
-            return Feedback(self._used(Tally(0, 0) if ending == "unsent" else Tally()), "failed")
+            billed = NOTHING if self._priced and ending == "unsent" else None
+            return Feedback(self._used(Tally(0, 0) if ending == "unsent" else Tally()), "failed", billed=billed)
 
         response.finish(eof=ending == "eof")
         status, error = response.status, response.error
@@ -106,7 +118,12 @@ class Exchange:
         if outcome == "ok" and self._estimated and self._request.has_prompt:
             self._estimates.learn(self._request, response.usage.input, _final_output(response))
         exhausted = quotas.in_error(error) if status == 429 else ()
-        return Feedback(used, outcome, delay_ms, self._observed([*exhausted, *self._quotas]))
+        return Feedback(used, outcome, delay_ms, self._observed([*exhausted, *self._quotas]), self._billed(response))
+
+    def _billed(self, response: ProviderResponse) -> Optional[Billed]:
+        if self._priced and response.status >= 300:
+            return NOTHING
+        return None if response.bill is None else response.bill.billed(self._load, response.text)
 
     def _charge(self, response: ProviderResponse, outcome: Outcome) -> Tally:
         """Returns the tokens that the provider has counted. Unknown parts keep their charge."""

@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, Optional
 
+from .._billing import Bill
 from .._core.log import warn_once
 from .._usage import Tally
 from . import bedrock, rejections
@@ -23,7 +24,9 @@ _USAGE = re.compile(r'"(usage|usageMetadata)"\s*:\s*(?={)')
 class ProviderResponse:
     """One response. ``headers`` must find lowercase names. Without ``wants_usage``, a successful body is not read."""
 
-    def __init__(self, request: ProviderRequest, status: int, headers: Mapping[str, str], wants_usage: bool) -> None:
+    def __init__(
+        self, request: ProviderRequest, status: int, headers: Mapping[str, str], wants_usage: bool, priced: bool = False
+    ) -> None:
         self._request = request
         self.status = status
         self.headers = headers
@@ -37,6 +40,9 @@ class ProviderResponse:
         self.reading = has_usage or self.needs_error_body
         """False if the rest of the body is of no interest."""
         self.usage = Tally(*bedrock.usage_in(headers)) if has_usage else Tally()
+        self.bill = Bill() if priced and has_usage else None
+        if self.bill is not None:
+            self.bill.read_headers(headers)
         self.error: Optional[Mapping[str, Any]] = None
         self.started = False
         """True after the first event."""
@@ -120,6 +126,8 @@ class ProviderResponse:
             return
         request, reports = self._request, self.usage.output_reports
         self.usage.read(event, request.profile["counts_cached"], request.generates)
+        if self.bill is not None:
+            self.bill.read(event, request.generates)
         if self.usage.output_reports > reports:
             self._text_bytes = 0
         elif self.is_stream:

@@ -26,7 +26,7 @@ def acquire(client: Client, attempt: Attempt) -> Optional[Lease]:
     try:
         _, lease = acquire_any(client, [attempt], attempt.options)
     except (NotFound, AuthError) as error:
-        if not attempt.optional or error.status == 401:
+        if not attempt.optional or error.status == 401 or error.budget:
             raise
         warn_once(("optional", attempt.resource), "requests for %r are not limited: %s", attempt.resource, error)
         return None
@@ -45,7 +45,11 @@ def acquire_any(client: Client, candidates: Sequence[Attempt], options: Mapping[
             lease = client.acquire(target, load, **options).open()
             break
         except LoadTooLarge as error:
-            if recaps == RECAPS_MAX or not (candidates[0].estimated and isinstance(load, dict) and load):
+            if (
+                error.budget
+                or recaps == RECAPS_MAX
+                or not (candidates[0].estimated and isinstance(load, dict) and load)
+            ):
                 raise
             for attempt in candidates:
                 if client._resource(attempt.resource, fresh=True) is None:
@@ -54,7 +58,7 @@ def acquire_any(client: Client, candidates: Sequence[Attempt], options: Mapping[
             if load == rejected:
                 raise
     attempt = by_resource[lease.resource]
-    attempt.start(core, load)
+    attempt.start(core, load, priced=lease.spend is not None)
     return attempt, lease
 
 

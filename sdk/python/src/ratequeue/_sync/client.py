@@ -6,7 +6,8 @@ from __future__ import annotations
 import copy
 import functools
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Callable, Literal, Optional
+from datetime import date
+from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, Union
 
 from .. import _definitions, _limited, _twins
 from .._acquire import reraise, return_none
@@ -20,6 +21,7 @@ from .._core.settings import RETRY_TIMEOUT, TRY_RETRY_TIMEOUT, CaFile, OnUnavail
 from .._core.wire import Load, Request, Response, Target, check_name
 from .._limited import LoadOf
 from .._runtime.threads import SyncRunners
+from ..errors import Unavailable
 from .decorator import F, holding
 from .lease import Acquire, Lease
 
@@ -295,6 +297,22 @@ class Client:
         """
         return self._pages(functools.partial(admin.leases, resource, state, lane=lane))
 
+    def daily_usage(
+        self,
+        *,
+        prefix: Optional[str] = None,
+        lane: Optional[Id] = None,
+        start: Union[date, str, None] = None,
+        end: Union[date, str, None] = None,
+    ) -> Iterator[dict[str, Any]]:
+        """Iterates over the usage by ``resource``, ``lane`` and UTC ``day``, in that order, fetching pages as needed.
+
+        A row also has ``leases``, ``estimated``, ``used``, ``dimensions``, and with prices ``spend`` in millionths. ``prefix``
+        selects resources. ``start`` and ``end`` are inclusive, and default to the current month. Needs RateQueue 0.3.0 and
+        ``usage_days`` on the resource. Raises :class:`Unavailable` after the last row if a region's rows are missing.
+        """
+        return self._pages(functools.partial(admin.daily_usage, prefix, lane, start, end), complete=True)
+
     def close(self) -> None:
         """Waits briefly for pending releases, and closes the connections (with asyncio, those of the running loop).
 
@@ -350,13 +368,19 @@ class Client:
         self._core.known.store(copy.deepcopy(view))
         return view
 
-    def _pages(self, page: Callable[[Optional[str]], Request]) -> Iterator[dict[str, Any]]:
+    def _pages(self, page: Callable[[Optional[str]], Request], complete: bool = False) -> Iterator[dict[str, Any]]:
         cursor: Optional[str] = None
+        missing: set[str] = set()
         while True:
-            items, cursor = responses.page(self._send(page(cursor)))
+            response = self._send(page(cursor))
+            items, cursor = responses.page(response)
+            if complete:
+                missing.update(responses.view(response).get("unreachable") or ())
             yield from items
             if cursor is None:
-                return
+                break
+        if missing:
+            raise Unavailable(f"the list is incomplete: cannot reach {', '.join(sorted(missing))}", no_effect=True)
 
     def _send(self, request: Request) -> Response:
         runner = self._runners.current()

@@ -95,11 +95,12 @@ def send(policy: Policy, transport: Any, request: Any) -> Any:
 def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
     """Sends a request under a lease, which is released when the response ends."""
     client: Client = policy.client(Client, shared)
-    response = None
+    response, is_signed = None, False
     try:
         sign = signing.signer_of(request) if attempt.has_waited else None
         if sign is not None:
             sign(request)
+        is_signed = True
         with context.sending(policy, client._core.settings.urls, attempt.resource):
             response = _installed(transport, request.url).handle_request(request)
         if attempt.has_waited and sign is None:
@@ -115,7 +116,7 @@ def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: Any, re
         # The transport has already read the body, as caches and mock transports do.
         reader.feed(response.content)
     except BaseException as error:
-        attempt.finish(lease, httpx_like.ending(error, request))
+        attempt.finish(lease, httpx_like.ending(error, request) if is_signed else "unsent")
         lease._release(wait=False)
         if response is not None:
             response.close()

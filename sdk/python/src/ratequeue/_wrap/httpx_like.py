@@ -60,7 +60,14 @@ def read_ahead(stream: Any) -> Any:
 def ending(error: BaseException, request: Any) -> Ending:
     """Returns how an exception from a transport ends an exchange."""
     httpx = library(request)
-    unsent = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError, httpx.UnsupportedProtocol)
+    unsent = (
+        httpx.ConnectError,
+        httpx.ConnectTimeout,
+        httpx.PoolTimeout,
+        httpx.ProxyError,
+        httpx.UnsupportedProtocol,
+        httpx.LocalProtocolError,
+    )
     # A RateQueueError is from the acquire of an inner layer.
     return (
         "unsent"

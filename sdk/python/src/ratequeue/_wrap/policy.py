@@ -27,7 +27,7 @@ from .idle import IdleWatch
 MODEL = "{model}"
 ERROR_BODY_MAX = 64 << 10
 """Bytes that are read of an error body that the application discards."""
-_CONTROL_HEADERS = ("RateQueue-Lane", "RateQueue-Priority")
+_CONTROL_HEADERS = ("RateQueue-Lane", "RateQueue-Priority", "RateQueue-Metadata")
 """The proxy and the TypeScript client obey these."""
 _SDK_AGENT = re.compile("(?:Async)?(?:Azure)?(OpenAI|Anthropic)")
 
@@ -178,8 +178,8 @@ class Attempt:
         self._idle: Optional[IdleWatch] = None
         self.has_waited = False
         """True if the request's credentials may have expired in the queue."""
-        self.throttled = False
-        """True if the response has paused the resource."""
+        self.spares_health = False
+        """True if the response has paused the resource, or is a proxy's rejection for a budget."""
 
     def again(self) -> Attempt:
         """Returns the next attempt of the same request."""
@@ -208,11 +208,11 @@ class Attempt:
         self.capped = load != estimate
         return load
 
-    def start(self, core: Core, load: Load) -> None:
+    def start(self, core: Core, load: Load, priced: bool) -> None:
         """Records that the lease was granted for ``load``."""
         # Plain HTTP learns nothing, and its resources must not evict those that do.
         estimates = self.estimates(core) if self._request.format else Estimates()
-        self.exchange = Exchange(self._request, self.resource, load, estimates, self.estimated)
+        self.exchange = Exchange(self._request, self.resource, load, estimates, self.estimated, priced)
 
     def receive(self, status: int, headers: Mapping[str, str]) -> ProviderResponse:
         return self.exchange.receive(status, headers, time.time())
@@ -236,7 +236,9 @@ class Attempt:
         if idle is not None:
             idle.cancel()
         feedback = self.exchange.finish(ending)
-        self.throttled = feedback.outcome == "throttled"
+        response = self.exchange.response
+        is_over_budget = response is not None and "ratequeue-budget" in response.headers
+        self.spares_health = feedback.outcome == "throttled" or is_over_budget
         try:
             if feedback.used is not None:
                 check_load("used", feedback.used)

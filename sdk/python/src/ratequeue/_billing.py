@@ -1,0 +1,96 @@
+"""The usage that a provider bills, in parts that do not overlap.
+
+This differs from the usage that counts against limits. For a prompt of 1,000 tokens with 800 from the cache, OpenAI's limits
+count 1,000 and Anthropic's count 200, but both bill 200 of ``input`` and 800 of ``cache_read``.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+from collections.abc import Mapping
+from typing import Any, Optional
+
+from . import _usage
+from ._core.wire import DIMENSIONS_MAX, LOAD_MAX, Load, total
+from ._providers.profiles import data, select, tokens, utf8_length
+
+Billed = Mapping[str, int]
+NOTHING: Billed = {"input": 0}
+_CACHE = ("cache_read", "cache_write")
+
+
+class Bill:
+    """The billed tokens of one response, collected from its headers, its body or the events of its stream."""
+
+    def __init__(self) -> None:
+        self._counts: dict[str, int] = {}
+        self._text_bytes = 0
+
+    def read_headers(self, headers: Mapping[str, str]) -> None:
+        for name, header in data()["billing"]["headers"].items():
+            if found := re.fullmatch("[0-9]{1,15}", headers.get(header, "")):
+                self._counts[name] = int(found[0])
+
+    def read(self, event: Any, generates: bool = True) -> bool:
+        """Reads a body or an event. Returns True if it reports the output."""
+        shapes = data()["usage"]
+        for root in (*data()["billing"]["roots"], *shapes["roots"], *shapes["input_only_roots"]):
+            for usage in select(event, root):
+                if counts := _split(usage, generates):
+                    if root in shapes["input_only_roots"]:
+                        counts.pop("output", None)
+                    self._counts.update(counts)
+                    return "output" in counts
+        return False
+
+    def add(self, response: Any, load: Load) -> Optional[Billed]:
+        """Reads an SDK's response, error or stream event, or an HTTP response. Returns the bill so far."""
+        status = getattr(response, "status_code", None)
+        if isinstance(status, int) and status >= 300:
+            return self.billed(load, tokens(self._text_bytes)) if self._counts else NOTHING
+        event = _usage.unwrap(response)
+        if self.read(event):
+            self._text_bytes = 0
+        else:
+            self._text_bytes += sum(
+                utf8_length(text) for text in select(event, *_text_paths()) if isinstance(text, str)
+            )
+        return self.billed(load, tokens(self._text_bytes))
+
+    def billed(self, load: Load, text: int) -> Optional[Billed]:
+        """Returns the complete bill, or None to have ``used`` priced. ``text`` is the output since the last report."""
+        # A resource has prices for the parts of its loads, so another kind of load may come without a price for input.
+        if "input" not in self._counts or isinstance(load, int) or (load and not {"input", "input_tokens"} & set(load)):
+            return None
+        others = {name: units for name, units in load.items() if name not in (*_usage.TOKEN_DIMENSIONS, *_CACHE)}
+        parts = {**others, **self._counts, "output": self._counts.get("output", 0) + text}
+        billed = {name: units for name, units in parts.items() if units or name == "input"}
+        return billed if len(billed) <= DIMENSIONS_MAX and total(billed) <= LOAD_MAX else None
+
+
+def _split(usage: Any, generates: bool) -> dict[str, int]:
+    """Returns the known counts of a usage object."""
+    rules, shapes = data()["billing"], data()["usage"]
+    paths = {**{name: rules[name] for name in ("input", *_CACHE)}, "output": shapes["output"]}
+    counts = {name: units for name in paths if (units := _usage.with_parts(usage, paths[name])) is not None}
+    reported_total = _usage.first_sum(usage, shapes["total"])
+    if not generates and reported_total is not None and not {"input", "output"} & set(counts):
+        counts["input"] = reported_total
+    if "input" not in counts:
+        return counts
+
+    if next(select(usage, *rules["includes_cache"]), None) is not None:
+        for name in _CACHE:
+            if name in counts:
+                counts[name] = min(counts[name], counts["input"])
+                counts["input"] -= counts[name]
+    if reported_total is not None:
+        prompt = sum(counts.get(name, 0) for name in ("input", *_CACHE))
+        counts["output"] = max(counts.get("output", 0), reported_total - prompt)
+    return counts
+
+
+@functools.cache
+def _text_paths() -> frozenset[str]:
+    return frozenset(path for each in data()["formats"].values() for path in each["stream_text"])

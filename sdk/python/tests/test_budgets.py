@@ -1,0 +1,280 @@
+"""Budgets, prices, daily usage and early rejection, with a real node and the real SDKs."""
+
+import asyncio
+import datetime
+import pickle
+
+import anthropic
+import celery
+import httpx
+import openai
+import pytest
+from cluster import nowhere
+from gateway import gateway, problem
+from test_wrap import CHAT, PATH, SDKS, chat, done, drain, each_library, each_sdk
+
+import ratequeue
+from ratequeue._core import admin
+from ratequeue.aio import AsyncClient
+from ratequeue.celery import RateQueueTask
+
+PRICES = {"input": 2_500_000, "output": 10_000_000, "cache_read": 1_250_000}
+ONE_CALL = 225
+"""The price of 10 input and 20 output tokens."""
+LOAD = {"input": 1000, "output": 500}
+BILLED = {"input": 200, "cache_read": 800, "output": 100}
+CACHED = {"usage": {"prompt_tokens": 1000, "completion_tokens": 100, "prompt_tokens_details": {"cached_tokens": 800}}}
+CAP = 100_000
+
+
+@pytest.fixture
+def priced(setup, client):
+    """Returns a setup whose resource has prices, and a budget for each user."""
+
+    def priced(**settings):
+        s = setup(**settings)
+        s.prefix = s.name.replace("/m", ":")
+        s.budget = s.prefix + "default"
+        limits = {"cap": {"kind": "rate", "quota": CAP, "window_ms": 86_400_000, "cost": "spend"}}
+        client.templates.put(s.prefix[:-1], {"limits": limits}, match=s.prefix + "*")
+        client.resources.patch(s.name, {"prices": PRICES, "budgets": [s.prefix + "{metadata.user}"], "usage_days": 2})
+        return s
+
+    return priced
+
+
+def spent(s, user="default"):
+    return s.client.resources.usage(s.prefix + user)["limits"]["cap"]["used"]
+
+
+def exhaust(s, user="default"):
+    s.client.resources.set_usage(s.prefix + user, {"cap": CAP})
+
+
+def test_a_round_trip_keeps_the_settings(client):
+    settings = {"budgets": ["a:{lane}"], "shadow_budgets": ["b"], "prices": PRICES, "usage_days": 35}
+    definition = {**ratequeue.presets.openai(rpm=5), **settings, "queue": {"fail_fast": True}}
+    for kind, more in ((client.resources, {}), (client.templates, {"match": "trip:*"})):
+        kind.put("trip", {**definition, **more})
+        view = kind.put("trip", kind.get("trip"))
+        assert ({name: view[name] for name in settings}, view["queue"]["fail_fast"]) == (settings, True)
+        view = kind.patch("trip", {"budgets": None, "prices": {"cache_read": None}})
+        assert ("budgets" in view, list(view["prices"])) == (False, ["input", "output"])
+
+
+def test_a_lease_has_its_charges_and_its_final_spend(priced, client):
+    s = priced()
+    client.resources.patch(s.name, {"shadow_budgets": ["absent"]})
+    with client.acquire(s.name, LOAD) as lease:
+        assert (lease.spend, lease.budgets, lease.over_budget) == (7500, {s.budget: {"cap": 7500}}, ["absent"])
+        lease.report({"input": 1000, "output": 100}, billed=BILLED)
+        for invalid in (5, {}, {"input": -1}, {"Input": 1}):
+            with pytest.raises(ratequeue.ConfigurationError, match="billed"):
+                lease.report(0, billed=invalid)
+        # The server rejects this part of the release.
+        lease.feedback(observed={"unknown": 1}, defer=True)
+    assert (lease.spend, spent(s), s.charged()["input"]) == (2500, 2500, 1000)
+
+    with client.acquire(s.name, LOAD) as lease:
+        lease.report_from(CACHED)
+        lease.report({"input": 0, "output": 1})
+    assert lease.spend == 10
+
+
+def test_batched_releases_have_a_bill_only_with_prices(priced, setup, ratequeue_node):
+    paid, free = priced(), setup()
+
+    async def run(url):
+        async with AsyncClient(url) as client:
+            leases = await asyncio.gather(*(client.acquire(s.name, LOAD).open() for s in (paid, paid, free)))
+            for lease in leases:
+                lease.report(LOAD, billed=BILLED)
+            await asyncio.gather(*(lease.release() for lease in leases))
+            return [lease.spend for lease in leases]
+
+    with gateway(ratequeue_node.url) as proxy:
+        assert asyncio.run(run(proxy.url)) == [2500, 2500, None]
+        assert [item.get("billed") for item in proxy.bodies("release:batch")[0]["items"]] == [BILLED, BILLED, None]
+
+
+@pytest.mark.parametrize(
+    ("load", "prices", "response", "spend"),
+    [
+        (LOAD, {}, CACHED, 2500),
+        ({"input_tokens": 5, "output_tokens": 5}, {}, CACHED, 2500),
+        ({**LOAD, "images": 2}, {"images": 7_000_000}, CACHED, 2514),
+        (4000, {"load": 1_000_000}, CACHED, 1100),
+        (LOAD, {}, httpx.Response(400), 0),
+        (LOAD, {}, {}, 7500),
+    ],
+)
+def test_report_from_bills_in_the_terms_of_the_load(load, prices, response, spend, make, client):
+    with client.acquire(make(prices={**PRICES, **prices}), load) as lease:
+        lease.report_from(response)
+    assert lease.spend == spend
+
+
+@pytest.mark.parametrize("wrapped", [False, True])
+def test_a_cut_stream_bills_its_cache_reads(wrapped, priced, client):
+    s = priced(latency_s=2)
+    system = [{"type": "text", "text": "abcd" * 2000, "cache_control": {"type": "ephemeral"}}]
+
+    def read_first_text(sdk, on_event=lambda event: None):
+        with sdk.messages.create(**CHAT, system=system, stream=True) as stream:
+            for event in stream:
+                on_event(event)
+                if event.type == "content_block_delta":
+                    return
+
+    with anthropic.Anthropic(api_key="mock", base_url=s.url) as sdk:
+        read_first_text(sdk)
+        if wrapped:
+            read_first_text(s.wrap(sdk))
+        else:
+            with client.acquire(s.name, LOAD) as lease:
+                read_first_text(sdk, lease.report_from)
+    # Up to all 20 output tokens may have arrived with the first five.
+    assert 2500 + 25 + 50 <= spent(s) <= 2500 + ONE_CALL
+
+
+@each_sdk
+def test_an_sdk_raises_a_rejection_once_and_serves_other_users(sdk, priced):
+    s = priced()
+    exhaust(s, "ann")
+    attempts = []
+
+    async def test(wrapped, _):
+        with ratequeue.options(metadata={"user": "ann"}), pytest.raises(ratequeue.Rejected) as raised:
+            await done(sdk.call(wrapped, False))
+        error = pickle.loads(pickle.dumps(raised.value))
+        assert (error.budget, error.violated, len(attempts)) == (s.prefix + "ann", ("cap",), 1)
+        assert error.budget in str(error)
+        assert "timeout" not in str(error)
+        with ratequeue.options(metadata={"user": "bob"}):
+            await done(sdk.call(wrapped, False))
+            await drain(await done(sdk.call(wrapped, True)))
+        assert spent(s, "bob") == 2 * ONE_CALL
+
+        s.client.resources.patch(s.name, {"queue": {"fail_fast": True}})
+        s.client.resources.set_usage(s.name, {"requests": 100})
+        with pytest.raises(ratequeue.Rejected, match="within the wait") as raised:
+            await done(sdk.call(wrapped, False))
+        assert (raised.value.budget, len(attempts), s.account.counts()["requests"]) == (None, 4, 2)
+
+    sdk.run(s, test, on_unavailable="allow", lane=attempts.append)
+
+
+@each_library
+def test_install_bills_only_what_the_provider_served(kind, priced):
+    throttled = {"status": 429, "headers": {"retry-after-ms": "1"}}
+    s = priced(script=[{"status": 400}, {"status": 500}, throttled, {"status": 200, "body": CACHED}])
+    installation = ratequeue.install({s.url: s.name, nowhere(0): s.name}, client=s.client)
+    try:
+        with kind() as http:
+            with pytest.raises(Exception, match="refused"):
+                http.post(nowhere(0) + PATH, json=CHAT)
+            for status, spend in ((400, 0), (500, 0), (429, 0), (200, 2500)):
+                assert (http.post(s.url + PATH, json=CHAT).status_code, spent(s)) == (status, spend)
+            s.client.resources.pause(s.budget)
+            with pytest.raises(ratequeue.Paused, match=f"budget {s.budget} is paused"):
+                http.post(s.url + PATH, json=CHAT)
+    finally:
+        installation.uninstall()
+
+
+def test_a_request_that_cannot_be_written_costs_nothing(priced):
+    s = priced()
+    with s.wrap(httpx.Client()) as http, pytest.raises(httpx.LocalProtocolError):
+        http.post(s.url + PATH, json=CHAT, headers={"authorization": "Bearer mock\n"})
+    assert (spent(s), s.charged()["requests"]) == (0, 1)
+
+
+@pytest.mark.parametrize("preset", ratequeue.presets.__all__)
+def test_every_preset_needs_only_two_prices(preset, priced, client):
+    s = priced()
+    prices = {name: PRICES[name] for name in ("input", "output")}
+    client.resources.put(s.name, {**getattr(ratequeue.presets, preset)(), "prices": prices, "budgets": [s.budget]})
+    path = {"anthropic": "/v1/messages", "bedrock": "/v1/messages", "gemini": "/m:generateContent"}.get(preset, PATH)
+    with ratequeue.wrap(httpx.Client(), s.name, provider=preset, client=client) as http:
+        http.get(s.url + "/v1/models").raise_for_status()
+        http.post(s.url + path, json=CHAT).raise_for_status()
+    assert (spent(s), sum(row["used"] for row in client.daily_usage(prefix=s.name))) == (ONE_CALL, 30)
+
+
+def test_the_error_of_a_budget_says_nothing_about_the_resource(priced, client, ratequeue_node):
+    s = priced()
+    client.resources.put(s.prefix + "small", {"limits": {"cap": {"kind": "rate", "quota": 50, "window_ms": 60_000}}})
+    with (
+        gateway(ratequeue_node.url) as proxy,
+        ratequeue.Client(proxy.url) as worker,
+        ratequeue.wrap(httpx.Client(), s.name.replace("/m", "/{model}"), client=worker) as http,
+    ):
+        # A client that cannot read the resource takes its capacity from rejections.
+        proxy.intercept = lambda seen: problem(403, "forbidden") if seen.action.endswith("%2Fm") else None
+        with ratequeue.options(metadata={"user": "small"}), pytest.raises(ratequeue.LoadTooLarge) as raised:
+            http.post(s.url + PATH, json=CHAT)
+        assert raised.value.budget == s.prefix + "small"
+        http.post(s.url + PATH, json=CHAT)
+        assert [body["load"] for body in proxy.bodies("acquire")] == [{"input": 10, "output": 100}] * 2
+
+        # The model of a form is sent without a lease if its own resource is missing.
+        client.resources.patch(s.name, {"budgets": ["absent"]})
+        with pytest.raises(ratequeue.NotFound, match="absent"):
+            http.post(s.url + "/v1/responses/audio", data={"model": "m"}, files={"file": b""})
+    assert s.account.counts()["requests"] == 1
+
+
+def test_a_budget_marks_no_deployment_as_failing(priced, client):
+    by_proxy = {"status": 429, "headers": {"ratequeue-budget": "other", "retry-after": "86400"}}
+    east, west = priced(script=[by_proxy] * 3), priced()
+    with ratequeue.wrap_pool({s.name: SDKS["openai"].make(s.url) for s in (east, west)}, client=client) as pool:
+        for s in (east, west):
+            exhaust(s, "ann")
+        for _ in range(3):
+            with ratequeue.options(metadata={"user": "ann"}), pytest.raises(ratequeue.Rejected) as raised:
+                chat(pool, False)
+            assert isinstance(raised.value, openai.OpenAIError)
+            assert raised.value.budget.endswith(":ann")
+        for _ in range(4):
+            chat(pool, False)
+    assert (spent(east), spent(west)) == (ONE_CALL, 3 * ONE_CALL)
+
+
+@pytest.mark.parametrize(("countdown_max", "attempts"), [(300, 1), (200_000, 3)])
+def test_a_task_is_requeued_only_for_a_budget_that_recovers_soon(countdown_max, attempts, priced, client):
+    s, seen = priced(), []
+    exhaust(s)
+
+    class Limited(RateQueueTask, celery.Task):
+        ratequeue_resource, ratequeue_load, ratequeue_client = s.name, LOAD, client
+        ratequeue_retry_max, ratequeue_retries_max = countdown_max, 2
+        ratequeue_lane = staticmethod(seen.append)
+
+    def work(job):
+        return job
+
+    with celery.Celery(broker="memory://", set_as_current=False) as app:
+        result = app.task(base=Limited, name=s.name, shared=False)(work).apply([1])
+    assert (result.result.budget, len(seen)) == (s.budget, attempts)
+
+
+def test_daily_usage_is_filtered_and_paged(priced, client, ratequeue_node, monkeypatch):
+    monkeypatch.setattr(admin, "PAGE_SIZE", 2)
+    s = priced()
+    for lane in ("a", "auth0|1", "b", "c", None):
+        with client.acquire(s.name, LOAD, lane=lane) as lease:
+            lease.report({"input": 300, "output": 100})
+    rows = list(client.daily_usage(prefix=s.name))
+    assert [row["lane"] for row in rows] == ["a", "auth0%7C1", "b", "c", "default"]
+    assert {(row["used"], row["spend"]) for row in rows} == {(400, 1750)}
+    day = datetime.date.fromisoformat(rows[1]["day"])
+    assert list(client.daily_usage(prefix=s.name, lane="auth0|1", start=day, end=day)) == [rows[1]]
+    assert list(client.daily_usage(start="2020-01-01", end="2020-01-31")) == []
+    for invalid in ("yesterday", 5, datetime.datetime.now()):
+        with pytest.raises(ratequeue.ConfigurationError, match=r"from|start"):
+            list(client.daily_usage(start=invalid))
+
+    with gateway(ratequeue_node.url) as proxy, ratequeue.Client(proxy.url) as partial:
+        proxy.rewrite = lambda body: {**body, "unreachable": ["ap"]}
+        with pytest.raises(ratequeue.Unavailable, match="incomplete: cannot reach ap"):
+            list(partial.daily_usage(prefix=s.name))
