@@ -1,13 +1,15 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import { Acquisition, HOLD_MS } from "./acquire.js";
 import { Cluster } from "./cluster.js";
 import type { Deployment } from "./deployments.js";
 import { Blocked, ConfigurationError } from "./errors.js";
 import { Estimator } from "./estimator.js";
 import { Fallback } from "./fallback.js";
-import { type Fetch, type FetchOptions, type Layer, limitedFetch } from "./fetch.js";
+import { type Fetch, type FetchOptions, type Layer, limitedFetch, REQUEST_OPTIONS } from "./fetch.js";
 import { Holder, holders } from "./holder.js";
 import { type Installation, install } from "./install.js";
 import { Lease } from "./lease.js";
+import { listPath, pages } from "./management.js";
 import { LongPolls } from "./polls.js";
 import type { Memory } from "./pool.js";
 import { Recent } from "./recent.js";
@@ -18,8 +20,16 @@ import { Resources } from "./resources.js";
 import { retryTimeoutOf, Settings } from "./settings.js";
 import { Templates } from "./templates.js";
 import { Cancellation, onAbort, type Signal } from "./time.js";
-import type { AcquireOptions, ClientOptions, Target, TryAcquireOptions } from "./types.js";
-import { checkOnUnavailable, checkOptions } from "./validate.js";
+import type {
+  AcquireOptions,
+  ClientOptions,
+  DailyUsage,
+  Id,
+  RequestOptions,
+  Target,
+  TryAcquireOptions,
+} from "./types.js";
+import { checkLane, checkOnUnavailable, checkOptions, invalid } from "./validate.js";
 
 const TRY_PATIENCE_MS = 1000;
 /** Time that `close` waits for releases. */
@@ -45,6 +55,7 @@ export class RateQueue implements AsyncDisposable {
   readonly #releases: BackgroundReleases;
   readonly #polls = new LongPolls();
   readonly #pending = new Map<Cancellation, Promise<unknown>>();
+  readonly #overrides = new AsyncLocalStorage<RequestOptions>();
   #closed: ConfigurationError | undefined;
 
   constructor(options: ClientOptions = {}) {
@@ -115,6 +126,31 @@ export class RateQueue implements AsyncDisposable {
     return install(resources, (resource) => this.#layer(resource, options, true));
   }
 
+  /**
+   * Runs `work`, and overrides the options of this client's `fetch` and `install` for the requests that
+   * it starts. Calls nest, and concurrent ones do not affect each other.
+   */
+  options<T>(overrides: RequestOptions, work: () => T): T {
+    checkOptions(overrides, REQUEST_OPTIONS);
+    if (typeof work !== "function") throw invalid("work", work, "a function that sends the requests");
+    const given = Object.entries(overrides).filter(([, value]) => value !== undefined);
+    return this.#overrides.run({ ...this.#overrides.getStore(), ...Object.fromEntries(given) }, work);
+  }
+
+  /**
+   * Iterates over the usage by resource, lane and UTC day, for resources with `usage_days`. `from` and
+   * `to` are inclusive, such as `2026-12-01`, and default to the current month. Throws `Unavailable`
+   * after the last row if a region's rows are missing.
+   */
+  dailyUsage(
+    filters: { prefix?: string; lane?: Id; from?: string; to?: string } = {},
+  ): AsyncGenerator<DailyUsage> {
+    checkOptions(filters, ["prefix", "lane", "from", "to"]);
+    const lane = filters.lane === undefined ? undefined : checkLane(filters.lane);
+    const path = listPath("/v1/usage", { ...filters, lane });
+    return pages(this.#cluster, { method: "GET", path, subject: "list" }, { complete: true });
+  }
+
   /** Cancels waiting acquires, releases held leases and closes the connections. */
   async close(): Promise<void> {
     this.#closed ??= new ConfigurationError("The client is closed.");
@@ -136,6 +172,7 @@ export class RateQueue implements AsyncDisposable {
     const acquire = (target: Target, each: AcquireOptions) => this.#open(target, each);
     const context = {
       acquire,
+      overrides: this.#overrides,
       cluster: this.#cluster,
       cache: this.#cache,
       estimator: this.#estimator,

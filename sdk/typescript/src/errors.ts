@@ -3,6 +3,7 @@ export interface ErrorDetails {
   code?: string | undefined;
   status?: number | undefined;
   requestId?: string | undefined;
+  budget?: string | undefined;
   retryAfterMs?: number | undefined;
   violated?: readonly string[] | undefined;
   state?: string | undefined;
@@ -18,12 +19,15 @@ export class RateQueueError extends Error {
   readonly status: number | undefined;
   /** The idempotency key of the request. */
   readonly requestId: string | undefined;
+  /** The budget that failed an acquire. If it is set, the error describes that budget and not the resource. */
+  readonly budget: string | undefined;
 
   constructor(message: string, details: ErrorDetails = {}) {
     super(message);
     this.code = details.code;
     this.status = details.status;
     this.requestId = details.requestId;
+    this.budget = details.budget;
   }
 }
 
@@ -42,7 +46,7 @@ export class Blocked extends RateQueueError {
   }
 }
 
-/** An acquire that does not wait met an exhausted limit or a paused resource. */
+/** An acquire met an exhausted limit or a pause, and does not wait: `timeoutMs: 0`, a `budget` or `queue.fail_fast`. */
 export class Rejected extends Blocked {
   override name = "Rejected";
 }

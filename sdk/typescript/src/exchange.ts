@@ -29,7 +29,7 @@ export class Exchange {
     private readonly lease: Lease,
     private readonly plan: Plan,
   ) {
-    this.#attempt = new Attempt(plan);
+    this.#attempt = new Attempt({ ...plan, isPriced: lease.spend !== undefined });
   }
 
   /** `signal` is the request's own. A body that it aborts was closed by the application, and is no failure. */
@@ -119,7 +119,7 @@ export class Exchange {
     const { lease, context } = this;
     const record = () => {
       const { used, feedback } = this.#attempt.finalReport(this.#view);
-      lease.reportAtRelease(this.#inFormOfLoad(used), feedback);
+      lease.reportAtRelease(this.#inFormOfLoad(used), this.#attempt.billed, feedback);
     };
     this.#attempt.finish(ending);
     if (this.#attempt.lacksUsage) {

@@ -1,5 +1,6 @@
 /** `rq.fetch`: a `fetch` function that holds one lease for each HTTP attempt. */
 
+import { applyControls, CONTROL_HEADERS } from "./controls.js";
 import { addressed, type Deployment, membersOf } from "./deployments.js";
 import {
   AuthError,
@@ -14,18 +15,17 @@ import {
 } from "./errors.js";
 import { type Context, type Route, run } from "./job.js";
 import { marksOf, sendMarked } from "./marks.js";
-import { decodeName } from "./names.js";
 import { Choice, runPool } from "./pool.js";
 import { modelIn } from "./providers/bedrock.js";
 import { NO_BODY, readBody, readForm } from "./providers/body.js";
 import { detect, errorBody, type Provider, providerNamed } from "./providers/profile.js";
 import { Endpoint } from "./providers/request.js";
-import type { AcquireOptions, Load } from "./types.js";
+import type { AcquireOptions, Load, RequestOptions } from "./types.js";
 import { checkOptions, checkResource, invalid, isObject, isResourceName } from "./validate.js";
 
 export type Fetch = (input: string | URL | Request, init?: RequestInit) => Promise<Response>;
 
-export interface FetchOptions extends Omit<AcquireOptions, "load" | "idempotencyKey" | "signal"> {
+export interface FetchOptions extends RequestOptions {
   /** Default: detected from the URL and the SDK. */
   provider?:
     | "openai"
@@ -44,15 +44,14 @@ export interface FetchOptions extends Omit<AcquireOptions, "load" | "idempotency
   fetch?: Fetch | undefined;
   /** In a pool, sends only protocol and tracing headers to another origin, and none of the SDK's own query. */
   isolate?: boolean | undefined;
-  /** Removes `RateQueue-Lane` and `RateQueue-Priority` without obeying them, for requests that others control. */
+  /** Removes the `RateQueue-*` headers without obeying them, for requests that others control. */
   ignoreHeaders?: boolean | undefined;
 }
 
-const OPTIONS =
-  "provider load fetch isolate ignoreHeaders priority lane ttlMs timeoutMs metadata onUnavailable retryTimeoutMs patienceMs onWait".split(
-    " ",
-  );
-const CONTROL_HEADERS = ["ratequeue-priority", "ratequeue-lane"];
+/** @internal */
+export const REQUEST_OPTIONS =
+  "priority lane ttlMs timeoutMs metadata onUnavailable retryTimeoutMs patienceMs onWait".split(" ");
+const OPTIONS = ["provider", "load", "fetch", "isolate", "ignoreHeaders", ...REQUEST_OPTIONS];
 
 /** A limited `fetch` that sends through `inner`, unless its options name another function. */
 export type Layer = (inner: Fetch, ...request: Parameters<Fetch>) => Promise<Response>;
@@ -94,7 +93,7 @@ export function limitedFetch(
     const method = (given.method ?? request?.method ?? "GET").toUpperCase();
     const headers = new Headers(given.headers ?? request?.headers);
     const userAgent = headers.get("user-agent") ?? "";
-    const [priority, lane] = ignoreHeaders ? [] : CONTROL_HEADERS.map((header) => headers.get(header));
+    const controls = ignoreHeaders ? [] : CONTROL_HEADERS.map((header) => headers.get(header));
     const init = { ...given };
     if (CONTROL_HEADERS.some((header) => headers.has(header))) {
       for (const header of CONTROL_HEADERS) headers.delete(header);
@@ -143,7 +142,7 @@ export function limitedFetch(
     });
     const load = typeof customLoad === "function" ? customLoad({ method, url, body: body.json }) : customLoad;
     const signal = given.signal ?? request?.signal;
-    const options: AcquireOptions = { ...acquireOptions, load, signal };
+    const options: AcquireOptions = { ...acquireOptions, ...context.overrides.getStore(), load, signal };
     let routes: Route[] = [];
     let choices: Choice[] = [];
 
@@ -151,7 +150,9 @@ export function limitedFetch(
       // A key gets 403 outside its scope, whether or not the resource exists.
       const isForbidden = error instanceof AuthError && error.status === 403;
       const isMissing =
-        error instanceof NotFound || isForbidden || routes.some(({ resource }) => !isResourceName(resource));
+        (error instanceof NotFound && !error.budget) ||
+        isForbidden ||
+        routes.some(({ resource }) => !isResourceName(resource));
       if (model?.optional && isMissing) {
         const message = `a request's model has no resource ${templates.join(", ")}, so it is not limited`;
         context.cluster.warnOnce(`${message}: ${messageOf(error)}`, message);
@@ -162,11 +163,7 @@ export function limitedFetch(
       return rejection(endpoint.provider, error);
     };
     try {
-      if (priority != null && !/^\d$/.test(priority)) throw invalid("RateQueue-Priority", priority, "0 to 9");
-      if (priority) options.priority = Number(priority);
-      // A header cannot carry all text, so it has the lane's name.
-      if (lane) options.lane = decodeName(lane);
-      if (lane && !options.lane) throw invalid("RateQueue-Lane", lane, "a name, or the result of namePart");
+      applyControls(options, controls);
       const source = members.length > 0 ? addressed(members, url) : undefined;
       if (source) init.headers = source.adopt(source, url, headers).headers;
       if (!source || !endpoint.kind) {
@@ -218,6 +215,7 @@ function rejection(provider: Provider, error: RateQueueError): Response {
   const code = error.code ?? fallbackCode;
   const headers = new Headers({ "content-type": "application/json", "x-should-retry": "false" });
   headers.set("ratequeue-error", encodeURIComponent(code));
+  if (error.budget && /^[!-~]+$/.test(error.budget)) headers.set("ratequeue-budget", error.budget);
   if (error instanceof Blocked && error.retryAfterMs !== undefined) {
     headers.set("retry-after", String(Math.ceil(error.retryAfterMs / 1000)));
   }
@@ -228,6 +226,7 @@ function rejection(provider: Provider, error: RateQueueError): Response {
 function describe(error: RateQueueError): [status: number, code: string] {
   if (error instanceof Blocked) return [429, error instanceof Rejected ? "limit-exceeded" : "wait-timeout"];
   if (error instanceof Unavailable) return [503, "unavailable"];
-  if (error instanceof LoadTooLarge || error instanceof ConfigurationError) return [400, "bad-request"];
+  if (error.budget || error instanceof LoadTooLarge || error instanceof ConfigurationError)
+    return [400, "bad-request"];
   return [500, "internal"];
 }

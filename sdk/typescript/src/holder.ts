@@ -8,7 +8,7 @@ import type { BackgroundReleases } from "./releases.js";
 import { NOT_ENABLED } from "./replies.js";
 import type { Report, Reports } from "./reports.js";
 import { after, Cancellation, now, type Signal } from "./time.js";
-import type { Load } from "./types.js";
+import type { Billed, Load } from "./types.js";
 import { isObject } from "./validate.js";
 
 /** A lease is extended after this fraction of its remaining time. */
@@ -26,6 +26,7 @@ export class Holder {
   readonly lost = new AbortController();
   validUntil: number;
   used: Load | undefined;
+  billed: Billed | undefined;
   /** Feedback fields that are sent with the release. */
   feedback: Report = {};
   reportWasRejected = false;
@@ -206,10 +207,14 @@ export class Holder {
   }
 
   async #sendRelease(budgetMs: number, detached: boolean): Promise<void> {
-    const report = { used: this.used, ...this.feedback };
+    const { view } = this.grant;
+    // An older server grants no lease with a spend, and so never sees the field.
+    if (view.spend === undefined) this.billed = undefined;
+    const report = { used: this.used, billed: this.billed, ...this.feedback };
     const options = { budgetMs, until: now() + budgetMs, detached };
     try {
-      const { body } = await this.reports.send(this.grant.view.id, "release", report, options);
+      const { body } = await this.reports.send(view.id, "release", report, options);
+      if (isObject(body) && typeof body.spend === "number") view.spend = body.spend;
       const state = isObject(body) && typeof body.state === "string" ? body.state : "released";
       if (state !== "released" && state !== "cancelled") {
         this.#lose(new LeaseLost(`The ${this.name} ended before its release.`, { state }));
@@ -227,12 +232,14 @@ export class Holder {
     }
   }
 
-  /** Drops the observations, which may name a removed limit, or else the outcome, or else the usage. */
+  /** Drops the observations, which may name a removed limit, or else the outcome, the usage or the bill. */
   #dropReport(error: RateQueueError): boolean {
     const { observed, ...rest } = this.feedback;
-    const what = Object.keys(this.feedback).length > 0 ? "feedback" : this.used !== undefined ? "usage" : "";
+    const hasUsage = this.used !== undefined || this.billed !== undefined;
+    const what = Object.keys(this.feedback).length > 0 ? "feedback" : hasUsage ? "usage" : "";
     if (what === "feedback") this.feedback = observed ? rest : {};
-    else this.used = undefined;
+    else if (this.used !== undefined) this.used = undefined;
+    else this.billed = undefined;
     this.reportWasRejected = true;
     const message = `the server rejected the ${what} for ${this.grant.view.resource}`;
     if (what) this.cluster.warnOnce(`${message}: ${error.message}`, message);

@@ -1,5 +1,6 @@
 /** One request of the application: acquires its lease, and sends it. */
 
+import type { AsyncLocalStorage } from "node:async_hooks";
 import type { Cluster } from "./cluster.js";
 import { LoadTooLarge } from "./errors.js";
 import type { Candidate, Estimator } from "./estimator.js";
@@ -9,7 +10,7 @@ import type { Memory } from "./pool.js";
 import type { Recent } from "./recent.js";
 import type { ResourceCache } from "./resource-cache.js";
 import { now } from "./time.js";
-import type { AcquireOptions, Load, Target } from "./types.js";
+import type { AcquireOptions, Load, RequestOptions, Target } from "./types.js";
 
 /** An estimate can exceed a limit on its input, on its output and on their sum. */
 const LOWERINGS_MAX = 3;
@@ -18,6 +19,8 @@ const STALE_AFTER_MS = 1000;
 
 export interface Context {
   acquire(target: Target, options: AcquireOptions): Promise<Lease>;
+  /** Has the options of the enclosing calls of `rq.options`. */
+  overrides: AsyncLocalStorage<RequestOptions>;
   cluster: Cluster;
   cache: ResourceCache;
   estimator: Estimator;
@@ -78,7 +81,10 @@ export async function acquire(context: Context, routes: Route[], options: Acquir
       return { lease: await context.acquire(resources, { ...options, load }), load };
     } catch (error) {
       const mayLower =
-        error instanceof LoadTooLarge && options.load === undefined && lowerings < LOWERINGS_MAX;
+        error instanceof LoadTooLarge &&
+        !error.budget &&
+        options.load === undefined &&
+        lowerings < LOWERINGS_MAX;
       const lower = mayLower ? await context.estimator.lower(routes, load, error) : undefined;
       if (lower === undefined) throw error;
       load = lower;

@@ -1,8 +1,8 @@
 import type { Holder } from "./holder.js";
 import { decodeName } from "./names.js";
 import { now } from "./time.js";
-import type { Duration, Feedback, Load } from "./types.js";
-import { checkDuration, checkLoad } from "./validate.js";
+import type { Billed, Duration, Feedback, Load } from "./types.js";
+import { checkBilled, checkDuration, checkLoad, checkOptions, isObject } from "./validate.js";
 
 const dropped = new FinalizationRegistry<Holder>((holder) => {
   if (holder.releasing) return;
@@ -57,6 +57,24 @@ export class Lease implements AsyncDisposable {
     return this.#holder.grant.view.fencing_token ?? 0;
   }
 
+  /** The units that the grant charged to budgets, by budget and limit. */
+  get budgets(): Readonly<Record<string, Readonly<Record<string, number>>>> {
+    return this.#holder.grant.view.budgets ?? {};
+  }
+
+  /** The shadow budgets that would have rejected the acquire. */
+  get overBudget(): readonly string[] {
+    return this.#holder.grant.view.over_budget ?? [];
+  }
+
+  /**
+   * The price of the load in millionths of the currency, if the resource has prices. Once the server
+   * has confirmed the release, this is the final spend.
+   */
+  get spend(): number | undefined {
+    return this.#holder.grant.view.spend;
+  }
+
   /** The time for which the lease is valid without another extension. */
   get expiresInMs(): number {
     return this.released || this.signal.aborted ? 0 : Math.max(0, this.#holder.validUntil - now());
@@ -74,11 +92,19 @@ export class Lease implements AsyncDisposable {
   /**
    * Records the total usage, which is sent with the release. The server refunds or debits the
    * difference to the load. The last report counts, even if the lease was lost.
+   *
+   * `billed` decides the spend in place of `used`, and has no effect without prices.
    */
-  report(used: Load): void {
+  report(used: Load, options: { billed?: Billed | undefined }): void;
+  report(used: Load): void;
+  report(used: Load, options?: { billed?: Billed | undefined }): void {
     const checked = checkLoad("used", used);
+    // As a callback, the method may receive other arguments.
+    if (isObject(options)) checkOptions(options, ["billed"]);
+    const billed = options?.billed === undefined ? undefined : checkBilled(options.billed);
     if (this.released) this.check();
     this.#holder.used = checked;
+    this.#holder.billed = billed;
   }
 
   /** Sends feedback about the provider's response now. The lease keeps its deadline. */
@@ -100,9 +126,10 @@ export class Lease implements AsyncDisposable {
    * Sets the usage and the feedback of the release, whichever way it happens.
    * @internal
    */
-  reportAtRelease(used: Load | undefined, feedback: Feedback): void {
+  reportAtRelease(used: Load | undefined, billed: Billed | undefined, feedback: Feedback): void {
     if (this.released) return;
     this.#holder.used = used;
+    this.#holder.billed = billed;
     this.#holder.feedback = this.#holder.reports.fields(feedback);
   }
 
@@ -124,8 +151,11 @@ export class Lease implements AsyncDisposable {
    * fast. Later calls do nothing. If no node responds within 3 s, it resolves and the release
    * continues in the background.
    */
-  async release(feedback: Feedback = {}): Promise<void> {
-    const fields = this.#holder.reports.fields(feedback);
+  async release(options: Feedback & { billed?: Billed | undefined } = {}): Promise<void> {
+    checkOptions(options, ["outcome", "retryAfterMs", "observed", "billed"]);
+    const { outcome, retryAfterMs, observed, billed } = options;
+    const fields = this.#holder.reports.fields({ outcome, retryAfterMs, observed });
+    if (!this.released && billed !== undefined) this.#holder.billed = checkBilled(billed);
     if (!this.released) this.#holder.feedback = fields;
     dropped.unregister(this);
     await this.#holder.release();

@@ -30,7 +30,8 @@ export async function put<T extends Resource>(
     return await cluster.call(call(definition), { featureBudgetMs: LEVEL_WAIT_MS });
   } catch (error) {
     const isBelowLevel = error instanceof Unavailable && error.code === NOT_ENABLED;
-    if (!isBelowLevel && !isUnknownField(error, "adaptive")) throw error;
+    if (!isBelowLevel && !["adaptive", "usage_days"].some((field) => isUnknownField(error, field)))
+      throw error;
   }
   if (fallback === "needs_upgrade") {
     throw new ConfigurationError(
@@ -39,7 +40,7 @@ export async function put<T extends Resource>(
   }
   const reply = await cluster.call(call(fallback));
   cluster.warnOnce(
-    `${name} has the 0.2.0 form of its preset, because adaptive resources need ${ADAPTIVE_NEEDS}. ` +
+    `${name} has the 0.2.0 form of its preset, because adaptive resources and daily usage need ${ADAPTIVE_NEEDS}. ` +
       "Put it again after the upgrade.",
   );
   return reply;
@@ -61,13 +62,21 @@ export function listPath(path: string, filters: Record<string, string | undefine
   return `${path}?limit=${PAGE_SIZE}${query.join("")}`;
 }
 
-export async function* pages<T>(cluster: Cluster, call: Call): AsyncGenerator<T> {
+/** Iterates over a list. If it must be `complete`, throws at its end if a group was unreachable. */
+export async function* pages<T>(cluster: Cluster, call: Call, { complete = false } = {}): AsyncGenerator<T> {
+  const missing = new Set<unknown>();
   for (let path = call.path; ; ) {
     const reply = await cluster.call({ ...call, path });
-    const { items, next_cursor } = objectOf(reply);
+    const { items, next_cursor, unreachable } = objectOf(reply);
     if (!Array.isArray(items)) throw foreign(reply);
+    if (complete && Array.isArray(unreachable)) for (const group of unreachable) missing.add(group);
     yield* items;
-    if (typeof next_cursor !== "string") return;
+    if (typeof next_cursor !== "string") break;
     path = `${call.path}&cursor=${encodeURIComponent(next_cursor)}`;
+  }
+  if (missing.size > 0) {
+    throw new Unavailable(`The list is incomplete: cannot reach ${[...missing].join(", ")}.`, {
+      noEffect: true,
+    });
   }
 }

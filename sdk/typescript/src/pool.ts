@@ -118,14 +118,13 @@ async function send(
   const { route, health } = choice;
   const exchange = exchangeOf(context, route, granted, options);
   const response = exchange.run(route.send, options.signal);
-  const status = await response.then(
-    (received) => received.status,
-    () => undefined,
-  );
+  const received = await response.catch(() => undefined);
+  const status = received?.status;
   const { retryable, misconfigured } = PROVIDERS.pools;
   const isRetryable = status === undefined || status >= 500 || retryable.includes(status);
   const hasFailed = isRetryable || misconfigured.includes(status);
-  const { isThrottled } = exchange;
+  // A proxy's rejection for one tenant's budget says nothing about the deployment's health either.
+  const isThrottled = exchange.isThrottled || received?.headers.has("ratequeue-budget") === true;
 
   // An abort counts as a failure, because that is how the SDK's timeout ends a hung request.
   const cause = status === undefined ? "no response" : `status ${status}`;
@@ -178,7 +177,7 @@ async function acquireNamed(context: Context, choices: Choice[], options: Acquir
       options,
     );
   const granted = await attempt().catch(async (error) => {
-    if (!(error instanceof NotFound)) throw error;
+    if (!(error instanceof NotFound) || error.budget) throw error;
     const renamable = choices.filter((each) => each.hasOtherName);
     await Promise.all(renamable.map(({ route }) => context.cache.refresh(route.resource)));
     const missing = renamable.filter(({ route }) => !context.cache.known(route.resource));

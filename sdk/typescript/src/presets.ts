@@ -52,7 +52,7 @@ export const presets = {
  * @internal
  */
 export function fallbackOf<T extends Resource>(definition: T): T | "needs_upgrade" | undefined {
-  if (definition?.feedback?.adaptive !== true || !isObject(definition.limits)) return undefined;
+  if (!isObject(definition?.limits)) return undefined;
   const [best] = Object.values<Preset>(PRESETS)
     .map((preset) => ({ preset, matches: matching(preset, definition) }))
     .sort(
@@ -61,9 +61,13 @@ export function fallbackOf<T extends Resource>(definition: T): T | "needs_upgrad
         b.preset.fallback.headroom_percent - a.preset.fallback.headroom_percent,
     );
   if (!best || best.matches.length === 0) return undefined;
+  const { settings, fallback } = best.preset;
+  const older = { ...definition };
+  const hasPresetDays = definition.usage_days === settings.usage_days;
+  if (hasPresetDays) delete older.usage_days;
+  if (definition.feedback?.adaptive !== true) return hasPresetDays ? older : undefined;
   if (best.matches.every(([, limit]) => limit.quota >= OPEN_QUOTA)) return "needs_upgrade";
 
-  const { settings, fallback } = best.preset;
   const limits = { ...definition.limits };
   for (const [name, limit] of best.matches) {
     const burst_ms = fallback.burst_ms[name];
@@ -73,7 +77,7 @@ export function fallbackOf<T extends Resource>(definition: T): T | "needs_upgrad
   if (feedback.headroom_percent === settings.feedback?.headroom_percent) {
     feedback.headroom_percent = fallback.headroom_percent;
   }
-  return { ...definition, limits, feedback };
+  return { ...older, limits, feedback };
 }
 
 /** Returns the limits of a definition that are still as the preset made them. */

@@ -36,7 +36,7 @@ const CLASSES = new Map<string, typeof errors.RateQueueError>([
 export function endsAcquire(error: errors.RateQueueError): boolean {
   if (error.code === undefined || error.code === OVERLOADED) return false;
   const final = [errors.Blocked, errors.LoadTooLarge, errors.LeaseLost, errors.NotFound];
-  return final.some((type) => error instanceof type);
+  return error.budget !== undefined || final.some((type) => error instanceof type);
 }
 
 /** Returns true if a server rejected a request because it is too old to know the field. */
@@ -64,6 +64,7 @@ export function errorOf(reply: Reply): errors.RateQueueError {
     code,
     status,
     requestId: text(body.request_id),
+    budget: text(body.budget),
     retryAfterMs: retryAfterOf(reply),
     violated: Array.isArray(body.violated) ? body.violated.map(String) : [],
     state: code === "lease-expired" ? "expired" : text(body.state),

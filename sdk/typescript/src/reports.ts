@@ -4,7 +4,7 @@ import { type Cluster, leaseCall, type RetryOptions } from "./cluster.js";
 import { isUnknownField } from "./replies.js";
 import { now } from "./time.js";
 import type { Reply } from "./transport.js";
-import type { Feedback, Load, Observation } from "./types.js";
+import type { Billed, Feedback, Load, Observation } from "./types.js";
 import {
   checkDuration,
   checkInteger,
@@ -27,6 +27,7 @@ const OPTIONAL = [
 export interface Report {
   ttl_ms?: number | undefined;
   used?: Load | undefined;
+  billed?: Billed | undefined;
   outcome?: string;
   retry_after_ms?: number;
   observed?: Record<string, Observation>;

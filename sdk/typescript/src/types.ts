@@ -6,6 +6,9 @@ export type Id = string | number | bigint;
 /** The weight of an acquire: an integer, or one integer per dimension. */
 export type Load = number | Readonly<Record<string, number>>;
 
+/** The complete usage in parts that do not overlap, such as `{ input: 200, cache_read: 800, output: 100 }`. */
+export type Billed = Readonly<Record<string, number>>;
+
 /** A resource, or a pool: up to 16 resources in order of preference, of which the first to be free grants. */
 export type Target = string | readonly string[];
 
@@ -51,7 +54,7 @@ export interface TryAcquireOptions {
   ttlMs?: Duration | undefined;
   /** Identifies this one acquire. Default: a random key. */
   idempotencyKey?: string | undefined;
-  /** At most 16 pairs of strings that are listed with the lease. */
+  /** At most 16 pairs of strings that are listed with the lease, and may select budgets. */
   metadata?: Readonly<Record<string, string>> | undefined;
   /** Cancels the acquire, which then rejects with the signal's reason. A granted lease is unaffected. */
   signal?: AbortSignal | undefined;
@@ -69,6 +72,9 @@ export interface AcquireOptions extends TryAcquireOptions {
   /** Called after each poll that finds the request still queued. */
   onWait?: ((status: { position: number; retryAfterMs: number }) => void) | undefined;
 }
+
+/** The options of an acquire that can apply to many requests. */
+export type RequestOptions = Omit<AcquireOptions, "load" | "idempotencyKey" | "signal">;
 
 /** The state of one rate limit, as reported by the provider. */
 export interface Observation {
@@ -104,8 +110,8 @@ export interface Limit {
   algorithm?: Open<"sliding_window" | "token_bucket" | "fixed_window">;
   burst?: number;
   overdraft?: boolean;
-  /** `one`, `load`, or the name of a dimension. */
-  cost?: Open<"one" | "load">;
+  /** `one`, `load`, the name of a dimension, or in a budget `spend`. */
+  cost?: Open<"one" | "load" | "spend">;
   true_up?: Open<"both" | "debit_only" | "none">;
 }
 
@@ -124,7 +130,13 @@ export interface Resource {
   placement?: string;
   /** `fast` lets nodes grant from reserved blocks without waiting for a commit. Default: `committed`. */
   grants?: Open<"committed" | "fast">;
-  queue?: { max_waiting?: number; max_wait_ms?: number; claim_ms?: number };
+  queue?: {
+    max_waiting?: number;
+    max_wait_ms?: number;
+    claim_ms?: number;
+    /** Rejects an acquire at once if it cannot be granted within its wait. Default: false. */
+    fail_fast?: boolean;
+  };
   lease?: { default_ttl_ms?: number; max_ttl_ms?: number };
   feedback?: {
     max_pause_ms?: number;
@@ -134,6 +146,14 @@ export interface Resource {
   };
   /** Settings by lane name. A prefix such as `pro:*` or `*` applies to each other lane that has it. */
   lanes?: Record<string, Lane>;
+  /** The resources that each grant also charges, such as `tenant:{lane}` or `user:{metadata.user}`. */
+  budgets?: readonly string[];
+  /** Budgets that are charged, but reject nothing. Both lists together have at most 4 entries. */
+  shadow_budgets?: readonly string[];
+  /** Millionths of the currency per million units, by dimension: 2.50 per million tokens is 2,500,000. */
+  prices?: Record<string, number>;
+  /** Days for which daily usage is kept: 0 (default) to 400. */
+  usage_days?: number;
 }
 
 export interface Template extends Resource {
@@ -149,9 +169,15 @@ export interface TemplateView extends Template {
   warnings?: string[];
 }
 
-/** A JSON merge patch: `null` restores a default or removes a limit or a lane. */
+/** A JSON merge patch: `null` restores a default or removes a limit or a lane. A list is replaced. */
 export type Patch<T> = {
-  [K in keyof T]?: (NonNullable<T[K]> extends object ? Patch<NonNullable<T[K]>> : T[K]) | null;
+  [K in keyof T]?:
+    | (NonNullable<T[K]> extends readonly unknown[]
+        ? T[K]
+        : NonNullable<T[K]> extends object
+          ? Patch<NonNullable<T[K]>>
+          : T[K])
+    | null;
 };
 
 export interface Paused {
@@ -189,6 +215,8 @@ export interface Stats {
       reserved?: number;
       remaining: number;
       utilization: number;
+      /** True if the units are millionths of the currency. */
+      counts_spend?: boolean;
       /** True for the quota of a preset without numbers, which stands for an unknown one. */
       open?: boolean;
       /** The units per window that an adaptive limit admits now. Present only while below the quota. */
@@ -234,6 +262,21 @@ export interface Usage extends Pick<Stats, "limits" | "resets_in_ms"> {
   lane?: LaneLimits;
 }
 
+/** The leases of one resource and lane that ended on one UTC day. */
+export interface DailyUsage {
+  day: string;
+  resource: string;
+  /** The lane's name, as `namePart` returns it. */
+  lane: string;
+  leases: number;
+  /** The leases without a report, which count with their load. */
+  estimated: number;
+  used: number;
+  dimensions: Record<string, number>;
+  /** Millionths of the currency. Absent without prices. */
+  spend?: number;
+}
+
 export interface LeaseView {
   id: string;
   resource: string;
@@ -242,6 +285,12 @@ export interface LeaseView {
   /** True if the lease was granted from a block. */
   fast?: boolean;
   charged?: Record<string, number>;
+  /** The charges by budget and limit. */
+  budgets?: Record<string, Record<string, number>>;
+  /** The shadow budgets that would have rejected the acquire. */
+  over_budget?: string[];
+  /** Millionths of the currency. Absent without prices. */
+  spend?: number;
   expires_in_ms?: number;
   waited_ms?: number;
   held_ms?: number;

@@ -4,11 +4,11 @@ import { inspect } from "node:util";
 import { parseDuration, windowOf } from "./durations.js";
 import { ConfigurationError } from "./errors.js";
 import { decodeName, encodeId } from "./names.js";
-import type { Duration, Id, Load, OnUnavailable, Target } from "./types.js";
+import type { Billed, Duration, Id, Load, OnUnavailable, Target } from "./types.js";
 
 export const DURATION_MS_MAX = 31 * 24 * 3600 * 1000;
 export const LOAD_MAX = 2 ** 53;
-const PAIRS_MAX = 16;
+export const PAIRS_MAX = 16;
 const POOL_MAX = 16;
 const LANE_MAX = 128;
 const RESOURCE = /^(?!\.\.?$).{1,256}$/;
@@ -103,6 +103,11 @@ export function checkLoad(name: string, load: Load): Load {
     throw invalid(name, load, `at most ${PAIRS_MAX} dimensions with a sum of at most 2^53`);
   }
   return { ...load };
+}
+
+export function checkBilled(billed: Billed): Billed {
+  if (isObject(billed) && Object.keys(billed).length > 0) return checkLoad("billed", billed) as Billed;
+  throw invalid("billed", billed, "units by dimension, such as { input: 0 }");
 }
 
 export function total(load: Load): number {

@@ -19,7 +19,7 @@ import {
 
 /** The binary of release 0.2.0. Without it, the gateway rejects new fields as that release does. */
 const RELEASED = process.env.RATEQUEUE_RELEASED_BIN;
-const NEW_FIELD = /"(adaptive|limit|reset_ms)":/;
+const NEW_FIELD = /"(adaptive|usage_days|limit|reset_ms)":/;
 
 const [[held], released, account] = await Promise.all([
   startCluster({ eu: [1] }, ["--feature-level-max", "4"]),
@@ -66,6 +66,13 @@ describe("older servers", { concurrency: 4 }, () => {
       assert.deepEqual(feedback, { max_pause_ms: 60_000, headroom_percent: 0 });
       await assert.rejects(rq.resources.put(name, resource, { createOnly: true }), Conflict);
       assert.equal(warnings.filter((each) => /0\.2\.0 form/.test(each)).length, 1, warnings.join("\n"));
+    });
+
+    test(`${server}: a preset with other feedback loses only its daily usage`, async (t) => {
+      const { rq } = await connectTo(t);
+      const edited = { ...presets.openai({ rpm: 600 }), feedback: { max_pause_ms: 5 } };
+      const { feedback, usage_days } = await rq.resources.put(`${server}-edited`, edited);
+      assert.deepEqual([feedback?.max_pause_ms, usage_days], [5, undefined]);
     });
 
     test(`${server}: a template falls back, and an SDK works with its instance`, async (t) => {

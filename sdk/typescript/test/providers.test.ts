@@ -36,6 +36,7 @@ const cases = conformance<{
   responses: (Address & Reply & Expected & { resource?: string })[];
   caps: { name: string; limits: Limits; load: Tokens; capped: Tokens }[];
   too_large: { name: string; detail: string; load: Tokens; capped: Tokens }[];
+  bills: (Address & Omit<Step, "request"> & { billed: unknown })[];
   exchanges: (Address & { resource?: Resource; steps: Step[] })[];
 }>("provider_cases.json");
 
@@ -80,7 +81,7 @@ function reportOf(
 }
 
 test("every table has a runner", () => {
-  const tables = "caps detect exchanges limits now_unix requests responses streams too_large usage";
+  const tables = "bills caps detect exchanges limits now_unix requests responses streams too_large usage";
   assert.equal(Object.keys(cases).sort().join(" "), tables);
 });
 
@@ -178,6 +179,16 @@ function play(attempt: Attempt, step: Step, view: Resource | undefined) {
     early: early?.used ?? {},
   };
 }
+
+test("bills, which only a priced lease has", () => {
+  for (const each of cases.bills) {
+    for (const isPriced of [true, false]) {
+      const attempt = new Attempt({ ...attemptOf(each, "{}").plan, isPriced });
+      play(attempt, { ...each, request: "{}" }, undefined);
+      assert.deepEqual(attempt.billed ?? null, isPriced ? each.billed : null, label(each));
+    }
+  }
+});
 
 test("sequences of exchanges", () => {
   for (const each of cases.exchanges) {

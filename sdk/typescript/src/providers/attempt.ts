@@ -1,7 +1,8 @@
 /** One HTTP attempt, without any I/O: turns a request and its response into the reports for their lease. */
 
-import type { Feedback, Load, Resource } from "../types.js";
+import type { Billed, Feedback, Load, Resource } from "../types.js";
 import { Frames, STREAM_TYPE, usageIn } from "./bedrock.js";
+import { Bill, NOTHING_BILLED } from "./bill.js";
 import type { Estimates } from "./estimates.js";
 import { ESTIMATE } from "./profile.js";
 import { type Head, observe, type Quota, quotasInError, quotasInHeaders } from "./quotas.js";
@@ -25,6 +26,8 @@ export interface Plan {
   load: Load;
   /** False if the application gave the load. */
   isEstimate: boolean;
+  /** True if the lease has a spend. */
+  isPriced?: boolean;
 }
 
 export interface AttemptReport {
@@ -69,7 +72,8 @@ export class Attempt {
       const isStream = frames !== undefined || type.includes("text/event-stream");
       const isReadable = prompt !== undefined || isStream || type.includes("json");
       if (this.#countsTokens && isReadable) {
-        this.meter = new Meter(endpoint, status, isStream, frames);
+        const bill = this.plan.isPriced ? new Bill(headers, endpoint.kind === "generate") : undefined;
+        this.meter = new Meter(endpoint, status, isStream, frames, bill);
         Object.assign(this.meter.reported, usageIn(headers));
       }
     } else if (status >= 400) {
@@ -120,6 +124,13 @@ export class Attempt {
     const used = this.#countsTokens ? this.#used(view) : {};
     const isEmpty = !this.plan.prompt && !used.input && !used.output;
     return { used: isEmpty ? {} : used, feedback: { ...this.#result, ...observations(this.#quotas, view) } };
+  }
+
+  /** The bill for the release, by "The bill" in `providers.md`. Known after `finish`. */
+  get billed(): Billed | undefined {
+    if (!this.plan.isPriced) return undefined;
+    if (this.#response ? this.#response.status >= 300 : this.#ending === "unsent") return NOTHING_BILLED;
+    return this.meter?.bill?.billed(this.plan.load, this.meter.text);
   }
 
   /** Known after `finish`. Undefined stands for `ok`. */

@@ -122,8 +122,9 @@ export class Estimates {
   }
 }
 
-/** Returns false for a resource that may hold a budget of real tokens. */
-function mirrorsProvider({ feedback, limits }: Resource): boolean {
+/** Returns false for a resource whose limits, budgets or prices need the real tokens. */
+function mirrorsProvider({ feedback, limits, budgets, shadow_budgets, prices }: Resource): boolean {
+  if (budgets?.length || shadow_budgets?.length || Object.keys(prices ?? {}).length > 0) return false;
   const isMirror = (limit: Limit) =>
     limit.kind !== "rate" ||
     (["one", "load"].includes(limit.cost ?? "load") && (windowOf(limit) ?? 0) <= DAY_MS);

@@ -33,7 +33,7 @@ export interface Provider {
   reserves?: Reservation[];
 }
 
-export const { estimate: ESTIMATE, usage: USAGE, errors: ERRORS } = PROVIDERS;
+export const { estimate: ESTIMATE, usage: USAGE, billing: BILLING, errors: ERRORS } = PROVIDERS;
 const providers = new Map<string, Provider>(Object.entries(PROVIDERS.providers));
 const formats = new Map<string | null, Format>(Object.entries(PROVIDERS.formats));
 const detection: { host?: string; path?: string; provider: string }[] = PROVIDERS.detect;
@@ -86,6 +86,19 @@ export function counts(root: unknown, ...paths: string[]): number[] {
   return select(root, ...paths).filter(
     (value): value is number => Number.isSafeInteger(value) && Number(value) >= 0,
   );
+}
+
+/** Adds up the first alternative whose first path has a count. */
+export function firstSum(usage: unknown, alternatives: string[][]): number | undefined {
+  const paths = alternatives.find(([first = ""]) => counts(usage, first).length > 0);
+  return paths && counts(usage, ...paths).reduce((total, count) => total + count);
+}
+
+/** Returns a count of a usage object, or its sum over the object's iterations if that is larger. */
+export function withParts(usage: unknown, alternatives: string[][]): number | undefined {
+  const [own, parts] = [firstSum(usage, alternatives), select(usage, `${USAGE.parts}.*`)];
+  const summed = parts.reduce<number>((total, part) => total + (firstSum(part, alternatives) ?? 0), 0);
+  return summed > (own ?? 0) ? summed : own;
 }
 
 /** Returns true if a string at one of the paths contains one of the parts. */

@@ -4,7 +4,8 @@ import { Buffer } from "node:buffer";
 import { parseJson } from "../transport.js";
 import { isObject } from "../validate.js";
 import type { Frames } from "./bedrock.js";
-import { counts, select, strings, tokens, USAGE } from "./profile.js";
+import type { Bill } from "./bill.js";
+import { firstSum, select, strings, tokens, USAGE, withParts } from "./profile.js";
 import { errorIn } from "./rejections.js";
 import type { Endpoint } from "./request.js";
 
@@ -44,11 +45,18 @@ export class Meter {
     readonly isStream: boolean,
     /** Set for a binary stream. */
     private readonly frames?: Frames,
+    /** Set if the lease has a spend. */
+    readonly bill?: Bill,
   ) {}
+
+  /** The tokens of text since the stream last reported its output. */
+  get text(): number {
+    return tokens(this.#textBytes);
+  }
 
   /** The output that is certain: the last report and the text since then. */
   get produced(): number {
-    return Math.min((this.reported.output ?? 0) + tokens(this.#textBytes), COUNT_MAX);
+    return Math.min((this.reported.output ?? 0) + this.text, COUNT_MAX);
   }
 
   /** The reported usage, in which the text of a finished stream replaces a missing output. */
@@ -103,6 +111,7 @@ export class Meter {
     this.started = true;
     this.error ??= errorIn(event, this.status);
     if (this.status >= 400) return;
+    this.bill?.read(event);
     const { input, output } = usageOf(this.endpoint, event);
     this.reported.input = input ?? this.reported.input;
     if (output !== undefined) {
@@ -135,14 +144,8 @@ function usageOf(endpoint: Endpoint, event: unknown): Used {
 
 /** Reads a usage object. Returns undefined if it has no count. */
 function read({ kind, provider }: Endpoint, usage: unknown): Used | undefined {
-  const parts = select(usage, `${USAGE.parts}.*`);
-  const withParts = (alternatives: string[][]) => {
-    const own = sum(usage, alternatives);
-    const summed = parts.reduce<number>((total, part) => total + (sum(part, alternatives) ?? 0), 0);
-    return summed > (own ?? 0) ? summed : own;
-  };
-  let [input, output] = [withParts(USAGE.input), withParts(USAGE.output)];
-  const total = sum(usage, USAGE.total);
+  let [input, output] = [withParts(usage, USAGE.input), withParts(usage, USAGE.output)];
+  const total = firstSum(usage, USAGE.total);
   if (input === undefined && output === undefined) {
     if (total === undefined) return undefined;
     if (kind !== "generate") input = total;
@@ -150,15 +153,9 @@ function read({ kind, provider }: Endpoint, usage: unknown): Used | undefined {
   // Some providers count reasoning or audio only in the total.
   if (input !== undefined && total !== undefined && total >= input)
     output = Math.max(output ?? 0, total - input);
-  const free = provider.counts_cached ? 0 : (sum(usage, USAGE.cached) ?? 0);
+  const free = provider.counts_cached ? 0 : (firstSum(usage, USAGE.cached) ?? 0);
   return {
     input: input && Math.min(Math.max(input - free, 0), COUNT_MAX),
     output: output && Math.min(output, COUNT_MAX),
   };
-}
-
-/** Adds up the first alternative whose first path has a count. */
-function sum(usage: unknown, alternatives: string[][]): number | undefined {
-  const paths = alternatives.find(([first = ""]) => counts(usage, first).length > 0);
-  return paths && counts(usage, ...paths).reduce((total, count) => total + count);
 }
