@@ -26,6 +26,7 @@ PAGES = {
     "docs/quickstart.md": 0,
     "docs/concepts.md": 0,
     "docs/sharing.md": 0,
+    "docs/budgets.md": 2,
     "docs/pace.md": 0,
     "docs/fast-grants.md": 0,
     "docs/recipes.md": 10,
