@@ -36,8 +36,18 @@ impl State {
         let may_fit = |limit: &Limit<'_>, refundable| {
             limit.may_fit_by(limit.needed(request.load, self.level()), refundable, deadline)
         };
+        let has_reserve = !resource.spec.lane(request.lane).reserve.is_empty();
         let limits = resource.limits().map(|limit| {
-            may_fit(&limit, held(None, &limit) + self.refundable_to(resource, &limit))
+            {
+                // A reserve may overdraw a bucket that is not full.
+                let overdraft = if has_reserve {
+                    limit.spec.max_cost() - limit.spec.rule.capacity()
+                } else {
+                    0
+                };
+                let refundable = held(None, &limit) + self.refundable_to(resource, &limit);
+                may_fit(&limit, refundable + u128::from(overdraft))
+            }
         });
         let lane = self.lane(resource.id, request.lane);
         let parts = lane.map(|lane| resource.parts(lane, self.now())).unwrap_or_default();
