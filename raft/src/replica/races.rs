@@ -43,7 +43,7 @@ fn one_waits() -> (Arc<Replica>, LeaseId) {
             queue: QueueSpec::default(),
             lease: LeaseSpec::default(),
             lanes: Default::default(),
-            grants: ratequeue_limiter::Grants::Committed,
+            ..ResourceSpec::default()
         },
         condition: Condition::Any,
         pattern: None,

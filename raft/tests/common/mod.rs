@@ -59,7 +59,7 @@ pub fn put(resource: &str, quota: u64) -> Command {
         limits: BTreeMap::from([(LimitName::new("slots").unwrap(), limit)]),
         queue: QueueSpec::default(),
         lease: LeaseSpec { default_ttl_ms: 60_000, max_ttl_ms: 900_000 },
-        lanes: Default::default(),
+        ..ResourceSpec::default()
     };
     let resource = name(resource);
     let request = request(&format!("put-{resource}-{quota}"));

@@ -92,7 +92,7 @@ fn commands(index: u64, random: &mut StdRng) -> Vec<Command> {
         queue: QueueSpec::default(),
         lease: LeaseSpec::default(),
         lanes: Default::default(),
-        grants: ratequeue_limiter::Grants::Committed,
+        ..ResourceSpec::default()
     };
 
     let request = RequestId::new(&format!("q{index}")).unwrap();
