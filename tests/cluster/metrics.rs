@@ -102,6 +102,11 @@ async fn busy_nodes_tell_every_metric_that_is_documented_and_no_other() {
     let observed = json!({"observed": {"tpm": {"remaining": 400, "limit": 500}}});
     client.post(&release, observed).await.is(200);
 
+    let priced = json!({"limits": concurrency(1), "budgets": ["user:1"], "prices": {"input": 1}});
+    client.define("priced", priced).await;
+    let lease = client.granted("priced", json!({"load": {"input": 1}})).await;
+    client.release(&lease.id()).await.is(200);
+
     let documented = documented();
     assert!(documented.len() > 40, "{documented:?}");
     let kind = |line: &str| line.strip_prefix("# TYPE ")?.split(' ').next().map(str::to_owned);

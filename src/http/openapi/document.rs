@@ -35,6 +35,7 @@ const OPERATION_IDS: &[(&str, &str, &str)] = &[
     ("post", "/v1/acquire:batch", "acquireBatch"),
     ("post", "/v1/release:batch", "releaseBatch"),
     ("get", "/v1/stats", "getStatsSeries"),
+    ("get", "/v1/usage", "listDailyUsage"),
     ("get", "/v1/events", "streamEvents"),
     ("get", "/v1/cluster", "getCluster"),
     ("get", "/v1/cluster/nodes", "listNodes"),
