@@ -437,6 +437,7 @@ fn longest_apply() {
             resource: names[0].clone(),
             condition: Condition::Any,
             force: false,
+            scope: None,
         };
         let (mut times, mut ended, mut late_us) = (Vec::new(), 0, 0);
         let mut command = Command::DeleteResource(delete);

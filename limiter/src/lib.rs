@@ -48,8 +48,8 @@ pub use model::block::{
 pub use model::budget::{Ineligible, Unpriced};
 pub use model::calendar::{BeginPeriod, Calendar, CalendarPeriod};
 pub use model::command::{
-    Acquire, Call, Cancel, ChangeKey, ClaimName, Command, Condition, DeleteResource, Detach,
-    Extend, FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, Pause, PutClaimed,
+    Acquire, BudgetScope, Call, Cancel, ChangeKey, ClaimName, Command, Condition, DeleteResource,
+    Detach, Extend, FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, Pause, PutClaimed,
     PutResource, Reattach, Recharge, Release, Resume, SetUsage, UnclaimName,
 };
 pub use model::daily::{UsageFilter, UsageKey, UsageRow};

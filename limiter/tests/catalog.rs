@@ -139,7 +139,7 @@ impl World {
             }
             Step::Create { place, claim, token } => {
                 let put = put(resource, self.request());
-                let put = PutClaimed { put, claim, fencing_token: token };
+                let put = PutClaimed { put, claim, fencing_token: token, scope: None };
                 match self.at(place).apply(Command::PutClaimed(put)) {
                     Err(Refusal::ClaimOutdated { fence }) => Some(Step::Claim { after: fence }),
                     Ok(Reply::Put { created, .. }) => {
@@ -156,6 +156,7 @@ impl World {
                     resource,
                     condition: Condition::Any,
                     force: false,
+                    scope: None,
                 };
                 let deleted = self.at(place).apply(Command::DeleteResource(delete));
                 assert!(

@@ -33,7 +33,7 @@ const OUTCOMES_LISTED_MAX: usize = 12;
 /// Reports that `sync` applies before it fails.
 const REPORTS_MAX: usize = 5;
 /// So many scripts there are: one that is lost is missed.
-const SCRIPTS: usize = 337;
+const SCRIPTS: usize = 338;
 
 struct Script {
     twins: Twins,
@@ -402,9 +402,10 @@ fn on_resource(
     Ok(Some(match name {
         "put" => {
             let claim = language::claim_of_put(args)?;
+            let scope = language::billing::scope(args)?;
             let put = language::put(args, serial)?;
             let subject = format!("put {}", put.resource);
-            (subject, language::under(claim, put))
+            (subject, language::under(claim, put, scope))
         }
         "claim" => {
             let claim = language::claim(args)?;

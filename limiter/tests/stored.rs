@@ -119,6 +119,7 @@ fn work(state: &mut State) -> Vec<u64> {
             resource,
             patch,
             condition: Condition::Any,
+            scope: None,
         }),
     );
 
@@ -130,6 +131,7 @@ fn work(state: &mut State) -> Vec<u64> {
             resource,
             condition: Condition::Any,
             force: false,
+            scope: None,
         }),
     );
 
@@ -178,6 +180,7 @@ fn pace_commands() -> Vec<Command> {
             resource: ResourceName::new("api").unwrap(),
             patch: ResourcePatch { feedback, ..ResourcePatch::default() },
             condition: Condition::Any,
+            scope: None,
         })
     };
     let (lease, tpm) = (LeaseId { seq: 7, tag: 8 }, LimitName::new("tpm").unwrap());
@@ -267,6 +270,7 @@ fn a_nested_field_sets_the_level_of_its_command() {
             resource,
             patch,
             condition: Condition::Any,
+            scope: None,
         })
         .level()
     };
@@ -283,6 +287,7 @@ fn a_nested_field_sets_the_level_of_its_command() {
 const SHARING: &str = include_str!("stored/sharing.hex");
 
 /// Uses every field that lanes, templates, calendar windows and pools have added to commands.
+#[expect(clippy::too_many_lines, reason = "a list of commands")]
 fn sharing_commands() -> Vec<Command> {
     let name = |name| ResourceName::new(name).unwrap();
     let (template, pattern) = (name("users").of_template(), NamePattern::new("u:*").ok());
@@ -347,6 +352,7 @@ fn sharing_commands() -> Vec<Command> {
             resource: template,
             patch,
             condition,
+            scope: None,
         }),
         Command::BeginPeriod(BeginPeriod { calendar, number: 20_000, remaining_ms: 5_000 }),
         Command::DeleteResource(DeleteResource {
@@ -354,6 +360,7 @@ fn sharing_commands() -> Vec<Command> {
             resource: name("other").of_template(),
             condition,
             force: true,
+            scope: None,
         }),
     ]
 }
@@ -409,6 +416,7 @@ fn fast_changes() -> [Command; 2] {
         resource: put.resource.clone(),
         patch: ResourcePatch { grants: Patch::Set(Grants::Fast), ..ResourcePatch::default() },
         condition: Condition::Any,
+        scope: None,
     };
     [Command::PutResource(put), Command::PatchResource(patch)]
 }
@@ -489,8 +497,13 @@ fn budgets_prices_and_daily_usage_keep_their_bytes() {
         ..ResourcePatch::default()
     };
     let (resource, condition) = (ResourceName::new("api").unwrap(), Condition::Any);
-    let patch =
-        Command::PatchResource(PatchResource { request: request("p"), resource, patch, condition });
+    let patch = Command::PatchResource(PatchResource {
+        request: request("p"),
+        resource,
+        patch,
+        condition,
+        scope: None,
+    });
     let Command::PutResource(mut budget) = put("t:default") else { panic!("not a put") };
     budget.spec.limits.remove("slots");
     let day = BeginPeriod { calendar: Calendar::UTC_DAYS, number: 86_400, remaining_ms: 1_000 };

@@ -74,12 +74,17 @@ impl Caller {
 
     /// Returns the patterns of the resources that the caller may read, or `None` for all.
     pub fn readable(&self) -> Option<Vec<NamePattern>> {
+        self.patterns(Action::Read)
+    }
+
+    /// Returns the patterns of the resources on which `action` is allowed, or `None` for all.
+    pub fn patterns(&self, action: Action) -> Option<Vec<NamePattern>> {
         match self {
             Self::Unrestricted(_) => None,
             Self::Bootstrap => Some(Vec::new()),
-            Self::Key(key) if key.allows_on_all(Action::Read) => None,
+            Self::Key(key) if key.allows_on_all(action) => None,
             Self::Key(key) => {
-                let scopes = key.scopes.iter().filter(|scope| scope.action == Action::Read);
+                let scopes = key.scopes.iter().filter(|scope| scope.action == action);
                 Some(scopes.flat_map(|scope| scope.resources.clone()).collect())
             }
         }

@@ -164,7 +164,8 @@ fn delete_foreign(
     for (nth, view) in foreign.into_iter().enumerate() {
         let request = RequestId::new(&format!("restore-{index}-{nth}"))?;
         let (resource, force) = (view.name, view.pattern.is_some());
-        let delete = DeleteResource { request, resource, condition: Condition::Any, force };
+        let delete =
+            DeleteResource { request, resource, condition: Condition::Any, force, scope: None };
         state.apply(index, state.now(), vec![Command::DeleteResource(delete)]);
     }
     Ok(())

@@ -285,6 +285,13 @@ impl From<Refusal> for Failure {
             Refusal::IsInstance { .. } => Self::new(ErrorCode::NoQuorum, MOVED),
             Refusal::MemberNotFound(name) => not_found(name).about(name.as_str()),
             Refusal::Budget(refusal) => over_budget(refusal, None),
+            Refusal::BudgetForbidden(entry) => Self::new(
+                ErrorCode::Forbidden,
+                format!(
+                    "The request would add or remove the budget {entry}, so the API key needs the \
+    scope `resources` on every name that this entry can produce."
+                ),
+            ),
         }
     }
 }

@@ -319,6 +319,7 @@ mod tests {
             put,
             claim: claim.number,
             fencing_token: claim.fencing_token,
+            scope: None,
         })
     }
 

@@ -22,6 +22,7 @@ pub mod relay;
 mod resources;
 mod revocation;
 mod router;
+mod scoped;
 mod stats;
 mod templates;
 mod unnamed;

@@ -24,7 +24,7 @@ use super::fast::await_holders;
 use super::relay::{REPLY_TIMEOUT, RelayError};
 use super::resources::exists_in;
 use super::router::{RequestKind, Router, not_relayed};
-use super::{Decided, RequestContext, Routed, Service};
+use super::{Decided, RequestContext, Routed, Service, scoped};
 use crate::config::GLOBAL;
 use crate::node::Member;
 use crate::node::catalog::Home;
@@ -305,8 +305,9 @@ impl PutResourceFlow<'_> {
 
     /// Puts without a reservation, which creates nothing and returns only a retained result.
     async fn retained_here(&self, group: &Group) -> Result<Option<Routed<Put>>, ServiceError> {
-        let command = PutClaimed { put: self.put.clone(), claim: 0, fencing_token: 0 };
-        let applied = group.submit(Command::PutClaimed(command)).await?;
+        let command = PutClaimed { put: self.put.clone(), claim: 0, fencing_token: 0, scope: None };
+        let applied =
+            scoped::submit(group, Command::PutClaimed(command), &self.context.caller).await?;
         match applied.outcome {
             Ok(Reply::Put { created, resource }) => {
                 Ok(Some(here(group, Put { created, resource }, applied.index)))
@@ -328,9 +329,11 @@ impl PutResourceFlow<'_> {
             put: self.put.clone(),
             claim: claim.map_or(0, |claim| claim.number),
             fencing_token: claim.map_or(0, |claim| claim.fencing_token),
+            scope: None,
         };
 
-        let applied = group.submit(Command::PutClaimed(command)).await?;
+        let applied =
+            scoped::submit(group, Command::PutClaimed(command), &self.context.caller).await?;
         match applied.outcome {
             Ok(Reply::Put { created, resource }) => {
                 if fresh && resource.effective_index != applied.index {

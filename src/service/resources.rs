@@ -11,7 +11,7 @@ use ratequeue_raft::{Applied, Group, SubmitError};
 use super::error::{Cause, ServiceError};
 use super::fast::await_holders;
 use super::router::{Handled, RequestKind, Router, decided};
-use super::{Decided, RequestContext, Routed, Service, templates};
+use super::{Caller, Decided, RequestContext, Routed, Service, scoped, templates};
 use crate::node::Node;
 
 /// Longest time that a delete waits for its name to be freed in the catalog.
@@ -74,7 +74,7 @@ impl Service {
             if let Some(wanted) = placement.filter(|wanted| *wanted != group.name()) {
                 return Err(placement_conflict(&group, resource, wanted).await);
             }
-            let changed = match (submit_change(&group, &command).await, &command) {
+            let changed = match (submit_change(&group, &command, &context.caller).await, &command) {
                 (Err(error), Command::PatchResource(patch)) if error.may_be_instance() => {
                     // The local replica must have the template that the leader has.
                     group.wait_applied(error.index.unwrap_or_default()).await?;
@@ -83,7 +83,7 @@ impl Service {
                         None if error.is_not_found() && !exists_in(&group, resource).await? => {
                             Err(error)
                         }
-                        None => submit_change(&group, &command).await,
+                        None => submit_change(&group, &command, &context.caller).await,
                     }
                 }
                 (changed, _) => changed,
@@ -109,7 +109,8 @@ impl Service {
         let router = Router::new(&self.node, context, RequestKind::Delete)?;
         let handle = async |group: Group| {
             templates::authorize(&group, resource, &context.caller, Action::Resources).await?;
-            let deleting = tokio::spawn(delete_at(Arc::clone(&self.node), group, delete.clone()));
+            let (node, caller) = (Arc::clone(&self.node), context.caller.clone());
+            let deleting = tokio::spawn(delete_at(node, group, delete.clone(), caller));
             let applied = deleting.await.unwrap_or(Err(SubmitError::UnknownOutcome))?;
             let (reply, index) = decided(applied).map_err(|refused| refused.about(resource))?;
             let Reply::Deleted = reply else { return Err(ServiceError::unexpected_reply()) };
@@ -132,8 +133,13 @@ impl Service {
     }
 }
 
-async fn submit_change(group: &Group, command: &Command) -> Handled<Arc<ResourceView>> {
-    let (Reply::Patched(view), index) = decided(group.submit(command.clone()).await?)? else {
+async fn submit_change(
+    group: &Group,
+    command: &Command,
+    caller: &Caller,
+) -> Handled<Arc<ResourceView>> {
+    let applied = scoped::submit(group, command.clone(), caller).await?;
+    let (Reply::Patched(view), index) = decided(applied)? else {
         return Err(ServiceError::unexpected_reply());
     };
     Ok((view, index))
@@ -164,9 +170,10 @@ async fn delete_at(
     node: Arc<Node>,
     group: Group,
     delete: DeleteResource,
+    caller: Caller,
 ) -> Result<Applied, SubmitError> {
     let resource = delete.resource.clone();
-    let applied = group.submit(Command::DeleteResource(delete)).await?;
+    let applied = scoped::submit(&group, Command::DeleteResource(delete), &caller).await?;
     if matches!(applied.outcome, Ok(Reply::Deleted) | Err(Refusal::ResourceNotFound)) {
         let freeing = tokio::spawn(async move {
             if let Some(member) = node.member() {

@@ -169,10 +169,11 @@ async fn the_settings_need_level_5_but_a_release_and_a_read_of_usage_do_not() {
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
     cluster.node_mut(2).level_max = Some(4);
-    cluster.start().await;
-    cluster.init().await;
-    let node = cluster.at(1).clone();
-    node.create("r", concurrency(1)).await;
+    let key = cluster.start_with_keys().await;
+    let node = cluster.at(1).with_key(&key);
+    let team = node.scoped("resources", &["r", "far"]).await;
+    team.create("r", concurrency(1)).await;
+    team.define("far", json!({"limits": concurrency(1), "placement": US})).await;
     let settings = [
         ("budgets", json!(["b"])),
         ("shadow_budgets", json!(["b"])),
@@ -197,4 +198,9 @@ async fn the_settings_need_level_5_but_a_release_and_a_read_of_usage_do_not() {
     for body in settings {
         node.put("/v1/resources/r", body).await.is(200);
     }
+    let relayed = eventually("the other region decides", || async {
+        Some(team.patch("/v1/resources/far", json!({"budgets": ["b"]})).await)
+            .filter(|it| it.status != 503)
+    });
+    relayed.await.problem(403, "forbidden");
 }

@@ -10,6 +10,7 @@ pub(crate) mod raise;
 pub(crate) mod recall;
 pub(crate) mod release;
 pub(crate) mod resource;
+pub(crate) mod scope;
 pub(crate) mod template;
 #[cfg(test)]
 mod tests;
@@ -94,7 +95,7 @@ impl State {
     fn decide(&mut self, entry: &mut Entry, command: Command) -> Outcome {
         command.validate()?;
         match command {
-            Command::PutResource(put) => self.put(entry, put),
+            Command::PutResource(put) => self.put(entry, put, &None),
             Command::PatchResource(patch) => self.patch(entry, patch),
             Command::DeleteResource(delete) => self.delete(entry, delete),
             Command::Acquire(acquire) => self.acquire_or_recall(entry, acquire, NO_CALL),

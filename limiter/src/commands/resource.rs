@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
 use crate::model::command::{
-    Condition, DeleteResource, PatchResource, Pause, PutClaimed, PutResource, Resume,
+    BudgetScope, Condition, DeleteResource, PatchResource, Pause, PutClaimed, PutResource, Resume,
 };
 use crate::model::event::EventKind;
 use crate::model::ids::ResourceId;
@@ -19,7 +19,12 @@ use crate::state::store::records::RecordKey;
 use crate::state::{Entry, State};
 
 impl State {
-    pub(crate) fn put(&mut self, entry: &mut Entry, put: PutResource) -> Outcome {
+    pub(crate) fn put(
+        &mut self,
+        entry: &mut Entry,
+        put: PutResource,
+        scope: &BudgetScope,
+    ) -> Outcome {
         let body = hash_of(&put);
         self.once(entry, put.request.clone(), body, |state, entry| {
             let found = state.resolve(entry, &put.resource)?;
@@ -30,6 +35,7 @@ impl State {
             }
             put.spec.validate().map_err(Refusal::InvalidResource)?;
             state.check_pattern(found, &put)?;
+            state.check_definition_scope(scope, &put.resource, put.pattern.as_ref(), &put.spec)?;
             let periods = state.prepare_change(put.pattern.as_ref(), &put.spec)?;
 
             let created = found.is_none() || is_instance;
@@ -82,14 +88,14 @@ impl State {
     /// A put that creates its resource only if the name reservation has not been fenced.
     /// Reservation 0 is always fenced, so it can only replace.
     pub(crate) fn put_claimed(&mut self, entry: &mut Entry, claimed: PutClaimed) -> Outcome {
-        let PutClaimed { put, claim, fencing_token } = claimed;
+        let PutClaimed { put, claim, fencing_token, scope } = claimed;
         let creates =
             !self.has_own_spec(&put.resource) && self.find_retry(entry, &put.request)?.is_none();
         if creates && claim <= self.fence() {
             return Err(Refusal::ClaimOutdated { fence: self.fence() });
         }
 
-        let outcome = self.put(entry, put);
+        let outcome = self.put(entry, put, &scope);
         let created = matches!(&outcome, Ok(Reply::Put { created: true, .. }));
         if created && fencing_token > self.records.meta.fencing_token {
             self.records.changes.edit(RecordKey::Meta, &mut self.records.meta).fencing_token =
@@ -98,7 +104,8 @@ impl State {
         outcome
     }
 
-    pub(crate) fn patch(&mut self, entry: &mut Entry, patch: PatchResource) -> Outcome {
+    pub(crate) fn patch(&mut self, entry: &mut Entry, mut patch: PatchResource) -> Outcome {
+        let scope = patch.scope.take();
         let body = hash_of(&patch);
         self.once(entry, patch.request, body, |state, entry| {
             let found = state.resolve(entry, &patch.resource)?;
@@ -111,6 +118,7 @@ impl State {
             state.check_condition(Some(id), patch.condition)?;
             let resource = state.records.resource(id)?;
             let spec = resource.spec.patched(&patch.patch).map_err(Refusal::InvalidResource)?;
+            state.check_definition_scope(&scope, &patch.resource, resource.pattern(), &spec)?;
             let periods = state.prepare_change(resource.pattern(), &spec)?;
             state.change_resource(entry, id, spec, periods)?;
             state.resource_reply(id).map(Reply::Patched)
@@ -120,11 +128,13 @@ impl State {
     /// Frees the name at once. Advancing then rejects the waiters and drops the held leases. An
     /// override keeps its leases, and becomes an instance again. So do the instances of a template
     /// that another one encloses.
-    pub(crate) fn delete(&mut self, entry: &mut Entry, delete: DeleteResource) -> Outcome {
+    pub(crate) fn delete(&mut self, entry: &mut Entry, mut delete: DeleteResource) -> Outcome {
+        let scope = delete.scope.take();
         let body = hash_of(&delete);
         self.once(entry, delete.request, body, |state, entry| {
             let id = state.resolve(entry, &delete.resource)?.ok_or(Refusal::ResourceNotFound)?;
             state.check_condition(Some(id), delete.condition)?;
+            state.check_delete_scope(&scope, state.records.resource(id)?)?;
             let mut periods = Periods::new();
             if let Some(pattern) = state.records.resource(id)?.pattern() {
                 state.check_template_changes()?;

@@ -130,10 +130,11 @@ impl Command {
 
     fn level_of_form(&self) -> u32 {
         match self {
-            Self::PutResource(put) | Self::PutClaimed(PutClaimed { put, .. }) => {
-                put.spec.level().max(put.extension_level())
+            Self::PutResource(put) => put.spec.level().max(put.extension_level()),
+            Self::PutClaimed(claimed @ PutClaimed { put, .. }) => {
+                put.spec.level().max(put.extension_level()).max(claimed.extension_level())
             }
-            Self::PatchResource(patch) => patch.patch.level(),
+            Self::PatchResource(patch) => patch.patch.level().max(patch.extension_level()),
             Self::Release(release) => {
                 release.extension_level().max(release.feedback.extension_level())
             }
@@ -296,8 +297,12 @@ pub struct PutResource {
 }
 stored!(PutResource: [request, resource, spec] condition [] { 1: pattern since LEVEL_SHARING });
 
+/// The patterns of the names that the author of a change may administer; `None` for all. A retry may
+/// have another scope.
+pub type BudgetScope = Option<Vec<NamePattern>>;
+
 /// Changes a resource.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PatchResource {
     /// The idempotency key.
     pub request: RequestId,
@@ -307,7 +312,10 @@ pub struct PatchResource {
     pub patch: ResourcePatch,
     /// The precondition.
     pub condition: Condition,
+    /// The budgets that the change may add or remove.
+    pub scope: BudgetScope,
 }
+stored!(PatchResource: [request, resource, patch] condition [] { 1: scope since LEVEL_BUDGETS });
 
 /// Deletes a resource, rejecting its waiters and dropping its held leases.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -320,8 +328,13 @@ pub struct DeleteResource {
     pub condition: Condition,
     /// If true, a template is deleted even while its instances have leases.
     pub force: bool,
+    /// The budgets that the change may add or remove.
+    pub scope: BudgetScope,
 }
-stored!(DeleteResource: [request, resource] condition [] { 1: force since LEVEL_SHARING });
+stored!(DeleteResource: [request, resource] condition [] {
+    1: force since LEVEL_SHARING,
+    2: scope since LEVEL_BUDGETS,
+});
 
 /// Requests a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -580,7 +593,7 @@ pub struct FenceClaims {
 }
 
 /// Creates a resource under a name reservation, or replaces it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutClaimed {
     /// The put.
     pub put: PutResource,
@@ -588,7 +601,10 @@ pub struct PutClaimed {
     pub claim: u64,
     /// A newly created resource issues only fencing tokens above this one.
     pub fencing_token: u64,
+    /// The budgets that the change may add or remove.
+    pub scope: BudgetScope,
 }
+stored!(PutClaimed: [put] claim [fencing_token] { 1: scope since LEVEL_BUDGETS });
 
 /// Changes an API key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -342,6 +342,7 @@ impl Rejection {
             | Refusal::TooManyTemplates
             | Refusal::TooManyInstances
             | Refusal::TemplatesBusy
+            | Refusal::BudgetForbidden(_)
             | Refusal::IsInstance { .. }
             | Refusal::MemberNotFound(_)
             | Refusal::Internal(_) => return None,

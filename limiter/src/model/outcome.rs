@@ -14,7 +14,7 @@ use crate::model::level::{
     LEVEL_BUDGETS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING,
 };
 use crate::model::load::Load;
-use crate::model::name::{LaneName, LimitName, NamePattern, Placement, ResourceName};
+use crate::model::name::{BudgetEntry, LaneName, LimitName, NamePattern, Placement, ResourceName};
 use crate::model::numbers::{Metadata, OutOfBounds};
 use crate::model::spec::{Cost, InvalidResource, ResourceSpec};
 use crate::model::stored::{Anchor, stored, unit_variant};
@@ -226,6 +226,9 @@ pub enum Refusal {
     /// The resource has prices, and they do not cover the load.
     #[error("load: {0}")]
     Unpriced(Unpriced),
+    /// A change would add or remove a budget outside its scope.
+    #[error("the change would add or remove the budget {0}, which is outside its scope")]
+    BudgetForbidden(BudgetEntry),
 }
 
 impl Refusal {

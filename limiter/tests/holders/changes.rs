@@ -102,6 +102,7 @@ impl World {
                     resource,
                     condition,
                     force: true,
+                    scope: None,
                 })
             }
         });

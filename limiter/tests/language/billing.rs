@@ -2,12 +2,16 @@
 //!
 //! ```text
 //! put and patch: [budgets='ENTRY ENTRY'] [shadow='ENTRY ENTRY'] [prices=KEY.N/KEY.null] [usage_days=N] [fail_fast=true]
+//! claimed put, patch and delete: [scope='PATTERN PATTERN']
 //! release KEY [billed=DIM.N/DIM.N]
 //! usage [prefix=TEXT] [lane=LANE] [from=DAY] [to=DAY]: the rows of daily usage
 //! ```
 
 use goldenscript::{Argument, ArgumentConsumer};
-use ratequeue_limiter::{BudgetEntry, Load, PriceKey, ResourcePatch, State, UsageFilter, UsageRow};
+use ratequeue_limiter::{
+    BudgetEntry, BudgetScope, Load, NamePattern, PriceKey, ResourcePatch, State, UsageFilter,
+    UsageRow,
+};
 
 use super::{Result, load, number, set, sharing, take};
 
@@ -27,6 +31,11 @@ pub fn add_setting(arg: &Argument, patch: &mut ResourcePatch) -> Result<bool> {
         _ => return Ok(false),
     }
     Ok(true)
+}
+
+pub fn scope(args: &mut ArgumentConsumer<'_>) -> Result<BudgetScope> {
+    let patterns = |text: &str| text.split(' ').map(|it| Ok(NamePattern::new(it)?)).collect();
+    take(args, "scope").map(patterns).transpose()
 }
 
 pub fn billed(args: &mut ArgumentConsumer<'_>) -> Result<Option<Load>> {

@@ -40,7 +40,7 @@ use std::error::Error;
 
 use goldenscript::{Argument, ArgumentConsumer};
 use ratequeue_limiter::{
-    Acquire, Algorithm, ClaimName, Command, Condition, Cost, DeleteResource, Feedback,
+    Acquire, Algorithm, BudgetScope, ClaimName, Command, Condition, Cost, DeleteResource, Feedback,
     FeedbackPatch, FeedbackSpec, FenceClaims, Kind, LeasePatch, LeaseSpec, LimitDraft, LimitName,
     LimitPatch, Load, LogTime, Metadata, Patch, PatchResource, Pause, Placement, ProviderQuota,
     PutClaimed, PutResource, QueuePatch, QueueSpec, RequestId, ResourceName, ResourcePatch,
@@ -262,10 +262,10 @@ pub fn claim_of_put(args: &mut ArgumentConsumer<'_>) -> Result<Option<(u64, u64)
 }
 
 /// A put, under a claim or not.
-pub fn under(claim: Option<(u64, u64)>, put: PutResource) -> Command {
+pub fn under(claim: Option<(u64, u64)>, put: PutResource, scope: BudgetScope) -> Command {
     match claim {
         Some((claim, fencing_token)) => {
-            Command::PutClaimed(PutClaimed { put, claim, fencing_token })
+            Command::PutClaimed(PutClaimed { put, claim, fencing_token, scope })
         }
         None => Command::PutResource(put),
     }
@@ -310,6 +310,7 @@ fn limit_name(arg: &Argument) -> Result<LimitName> {
 pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResource> {
     let (resource, request, condition) =
         (resource(args)?, request(args, serial)?, condition(args)?);
+    let scope = billing::scope(args)?;
     let mut patch = ResourcePatch::default();
     let (mut queue, mut lease) = (QueuePatch::default(), LeasePatch::default());
     let mut feedback = FeedbackPatch::default();
@@ -347,7 +348,7 @@ pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResour
         patch.feedback = Patch::Set(feedback);
     }
 
-    Ok(PatchResource { request, resource, patch, condition })
+    Ok(PatchResource { request, resource, patch, condition, scope })
 }
 
 /// A delete.
@@ -357,6 +358,7 @@ pub fn delete(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<DeleteReso
         request: request(args, serial)?,
         condition: condition(args)?,
         force: take(args, "force").map_or(Ok(false), number)?,
+        scope: billing::scope(args)?,
     })
 }
 

@@ -138,6 +138,7 @@ pub fn refusal(refusal: &Refusal) -> String {
         | Refusal::TooManyTemplates
         | Refusal::TooManyInstances
         | Refusal::TemplatesBusy
+        | Refusal::BudgetForbidden(_)
         | Refusal::IsInstance { .. }
         | Refusal::MemberNotFound(_) => refusal.to_string(),
         Refusal::NamePast(past) => {
@@ -390,6 +391,7 @@ impl Labels {
         self.0.get(&id).map_or("?", String::as_str)
     }
 
+    #[expect(clippy::too_many_lines, reason = "one arm for each kind")]
     fn event(&self, event: &Event) -> String {
         let name = &event.resource;
         match &event.kind {

@@ -160,7 +160,8 @@ pub async fn patch_with(
     let body: ResourceUpdate = request.json()?;
     let patch =
         convert::resource_patch(&body).map_err(|error| error.about(resource.template_name()))?;
-    let patch = PatchResource { request: key, resource, patch, condition: Condition::Any };
+    let patch =
+        PatchResource { request: key, resource, patch, condition: Condition::Any, scope: None };
 
     let (context, placement) = (request.into_context(), body.placement.as_deref());
     let before = match body.lanes {
@@ -347,7 +348,13 @@ pub async fn delete(
     precondition: Precondition,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let delete = DeleteResource { request: key, resource, condition: Condition::Any, force: false };
+    let delete = DeleteResource {
+        request: key,
+        resource,
+        condition: Condition::Any,
+        force: false,
+        scope: None,
+    };
     delete_with(&service, delete, precondition, request).await
 }
 

@@ -190,6 +190,7 @@ pub async fn delete(
         resource: name.of_template(),
         condition: Condition::Any,
         force: params.force.unwrap_or_default(),
+        scope: None,
     };
     resources::delete_with(&service, delete, precondition, request).await
 }

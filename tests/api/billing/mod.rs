@@ -2,6 +2,7 @@
 
 mod budgets;
 mod daily;
+mod keys;
 mod monitoring;
 mod prices;
 mod settings;

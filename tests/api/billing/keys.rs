@@ -1,0 +1,82 @@
+//! The scopes that adding or removing a budget needs.
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::harness::NodeInside;
+use crate::harness::billing::cap;
+
+const R: &str = "/v1/resources/team:r";
+const TEMPLATE: &str = "/v1/templates/team";
+const TENANT: &str = "tenant:{lane}";
+
+fn resource(budgets: &[&str]) -> Value {
+    json!({"limits": cap(10, "one"), "budgets": budgets})
+}
+
+fn template(pattern: &str, budgets: &[&str]) -> Value {
+    json!({"match": pattern, "limits": cap(10, "one"), "budgets": budgets})
+}
+
+#[tokio::test]
+async fn only_a_changed_entry_needs_the_scope_on_its_names() {
+    let node = NodeInside::with_keys().await;
+    let team = node.client.scoped("resources", &["team:*", "tenant:a*"]).await;
+    let both = node.client.scoped("resources", &["team:*", "tenant:*"]).await;
+    for (path, with, without) in [
+        (R, resource(&[TENANT]), resource(&[])),
+        (TEMPLATE, template("team:*", &[TENANT]), template("team:*", &[])),
+    ] {
+        team.put(path, with.clone()).await.problem(403, "forbidden").says(&[TENANT, "`resources`"]);
+        both.put(path, with.clone()).await.is(201);
+        team.put(path, without).await.is(403);
+        for patch in [
+            json!({"budgets": null}),
+            json!({"budgets": [], "shadow_budgets": [TENANT]}),
+            json!({"shadow_budgets": ["tenant:b"]}),
+        ] {
+            team.patch(path, patch).await.is(403);
+        }
+        assert_eq!(team.put(path, with).await.is(200).u64("version"), 1);
+        for _ in 0..2 {
+            let patch = json!({"budgets": ["tenant:a{lane}", TENANT, "tenant:acme"]});
+            let patched =
+                team.call(Method::PATCH, path, &[("Idempotency-Key", path)], Some(patch)).await;
+            assert_eq!(patched.is(200).u64("version"), 2);
+        }
+        team.delete(path).await.is(204);
+    }
+}
+
+#[tokio::test]
+async fn an_override_or_a_narrower_template_escapes_no_budget() {
+    let node = NodeInside::with_keys().await;
+    let (admin, team) = (&node.client, node.client.scoped("resources", &["team:*"]).await);
+    admin.define("tenants", template("tenant:*", &[])).await;
+    admin.define("team", template("team:*", &[TENANT])).await;
+    admin.scoped("acquire", &["team:*"]).await.granted("team:r", json!({})).await;
+
+    team.put("/v1/templates/narrow", template("team:n*", &[])).await.is(403);
+    team.put("/v1/templates/narrow", template("team:n*", &[TENANT])).await.is(201);
+    for path in [R, "/v1/resources/team:unused"] {
+        team.put(path, resource(&[])).await.is(403);
+        team.patch(path, json!({"budgets": null})).await.is(403);
+        team.patch(path, json!({"usage_days": 1})).await.is(200);
+        team.delete(path).await.is(204);
+    }
+    for path in [R, "/v1/templates/narrow"] {
+        admin.patch(path, json!({"budgets": [TENANT, "extra"]})).await.is(200);
+        team.delete(path).await.is(403).says(&["extra"]);
+    }
+}
+
+#[tokio::test]
+async fn a_put_cannot_drop_a_budget_that_is_added_at_the_same_time() {
+    let node = NodeInside::with_keys().await;
+    let (admin, team) = (&node.client, node.client.scoped("resources", &["team:*"]).await);
+    for _ in 0..20 {
+        assert!(admin.put(R, resource(&[])).await.is_success());
+        tokio::join!(admin.put(R, resource(&[TENANT])), team.put(R, resource(&[])));
+        assert_eq!(admin.get(R).await.body["budgets"], json!([TENANT]));
+    }
+}
