@@ -247,6 +247,7 @@ impl Stats {
         });
     }
 
+    #[expect(clippy::too_many_lines, reason = "one arm for each kind of event")]
     fn count(&self, activities: &mut Activities, event: &Event, second: u64, is_counted: bool) {
         if matches!(event.kind, EventKind::Deleted) {
             return activities.remove(&event.resource);
