@@ -15,7 +15,7 @@ use crate::admission::Permit;
 use crate::args::OnUnavailable;
 use crate::metrics::Counted;
 use crate::provider::Provider;
-use crate::provider::attempt::{Attempt, End};
+use crate::provider::attempt::{Attempt, End, Feedback, Inexact};
 use crate::rejection::Rejection;
 use crate::resources::Resource;
 use crate::state::Proxy;
@@ -126,14 +126,17 @@ impl Exchange {
         self.in_flight = None;
         let Some(lease) = self.lease.take() else { return };
         let Lease { resource, permit, attempt, previous } = *lease;
-        let finish = move |resource: &Resource| {
+        let finish = move |resource: &Resource, spend: Option<u64>| {
             let definition = resource.definition();
-            let feedback = attempt.finish(end, &mut resource.estimates.lock(), &definition);
+            let mut feedback = attempt.finish(end, &mut resource.estimates.lock(), &definition);
+            if let Some(spend) = spend {
+                warn_about_bill(resource, &mut feedback, spend);
+            }
             resource.report(&feedback)
         };
         match permit {
             Permit::Degraded(grant) => {
-                let used = finish(&resource).used;
+                let used = finish(&resource, None).used;
                 if let Some(grant) = grant {
                     resource.local.lock().release(&grant, used.as_ref(), Instant::now());
                 }
@@ -141,7 +144,8 @@ impl Exchange {
             Permit::Lease(held) => {
                 self.release = Some(self.proxy.tasks.spawn(async move {
                     join(previous).await;
-                    if let Err(error) = held.release_with(&finish(&resource)).await {
+                    let report = finish(&resource, held.detail().spend);
+                    if let Err(error) = held.release_with(&report).await {
                         resource.warn_once("cannot release a lease", &error);
                     }
                 }));
@@ -153,6 +157,25 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         self.end(End::Cancelled);
+    }
+}
+
+/// Warns if a lease that was granted for `spend` may cost more than it is billed.
+fn warn_about_bill(resource: &Resource, feedback: &mut Feedback, spend: u64) {
+    match feedback.inexact {
+        Some(Inexact::Estimated) => {
+            // This replaces the warning for a lease without prices.
+            feedback.lacks_usage = false;
+            resource.warn_once(
+                "a response has no usage, so its spend is an estimate",
+                &r#"an OpenAI chat stream needs "stream_options": {"include_usage": true}"#,
+            );
+        }
+        Some(Inexact::NoTokens) if spend == 0 => resource.warn_once(
+            "a request without tokens is billed nothing",
+            &r#"if the provider charges for it, set the price "one""#,
+        ),
+        Some(Inexact::NoTokens) | None => {}
     }
 }
 

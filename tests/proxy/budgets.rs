@@ -116,3 +116,28 @@ async fn a_missing_or_small_budget_says_nothing_about_the_resource() {
     peer.respond(200, "", USAGE).await;
     assert_eq!(response.await.unwrap().status(), 200);
 }
+
+#[tokio::test]
+async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximum() {
+    let setup = start(1_000_000, &["--provider", "openai"]).await;
+    let warnings =
+        || ["include_usage", "billed nothing"].map(|text| setup.proxy.log().matches(text).count());
+    setup.exchange(200, "", USAGE).await.text().await.unwrap();
+    assert_eq!((spent(&setup).await, warnings()), (json!(330), [0, 0]));
+
+    for _ in 0..2 {
+        let (response, mut peer) = setup.stream("").await;
+        peer.chunk("data: {\"choices\": [{\"delta\": {\"content\": \"42\"}}]}\n\n").await;
+        peer.chunk("").await;
+        response.text().await.unwrap();
+    }
+    assert_eq!((spent(&setup).await, warnings()), (json!(400), [1, 0]));
+
+    let body = r#"{"model": "m", "background": true, "max_output_tokens": 800}"#;
+    for path in ["/v1/responses", "/v1/audio/speech", "/v1/audio/speech"] {
+        let response = send(setup.proxy.chat_at(path).body(body));
+        setup.upstream.next().await.1.respond(200, "", "{}").await;
+        response.await.unwrap().text().await.unwrap();
+    }
+    assert_eq!((spent(&setup).await, warnings()), (json!(8_400), [1, 1]));
+}

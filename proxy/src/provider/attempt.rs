@@ -30,6 +30,15 @@ pub enum End {
     Unsent,
 }
 
+/// The reason why a successful response has no exact bill.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Inexact {
+    /// The provider reported no usage for a prompt.
+    Estimated,
+    /// Neither the load nor the response has tokens, as for speech.
+    NoTokens,
+}
+
 /// The content of one report to the server.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Feedback {
@@ -39,6 +48,7 @@ pub struct Feedback {
     pub retry_after_ms: Option<u64>,
     /// True if a complete response to a prompt had no usage in a known format.
     pub lacks_usage: bool,
+    pub inexact: Option<Inexact>,
     quotas: Vec<Quota>,
     /// The estimate that was acquired.
     load: Tokens,
@@ -215,16 +225,35 @@ impl Attempt {
         } else if used.input.max(used.output) > Some(0) {
             feedback.used = used;
         }
-        feedback.bill = if response.status >= 300 {
-            Bill::FREE
-        } else {
-            reading.bill.with_text(reading.text())
-        };
+        feedback.bill = if response.status >= 300 { Bill::FREE } else { self.bill(&reading) };
+        if status < 300 && feedback.outcome == Outcome::Ok {
+            feedback.inexact = self.inexact(&reading);
+        }
         if status == 429 {
             feedback.quotas = quota::in_error(error);
         }
         feedback.quotas.append(&mut response.quotas);
         feedback
+    }
+
+    /// Returns the bill of a 2xx response.
+    fn bill(&self, reading: &Reading) -> Bill {
+        let bill = reading.bill.with_text(reading.text());
+        let is_pending = reading.error.is_none() && reading.usage.output.is_none();
+        let background = self.request.prompt.filter(|prompt| prompt.is_background && is_pending);
+        let maximum = background.and_then(|prompt| prompt.maximum);
+        maximum.map_or(bill, |maximum| bill.assuming(self.load.input, maximum))
+    }
+
+    fn inexact(&self, reading: &Reading) -> Option<Inexact> {
+        let Usage { input, output } = reading.usage;
+        let estimated = reading.is_finished.then_some(Inexact::Estimated);
+        match self.request.endpoint {
+            Endpoint::Generate => estimated.filter(|_| output.is_none()),
+            Endpoint::Embed => estimated.filter(|_| input.is_none()),
+            Endpoint::Other => input.or(output).is_none().then_some(Inexact::NoTokens),
+            Endpoint::Unmetered => None,
+        }
     }
 
     /// Returns the tokens that the provider has counted.

@@ -19,6 +19,7 @@ pub(super) struct BillingPaths {
     input: Alternatives,
     cache_read: Alternatives,
     cache_write: Alternatives,
+    pub background_key: String,
     includes_cache: Vec<String>,
     /// Header names by dimension.
     headers: BTreeMap<String, String>,
@@ -88,6 +89,11 @@ impl Bill {
     /// Adds the tokens of text that a stream has not reported.
     pub(super) fn with_text(self, tokens: u64) -> Self {
         Self { output: Some(self.output.unwrap_or(0) + tokens), ..self }
+    }
+
+    /// Completes the bill of a response whose usage never passes the proxy.
+    pub(super) fn assuming(self, input: u64, output: u64) -> Self {
+        Self { input: self.input.or(Some(input)), output: self.output.max(Some(output)), ..self }
     }
 
     /// Returns `billed` for the release, or `None` if the input is unknown.

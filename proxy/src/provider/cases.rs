@@ -221,7 +221,8 @@ fn exchanges_match_the_shared_cases() {
 #[test]
 fn bills_match_the_shared_cases() {
     for case in cases("bills") {
-        let (request, mut estimates) = (request(case, b"{}"), Estimates::default());
+        let sent = case["request"].as_str().unwrap_or("{}");
+        let (request, mut estimates) = (request(case, sent.as_bytes()), Estimates::default());
         let mut attempt = Attempt::new(request.clone(), first_estimate(&request));
         let (end, resource) = (respond(&mut attempt, case, &mut estimates), Definition::default());
         let report = attempt.finish(end, &mut estimates, &resource).report(&resource.limits);

@@ -82,6 +82,8 @@ pub struct Prompt {
     pub maximum: Option<u64>,
     pub is_cached: bool,
     pub has_hidden_input: bool,
+    /// True if the provider continues to generate after the response has ended.
+    pub is_background: bool,
 }
 
 /// A request as its provider sees it.
@@ -161,7 +163,8 @@ pub fn decoded_path(url: &Url) -> Cow<'_, str> {
 /// Parses the members of a body that matter, if it is a JSON object.
 fn parse(format: Option<&'static Format>, body: &[u8]) -> Option<Value> {
     let lists = format.map(|f| [&f.input, &f.schemas, &f.hidden_input, &f.max_output, &f.choices]);
-    let paths = lists.into_iter().flatten().flatten().chain([&DATA.estimate.cache_key]);
+    let keys = [&DATA.estimate.cache_key, &DATA.billing.background_key];
+    let paths = lists.into_iter().flatten().flatten().chain(keys);
     let mut members = Members::new(paths.map(String::as_str).chain(["model"]), usize::MAX);
     members.push(body);
     members.take()
@@ -181,6 +184,7 @@ fn measure(provider: &Provider, format: &Format, json: &Value) -> Prompt {
         maximum: positive(&format.max_output).map(|n| n.saturating_mul(choices).min(COUNT_MAX)),
         is_cached: size.has_cache_key && !provider.counts_cached,
         has_hidden_input: !at(&format.hidden_input).is_empty(),
+        is_background: json.get(&DATA.billing.background_key) == Some(&Value::Bool(true)),
     }
 }
 

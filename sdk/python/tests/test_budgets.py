@@ -2,6 +2,7 @@
 
 import asyncio
 import datetime
+import json
 import pickle
 
 import anthropic
@@ -180,6 +181,78 @@ def test_install_bills_only_what_the_provider_served(kind, priced):
                 http.post(s.url + PATH, json=CHAT)
     finally:
         installation.uninstall()
+
+
+def stream_without_usage(text):
+    event = json.dumps({"choices": [{"delta": {"content": text}}]})
+    chunks = [{"text": f"data: {event}\n\ndata: [DONE]\n\n"}]
+    return {"status": 200, "headers": {"content-type": "text/event-stream"}, "chunks": chunks}
+
+
+EMPTY, EXACT = {"status": 200, "body": {}}, {"status": 200, "body": CACHED}
+BACKGROUND = {"background": True, "max_output_tokens": 800}
+
+
+@pytest.mark.parametrize(
+    ("load", "path", "body", "reply", "spend", "warning"),
+    [
+        (None, PATH, CHAT, stream_without_usage("42"), 35, "include_usage"),
+        (LOAD, PATH, CHAT, stream_without_usage("42"), 7500, "include_usage"),
+        (LOAD, PATH, CHAT, stream_without_usage("abcd" * 600), 8500, "include_usage"),
+        (LOAD, PATH, CHAT, {"status": 200, "body": {"usage": {"prompt_tokens": 4}}}, 7500, "include_usage"),
+        (LOAD, PATH, CHAT, EXACT, 2500, None),
+        (None, "/v1/responses", BACKGROUND, EMPTY, 8000, "include_usage"),
+        (LOAD, "/v1/responses", BACKGROUND, EMPTY, 10_500, "include_usage"),
+        (LOAD, "/v1/responses", {**BACKGROUND, "max_output_tokens": 5}, EMPTY, 7500, "include_usage"),
+        (None, "/v1/audio/speech", {}, EMPTY, 0, "billed nothing"),
+        (None, "/v1/images/generations", {}, EXACT, 2500, None),
+        ({"output": 500}, PATH, CHAT, EXACT, 1000, "input is not billed"),
+    ],
+)
+def test_an_inexact_bill_warns_once_and_keeps_the_given_load(load, path, body, reply, spend, warning, priced, caplog):
+    s = priced(script=[reply] * 2)
+    with ratequeue.wrap(httpx.Client(), s.name, load=load, provider="openai", client=s.client) as http:
+        for _ in range(2):
+            http.post(s.url + path, json=body).raise_for_status()
+    assert spent(s) == 2 * spend
+    assert [str(warning) in message for message in caplog.messages] == ([True] if warning else [])
+
+
+@pytest.mark.parametrize(
+    ("steps", "spend"),
+    [
+        ("throttled embedding", 1000),
+        ("deferred embedding", 1000),
+        ("429 throttled embedding", 1000),
+        ("throttled text", 2500),
+        ("throttled report ok", 1000),
+        ("429 throttled ok", 1000),
+        ("throttled report", 0),
+        ("report throttled", 0),
+        ("throttled 429", 0),
+        ("429 throttled", 0),
+        ("throttled error", 0),
+        ("throttled embedding throttled", 0),
+    ],
+)
+def test_only_a_successful_retry_of_a_throttled_lease_is_billed(steps, spend, priced, client):
+    s, embedding = priced(), {"usage": {"prompt_tokens": 400, "total_tokens": 400}}
+    with client.acquire(s.name, {"input": 1000}) as lease:
+        actions = {
+            "throttled": lambda: lease.throttled(60),
+            "deferred": lambda: lease.feedback(outcome="throttled", retry_after=60, defer=True),
+            "ok": lambda: lease.feedback(outcome="ok"),
+            "report": lambda: lease.report({"input": 400}),
+            "embedding": lambda: lease.report_from(embedding),
+            "text": lambda: lease.report_from({"choices": [{"delta": {"content": "42"}}]}),
+            "429": lambda: lease.report_from(httpx.Response(429, json=embedding)),
+            "error": lambda: lease.report_from({**embedding, "error": {"code": 429}}),
+        }
+        for step in steps.split():
+            actions[step]()
+    assert (lease.spend, spent(s)) == (spend, spend)
+    with pytest.raises(ratequeue.Paused):
+        client.acquire(s.name, LOAD, timeout=0).open()
 
 
 def test_a_request_that_cannot_be_written_costs_nothing(priced):

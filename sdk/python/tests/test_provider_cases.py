@@ -136,7 +136,7 @@ def test_a_sequence_of_exchanges(case: Any) -> None:
 
 @cases("bills")
 def test_only_a_priced_lease_has_a_bill(case: Any) -> None:
-    request, ending = request_of(case), case.get("end", "eof")
+    request, ending = request_of(case, expanded(case.get("request", "{}"))), case.get("end", "eof")
     for priced in (True, False):
         exchange = Exchange(request, "r", load_of(request, Estimates()), Estimates(), estimated=True, priced=priced)
         if ending not in ("unsent", "no_response"):

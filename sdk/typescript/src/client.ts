@@ -5,7 +5,14 @@ import type { Deployment } from "./deployments.js";
 import { Blocked, ConfigurationError } from "./errors.js";
 import { Estimator } from "./estimator.js";
 import { Fallback } from "./fallback.js";
-import { type Fetch, type FetchOptions, type Layer, limitedFetch, REQUEST_OPTIONS } from "./fetch.js";
+import {
+  type Fetch,
+  type FetchOptions,
+  type Layer,
+  limitedFetch,
+  overridden,
+  REQUEST_OPTIONS,
+} from "./fetch.js";
 import { Holder, holders } from "./holder.js";
 import { type Installation, install } from "./install.js";
 import { Lease } from "./lease.js";
@@ -128,13 +135,13 @@ export class RateQueue implements AsyncDisposable {
 
   /**
    * Runs `work`, and overrides the options of this client's `fetch` and `install` for the requests that
-   * it starts. Calls nest, and concurrent ones do not affect each other.
+   * it starts. Calls nest, and concurrent ones do not affect each other. `metadata` is merged by key.
    */
   options<T>(overrides: RequestOptions, work: () => T): T {
     checkOptions(overrides, REQUEST_OPTIONS);
     if (typeof work !== "function") throw invalid("work", work, "a function that sends the requests");
     const given = Object.entries(overrides).filter(([, value]) => value !== undefined);
-    return this.#overrides.run({ ...this.#overrides.getStore(), ...Object.fromEntries(given) }, work);
+    return this.#overrides.run(overridden(this.#overrides.getStore(), Object.fromEntries(given)), work);
   }
 
   /**

@@ -122,7 +122,9 @@ export class Exchange {
       lease.reportAtRelease(this.#inFormOfLoad(used), this.#attempt.billed, feedback);
     };
     this.#attempt.finish(ending);
-    if (this.#attempt.lacksUsage) {
+    if (lease.spend !== undefined) {
+      for (const warning of this.#attempt.billWarnings(lease.spend)) context.cluster.warnOnce(warning);
+    } else if (this.#attempt.lacksUsage) {
       context.cluster.warnOnce(`a response for ${lease.resource} has no usage; its load stays charged.`);
     }
     // Recorded at once for `close`, and again when the limits are known.
@@ -137,12 +139,14 @@ export class Exchange {
   /** Returns the usage to report for the load, or undefined if all of the load stays charged. */
   #inFormOfLoad({ input, output }: Used): Load | undefined {
     const { load, isEstimate } = this.plan;
+    const { keepsLoad } = this.#attempt;
     if (typeof load === "number") {
       const known = (input ?? 0) + (output ?? 0);
-      return (input !== undefined && output !== undefined) || known > load ? known : undefined;
+      return (input !== undefined && output !== undefined && !keepsLoad) || known > load ? known : undefined;
     }
     const known = Object.entries({ input, output }).filter(
-      ([name, amount]) => amount !== undefined && (isEstimate || name in load),
+      ([name, amount]) =>
+        amount !== undefined && (isEstimate || name in load) && !(keepsLoad && amount < (load[name] ?? 0)),
     );
     // Unknown dimensions repeat their load, because a 0.1 server would refund them.
     return known.length > 0

@@ -142,7 +142,11 @@ export function limitedFetch(
     });
     const load = typeof customLoad === "function" ? customLoad({ method, url, body: body.json }) : customLoad;
     const signal = given.signal ?? request?.signal;
-    const options: AcquireOptions = { ...acquireOptions, ...context.overrides.getStore(), load, signal };
+    const options: AcquireOptions = {
+      ...overridden(acquireOptions, context.overrides.getStore()),
+      load,
+      signal,
+    };
     let routes: Route[] = [];
     let choices: Choice[] = [];
 
@@ -201,6 +205,17 @@ export function limitedFetch(
     return runPool(context, { choices, options, mayProbe }, reject);
   };
   return layer;
+}
+
+/**
+ * Applies overrides. Metadata is merged by key, because a lost key would charge another budget.
+ * @internal
+ */
+export function overridden(outer: RequestOptions = {}, inner: RequestOptions = {}): RequestOptions {
+  const options = { ...outer, ...inner };
+  if (isObject(outer.metadata) && isObject(inner.metadata))
+    options.metadata = { ...outer.metadata, ...inner.metadata };
+  return options;
 }
 
 function checkTemplate(template: string): string {

@@ -107,7 +107,12 @@ export class Lease implements AsyncDisposable {
     this.#holder.billed = billed;
   }
 
-  /** Sends feedback about the provider's response now. The lease keeps its deadline. */
+  /**
+   * Sends feedback about the provider's response now. The lease keeps its deadline.
+   *
+   * A throttled lease without output costs its budgets nothing. If a retry under the same lease
+   * succeeds, pass `outcome: "ok"` here or to `release`.
+   */
   async feedback(feedback: Feedback): Promise<void> {
     await this.reportNow(undefined, feedback);
   }

@@ -18,7 +18,7 @@ const POST = { method: "POST", body: JSON.stringify(chat) };
 
 /** Creates a resource with prices, and a budget for each user. */
 async function priced(t: TestContext, name: string, settings: object = {}) {
-  const { rq } = connect(t, node.url);
+  const { rq, warnings } = connect(t, node.url);
   const cap = { kind: "rate", quota: CAP, window_ms: 86_400_000, cost: "spend" };
   await rq.templates.put(name, { match: `${name}:*`, limits: { cap } });
   await rq.resources.put(name, { ...TOKENS, prices, budgets: [`${name}:{metadata.user}`], usage_days: 2 });
@@ -26,7 +26,7 @@ async function priced(t: TestContext, name: string, settings: object = {}) {
     await usedWhenIdle(rq, name);
     return (await rq.resources.usage(`${name}:${user}`)).limits.cap?.used;
   };
-  return { rq, spent, ...(await account(name, settings)) };
+  return { rq, warnings, spent, ...(await account(name, settings)) };
 }
 
 async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
@@ -205,4 +205,67 @@ test("a budget marks no deployment as failing", async (t) => {
     assert.match((await post("ann")).headers.get("ratequeue-budget") ?? "", /:ann$/);
   for (let n = 0; n < 4; n++) await (await post("bob")).text();
   assert.deepEqual([await east.spent("bob"), await west.spent("bob")], [ONE_CALL, 3 * ONE_CALL]);
+});
+
+test("an inexact bill warns once, and keeps the given load", async (t) => {
+  const stream = (content: string) => ({
+    headers: { "content-type": "text/event-stream" },
+    chunks: [{ text: `data: ${JSON.stringify({ choices: [{ delta: { content } }] })}\n\ndata: [DONE]\n\n` }],
+  });
+  const [empty, exact] = [{ body: {} }, { body: { usage: { prompt_tokens: 10, completion_tokens: 20 } } }];
+  const given = { input: 1000, output: 500 };
+  const background = { background: true, max_output_tokens: 700 };
+  const cases = [
+    [undefined, PATH, chat, stream("42"), 35, "include_usage"],
+    [given, PATH, chat, stream("42"), 7500, "include_usage"],
+    [given, PATH, chat, stream("abcd".repeat(600)), 8500, "include_usage"],
+    [given, PATH, chat, { body: { usage: { prompt_tokens: 4 } } }, 7500, "include_usage"],
+    [given, PATH, chat, exact, ONE_CALL, ""],
+    [undefined, "/v1/responses", background, empty, 7000, "include_usage"],
+    [given, "/v1/responses", background, empty, 9500, "include_usage"],
+    [given, "/v1/responses", { ...background, max_output_tokens: 5 }, empty, 7500, "include_usage"],
+    [undefined, "/v1/audio/speech", {}, empty, 0, "billed nothing"],
+    [undefined, "/v1/images/generations", {}, exact, ONE_CALL, ""],
+    [{ output: 500 }, PATH, chat, exact, 200, "input is not billed"],
+  ] as const;
+  for (const [n, [load, path, body, reply, spend, warning]] of cases.entries()) {
+    await t.test(`case ${n}`, async (t) => {
+      const script = Array(2).fill({ status: 200, ...reply });
+      const { rq, url, spent, warnings } = await priced(t, `inexact${n}`, { script });
+      const send = rq.fetch(`inexact${n}`, { load, provider: "openai" });
+      for (const _ of script) await (await send(url + path, { ...POST, body: JSON.stringify(body) })).text();
+      assert.equal(await spent(), 2 * spend);
+      assert.deepEqual(
+        warnings.map((text) => text.includes(warning)),
+        warning ? [true] : [],
+      );
+    });
+  }
+});
+
+test("a throttled lease is billed only after the outcome ok", async (t) => {
+  const { rq } = await priced(t, "retry");
+  for (const [way, spend] of [
+    ["none", 0],
+    ["feedback", 1000],
+    ["release", 1000],
+  ] as const) {
+    const lease = await rq.acquire("retry", { load: { input: 1000 } });
+    await lease.feedback({ outcome: "throttled", retryAfterMs: 1 });
+    lease.report({ input: 400 });
+    if (way === "feedback") await lease.feedback({ outcome: "ok" });
+    await lease.release(way === "release" ? { outcome: "ok" } : {});
+    assert.equal(lease.spend, spend, way);
+  }
+});
+
+test("options merge metadata by key", async (t) => {
+  const { rq, url, spent } = await priced(t, "merge");
+  const send = rq.fetch("merge", { metadata: { user: "zed" } });
+  const traced = () =>
+    rq.options({ metadata: { trace: "1" } }, async () => (await send(url + PATH, POST)).text());
+  await traced();
+  await rq.options({ metadata: { user: "ann" } }, traced);
+  assert.deepEqual([await spent("zed"), await spent("ann"), await spent()], [ONE_CALL, ONE_CALL, 0]);
+  assert.equal((await rq.options({ metadata: "ann" as never }, () => send(url + PATH, POST))).status, 400);
 });

@@ -36,7 +36,7 @@ const cases = conformance<{
   responses: (Address & Reply & Expected & { resource?: string })[];
   caps: { name: string; limits: Limits; load: Tokens; capped: Tokens }[];
   too_large: { name: string; detail: string; load: Tokens; capped: Tokens }[];
-  bills: (Address & Omit<Step, "request"> & { billed: unknown })[];
+  bills: (Address & Partial<Step> & { billed: unknown })[];
   exchanges: (Address & { resource?: Resource; steps: Step[] })[];
 }>("provider_cases.json");
 
@@ -183,7 +183,7 @@ function play(attempt: Attempt, step: Step, view: Resource | undefined) {
 test("bills, which only a priced lease has", () => {
   for (const each of cases.bills) {
     for (const isPriced of [true, false]) {
-      const attempt = new Attempt({ ...attemptOf(each, "{}").plan, isPriced });
+      const attempt = new Attempt({ ...attemptOf(each, each.request ?? "{}").plan, isPriced });
       play(attempt, { ...each, request: "{}" }, undefined);
       assert.deepEqual(attempt.billed ?? null, isPriced ? each.billed : null, label(each));
     }

@@ -12,11 +12,13 @@ from collections.abc import Mapping
 from typing import Any, Optional
 
 from . import _usage
+from ._core.log import warn_once
 from ._core.wire import DIMENSIONS_MAX, LOAD_MAX, Load, total
 from ._providers.profiles import data, select, tokens, utf8_length
 
 Billed = Mapping[str, int]
 NOTHING: Billed = {"input": 0}
+USAGE_HINT = 'An OpenAI chat stream needs stream_options={"include_usage": True}'
 _CACHE = ("cache_read", "cache_write")
 
 
@@ -58,6 +60,11 @@ class Bill:
             )
         return self.billed(load, tokens(self._text_bytes))
 
+    def assume(self, load: Mapping[str, int], maximum: int) -> None:
+        """Bills the load's input and the most output, for a response whose usage never arrives."""
+        self._counts.setdefault("input", load.get("input", load.get("input_tokens", 0)))
+        self._counts["output"] = max(maximum, load.get("output", load.get("output_tokens", 0)))
+
     def billed(self, load: Load, text: int) -> Optional[Billed]:
         """Returns the complete bill, or None to have ``used`` priced. ``text`` is the output since the last report."""
         # A resource has prices for the parts of its loads, so another kind of load may come without a price for input.
@@ -67,6 +74,24 @@ class Bill:
         parts = {**others, **self._counts, "output": self._counts.get("output", 0) + text}
         billed = {name: units for name, units in parts.items() if units or name == "input"}
         return billed if len(billed) <= DIMENSIONS_MAX and total(billed) <= LOAD_MAX else None
+
+
+def is_served(response: Any) -> bool:
+    """Returns True if a response or stream event shows that the provider has accepted the request."""
+    event = _usage.unwrap(response)
+    if isinstance(response, BaseException) or any(select(event, *data()["errors"]["roots"])):
+        return False
+    if isinstance(status := getattr(response, "status_code", None), int):
+        return status < 300
+    tally = _usage.Tally()
+    tally.read(event, counts_cached=True, generates=False)
+    return bool(tally.input or tally.output) or any(select(event, *_text_paths()))
+
+
+def warn_if_input_is_free(resource: str, load: Load) -> None:
+    """Warns about a priced prompt whose load has dimensions, but none for the input."""
+    if isinstance(load, Mapping) and load and load.keys().isdisjoint(_usage.DIMENSIONS_WITH_INPUT):
+        warn_once(("free input", resource), "input is not billed on %s: add 'input' to the load", resource)
 
 
 def _split(usage: Any, generates: bool) -> dict[str, int]:

@@ -17,7 +17,7 @@ from typing import Any, Generic, Optional, Protocol, TypeVar
 from urllib.parse import unquote
 
 from . import _usage
-from ._billing import Bill, Billed
+from ._billing import NOTHING, USAGE_HINT, Bill, Billed, is_served, warn_if_input_is_free
 from ._core import wire
 from ._core.durations import Duration
 from ._core.effects import Flow, MakeFlow
@@ -61,6 +61,9 @@ class LeaseState(Generic[E]):
         self.lost_reason = "its TTL ran out before it could be extended"
         self.usage_missing = False
         """True once ``report_from`` was given a response without usage."""
+        self.is_waived = False
+        """True from a ``throttled`` outcome until a retry succeeds, if the lease has a spend or budgets."""
+        self._has_recovered = False
         self._pid = os.getpid()
         self._extends: list[object] = []
         self._latest_extend: Optional[object] = None
@@ -82,7 +85,30 @@ class LeaseState(Generic[E]):
 
     def release(self) -> Flow[bool]:
         self.released = True
+        if self._has_recovered:
+            return self._release_recovered(self._final_feedback())
         return self.core.release(self.grant.view, self._final_feedback(), self.valid_until, self.lost.is_set())
+
+    def _release_recovered(self, feedback: Feedback) -> Flow[bool]:
+        """Releases with the outcome ``ok``. An unacknowledged outcome goes first, so that its pause is not lost."""
+        if feedback.outcome != "ok":
+            yield from self.core.report(self.grant.view, Feedback(None, feedback.outcome, feedback.retry_after_ms))
+        feedback = replace(feedback, outcome="ok", retry_after_ms=None, recovered=True)
+        return (yield from self.core.release(self.grant.view, feedback, self.valid_until, self.lost.is_set()))
+
+    def note_outcome(self, outcome: Optional[Outcome]) -> None:
+        """Tracks whether a request has succeeded since the provider last throttled the lease."""
+        view = self.grant.view
+        if self.released or self.inherited or (view.spend is None and not view.budgets):
+            return
+        with self._lock:
+            if outcome == "throttled":
+                self.is_waived, self._has_recovered = True, False
+            elif outcome == "ok" and self.is_waived:
+                self.is_waived, self._has_recovered = False, True
+                if self._deferred.billed == NOTHING:
+                    # That was the bill of the rejected request.
+                    self.set_billed(None)
 
     def release_in_background(self) -> bool:
         """Hands the release of a fast lease to the runner. Returns False if the caller must wait for the release."""
@@ -103,6 +129,8 @@ class LeaseState(Generic[E]):
                 feedback = unacknowledged.without_refund(self.request.load).merged(feedback)
         if self.usage_missing and self._deferred.used is None:
             message = "report_from found no usage in the response, so the full load stays charged on %s"
+            if self.grant.view.spend is not None:
+                message += f". {USAGE_HINT}"
             warn_once(("usage", self.grant.view.resource), message, self.grant.view.resource)
         return feedback
 
@@ -331,8 +359,11 @@ class BaseLease(Generic[E]):
         :class:`~ratequeue.LeaseLost`.
 
         With prices and a load that has ``input``, cached tokens are billed at their own prices. A response or an SDK's exception
-        with an HTTP error status bills no tokens.
+        with an HTTP error status bills no tokens. After :meth:`throttled`, a successful response also reports the outcome
+        ``"ok"``, so that the retry is billed.
         """
+        if self._state.is_waived and is_served(response):
+            self._state.note_outcome("ok")
         if self._tally is None:
             self._tally = _usage.Tally()
         used = self._tally.used(self._state.request.load) if self._tally.add(response, provider) else None
@@ -340,6 +371,8 @@ class BaseLease(Generic[E]):
         if self.spend is not None:
             self._bill = self._bill or Bill()
             billed = self._bill.add(response, self._state.request.load)
+            if self._tally.input:
+                warn_if_input_is_free(self.resource, self._state.request.load)
         if used is None:
             self._state.usage_missing = True
             self._state.set_billed(billed)
@@ -363,11 +396,15 @@ class BaseLease(Generic[E]):
         only counted. ``observed``: the units that the provider has left, by limit name, as a number or as an
         :class:`~ratequeue.Observation`. ``used``: the usage so far; any excess over the load is debited.
 
+        A throttled lease without output costs its budgets nothing. If a retry under the same lease succeeds, pass
+        ``outcome="ok"`` or call :meth:`report_from`; :meth:`report` alone cannot tell a retry from the rejected request.
+
         The report is sent in the background. With ``defer`` it is sent with the release instead, and ``used`` is the final
         usage, as in :meth:`report`. Has no effect on a released or degraded lease. Raises only
         :class:`~ratequeue.ConfigurationError`, for an invalid argument.
         """
         self._state.add_feedback(checked(used, outcome, retry_after, observed), defer)
+        self._state.note_outcome(outcome)
 
     def throttled(self, retry_after: Optional[float] = None) -> None:
         """Reports a 429 from the provider, which pauses the resource. See :meth:`feedback`."""

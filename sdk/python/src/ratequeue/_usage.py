@@ -12,6 +12,7 @@ _INPUT = ("input_tokens", "prompt_tokens", "input", "prompt")
 _OUTPUT = ("output_tokens", "completion_tokens", "output", "completion")
 _TOTAL = ("total_tokens", "tokens", "total")
 TOKEN_DIMENSIONS = (*_INPUT, *_OUTPUT, *_TOTAL)
+DIMENSIONS_WITH_INPUT = (*_INPUT, *_TOTAL)
 _LANGCHAIN_COUNTS_CACHED = ("openai", "azure_openai", "google_genai", "google_vertexai")
 
 

@@ -1,8 +1,9 @@
 /** One HTTP attempt, without any I/O: turns a request and its response into the reports for their lease. */
 
 import type { Billed, Feedback, Load, Resource } from "../types.js";
+import { total } from "../validate.js";
 import { Frames, STREAM_TYPE, usageIn } from "./bedrock.js";
-import { Bill, NOTHING_BILLED } from "./bill.js";
+import { Bill, NOTHING_BILLED, omitsInput } from "./bill.js";
 import type { Estimates } from "./estimates.js";
 import { ESTIMATE } from "./profile.js";
 import { type Head, observe, type Quota, quotasInError, quotasInHeaders } from "./quotas.js";
@@ -130,7 +131,44 @@ export class Attempt {
   get billed(): Billed | undefined {
     if (!this.plan.isPriced) return undefined;
     if (this.#response ? this.#response.status >= 300 : this.#ending === "unsent") return NOTHING_BILLED;
-    return this.meter?.bill?.billed(this.plan.load, this.meter.text);
+    const { meter } = this;
+    const { load, prompt } = this.plan;
+    if (!meter?.bill || typeof load === "number") return undefined;
+    if (prompt?.background && prompt.maximum && !meter.error && meter.reported.output === undefined) {
+      meter.bill.assume(load, Math.max(prompt.maximum, meter.text));
+      return meter.bill.billed(load, 0);
+    }
+    return this.keepsLoad && Object.keys(load).length > 0 ? undefined : meter.bill.billed(load, meter.text);
+  }
+
+  /**
+   * True if the release must not report less than the load. The text omits hidden reasoning, so it
+   * cannot lower a load that the application gave as an upper bound.
+   */
+  get keepsLoad(): boolean {
+    return this.plan.isPriced === true && !this.plan.isEstimate && this.#lacksCount;
+  }
+
+  /** Yields the reasons why a lease that was granted for `spend` may cost more than it is billed. */
+  *billWarnings(spend: number): Generator<string> {
+    const { resource, endpoint, prompt, load } = this.plan;
+    if (!this.#response || this.#response.status >= 300 || this.outcome) return;
+    if (prompt && omitsInput(load)) yield `input is not billed on ${resource}. Add "input" to the load.`;
+    const hasCounts = (this.meter?.reported.input ?? this.meter?.reported.output) !== undefined;
+    if (this.#lacksCount) {
+      const hint = "An OpenAI chat stream needs stream_options: { include_usage: true }.";
+      yield `a response for ${resource} has no usage, so its spend is an estimate. ${hint}`;
+    } else if (endpoint.mayHaveUsage && !(prompt || spend || total(load) || hasCounts)) {
+      const hint = 'If the provider charges for it, pass a load or set the price "one".';
+      yield `a request without tokens is billed nothing on ${resource}. ${hint}`;
+    }
+  }
+
+  /** True if the successful response to a prompt has finished without the provider's count. */
+  get #lacksCount(): boolean {
+    const { meter, plan } = this;
+    if (!plan.prompt || !meter?.finished || this.outcome) return false;
+    return meter.reported[plan.endpoint.kind === "generate" ? "output" : "input"] === undefined;
   }
 
   /** Known after `finish`. Undefined stands for `ok`. */

@@ -15,6 +15,7 @@ type Counts = Record<string, number>;
 export const NOTHING_BILLED: Billed = { input: 0 };
 const ROOTS = [...BILLING.roots, ...USAGE.roots, ...USAGE.input_only_roots];
 const CACHE = ["cache_read", "cache_write"] as const;
+const DIMENSION_WITH_INPUT = /^((input|prompt|total)(_tokens)?|tokens)$/;
 const TOKEN_DIMENSION = /^((input|prompt|output|completion|total)(_tokens)?|tokens|cache_read|cache_write)$/;
 
 /** The billed tokens of one response, collected from its headers, its body or the events of its stream. */
@@ -43,6 +44,12 @@ export class Bill {
     }
   }
 
+  /** Bills the load's input and the most output, for a response whose usage never arrives. */
+  assume(load: Readonly<Counts>, maximum: number): void {
+    this.#counts.input ??= load.input ?? load.input_tokens ?? 0;
+    this.#counts.output = Math.max(maximum, load.output ?? load.output_tokens ?? 0);
+  }
+
   /** Returns the complete bill, or undefined to have `used` priced. `text` is the output since the last report. */
   billed(load: Load, text: number): Billed | undefined {
     const { input, output = 0 } = this.#counts;
@@ -56,6 +63,12 @@ export class Bill {
     const billed = Object.fromEntries(parts);
     return parts.length <= PAIRS_MAX && total(billed) < LOAD_MAX ? billed : undefined;
   }
+}
+
+/** Returns true if a load has dimensions, but none for the input. */
+export function omitsInput(load: Load): boolean {
+  const names = Object.keys(load);
+  return names.length > 0 && !names.some((name) => DIMENSION_WITH_INPUT.test(name));
 }
 
 /** Returns the known counts of a usage object. */

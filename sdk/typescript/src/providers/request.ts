@@ -5,6 +5,7 @@ import { isObject } from "../validate.js";
 import { modelIn } from "./bedrock.js";
 import type { Body } from "./body.js";
 import {
+  BILLING,
   counts,
   ESTIMATE,
   type Format,
@@ -31,6 +32,8 @@ export interface Prompt {
   maximum: number | undefined;
   cached: boolean;
   hiddenInput: boolean;
+  /** True if the provider continues to generate after the response has ended. */
+  background?: boolean;
 }
 
 export class Endpoint {
@@ -85,6 +88,7 @@ export class Endpoint {
       maximum: maximum && Math.min(maximum * (positive(format.choices) ?? 1), Number.MAX_SAFE_INTEGER),
       cached: !provider.counts_cached && (text.marked || schemas.marked || hasCacheMarker(json)),
       hiddenInput: select(json, ...format.hidden_input).length > 0,
+      background: json[BILLING.background_key] === true,
     };
   }
 }

@@ -41,13 +41,15 @@ class Feedback:
     observed: Mapping[str, Observation] = field(default_factory=dict)
     billed: Optional[Mapping[str, int]] = None
     """Only for the release of a lease that has a spend."""
+    recovered: bool = False
+    """Only for a release: sends the outcome ``ok`` explicitly, so that a lease that was throttled earlier is billed."""
 
     def __bool__(self) -> bool:
         return (
             self.used is not None
             or self.outcome != "ok"
             or self.retry_after_ms is not None
-            or bool(self.observed or self.billed)
+            or bool(self.observed or self.billed or self.recovered)
         )
 
     def fields(self) -> dict[str, Any]:
@@ -56,7 +58,7 @@ class Feedback:
             return {}
         fields = {
             "used": self.used,
-            "outcome": None if self.outcome == "ok" else self.outcome,
+            "outcome": None if self.outcome == "ok" and not self.recovered else self.outcome,
             "retry_after_ms": self.retry_after_ms,
             "observed": dict(self.observed) or None,
             "billed": self.billed,
@@ -85,7 +87,7 @@ class Feedback:
             return replace(self, observed={})
         if self.outcome != "ok":
             return Feedback(self.used, billed=self.billed)
-        return Feedback() if self.used is None else Feedback(billed=self.billed)
+        return Feedback() if self.used is None else Feedback(billed=self.billed, recovered=self.recovered)
 
     def without_refund(self, load: Load) -> Feedback:
         """Raises a running total to at least ``load``, so that a release that carries it only debits."""

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Mapping
 from typing import Literal, Optional
 
-from .._billing import NOTHING, Billed
+from .._billing import NOTHING, USAGE_HINT, Billed, warn_if_input_is_free
 from .._core.feedback import Feedback, Observation, Outcome
 from .._core.limits import View
 from .._core.log import warn_once
@@ -118,12 +119,42 @@ class Exchange:
         if outcome == "ok" and self._estimated and self._request.has_prompt:
             self._estimates.learn(self._request, response.usage.input, _final_output(response))
         exhausted = quotas.in_error(error) if status == 429 else ()
-        return Feedback(used, outcome, delay_ms, self._observed([*exhausted, *self._quotas]), self._billed(response))
+        keeps_load = self._priced and outcome == "ok" and not self._estimated and self._lacks_usage(response)
+        observed = self._observed([*exhausted, *self._quotas])
+        feedback = Feedback(used, outcome, delay_ms, observed, self._billed(response, keeps_load))
+        # The text omits hidden reasoning, so it must not lower a load that the user gave as an upper bound.
+        return feedback.without_refund(self._load) if keeps_load else feedback
 
-    def _billed(self, response: ProviderResponse) -> Optional[Billed]:
+    def warn_about_bill(self, spend: int) -> None:
+        """Warns if a successful exchange, whose lease was granted for ``spend``, may cost more than it is billed."""
+        request, response, resource = self._request, self.response, self._resource
+        if response is None or response.status >= 300:
+            return
+        if request.has_prompt:
+            warn_if_input_is_free(resource, self._load)
+        if self._lacks_usage(response):
+            message = "a response for %s has no usage, so its spend is an estimate. %s"
+            warn_once(("estimated spend", resource), message, resource, USAGE_HINT)
+        elif request.may_have_usage and not (request.has_prompt or spend or total(self._load) or response.has_counts):
+            message = "a request without tokens is billed nothing on %s. If the provider charges for it, %s"
+            warn_once(("no spend", resource), message, resource, "pass load= or set the price 'one'")
+
+    def _lacks_usage(self, response: ProviderResponse) -> bool:
+        """Returns True if the response to a prompt has finished without the provider's count."""
+        reported = response.usage.output if self._request.generates else response.usage.input
+        return self._request.has_prompt and response.finished and reported is None
+
+    def _billed(self, response: ProviderResponse, keeps_load: bool) -> Optional[Billed]:
+        request, load, bill = self._request, self._load, response.bill
         if self._priced and response.status >= 300:
             return NOTHING
-        return None if response.bill is None else response.bill.billed(self._load, response.text)
+        if bill is None or isinstance(load, int):
+            return None
+        is_pending = request.has_prompt and response.error is None and response.usage.output is None
+        if is_pending and request.prompt.background and request.prompt.maximum:
+            bill.assume(load, max(request.prompt.maximum, response.text))
+            return bill.billed(load, 0)
+        return None if keeps_load and load else bill.billed(load, response.text)
 
     def _charge(self, response: ProviderResponse, outcome: Outcome) -> Tally:
         """Returns the tokens that the provider has counted. Unknown parts keep their charge."""
@@ -140,8 +171,9 @@ class Exchange:
             # The provider may have generated more than has passed, such as reasoning.
             known = usage.output is not None or outcome == "failed" or produced > self._charged_output()
             return Tally(usage.input, produced if known else None)
+        usage = copy.copy(usage)
         usage.output = _final_output(response)
-        if usage.output is None and response.finished and self._request.generates:
+        if usage.output is None and response.finished and self._request.generates and not self._priced:
             warn_once("no usage", "a response has no usage in a known format, so its load stays charged")
         return usage
 

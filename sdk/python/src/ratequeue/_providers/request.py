@@ -32,6 +32,8 @@ class Prompt(NamedTuple):
     """The most output tokens, over all choices."""
     cached: bool
     hidden_input: bool
+    background: bool = False
+    """True if the provider continues to generate after the response has ended."""
 
 
 class ProviderRequest:
@@ -130,6 +132,7 @@ class ProviderRequest:
             None if maximum is None else min(maximum * choices, COUNT_MAX),
             cached=marked and not self.profile["counts_cached"],
             hidden_input=next(select(body, *self.format["hidden_input"]), None) is not None,
+            background=body.get(data()["billing"]["background_key"]) is True,
         )
 
 

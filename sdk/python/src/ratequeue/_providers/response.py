@@ -56,6 +56,11 @@ class ProviderResponse:
         """The tokens of text that have passed since the stream last reported its output."""
         return tokens(self._text_bytes)
 
+    @property
+    def has_counts(self) -> bool:
+        """True if the provider has reported input or output."""
+        return (self.usage.input, self.usage.output) != (None, None)
+
     def feed(self, chunk: bytes) -> None:
         """Takes the next part of the decoded body."""
         if not self.reading:

@@ -27,6 +27,7 @@ def options(**overrides: Unpack[_limited.Options]) -> Iterator[None]:
             client.chat.completions.create(...)
 
     Blocks nest, and also work in coroutines. Tasks started inside the block inherit the options; pool threads do not.
+    ``metadata`` replaces that of the client or of an outer block as a whole, so repeat any key that selects a budget.
     """
     token = current.set({**current.get(), **_limited.checked("options", overrides, shared=False)})
     try:

@@ -236,6 +236,8 @@ class Attempt:
         if idle is not None:
             idle.cancel()
         feedback = self.exchange.finish(ending)
+        if lease.spend is not None and feedback.outcome == "ok":
+            self.exchange.warn_about_bill(lease.spend)
         response = self.exchange.response
         is_over_budget = response is not None and "ratequeue-budget" in response.headers
         self.spares_health = feedback.outcome == "throttled" or is_over_budget
