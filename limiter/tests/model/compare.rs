@@ -4,9 +4,10 @@ use ratequeue_limiter::{
     Applied, Blocked, EventKind, LeaseId, LeaseState, Outcome, Refusal, Reply,
 };
 
+use crate::billing::check_released;
 use crate::naive::{Answer, Happens, LeaseStage};
 use crate::run::{Run, ensure};
-use crate::steps::NAMES;
+use crate::steps::ALL_NAMES;
 use crate::steps::translate::permit_id;
 
 impl Run {
@@ -41,6 +42,8 @@ impl Run {
                 view.state() == LeaseState::Held
             }
             (Answer::Released { life: end, refunded, debited }, Ok(Reply::Released(released))) => {
+                let lease = self.ids.iter().position(|id| *id == released.id).unwrap();
+                check_released(&self.model, lease, released)?;
                 let named =
                     |amounts: &[(ratequeue_limiter::LimitName, u64)]| -> Vec<(String, u64)> {
                         amounts.iter().map(|(name, n)| (name.to_string(), *n)).collect()
@@ -73,7 +76,7 @@ impl Run {
 
     /// What happened to the leases of each resource, in order.
     pub fn compare_events(&self, applied: &Applied) -> Result<(), String> {
-        for name in NAMES {
+        for name in ALL_NAMES {
             let mine = self
                 .model
                 .events
@@ -124,7 +127,7 @@ fn violated(blocked: &Blocked) -> Result<Vec<String>, String> {
         .collect())
 }
 
-fn refused(refusal: &Refusal) -> Result<Answer, String> {
+pub fn refused(refusal: &Refusal) -> Result<Answer, String> {
     Ok(match refusal {
         Refusal::LimitExceeded(blocked) => Answer::LimitExceeded(violated(blocked)?),
         Refusal::QueueFull(blocked) => Answer::QueueFull(violated(blocked)?),
@@ -146,6 +149,10 @@ fn refused(refusal: &Refusal) -> Result<Answer, String> {
         Refusal::IsInstance { .. } => Answer::IsInstance,
         Refusal::TemplateInUse => Answer::TemplateInUse,
         Refusal::MemberNotFound(name) => Answer::NoMember(name.to_string()),
+        Refusal::Budget(refusal) => {
+            Answer::Budget(refusal.budget.clone(), Box::new(refused(&refusal.fault.refusal())?))
+        }
+        Refusal::Unpriced(_) => Answer::Unpriced,
         // The model has no claims: `catalog.rs` has.
         Refusal::TooManyResources
         | Refusal::TooManyLeases
@@ -164,6 +171,7 @@ fn refused(refusal: &Refusal) -> Result<Answer, String> {
         | Refusal::TooManyTemplates
         | Refusal::TooManyInstances
         | Refusal::TemplatesBusy
+        | Refusal::BudgetForbidden(_)
         | Refusal::NamePast(_) => {
             return Err(format!("unexpected: {refusal}"));
         }

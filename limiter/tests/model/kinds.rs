@@ -88,6 +88,46 @@ pub const KINDS: [&str; 77] = [
     "doubling ended",
 ];
 
+/// The same for a run with budgets, prices, daily usage and early rejection.
+pub const BILLING_KINDS: &[&str] = &[
+    "budget charged",
+    "budget named twice",
+    "budget exhausted",
+    "budget with waiters",
+    "budget paused",
+    "budget too small",
+    "budget needs a dimension",
+    "budget missing",
+    "budget ineligible",
+    "budget without a name",
+    "rejected by a budget after waiting",
+    "member skipped for its budget",
+    "queue left for a budget",
+    "budget debited",
+    "budget refunded",
+    "budget refunded by a lapse",
+    "budget waived",
+    "budget gone before its correction",
+    "budget reset before its refund",
+    "budget evicted",
+    "over a shadow budget",
+    "shadow debt capped",
+    "override",
+    "reverted",
+    "converted",
+    "is recharged",
+    "load without a price",
+    "report without a price",
+    "billed",
+    "load counted",
+    "usage counted",
+    "excess counted",
+    "counted at its settle",
+    "row dated",
+    "row expired",
+    "hopeless",
+];
+
 pub fn kind_of(answer: &Answer) -> &'static str {
     match answer {
         Answer::Waiting(_) => "waiting",
@@ -124,6 +164,17 @@ pub fn kind_of(answer: &Answer) -> &'static str {
         Answer::TemplateInUse => "template in use",
         Answer::NoMember(_) => "no member",
         Answer::OneOf(_) => "refused by a pool",
+        Answer::Unpriced => "load without a price",
+        Answer::Budget(_, fault) => match &**fault {
+            Answer::LimitExceeded(by) if by == &["queue"] => "budget with waiters",
+            Answer::LimitExceeded(_) => "budget exhausted",
+            Answer::Paused => "budget paused",
+            Answer::LoadExceeds(_) => "budget too small",
+            Answer::DimensionNeeded(_) => "budget needs a dimension",
+            Answer::NoResource => "budget missing",
+            Answer::Invalid => "budget ineligible",
+            _ => "budget without a name",
+        },
     }
 }
 

@@ -10,6 +10,7 @@
 //!   run.rs      takes the steps in the model and in the core, and compares
 //!   compare.rs  answers and events
 //!   state.rs    what the state shows
+//!   billing.rs  bills, budgets and daily usage
 //!   history/    what must hold whatever the model says
 //!   adaptive/   adaptive resources and the lanes of level 5, which are checked against bounds instead of the model
 //!   kinds.rs    what a long run must have seen
@@ -26,6 +27,7 @@
 #![allow(clippy::disallowed_methods, reason = "a test may read its own settings")]
 
 mod adaptive;
+mod billing;
 mod compare;
 mod history;
 mod kinds;
@@ -39,7 +41,7 @@ mod twins;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use kinds::{KINDS, Tally};
+use kinds::{BILLING_KINDS, KINDS, Tally};
 use run::run;
 use steps::Step;
 
@@ -156,6 +158,26 @@ fn random_commands_agree_with_the_model_on_odd_seeds() {
 #[test]
 fn random_commands_agree_with_the_model_on_even_seeds() {
     against_the_model(1);
+}
+
+#[test]
+fn billing_and_early_rejection_agree_with_the_model() {
+    let check = |steps: &[Step], seed| {
+        run(steps, ratequeue_limiter::LEVEL_MAX, with_twins(seed)).map(|(tally, _)| tally)
+    };
+    sequences(seeds(20), steps::billing_steps, check, BILLING_KINDS);
+}
+
+#[test]
+fn billing_agrees_with_the_model_under_lanes_and_paces() {
+    let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));
+    sequences(seeds(20), steps::tenant_steps, check, &adaptive::tenants::KINDS);
+}
+
+#[test]
+fn early_rejection_agrees_with_the_outcome_of_waiting() {
+    let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));
+    sequences(seeds(20), steps::fail_fast_steps, check, &adaptive::trial::KINDS);
 }
 
 #[test]

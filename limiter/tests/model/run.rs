@@ -8,7 +8,7 @@ use ratequeue_limiter::{self as core, LEVEL_SHARING, LeaseId, LogTime, RecordKey
 use crate::history::History;
 use crate::kinds::{Tally, kind_of, kind_of_event};
 use crate::naive::{LeaseStage, Model, Resource};
-use crate::steps::{Advance, Step, translate};
+use crate::steps::{Advance, Step, is_budget, translate};
 use crate::twins::Twins;
 
 pub struct Run {
@@ -37,7 +37,7 @@ pub fn ensure(holds: bool, text: impl FnOnce() -> String) -> Result<(), String> 
 }
 
 /// The same state, put together from its records.
-fn rebuilt(state: &State) -> Result<State, String> {
+pub fn rebuilt(state: &State) -> Result<State, String> {
     State::from_records(state.to_records()).map_err(|bad| bad.to_string())
 }
 
@@ -91,9 +91,15 @@ impl Run {
 
     /// The time of an empty entry that the model needs before one at `stamp`, if any.
     fn tick_before(&self, stamp: LogTime) -> Option<LogTime> {
-        // Pools couple resources, so the order in which they became due matters.
+        // Pools and budgets couple resources, so the order in which they became due matters.
         let due = self.state.next_due().filter(|due| *due < stamp);
-        if due.is_some() && self.model.leases.iter().any(|lease| lease.pool.is_some()) {
+        let has_pools = self.model.leases.iter().any(|lease| lease.pool.is_some());
+        let is_coupled = match self.model.resources.iter().any(|it| is_budget(it.name)) {
+            // Such a sequence spans days, in which idle instances need no entries of their own.
+            true => self.state.leases_live() > 0 || !self.model.blocks.is_empty(),
+            false => has_pools,
+        };
+        if due.is_some() && is_coupled {
             return due;
         }
 
@@ -117,7 +123,7 @@ impl Run {
         let block_of = |name: &str, nth| {
             self.model.block_target(name, nth).map(|block| (block.first, block.settled, block.salt))
         };
-        let translate = |command| translate::command(command, lease_of, block_of);
+        let translate = |command| translate::command(command, self.model.level, lease_of, block_of);
         let commands: Vec<_> = step.commands.iter().map(translate).collect();
 
         let is_readable = commands.iter().all(|command| command.level() <= self.model.level);
@@ -170,7 +176,7 @@ impl Run {
         let now = self.state.now();
 
         let next = self.state.next_due();
-        ensure(next.is_none_or(|at| at > now), || {
+        ensure(next.is_none_or(|at| at > now) || self.model.has_rows_to_date(), || {
             format!("work is left over: due {next:?}, now {now}")
         })?;
         let tick = self.state.next_tick();
@@ -197,6 +203,8 @@ impl Run {
             blocks.collect::<Vec<_>>()
         };
         let acts = !applied.events.is_empty()
+            || alone.usage_rows() < self.state.usage_rows()
+            || self.model.has_rows_to_date()
             || blocks(&alone) != blocks(&self.state)
             || (self.model.resources.iter().any(is_shared)
                 && records(&alone) != records(&self.state));

@@ -2,13 +2,14 @@
 
 use ratequeue_limiter::{Applied, Cost, LeaseId, LogTime, Phase};
 
+use crate::billing::{check_held, check_rates, check_rows};
 use crate::compare::life;
 use crate::history::KnownLease;
 use crate::naive::LeaseStage;
 use crate::naive::limit::Tracked;
 use crate::run::{Run, ensure};
 use crate::steps::translate::resource_name;
-use crate::steps::{Command, Kind, LANES, Step, is_template};
+use crate::steps::{Command, Kind, LANES, Step, is_budget, is_template};
 
 impl Run {
     pub fn check_history(&mut self, applied: &Applied) -> Result<(), String> {
@@ -73,20 +74,25 @@ impl Run {
             let is_fresh = resource.template.is_some()
                 && !self.model.has_leases(id)
                 && self.model.blocks_of(id).next().is_none()
+                && self.model.open_charges(id).next().is_none()
                 && !resource.lanes.is_on
                 && resource.pause.until() <= now
                 && resource.limits.values().all(|limit| limit.used(0, now) == 0);
             ensure(is_fresh, || format!("{resource:?} is gone"))?;
             self.model.resources[id].is_evicted = true;
             self.model.resources[id].limits.values_mut().for_each(Tracked::forget_feedback);
-            self.model.seen.push("evicted");
+            self.model.seen.push(if is_budget(self.model.resources[id].name) {
+                "budget evicted"
+            } else {
+                "evicted"
+            });
         }
         Ok(())
     }
 
     pub fn check_views(&self) -> Result<(), String> {
         let now = self.state.now();
-        for (lease, id) in self.model.leases.iter().zip(&self.ids) {
+        for (nth, (lease, id)) in self.model.leases.iter().zip(&self.ids).enumerate() {
             let Some(view) = self.state.lease(*id, now) else {
                 ensure(lease.forgotten, || format!("{id} is forgotten, but {lease:?}"))?;
                 continue;
@@ -99,7 +105,10 @@ impl Run {
                         if lease.life == LeaseStage::Held { lease.deadline } else { lease.until };
                     place.waits_until.0 == until && place.retry_after_ms >= 1
                 }
-                Phase::Held(grant) => grant.deadline.0 == lease.deadline,
+                Phase::Held(grant) => {
+                    check_held(&self.model, nth, grant)?;
+                    grant.deadline.0 == lease.deadline
+                }
                 Phase::Ended(_) => true,
             };
             ensure(timer, || format!("{id} has other times than {lease:?}: {:?}", view.phase))?;
@@ -113,6 +122,7 @@ impl Run {
             ensure(is_placed, || format!("{view:?} is not in the place of {lease:?}"))?;
         }
 
+        check_rows(&self.model, &self.state)?;
         (0..self.model.resources.len()).try_for_each(|id| self.check_resource(id))
     }
 
@@ -146,8 +156,11 @@ impl Run {
     fn check_resource(&self, id: usize) -> Result<(), String> {
         let (now, resource) = (self.state.now(), &self.model.resources[id]);
         let name = resource_name(resource.name);
-        if resource.deleted || resource.is_evicted {
+        if resource.deleted {
             return Ok(());
+        }
+        if resource.is_evicted {
+            return check_rates(&self.model, id, &self.state);
         }
         self.check_sharing(id)?;
 

@@ -9,6 +9,8 @@
 //!   cover.rs  no limit holds a request back without a reason, or for long after any feedback
 //!   bound.rs  the arithmetic of both
 //! ```
+//! `tenants.rs` checks budgets in such a run, and `trial.rs` early rejection.
+//!
 //! Every command and every due time has its own entry, so the definition and the pace after an entry
 //! are those of its grants.
 
@@ -16,6 +18,8 @@ mod books;
 mod bound;
 mod cover;
 mod floor;
+pub mod tenants;
+pub mod trial;
 
 use std::collections::BTreeMap;
 
@@ -28,9 +32,10 @@ use ratequeue_limiter::{
 use crate::kinds::Tally;
 use crate::run::{comes_to_rest, ensure, reload};
 use crate::steps::translate::{self, resource_name};
-use crate::steps::{Advance, Command, NAMES, Step, is_template};
+use crate::steps::{Advance, Command, NAMES, Step, is_budget, is_template};
 use crate::twins::Twins;
 use books::{Books, Changed};
+use tenants::Tenants;
 
 /// The situations that a long run must have met.
 pub const KINDS: [&str; 12] = [
@@ -114,8 +119,10 @@ struct Run {
     requests: BTreeMap<u64, LeaseId>,
     /// The salts of the blocks, by id.
     salts: BTreeMap<u64, u128>,
-    /// False if only the invariants of the state are checked.
-    has_books: bool,
+    /// `Some` if the steps have budgets.
+    tenants: Option<Tenants>,
+    /// The feature level at the start.
+    level: u32,
     tally: Tally,
 }
 
@@ -126,10 +133,14 @@ pub fn run(steps: &[Step], twins: bool) -> Result<Tally, String> {
 /// Starts at a feature level. A lower one is raised halfway, and then only the invariants of the state
 /// are checked.
 pub fn run_from(level: u32, steps: &[Step], twins: bool) -> Result<Tally, String> {
+    let puts_budget =
+        |command: &Command| matches!(command, Command::Put { resource, .. } if is_budget(resource));
+    let has_budgets = steps.iter().flat_map(|step| &step.commands).any(puts_budget);
     let mut run = Run {
+        level,
+        tenants: has_budgets.then(Tenants::new),
         state: State::at_level(level),
         twins: twins.then(|| Twins::at_level(level)),
-        has_books: level == LEVEL_MAX,
         index: 0,
         books: NAMES.map(|name| (name, Books::default())).into(),
         leases: BTreeMap::new(),
@@ -183,12 +194,25 @@ impl Run {
             let block = blocks.iter().rev().nth(nth % blocks.len().max(1))?;
             Some((block.id, block.settled, self.salts[&block.id]))
         };
-        let command = translate::command(step, |key| self.requests.get(&key).copied(), block_of);
+        let command =
+            translate::command(step, self.level, |key| self.requests.get(&key).copied(), block_of);
         let applied = self.apply(stamp, command.clone())?;
         self.note_leases(step, &applied);
-        if !self.has_books {
+        if self.level < LEVEL_MAX {
             return Ok(());
         }
+        let seen = match (&mut self.tenants, &command) {
+            (Some(tenants), _) => {
+                tenants.follow(&self.state, (step, &command), &applied)?;
+                std::mem::take(&mut tenants.model.seen)
+            }
+            (
+                None,
+                core::Command::Acquire(acquire) | core::Command::Call(core::Call { acquire, .. }),
+            ) => trial::check(&self.state, acquire, &applied.events)?,
+            _ => Vec::new(),
+        };
+        seen.into_iter().for_each(|kind| *self.tally.entry(kind).or_default() += 1);
         for name in NAMES {
             self.check(name, step, &command, &applied)
                 .map_err(|error| format!("{name}/{error}"))?;
@@ -199,7 +223,12 @@ impl Run {
     /// Applies a command, and checks the state and its twins.
     fn apply(&mut self, stamp: LogTime, command: core::Command) -> Result<Applied, String> {
         self.index += 1;
-        let is_raise = matches!(command, core::Command::RaiseLevel(_));
+        // Lanes are converted, and rows of usage are dated, by the next entry.
+        let leaves_work = match &command {
+            core::Command::RaiseLevel(_) => true,
+            core::Command::BeginPeriod(begin) => begin.calendar == core::Calendar::UTC_DAYS,
+            _ => false,
+        };
         let applied = self.state.apply(self.index, stamp, vec![command.clone()]);
         if let Some(twins) = &mut self.twins {
             let other = twins.apply(stamp, vec![command])?;
@@ -210,7 +239,7 @@ impl Run {
         self.state.check().map_err(|broken| broken.to_string())?;
         let due = self.state.next_due();
         ensure(
-            self.state.defects() == 0 && (due.is_none_or(|due| due > stamp) || is_raise),
+            self.state.defects() == 0 && (due.is_none_or(|due| due > stamp) || leaves_work),
             || format!("a defect, or work that is due at {due:?}: {applied:?}"),
         )?;
         Ok(applied)
@@ -321,5 +350,6 @@ fn changed(command: &Command, name: &str) -> Option<Changed> {
         Command::Resume { resource, .. } => (resource, Changed::Resumed),
         _ => return None,
     };
-    (*resource == name || (is_template(resource) && name.starts_with("u:"))).then_some(changed)
+    (*resource == name || (is_template(resource) && !is_budget(resource) && name.starts_with("u:")))
+        .then_some(changed)
 }

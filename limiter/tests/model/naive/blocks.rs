@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::limit::{Charged, capacity, cost_of};
+use super::pools::is_final;
 use super::{Answer, LeaseStage, Model};
 use crate::steps::{Acquire, COSTS, Cost, Kind, Load, Open, Sync};
 
@@ -56,6 +57,13 @@ impl Model {
         self.blocks_of(id).map(of).sum()
     }
 
+    /// The units of a limit that were charged for blocks which may still be returned.
+    pub(super) fn written_off(&self, id: usize, limit: &str) -> u64 {
+        let uid = self.resources[id].limits[limit].uid;
+        let charges = self.blocks_of(id).filter_map(|block| block.charges.get(limit));
+        charges.filter(|charge| charge.uid == uid).map(|charge| charge.units).sum()
+    }
+
     /// The block that a step means: one of those that a name had when the entry began.
     pub fn block_target(&self, name: &str, nth: usize) -> Option<&Block> {
         let is_named = |block: &&Block| self.resources[block.resource].name == name;
@@ -106,13 +114,16 @@ impl Model {
 
     /// Recalls the blocks of each resource that a rejected request would fit without them.
     pub(super) fn recall_after(&mut self, acquire: &Acquire, answer: &Answer) {
-        let is_rejected = matches!(
-            answer,
+        let is_rejected = match answer {
+            Answer::OneOf(refusals) => {
+                !is_final(&refusals[0]) || matches!(refusals[0], Answer::Budget(..))
+            }
             Answer::LimitExceeded(_)
-                | Answer::QueueFull(_)
-                | Answer::LaneFull(_)
-                | Answer::OneOf(_)
-        );
+            | Answer::QueueFull(_)
+            | Answer::LaneFull(_)
+            | Answer::Budget(..) => true,
+            _ => false,
+        };
         let names = std::iter::once(&acquire.resource).chain(&acquire.alternatives);
         let ids: Vec<_> = names.filter_map(|name| self.find(name)).collect();
         for id in ids.into_iter().filter(|_| is_rejected && self.level > 4).collect::<Vec<_>>() {
@@ -136,7 +147,7 @@ impl Model {
         self.recalled_until.get(&id).is_some_and(|until| self.now < *until)
     }
 
-    fn is_waited_for(&self, id: usize) -> bool {
+    pub(super) fn is_waited_for(&self, id: usize) -> bool {
         !self.places(id, |_| true).is_empty() || self.first_deferred(id).is_some()
     }
 
@@ -168,6 +179,9 @@ impl Model {
         if was_adopted {
             self.seen.push("settled after its adoption");
             self.settle_adopted(id, number, costs);
+            let lease =
+                self.leases.iter().position(|lease| lease.number == number && !lease.forgotten);
+            lease.into_iter().for_each(|lease| self.settle_bill(lease, acquire));
             return None;
         }
 
@@ -247,8 +261,17 @@ impl Model {
 
         let (resource, load, alternatives) = (self.resources[id].name, Load::Scalar(0), Vec::new());
         let (priority, wait_ms, lane) = (5, 0, "default");
-        let acquire =
-            Acquire { request, resource, load, priority, wait_ms, ttl_ms, lane, alternatives };
+        let acquire = Acquire {
+            request,
+            resource,
+            load,
+            priority,
+            wait_ms,
+            ttl_ms,
+            lane,
+            user: None,
+            alternatives,
+        };
         let lease = self.hold_permit(id, (number, target.salt), &acquire, 0, Permit::Adopted);
         (self.leases[lease].is_unkeyed, self.leases[lease].progress.is_delivered) = (true, true);
         self.seen.push("adopted");
@@ -265,7 +288,8 @@ impl Model {
         let own: Vec<_> = self.blocks.iter().filter(is_own).map(|block| block.salt).collect();
         let is_waited_for = self.is_waited_for(id) || self.is_recalled(id);
         let is_changing = resource.changed_in == self.entries;
-        if !resource.spec.is_fast || is_changing || is_waited_for || self.is_paused(id) {
+        let is_fast = resource.spec.is_fast && !resource.spec.billing.is_billed();
+        if !is_fast || is_changing || is_waited_for || self.is_paused(id) {
             return;
         }
 

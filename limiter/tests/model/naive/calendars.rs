@@ -1,12 +1,13 @@
 //! Calendar periods. A reset reaches every counter at once.
 
 use super::{LeaseStage, Model};
+use crate::steps::DAYS;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Period {
-    number: i64,
+    pub number: i64,
     began: u64,
-    ends: u64,
+    pub ends: u64,
 }
 
 impl Model {
@@ -67,9 +68,10 @@ impl Model {
     }
 
     fn uses(&self, calendar: (u64, &str)) -> bool {
-        let resources = self.resources.iter().filter(|resource| !resource.deleted);
-        let mut limits = resources.flat_map(|resource| resource.limits.values());
-        limits.any(|limit| limit.calendar() == Some(calendar))
+        self.resources.iter().filter(|resource| !resource.deleted).any(|resource| {
+            resource.limits.values().any(|limit| limit.calendar() == Some(calendar))
+                || (calendar == DAYS && resource.spec.billing.usage_days > 0)
+        })
     }
 
     /// Drops the numbers of the calendars that no limit uses any more.

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use super::lanes::Lanes;
 use super::limit::Tracked;
 use super::{Answer, Model, Pause, RememberedRequest, Resource};
-use crate::steps::{Change, Command, Condition, Kind, Lane, LaneChange, Limit, Spec, TrueUp};
+use crate::steps::{
+    BillingChange, Change, Command, Condition, Kind, Lane, LaneChange, Limit, Spec, TrueUp,
+};
 
 impl Model {
     pub(super) fn change_once(&mut self, request: u64, command: &Command) -> Answer {
@@ -200,11 +202,29 @@ impl Model {
     }
 }
 
+fn patch_billing(spec: &mut Spec, change: BillingChange) {
+    let billing = &mut spec.billing;
+    match change {
+        BillingChange::Budgets(entries) => billing.budgets = entries,
+        BillingChange::ShadowBudgets(entries) => billing.shadow_budgets = entries,
+        BillingChange::Price(key, Some(price)) => _ = billing.prices.insert(key, price),
+        BillingChange::Price(key, None) => _ = billing.prices.remove(key),
+        BillingChange::NoPrices => billing.prices.clear(),
+        BillingChange::UsageDays(days) => billing.usage_days = days,
+        BillingChange::FailFast(is_on) => spec.fail_fast = is_on,
+    }
+}
+
 /// Applies a patch; false when the result makes no sense.
 fn patched(spec: &mut Spec, name: &'static str, change: &Change) -> bool {
     if let Change::ClaimMs(claim_ms) = change {
         spec.claim_ms = claim_ms.unwrap_or(5_000);
         return true;
+    }
+
+    if let Change::Billing(change) = change {
+        patch_billing(spec, change.clone());
+        return spec.billing.entries() <= 4;
     }
 
     if let Change::Fast(is_fast) = change {
@@ -230,7 +250,9 @@ fn patched(spec: &mut Spec, name: &'static str, change: &Change) -> bool {
     let known = spec.limits.get_mut(name);
     match (known, change) {
         (_, Change::Remove) => _ = spec.limits.remove(name),
-        (_, Change::ClaimMs(_) | Change::Lane(..) | Change::Fast(_)) => unreachable!("done above"),
+        (_, Change::ClaimMs(_) | Change::Lane(..) | Change::Fast(_) | Change::Billing(_)) => {
+            unreachable!("done above")
+        }
         (_, Change::Feedback(..)) => unreachable!("the model has no adaptive resources"),
         (None, Change::Add(limit)) => _ = spec.limits.insert(name, limit.clone()),
         (None, _) => return false,

@@ -43,14 +43,19 @@ impl Model {
         if let Some(answer) = self.impossible_for(id, acquire) {
             return Err(answer);
         }
+        if let Some(answer) = self.billing_fault(id, acquire) {
+            return Err(answer);
+        }
         self.open_lane(id, acquire.lane);
         if self.admits(id, acquire) {
             return Ok(true);
         }
 
+        let is_hopeless = self.is_hopeless(id, acquire);
+        self.seen.extend(is_hopeless.then_some("hopeless"));
         let (spec, waiters) = (&self.resources[id].spec, self.places(id, |_| true));
         let in_lane = waiters.iter().filter(|id| self.leases[**id].acquire.lane == acquire.lane);
-        let waits = acquire.wait_ms.min(spec.max_wait_ms) > 0;
+        let waits = acquire.wait_ms.min(spec.max_wait_ms) > 0 && !is_hopeless;
         if !waits && self.is_paused(id) {
             Err(Answer::Paused)
         } else if !waits {
@@ -142,6 +147,7 @@ impl Model {
                 self.abort_deferral(lease);
                 self.count_success(lease, report);
                 (refunded, debited) = self.report(lease, report, true);
+                self.release_bill(lease, report);
                 LeaseStage::Released
             }
             LeaseStage::Expired => {
@@ -152,6 +158,7 @@ impl Model {
                     }
                     self.count_success(lease, report);
                     self.report(lease, report, false);
+                    self.release_bill_late(lease, report);
                     self.leases[lease].progress.released_late = true;
                     self.turns(id);
                 }
@@ -198,6 +205,7 @@ impl Model {
                 self.leases[lease].call = 0;
                 self.leases[lease].presence = Presence::Attached;
                 self.report(lease, report, false);
+                self.extend_bill(lease, report);
                 self.turns(id);
                 Answer::Extended(lease)
             }

@@ -60,7 +60,7 @@ pub fn cost_of(cost: Cost, load: &Load) -> u64 {
         (Cost::Load, Load::Scalar(n)) => *n,
         (Cost::Load, Load::Map { a, b }) => a + b,
         (Cost::DimensionA, Load::Map { a, .. }) => *a,
-        (Cost::DimensionA, Load::Scalar(_)) => 0,
+        (Cost::DimensionA, Load::Scalar(_)) | (Cost::Output | Cost::Spend, _) => 0,
     }
 }
 
@@ -401,7 +401,7 @@ impl Tracked {
     }
 
     /// One quota beyond the capacity may be owed, in all.
-    fn debitable(&self, now: u64) -> u64 {
+    pub fn debitable(&self, now: u64) -> u64 {
         let most = capacity(&self.spec) + self.spec.quota;
         match self.spec.kind {
             Kind::Window | Kind::Fixed(_) => most.saturating_sub(self.own_used(0, now)),

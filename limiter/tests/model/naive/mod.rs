@@ -4,9 +4,13 @@
 //! It says what each command must come to and what must happen to every lease. It has no bound on
 //! its work; the steps are few enough that the core's bounds are not reached.
 
+pub mod bill;
 mod blocks;
+mod budgets;
 mod calendars;
 mod changes;
+pub mod daily;
+mod hopeless;
 mod lanes;
 mod leases;
 pub mod limit;
@@ -19,8 +23,10 @@ mod turns;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::steps::{Acquire, Command, Cost, Kind, Limit, Load, Report, Spec};
+use bill::Bill;
 use blocks::{Block, Permit};
 use calendars::Period;
+use daily::Rows;
 use lanes::Lanes;
 use limit::{Charged, Tracked, capacity, cost, max_cost};
 use reports::{Pause, Progress};
@@ -86,6 +92,9 @@ pub enum Answer {
     IsInstance,
     TemplateInUse,
     NoMember(String),
+    /// The budget at fault, and its refusal.
+    Budget(String, Box<Answer>),
+    Unpriced,
     /// The refusals of a pool's resources. Estimates decide which one is reported.
     OneOf(Vec<Answer>),
     /// The leases that permits have become.
@@ -196,6 +205,9 @@ pub struct Model {
     recalled_until: BTreeMap<usize, u64>,
     /// The blocks as they were when the entry began.
     pub block_targets: Vec<Block>,
+    /// By lease, from its grant.
+    pub bills: BTreeMap<usize, Bill>,
+    pub rows: Rows,
 }
 
 impl Model {
@@ -216,6 +228,7 @@ impl Model {
         self.events.clear();
         self.run_block_timers();
         self.settle_all();
+        self.sweep_rows();
     }
 
     fn settle_all(&mut self) {
@@ -305,13 +318,15 @@ impl Model {
     /// What must be free: of a load of 0 one unit, which is not charged.
     fn needed(&self, limit: &Limit, load: &Load) -> u64 {
         let cost = cost(limit, load);
-        if self.level > 1 { cost.max(1) } else { cost }
+        let is_mentioned = limit.cost != Cost::Spend;
+        if self.level > 1 && is_mentioned { cost.max(1) } else { cost }
     }
 
     /// The refusal for a load that no lane can ever be granted.
     fn impossible(&self, id: usize, load: &Load) -> Option<Answer> {
         let limits = &self.resources[id].limits;
-        let dimension = limits.iter().find(|(_, limit)| limit.spec.cost == Cost::DimensionA);
+        let dimension =
+            limits.iter().find(|(_, limit)| !matches!(limit.spec.cost, Cost::One | Cost::Load));
         if let (Load::Scalar(_), Some((name, _))) = (load, dimension) {
             return Some(Answer::DimensionNeeded((*name).to_owned()));
         }
@@ -357,6 +372,11 @@ impl Model {
             granted.charges.insert(name, charge);
         }
         self.events.push((resource, lease, Happens::Granted));
+        let acquire = self.leases[lease].acquire.clone();
+        match self.leases[lease].permit {
+            None => self.charge_budgets(lease, resource, &acquire),
+            Some(permit) => self.bill_permit(lease, resource, &acquire, permit == Permit::Adopted),
+        }
     }
 
     pub fn decide(&mut self, command: &Command) -> Answer {

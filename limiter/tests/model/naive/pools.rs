@@ -14,6 +14,17 @@ impl Lease {
     }
 }
 
+/// Returns true for a refusal that no retry can overcome.
+pub(super) fn is_final(refusal: &Answer) -> bool {
+    match refusal {
+        Answer::Budget(_, fault) => is_final(fault),
+        Answer::LimitExceeded(_) | Answer::QueueFull(_) | Answer::LaneFull(_) | Answer::Paused => {
+            false
+        }
+        _ => true,
+    }
+}
+
 impl Model {
     pub(super) fn acquire_any(&mut self, acquire: &Acquire, call: u64) -> Answer {
         let mut ids = Vec::new();
@@ -26,6 +37,7 @@ impl Model {
         self.touched.extend(&ids);
 
         let (mut places, mut refusals) = (Vec::new(), Vec::new());
+        let mut wait_ms = 0;
         for id in &ids {
             match self.admission(*id, acquire) {
                 Ok(true) => {
@@ -33,20 +45,31 @@ impl Model {
                     return Answer::Held(self.accept(acquire, call, &[*id], true));
                 }
                 Ok(false) => places.push(*id),
-                Err(refusal) => refusals.push(refusal),
+                Err(refusal) => {
+                    // A member that rejects early still lends the pool its longest wait.
+                    if matches!(refusal, Answer::LimitExceeded(_) | Answer::Paused) {
+                        wait_ms =
+                            wait_ms.max(acquire.wait_ms.min(self.resources[*id].spec.max_wait_ms));
+                    }
+                    self.seen.extend(
+                        matches!(refusal, Answer::Budget(..))
+                            .then_some("member skipped for its budget"),
+                    );
+                    refusals.push(refusal);
+                }
             }
         }
         if !places.is_empty() {
             let lease = self.accept(acquire, call, &places, false);
+            self.leases[lease].until = self.leases[lease].until.max(self.now + wait_ms * 1000);
             self.settle_touched();
             return self.acquired(lease);
         }
 
         // A refusal that a retry can overcome is the more useful one.
-        let is_final = |refusal: &Answer| {
-            matches!(refusal, Answer::LoadExceeds(_) | Answer::DimensionNeeded(_))
-        };
-        if !refusals.iter().all(is_final) {
+        if refusals.iter().all(is_final) {
+            refusals.truncate(1);
+        } else {
             refusals.retain(|refusal| !is_final(refusal));
         }
         Answer::OneOf(refusals)

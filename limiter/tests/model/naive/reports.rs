@@ -44,29 +44,34 @@ impl Lease {
         if self.progress.deferral.is_some() { LeaseStage::Waiting } else { self.life }
     }
 
-    /// The usage under a cost according to all reports so far; `None` if the last one omits it.
     fn actual(&self, cost: Cost) -> Option<u64> {
-        let (mut scalar, mut highest) = (0, [0, 0]);
-        for report in &self.progress.reports {
-            match report {
-                Used::Scalar(n) => scalar = scalar.max(*n),
-                Used::Map(units) => highest = [0, 1].map(|i| highest[i].max(units[i].unwrap_or(0))),
-            }
+        actual(&self.acquire.load, &self.progress.reports, cost)
+    }
+}
+
+/// The usage under a cost according to all reports so far; `None` if the last one omits it.
+pub(super) fn actual(load: &Load, reports: &[Used], cost: Cost) -> Option<u64> {
+    let (mut scalar, mut highest) = (0, [0, 0]);
+    for report in reports {
+        match report {
+            Used::Scalar(n) => scalar = scalar.max(*n),
+            Used::Map(units) => highest = [0, 1].map(|i| highest[i].max(units[i].unwrap_or(0))),
         }
-        let charged = match self.acquire.load {
-            Load::Scalar(_) => [0, 0],
-            Load::Map { a, b } => [a, b],
-        };
-        match (cost, *self.progress.reports.last()?) {
-            (Cost::DimensionA, Used::Map([Some(_), _])) => Some(highest[0]),
-            (Cost::One | Cost::DimensionA, _) | (Cost::Load, Used::Map([None, None])) => None,
-            (Cost::Load, Used::Scalar(_)) => Some(scalar.max(highest[0] + highest[1])),
-            (Cost::Load, Used::Map(units)) => {
-                let of = |i: usize| {
-                    if units[i].is_some() { highest[i] } else { highest[i].max(charged[i]) }
-                };
-                Some(scalar.max(of(0) + of(1)))
-            }
+    }
+    let charged = match *load {
+        Load::Scalar(_) => [0, 0],
+        Load::Map { a, b } => [a, b],
+    };
+    match (cost, *reports.last()?) {
+        (Cost::DimensionA, Used::Map([Some(_), _])) => Some(highest[0]),
+        (Cost::One | Cost::DimensionA | Cost::Output | Cost::Spend, _)
+        | (Cost::Load, Used::Map([None, None])) => None,
+        (Cost::Load, Used::Scalar(_)) => Some(scalar.max(highest[0] + highest[1])),
+        (Cost::Load, Used::Map(units)) => {
+            let of = |i: usize| {
+                if units[i].is_some() { highest[i] } else { highest[i].max(charged[i]) }
+            };
+            Some(scalar.max(of(0) + of(1)))
         }
     }
 }

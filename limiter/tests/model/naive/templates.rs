@@ -1,7 +1,7 @@
 //! Templates. Every instance is converted at once, and none is ever forgotten.
 
 use super::{LeaseStage, Model};
-use crate::steps::{NAMES, TEMPLATES};
+use crate::steps::{ALL_NAMES, TEMPLATES};
 
 impl Model {
     /// The template with the longest prefix of a name.
@@ -19,7 +19,7 @@ impl Model {
 
     /// The instances of a template, in name order.
     pub(super) fn instances(&self, template: usize) -> Vec<usize> {
-        let ids = NAMES.iter().filter_map(|name| self.find(name));
+        let ids = ALL_NAMES.iter().filter_map(|name| self.find(name));
         ids.filter(|id| self.resources[*id].template == Some(template)).collect()
     }
 
@@ -30,7 +30,7 @@ impl Model {
         })
     }
 
-    pub(super) fn find_or_instantiate(&mut self, name: &'static str) -> Option<usize> {
+    pub fn find_or_instantiate(&mut self, name: &'static str) -> Option<usize> {
         let found = self.find(name);
         if found.is_some_and(|id| !self.resources[id].is_evicted) {
             return found;
@@ -58,7 +58,7 @@ impl Model {
 
     /// Applies a template to all instances that it now matches best.
     pub(super) fn publish(&mut self, template: usize) {
-        for name in NAMES {
+        for name in ALL_NAMES {
             let Some(id) = self.find(name) else { continue };
             let Some(before) = self.resources[id].template else { continue };
             if self.template_for(name) == Some(template) {

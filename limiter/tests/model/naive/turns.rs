@@ -43,6 +43,7 @@ impl Model {
                     self.abort_deferral(lease);
                     self.leases[lease].deadline = deadline;
                     self.end_lease(lease, LeaseStage::Expired, None);
+                    self.expire_bill(lease);
                 }
                 _ if self.leases[lease].until <= self.leases[lease].alive_until => {
                     self.end_lease(lease, LeaseStage::TimedOut, Some(Answer::WaitTimeout));
@@ -91,6 +92,7 @@ impl Model {
             }
         }
         self.correct_lane(lease, |_| Some(Correction::Undelivered));
+        self.lapse_bill(lease);
         self.end_lease(lease, LeaseStage::Lapsed, None);
     }
 
@@ -166,11 +168,17 @@ impl Model {
                 && self.resources[id].spec.claim_ms == 0
             {
                 self.pass_over(lease);
-            } else if fits {
+            } else if !fits {
+                return;
+            } else if let Some(why) = self.billing_fault(id, &self.leases[lease].acquire.clone()) {
+                self.seen.push(match self.leases[lease].places().len() {
+                    1 => "rejected by a budget after waiting",
+                    _ => "queue left for a budget",
+                });
+                self.reject(lease, id, why);
+            } else {
                 self.leave_pool(lease, id);
                 self.grant(lease, true);
-            } else {
-                return;
             }
         }
     }

@@ -51,6 +51,8 @@ impl Dice {
                 let quotas = [4..40, 8..100, 10..200].map(|range| self.rng.random_range(range));
                 self.make_preset(&mut spec, quotas);
             }
+            // The largest report would take longer to drain from such a bucket than log time lasts.
+            3 if self.features.billing => {}
             3 => spec.limits.values_mut().for_each(|limit| self.make_extreme(limit)),
             _ => {}
         }

@@ -47,6 +47,7 @@ impl Dice {
             wait_ms: 0,
             ttl_ms: Some(self.rng.random_range(1..20_000)),
             lane: self.lane(),
+            user: None,
             alternatives: Vec::new(),
         };
         self.acquires.push(acquire.clone());

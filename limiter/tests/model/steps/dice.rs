@@ -8,8 +8,8 @@ use ratequeue_limiter::{LEVEL_MAX, LEVEL_PACE};
 
 use super::sharing::Features;
 use super::{
-    Acquire, Advance, Change, Command, Condition, Cost, Kind, Limit, Load, Report, Spec, Step,
-    TrueUp, Used,
+    Acquire, Advance, Billing, Change, Command, Condition, Cost, Kind, Limit, Load, Report, Spec,
+    Step, TrueUp, Used,
 };
 
 const RESOURCES: [&str; 2] = ["x", "y"];
@@ -24,6 +24,8 @@ pub(super) struct Dice {
     roomy: bool,
     pub level: u32,
     pub puts: BTreeMap<&'static str, Spec>,
+    /// The day on the leader's clock.
+    pub day: i64,
 }
 
 /// The feature level of a seed: mostly the last one.
@@ -57,11 +59,13 @@ pub(super) fn steps_with(features: Features, level: u32, seed: u64, commands: us
         roomy: seed.is_multiple_of(3),
         level,
         puts: BTreeMap::new(),
+        day: 20_000,
     };
 
     let mut steps: Vec<Step> = RESOURCES
         .iter()
         .chain(dice.features.templates.then_some(&"*all"))
+        .chain(["team", "*tenants"].iter().filter(|_| features.billing))
         .map(|resource| {
             let put = dice.put(resource, Condition::Any);
             Step {
@@ -75,6 +79,12 @@ pub(super) fn steps_with(features: Features, level: u32, seed: u64, commands: us
     let mut made = 0;
     while made < commands {
         let count = if dice.one_in(8) { dice.rng.random_range(2..6) } else { 1 };
+        if let Some(commands) = dice.billing_episode() {
+            made += commands.len();
+            let step =
+                |command| Step { advance: Advance::By(0), reload: false, commands: vec![command] };
+            steps.extend(commands.into_iter().map(step));
+        }
         let commands = (0..count).map(|_| dice.command()).collect();
         steps.push(Step { advance: dice.advance(), reload: dice.one_in(12), commands });
         made += count;
@@ -107,7 +117,7 @@ impl Dice {
     }
 
     fn advance(&mut self) -> Advance {
-        if let Some(advance) = self.adaptive_advance() {
+        if let Some(advance) = self.adaptive_advance().or_else(|| self.billing_advance()) {
             return advance;
         }
         match self.rng.random_range(0..40) {
@@ -129,6 +139,9 @@ impl Dice {
         }
         let resource = if self.one_in(4) { RESOURCES[1] } else { RESOURCES[0] };
         let resource = self.instance_or(resource);
+        if let Some(command) = self.billing_command(resource) {
+            return command;
+        }
         if let Some(command) = self.adaptive_command(resource) {
             return command;
         }
@@ -250,8 +263,10 @@ impl Dice {
             wait_ms: if self.one_in(4) { 0 } else { self.rng.random_range(1..20_000) },
             ttl_ms: if self.one_in(3) { None } else { Some(self.rng.random_range(1..60_000)) },
             lane: self.lane(),
+            user: None,
             alternatives: self.alternatives(resource),
         };
+        let acquire = self.with_user(acquire);
 
         self.acquires.push(acquire.clone());
         let call = self.call();
@@ -274,7 +289,7 @@ impl Dice {
         }
     }
 
-    fn limit(&mut self) -> Limit {
+    pub fn limit(&mut self) -> Limit {
         let limit = self.limit_without_calendar();
         self.calendar_or(limit)
     }
@@ -356,10 +371,13 @@ impl Dice {
             lanes: BTreeMap::new(),
             is_fast: false,
             is_adaptive: false,
+            fail_fast: false,
+            billing: Billing::default(),
         };
         let spec = self.with_adaptive(spec);
         let spec = self.with_lanes(spec);
         let spec = self.with_grants(spec);
+        let spec = self.with_billing(resource, spec);
 
         let spec =
             if self.one_in(4) { self.puts.get(resource).cloned().unwrap_or(spec) } else { spec };

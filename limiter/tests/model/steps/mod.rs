@@ -6,6 +6,7 @@
 //! means something.
 
 mod adaptive;
+mod billing;
 mod blocks;
 mod dice;
 mod sharing;
@@ -14,13 +15,27 @@ pub mod translate;
 use std::collections::BTreeMap;
 
 pub use adaptive::{adaptive_steps, lane_steps, upgrade_steps};
+pub use billing::{billing_steps, fail_fast_steps, tenant_steps};
 pub use dice::{level, steps, steps_at};
 
 /// The names that can be resources. Templates match the last two.
 pub const NAMES: [&str; 4] = ["x", "y", "u:a", "u:b"];
-/// The stored names of the templates and their prefixes, shortest first.
-pub const TEMPLATES: [(&str, &str); 2] = [("*all", "u:"), ("*one", "u:a")];
+/// The same, followed by the budgets.
+pub const ALL_NAMES: [&str; 9] =
+    ["x", "y", "u:a", "u:b", "t:a", "t:b", "t:b%7C1", "t:default", "team"];
+/// The stored names of the templates and their prefixes, outermost first. The last two make budgets.
+pub const TEMPLATES: [(&str, &str); 4] =
+    [("*all", "u:"), ("*one", "u:a"), ("*tenants", "t:"), ("*special", "t:a")];
 pub const LANES: [&str; 3] = ["default", "a", "b"];
+/// The values of the metadata key `user`. The last gives a budget no name.
+pub const USERS: [&str; 3] = ["a", "b|1", ""];
+/// The calendar of daily usage.
+pub const DAYS: (u64, &str) = (86_400_000, "UTC");
+
+/// Returns true for the budgets and their templates.
+pub fn is_budget(name: &str) -> bool {
+    name.starts_with("t:") || matches!(name, "team" | "*tenants" | "*special")
+}
 
 pub fn is_template(name: &str) -> bool {
     name.starts_with('*')
@@ -43,6 +58,10 @@ pub enum Cost {
     Load,
     /// Of the dimension `a`.
     DimensionA,
+    /// For budgets: the dimension `b` in its other spelling, which only a budget matches.
+    Output,
+    /// For budgets: the price.
+    Spend,
 }
 
 pub const COSTS: [Cost; 3] = [Cost::One, Cost::Load, Cost::DimensionA];
@@ -82,6 +101,37 @@ pub struct Spec {
     pub lanes: BTreeMap<&'static str, Lane>,
     pub is_fast: bool,
     pub is_adaptive: bool,
+    pub fail_fast: bool,
+    pub billing: Billing,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Billing {
+    pub budgets: Vec<&'static str>,
+    pub shadow_budgets: Vec<&'static str>,
+    pub prices: BTreeMap<&'static str, u64>,
+    pub usage_days: u64,
+}
+
+impl Billing {
+    pub fn entries(&self) -> usize {
+        self.budgets.len() + self.shadow_budgets.len()
+    }
+
+    /// Returns true if there are budgets or prices.
+    pub fn is_billed(&self) -> bool {
+        self.entries() + self.prices.len() > 0
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BillingChange {
+    Budgets(Vec<&'static str>),
+    ShadowBudgets(Vec<&'static str>),
+    Price(&'static str, Option<u64>),
+    NoPrices,
+    UsageDays(u64),
+    FailFast(bool),
 }
 
 /// The settings of a lane.
@@ -152,6 +202,7 @@ pub enum Change {
     Fast(bool),
     /// The settings `adaptive` and `headroom_percent`.
     Feedback(bool, u64),
+    Billing(BillingChange),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -188,6 +239,7 @@ pub struct Report {
     /// The provider's quota for the observed limit.
     pub limit: Option<u64>,
     pub reset_ms: Option<u64>,
+    pub billed: Option<&'static [(&'static str, u64)]>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -199,6 +251,7 @@ pub struct Acquire {
     pub wait_ms: u64,
     pub ttl_ms: Option<u64>,
     pub lane: &'static str,
+    pub user: Option<&'static str>,
     pub alternatives: Vec<&'static str>,
 }
 

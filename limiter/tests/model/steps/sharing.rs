@@ -22,6 +22,9 @@ pub struct Features {
     pub fast: bool,
     /// The naive model cannot follow a sequence with this feature.
     pub adaptive: bool,
+    /// Budgets, prices and daily usage.
+    pub billing: bool,
+    pub fail_fast: bool,
 }
 
 impl Features {
@@ -31,7 +34,16 @@ impl Features {
         let has = |bit: u64| level >= LEVEL_SHARING && bits < 16 && bits & bit != 0;
         let fast = level >= LEVEL_FAST && seed % 11 < 4;
         let (lanes, templates, calendars, pools) = (has(1), has(2), has(4), has(8));
-        Self { lanes, templates, calendars, pools, fast, adaptive: false }
+        Self {
+            lanes,
+            templates,
+            calendars,
+            pools,
+            fast,
+            adaptive: false,
+            billing: false,
+            fail_fast: false,
+        }
     }
 }
 
@@ -46,7 +58,7 @@ impl Dice {
             return Some(Command::BeginPeriod { period_ms, zone, number, remaining_ms });
         }
         if self.features.templates && self.one_in(14) {
-            let (resource, _) = self.pick(&TEMPLATES);
+            let (resource, _) = self.pick(&TEMPLATES[..2]);
             return Some(match self.rng.random_range(0..8) {
                 0..3 => self.put(resource, Condition::Any),
                 3..7 => self.patch(resource),

@@ -11,12 +11,16 @@ use ratequeue_limiter::{
 use siphasher::sip::SipHasher13;
 
 use super::{
-    Acquire, COSTS, Change, Command, Condition, Cost, Kind, Lane, LaneChange, Limit, Load, Report,
-    Spec, Sync, TEMPLATES, TrueUp, Used,
+    Acquire, BillingChange, COSTS, Change, Command, Condition, Cost, Kind, Lane, LaneChange, Limit,
+    Load, Report, Spec, Sync, TEMPLATES, TrueUp, Used,
 };
 
 /// The first number of a block, its settled permits and its salt.
 pub type BlockTarget = (u64, u64, u128);
+
+/// The names of the dimensions `a` and `b` from level 5 on. The digests of earlier levels are pinned.
+pub const DIMENSIONS: Dimensions = ["a", "output_tokens"];
+type Dimensions = [&'static str; 2];
 
 /// An id that no lease has.
 const NOBODY: LeaseId = LeaseId { seq: 1 << 40, tag: 7 };
@@ -33,8 +37,11 @@ pub fn resource_name(name: &str) -> core::ResourceName {
 }
 
 fn calendar(period_ms: u64, zone: &str) -> core::Calendar {
-    let period =
-        if period_ms == 60_000 { core::CalendarPeriod::Minute } else { core::CalendarPeriod::Hour };
+    let period = match period_ms {
+        60_000 => core::CalendarPeriod::Minute,
+        3_600_000 => core::CalendarPeriod::Hour,
+        _ => core::CalendarPeriod::Day,
+    };
     core::Calendar { period, zone: core::ZoneName::new(zone).unwrap() }
 }
 
@@ -63,25 +70,25 @@ fn request(number: u64) -> core::RequestId {
     core::RequestId::new(&format!("r{number}")).unwrap()
 }
 
-fn load(load: &Load) -> core::Load {
-    match load {
-        Load::Scalar(n) => core::Load::Scalar(*n),
-        Load::Map { a, b } => {
-            core::Load::Map(BTreeMap::from([(limit_name("a"), *a), (limit_name("b"), *b)]).into())
-        }
+fn map<'a>(units: impl Iterator<Item = (&'a str, u64)>) -> core::Load {
+    let map: BTreeMap<_, _> = units.map(|(name, n)| (limit_name(name), n)).collect();
+    core::Load::Map(map.into())
+}
+
+fn load(load: &Load, names: Dimensions) -> core::Load {
+    match *load {
+        Load::Scalar(n) => core::Load::Scalar(n),
+        Load::Map { a, b } => map(names.into_iter().zip([a, b])),
     }
 }
 
-fn used(used: Used) -> core::Load {
-    match used {
+fn used(report: &Report, names: Dimensions) -> Option<core::Load> {
+    Some(match report.used? {
         Used::Scalar(n) => core::Load::Scalar(n),
         Used::Map(units) => {
-            let named = ["a", "b"].into_iter().zip(units);
-            let map: BTreeMap<_, _> =
-                named.filter_map(|(name, n)| Some((limit_name(name), n?))).collect();
-            core::Load::Map(map.into())
+            map(names.into_iter().zip(units).filter_map(|(name, n)| Some((name, n?))))
         }
-    }
+    })
 }
 
 fn feedback(report: &Report) -> core::Feedback {
@@ -102,6 +109,8 @@ fn cost(cost: Cost) -> core::Cost {
         Cost::One => core::Cost::One,
         Cost::Load => core::Cost::Load,
         Cost::DimensionA => core::Cost::Dimension(limit_name("a")),
+        Cost::Output => core::Cost::Dimension(limit_name("output")),
+        Cost::Spend => core::Cost::Dimension(limit_name("spend")),
     }
 }
 
@@ -160,10 +169,41 @@ fn spec(spec: &Spec) -> core::ResourceSpec {
         max_pause_ms: spec.max_pause_ms,
         headroom_percent: spec.headroom_percent,
     };
-    let (lanes, way) = (spec.lanes.iter().map(lane).collect(), grants(spec.is_fast));
-    let spec = core::ResourceSpec::new(limits, queue, lease).unwrap();
-    let spec = spec.with_feedback(feedback).unwrap().with_lanes(lanes).unwrap();
-    spec.with_grants(way).unwrap()
+    let prices = spec.billing.prices.iter().map(|(key, price)| (price_key(key), *price));
+    let spec = core::ResourceSpec {
+        feedback,
+        lanes: spec.lanes.iter().map(lane).collect(),
+        grants: grants(spec.is_fast),
+        budgets: entries(&spec.billing.budgets),
+        shadow_budgets: entries(&spec.billing.shadow_budgets),
+        prices: prices.collect::<BTreeMap<_, _>>().into(),
+        usage_days: spec.billing.usage_days,
+        fail_fast: spec.fail_fast,
+        ..core::ResourceSpec::new(limits, queue, lease).unwrap()
+    };
+    spec.validate().unwrap();
+    spec
+}
+
+fn price_key(key: &str) -> core::PriceKey {
+    core::PriceKey::new(key).unwrap()
+}
+
+fn entries(entries: &[&str]) -> Vec<core::BudgetEntry> {
+    entries.iter().map(|entry| core::BudgetEntry::new(entry).unwrap()).collect()
+}
+
+fn patch_billing(patch: &mut core::ResourcePatch, change: &BillingChange) {
+    match change {
+        BillingChange::Budgets(list) => patch.budgets = Patch::Set(entries(list)),
+        BillingChange::ShadowBudgets(list) => patch.shadow_budgets = Patch::Set(entries(list)),
+        BillingChange::Price(key, price) => {
+            patch.prices = Patch::Set([(price_key(key), *price)].into())
+        }
+        BillingChange::NoPrices => patch.prices = Patch::Reset,
+        BillingChange::UsageDays(days) => patch.usage_days = Patch::Set(*days),
+        BillingChange::FailFast(is_on) => patch.fail_fast = Patch::Set(*is_on),
+    }
 }
 
 fn grants(is_fast: bool) -> core::Grants {
@@ -177,14 +217,14 @@ pub fn permit_id(salt: u128, seq: u64) -> LeaseId {
     LeaseId { seq, tag: u32::try_from(hasher.finish() >> 32).unwrap() }
 }
 
-fn sync(sync: &Sync, target: Option<BlockTarget>) -> core::SyncBlocks {
+fn sync(sync: &Sync, target: Option<BlockTarget>, names: Dimensions) -> core::SyncBlocks {
     let node = sync.open.as_ref().map_or(0, |open| open.holder);
     let mut report = core::SyncBlocks::new(core::HolderId { node, process: 1 });
     if let Some((block, settled, salt)) = target {
         let numbers = (block + settled).saturating_add_signed(sync.skip)..;
         report.settles.extend(numbers.zip(&sync.settles).map(|(seq, (asked, call))| {
             let (lease, ttl_ms) = (permit_id(salt, seq), asked.ttl_ms.unwrap());
-            core::Settle { lease, acquire: acquire(asked), ttl_ms, call: *call }
+            core::Settle { lease, acquire: acquire(asked, names), ttl_ms, call: *call }
         }));
         let close = |more| core::CloseBlock { block, granted: settled + more };
         report.closes.extend(sync.close.map(close));
@@ -210,6 +250,7 @@ fn change(change: &Change) -> Option<LimitPatch> {
         | Change::ClaimMs(_)
         | Change::Lane(..)
         | Change::Fast(_)
+        | Change::Billing(_)
         | Change::Feedback(..) => return None,
         Change::Quota(quota) => patch.quota = Patch::Set(*quota),
         Change::Window(window_ms) => patch.window_ms = Patch::Set(*window_ms),
@@ -240,6 +281,8 @@ fn patch(limit: &str, next: &Change) -> core::ResourcePatch {
     if let Change::ClaimMs(claim_ms) = next {
         patch.queue =
             Patch::Set(core::QueuePatch { claim_ms: set(*claim_ms), ..Default::default() });
+    } else if let Change::Billing(change) = next {
+        patch_billing(&mut patch, change);
     } else if let Change::Fast(is_fast) = next {
         patch.grants = Patch::Set(grants(*is_fast));
     } else if let Change::Feedback(is_adaptive, headroom_percent) = next {
@@ -274,9 +317,11 @@ fn condition(condition: Condition) -> core::Condition {
 #[expect(clippy::too_many_lines, reason = "one arm for each command")]
 pub fn command(
     command: &Command,
+    level: u32,
     lease_of: impl Fn(u64) -> Option<LeaseId>,
     block_of: impl Fn(&str, usize) -> Option<BlockTarget>,
 ) -> core::Command {
+    let names = if level < core::LEVEL_BUDGETS { ["a", "b"] } else { DIMENSIONS };
     let lease_of = |request: u64| lease_of(request).unwrap_or(NOBODY);
     match command {
         Command::Put { request: id, resource, spec: next, condition: when } => {
@@ -294,6 +339,7 @@ pub fn command(
                 resource: resource_name(resource),
                 patch: patch(limit, next),
                 condition: condition(*when),
+                scope: None,
             })
         }
         Command::Delete { request: id, resource, force } => {
@@ -302,11 +348,12 @@ pub fn command(
                 resource: resource_name(resource),
                 condition: core::Condition::Any,
                 force: *force,
+                scope: None,
             })
         }
-        Command::Acquire(asked, 0) => core::Command::Acquire(acquire(asked)),
+        Command::Acquire(asked, 0) => core::Command::Acquire(acquire(asked, names)),
         Command::Acquire(asked, call) => {
-            core::Command::Call(core::Call { acquire: acquire(asked), call: *call })
+            core::Command::Call(core::Call { acquire: acquire(asked, names), call: *call })
         }
         Command::Reattach { request, call } => {
             core::Command::Reattach(core::Reattach { lease: lease_of(*request), call: *call })
@@ -315,17 +362,16 @@ pub fn command(
             calls: calls.iter().map(|(request, call)| (lease_of(*request), *call)).collect(),
             for_good: *for_good,
         }),
-        Command::Release { billed: None, request, report } => {
-            core::Command::Release(core::Release {
-                lease: lease_of(*request),
-                used: report.used.map(used),
-                feedback: feedback(report),
-            })
-        }
+        Command::Release { request, report } => core::Command::Release(core::Release {
+            lease: lease_of(*request),
+            used: used(report, names),
+            feedback: feedback(report),
+            billed: report.billed.map(|parts| map(parts.iter().copied())),
+        }),
         Command::Extend { request, ttl_ms, report } => core::Command::Extend(core::Extend {
             lease: lease_of(*request),
             ttl_ms: ttl_ms.map(ttl),
-            used: report.used.map(used),
+            used: used(report, names),
             feedback: feedback(report),
         }),
         Command::Pause { request: id, resource, for_ms } => core::Command::Pause(core::Pause {
@@ -352,7 +398,7 @@ pub fn command(
             core::Command::BeginPeriod(core::BeginPeriod { calendar, number, remaining_ms })
         }
         Command::Sync(asked) => {
-            core::Command::SyncBlocks(sync(asked, block_of(asked.resource, asked.block)))
+            core::Command::SyncBlocks(sync(asked, block_of(asked.resource, asked.block), names))
         }
         Command::Adopt { resource, block, skip, is_forged, .. } => {
             let lease = block_of(resource, *block).map_or(NOBODY, |(first, settled, salt)| {
@@ -364,15 +410,16 @@ pub fn command(
     }
 }
 
-fn acquire(asked: &Acquire) -> core::Acquire {
+fn acquire(asked: &Acquire, names: Dimensions) -> core::Acquire {
+    let user = asked.user.map(|user| ("user".to_owned(), user.to_owned()));
     core::Acquire {
         request: request(asked.request),
         resource: resource_name(asked.resource),
-        load: load(&asked.load),
+        load: load(&asked.load, names),
         priority: core::Priority::new(asked.priority.into()).unwrap(),
         wait_ms: core::WaitMs::new(asked.wait_ms).unwrap(),
         ttl_ms: asked.ttl_ms.map(ttl),
-        metadata: core::Metadata::default(),
+        metadata: core::Metadata::new(user.into_iter().collect()).unwrap(),
         lane: (asked.lane != "default").then(|| core::LaneName::new(asked.lane).unwrap()),
         alternatives: asked.alternatives.iter().map(|name| resource_name(name)).collect(),
     }

@@ -1,0 +1,241 @@
+//! Budgets, prices and daily usage under lanes and adaptive paces.
+//!
+//! The naive model cannot tell when such a resource grants, so it takes that from the core's events.
+//! It still decides whether the budgets allow each grant, and keeps all bills, counters and rows.
+
+use std::collections::BTreeSet;
+
+use ratequeue_limiter::{
+    self as core, Applied, Event, EventKind, LEVEL_MAX, LeaseId, LeaseState, Outcome, Phase,
+    Refusal, Reply, State,
+};
+
+use crate::billing::{check_ended, check_held, check_rates, check_released, check_rows};
+use crate::compare::refused;
+use crate::naive::{Answer, Model};
+use crate::run::ensure;
+use crate::steps::translate::resource_name;
+use crate::steps::{
+    Acquire, Change, Command, Condition, LANES, Load, NAMES, USERS, is_budget, is_template,
+};
+
+/// The situations that a long run must have met.
+pub const KINDS: [&str; 12] = [
+    "budget charged",
+    "budget debited",
+    "budget refunded",
+    "budget refunded by a lapse",
+    "budget waived",
+    "over a shadow budget",
+    "rejected by a budget on arrival",
+    "rejected by a budget after waiting",
+    "billed",
+    "usage counted",
+    "excess counted",
+    "row expired",
+];
+
+pub struct Tenants {
+    pub model: Model,
+    /// The leases that have expired and not been released.
+    expired: BTreeSet<LeaseId>,
+    held: BTreeSet<LeaseId>,
+}
+
+fn number(lease: LeaseId) -> usize {
+    usize::try_from(lease.seq).unwrap()
+}
+
+/// The parts of a lease's request that its bill depends on.
+fn request_of(state: &State, lease: LeaseId) -> Acquire {
+    let view = state.lease(lease, state.now()).unwrap();
+    let units: Vec<_> = view.load.dimensions().map(|(_, units)| units).collect();
+    let lane = view.lane.as_ref().map_or("default", |lane| lane.as_str());
+    let user = view.metadata.get("user").map(String::as_str);
+    Acquire {
+        request: 0,
+        resource: "",
+        load: if let [a, b] = units[..] {
+            Load::Map { a, b }
+        } else {
+            Load::Scalar(view.load.total())
+        },
+        priority: view.priority,
+        wait_ms: 0,
+        ttl_ms: None,
+        lane: LANES.into_iter().find(|known| *known == lane).unwrap(),
+        user: USERS.into_iter().find(|known| Some(*known) == user),
+        alternatives: Vec::new(),
+    }
+}
+
+impl Tenants {
+    pub fn new() -> Self {
+        let (expired, held) = Default::default();
+        Self { model: Model::at_level(LEVEL_MAX), expired, held }
+    }
+
+    /// Follows an entry with one command, and compares the state after it.
+    pub fn follow(
+        &mut self,
+        state: &State,
+        (step, command): (&Command, &core::Command),
+        applied: &Applied,
+    ) -> Result<(), String> {
+        self.model.begin(state.now().0);
+        let outcome = &applied.outcomes[0];
+        if outcome.is_ok() {
+            self.configure(step);
+        }
+        self.follow_report(state, (step, command), outcome)?;
+        if let (Command::Acquire(acquire, _), Err(refusal)) = (step, outcome) {
+            self.check_arrival(acquire, refusal, &applied.events)?;
+        }
+        applied.events.iter().try_for_each(|event| self.follow_event(state, event))?;
+        self.model.end(usize::MAX);
+
+        for lease in &self.held {
+            if let Some(Phase::Held(grant)) = state.lease(*lease, state.now()).map(|it| it.phase) {
+                check_held(&self.model, number(*lease), &grant)?;
+            }
+        }
+        for (id, resource) in self.model.resources.iter().enumerate() {
+            if is_budget(resource.name) && !is_template(resource.name) && !resource.deleted {
+                check_rates(&self.model, id, state)?;
+            }
+        }
+        check_rows(&self.model, state)
+    }
+
+    /// Repeats a change in the model, without the settings that it cannot follow.
+    fn configure(&mut self, step: &Command) {
+        let mut step = step.clone();
+        match &mut step {
+            Command::Put { resource, spec, condition, .. } => {
+                *condition = Condition::Any;
+                if !is_budget(resource) {
+                    spec.lanes.clear();
+                    spec.limits.values_mut().for_each(|it| (it.quota, it.burst) = (1, None));
+                }
+            }
+            Command::Patch { change: Change::Lane(..) | Change::Feedback(..), .. } => return,
+            Command::Patch { condition, .. } => *condition = Condition::Any,
+            Command::Delete { .. }
+            | Command::Pause { .. }
+            | Command::Resume { .. }
+            | Command::BeginPeriod { .. } => {}
+            _ => return,
+        }
+        self.model.decide(&step);
+    }
+
+    fn follow_report(
+        &mut self,
+        state: &State,
+        commands: (&Command, &core::Command),
+        outcome: &Outcome,
+    ) -> Result<(), String> {
+        match (commands, outcome) {
+            ((Command::Extend { report, .. }, _), Ok(Reply::Extended(lease))) => {
+                self.model.extend_bill(number(lease.id), report);
+            }
+            ((Command::Release { report, .. }, _), Ok(Reply::Released(released))) => {
+                if self.held.remove(&released.id) {
+                    self.model.release_bill(number(released.id), report);
+                }
+                check_released(&self.model, number(released.id), released)?;
+            }
+            (
+                (Command::Release { report, .. }, core::Command::Release(release)),
+                Err(Refusal::LeaseExpired),
+            ) if self.expired.remove(&release.lease) => {
+                let lease = number(release.lease);
+                let resource = &self.model.resources[self.model.bills[&lease].resource];
+                if !resource.deleted && state.has_resource(&resource_name(resource.name)) {
+                    self.model.release_bill_late(lease, report);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The model's resource of an event.
+    fn resource(&mut self, event: &Event) -> usize {
+        let name = NAMES.into_iter().find(|name| *name == event.resource.as_str());
+        self.model.find_or_instantiate(name.unwrap()).unwrap()
+    }
+
+    fn fault(&mut self, event: &Event, acquire: &Acquire) -> Option<Answer> {
+        let id = self.resource(event);
+        self.model.billing_fault(id, acquire)
+    }
+
+    /// A budget rejects a new request only for the reason that the model finds.
+    fn check_arrival(
+        &mut self,
+        acquire: &Acquire,
+        refusal: &Refusal,
+        events: &[Event],
+    ) -> Result<(), String> {
+        let event = events.iter().find(|event| matches!(event.kind, EventKind::Refused { .. }));
+        let (Some(event), Refusal::Budget(_) | Refusal::Unpriced(_)) = (event, refusal) else {
+            return Ok(());
+        };
+        self.model.seen.push("rejected by a budget on arrival");
+        let fault = self.fault(event, acquire);
+        ensure(fault == Some(refused(refusal)?), || format!("{refusal:?} should be {fault:?}"))
+    }
+
+    fn follow_event(&mut self, state: &State, event: &Event) -> Result<(), String> {
+        match &event.kind {
+            &EventKind::Queued { lease, .. } | &EventKind::Granted { lease, .. } => {
+                let (id, acquire) = (self.resource(event), request_of(state, lease));
+                let fault = self.fault(event, &acquire);
+                ensure(fault.is_none(), || format!("{event:?} despite {fault:?}"))?;
+                if matches!(event.kind, EventKind::Granted { .. }) {
+                    self.model.charge_budgets(number(lease), id, &acquire);
+                    self.held.insert(lease);
+                }
+            }
+            EventKind::Ended { lease, state: end, details, .. } => {
+                self.follow_end(
+                    state,
+                    event,
+                    (*lease, *end),
+                    &details.clone().unwrap_or_default(),
+                )?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn follow_end(
+        &mut self,
+        state: &State,
+        event: &Event,
+        (lease, end): (LeaseId, LeaseState),
+        details: &core::EndDetails,
+    ) -> Result<(), String> {
+        self.held.remove(&lease);
+        if let Some(budget) = &details.budget {
+            self.model.seen.push("rejected by a budget after waiting");
+            let fault = self.fault(event, &request_of(state, lease));
+            let is_same = matches!(&fault, Some(Answer::Budget(name, _)) if name == budget);
+            return ensure(is_same, || format!("{event:?} should be {fault:?}"));
+        }
+        if end == LeaseState::Lapsed {
+            self.model.lapse_bill(number(lease));
+        } else if end == LeaseState::Expired {
+            self.expired.insert(lease);
+            self.model.expire_bill(number(lease));
+        }
+        match end {
+            LeaseState::Released | LeaseState::Expired => {
+                check_ended(&self.model, number(lease), details)
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! Checks early rejection by trying the wait in a copy of the state.
+//!
+//! In the copy, `fail_fast` is off, the queue is empty, every block is returned, every held lease is
+//! refunded, and each calendar resets a second early. A request that was rejected early must not be
+//! granted even then. Conversely, if there is nothing to refund, no request may be queued that a
+//! pause, a configured rate or a ceiling still blocks after its wait.
+
+use ratequeue_limiter::{
+    self as core, Acquire, Blocked, Command, Event, EventKind, LeaseId, LeaseState, LeaseView,
+    LimitName, Load, LogTime, Patch, Refusal, Reply, ResourceName, State, caps,
+};
+
+use crate::run::{ensure, rebuilt};
+
+/// The situations that a long run must have met.
+pub const KINDS: [&str; 11] = [
+    "hopeless",
+    "hopeless in a pause",
+    "hopeless under a ceiling",
+    "hopeless under a pace",
+    "hopeless with overdraft",
+    "hopeless before a reset",
+    "hopeless beside blocks",
+    "hopeless despite refunds",
+    "hopeless in a pool",
+    "queued and granted",
+    "queued and blocked for another reason",
+];
+
+/// A way to refund the held leases. None is always best: only a lapse refunds the cost `one`, and only
+/// a release refunds drained units of an overdraft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Refund {
+    Lapse,
+    Release,
+    /// A release just before the wait ends.
+    LateRelease,
+}
+
+struct Trial<'a> {
+    state: State,
+    index: u64,
+    resource: &'a ResourceName,
+}
+
+/// Checks the decision on a new acquire, given the state after it. Returns the situations met.
+pub fn check(
+    state: &State,
+    acquire: &Acquire,
+    events: &[Event],
+) -> Result<Vec<&'static str>, String> {
+    let is_refused = events.iter().any(|event| matches!(event.kind, EventKind::Refused { .. }));
+    let queued = events.iter().filter(|event| matches!(event.kind, EventKind::Queued { .. }));
+    let queued: Vec<_> = queued.map(|event| &event.resource).collect();
+    let mut seen = Vec::new();
+    if !is_refused && queued.is_empty() {
+        return Ok(seen);
+    }
+
+    let members: Vec<_> = acquire.members().filter_map(|name| state.resource(name)).collect();
+    let longest_ms = members.iter().map(|member| member.spec.queue.max_wait_ms).max().unwrap();
+    let wait_ms = acquire.wait_ms.get().min(longest_ms);
+    for member in &members {
+        if !member.spec.fail_fast || wait_ms.min(member.spec.queue.max_wait_ms) == 0 {
+            continue;
+        }
+        seen.extend(match queued.contains(&&member.name) {
+            true => Vec::from_iter(check_queued(state, &member.name, acquire, wait_ms)?),
+            false => check_rejected(state, &member.name, acquire, wait_ms)?,
+        });
+    }
+    Ok(seen)
+}
+
+fn check_rejected(
+    state: &State,
+    name: &ResourceName,
+    acquire: &Acquire,
+    wait_ms: u64,
+) -> Result<Vec<&'static str>, String> {
+    let (spec, usage) =
+        (state.resource(name).unwrap().spec, state.usage(name, state.now()).unwrap());
+    let lane = spec.lane(acquire.lane.as_ref().unwrap_or(&core::LaneName::DEFAULT)).max_waiting;
+    let waiting = state.waiting(name, None, 1_000, state.now()).unwrap();
+    let in_lane = waiting.iter().filter(|waiter| waiter.lane == acquire.lane).count();
+    if waiting.len() >= spec.queue.max_waiting as usize
+        || lane.is_some_and(|max| in_lane >= max as usize)
+    {
+        return Ok(Vec::new());
+    }
+
+    let refunds = [Refund::Lapse, Refund::Release, Refund::LateRelease];
+    let mut blocked = Blocked::default();
+    for refund in refunds.into_iter().take(if usage.held > 0 { 3 } else { 1 }) {
+        blocked = match Trial::new(state, name)?.wait(acquire, wait_ms, refund) {
+            Ok(None) => return Err(format!("{name} rejects a wait that succeeds by {refund:?}")),
+            Ok(Some(blocked)) => blocked,
+            Err(Refusal::LoadExceedsCapacity { .. } | Refusal::DimensionNeeded { .. }) => {
+                return Ok(Vec::new());
+            }
+            Err(refusal) => return Err(format!("the trial fails: {refusal}")),
+        };
+    }
+    let violated = || blocked.violated.iter().flatten().map(|limit| &spec.limits[limit]);
+    let kinds = [
+        ("hopeless", true),
+        ("hopeless in a pause", blocked.pause.is_some()),
+        ("hopeless under a ceiling", !blocked.ceilings.is_empty()),
+        ("hopeless under a pace", usage.limits.iter().any(|limit| limit.pace.is_some())),
+        ("hopeless with overdraft", violated().any(|limit| limit.overdraft)),
+        ("hopeless before a reset", violated().any(|limit| limit.calendar().is_some())),
+        ("hopeless beside blocks", usage.blocks > 0),
+        ("hopeless despite refunds", usage.held > 0),
+        ("hopeless in a pool", !acquire.alternatives.is_empty()),
+    ];
+    Ok(kinds.into_iter().filter_map(|(kind, is_met)| is_met.then_some(kind)).collect())
+}
+
+fn check_queued(
+    state: &State,
+    name: &ResourceName,
+    acquire: &Acquire,
+    wait_ms: u64,
+) -> Result<Option<&'static str>, String> {
+    let usage = state.usage(name, state.now()).unwrap();
+    if usage.held + usage.blocks > 0 {
+        return Ok(None);
+    }
+    // A request that fits at the very end of its wait may be queued, although it then times out.
+    let mut trial = Trial::new(state, name)?;
+    let blocked = trial.wait(acquire, wait_ms + 1, Refund::Lapse).map_err(|why| why.to_string())?;
+    let Some(blocked) = blocked else { return Ok(Some("queued and granted")) };
+
+    let spec = state.resource(name).unwrap().spec;
+    let usage = trial.state.usage(name, trial.state.now()).unwrap();
+    let is_rate = |limit: &LimitName| spec.limits[limit].rule.is_rate();
+    let is_full = usage.limits.iter().filter(|limit| is_rate(&limit.name)).any(|limit| {
+        let is_shared = spec.lanes.values().any(|lane| lane.reserve.contains_key(&limit.name));
+        let (own, cost) = (limit.used - limit.debited, acquire.load.cost(&limit.cost));
+        let exceeds_quota =
+            own > 0 && own + cost > limit.quota.max(spec.limits[&limit.name].rule.capacity());
+        blocked.violated.contains(&Some(limit.name.clone()))
+            && (exceeds_quota || !(is_shared || spec.feedback.adaptive))
+    });
+    let is_paused = usage.paused.as_ref().is_some_and(|pause| pause.remaining_ms.is_some());
+    ensure(!is_paused && !is_full && !blocked.ceilings.iter().any(is_rate), || {
+        format!("{name} queues a request that ends {blocked:?} at {usage:?}")
+    })?;
+    Ok(Some("queued and blocked for another reason"))
+}
+
+impl<'a> Trial<'a> {
+    /// Copies the state, empties the queue, returns the blocks and turns `fail_fast` off.
+    fn new(state: &State, resource: &'a ResourceName) -> Result<Self, String> {
+        let mut trial = Self { state: rebuilt(state)?, index: 1 << 40, resource };
+        let waiting = state.waiting(resource, None, 1_000, state.now()).unwrap();
+        if !waiting.is_empty() {
+            let leases = waiting.iter().map(|lease| lease.id).collect();
+            trial.apply(Command::Cancel(core::Cancel { leases })).unwrap();
+        }
+        for block in state.blocks_of(resource) {
+            let mut sync = core::SyncBlocks::new(core::HolderId { node: block.node, process: 1 });
+            sync.closes.push(core::CloseBlock { block: block.id, granted: block.settled });
+            trial.apply(Command::SyncBlocks(sync)).unwrap();
+        }
+
+        let queue = core::QueuePatch { max_wait_ms: Patch::Set(60_000), ..Default::default() };
+        let (queue, fail_fast) = (Patch::Set(queue), Patch::Reset);
+        let patch = core::PatchResource {
+            request: core::RequestId::new("patch").unwrap(),
+            resource: state.resource(resource).unwrap().template.unwrap_or(resource.clone()),
+            patch: core::ResourcePatch { queue, fail_fast, ..Default::default() },
+            condition: core::Condition::Any,
+            scope: None,
+        };
+        trial.apply(Command::PatchResource(patch)).unwrap();
+        Ok(trial)
+    }
+
+    fn apply(&mut self, command: Command) -> core::Outcome {
+        self.apply_at(self.state.now(), command)
+    }
+
+    fn apply_at(&mut self, stamp: LogTime, command: Command) -> core::Outcome {
+        self.index += 1;
+        self.state.apply(self.index, stamp, vec![command]).outcomes.remove(0)
+    }
+
+    /// Lets a request wait. Returns what blocks it in its last microsecond; `None` if it is granted.
+    fn wait(
+        &mut self,
+        acquire: &Acquire,
+        wait_ms: u64,
+        refund: Refund,
+    ) -> Result<Option<Blocked>, Refusal> {
+        let last = self.state.now().after_us(wait_ms * 1000 - 1);
+        let held = self.state.held(self.resource, None, 1_000, self.state.now()).unwrap();
+        let acquire = Acquire {
+            request: core::RequestId::new("trial").unwrap(),
+            resource: self.resource.clone(),
+            wait_ms: core::WaitMs::new(wait_ms).unwrap(),
+            alternatives: Default::default(),
+            ..acquire.clone()
+        };
+        let Reply::Acquired(lease) = self.apply(Command::Acquire(acquire))? else { unreachable!() };
+
+        if refund == Refund::LateRelease {
+            self.pass_time(lease.id, last);
+        }
+        held.iter().rev().for_each(|held| self.refund(held, refund));
+        self.pass_time(lease.id, last);
+        match self.state.lease(lease.id, self.state.now()).unwrap().state() {
+            LeaseState::Waiting => {
+                Ok(Some(self.state.blockers(self.resource, lease.id, last).unwrap()))
+            }
+            LeaseState::Held => Ok(None),
+            ended => Err(Refusal::LeaseEnded(ended)),
+        }
+    }
+
+    /// Refunds a lease as far as it allows: it may have been delivered, or have expired meanwhile.
+    fn refund(&mut self, held: &LeaseView, refund: Refund) {
+        if let (Refund::Lapse, Some((call, _))) = (refund, self.state.caller(held.id)) {
+            let calls = vec![(held.id, call)];
+            let _ = self.apply(Command::Detach(core::Detach { calls, for_good: true }));
+        }
+        let zeros = held.load.dimensions().map(|(name, _)| (name.clone(), 0));
+        let used = match held.load {
+            Load::Scalar(_) => Load::Scalar(0),
+            Load::Map(_) => Load::Map(std::sync::Arc::new(zeros.collect())),
+        };
+        let _ = self.apply(Command::Release(core::Release::new(held.id, Some(used))));
+    }
+
+    /// Acts as the leader and the waiter's client, until a time or until the wait ends.
+    fn pass_time(&mut self, waiter: LeaseId, until: LogTime) {
+        while self.state.is_waiting(waiter) {
+            let (now, margin_us) = (self.state.now(), caps::PERIOD_END_ERROR_MS * 1000);
+            let first = self.state.periods().iter().min_by_key(|(_, period)| period.ends_at);
+            let reset =
+                first.map(|(_, period)| LogTime(period.ends_at.0.saturating_sub(margin_us)));
+            if let Some((calendar, period)) = first.filter(|_| reset <= Some(now)) {
+                // The first number only names a period, which may be about to end.
+                let remaining_ms = period.number.map_or(1, |_| calendar.period.length_ms());
+                let (calendar, number) = (calendar.clone(), period.number.unwrap_or(0) + 1);
+                let begin = core::BeginPeriod { calendar, number, remaining_ms };
+                self.apply(Command::BeginPeriod(begin)).unwrap();
+            } else if now < until {
+                let times = [reset, self.state.next_due(), Some(now.after_ms(10_000))];
+                let next = times.into_iter().flatten().fold(until, Ord::min);
+                let keepalive = core::Keepalive { leases: vec![waiter] };
+                self.apply_at(next, Command::Keepalive(keepalive)).unwrap();
+            } else {
+                return;
+            }
+        }
+    }
+}

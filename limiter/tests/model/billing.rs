@@ -1,0 +1,81 @@
+//! Compares the bills, the budgets and the daily usage of the core with those of the model.
+
+use std::collections::BTreeMap;
+
+use ratequeue_limiter::{EndDetails, Grant, Released, State, UsageFilter, UsageRow};
+
+use crate::naive::Model;
+use crate::naive::bill::Usage;
+use crate::naive::daily::Row;
+use crate::run::ensure;
+use crate::steps::translate::{DIMENSIONS, resource_name};
+
+/// The spend, the charges and the shadow budgets of a held lease.
+pub fn check_held(model: &Model, lease: usize, grant: &Grant) -> Result<(), String> {
+    let (bill, view) = (&model.bills[&lease], grant.bill.clone().unwrap_or_default());
+    let charges = bill.charges.iter().filter(|charge| charge.charged.units > 0);
+    let charges = charges.map(|it| (model.resources[it.budget].name, it.limit, it.charged.units));
+    let shown = view.budgets.iter().flat_map(|(budget, limits)| {
+        limits.iter().map(|(limit, units)| (budget.as_str(), limit.as_str(), *units))
+    });
+    let is_same = (view.spend, &view.over_budget) == (bill.spend, &bill.over_budget);
+    ensure(is_same && shown.eq(charges), || format!("{view:?} should be {bill:?}"))
+}
+
+/// The spend and the warning in the response to a release.
+pub fn check_released(model: &Model, lease: usize, released: &Released) -> Result<(), String> {
+    let bill = model.bills.get(&lease);
+    let expected = bill.map_or((None, false), |bill| (bill.spend, bill.is_unpriced));
+    ensure((released.spend, released.unpriced.is_some()) == expected, || {
+        format!("{released:?} should follow from {bill:?}")
+    })
+}
+
+/// The usage in the event of a lease that has just been released or has expired.
+pub fn check_ended(model: &Model, lease: usize, details: &EndDetails) -> Result<(), String> {
+    let units = details.dimensions.iter().flat_map(|load| load.dimensions());
+    let units = units.map(|(name, units)| (name.to_string(), units)).collect();
+    let usage = model.bills[&lease].usage();
+    ensure((details.spend, dimensions(&units)) == (usage.spend, usage.dimensions), || {
+        format!("{details:?} should be {usage:?}")
+    })
+}
+
+/// The usage of a resource's rate limits, which is 0 for an evicted instance.
+pub fn check_rates(model: &Model, id: usize, state: &State) -> Result<(), String> {
+    let resource = &model.resources[id];
+    let usage = state.usage(&resource_name(resource.name), state.now());
+    let limits = usage.map(|usage| usage.limits).unwrap_or_default();
+    resource.limits.iter().try_for_each(|(name, tracked)| {
+        let used = limits.iter().find(|limit| limit.name.as_str() == *name).map_or(0, |it| it.used);
+        let expected = tracked.used(0, model.now);
+        ensure(used == expected, || format!("{}/{name} uses {used}, not {expected}", resource.name))
+    })
+}
+
+fn dimensions(units: &BTreeMap<String, u64>) -> [u64; 2] {
+    DIMENSIONS.map(|name| units.get(name).copied().unwrap_or(0))
+}
+
+/// All rows of daily usage, read in small pages.
+pub fn check_rows(model: &Model, state: &State) -> Result<(), String> {
+    let all = UsageFilter { prefix: String::new(), lane: None, from: i32::MIN, to: i32::MAX };
+    let (mut rows, mut after) = state.daily_usage(&all, None, 3);
+    while let Some(key) = after {
+        let (page, next) = state.daily_usage(&all, Some(&key), 3);
+        rows.extend(page);
+        after = next;
+    }
+
+    let shown = rows.iter().map(|row| {
+        let &UsageRow { ref key, leases, estimated, used, spend, .. } = row;
+        let usage = Usage { used, spend, dimensions: dimensions(&row.dimensions) };
+        let key = (key.resource.as_str(), key.lane.as_str(), Some(i64::from(key.day)));
+        (key, Row { leases, estimated, usage })
+    });
+    let dated = model.rows.iter().filter(|((_, _, day), _)| day.is_some());
+    let is_same = shown.eq(dated.map(|(key, (row, _))| (*key, *row)));
+    ensure(is_same && state.usage_rows() == model.rows.len(), || {
+        format!("{rows:?} should be {:?}", model.rows)
+    })
+}

@@ -1,0 +1,231 @@
+//! The bill of a granted lease: its reports, and the usage and spend that follow from them.
+
+use std::collections::BTreeMap;
+
+use super::limit::Charged;
+use super::reports::actual;
+use crate::steps::{Acquire, Cost, Load, Report, Used};
+
+/// The largest amount.
+pub const MAX: u64 = 1 << 53;
+
+type Prices = BTreeMap<&'static str, u64>;
+
+/// The price of one request; `None` if a part has none.
+fn price(prices: &Prices, parts: &[(&str, u64)]) -> Option<u64> {
+    let find = |name: &str| {
+        let short = name.trim_end_matches("_tokens");
+        prices.iter().find(|(key, _)| key.trim_end_matches("_tokens") == short).map(|(_, n)| *n)
+    };
+    let mut sum = u128::from(find("one").unwrap_or(0));
+    for (name, units) in parts.iter().filter(|(_, units)| *units > 0) {
+        let price = find(name).or(find("input").filter(|_| name.starts_with("cache_")))?;
+        sum += u128::from(price) * u128::from(*units);
+    }
+    Some(u64::try_from(sum.div_ceil(1_000_000)).unwrap())
+}
+
+pub fn price_of(prices: &Prices, load: &Load) -> Option<u64> {
+    match *load {
+        Load::Scalar(units) => price(prices, &[("load", units)]),
+        Load::Map { a, b } => price(prices, &[("a", a), ("output", b)]),
+    }
+}
+
+/// A charge to one limit of a budget.
+#[derive(Debug, Clone)]
+pub struct BudgetCharge {
+    pub budget: usize,
+    pub limit: &'static str,
+    pub charged: Charged,
+    /// The usage that the limit has been charged or debited for, even if its debt cap dropped some.
+    pub counted: u64,
+    /// The part of it that the limit took.
+    pub paid: u64,
+}
+
+/// The usage of a lease or of a day.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Usage {
+    pub used: u64,
+    pub dimensions: [u64; 2],
+    pub spend: Option<u64>,
+}
+
+impl Usage {
+    /// Combines two usages, amount by amount.
+    pub fn zip(self, other: Self, combine: fn(u64, u64) -> u64) -> Self {
+        let spend = combine(self.spend.unwrap_or(0), other.spend.unwrap_or(0));
+        Self {
+            used: combine(self.used, other.used),
+            dimensions: [0, 1].map(|i| combine(self.dimensions[i], other.dimensions[i])),
+            spend: self.spend.or(other.spend).and(Some(spend)),
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct Bill {
+    pub resource: usize,
+    pub lane: &'static str,
+    /// The load at the grant, which is 0 for an adopted permit.
+    load: Load,
+    /// The load that counts without a report.
+    estimate: Load,
+    prices: Prices,
+    pub spend: Option<u64>,
+    /// The price of the running totals.
+    floor: u64,
+    /// True if the last report could not be priced.
+    pub is_unpriced: bool,
+    pub charges: Vec<BudgetCharge>,
+    pub over_budget: Vec<String>,
+    reports: Vec<Used>,
+    /// The usage according to the reports.
+    reported: Option<Load>,
+    /// False while the lease has nothing to do with budgets, prices or daily usage.
+    pub heeds_throttling: bool,
+    is_throttled: bool,
+    has_output: bool,
+    pub is_unsettled: bool,
+    pub has_ended: bool,
+}
+
+impl Bill {
+    pub fn new(resource: usize, acquire: &Acquire, prices: Prices) -> Self {
+        Self {
+            resource,
+            lane: acquire.lane,
+            load: acquire.load.clone(),
+            estimate: acquire.load.clone(),
+            spend: price_of(&prices, &acquire.load).filter(|_| !prices.is_empty()),
+            prices,
+            floor: 0,
+            is_unpriced: false,
+            charges: Vec::new(),
+            over_budget: Vec::new(),
+            reports: Vec::new(),
+            reported: None,
+            heeds_throttling: false,
+            is_throttled: false,
+            has_output: false,
+            is_unsettled: false,
+            has_ended: false,
+        }
+    }
+
+    pub fn settle(&mut self, acquire: &Acquire) {
+        (self.estimate, self.lane, self.is_unsettled) = (acquire.load.clone(), acquire.lane, false);
+    }
+
+    pub fn expire(&mut self) {
+        self.reported = self.running_totals();
+    }
+
+    /// Returns true if a release would now cost the tenant nothing.
+    pub fn is_waived(&self) -> bool {
+        self.is_throttled && !self.has_output
+    }
+
+    pub fn is_estimated(&self) -> bool {
+        self.reported.is_none()
+    }
+
+    /// The reported usage, or else the load.
+    pub fn usage(&self) -> Usage {
+        let usage = self.reported.as_ref().unwrap_or(&self.estimate);
+        Usage { used: usage.total(), dimensions: dimensions(usage), spend: self.spend }
+    }
+
+    /// Records a report, and returns the complete usage if it has any.
+    pub fn record(&mut self, report: &Report, is_final: bool) -> Option<Load> {
+        let used = report.used.filter(|used| *used != Used::Map([None, None]));
+        self.reports.extend(used);
+        let mut billed = report.billed.into_iter().flatten();
+        self.has_output |= matches!(used, Some(Used::Map([_, Some(1..)])))
+            || billed.any(|(name, units)| name.starts_with("output") && *units > 0);
+        self.is_throttled |= report.throttled.is_some() && self.heeds_throttling;
+        self.is_throttled &= report.is_ok != Some(true);
+
+        // An extend without usage has only its outcome.
+        if report.used.is_none() && !is_final && !self.has_ended {
+            return None;
+        }
+        let usage = used.and_then(|used| self.complete(used));
+        if !(self.is_waived() && self.has_ended) {
+            self.reported = usage.clone().or(self.running_totals());
+        }
+        if !is_final && !self.has_ended {
+            self.raise_floor();
+        }
+        self.is_unpriced = false;
+        self.spend = self.spend.map(|before| match self.is_waived() {
+            true => {
+                if is_final {
+                    0
+                } else {
+                    before
+                }
+            }
+            false => {
+                let price = self.price_report(report, usage.as_ref()).unwrap_or(before);
+                price.max(if is_final { 0 } else { before }).max(self.floor).min(MAX)
+            }
+        });
+        usage
+    }
+
+    /// The price of `billed`, or else of the usage, if there is one.
+    fn price_report(&mut self, report: &Report, usage: Option<&Load>) -> Option<u64> {
+        let price = match report.billed {
+            Some(parts) => price(&self.prices, parts),
+            None => price_of(&self.prices, usage?),
+        };
+        self.is_unpriced = price.is_none();
+        price
+    }
+
+    fn raise_floor(&mut self) {
+        let [a, b] = self.highest().map(Option::unwrap_or_default);
+        let scalars = self.reports.iter().filter_map(|used| match used {
+            Used::Scalar(units) => Some(Load::Scalar(*units)),
+            Used::Map(_) => None,
+        });
+        let totals = scalars.chain([Load::Map { a, b }]);
+        self.floor =
+            totals.filter_map(|total| price_of(&self.prices, &total)).fold(self.floor, u64::max);
+    }
+
+    /// The highest reported units of each dimension.
+    pub fn highest(&self) -> [Option<u64>; 2] {
+        let of = |used: &Used, i: usize| if let Used::Map(units) = used { units[i] } else { None };
+        [0, 1].map(|i| self.reports.iter().filter_map(|used| of(used, i)).max())
+    }
+
+    fn running_totals(&self) -> Option<Load> {
+        let total = actual(&self.load, &self.reports, Cost::Load)?;
+        let [a, b] = self.highest().map(Option::unwrap_or_default);
+        match self.highest() {
+            [None, None] => Some(Load::Scalar(total)),
+            _ if a + b == total => Some(Load::Map { a, b }),
+            highest => self.complete(Used::Map(highest)),
+        }
+    }
+
+    /// The usage after a report. A dimension that a map omits keeps its load. The result is a scalar
+    /// if the dimensions do not add up to it.
+    fn complete(&self, used: Used) -> Option<Load> {
+        let total = actual(&self.load, &self.reports, Cost::Load)?;
+        let highest = self.highest().map(Option::unwrap_or_default);
+        let [a, b] = [0, 1].map(|i| match used {
+            Used::Map(units) if units[i].is_none() => highest[i].max(dimensions(&self.load)[i]),
+            _ => highest[i],
+        });
+        let is_map = a + b == total && used != Used::Scalar(total);
+        Some(if is_map { Load::Map { a, b } } else { Load::Scalar(total) })
+    }
+}
+
+fn dimensions(load: &Load) -> [u64; 2] {
+    if let Load::Map { a, b } = *load { [a, b] } else { [0, 0] }
+}

@@ -1,0 +1,257 @@
+//! Budgets: the two checks of a request, the charges of its grant, and their corrections.
+
+use std::collections::BTreeMap;
+
+use super::bill::{Bill, BudgetCharge, MAX, price_of};
+use super::limit::{Charged, cost, max_cost};
+use super::{Answer, LeaseStage, Model};
+use crate::steps::{ALL_NAMES, Acquire, Cost, Kind, Limit, Load, Report, TrueUp};
+
+/// The name of a request's budget. An entry that gives no valid name stays as it is.
+fn expand(entry: &'static str, acquire: &Acquire) -> &'static str {
+    let user = acquire.user.unwrap_or("default").replace('|', "%7C");
+    let name = entry.replace("{lane}", acquire.lane).replace("{metadata.user}", &user);
+    ALL_NAMES.into_iter().find(|known| *known == name).unwrap_or(entry)
+}
+
+impl Model {
+    /// The distinct budgets of a request, each with true if it is enforced.
+    fn budgets_of(&mut self, id: usize, acquire: &Acquire) -> Vec<(&'static str, bool)> {
+        let (billing, mut budgets) = (&self.resources[id].spec.billing, Vec::new());
+        for (nth, entry) in billing.budgets.iter().chain(&billing.shadow_budgets).enumerate() {
+            let name = expand(entry, acquire);
+            if budgets.iter().any(|(known, _)| *known == name) {
+                self.seen.push("budget named twice");
+            } else {
+                budgets.push((name, nth < billing.budgets.len()));
+            }
+        }
+        budgets
+    }
+
+    /// The reason why the prices or the budgets of a resource reject a request now, if they do.
+    pub fn billing_fault(&mut self, id: usize, acquire: &Acquire) -> Option<Answer> {
+        let prices = &self.resources[id].spec.billing.prices;
+        match price_of(prices, &acquire.load) {
+            None if !prices.is_empty() => return Some(Answer::Unpriced),
+            Some(spend) if spend > MAX => return Some(Answer::LoadExceeds("spend".to_owned())),
+            _ => {}
+        }
+        // Even a shadow budget is instantiated on arrival.
+        self.budgets_of(id, acquire).into_iter().find_map(|(name, is_enforced)| {
+            let budget = self.eligible_budget(id, name);
+            let fault = budget.and_then(|budget| self.check_budget(id, budget, &acquire.load));
+            Some(Answer::Budget(name.to_owned(), Box::new(fault.err().filter(|_| is_enforced)?)))
+        })
+    }
+
+    fn eligible_budget(&mut self, id: usize, name: &'static str) -> Result<usize, Answer> {
+        if name.contains('{') {
+            return Err(Answer::Malformed);
+        }
+        let budget = self.find_or_instantiate(name).ok_or(Answer::NoResource)?;
+        let has_prices = !self.resources[id].spec.billing.prices.is_empty();
+        let is_allowed = |limit: &Limit| {
+            limit.kind != Kind::Concurrency && (has_prices || limit.cost != Cost::Spend)
+        };
+        let spec = &self.resources[budget].spec;
+        let is_eligible = spec.limits.values().all(is_allowed)
+            && !spec.is_fast
+            && spec.lanes.is_empty()
+            && spec.billing.entries() == 0;
+        if is_eligible { Ok(budget) } else { Err(Answer::Invalid) }
+    }
+
+    /// The cost of a load of resource `id` under a limit of one of its budgets.
+    fn budget_cost(&self, id: usize, limit: &Limit, load: &Load) -> u64 {
+        match (limit.cost, load) {
+            (Cost::Spend, _) => price_of(&self.resources[id].spec.billing.prices, load).unwrap(),
+            (Cost::Output, Load::Map { b, .. }) => *b,
+            _ => cost(limit, load),
+        }
+    }
+
+    fn check_budget(&self, id: usize, budget: usize, load: &Load) -> Result<(), Answer> {
+        let is_free = self.resources[id].spec.billing.prices.values().all(|price| *price == 0);
+        let mut exhausted = Vec::new();
+        for (name, limit) in &self.resources[budget].spec.limits {
+            let cost = self.budget_cost(id, limit, load);
+            match (limit.cost, load) {
+                (Cost::DimensionA | Cost::Output, Load::Scalar(_)) => {
+                    return Err(Answer::DimensionNeeded((*name).to_owned()));
+                }
+                _ if cost > max_cost(limit) => return Err(Answer::LoadExceeds((*name).to_owned())),
+                (Cost::Spend, _) if is_free => {}
+                _ if self.fits(budget, name, cost.max(1)) => {}
+                _ => exhausted.push((*name).to_owned()),
+            }
+        }
+
+        if self.is_paused(budget) {
+            Err(Answer::Paused)
+        } else if self.is_waited_for(budget) {
+            Err(Answer::LimitExceeded(vec!["queue".to_owned()]))
+        } else if exhausted.is_empty() {
+            Ok(())
+        } else {
+            Err(Answer::LimitExceeded(exhausted))
+        }
+    }
+
+    /// Prices a committed grant, and charges it to every budget.
+    pub fn charge_budgets(&mut self, lease: usize, id: usize, acquire: &Acquire) {
+        let billing = &self.resources[id].spec.billing;
+        let mut bill = Bill::new(id, acquire, billing.prices.clone());
+        bill.heeds_throttling = billing.is_billed();
+        for (name, _) in self.budgets_of(id, acquire) {
+            let Ok(budget) = self.eligible_budget(id, name) else {
+                bill.over_budget.push(name.to_owned());
+                continue;
+            };
+            let is_over = self.check_budget(id, budget, &acquire.load).is_err();
+            bill.over_budget.extend(is_over.then(|| name.to_owned()));
+            self.seen.push(if is_over { "over a shadow budget" } else { "budget charged" });
+            for (limit, spec) in self.resources[budget].spec.limits.clone() {
+                let counted = self.budget_cost(id, &spec, &acquire.load);
+                let tracked = self.resources[budget].limits.get_mut(limit).unwrap();
+                let charged = match is_over {
+                    true => {
+                        tracked.count(lease, counted.min(tracked.debitable(self.now)), self.now)
+                    }
+                    false => tracked.charge(lease, counted, self.now),
+                };
+                self.seen.extend((charged.units < counted).then_some("shadow debt capped"));
+                bill.charges.push(BudgetCharge {
+                    budget,
+                    limit,
+                    paid: charged.units,
+                    charged,
+                    counted,
+                });
+            }
+        }
+        self.bills.insert(lease, bill);
+    }
+
+    /// Opens the bill of a fast grant, which has neither prices nor budgets.
+    pub(super) fn bill_permit(
+        &mut self,
+        lease: usize,
+        id: usize,
+        acquire: &Acquire,
+        is_adopted: bool,
+    ) {
+        let mut bill = Bill::new(id, acquire, BTreeMap::new());
+        bill.is_unsettled = is_adopted && self.resources[id].spec.billing.usage_days > 0;
+        bill.heeds_throttling = bill.is_unsettled;
+        self.bills.insert(lease, bill);
+    }
+
+    /// The charges to a budget whose leases can still report.
+    pub fn open_charges(&self, budget: usize) -> impl Iterator<Item = &Charged> {
+        let open = self.bills.iter().filter(|(lease, _)| {
+            let lease = &self.leases[**lease];
+            matches!(lease.life, LeaseStage::Held | LeaseStage::Expired)
+                && !lease.forgotten
+                && !lease.progress.released_late
+        });
+        let charges = open.flat_map(|(_, bill)| &bill.charges);
+        charges.filter(move |charge| charge.budget == budget).map(|charge| &charge.charged)
+    }
+
+    /// Applies a report to a bill and its budgets. Returns false if the lease is waived.
+    fn report_bill(&mut self, lease: usize, report: &Report, is_final: bool) -> bool {
+        let bill = self.bills.get_mut(&lease).unwrap();
+        let is_counted = self.resources[bill.resource].spec.billing.usage_days > 0;
+        bill.heeds_throttling |= is_counted && report.throttled.is_some() && !bill.has_ended;
+        let usage = bill.record(report, is_final);
+        if bill.is_waived() {
+            return false;
+        }
+        self.seen.extend(bill.is_unpriced.then_some("report without a price"));
+        self.seen.extend(bill.spend.and(report.billed).map(|_| "billed"));
+        self.correct_budgets(lease, usage.as_ref(), is_final);
+        true
+    }
+
+    pub fn extend_bill(&mut self, lease: usize, report: &Report) {
+        self.report_bill(lease, report, false);
+    }
+
+    pub fn release_bill(&mut self, lease: usize, report: &Report) {
+        if self.report_bill(lease, report, true) {
+            self.count_lease(lease);
+        } else {
+            self.refund_budgets(lease, "budget waived");
+        }
+    }
+
+    pub fn expire_bill(&mut self, lease: usize) {
+        self.bills.get_mut(&lease).unwrap().expire();
+        self.count_lease(lease);
+    }
+
+    /// Applies the first release of an expired lease.
+    pub fn release_bill_late(&mut self, lease: usize, report: &Report) {
+        let before = self.bills[&lease].usage();
+        if self.report_bill(lease, report, false) {
+            self.count_excess(lease, before);
+        }
+    }
+
+    pub fn lapse_bill(&mut self, lease: usize) {
+        self.refund_budgets(lease, "budget refunded by a lapse");
+    }
+
+    fn refund_budgets(&mut self, lease: usize, kind: &'static str) {
+        for BudgetCharge { budget, limit, charged, .. } in &self.bills[&lease].charges {
+            let limit = self.resources[*budget].limits.get_mut(limit);
+            if limit.is_some_and(|limit| limit.refund(charged, charged.units, self.now) > 0) {
+                self.seen.push(kind);
+            }
+            self.touched.push_back(*budget);
+        }
+    }
+
+    /// Debits the usage so far, and refunds the charges that a release reports as unused.
+    fn correct_budgets(&mut self, lease: usize, usage: Option<&Load>, is_final: bool) {
+        let bill = self.bills.get_mut(&lease).unwrap();
+        let is_reported = bill.highest().map(|units| units.is_some());
+        let mut charges = std::mem::take(&mut bill.charges);
+        for BudgetCharge { budget, limit, charged, counted, paid } in &mut charges {
+            let resource = &mut self.resources[*budget];
+            let limit = resource.limits.get_mut(limit).filter(|limit| {
+                !resource.deleted
+                    && limit.uid == charged.uid
+                    && limit.spec.kind != Kind::Concurrency
+            });
+            let Some(limit) = limit else {
+                self.seen.push("budget gone before its correction");
+                continue;
+            };
+            let actual = match (limit.spec.cost, usage) {
+                (Cost::Spend, _) if bill.spend.is_some() => bill.spend.unwrap_or(0),
+                (Cost::Load, Some(usage)) => usage.total(),
+                (Cost::DimensionA, Some(Load::Map { a, .. })) if is_reported[0] => *a,
+                (Cost::Output, Some(Load::Map { b, .. })) if is_reported[1] => *b,
+                _ => continue,
+            };
+            if is_final {
+                *counted = *paid;
+            }
+            if actual > *counted && limit.spec.true_up != TrueUp::None {
+                *paid += limit.debit(actual - std::mem::replace(counted, actual), self.now);
+                self.seen.push("budget debited");
+            } else if is_final && actual < *paid && limit.spec.true_up == TrueUp::Both {
+                let unused = (*paid - actual).min(charged.units);
+                let units = limit.refund_unused(charged, unused, self.now);
+                limit.surplus = 0;
+                let is_reset = limit.is_reset_since(charged) == Some(true);
+                self.seen.extend(is_reset.then_some("budget reset before its refund"));
+                self.seen.extend((units > 0).then_some("budget refunded"));
+            }
+            self.touched.push_back(*budget);
+        }
+        bill.charges = charges;
+    }
+}

@@ -1,0 +1,248 @@
+//! The random steps for budgets, prices, daily usage and early rejection.
+
+use std::collections::BTreeMap;
+
+use rand::RngExt;
+use ratequeue_limiter::{LEVEL_MAX, caps};
+
+use super::dice::{Dice, LIMITS, steps_with};
+use super::sharing::Features;
+use super::{
+    Acquire, Advance, Billing, BillingChange, Change, Command, Condition, Cost, DAYS, Kind, Lane,
+    Limit, Load, Report, Spec, Step, USERS, Used, is_budget,
+};
+
+const ENTRIES: [&str; 5] = ["team", "t:{metadata.user}", "t:{metadata.user}", "t:{lane}", "t:a"];
+const PRICE_KEYS: [&str; 6] = ["one", "load", "a", "output", "input_tokens", "cache_read"];
+const PRICES: [u64; 6] = [0, 1, 400_000, 1_000_000, 1_000_000, 2_500_000];
+const BILLS: [&[(&str, u64)]; 6] = [
+    &[("input", 0)],
+    &[("a", 1), ("output", 1)],
+    &[("input", 1), ("cache_read", 2), ("output_tokens", 0)],
+    &[("cache_write", 3), ("output", 4)],
+    &[("input", 2), ("images", 1)],
+    &[("spend", 1)],
+];
+
+/// Steps that the naive model can follow.
+pub fn billing_steps(seed: u64, commands: usize) -> Vec<Step> {
+    let features = Features::of(LEVEL_MAX, seed);
+    let features = Features { billing: true, fail_fast: true, lanes: false, ..features };
+    steps_with(features, LEVEL_MAX, seed, commands)
+}
+
+/// Steps with lanes, and partly with adaptive resources. No budget is acquired directly.
+pub fn tenant_steps(seed: u64, commands: usize) -> Vec<Step> {
+    let (features, adaptive) = (Features::of(LEVEL_MAX, seed), seed.is_multiple_of(4));
+    let features = Features { billing: true, lanes: true, adaptive, fast: false, ..features };
+    steps_with(features, LEVEL_MAX, seed, commands)
+}
+
+/// Steps with early rejection, mostly with lanes or adaptive resources.
+pub fn fail_fast_steps(seed: u64, commands: usize) -> Vec<Step> {
+    let (features, adaptive) = (Features::of(LEVEL_MAX, seed), seed.is_multiple_of(2));
+    steps_with(Features { fail_fast: true, adaptive, ..features }, LEVEL_MAX, seed, commands)
+}
+
+impl Dice {
+    /// Gives a resource its settings, or makes it suitable as a budget.
+    pub fn with_billing(&mut self, resource: &str, mut spec: Spec) -> Spec {
+        if (self.features.billing || self.features.fail_fast) && !self.one_in(4) {
+            (spec.max_waiting, spec.max_wait_ms) = (100, self.pick(&[5_000, 30_000]));
+        }
+        spec.fail_fast = self.features.fail_fast && self.one_in(4) == self.features.billing;
+        if is_budget(resource) {
+            return self.budget(spec);
+        }
+        if !self.features.billing {
+            return spec;
+        }
+        spec.billing.usage_days = self.pick(&[0, 1, 1, 2]);
+        // Budgets and prices prevent fast grants.
+        if !spec.is_fast || self.one_in(3) {
+            spec.billing.budgets = self.entries(&[0, 1, 1, 2]);
+            spec.billing.shadow_budgets = self.entries(&[0, 0, 1, 2]);
+            spec.billing.prices = self.prices();
+        }
+        spec
+    }
+
+    fn entries(&mut self, counts: &[usize]) -> Vec<&'static str> {
+        let odd: &[_] = if self.features.lanes { &["missing"] } else { &["missing", "x", "y"] };
+        let mut entries = Vec::new();
+        for _ in 0..self.pick(counts) {
+            let entry = if self.one_in(20) { self.pick(odd) } else { self.pick(&ENTRIES) };
+            entries.extend((!entries.contains(&entry)).then_some(entry));
+        }
+        entries
+    }
+
+    fn prices(&mut self) -> BTreeMap<&'static str, u64> {
+        let mut prices = BTreeMap::new();
+        let (is_priced, is_free) = (!self.one_in(10), self.one_in(12));
+        for key in PRICE_KEYS.into_iter().filter(|_| is_priced) {
+            if !self.one_in(if matches!(key, "one" | "cache_read") { 2 } else { 25 }) {
+                prices.insert(key, if is_free { 0 } else { self.pick(&PRICES) });
+            }
+        }
+        prices
+    }
+
+    /// A budget, which is rarely ineligible.
+    fn budget(&mut self, spec: Spec) -> Spec {
+        let count = self.rng.random_range(1..3);
+        let limits = (0..count).map(|_| (self.pick(&LIMITS[..2]), self.budget_limit())).collect();
+        let has_lanes = self.features.lanes && self.one_in(60);
+        let lanes = has_lanes.then_some(("a", Lane::UNCONFIGURED)).into_iter().collect();
+        let budgets = self.one_in(60).then_some("team").into_iter().collect();
+        let billing = Billing { budgets, usage_days: self.pick(&[0, 1]), ..Billing::default() };
+        let mut spec = Spec { limits, lanes, billing, is_fast: true, is_adaptive: false, ..spec };
+        spec.is_fast = spec.has_valid_grants() && self.one_in(60);
+        spec
+    }
+
+    fn budget_limit(&mut self) -> Limit {
+        let mut limit = self.limit();
+        while limit.kind == Kind::Concurrency && !self.one_in(20) {
+            limit = self.limit();
+        }
+        if self.one_in(2) {
+            // A direct acquire would spell the output differently.
+            limit.cost =
+                if self.features.lanes && self.one_in(4) { Cost::Output } else { Cost::Spend };
+        }
+        Limit { quota: limit.quota * self.pick(&[1, 1, 2, 3]), ..limit }
+    }
+
+    /// Adds the metadata that selects a budget, and prefers loads with dimensions.
+    pub fn with_user(&mut self, mut acquire: Acquire) -> Acquire {
+        if self.features.billing {
+            let is_odd = self.one_in(10);
+            let user = self.pick(if is_odd { &USERS } else { &USERS[..2] });
+            acquire.user = (!self.one_in(4)).then_some(user);
+            if self.one_in(2) {
+                let [a, b] = [(); 2].map(|()| self.rng.random_range(0..3));
+                acquire.load = Load::Map { a, b };
+            }
+        }
+        acquire
+    }
+
+    /// Often no time, so that leases live to report, and rarely one in which rows of usage expire.
+    pub fn billing_advance(&mut self) -> Option<Advance> {
+        if !self.features.billing || self.one_in(2) {
+            return None;
+        }
+        let ms = if self.one_in(50) { self.pick(&[20_000, 40_000, DAYS.0]) } else { 0 };
+        Some(Advance::By(ms * 1000))
+    }
+
+    /// Often, a report, a date, or a command on a budget or on the settings of a resource.
+    pub fn billing_command(&mut self, resource: &'static str) -> Option<Command> {
+        if !self.features.billing || !self.one_in(3) {
+            return None;
+        }
+        Some(match self.rng.random_range(0..20) {
+            0 => {
+                self.day += self.pick(&[0, 0, 1, 1, 1, -1, 500]);
+                let ((period_ms, zone), number) = (DAYS, self.day * 86_400);
+                let remaining_ms = self.pick(&[20_000, period_ms]);
+                Command::BeginPeriod { period_ms, zone, number, remaining_ms }
+            }
+            1 => self.patch_billing(if resource.starts_with("u:") { "*all" } else { resource }),
+            2..7 => self.budget_command(),
+            7..11 => self.acquire(resource),
+            11..15 => Command::Extend { request: self.known(), ttl_ms: None, report: self.usage() },
+            _ => {
+                let billed = self.one_in(2).then(|| self.pick(&BILLS));
+                let report = Report { billed, ..self.usage() };
+                Command::Release { request: self.known(), report }
+            }
+        })
+    }
+
+    /// Occasionally, a series of commands that chance alone would seldom produce.
+    pub fn billing_episode(&mut self) -> Option<Vec<Command>> {
+        if !self.features.billing || !self.one_in(30) {
+            return None;
+        }
+        Some(if self.features.calendars && self.one_in(2) {
+            self.reset_during_a_lease()
+        } else {
+            self.rush()
+        })
+    }
+
+    /// Requests that pass their budgets on arrival, and then compete for them.
+    fn rush(&mut self) -> Vec<Command> {
+        let mut commands = Vec::new();
+        for resource in ["x", "y"] {
+            commands.push(Command::Pause { request: self.request(), resource, for_ms: None });
+        }
+        let rival = if self.features.lanes { "y" } else { self.pick(&["y", "team", "t:a"]) };
+        commands.extend(["x", "x", "x", rival, rival, rival].map(|name| self.acquire(name)));
+        for resource in ["x", "y"] {
+            commands.push(Command::Resume { request: self.request(), resource });
+        }
+        commands
+    }
+
+    fn reset_during_a_lease(&mut self) -> Vec<Command> {
+        let begin = |number| Command::BeginPeriod {
+            period_ms: 60_000,
+            zone: "UTC",
+            number,
+            remaining_ms: 20_000,
+        };
+        let (number, first) = (self.rng.random_range(0..8), self.acquire("x"));
+        let request = self.acquires.last().unwrap().request;
+        let report = Report { used: Some(Used::Map([Some(0); 2])), ..Report::default() };
+        vec![
+            begin(number),
+            first,
+            begin(number + 1),
+            self.acquire("x"),
+            Command::Release { request, report },
+        ]
+    }
+
+    fn usage(&mut self) -> Report {
+        let Report { mut used, throttled, is_ok, .. } = self.report();
+        if self.features.lanes && self.one_in(30) {
+            used = Some(Used::Scalar(caps::LOAD_MAX));
+        }
+        Report { used, throttled, is_ok, ..Report::default() }
+    }
+
+    fn patch_billing(&mut self, resource: &'static str) -> Command {
+        let change = Change::Billing(match self.rng.random_range(0..8) {
+            0..2 => BillingChange::Budgets(self.entries(&[0, 1, 2, 4])),
+            2 => BillingChange::ShadowBudgets(self.entries(&[0, 1, 2])),
+            3..5 => {
+                let price = self.one_in(2).then(|| self.pick(&PRICES));
+                BillingChange::Price(self.pick(&PRICE_KEYS), price)
+            }
+            5 => BillingChange::NoPrices,
+            6 => BillingChange::UsageDays(self.pick(&[0, 1, 3])),
+            _ => BillingChange::FailFast(self.one_in(2)),
+        });
+        let (request, condition) = (self.request(), Condition::Any);
+        Command::Patch { request, resource, limit: "l1", change, condition }
+    }
+
+    fn budget_command(&mut self) -> Command {
+        let (request, resource) = (self.request(), self.pick(&["team", "t:a", "t:default"]));
+        let defined = self.pick(&["team", "team", "*tenants", "*tenants", "*special", "t:a"]);
+        match self.rng.random_range(0..if self.features.lanes { 12 } else { 22 }) {
+            0..4 => self.put(defined, Condition::Any),
+            4..8 => self.patch(defined),
+            8 => {
+                let resource = self.pick(&[resource, defined, "t:a"]);
+                Command::Delete { request, resource, force: self.one_in(2) }
+            }
+            9 => Command::Pause { request, resource, for_ms: self.pick(&[None, Some(2_000)]) },
+            10..12 => Command::Resume { request, resource },
+            _ => self.acquire(resource),
+        }
+    }
+}
