@@ -17,6 +17,7 @@ use ratequeue_limiter::{
     Cost, FeedbackSpec, LeaseId, LimitSpec, LimitUsage, Load, LogTime, PaceCause, TrueUp, caps,
 };
 
+use super::accounts::dimension;
 use super::limit::{Check, Peak};
 
 /// The most by which a gradual rise can be ahead of the last `paced` event, in percent.
@@ -195,11 +196,7 @@ impl Meter {
         let used = match (&self.limit.cost, used) {
             (Cost::One, _) | (Cost::Dimension(_), Load::Scalar(_)) => None,
             (Cost::Load, _) => Some(used.total()),
-            // A report may say `input` for `input_tokens`.
-            (Cost::Dimension(name), Load::Map(map)) => map.get(name).copied().or_else(|| {
-                let short = name.as_str().strip_suffix("_tokens")?;
-                map.iter().find(|(key, _)| key.as_str() == short).map(|(_, units)| *units)
-            }),
+            (Cost::Dimension(name), Load::Map(_)) => dimension(used, name.as_str()),
         };
         if let (Some(used), TrueUp::Both) = (used, self.limit.true_up) {
             self.edit(lease, granted, |charge| charge.units = charge.units.min(used));

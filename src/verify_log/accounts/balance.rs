@@ -12,6 +12,7 @@ use ratequeue_limiter::{
 };
 
 use super::entry::{Entry, Version};
+use super::request::can_be_budget;
 use crate::verify_log::limit::Count;
 
 /// The balances of all resources that the log has mentioned. Any other is an unused instance.
@@ -47,7 +48,7 @@ pub struct LimitBalance {
 impl Balances {
     /// The balance of a resource at this point of the entry, if it is known.
     pub fn get(&mut self, entry: Entry<'_>, name: &ResourceName) -> Option<&mut Balance> {
-        let unused = || Balance::new(entry, name, &ResourceUsage::default());
+        let unused = || Balance::new(entry, name, true);
         let slot = self.all.entry(name.clone()).or_insert_with(unused);
         if self.touched.insert(name.clone()) {
             slot.take_if(|balance| {
@@ -71,10 +72,11 @@ impl Balances {
 
     /// Starts a balance from the limiter's usage after the entry.
     pub fn restart(&mut self, entry: Entry<'_>, name: ResourceName) {
-        match entry.state.usage(&name, entry.state.now()) {
-            Some(usage) => self.all.insert(name.clone(), Balance::new(entry, &name, &usage)),
-            None => self.all.remove(&name),
-        };
+        if entry.state.has_resource(&name) {
+            self.all.insert(name.clone(), Balance::new(entry, &name, false));
+        } else {
+            self.all.remove(&name);
+        }
     }
 
     /// Ends an entry. Returns the budgets whose calendar limits differ from their recount.
@@ -82,6 +84,9 @@ impl Balances {
         let mut found = Vec::new();
         for name in std::mem::take(&mut self.touched) {
             if let Some(Some(balance)) = self.all.get_mut(&name) {
+                if !balance.is_budget && !balance.may_have_waiters {
+                    continue;
+                }
                 let usage = entry.state.usage(&name, entry.state.now()).unwrap_or_default();
                 balance.may_have_waiters = has_waiters(&usage);
                 let Some(detail) = balance.difference(&usage, entry.state.now()) else { continue };
@@ -95,11 +100,17 @@ impl Balances {
 }
 
 impl Balance {
-    /// `None` if a pace, a debit from feedback or a block also decides what fits.
-    fn new(entry: Entry<'_>, name: &ResourceName, usage: &ResourceUsage) -> Option<Self> {
+    /// `None` if a pace, a debit from feedback or a block also decides what fits, or if the
+    /// resource can reject neither early nor as a budget.
+    fn new(entry: Entry<'_>, name: &ResourceName, is_unused: bool) -> Option<Self> {
         let (spec, now) = (entry.last_spec(name)?, entry.state.now());
+        if spec.feedback.adaptive || !(spec.fail_fast || can_be_budget(&spec)) {
+            return None;
+        }
+        let usage =
+            if is_unused { ResourceUsage::default() } else { entry.state.usage(name, now)? };
         let is_lowered = |limit: &LimitUsage| limit.debited > 0 || limit.pace.is_some();
-        if spec.feedback.adaptive || usage.blocks > 0 || usage.limits.iter().any(is_lowered) {
+        if usage.blocks > 0 || usage.limits.iter().any(is_lowered) {
             return None;
         }
         let rates = spec.limits.iter().filter(|(_, limit)| limit.rule.is_rate());
@@ -112,7 +123,7 @@ impl Balance {
             version: entry.version(name),
             limits: limits.collect(),
             paused_until: now.after_ms(pause_ms),
-            may_have_waiters: has_waiters(usage),
+            may_have_waiters: has_waiters(&usage),
             is_budget: false,
         })
     }

@@ -10,7 +10,7 @@ use super::charge::{Charge, Progress};
 use super::daily::Sums;
 use super::entry::{Entry, Version};
 use super::request::{Request, dimension};
-use super::usage::{Report, Usage};
+use super::usage::{Kind, Report, Usage};
 
 /// The recount of a lease with budgets, prices or daily usage.
 #[derive(Debug)]
@@ -94,7 +94,7 @@ impl Bill {
         let usage = self.usage.as_mut()?;
         let used = usage.report(report, spec.as_deref()?);
         for charge in self.charges.iter_mut().filter(|_| !usage.is_waived) {
-            charge.report(used.as_ref(), usage.spend, report.is_final);
+            charge.report(used.as_ref(), usage.spend, report.kind == Kind::Release);
         }
         used
     }
@@ -107,8 +107,7 @@ impl Bill {
         (state, used, details): (LeaseState, Option<u64>, &EndDetails),
     ) -> Option<String> {
         let is_released = state == LeaseState::Released;
-        let reported =
-            is_released.then(|| self.report(entry, Report { is_final: true, ..release }));
+        let reported = is_released.then(|| self.report(entry, release));
         let total = used.or(self.usage.as_ref().map(|usage| usage.load.total())).unwrap_or(0);
         let counted = details.dimensions.clone().unwrap_or(Load::Scalar(total));
         let end = self.end.insert(End { state, at: entry.state.now(), counted });

@@ -15,7 +15,7 @@ use super::daily::{Daily, Sums};
 use super::entry::Entry;
 use super::rejections;
 use super::request::Request;
-use super::usage::Report;
+use super::usage::{Kind, Report};
 use crate::verify_log::limit::Held;
 
 /// The recounts, and the breaches of the present entry.
@@ -188,15 +188,16 @@ impl Books {
                 && let Some(bill) = self.bills.get_mut(lease)
             {
                 let (used, outcome) = (used.as_ref(), feedback.outcome);
-                bill.report(entry, Report { used, outcome, ..Report::default() });
+                bill.report(entry, Report { used, outcome, billed: None, kind: Kind::Extend });
                 self.touched.insert(*lease);
             } else if let Command::Release(Release { lease, used, feedback, billed }) = command {
                 let (used, billed) = (used.as_ref(), billed.as_ref());
-                let report = Report { used, billed, outcome: feedback.outcome, is_final: false };
+                let report =
+                    Report { used, billed, outcome: feedback.outcome, kind: Kind::Release };
                 if outcome.is_ok() {
                     releases.entry(*lease).or_insert(report);
                 } else if *outcome == Err(Refusal::LeaseExpired) {
-                    late.push((*lease, report));
+                    late.push((*lease, Report { kind: Kind::LateRelease, ..report }));
                 }
             }
         }

@@ -140,7 +140,9 @@ impl Charge {
             } else if let Some(spec) = line.spec.as_ref().filter(|_| is_unchanged) {
                 let refund =
                     if lease.is_undone || spec.true_up == TrueUp::Both { unused } else { 0 };
-                let debit = if spec.true_up == TrueUp::None { 0 } else { excess };
+                // A release also debits what the cap on debt dropped earlier.
+                let owed = last.map_or(0, |used| used.saturating_sub(counted));
+                let debit = if spec.true_up == TrueUp::None { 0 } else { excess.max(owed) };
                 let limit = balances.get(entry, budget).and_then(|it| it.limits.get_mut(name));
                 let least_debit =
                     if limit.is_none_or(|it| it.may_drop_debt(entry)) { 0 } else { debit };

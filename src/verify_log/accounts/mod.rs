@@ -30,6 +30,7 @@ use super::limit::Held;
 use bill::Bill;
 use books::Books;
 use entry::{Changes, Entry};
+pub use request::dimension;
 
 /// The recount of a group's budgets and daily usage.
 #[derive(Debug, Default)]

@@ -30,7 +30,7 @@ impl<'a> Request<'a> {
             return ResourceName::new(entry.as_str()).ok();
         };
         let value = match field.strip_prefix("metadata.") {
-            Some(key) => self.metadata.get(key).map(|value| ResourceName::encode(value)),
+            Some(key) => self.metadata.get(key).map(String::as_str).map(ResourceName::encode),
             None => self.lane.map(ToString::to_string),
         };
         let value = value.as_deref().unwrap_or("default");
@@ -44,11 +44,7 @@ impl<'a> Request<'a> {
 
     pub fn is_eligible(&self, name: &ResourceName, budget: &ResourceSpec) -> bool {
         name != self.resource
-            && budget.limits.values().all(|limit| limit.rule.is_rate())
-            && budget.grants == Grants::Committed
-            && budget.lanes.is_empty()
-            && budget.budgets.is_empty()
-            && budget.shadow_budgets.is_empty()
+            && can_be_budget(budget)
             && !(self.spec.prices.is_empty() && counts(budget, SPEND))
     }
 
@@ -61,6 +57,14 @@ impl<'a> Request<'a> {
             price(&self.spec.prices, self.load).filter(|_| !is_free),
         )
     }
+}
+
+pub fn can_be_budget(spec: &ResourceSpec) -> bool {
+    spec.limits.values().all(|limit| limit.rule.is_rate())
+        && spec.grants == Grants::Committed
+        && spec.lanes.is_empty()
+        && spec.budgets.is_empty()
+        && spec.shadow_budgets.is_empty()
 }
 
 /// Returns true if a limit of the resource counts the dimension.

@@ -12,8 +12,18 @@ pub struct Report<'a> {
     pub used: Option<&'a Load>,
     pub billed: Option<&'a Load>,
     pub outcome: Option<WorkOutcome>,
-    /// True for the release of a held lease, which alone can lower a charge.
-    pub is_final: bool,
+    pub kind: Kind,
+}
+
+/// The occasion of a report.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Kind {
+    Extend,
+    /// The release of a held lease, which alone can lower a charge.
+    #[default]
+    Release,
+    /// The release of an expired lease.
+    LateRelease,
 }
 
 /// The recount of one lease.
@@ -55,31 +65,34 @@ impl Usage {
         self.is_waived = self.is_throttled && !reports.any(|it| dimension(it, "output") > Some(0));
 
         let Some(spend) = &mut self.spend else { return usage };
-        if self.is_waived {
-            *spend = if report.is_final { 0 } else { *spend };
-            return usage;
-        }
-        if let Some(due) = report.billed.or(usage.as_ref()).and_then(|it| price(&self.prices, it)) {
-            *spend = due.max(if report.is_final { self.floor } else { *spend }).min(caps::LOAD_MAX);
-        }
-        if report.used.is_some() {
+        if report.kind == Kind::Extend {
+            // An extend without usage changes only the outcome.
+            report.used?;
             let spends = totals.iter().filter_map(|total| price(&self.prices, total));
             self.floor = spends.fold(self.floor, u64::max);
         }
+        let least = if report.kind == Kind::Release { 0 } else { *spend };
+        let due = report.billed.or(usage.as_ref()).and_then(|usage| price(&self.prices, usage));
+        let due = if self.is_waived { 0 } else { due.unwrap_or(*spend).max(self.floor) };
+        *spend = due.max(least).min(caps::LOAD_MAX);
         usage
     }
 
-    /// Lengthens the names in a report that the load and the limits have only in their long form.
+    /// Spells a report like the load and the limits. Only a resource with budgets, prices or daily
+    /// usage shortens a name.
     fn spell(&self, used: &Load, spec: &ResourceSpec) -> Load {
         let Load::Map(map) = used else { return used.clone() };
         let is_known = |name: &str| {
             counts(spec, name) || self.load.dimensions().any(|(own, _)| own.as_str() == name)
         };
         let mut map = BTreeMap::clone(map);
+        let shortens = spec.is_billed() || spec.usage_days > 0;
         for (short, long) in SPELLINGS {
-            if is_known(long) && !is_known(short) && !map.contains_key(long) {
-                let units = map.remove(short);
-                map.extend(LimitName::new(long).ok().zip(units));
+            let (from, to) =
+                if shortens && is_known(short) { (long, short) } else { (short, long) };
+            if is_known(to) && !is_known(from) && !map.contains_key(to) {
+                let units = map.remove(from);
+                map.extend(LimitName::new(to).ok().zip(units));
             }
         }
         Load::Map(map.into())

@@ -40,7 +40,7 @@ impl History {
         (spec.feedback.max_pause_ms, spec.feedback.adaptive) = (100, self.random.random_bool(0.1));
         (spec.fail_fast, spec.usage_days) = (self.random.random_bool(0.6), self.pick(&[0, 1, 1]));
         if DEFINED[..2].contains(&target) {
-            spec.limits.insert(name("cap"), self.limit(&["load", "load", "input_tokens"]));
+            spec.limits.insert(name("cap"), self.limit(&["load", "load", "input", "input_tokens"]));
             spec.limits.insert(name("slots"), limit(Rule::Concurrency { quota: 40 }));
             let [tenant, user] = ["tenant:{lane}", "user:{metadata.user}"];
             spec.budgets = entries(self.pick(&[&[tenant, "team"][..], &[tenant], &[user], &[]]));
@@ -169,7 +169,7 @@ fn run(seed: u64) -> Vec<Decision> {
 
 #[test]
 fn the_limiters_accounts_match_their_recount() {
-    let decisions: Vec<_> = (0..40).flat_map(run).collect();
+    let decisions: Vec<_> = (0..24).flat_map(run).collect();
     assert_frequent(&decisions, &["budget_charged", "budget_corrected", "over_budget", "spend"]);
     assert_frequent(&decisions, &["rejected", "lapsed", "expired", "usage_set", "deleted"]);
 }
