@@ -12,7 +12,7 @@ from history import History
 _DOUBTFUL = ("unknown-outcome", "shutting-down")
 # Of what an answer says, this is written down.
 _SAID = ("state", "expires_in_ms", "charged", "position", "refunded", "debited", "version", "code", "violated",
-         "granted_ago_ms", "deferred", "resource", "fast", "effective_index")
+         "granted_ago_ms", "deferred", "resource", "fast", "effective_index", "budget", "budgets", "over_budget", "spend")
 _IDLE_MAX = 64
 _END_OF_HEAD = b"\r\n\r\n"
 

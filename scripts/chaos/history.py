@@ -37,6 +37,7 @@ Beside the histories, the folder of a run has
     run.json             {"scenario", "seed", "regions": {"eu": [1, 2, 3]}, "begun", "ended": ns, "notes": {...}}
     faults.jsonl         {"fault": "kill_leader", "at": ns, "until": ns, "confirmed": true, "detail": {...}} a line each
     history-N.jsonl      of client N; 0 has the calls that the stage makes itself
+    tenants.jsonl        the history of budget_client.py, in which `sent` is the body of a call
     lag-N                the longest time that client N was late, in ms
     harvest/NODE-K/      a copy of a node's folder at one instant; K counts the copies of all nodes, from 1
     log-NODE-K.jsonl     what `ratequeue log dump --json` printed of that copy

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import adaptive_workload
+import budget_workload
 import sharing_workload
 from disks import Disk
 from layout import Layout
@@ -64,11 +65,13 @@ def play(scenario: Scenario, stage: Stage, seed: int, seconds: float, clients: i
     def lacks_election() -> bool:
         return scenario.changes_leaders and stage.terms() == terms
 
-    time.sleep(_WARM_S)
-    strike_all(scenario, stage, seconds, lacks_election, after_fault)
-    ended = time.monotonic_ns()
-    heal(stage)
-    stage.end_clients()
+    with budget_workload.running(stage, seed) if scenario.has_budgets else contextlib.nullcontext():
+        time.sleep(_WARM_S)
+        strike_all(scenario, stage, seconds, lacks_election, after_fault)
+        ended = time.monotonic_ns()
+        heal(stage)
+        stage.end_clients()
+    budgets = {"budgets": budget_workload.notes(stage)} if scenario.has_budgets else {}
     write(folder / "final.json", final(stage))
     weak = ["no leader changed"] if lacks_election() else []
     lag_ms = max((int(path.read_text() or 0) for path in folder.glob("lag-*")), default=0)
@@ -78,7 +81,7 @@ def play(scenario: Scenario, stage: Stage, seed: int, seconds: float, clients: i
     if scenario.has_sharing:
         notes["sharing"] = sharing_workload.notes(stage)
     write(folder / "run.json", {"scenario": scenario.name, "seed": seed, "regions": stage.regions, "begun": begun,
-                                "ended": ended, "notes": notes})
+                                "ended": ended, "notes": notes | budgets})
     stage.kill(*stage.ids)
     for number in stage.ids:
         stage.harvest(number)

@@ -42,13 +42,15 @@ class Scenario:
     has_rough_founding: bool = False
     # The workload is that of sharing_workload.py.
     has_sharing: bool = False
+    # The tenants of budget_workload.py run beside the other clients.
+    has_budgets: bool = False
 
 
 SCENARIOS = {each.name: each for each in (
     Scenario("leaders", ("kill_leader", "voter_restart", "middle_restart", "transfer_storm", "pause", "kill_any"), 6_000,
-             changes_leaders=True),
-    Scenario("crashes", ("kill_all", "rolling_kill", "rolling_restart", "kill_any"), 10_000, changes_leaders=True),
-    Scenario("cuts", ("one_way", "minority", "bridge", "rejoin", "long_cut"), 6_000, changes_leaders=True),
+             changes_leaders=True, has_budgets=True),
+    Scenario("crashes", ("kill_all", "rolling_kill", "rolling_restart", "kill_any"), 10_000, changes_leaders=True, has_budgets=True),
+    Scenario("cuts", ("one_way", "minority", "bridge", "rejoin", "long_cut"), 6_000, changes_leaders=True, has_budgets=True),
     Scenario("loss", ("loss", "reorder", "kill_any", "minority"), 10_000),
     Scenario("bandwidth", ("slow_link",), 10_000, faults_min=1),
     Scenario("power", ("power_cut",), 12_000, has_disks=True),

@@ -20,6 +20,7 @@ unknown, too: a finding is a fault, and no finding is a matter of luck.
     fast.py       what replaces the checks that fast grants weaken
     pace/         adaptive resources, and debits that end
     sharing/      lanes, templates, calendar windows and pools
+    budgets/      budgets, prices, daily usage and early rejection
     end.py        the nodes at the end, and whether the run did enough to mean anything
     cores.py      two checks at once, for a long run
     selftest.py   plants a violation of each kind and demands that it is found
@@ -29,7 +30,7 @@ from __future__ import annotations
 import gc
 from pathlib import Path
 
-from . import cores, end, fast, idle, left, logs, oracle, pace, recount, sharing, told
+from . import budgets, cores, end, fast, idle, left, logs, oracle, pace, recount, sharing, told
 from . import held, leases, order, rate  # noqa: F401 (they declare oracles)
 from .records import Damaged, Folder
 from .report import Check, Report
@@ -65,6 +66,8 @@ def _check(folder: Folder, fork_from: int) -> Report:
     pace.extend(report, world, merged)
     if "sharing" in folder.notes:
         sharing.extend(report, world, merged, folder.notes["sharing"])
+    if "budgets" in folder.notes:
+        budgets.extend(report, folder)
     end.progress(report, folder, merged)
     return report
 
