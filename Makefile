@@ -122,7 +122,7 @@ test-readme:
 
 test-sim:
 	scripts/chaos/checker/selftest.py
-	cd scripts/chaos && python3 -m unittest checker.sharing.test_checks
+	cd scripts/chaos && python3 -m unittest checker.sharing.test_checks checker.budgets.test_checks
 	scripts/sim/selftest.py
 	scripts/sim/run --binary target/debug/ratequeue
 	scripts/sim/run --scenario steps --seeds 1 --twice --binary target/debug/ratequeue
