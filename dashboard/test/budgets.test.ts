@@ -33,6 +33,7 @@ test("a remainder is never rounded to zero, and a debt is shown", () => {
   const quota = 1_000_000;
   const words = (cost: string, used: number) =>
     remainderWords(
+      "spend_per_day",
       { kind: "rate", quota, cost },
       { quota, used, remaining: Math.max(0, quota - used), utilization: used / quota },
     );

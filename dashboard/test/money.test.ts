@@ -16,9 +16,9 @@ const cap: Limit = {
   cost: "spend",
 };
 
-function edit(fields: Partial<LimitDraft>) {
-  const budget = { limits: { cap }, queue: { max_wait_ms: 0 } } as unknown as Resource;
-  return preview(budget, { limits: new Map([["cap", fields]]) }, null);
+function edit(fields: Partial<LimitDraft>, name = "spend_per_minute") {
+  const budget = { limits: { [name]: cap }, queue: { max_wait_ms: 0 } } as unknown as Resource;
+  return preview(budget, { limits: new Map([[name, fields]]) }, null);
 }
 
 test.each([
@@ -45,31 +45,41 @@ test.each(["", ".", "0", "-1", "$5", "1,500", "1e3", "5k", "1.2.3", "0.0000001",
 );
 
 test("a limit on spend is edited in currency, and untouched amounts stay as they are", () => {
-  expect(edit({ window: "1 h" }).patch).toEqual({ limits: { cap: { window_ms: 3_600_000 } } });
+  expect(edit({ window: "1 h" }).patch).toEqual({ limits: { spend_per_minute: { window_ms: 3_600_000 } } });
   const change = edit({ quota: "200", burst: "0.5" });
-  expect(change.patch).toEqual({ limits: { cap: { quota: 200_000_000, burst: 500_000 } } });
+  expect(change.patch).toEqual({ limits: { spend_per_minute: { quota: 200_000_000, burst: 500_000 } } });
   expect(change.lines).toEqual([
-    "cap: 1,500.000001 a minute, bursts of 2.125 → 200.00 a minute, bursts of 0.50.",
+    "spend_per_minute: 1,500.000001 a minute, bursts of 2.125 → 200.00 a minute, bursts of 0.50.",
   ]);
-  expect(edit({ cost: "one" }).errors.get("cap")?.quota).toContain("whole number");
+  expect(edit({ cost: "one" }).errors.get("spend_per_minute")?.quota).toContain("whole number");
+});
+
+test("a limit on an ordinary dimension named spend is shown and edited in units", () => {
+  const change = edit({ quota: "200", burst: "5" }, "ads");
+  expect(change.patch).toEqual({ limits: { ads: { quota: 200, burst: 5 } } });
+  expect(change.lines).toEqual([
+    "ads: 1,500,000,001 a minute, bursts of 2,125,000 → 200 a minute, bursts of 5.",
+  ]);
 });
 
 test("a wait for a limit on spend is explained in currency", () => {
   const stats = {
-    head: { violated: ["cap"], needs: { cap: 500_000 } },
-    limits: { cap: { quota: cap.quota, used: 2_000_000, remaining: 125_000 } },
+    head: { violated: ["spend_per_minute"], needs: { spend_per_minute: 500_000 } },
+    limits: { spend_per_minute: { quota: cap.quota, used: 2_000_000, remaining: 125_000 } },
   } as unknown as ResourceStats;
-  expect(blocking(stats, { cap }).map(plain)).toEqual([
-    "The burst of `cap` is full: 2.00 of 2.125 used, 0.50 needed next",
+  expect(blocking(stats, { spend_per_minute: cap }).map(plain)).toEqual([
+    "The burst of `spend_per_minute` is full: 2.00 of 2.125 used, 0.50 needed next",
   ]);
 });
 
 test("decisions name the budget and the spend", () => {
-  const words = (event: Partial<LogEvent>) => decisionWords(event as LogEvent, { cap });
+  const words = (event: Partial<LogEvent>) => decisionWords(event as LogEvent, { spend_per_minute: cap });
   expect(words({ kind: "rejected", reason: "paused", budget: "t:a%7C1" })).toBe("paused, budget t:a|1");
   expect(words({ kind: "released", used: 0, spend: 0 })).toBe("used 0, spend 0.00");
   expect(words({ kind: "expired", spend: 7_500 })).toBe("spend 0.0075");
-  expect(words({ kind: "usage_set", limit: "cap", used: 2_000_000 })).toBe("cap set to 2.00 used");
+  expect(words({ kind: "usage_set", limit: "spend_per_minute", used: 2_000_000 })).toBe(
+    "spend_per_minute set to 2.00 used",
+  );
 });
 
 test("the example load has only parts with a price", () => {

@@ -47,13 +47,13 @@ test.each(fallback_cases)("the preset fallback: $name", ({ resource, fallback })
 });
 
 test("an open quota is shown as a number only if the resource is not adaptive", () => {
-  expect(limitWords(bucket(OPEN_QUOTA), true)).toBe("as many as the provider allows a minute");
-  expect(limitWords(bucket(OPEN_QUOTA - 1), true)).toContain("999,999,999,999 a minute");
-  expect(limitWords(bucket(OPEN_QUOTA), false)).toContain("1,000,000,000,000 a minute");
+  expect(limitWords("tpm", bucket(OPEN_QUOTA), true)).toBe("as many as the provider allows a minute");
+  expect(limitWords("tpm", bucket(OPEN_QUOTA - 1), true)).toContain("999,999,999,999 a minute");
+  expect(limitWords("tpm", bucket(OPEN_QUOTA), false)).toContain("1,000,000,000,000 a minute");
 });
 
 test("a pace is explained", () => {
-  const words = (more: Partial<LimitStats>) => paceWords(bucket(90_000), usage(more));
+  const words = (more: Partial<LimitStats>) => paceWords("tpm", bucket(90_000), usage(more));
   expect(words({})).toBe("");
   expect(words({ pace: 30_000, pace_cause: "provider_limit" })).toBe(
     "Paced at 30,000 a minute, because the provider reports this limit.",
@@ -65,9 +65,9 @@ test("a pace is explained", () => {
 });
 
 test("a debit is a number, unless it is taken from an open quota", () => {
-  expect(debitWords(usage())).toBe("");
-  expect(debitWords(usage({ debited: 600 }))).toContain("600 are debited");
-  expect(debitWords(usage({ debited: OPEN_QUOTA - 900, open: true }))).toMatch(/^\D+$/);
+  expect(debitWords("tpm", usage())).toBe("");
+  expect(debitWords("tpm", usage({ debited: 600 }))).toContain("600 are debited");
+  expect(debitWords("tpm", usage({ debited: OPEN_QUOTA - 900, open: true }))).toMatch(/^\D+$/);
 });
 
 test("a waiter is explained with the pace, and never with an open ceiling", () => {
@@ -102,7 +102,7 @@ test("the command in a warning is set as code", () => {
 
 test("an open quota is an empty field, and its burst follows a new quota", () => {
   const open = resource(bucket(OPEN_QUOTA));
-  expect(draftOf(bucket(OPEN_QUOTA), true)).toMatchObject({ quota: "", burst: "" });
+  expect(draftOf("tpm", bucket(OPEN_QUOTA), true)).toMatchObject({ quota: "", burst: "" });
   expect(preview(open, edit({ quota: "" }), null).lines).toEqual([]);
   const change = preview(open, edit({ quota: "500" }), null);
   expect(change.patch).toEqual({ limits: { tpm: { quota: 500, burst: 500 } } });

@@ -15,9 +15,9 @@ test("a gauge shows the last window against the quota, and the burst beside it",
   const now = { ...NOW, quota_used: 200 };
   expect(quotaUse(now, RPM)).toEqual({ used: 200, most: 500 });
   expect(quotaUse({ ...now, pace: 400 }, RPM)).toEqual({ used: 200, most: 400 });
-  expect(burstWords(RPM, now)).toBe("8 of a burst of 8 can be granted now.");
+  expect(burstWords("rpm", RPM, now)).toBe("8 of a burst of 8 can be granted now.");
   // An older server reports only the burst.
-  expect([quotaUse(NOW, RPM), burstWords(RPM, NOW)]).toEqual([{ used: 0, most: 8 }, ""]);
+  expect([quotaUse(NOW, RPM), burstWords("rpm", RPM, NOW)]).toEqual([{ used: 0, most: 8 }, ""]);
 });
 
 test("a small bucket that blocks is not mistaken for its quota", () => {

@@ -42,7 +42,11 @@ export function budgetsOf({ items, scope }: Definitions, { lane }: UsageFilter):
   if (named.length > 0 || scope === null) return named;
   // A tenant's key may read its budget but no resource that names it. A limit on spend still identifies it.
   return items
-    .filter((resource) => !("match" in resource) && Object.values(resource.limits).some(isSpend))
+    .filter(
+      (resource) =>
+        !("match" in resource) &&
+        Object.entries(resource.limits).some(([name, limit]) => isSpend(name, limit)),
+    )
     .map(({ name }) => ({ start: name, isPrefix: false, shadow: false }));
 }
 

@@ -54,7 +54,7 @@ export function capacity(stats: LimitStats, limit: Limit | undefined): number {
 }
 
 function rateSentence(name: string, head: Head, stats: LimitStats, limit: Limit | undefined): Sentence {
-  const [most, units] = [capacity(stats, limit), unitsOf(limit)];
+  const [most, units] = [capacity(stats, limit), unitsOf(name, limit)];
   const need = head.needs[name] ?? 0;
   const said = `: ${units(stats.used)} of ${units(most)} used, ${units(need)} needed next`;
   // The headroom and the even spacing of grants can keep a part of the window unavailable.
@@ -71,7 +71,7 @@ function concurrencySentence(
   stats: LimitStats,
   limit: Limit | undefined,
 ): Sentence {
-  const [most, units] = [capacity(stats, limit), unitsOf(limit)];
+  const [most, units] = [capacity(stats, limit), unitsOf(name, limit)];
   const need = head.needs[name] ?? 1;
   const said = `: ${units(stats.used)} of ${units(most)} held`;
   return [code(name), " is full", said, need > 1 ? `, ${units(need)} needed next` : ""];
@@ -203,7 +203,7 @@ export function idle(
     return [`No limit is full: the next request is granted ${when}`];
   }
   const state = [...names(full), full.length === 1 ? " is full" : " are full"];
-  if (Object.values(limits).some(isSpend))
+  if (Object.entries(limits).some(([name, limit]) => isSpend(name, limit)))
     return [...state, ": resources that enforce this budget reject its requests"];
   return [...state, `: the next request will wait${settings?.queue.fail_fast ? " or fail fast" : ""}`];
 }

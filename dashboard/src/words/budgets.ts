@@ -76,8 +76,8 @@ export function rangesToList(ranges: NameRange[], text: string): NameRange[] {
 }
 
 /** `12.50 left`, or `0.30 over` for a limit in debt. */
-export function remainderWords(limit: Limit, now: LimitStats): string {
+export function remainderWords(name: string, limit: Limit, now: LimitStats): string {
   const debt = now.used - (now.capacity ?? now.quota);
-  const format = isSpend(limit) ? roundedMoney : count;
+  const format = isSpend(name, limit) ? roundedMoney : count;
   return debt > 0 ? `${format(debt)} over` : `${format(now.remaining)} left`;
 }

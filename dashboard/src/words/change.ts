@@ -45,18 +45,23 @@ export function isAdaptive(resource: Resource): boolean {
   return resource.feedback?.adaptive === true;
 }
 
-function fieldText(limit: Limit, units: number): string {
-  return isSpend(limit) ? money(units).replaceAll(",", "") : String(units);
+function fieldText(name: string, limit: Limit, units: number): string {
+  return isSpend(name, limit) ? money(units).replaceAll(",", "") : String(units);
 }
 
 /** An open quota, and a burst that equals the quota, are empty fields. */
-export function draftOf(limit: Limit, adaptive: boolean, edits?: Partial<LimitDraft>): LimitDraft {
+export function draftOf(
+  name: string,
+  limit: Limit,
+  adaptive: boolean,
+  edits?: Partial<LimitDraft>,
+): LimitDraft {
   return {
-    quota: isOpen(limit, adaptive) ? "" : fieldText(limit, limit.quota),
+    quota: isOpen(limit, adaptive) ? "" : fieldText(name, limit, limit.quota),
     cost: costOf(limit),
     algorithm: limit.algorithm ?? "sliding_window",
     window: limit.window_ms == null ? "" : exactDuration(limit.window_ms),
-    burst: limit.burst == null || limit.burst === limit.quota ? "" : fieldText(limit, limit.burst),
+    burst: limit.burst == null || limit.burst === limit.quota ? "" : fieldText(name, limit, limit.burst),
     period: limit.period ?? "day",
     timeZone: limit.time_zone ?? "UTC",
     ...edits,
@@ -64,9 +69,14 @@ export function draftOf(limit: Limit, adaptive: boolean, edits?: Partial<LimitDr
 }
 
 /** Returns the limit that a draft describes. The fields of other algorithms become null. */
-function limitOf(limit: Limit, draft: LimitDraft, adaptive: boolean): { next: Limit; errors: DraftErrors } {
+function limitOf(
+  name: string,
+  limit: Limit,
+  draft: LimitDraft,
+  adaptive: boolean,
+): { next: Limit; errors: DraftErrors } {
   const open = adaptive && limit.kind === "rate" && draft.quota.trim() === "";
-  const parse = isSpend(draft) ? parseMoney : parseAmount;
+  const parse = isSpend(name, draft) ? parseMoney : parseAmount;
   const quota = open ? { value: Math.max(limit.quota, OPEN_QUOTA) } : parse(draft.quota);
   const cost = draft.cost.trim();
   const next: Limit = { ...limit, quota: quota.value ?? limit.quota };
@@ -109,7 +119,7 @@ function effect(name: string, next: Limit, stats: ResourceStats | null): string 
   const now = stats?.limits[name];
   // The pace may stay below the new quota.
   if (!now || now.pace !== undefined || next.quota >= OPEN_QUOTA) return "";
-  const units = unitsOf(next);
+  const units = unitsOf(name, next);
   const free = capacity({ ...now, capacity: undefined }, next) - now.used;
   if (free < 0) {
     if (next.period) return ` ${units(now.used)} are used: nothing is granted until the reset.`;
@@ -129,8 +139,8 @@ function previewLine(
   stats: ResourceStats | null,
 ): string {
   const patch = difference(limit, next);
-  const cost = (of: Limit) => ("cost" in patch ? `, ${costWords(of)}` : "");
-  const line = `${name}: ${limitWords(limit, wasAdaptive)}${cost(limit)} → ${limitWords(next, adaptive)}${cost(next)}.`;
+  const cost = (of: Limit) => ("cost" in patch ? `, ${costWords(name, of)}` : "");
+  const line = `${name}: ${limitWords(name, limit, wasAdaptive)}${cost(limit)} → ${limitWords(name, next, adaptive)}${cost(next)}.`;
   if ("overdraft" in patch) return `${line} Its overdraft is removed.`;
   if (["cost", "algorithm", "period", "time_zone"].some((key) => key in patch)) return line;
   const dropped = "window_ms" in patch ? " Usage outside the new window no longer counts." : "";
@@ -147,7 +157,7 @@ export function preview(resource: Resource, edits: Edits, stats: ResourceStats |
     const edited = edits.limits.get(name);
     // An open limit needs a quota once the resource is no longer adaptive.
     if (!edited && (adaptive || !isOpen(limit, wasAdaptive))) continue;
-    const { next, errors } = limitOf(limit, draftOf(limit, wasAdaptive, edited), adaptive);
+    const { next, errors } = limitOf(name, limit, draftOf(name, limit, wasAdaptive, edited), adaptive);
     const patch = difference(limit, next);
     if (Object.values(errors).some(Boolean)) {
       change.errors.set(name, errors);

@@ -54,10 +54,10 @@ export function decisionWords(event: LogEvent, limits: Record<string, Limit> = {
       return event.paused ? pauseWords(event.paused, 0) : "";
     case "paced":
       return pacedEventWords(event);
-    case "usage_set":
-      return [...weighs, `${event.limit} set to ${unitsOf(limits[event.limit ?? ""])(event.used)} used`].join(
-        ", ",
-      );
+    case "usage_set": {
+      const name = event.limit ?? "";
+      return [...weighs, `${name} set to ${unitsOf(name, limits[name])(event.used)} used`].join(", ");
+    }
     case "throttled":
       return "the provider rejected the request";
     case "usage_warning":

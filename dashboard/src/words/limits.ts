@@ -26,8 +26,8 @@ export function periodWords(limit: Limit): string {
 }
 
 /** `90,000 a minute, bursts of 30,000`, `20 at once`, `1,000 a day, reset at midnight (UTC)`. */
-export function limitWords(limit: Limit, adaptive?: boolean): string {
-  const units = unitsOf(limit);
+export function limitWords(name: string, limit: Limit, adaptive?: boolean): string {
+  const units = unitsOf(name, limit);
   if (limit.kind === "concurrency") return `${units(limit.quota)} at once`;
   const open = isOpen(limit, adaptive);
   const base = `${open ? "as many as the provider allows" : units(limit.quota)} ${periodWords(limit)}`;
@@ -42,10 +42,10 @@ export function costOf(limit: Limit): string {
 }
 
 /** Describes the cost of an acquire. */
-export function costWords(limit: Limit): string {
+export function costWords(name: string, limit: Limit): string {
   const cost = costOf(limit);
   if (cost === "one") return "counts requests";
-  if (isSpend(limit)) return "counts spend";
+  if (isSpend(name, limit)) return "counts spend";
   return cost === "load" ? "counts the load" : `counts the ${cost} of the load`;
 }
 

@@ -21,11 +21,15 @@ export function roundedMoney(millionths: number | bigint | null): string {
   return money(cents * CENT);
 }
 
-export function isSpend(limit: Pick<Limit, "cost"> | undefined): boolean {
-  return limit?.cost?.trim() === "spend";
+/** Returns true if a limit is shown as money. The name matters because `spend` can be an ordinary dimension. */
+export function isSpend(name: string, limit: Pick<Limit, "cost"> | undefined): boolean {
+  return name.startsWith("spend_per_") && limit?.cost?.trim() === "spend";
 }
 
 /** Returns the formatter for the quota and usage of a limit. */
-export function unitsOf(limit: Limit | undefined): (units: number | null | undefined) => string {
-  return isSpend(limit) ? money : count;
+export function unitsOf(
+  name: string,
+  limit: Limit | undefined,
+): (units: number | null | undefined) => string {
+  return isSpend(name, limit) ? money : count;
 }

@@ -22,18 +22,18 @@ export function isUnknown(now: LimitStats): boolean {
 }
 
 /** Explains why a limit admits less than its quota. Empty if it does not. */
-export function paceWords(limit: Limit, now: LimitStats): string {
+export function paceWords(name: string, limit: Limit, now: LimitStats): string {
   if (isUnknown(now)) return "The provider has not reported this quota yet.";
   if (now.pace === undefined) return "";
-  return `Paced at ${unitsOf(limit)(now.pace)} ${periodWords(limit)}${because(now.pace_cause)}.`;
+  return `Paced at ${unitsOf(name, limit)(now.pace)} ${periodWords(limit)}${because(now.pace_cause)}.`;
 }
 
 /** Explains the part of the usage that no lease of this resource caused. */
-export function debitWords(now: LimitStats, limit?: Limit): string {
+export function debitWords(name: string, now: LimitStats, limit?: Limit): string {
   if (!now.debited) return "";
   // A debit of an open quota is as large as that quota.
   if (isUnknown(now)) return "It admits only what the provider reported as remaining.";
-  return `${unitsOf(limit)(now.debited)} are debited, because the provider reported less remaining.`;
+  return `${unitsOf(name, limit)(now.debited)} are debited, because the provider reported less remaining.`;
 }
 
 export function pacedEventWords({ limit, pace, cause }: LogEvent): string {

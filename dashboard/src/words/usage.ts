@@ -20,10 +20,10 @@ export function fullnessSeries(series: Series): NonNullable<Series["utilization"
 }
 
 /** Says what a token bucket can grant now, if that does not follow from the use of its quota. */
-export function burstWords(limit: Limit, now: LimitStats): string {
+export function burstWords(name: string, limit: Limit, now: LimitStats): string {
   const { used, most } = quotaUse(now, limit);
   const burst = capacity(now, limit);
   if (limit.algorithm !== "token_bucket" || (used === now.used && most === burst)) return "";
-  const units = unitsOf(limit);
+  const units = unitsOf(name, limit);
   return `${units(now.remaining)} of a burst of ${units(burst)} can be granted now.`;
 }

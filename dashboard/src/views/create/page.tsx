@@ -82,8 +82,8 @@ export function CreatePage() {
           <ul class="meaning">
             {Object.entries(made.body.limits).map(([key, limit]) => (
               <li key={key}>
-                <code>{key}</code> {limitWords(limit, made.body.feedback?.adaptive)}
-                {limit.kind === "rate" && <span class="muted">, {costWords(limit)}</span>}
+                <code>{key}</code> {limitWords(key, limit, made.body.feedback?.adaptive)}
+                {limit.kind === "rate" && <span class="muted">, {costWords(key, limit)}</span>}
               </li>
             ))}
             {made.body.usage_days && <li>Daily usage is kept for {made.body.usage_days} days.</li>}

@@ -77,7 +77,7 @@ export function EditLimits({ path, resource, stats, note, onClose, onDone }: Pro
             name={name}
             limit={limit}
             adaptive={isAdaptive(base)}
-            draft={draftOf(limit, isAdaptive(base), edits.limits.get(name))}
+            draft={draftOf(name, limit, isAdaptive(base), edits.limits.get(name))}
             errors={change.errors.get(name)}
             onEdit={(fields) => edit(name, fields)}
           />

@@ -30,12 +30,14 @@ export function LimitFields({ name, limit, adaptive, draft, errors, onEdit }: Pr
     error: errors?.[key],
     onInput: (value: string) => onEdit({ [key]: value }),
   });
-  const amount = isSpend(draft) ? { decimal: true, hint: "In currency, such as 2.50." } : { numeric: true };
+  const amount = isSpend(name, draft)
+    ? { decimal: true, hint: "In currency, such as 2.50." }
+    : { numeric: true };
   const algorithm = limit.kind === "rate" ? draft.algorithm : null;
   return (
     <fieldset class="limit-edit">
       <legend>
-        <code>{name}</code> <span class="muted">{limitWords(limit, adaptive)}</span>
+        <code>{name}</code> <span class="muted">{limitWords(name, limit, adaptive)}</span>
       </legend>
       <Field
         label={algorithm ? "Quota" : "At once"}

@@ -10,8 +10,18 @@ import { unitsOf } from "../../words/money.ts";
 import { debitWords, isUnknown, paceWords } from "../../words/pace.ts";
 import { burstWords, quotaUse } from "../../words/usage.ts";
 
-function Usage({ limit, open, now }: { limit: Limit; open: boolean; now: LimitStats | undefined }) {
-  const units = unitsOf(limit);
+function Usage({
+  name,
+  limit,
+  open,
+  now,
+}: {
+  name: string;
+  limit: Limit;
+  open: boolean;
+  now: LimitStats | undefined;
+}) {
+  const units = unitsOf(name, limit);
   const { used, most } = now ? quotaUse(now, limit) : { used: undefined, most: limit.quota };
   if (now ? isUnknown(now) : open) {
     return (
@@ -41,9 +51,9 @@ function Usage({ limit, open, now }: { limit: Limit; open: boolean; now: LimitSt
   );
 }
 
-function Notes({ limit, now }: { limit: Limit; now: LimitStats }) {
-  const burst = isUnknown(now) ? "" : burstWords(limit, now);
-  const notes = [burst, paceWords(limit, now), debitWords(now, limit)].filter(Boolean).join(" ");
+function Notes({ name, limit, now }: { name: string; limit: Limit; now: LimitStats }) {
+  const burst = isUnknown(now) ? "" : burstWords(name, limit, now);
+  const notes = [burst, paceWords(name, limit, now), debitWords(name, now, limit)].filter(Boolean).join(" ");
   return (
     <>
       {notes && <p class="why">{notes}</p>}
@@ -82,12 +92,14 @@ export function LimitList({ resource, snapshot }: { resource: Resource; snapshot
             <li key={name} data-limit={name}>
               <div class="limit-head">
                 <code>{name}</code>
-                <span class="limit-words" title={costWords(limit)}>
-                  {limitWords(limit, adaptive)}
+                <span class="limit-words" title={costWords(name, limit)}>
+                  {limitWords(name, limit, adaptive)}
                 </span>
               </div>
-              {snapshot !== undefined && <Usage limit={limit} open={isOpen(limit, adaptive)} now={now} />}
-              {now && <Notes limit={limit} now={now} />}
+              {snapshot !== undefined && (
+                <Usage name={name} limit={limit} open={isOpen(limit, adaptive)} now={now} />
+              )}
+              {now && <Notes name={name} limit={limit} now={now} />}
               {snapshot && resetsIn != null && <NextReset at={snapshot.readAt + resetsIn} />}
             </li>
           );

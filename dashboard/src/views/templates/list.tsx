@@ -32,7 +32,7 @@ function NoTemplates() {
 
 function TemplateRow({ template }: { template: Template }) {
   const limits = Object.entries(template.limits).map(
-    ([name, limit]) => `${name} ${limitWords(limit, template.feedback?.adaptive)}`,
+    ([name, limit]) => `${name} ${limitWords(name, limit, template.feedback?.adaptive)}`,
   );
   if (template.grants === "fast") limits.push("fast grants");
   return (

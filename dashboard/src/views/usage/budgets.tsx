@@ -23,14 +23,14 @@ import type { UsageQuery } from "../../words/usage-query.ts";
 function Remainder({ name, resource, stats }: { name: string; resource: Resource; stats: ResourceStats }) {
   const [limit, now] = [resource.limits[name], stats.limits[name]];
   if (!limit || !now) return null;
-  const units = unitsOf(limit);
+  const units = unitsOf(name, limit);
   const resetsIn = limit.period && stats.resets_in_ms?.[name];
   return (
-    <div data-limit={name} title={`${units(now.used)} used; ${costWords(limit)}`}>
-      <b class={now.remaining === 0 ? "num warn-text" : "num"}>{remainderWords(limit, now)}</b>
+    <div data-limit={name} title={`${units(now.used)} used; ${costWords(name, limit)}`}>
+      <b class={now.remaining === 0 ? "num warn-text" : "num"}>{remainderWords(name, limit, now)}</b>
       <span class="why">
         {resetsIn == null
-          ? limitWords(limit)
+          ? limitWords(name, limit)
           : `${units(limit.quota)} ${periodWords(limit)}, resets in ${duration(resetsIn)}`}
       </span>
       <Meter ratio={now.utilization} label={`${name} used`} />
