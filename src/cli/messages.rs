@@ -81,6 +81,10 @@ fn text(problem: &Problem) -> String {
         blocked(problem) + &retry(problem)
     } else if is_blocked(problem) {
         blocked(problem)
+    } else if problem.code == ErrorCode::Unauthenticated
+        && let Some(rest) = problem.detail.strip_prefix(&format!("{}. ", problem.title))
+    {
+        format!("{} ({}): {rest}", problem.title, problem.code_name())
     } else {
         problem.to_string()
     };

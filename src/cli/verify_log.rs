@@ -9,7 +9,7 @@ use ratequeue_raft::Replay;
 use ratequeue_storage::{DataDir, GroupName, StateOptions, StateStore, keys};
 use serde::Serialize;
 
-use super::output::{cell, json, print, table};
+use super::output::{cell, json, print, table, warn};
 use super::resource_name;
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
@@ -309,16 +309,22 @@ fn describe_block(step: &BlockDecision) -> String {
 
 const TITLES: [&str; 8] =
     ["RESOURCE", "LIMIT", "RULE", "GRANTS", "MOST", "BOUND", "AT ENTRY", "RESULT"];
+const NOTHING_CHECKED: &str = "found no decision to check. Only the log after the newest checkpoint \
+    is replayed, and a clean stop or a backup writes a checkpoint";
 
 impl VerifyLog {
     pub fn run(self) -> Result<Exit, Failed> {
-        let verdicts = self.source.read(|_| {})?;
+        let mut has_decisions = false;
+        let verdicts = self.source.read(|_| has_decisions = true)?;
         if self.json {
             print(&json(&verdicts));
         } else {
             for verdict in &verdicts {
                 print(&verdict.text());
             }
+        }
+        if !has_decisions {
+            warn(NOTHING_CHECKED);
         }
 
         let breaches: u64 = verdicts.iter().map(|verdict| verdict.breaches).sum();

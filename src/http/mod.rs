@@ -15,6 +15,7 @@ mod extract;
 #[cfg(fuzzing)]
 pub mod fuzz;
 mod handlers;
+pub mod money;
 mod openapi;
 mod origin;
 mod problem;

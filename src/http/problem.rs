@@ -9,8 +9,8 @@ use ratequeue_limiter::{
 };
 use ratequeue_raft::{ChangeError, Group, SubmitError};
 
-use super::convert;
 use super::response::{DecidedBy, log_index};
+use super::{convert, money};
 use crate::auth::NotAdmitted;
 use crate::cluster::Refused;
 use crate::node::EVENT_STREAMS_MAX;
@@ -310,6 +310,13 @@ fn over_budget(BudgetRefusal { budget, fault }: &BudgetRefusal, group: Option<&G
         }
         BudgetFault::TooManyInstances => {
             Failure::new(ErrorCode::QueueFull, text()).retry_after(BUSY_RETRY_MS)
+        }
+        // The fault does not include what the limit counts, so its name decides.
+        BudgetFault::LoadExceedsCapacity { limit, .. }
+            if limit.as_str().starts_with(money::NAME_PREFIX) =>
+        {
+            let detail = format!("{} Spend is in millionths of the currency.", text());
+            Failure::new(ErrorCode::LoadExceedsCapacity, detail)
         }
         BudgetFault::LoadExceedsCapacity { .. } => {
             Failure::new(ErrorCode::LoadExceedsCapacity, text())

@@ -49,7 +49,20 @@ pub fn of_definition<'a>(
     if spec.grants != spec.effective_grants() {
         all.push("No grant can be fast, because the resource has budgets or prices.".to_owned());
     }
+    all.extend(expensive_cache(spec));
     all
+}
+
+/// Warns if cached input costs more than other input, as after a patch that lowers only the latter.
+fn expensive_cache(spec: &ResourceSpec) -> Option<String> {
+    let cached = spec.prices.get("cache_read")?;
+    let input = spec.prices.get("input").or_else(|| spec.prices.get("input_tokens"))?;
+    (cached > input).then(|| {
+        format!(
+            "The price of cache_read ({cached} millionths) is above that of input ({input}). A \
+             change keeps the prices that it does not name, so set cache_read too."
+        )
+    })
 }
 
 /// Explains why a limit keeps a resource with fast grants from making any.

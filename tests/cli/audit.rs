@@ -164,3 +164,17 @@ async fn rejects_a_directory_that_is_not_a_stopped_node() {
     assert!(text(&empty.stdout).is_empty());
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }
+
+#[tokio::test]
+async fn warns_if_there_is_no_decision_to_check() {
+    let (mut node, _) = stopped().await;
+    let data = node.data().to_str().unwrap().to_owned();
+    let verify = ["verify-log", "--data", &data];
+    assert_eq!(said(&run(&verify, &[]).await, 0, &[]), "");
+
+    node.start_again().await;
+    node.stop().await;
+    let output = run(&verify, &[]).await;
+    said(&output, 0, &["warning: found no decision", "a clean stop or a backup"]);
+    assert!(ended(&output, 0).lines().all(|line| !line.contains("checkpoint")));
+}

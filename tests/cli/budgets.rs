@@ -106,8 +106,16 @@ async fn money_in_the_wrong_notation_is_explained() {
         ("prices: {input: $2}", 2, "2.50 is 2500000"),
         ("prices: {input: 10}", 0, "10 means 0.00001"),
         ("price: input=1\n    prices: {output: 1M}", 2, "either price or prices"),
-        ("limits: {m: {kind: rate, period: day, cost: spend, quota: 9.5}}", 2, "write 9500000"),
-        ("limits: {m: {kind: rate, period: day, cost: spend, quota: 100}}", 0, "write 100M"),
+        (
+            "limits: {spend_per_day: {kind: rate, period: day, cost: spend, quota: 9.5}}",
+            2,
+            "write 9500000",
+        ),
+        (
+            "limits: {spend_per_day: {kind: rate, period: day, cost: spend, quota: 100}}",
+            0,
+            "write 100M",
+        ),
         ("budgets: [tenant:{lane}]", 2, "Quote a budget"),
         ("budgets: ['tenant:{team}']", 1, "budgets"),
     ] {
@@ -116,6 +124,8 @@ async fn money_in_the_wrong_notation_is_explained() {
     }
     said(&cli(client, "resource set llm prices.input=3.00").await, 2, &["write 3000000"]);
     said(&cli(client, "resource set-usage tenant:a spend_per_month=5").await, 0, &["write 5M"]);
+    let decimal = cli(client, "resource set-usage tenant:a spend_per_month=12.50").await;
+    said(&decimal, 2, &["millionths: write 12500000 for 12.50"]);
     said(&cli(client, "template set tenants spend_per_month.quota=200").await, 0, &["write 200M"]);
 }
 
@@ -199,4 +209,82 @@ async fn acquire_reports_shadow_budgets_and_early_rejections() {
     assert_eq!(said(&cli(client, acquire).await, 0, &[]), "");
     said(&cli(client, acquire).await, 0, &["shadow budget user:ann would have rejected"]);
     said(&cli(client, acquire).await, 75, &["blocked by rate. It cannot be granted within"]);
+}
+
+#[tokio::test]
+async fn a_limit_on_an_ordinary_dimension_named_spend_is_not_money() {
+    let node = Node::start().await;
+    let client = &node.client;
+    let file =
+        "resources:\n  ads: {limits: {daily: {kind: rate, quota: 5000, window: 1d, cost: spend}}}";
+    let applied = apply(client, file).await;
+    assert_eq!(said(&applied, 0, &[]), "");
+    assert!(ended(&applied, 0).contains("quota: 5000\n"));
+    for line in ["resource set ads daily.quota=6000", "resource set-usage ads daily=120"] {
+        assert_eq!(said(&cli(client, line).await, 0, &[]), "");
+    }
+    for command in ["resource usage", "resource get", "stats"] {
+        shows(client, &format!("{command} ads"), &[" 6000 ", " 120 5880"]).await;
+    }
+}
+
+#[tokio::test]
+async fn spend_is_rejected_with_a_preset_or_budgets() {
+    let node = start().await;
+    let client = &node.client;
+    let steps = ["resource create cap --spend", "--budget cap"];
+    for line in [
+        "resource create m --preset openai",
+        "resource create m --budget b",
+        "template create m --match m* --shadow-budget b",
+        "template set tenants --budget b",
+        "resource set llm",
+    ] {
+        said(&cli(client, &format!("{line} --spend 5/month")).await, 2, &steps);
+    }
+    let file = |setting| format!("resources:\n  m: {{spend: 5/month, {setting}}}\n");
+    for setting in ["preset: openai", "budget: b", "budgets: [b]", "shadow_budgets: [b]"] {
+        said(&apply(client, &file(setting)).await, 2, &steps);
+    }
+    ended(&apply(client, &file("budgets: []")).await, 0);
+    let line = "resource set llm budgets=null prices=null --spend 5/month";
+    said(&cli(client, line).await, 0, &["llm looks like a preset"]);
+}
+
+#[tokio::test]
+async fn doubtful_prices_get_a_warning() {
+    let node = Node::start().await;
+    let client = &node.client;
+    for line in [
+        "template create models --match m/* --preset openai --price input=2.50,cache_read=1.25",
+        "resource set m/same --price input=1.25",
+        "resource create plain --rate 1/s --price cached=1",
+    ] {
+        assert_eq!(said(&cli(client, line).await, 0, &[]), "");
+    }
+    for target in ["resource set m/mini", "template set models"] {
+        let lowered = cli(client, &format!("{target} --price input=0.15")).await;
+        said(&lowered, 0, &["cache_read (1250000 millionths) is above that of input (150000)"]);
+    }
+    let typo = ["the price ouput applies only"];
+    said(&cli(client, "resource create a --preset openai --price ouput=3").await, 0, &typo);
+    for setting in ["price: ouput=3", "prices: {ouput: 3M}"] {
+        let file = format!("resources:\n  b: {{preset: openai, {setting}}}\n");
+        said(&apply(client, &file).await, 0, &typo);
+    }
+}
+
+#[tokio::test]
+async fn budget_flags_of_set_replace_their_own_list() {
+    let node = start().await;
+    let client = &node.client;
+    ended(&cli(client, "resource set llm --budget tenant:a --budget tenant:b").await, 0);
+    ended(&cli(client, "resource set llm --shadow-budget tenant:c").await, 0);
+    let llm = resource(client, "llm").await;
+    assert_eq!(llm["budgets"], json!(["tenant:a", "tenant:b"]));
+    assert_eq!(llm["shadow_budgets"], json!(["tenant:c"]));
+    said(&cli(client, "resource set llm --budget a budgets=b").await, 2, &["more than once"]);
+
+    ended(&cli(client, "template create m --match m/* --rate 1/s --budget a").await, 0);
+    shows(client, "template set m --budget b", &[r#"budgets: ["a"] -> ["b"]"#]).await;
 }

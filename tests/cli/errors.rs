@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 
 use super::resources::FILE;
 use super::{against, ended, node, said, text};
-use crate::harness::{Node, concurrency, program, run};
+use crate::harness::{Node, NodeInside, concurrency, program, run};
 
 /// Far less than the 10 s that a call is repeated for, and much more than the second that a dead
 /// node costs: the machine is shared.
@@ -180,4 +180,12 @@ async fn a_ca_with_a_plain_url_causes_one_warning() {
         let output = against(&node.client, &[command, &["--ca", &ca][..]].concat()).await;
         assert_eq!(said(&output, 0, &[&node.url()]).matches("plain text").count(), 1);
     }
+}
+
+#[tokio::test]
+async fn a_missing_key_is_reported_once() {
+    let node = NodeInside::with_keys().await;
+    let output = against(&node.client, &["resource", "list"]).await;
+    let message = said(&output, 1, &["(unauthenticated)", "--api-key", "key create"]);
+    assert_eq!(message.matches("Missing or invalid API key").count(), 1, "{message}");
 }

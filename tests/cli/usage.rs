@@ -14,7 +14,7 @@ async fn usage(client: &Client, flags: &str) -> String {
 async fn usage_is_filtered_summed_and_exported() {
     let node = Node::start().await;
     let client = &node.client;
-    said(&cli(client, "usage").await, 0, &["no usage found", "usage_days"]);
+    said(&cli(client, "usage").await, 0, &["no usage found", "usage_days", "tenant, use --lane"]);
     for resource in ["a --price input=2.50,output=10", "b"] {
         let create = format!("resource create {resource} --load-rate 1M/h --usage-days 2");
         ended(&cli(client, &create).await, 0);

@@ -17,9 +17,10 @@ use serde_json::{Map, Value};
 
 use super::presets::{self, PRESETS};
 use super::settings::insert;
-use super::spend::{parse_budget, parse_price, parse_spend};
+use super::spend::{NEEDS_BUDGET, parse_budget, parse_price, parse_spend, unused_price};
 use crate::cli::duration;
 use crate::cli::names::name_of;
+use crate::cli::output::warn;
 use crate::document::relaxed::{self, Mismatch, Rules};
 use crate::exit::{Exit, Failed};
 
@@ -253,7 +254,24 @@ impl Definition {
         Ok(true)
     }
 
+    /// Builds the definition, and prints warnings about the flags.
     pub fn config(&self) -> Result<ResourceConfig, Failed> {
+        let config = self.build()?;
+        if self.preset.is_some() {
+            config.prices.keys().filter_map(|key| unused_price(key)).for_each(|text| warn(&text));
+        }
+        Ok(config)
+    }
+
+    pub(super) fn has_spend(&self) -> bool {
+        !self.spend.is_empty()
+    }
+
+    pub(super) fn build(&self) -> Result<ResourceConfig, Failed> {
+        let has_budgets = !self.budget.is_empty() || !self.shadow_budget.is_empty();
+        if self.has_spend() && (self.preset.is_some() || has_budgets) {
+            return Err(Failed::new(Exit::Usage, NEEDS_BUDGET));
+        }
         let Self { rpm, tpm, itpm, otpm, rpd, tpd, .. } = *self;
         let quotas = [
             ("rpm", rpm),

@@ -9,8 +9,8 @@ use ratequeue_input::money;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::spend::SPEND;
 use crate::cli::output::NONE;
+use crate::http::money::is_money;
 use crate::http::validate::{READ_ONLY, normalized};
 
 /// Values by dotted path, such as `limits.tpm.quota`.
@@ -58,8 +58,10 @@ fn compare(old: &Fields, new: &Fields) -> Vec<String> {
 /// Formats the value of a field. Money is followed by its amount in whole currency.
 fn show(fields: &Fields, field: &str) -> String {
     let Some(value) = fields.get(field) else { return NONE.to_owned() };
-    let cost = field.strip_suffix(".quota").and_then(|limit| fields.get(&format!("{limit}.cost")));
-    let is_money = field.starts_with("prices.") || cost.is_some_and(|cost| cost == SPEND);
+    let limit = field.strip_prefix("limits.").and_then(|rest| rest.strip_suffix(".quota"));
+    let cost = |name| fields.get(&format!("limits.{name}.cost")).and_then(Value::as_str);
+    let is_money =
+        field.starts_with("prices.") || limit.is_some_and(|name| is_money(name, cost(name)));
     match value.as_u64().filter(|_| is_money) {
         Some(millionths) => format!("{value} ({})", money::show(millionths)),
         None => value.to_string(),

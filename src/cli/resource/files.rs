@@ -262,9 +262,12 @@ fn add<T: serde::de::DeserializeOwned>(
     path: &[&str],
 ) -> Result<(), InvalidDocument> {
     let doubts = spend::check(value).map_err(|error| document.locate(path, error))?;
-    let doubts = doubts.into_iter().take(WARNINGS_MAX.saturating_sub(warnings.len()));
-    warnings.extend(doubts.map(|doubt| InvalidDocument::new(None, doubt).about(name)));
     let expanded = shorthand::expand(value).map_err(|error| document.locate(path, error))?;
+    let prices = value.get("preset").and(expanded.get("prices")).and_then(Value::as_object);
+    let unused = prices.into_iter().flat_map(Map::keys).filter_map(|key| spend::unused_price(key));
+    let doubts = doubts.iter().map(ToString::to_string).chain(unused);
+    let doubts = doubts.take(WARNINGS_MAX.saturating_sub(warnings.len()));
+    warnings.extend(doubts.map(|doubt| InvalidDocument::new(None, doubt).about(name)));
     let Object(definition) = document.convert(&expanded, path).map_err(|error| {
         let rest = rest_of_name(value).filter(|_| document.format == Format::Toml);
         rest.map_or(error, |rest| {

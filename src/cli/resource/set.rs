@@ -22,7 +22,7 @@ Examples:
   ratequeue resource set openai/gpt-4o lanes.chat.weight=4 lanes.batch.max.tpm=45000
   ratequeue resource set openai/gpt-4o 'lanes.pro:*.max.tpm=20000'
   ratequeue resource set openai/gpt-4o --grants fast
-  ratequeue resource set openai/gpt-4o 'budgets=tenant:{lane}' usage_days=90 queue.fail_fast=true
+  ratequeue resource set openai/gpt-4o --budget 'tenant:{lane}' usage_days=90 queue.fail_fast=true
   ratequeue resource set openai/gpt-4o --price input=2.50,output=10
   ratequeue resource set tenant:acme --spend 500/month
   ratequeue resource set gemini rpd.period=day rpd.time_zone=America/Los_Angeles";

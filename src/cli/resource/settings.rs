@@ -8,12 +8,13 @@ use ratequeue_input::number;
 use serde_json::{Map, Value, json};
 
 use super::definition::GrantMode;
-use super::spend::{self, parse_price, parse_spend};
+use super::spend::{self, parse_budget, parse_price, parse_spend};
 use super::{presets, view};
 use crate::cli::names::name_of;
 use crate::cli::output::warn;
 use crate::document::relaxed::{self, Mismatch, Rules};
 use crate::exit::{Exit, Failed};
+use crate::http::money::is_money;
 
 /// Top-level fields of a resource. Any other first part of a key is the name of a limit.
 const SECTIONS: [&str; 6] = ["limits", "queue", "lease", "feedback", "lanes", "placement"];
@@ -33,7 +34,7 @@ pub struct Settings {
     ///
     /// KEY may also be usage_days, prices.KEY, budgets or shadow_budgets. The last two take the whole
     /// list, separated by commas. Money is in millionths here, unlike in --price and --spend.
-    #[arg(required_unless_present_any = ["grants", "price", "spend"], value_parser = parse_setting, value_name = "KEY=VALUE")]
+    #[arg(required_unless_present_any = ["grants", "price", "spend", "budget", "shadow_budget"], value_parser = parse_setting, value_name = "KEY=VALUE")]
     settings: Vec<Setting>,
     /// How leases are granted; the same as grants=MODE
     #[arg(long, value_enum, value_name = "MODE")]
@@ -45,6 +46,13 @@ pub struct Settings {
     /// `spend_per_month` (repeatable)
     #[arg(long, value_parser = parse_spend, value_name = "AMOUNT/PERIOD")]
     spend: Vec<(String, LimitConfig)>,
+    /// Resource to charge together with each grant, such as 'tenant:{lane}'; replaces the list of
+    /// budgets (repeatable)
+    #[arg(long, value_parser = parse_budget, value_name = "NAME")]
+    budget: Vec<String>,
+    /// Like --budget, but never rejects a request; replaces the list of shadow budgets (repeatable)
+    #[arg(long, value_parser = parse_budget, value_name = "NAME")]
+    shadow_budget: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -143,6 +151,9 @@ impl Settings {
     pub fn update(&self) -> Result<ResourceUpdate, Failed> {
         let mut patch = Map::new();
         patch.extend(self.grants.map(|mode| ("grants".to_owned(), json!(Grants::from(mode)))));
+        for (field, names) in [("budgets", &self.budget), ("shadow_budgets", &self.shadow_budget)] {
+            patch.extend((!names.is_empty()).then(|| (field.to_owned(), json!(names))));
+        }
         let under = |section: &str, key: &String, value| Setting {
             path: vec![section.to_owned(), key.clone()],
             value,
@@ -179,7 +190,7 @@ impl Settings {
         for (name, change) in &update.limits {
             let Some(change) = change else { continue };
             let cost = change.cost.as_ref().or(resource.limits.get(name).map(|it| &it.cost));
-            if cost.and_then(Option::as_deref) == Some(spend::SPEND)
+            if is_money(name, cost.and_then(Option::as_deref))
                 && self.spend.iter().all(|(flag, _)| flag != name)
                 && let Some(warning) = change.quota.flatten().and_then(spend::amount_warning)
             {
@@ -187,8 +198,23 @@ impl Settings {
             }
         }
         prefer_limits(update, resource);
+        if !self.spend.is_empty() && has_budgets(update, resource) {
+            return Err(Failed::new(Exit::Usage, spend::NEEDS_BUDGET));
+        }
+        // A resource does not record its preset, but presets are adaptive.
+        if !self.spend.is_empty() && view::is_adaptive(resource) {
+            warn(&format!("{} looks like a preset: {}", resource.name, spend::NEEDS_BUDGET));
+        }
         complete(update, resource)
     }
+}
+
+/// Returns true if the resource names any budget after the update.
+fn has_budgets(update: &ResourceUpdate, resource: &ResourceDetail) -> bool {
+    [(&update.budgets, &resource.budgets), (&update.shadow_budgets, &resource.shadow_budgets)]
+        .into_iter()
+        .filter_map(|(new, old)| new.as_ref().map_or(Some(old), Option::as_ref))
+        .any(|list| !list.is_empty())
 }
 
 /// Makes `prices=null` remove a limit of that name, as it did before the setting existed.

@@ -12,6 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::definition::Definition;
 use super::presets::{self, Older};
+use super::spend::NEEDS_BUDGET;
 use crate::cli::names::name_of;
 use crate::document::relaxed::Mismatch;
 
@@ -66,7 +67,11 @@ fn expand_flags(value: &Value) -> Result<Cow<'_, Value>, Mismatch> {
 /// Builds the definition of the flags. A preset's large bursts are safe only under a pace, so it
 /// gets its small ones if the file turns the pace off.
 fn build(flags: &Definition, value: &Value) -> Result<ResourceConfig, String> {
-    let config = flags.config().map_err(|why| why.text)?;
+    let has_entry = |pointer| value.pointer(pointer).is_some();
+    if flags.has_spend() && (has_entry("/budgets/0") || has_entry("/shadow_budgets/0")) {
+        return Err(NEEDS_BUDGET.to_owned());
+    }
+    let config = flags.build().map_err(|why| why.text)?;
     let is_off = |pointer| value.pointer(pointer) == Some(&Value::Bool(false));
     match presets::older(&config).filter(|_| is_off("/adaptive") || is_off("/feedback/adaptive")) {
         None => Ok(config),

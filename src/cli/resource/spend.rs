@@ -8,12 +8,27 @@ use ratequeue_api::LimitConfig;
 use ratequeue_api::config::RateAlgorithm;
 use ratequeue_api::resource::Kind;
 use ratequeue_input::{money, number};
+use ratequeue_limiter::SPEND;
 use serde_json::Value;
 
 use crate::document::relaxed::Mismatch;
+use crate::http::money::{NAME_PREFIX, is_money};
 
-/// The cost of a limit on money.
-pub const SPEND: &str = "spend";
+/// The error for `--spend` on a resource that is not a budget, where it would never limit.
+pub const NEEDS_BUDGET: &str = "only a budget limits spend, so --spend (`spend` in a file) does not \
+    work with a preset or budgets. First run `ratequeue resource create cap --spend 100/month`, \
+    then give this resource `--budget cap` and --price";
+/// The keys that can price the requests to a preset's provider.
+const PRESET_PRICES: [&str; 8] = [
+    "input",
+    "output",
+    "input_tokens",
+    "output_tokens",
+    "cache_read",
+    "cache_write",
+    "one",
+    "load",
+];
 /// A price below this many millionths was probably meant as whole currency.
 const PRICE_PLAUSIBLE_MIN: u64 = 1_000;
 /// The same for the quota or usage of a limit.
@@ -42,7 +57,7 @@ pub fn parse_spend(text: &str) -> Result<(String, LimitConfig), String> {
     limit.algorithm = Some(RateAlgorithm::FixedWindow);
     limit.period = Some(serde_json::from_value(period.as_str().into()).map_err(|_| expected)?);
     limit.cost = Some(SPEND.to_owned());
-    Ok((format!("spend_per_{period}"), limit))
+    Ok((format!("{NAME_PREFIX}{period}"), limit))
 }
 
 /// Parses the name of a budget, which is easily confused with its cap.
@@ -53,6 +68,15 @@ pub fn parse_budget(text: &str) -> Result<String, &'static str> {
         );
     }
     Ok(text.to_owned())
+}
+
+/// Returns a warning if a preset's loads never have the dimension that a price is for.
+pub fn unused_price(key: &str) -> Option<String> {
+    (!PRESET_PRICES.contains(&key)).then(|| {
+        format!(
+            "the price {key} applies only to loads with that dimension. For a preset, the clients and the proxy send input, output, cache_read and cache_write"
+        )
+    })
 }
 
 /// Formats the units of a limit.
@@ -97,7 +121,7 @@ pub fn check(definition: &Value) -> Result<Vec<Mismatch>, Mismatch> {
         warnings.extend(warning.map(|message| at(&path, message)));
     }
     for (name, limit) in section("limits") {
-        let counts_spend = limit.get("cost").is_some_and(|cost| cost == SPEND);
+        let counts_spend = is_money(name, limit.get("cost").and_then(Value::as_str));
         let Some(quota) = limit.get("quota").filter(|_| counts_spend).map(text) else { continue };
         let path = ["limits", name, "quota"];
         if let Ok(n) = number::amount(&quota) {

@@ -6,7 +6,7 @@ use clap::Args;
 use ratequeue_api::ErrorCode;
 use ratequeue_api::client::ClientError;
 use ratequeue_api::usage::{self, LaneLimit, LaneLimits};
-use ratequeue_input::number;
+use ratequeue_input::{money, number};
 
 use super::{pace, spend};
 use crate::cli::completions::resource_names;
@@ -66,9 +66,15 @@ struct Target {
     server: Server,
 }
 
-fn parse_used(text: &str) -> Result<(String, u64), &'static str> {
-    let parsed = text.split_once('=').and_then(|(limit, n)| Some((limit, number::amount(n).ok()?)));
-    let (limit, units) = parsed.ok_or("expected LIMIT=N with a whole number, such as tpm=0")?;
+fn parse_used(text: &str) -> Result<(String, u64), String> {
+    let expected = "expected LIMIT=N with a whole number, such as tpm=0";
+    let (limit, amount) = text.split_once('=').ok_or(expected)?;
+    let units = number::amount(amount).map_err(|_| match money::parse(amount) {
+        Ok(meant) => {
+            format!("{expected}. A budget's spend is in millionths: write {meant} for {amount}")
+        }
+        Err(_) => expected.to_owned(),
+    })?;
     Ok((limit.to_owned(), units))
 }
 

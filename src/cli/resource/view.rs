@@ -9,10 +9,11 @@ use ratequeue_input::money;
 use ratequeue_limiter::caps::OPEN_QUOTA;
 
 use super::pace::OPEN;
-use super::spend::{SPEND, units};
+use super::spend::units;
 use crate::cli::duration::show;
 use crate::cli::names::text_of;
 use crate::cli::output::{cell, pairs, printable, table};
+use crate::http::money::is_money;
 
 /// Column titles for [`limit_cells`].
 pub const LIMIT_TITLES: [&str; 8] =
@@ -29,7 +30,7 @@ pub fn is_open(resource: &ResourceDetail, limit: &LimitDetail) -> bool {
 
 pub fn limit_cells(resource: &ResourceDetail, name: &str, limit: &LimitDetail) -> [String; 8] {
     let is_open = is_open(resource, limit);
-    let counts_spend = limit.cost.as_deref() == Some(SPEND);
+    let counts_spend = is_money(name, limit.cost.as_deref());
     let amount =
         |n: u64| if is_open && n >= OPEN_QUOTA { OPEN.to_owned() } else { units(n, counts_spend) };
     let zone = limit.time_zone.as_deref().unwrap_or("UTC");

@@ -88,7 +88,8 @@ fn limits(detail: &Detail, most: usize) -> (Table<'_>, usize) {
     limits.sort_by_key(|(name, _)| *name);
 
     let rows = limits.into_iter().map(|(name, usage)| {
-        let rule = cell(detail.resource.limits.get(name).map(|limit| rule(limit, usage.open)));
+        let rule =
+            cell(detail.resource.limits.get(name).map(|limit| rule(name, limit, usage.open)));
         let (used, quota) = usage.quota_use();
         if pace::is_unknown(usage) {
             return Row::new([name.as_str().into(), rule.into(), right(compact(used))]);

@@ -10,8 +10,8 @@ use super::format::{count, duration};
 use crate::cli::DEFAULT_LANE;
 use crate::cli::names::text_of;
 use crate::cli::output::{NONE, printable};
-use crate::cli::resource::spend::SPEND;
 use crate::cli::resource::{describe_blocks, describe_pause, pace};
+use crate::http::money::is_money;
 
 type Limits = BTreeMap<String, LimitDetail>;
 
@@ -19,8 +19,8 @@ type Limits = BTreeMap<String, LimitDetail>;
 const CEILING: &str = "lane:";
 
 /// Describes a limit: `90,000 per minute, burst 30,000`, `20 concurrent`, `open, per day`.
-pub fn rule(limit: &LimitDetail, is_open: bool) -> String {
-    let count = if limit.cost.as_deref() == Some(SPEND) { money::show } else { count };
+pub fn rule(name: &str, limit: &LimitDetail, is_open: bool) -> String {
+    let count = if is_money(name, limit.cost.as_deref()) { money::show } else { count };
     let window = match (limit.window_ms, &limit.period) {
         (None, None) => return format!("{} concurrent", count(limit.quota)),
         (None, Some(period)) => format!("calendar {}", printable(period)),
@@ -292,13 +292,21 @@ mod tests {
             "window_ms": 10_000, "burst": 100});
         let bucket: LimitDetail = serde_json::from_value(bucket).unwrap();
         let said: Vec<String> =
-            limits().values().chain([&bucket]).map(|limit| rule(limit, false)).collect();
+            limits().values().chain([&bucket]).map(|limit| rule("a", limit, false)).collect();
         assert_eq!(
             said,
             ["500 per minute", "20 concurrent", "90,000 per minute", "25 per 10 s, burst 100"]
         );
-        assert_eq!(rule(&bucket, true), "open, per 10 s");
+        assert_eq!(rule("a", &bucket, true), "open, per 10 s");
         let daily = json!({"kind": "rate", "quota": 1000, "period": "day"});
-        assert_eq!(rule(&serde_json::from_value(daily).unwrap(), false), "1,000 per calendar day");
+        assert_eq!(
+            rule("a", &serde_json::from_value(daily).unwrap(), false),
+            "1,000 per calendar day"
+        );
+
+        let spend = json!({"kind": "rate", "quota": 5000, "period": "day", "cost": "spend"});
+        let spend = serde_json::from_value(spend).unwrap();
+        assert_eq!(rule("daily", &spend, false), "5,000 per calendar day");
+        assert_eq!(rule("spend_per_day", &spend, false), "0.005 per calendar day");
     }
 }

@@ -87,7 +87,7 @@ impl Usage {
             print(&report.table());
             if report.is_empty() && unreachable.is_empty() {
                 eprintln!(
-                    "ratequeue: no usage found. Resources record it only with usage_days, as in `ratequeue resource set NAME usage_days=35`"
+                    "ratequeue: no usage found. Resources record it only with usage_days, as in `ratequeue resource set NAME usage_days=35`. A budget has no rows of its own: for a tenant, use --lane"
                 );
             }
         }

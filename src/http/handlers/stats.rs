@@ -16,6 +16,7 @@ use super::respond;
 use crate::http::ALIVE;
 use crate::http::convert;
 use crate::http::extract::{BufferedRequest, QueryParams, ResourcePath};
+use crate::http::money::is_money;
 use crate::http::problem::Failure;
 use crate::http::response::json_response;
 use crate::service::{ResourceStatus, SeriesQuery, SeriesReport, Service, warnings, wire_pause};
@@ -105,7 +106,7 @@ fn wire_limit(
     stats.quota_utilization = Some(ratio(limit.quota_used, limit.paced_quota()));
     let is_rate = limit.window_ms.is_some() || limit.resets_in_ms.is_some();
     stats.open = spec.feedback.adaptive && is_rate && limit.quota >= core::caps::OPEN_QUOTA;
-    stats.counts_spend = convert::cost_name(&limit.cost) == core::SPEND;
+    stats.counts_spend = is_money(limit.name.as_str(), Some(convert::cost_name(&limit.cost)));
     (stats.reserved, stats.debited) = (limit.reserved, limit.debited);
     (stats.pace, stats.provider_limit) = (limit.pace, limit.provider_limit);
     stats.pace_cause = limit.pace_cause.map(|cause| cause.as_str().to_owned());

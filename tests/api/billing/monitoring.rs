@@ -97,7 +97,7 @@ async fn metrics_and_statistics_show_actual_usage_and_budgets() {
     assert!((14_000.0..=14_500.0).contains(&refunded), "{refunded}");
 
     let cap = &client.stats("tenant:acme").await["limits"]["cap"];
-    assert_eq!((&cap["quota_used"], &cap["counts_spend"]), (&json!(4_000), &json!(true)));
+    assert_eq!((&cap["quota_used"], &cap["counts_spend"]), (&json!(4_000), &json!(null)));
     eventually("the history has the budget's utilization", || async {
         let series = client.get("/v1/stats?resource=tenant:acme").await;
         let history = &series.is(200).body["resources"]["tenant:acme"]["quota_utilization"]["cap"];

@@ -105,3 +105,18 @@ async fn spend_and_priced_dimensions_cause_no_warning() {
     }
     assert_eq!(client.stats("r").await["recent"]["usage_warnings"], 0);
 }
+
+#[tokio::test]
+async fn the_name_and_the_cost_mark_a_limit_as_money() {
+    let node = priced(rate(90_000, 60_000)).await;
+    let client = &node.client;
+    let limit = |cost| cap(5_000, cost)["cap"].clone();
+    let limits = json!({"spend_per_hour": limit("spend"), "spend_per_call": limit("one")});
+    client.patch("/v1/resources/money", json!({"limits": limits})).await.is(200);
+    let stats = client.stats("money").await;
+    for (name, is_money) in [("spend_per_hour", true), ("spend_per_call", false), ("cap", false)] {
+        assert_eq!(stats["limits"][name]["counts_spend"] == true, is_money, "{name}");
+    }
+    let rejected = client.acquire("r", json!({"load": {"output": 600}})).await;
+    rejected.blames("money", 422, "load-exceeds-capacity").says(&["at most 5000", "millionths"]);
+}
