@@ -175,6 +175,10 @@ impl BudgetCharge {
             return (limit.refund(charge, charge.amount, origin, now), 0);
         };
         let Some(actual) = amounts.units(&limit.spec.cost) else { return (0, 0) };
+        if report == Report::Final {
+            // The refunds of other leases may have made space for what the cap on debt dropped.
+            self.counted -= std::mem::take(&mut self.dropped);
+        }
 
         if actual > self.counted && limit.spec.true_up != TrueUp::None {
             let excess = actual - self.counted;
@@ -184,7 +188,7 @@ impl BudgetCharge {
             return (0, debited);
         }
         // A running total may have debited for an estimated dimension that then went unused.
-        let unused = (self.counted - self.dropped).saturating_sub(actual).min(charge.amount);
+        let unused = self.counted.saturating_sub(actual).min(charge.amount);
         if report == Report::Running || unused == 0 || limit.spec.true_up != TrueUp::Both {
             return (0, 0);
         }

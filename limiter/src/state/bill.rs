@@ -59,7 +59,7 @@ pub(crate) struct BudgetCharge {
     pub charge: Charge,
     /// The highest usage that was charged or debited for, so that a retry debits nothing.
     pub counted: u64,
-    /// The part of that which the cap on debt dropped, and which is therefore never refunded.
+    /// The part of that which the cap on debt dropped. The release debits it again if it was used.
     pub dropped: u64,
 }
 
