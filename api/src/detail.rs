@@ -132,7 +132,7 @@ extends! {
         /// The quota is open: the adaptive resource treats it as unknown.
         #[serde(skip_serializing_if = "is_default")]
         pub open: (bool),
-        /// The limit's cost is `spend`, so its units are millionths of a currency.
+        /// The limit counts `spend` and is named `spend_per_...`: its units are millionths.
         #[serde(skip_serializing_if = "is_default")]
         pub counts_spend: (bool),
         /// The units per window that an adaptive resource admits now, before its headroom. Absent
