@@ -194,6 +194,7 @@ test-upgrade: debug-build
 
 test-released-clients: debug-build
 	tests/compat/released_suites.py
+	sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider -o pythonpath=$(CURDIR)/sdk/python/tests tests/compat/released_budgets.py
 
 mutants: setup-system ## Check that the tests catch each deliberate bug
 	scripts/chaos/mutants --all
