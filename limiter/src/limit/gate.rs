@@ -176,8 +176,9 @@ impl Gate {
         if let Some(Meters { admitted, .. }) = &self.meters {
             return Some((admitted.rule, &admitted.usage));
         }
-        let mirror = self.mirror.as_ref().filter(|_| self.debit_ends.is_none_or(|ends| at < ends));
-        mirror.map(|mirror| (self.rule, &mirror.usage))
+        // Under a pace, a probe may pass the mirror, and its response may clear it.
+        let binds = self.cause().is_none() && self.debit_ends.is_none_or(|ends| at < ends);
+        self.mirror.as_ref().filter(|_| binds).map(|mirror| (self.rule, &mirror.usage))
     }
 
     /// The highest pace that the configuration and the provider's headers allow.
