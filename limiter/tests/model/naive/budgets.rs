@@ -115,9 +115,7 @@ impl Model {
                 let counted = self.budget_cost(id, &spec, &acquire.load);
                 let tracked = self.resources[budget].limits.get_mut(limit).unwrap();
                 let charged = match is_over {
-                    true => {
-                        tracked.count(lease, counted.min(tracked.debitable(self.now)), self.now)
-                    }
+                    true => tracked.overdraw(lease, counted, self.now),
                     false => tracked.charge(lease, counted, self.now),
                 };
                 self.seen.extend((charged.units < counted).then_some("shadow debt capped"));
@@ -231,6 +229,7 @@ impl Model {
             };
             let actual = match (limit.spec.cost, usage) {
                 (Cost::Spend, _) if bill.spend.is_some() => bill.spend.unwrap_or(0),
+                (Cost::One, _) => 1,
                 (Cost::Load, Some(usage)) => usage.total(),
                 (Cost::DimensionA, Some(Load::Map { a, .. })) if is_reported[0] => *a,
                 (Cost::Output, Some(Load::Map { b, .. })) if is_reported[1] => *b,

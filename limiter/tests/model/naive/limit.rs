@@ -313,6 +313,15 @@ impl Tracked {
         self.count(lease, units, now)
     }
 
+    /// Charges as many units as the debt cap allows. The history with observations has its own cap.
+    pub fn overdraw(&mut self, lease: usize, units: u64, now: u64) -> Charged {
+        self.debited_mut(now).map(|debited| debited.overdraw(lease, units, now));
+        let units = units.min(self.debitable(now));
+        self.history.push((now, Happened::Charge { lease: Some(lease), units }));
+        self.drop_drained_debits(now);
+        Charged { uid: self.uid, era: self.era, units, owner: lease, resets: self.resets }
+    }
+
     /// Debits up to `units`; returns how many.
     pub fn debit(&mut self, units: u64, now: u64) -> u64 {
         self.debited_mut(now).map(|debited| debited.debit(units, now));
@@ -401,7 +410,7 @@ impl Tracked {
     }
 
     /// One quota beyond the capacity may be owed, in all.
-    pub fn debitable(&self, now: u64) -> u64 {
+    fn debitable(&self, now: u64) -> u64 {
         let most = capacity(&self.spec) + self.spec.quota;
         match self.spec.kind {
             Kind::Window | Kind::Fixed(_) => most.saturating_sub(self.own_used(0, now)),
