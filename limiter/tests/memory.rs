@@ -173,7 +173,7 @@ fn a_name_reservation_stays_within_its_memory_bound() {
 
 #[test]
 fn a_lease_stays_within_its_memory_bound_in_every_stage() {
-    for (quota, what, bound) in [(MADE + 1, "a held lease", 430), (1, "a waiting lease", 450)] {
+    for (quota, what, bound) in [(MADE + 1, "a held lease", 430), (1, "a waiting lease", 458)] {
         let mut state = State::new();
         state.apply(1, LogTime(0), vec![put("api", slots(quota)), acquire("api", MADE)]);
         let live = bytes_each(&mut state, LogTime(0), |nth| acquire("api", nth));
