@@ -29,7 +29,13 @@ export class Exchange {
     private readonly lease: Lease,
     private readonly plan: Plan,
   ) {
-    this.#attempt = new Attempt({ ...plan, isPriced: lease.spend !== undefined });
+    const { load } = plan;
+    const renamed = Object.entries(load).map(([name, units]) => [shortName(name), units]);
+    this.#attempt = new Attempt({
+      ...plan,
+      load: typeof load === "number" ? load : Object.fromEntries(renamed),
+      isPriced: lease.spend !== undefined,
+    });
   }
 
   /** `signal` is the request's own. A body that it aborts was closed by the application, and is no failure. */
@@ -144,13 +150,16 @@ export class Exchange {
       const known = (input ?? 0) + (output ?? 0);
       return (input !== undefined && output !== undefined && !keepsLoad) || known > load ? known : undefined;
     }
-    const known = Object.entries({ input, output }).filter(
-      ([name, amount]) =>
-        amount !== undefined && (isEstimate || name in load) && !(keepsLoad && amount < (load[name] ?? 0)),
-    );
+    const known = (isEstimate ? ["input", "output"] : Object.keys(load)).flatMap((name) => {
+      const amount = shortName(name) === "input" ? input : shortName(name) === "output" ? output : undefined;
+      return amount === undefined || (keepsLoad && amount < (load[name] ?? 0)) ? [] : [[name, amount]];
+    });
     // Unknown dimensions repeat their load, because a 0.1 server would refund them.
-    return known.length > 0
-      ? { ...load, ...(Object.fromEntries(known) as Record<string, number>) }
-      : undefined;
+    return known.length > 0 ? { ...load, ...Object.fromEntries(known) } : undefined;
   }
+}
+
+/** Returns `input` for `input_tokens`, `output` for `output_tokens`, and any other name unchanged. */
+function shortName(dimension: string): string {
+  return dimension.replace(/^(input|output)_tokens$/, "$1");
 }

@@ -243,6 +243,27 @@ test("an inexact bill warns once, and keeps the given load", async (t) => {
   }
 });
 
+test("a load with input_tokens and output_tokens is corrected like one with input and output", async (t) => {
+  const headers = { "content-type": "text/event-stream" };
+  const chunks = [{ text: `data: ${JSON.stringify({ choices: [{ delta: { content: "42" } }] })}\n\n` }];
+  const script = [
+    { status: 200, body: { usage: { prompt_tokens: 10, completion_tokens: 20 } } },
+    { status: 200, body: { error: { code: 500 } } },
+    { status: 200, headers, chunks, end: "hang" },
+  ];
+  const { rq, url, spent } = await priced(t, "alias", { script });
+  const send = rq.fetch("alias", { load: { input_tokens: 1000, output_tokens: 500 }, provider: "openai" });
+  for (const _ of script.slice(1)) await (await send(url + PATH, POST)).text();
+  assert.equal(await spent(), ONE_CALL + 2500);
+
+  // A stream that the application closes keeps its load.
+  const reader = (await send(url + PATH, POST)).body?.getReader();
+  await reader?.read();
+  await reader?.cancel();
+  assert.equal(await spent(), ONE_CALL + 2500 + 7500);
+  assert.equal((await all(rq.dailyUsage({ prefix: "alias" })))[0]?.used, 30 + 1000 + 1500);
+});
+
 test("a throttled lease is billed only after the outcome ok", async (t) => {
   const { rq } = await priced(t, "retry");
   for (const [way, spend] of [
