@@ -115,6 +115,25 @@ def test_report_from_bills_in_the_terms_of_the_load(load, prices, response, spen
     assert lease.spend == spend
 
 
+def test_report_from_reads_the_events_of_the_stream_helper(priced, client):
+    s, usage = priced(), {"include_usage": True}
+    with (
+        openai.OpenAI(api_key="mock", base_url=s.url + "/v1") as sdk,
+        client.acquire(s.name, LOAD) as lease,
+        sdk.chat.completions.stream(**CHAT, stream_options=usage) as stream,
+    ):
+        for event in stream:
+            lease.report_from(event)
+    assert (lease.spend, s.charged()["input"]) == (ONE_CALL, 10)
+
+
+@pytest.mark.parametrize(("response", "is_billed"), [({}, True), (httpx.Response(400), False)])
+def test_only_a_bill_without_usage_suggests_include_usage(response, is_billed, priced, client, caplog):
+    with client.acquire(priced().name, LOAD) as lease:
+        lease.report_from(response)
+    assert (lease.spend > 0, "include_usage" in caplog.text) == (is_billed, is_billed)
+
+
 @pytest.mark.parametrize("wrapped", [False, True])
 def test_a_cut_stream_bills_its_cache_reads(wrapped, priced, client):
     s = priced(latency_s=2)

@@ -129,7 +129,7 @@ class LeaseState(Generic[E]):
                 feedback = unacknowledged.without_refund(self.request.load).merged(feedback)
         if self.usage_missing and self._deferred.used is None:
             message = "report_from found no usage in the response, so the full load stays charged on %s"
-            if self.grant.view.spend is not None:
+            if self.grant.view.spend is not None and feedback.billed is None:
                 message += f". {USAGE_HINT}"
             warn_once(("usage", self.grant.view.resource), message, self.grant.view.resource)
         return feedback

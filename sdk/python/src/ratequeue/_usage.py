@@ -99,7 +99,12 @@ def first_sum(usage: Any, alternatives: list[list[str]]) -> Optional[int]:
 
 
 def unwrap(response: Any) -> Any:
-    """Returns the parsed body of an HTTP response or of an SDK's raw response, and anything else unchanged."""
+    """Returns the body in an HTTP response, an SDK's raw response or an event of OpenAI's ``stream`` helper.
+
+    Returns anything else unchanged.
+    """
+    if getattr(response, "type", None) == "chunk":
+        return getattr(response, "chunk", response)
     if next(select(response, *data()["usage"]["roots"]), None) is not None:
         return response
     http = getattr(response, "http_response", response)
