@@ -56,6 +56,7 @@ test("a limit on spend is shown and edited as money", async ({ page, worker, hom
   await page.goto(resourceUrl(home, "tenant:acme"));
   const limit = page.locator("[data-limit]");
   await expect(limit).toContainText(/10\.00 a month.*3\.50 of 10\.00 used/);
+  await expect(page.getByTestId("blocks")).toContainText("6.50 is left: resources that enforce");
   await edit(page, "12.505");
   await expect(limit).toContainText("3.50 of 12.505 used");
   expect(await worker.get("/v1/resources/tenant:acme")).toMatchObject({

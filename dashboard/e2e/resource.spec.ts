@@ -112,5 +112,6 @@ test("history: charts say their newest figures as text", async ({ page, worker, 
 test("what does not exist says what to do", async ({ page, home }) => {
   await page.goto(resourceUrl(home, "no/such"));
   await expect(page.getByText("Resource not found")).toBeVisible();
+  await expect(page.getByText("If a template matches")).toBeVisible();
   await expect(page.getByRole("link", { name: "Create one" })).toBeVisible();
 });

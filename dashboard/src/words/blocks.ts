@@ -3,7 +3,7 @@
 import type { Head, Lease, Limit, LimitStats, Pause, Resource, ResourceStats } from "../api/types.ts";
 import { count, countdown, plural } from "./format.ts";
 import { reserved } from "./lanes.ts";
-import { isSpend, unitsOf } from "./money.ts";
+import { isSpend, money, unitsOf } from "./money.ts";
 import { textOf } from "./names.ts";
 import { isUnknown } from "./pace.ts";
 
@@ -198,13 +198,20 @@ export function idle(
       ([name, now]) => now.used >= capacity(now, limits[name]) || (now.remaining === 0 && !now.reserved),
     )
     .map(([name]) => name);
+  const left = Object.entries(stats.limits).flatMap(([name, now]) =>
+    isSpend(name, limits[name]) ? [now.remaining] : [],
+  );
+  // An exhausted budget is rarely full, because it rejects a request that does not fit as a whole.
+  if (full.length === 0 && left.length > 0)
+    return [
+      `${money(Math.min(...left))} is left: resources that enforce this budget reject a request that may cost more`,
+    ];
   if (full.length === 0) {
     const when = settings?.budgets?.length ? "if its budgets allow it" : "immediately";
     return [`No limit is full: the next request is granted ${when}`];
   }
   const state = [...names(full), full.length === 1 ? " is full" : " are full"];
-  if (Object.entries(limits).some(([name, limit]) => isSpend(name, limit)))
-    return [...state, ": resources that enforce this budget reject its requests"];
+  if (left.length > 0) return [...state, ": resources that enforce this budget reject its requests"];
   return [...state, `: the next request will wait${settings?.queue.fail_fast ? " or fail fast" : ""}`];
 }
 

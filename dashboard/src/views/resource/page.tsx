@@ -53,7 +53,8 @@ function Missing({ name, template }: { name: string; template: string | undefine
   return (
     <Empty title="Resource not found">
       <p class="break">
-        <code>{name}</code> does not exist, or was deleted.
+        <code>{name}</code> does not exist, or was deleted. If a template matches, it is an idle instance, and
+        the next acquire creates it.
       </p>
       <p>
         <a class="button" href="#/">
