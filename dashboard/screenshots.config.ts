@@ -1,4 +1,4 @@
 import base from "./playwright.config.ts";
 
 /** The pictures of the documentation: `./e2e.sh -c screenshots.config.ts`. */
-export default { ...base, testDir: "screenshots", timeout: 180_000, workers: 1 };
+export default { ...base, testDir: "screenshots", timeout: 300_000, workers: 1 };

@@ -41,7 +41,7 @@ const JOBS: Job[] = [
   { name: "pdf-render", limits: slots(8), workers: 13, workMs: [1_200, 3_000] },
   {
     name: "anthropic-claude",
-    limits: { tpm: bucket(500_000, 60_000, 80_000), ...slots(40) },
+    limits: { tpm: bucket(800_000, 60_000, 80_000), ...slots(40) },
     workers: 9,
     load: [1_000, 6_000],
     workMs: [2_000, 4_000],

@@ -7,21 +7,22 @@ import { type Node, threeNodes } from "../e2e/node.ts";
 import { startLoad } from "./load.ts";
 
 const IMAGES = resolve(import.meta.dirname, "../../docs/images");
-/** Charts need a past. */
-const LOAD_MS = 75_000;
+/** The charts show one minute, and the initial burst counts against the quota for the minute before it. */
+const LOAD_MS = 125_000;
 
 async function overview(page: Page, home: string): Promise<void> {
   await page.goto(home);
   await live(page);
-  await expect(page.locator(".row").first()).toContainText("is full");
+  await expect(page.locator(".row").first()).toContainText(/is full.*9\d%/, { timeout: 30_000 });
 }
 
 async function resource(page: Page, home: string): Promise<void> {
   await page.goto(resourceUrl(home, "openai-eu"));
   await page.getByText("1 min", { exact: true }).click();
   await expect(page.locator(".chart canvas")).toHaveCount(6);
-  // A moment in which there is something to tell: the head has to wait for a while.
-  await expect(page.getByTestId("blocks")).toHaveText(/tpm is full.* fits in 1\.\d s/, { timeout: 60_000 });
+  // Waits for a blocked request, at a moment when the bucket's last minute is within its quota.
+  const blocked = /tpm is full.* fits in 1\.\d s.*8\d,\d+ of 90,000 used/;
+  await expect(page.locator("main")).toHaveText(blocked, { timeout: 120_000 });
 }
 
 test("pictures", async ({ browser }) => {
@@ -32,7 +33,7 @@ test("pictures", async ({ browser }) => {
     await new Promise((done) => setTimeout(done, LOAD_MS));
     for (const [name, height, show] of [
       ["overview", 890, overview],
-      ["resource", 1140, resource],
+      ["resource", 1180, resource],
     ] as const) {
       const page = await browser.newPage({ viewport: { width: 1280, height }, colorScheme: "light" });
       await show(page, cluster.page(node));
