@@ -180,6 +180,13 @@ fn early_rejection_agrees_with_the_outcome_of_waiting() {
     sequences(seeds(20), steps::fail_fast_steps, check, &adaptive::trial::KINDS);
 }
 
+/// Cases that only longer runs have reached.
+#[test]
+fn rare_reserves_agree_with_the_model() {
+    adaptive::run(&steps::tenant_steps(7369, 80), false).unwrap();
+    adaptive::run(&steps::fail_fast_steps(5318, 80), false).unwrap();
+}
+
 #[test]
 fn adaptive_resources_admit_neither_too_much_nor_too_little() {
     let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));

@@ -29,6 +29,10 @@ impl Resource {
             let quota = rule.quota().saturating_sub(quotas.saturating_sub(own));
             let withheld = capacities.saturating_sub(part::capacity_of(rule, own));
             let mut capacity = rule.capacity().saturating_sub(withheld);
+            // A metered limit admits only its quota in a window, whatever its burst.
+            if quota == 0 && self.spec.feedback.meters(rule.window_ms()) {
+                capacity = 0;
+            }
             if limit.spec.overdraft && capacity > 0 {
                 capacity = capacity.max(quota);
             }

@@ -133,7 +133,9 @@ impl Floor {
             limit.spec.overdraft && limit.lane(lease).reserve.contains_key(limit.name);
         let widened = |rule| if is_reserved { overdrawn(rule) } else { rule };
         let is_kept = |charge: &Charge| !charge.is_deferred;
-        check("configured limit", widened(rule), cost, &mut self.units(self.rule_from, is_kept))?;
+        let needed = cost.min(overdraft_needs(limit, lease));
+        let kept = &mut self.units(self.rule_from, is_kept);
+        check("configured limit", widened(rule), needed, kept)?;
         if let Some(ceiling) = limit.ceiling(lease) {
             let is_own = |charge: &Charge| is_kept(charge) && charge.lane == lease.lane;
             check(
@@ -173,4 +175,16 @@ impl Floor {
         }
         Ok(false)
     }
+}
+
+/// The most that a request must find free. With overdraft, that is the part of the burst that other
+/// lanes have not reserved.
+fn overdraft_needs(limit: &Limit<'_>, lease: &Lease) -> u64 {
+    let (rule, lanes) = (limit.spec.rule, &limit.resource.lanes);
+    let others = lanes.iter().filter(|(key, _)| key.as_str() != lease.lane);
+    let reserves = others.filter_map(|(_, lane)| lane.reserve.get(limit.name));
+    let parts = reserves.map(|quota| u128::from(rule.capacity()) * u128::from(*quota));
+    let withheld: u128 = parts.map(|part| part / u128::from(rule.quota())).sum();
+    let left = u128::from(rule.capacity()).saturating_sub(withheld).max(1);
+    if limit.spec.overdraft && withheld > 0 { left.try_into().unwrap() } else { u64::MAX }
 }
