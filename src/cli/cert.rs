@@ -144,10 +144,11 @@ impl Node {
         }
         self.output.write(&made)?;
 
+        let each = if made.len() > 1 { "each " } else { "" };
         let names: Vec<String> =
             made.iter().map(|((cert, _), _)| cert.display().to_string()).collect();
         Ok(format!(
-            "Created {}, each with its key.\nCopy ca.crt, node-N.crt and node-N.key to node N and start it with --certs DIR.\nClients need \
+            "Created {}, {each}with its key.\nCopy ca.crt, node-N.crt and node-N.key to node N and start it with --certs DIR.\nClients need \
              ca.crt:\n\n  export RATEQUEUE_CA={}\n",
             names.join(", "),
             dir.join("ca.crt").display(),

@@ -50,6 +50,9 @@ pub enum IssueError {
     /// The CA's key is invalid. The parser's own message is dropped because it may quote the key.
     #[error("the private key is not valid PEM in PKCS #8 format")]
     Key,
+    /// The key would sign certificates that the CA certificate does not verify.
+    #[error("the private key belongs to another CA than the certificate")]
+    OtherKey,
     /// The name of the cluster or the client is invalid.
     #[error(transparent)]
     Name(#[from] InvalidSubject),
@@ -76,20 +79,29 @@ pub fn authority(cluster: &str, days: u32) -> Result<Issued, IssueError> {
 }
 
 impl Authority {
-    /// Loads a CA from its PEM certificate and key.
+    /// Loads a CA from its PEM certificate and key. While a CA is being replaced, the text may have
+    /// several certificates, and the key selects one.
     ///
     /// # Errors
     /// If they are not those of a cluster's CA.
     pub fn read(certificate: &str, key: &str) -> Result<Self, IssueError> {
-        let der = CertificateDer::from_pem_slice(certificate.as_bytes());
-        let subject = der.ok().and_then(|der| Subject::of(&der)).ok_or(IssueError::NoAuthority)?;
-        if subject.role != Role::Authority {
+        let all = CertificateDer::pem_slice_iter(certificate.as_bytes()).map_while(Result::ok);
+        let authorities: Vec<_> = all
+            .filter_map(|der| Some((Subject::of(&der)?, der)))
+            .filter(|(subject, _)| subject.role == Role::Authority)
+            .collect();
+        if authorities.is_empty() {
             return Err(IssueError::NoAuthority);
         }
-        let issuer = Issuer::from_ca_cert_pem(
-            certificate,
-            KeyPair::from_pem(key).map_err(|_| IssueError::Key)?,
-        )?;
+        let key = KeyPair::from_pem(key).map_err(|_| IssueError::Key)?;
+        let has_key = |der: &CertificateDer<'_>| {
+            x509_parser::parse_x509_certificate(der).is_ok_and(|(_, parsed)| {
+                *parsed.public_key().subject_public_key.data == *key.public_key_raw()
+            })
+        };
+        let (subject, der) =
+            authorities.into_iter().find(|(_, der)| has_key(der)).ok_or(IssueError::OtherKey)?;
+        let issuer = Issuer::from_ca_cert_der(&der, key)?;
         Ok(Self { issuer, cluster: subject.cluster })
     }
 

@@ -354,3 +354,14 @@ async fn a_forged_record_behind_a_good_one_is_an_error_at_once() {
     assert_eq!(read.unwrap().unwrap_err().kind(), io::ErrorKind::InvalidData);
     assert_eq!(came, b"good");
 }
+
+#[test]
+fn a_ca_key_must_match_one_of_the_certificates() {
+    let [old, new] = ["old", "new"].map(|cluster| authority(cluster, DAYS).unwrap());
+    let mismatch = Authority::read(&new.certificate, &old.key);
+    assert!(matches!(mismatch, Err(crate::issue::IssueError::OtherKey)), "{mismatch:?}");
+
+    let both = old.certificate + &new.certificate;
+    assert_eq!(Authority::read(&both, &old.key).unwrap().cluster, "old");
+    assert_eq!(Authority::read(&both, &new.key).unwrap().cluster, "new");
+}
