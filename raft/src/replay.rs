@@ -14,6 +14,7 @@ use crate::checkpoint::load;
 use crate::error::OpenError;
 use crate::format::record::StateSink;
 use crate::format::{batch, entry};
+use crate::replica::Machine;
 
 /// A checkpoint and the entries after it. The limiter is deterministic, so applying them reproduces
 /// the node's decisions.
@@ -66,11 +67,23 @@ impl Replay {
             OpenError::Damaged { group: group.to_string(), detail: missing.detail }
         })?;
 
-        let machine = loaded.machine;
+        Ok(Self::from_machine(log, group, loaded.machine))
+    }
+
+    /// Goes back as far as the log reaches, to reproduce the most decisions. Blocks.
+    #[must_use]
+    pub fn rewind(self, store: &StateStore) -> Self {
+        match load::load_oldest(store, &self.group, &self.log) {
+            Some(machine) => Self::from_machine(self.log, self.group, machine),
+            None => self,
+        }
+    }
+
+    fn from_machine(log: LogStore, group: GroupName, machine: Machine) -> Self {
         let next = machine.applied.map_or(0, |applied| applied.index.saturating_add(1));
         let next = next.max(log.state().first_index());
         let (state, checkpoint) = (machine.state, machine.applied);
-        Ok(Self { log, group, state, checkpoint, next, read: VecDeque::new() })
+        Self { log, group, state, checkpoint, next, read: VecDeque::new() }
     }
 
     /// Returns the state before the next entry.

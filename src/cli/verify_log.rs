@@ -41,7 +41,7 @@ pub enum Log {
 /// Print every decision in a stopped node's log
 ///
 /// Prints one line for each grant, queued request, lease end, rejection, pause, change of limits
-/// and step of a block since the newest checkpoint.
+/// and step of a block, as far back as the log reaches.
 #[derive(Debug, Args)]
 pub struct Dump {
     #[command(flatten)]
@@ -53,7 +53,7 @@ pub struct Dump {
 
 /// Verify that a stopped node's log never exceeds a limit
 ///
-/// Replays the log from the newest checkpoint. MOST is the peak usage: held at once, admitted in
+/// Replays the log as far back as it reaches. MOST is the peak usage: held at once, admitted in
 /// one window, or admitted beyond a token bucket's refill, plus what blocks reserved. BOUND is the
 /// highest limit that was in force. Exits with code 1 if a limit was exceeded.
 #[derive(Debug, Args)]
@@ -107,8 +107,8 @@ impl Source {
         };
         let name = GroupName::new(group);
         let name = name.map_err(|error| Failed::new(Exit::Data, error.to_string()))?;
-        let mut replay =
-            Replay::open(&data.log_dir(&name), store, name.clone()).map_err(of_group)?;
+        let replay = Replay::open(&data.log_dir(&name), store, name.clone()).map_err(of_group)?;
+        let mut replay = replay.rewind(store);
         let first_index = replay.next_index();
         let mut verifier = Verifier::new(group, replay.state());
 
@@ -309,8 +309,8 @@ fn describe_block(step: &BlockDecision) -> String {
 
 const TITLES: [&str; 8] =
     ["RESOURCE", "LIMIT", "RULE", "GRANTS", "MOST", "BOUND", "AT ENTRY", "RESULT"];
-const NOTHING_CHECKED: &str = "found no decision to check. Only the log after the newest checkpoint \
-    is replayed, and a clean stop or a backup writes a checkpoint";
+const NOTHING_CHECKED: &str = "found no decision to check. The log reaches back only to the older \
+    of the last two checkpoints";
 
 impl VerifyLog {
     pub fn run(self) -> Result<Exit, Failed> {

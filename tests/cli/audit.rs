@@ -166,15 +166,38 @@ async fn rejects_a_directory_that_is_not_a_stopped_node() {
 }
 
 #[tokio::test]
-async fn warns_if_there_is_no_decision_to_check() {
+async fn checks_the_decisions_before_the_checkpoint_of_a_clean_stop() {
     let (mut node, _) = stopped().await;
     let data = node.data().to_str().unwrap().to_owned();
     let verify = ["verify-log", "--data", &data];
-    assert_eq!(said(&run(&verify, &[]).await, 0, &[]), "");
+    let grants = async || {
+        let verdicts = ended(&run(&[&verify[..], &["--json"]].concat(), &[]).await, 0);
+        serde_json::from_str::<Value>(&verdicts).unwrap()[0]["limits"][0]["grants"].clone()
+    };
 
+    // The first checkpoint purges nothing, so the replay starts from an empty state.
     node.start_again().await;
     node.stop().await;
-    let output = run(&verify, &[]).await;
-    said(&output, 0, &["warning: found no decision", "a clean stop or a backup"]);
+    assert_eq!(grants().await, 3);
+    assert_eq!(said(&run(&verify, &[]).await, 0, &[]), "");
+
+    // Each backup writes another. The replay then starts from the one before the last.
+    node.start_again().await;
+    for quota in [3, 4] {
+        let change = json!({"limits": {"slots": {"quota": quota}}});
+        node.client.patch("/v1/resources/llm", change).await.is(200);
+        assert!(run(&["backup", "--url", &node.url(), "--to", "-"], &[]).await.status.success());
+    }
+    node.client.granted("llm", json!({"load": 1})).await;
+    node.stop().await;
+    assert_eq!(grants().await, 1);
+}
+
+#[tokio::test]
+async fn warns_if_there_is_no_decision_to_check() {
+    let mut node = Node::start().await;
+    node.stop().await;
+    let output = run(&["verify-log", "--data", node.data().to_str().unwrap()], &[]).await;
+    said(&output, 0, &["warning: found no decision"]);
     assert!(ended(&output, 0).lines().all(|line| !line.contains("checkpoint")));
 }

@@ -63,14 +63,7 @@ pub(crate) fn load(
     level_max: u32,
 ) -> Result<Result<Loaded, Missing>, OpenError> {
     let state = log.state();
-    let headers = store.slots(group);
-    let mut candidates: Vec<(Slot, Header)> = Slot::ALL
-        .into_iter()
-        .zip(headers)
-        .filter_map(|(slot, header)| header.map(|header| (slot, header)))
-        .collect();
-
-    candidates.sort_by_key(|(_, header)| std::cmp::Reverse(header.sequence));
+    let candidates = newest_first(store, group);
     check_reach(&state, &candidates).map_err(|error| OpenError::of_damage(group, &error))?;
     let tried = candidates.len();
     let read_errors = count_lost(store, group, &state, &candidates);
@@ -120,6 +113,31 @@ pub(crate) fn load(
     }
 
     finish(log, Machine::default(), slots, group).map(Ok)
+}
+
+/// Loads the oldest state from which the log leads to the newest checkpoint: an empty one if the log
+/// was never purged, and otherwise the older slot. Blocks.
+pub(crate) fn load_oldest(
+    store: &StateStore,
+    group: &GroupName,
+    log: &LogStore,
+) -> Option<Machine> {
+    let state = log.state();
+    match newest_first(store, group).as_slice() {
+        // The log need not lead to a snapshot from another node.
+        [(_, newest), ..] if newest.received => None,
+        _ if state.purged.is_none() => Some(Machine::default()),
+        [_, (older, _)] => load_slot(store, group, *older, &state).ok(),
+        _ => None,
+    }
+}
+
+/// Lists the slots that have a header.
+fn newest_first(store: &StateStore, group: &GroupName) -> Vec<(Slot, Header)> {
+    let slots = Slot::ALL.into_iter().zip(store.slots(group));
+    let mut found: Vec<_> = slots.filter_map(|(slot, header)| Some((slot, header?))).collect();
+    found.sort_by_key(|(_, header)| std::cmp::Reverse(header.sequence));
+    found
 }
 
 /// Counts the checkpoints that have lost their header. `found` are the others, newest first.
