@@ -160,6 +160,12 @@ resources:
 ";
     let warnings = ["paced is not adaptive and keeps no daily", "unpaced keeps no daily usage"];
     said(&apply(&node.client, file).await, 0, &warnings);
+    let own = "{usage_days: 35, limits: {rpd: {kind: rate, quota: 5, period: day, cost: one}}}";
+    said(
+        &apply(&node.client, &format!("resources:\n  own: {own}\n")).await,
+        1,
+        &["feature-not-enabled"],
+    );
     let file = "resources:\n  r: {preset: openai, rpm: 60, budget: b}\n";
     said(&fed(&node.client, &["resource", "apply", "--dry-run", "-"], file).await, 1, &["level 5"]);
 }
@@ -272,6 +278,50 @@ async fn doubtful_prices_get_a_warning() {
         let file = format!("resources:\n  b: {{preset: openai, {setting}}}\n");
         said(&apply(client, &file).await, 0, &typo);
     }
+    said(&cli(client, "template set models --price ouput=3").await, 0, &typo);
+}
+
+#[tokio::test]
+async fn a_price_for_a_single_unit_gets_a_warning() {
+    let node = Node::start().await;
+    let client = &node.client;
+    let per_token = ["For 0.000003 per unit, write input=3"];
+    for line in [
+        "resource create a --rate 1/s --price input=0.000003",
+        "resource set a --price input=0.000003",
+    ] {
+        said(&cli(client, line).await, 0, &per_token);
+    }
+    let file = "resources:\n  b: {rate: 1/s, price: {input: 3e-06, output: 1.5e-05}}\n";
+    said(&apply(client, file).await, 0, &per_token);
+    said(&cli(client, "resource set a --price one=0.04").await, 0, &["write one=40000"]);
+    assert_eq!(said(&cli(client, "resource set a --price input=0.02,one=5").await, 0, &[]), "");
+}
+
+#[tokio::test]
+async fn a_new_cap_follows_the_other_caps_of_its_budget() {
+    let node = Node::start().await;
+    let client = &node.client;
+    let monthly = "{kind: rate, quota: 50M, period: month, cost: spend, time_zone: Europe/Berlin}";
+    ended(
+        &apply(client, &format!("resources:\n  org: {{limits: {{monthly: {monthly}}}}}\n")).await,
+        0,
+    );
+
+    assert_eq!(said(&cli(client, "resource set org --spend 5/day").await, 0, &[]), "");
+    let org = resource(client, "org").await;
+    assert_eq!(org["limits"]["spend_per_day"]["time_zone"], "Europe/Berlin");
+    let raised = cli(client, "resource set org --spend 500/month").await;
+    said(&raised, 0, &["monthly still caps the same spend at 50.00"]);
+    let replaced = cli(client, "resource set org --spend 600/month monthly=null").await;
+    assert_eq!(said(&replaced, 0, &[]), "");
+}
+
+#[tokio::test]
+async fn set_names_the_spelling_of_a_key_from_a_file() {
+    let node = start().await;
+    said(&cli(&node.client, "resource set llm fail_fast=true").await, 2, &["queue.fail_fast"]);
+    said(&cli(&node.client, "resource set llm budget=cap").await, 2, &["--budget"]);
 }
 
 #[tokio::test]

@@ -17,7 +17,9 @@ use serde_json::{Map, Value};
 
 use super::presets::{self, PRESETS};
 use super::settings::insert;
-use super::spend::{NEEDS_BUDGET, parse_budget, parse_price, parse_spend, unused_price};
+use super::spend::{
+    NEEDS_BUDGET, parse_budget, parse_price, parse_spend, unit_price, unused_price,
+};
 use crate::cli::duration;
 use crate::cli::names::name_of;
 use crate::cli::output::warn;
@@ -257,6 +259,7 @@ impl Definition {
     /// Builds the definition, and prints warnings about the flags.
     pub fn config(&self) -> Result<ResourceConfig, Failed> {
         let config = self.build()?;
+        self.price.iter().filter_map(|(key, n)| unit_price(key, *n)).for_each(|text| warn(&text));
         if self.preset.is_some() {
             config.prices.keys().filter_map(|key| unused_price(key)).for_each(|text| warn(&text));
         }

@@ -263,9 +263,13 @@ fn add<T: serde::de::DeserializeOwned>(
 ) -> Result<(), InvalidDocument> {
     let doubts = spend::check(value).map_err(|error| document.locate(path, error))?;
     let expanded = shorthand::expand(value).map_err(|error| document.locate(path, error))?;
-    let prices = value.get("preset").and(expanded.get("prices")).and_then(Value::as_object);
-    let unused = prices.into_iter().flat_map(Map::keys).filter_map(|key| spend::unused_price(key));
-    let doubts = doubts.iter().map(ToString::to_string).chain(unused);
+    let prices = expanded.get("prices").and_then(Value::as_object).into_iter().flatten();
+    let of_prices = prices.flat_map(|(key, price)| {
+        let is_whole = value.get("prices").and_then(|millionths| millionths.get(key)).is_none();
+        let per_unit = price.as_u64().filter(|_| is_whole).and_then(|n| spend::unit_price(key, n));
+        per_unit.into_iter().chain(value.get("preset").and_then(|_| spend::unused_price(key)))
+    });
+    let doubts = doubts.iter().map(ToString::to_string).chain(of_prices);
     let doubts = doubts.take(WARNINGS_MAX.saturating_sub(warnings.len()));
     warnings.extend(doubts.map(|doubt| InvalidDocument::new(None, doubt).about(name)));
     let Object(definition) = document.convert(&expanded, path).map_err(|error| {

@@ -123,6 +123,7 @@ pub fn older_unpaced(config: &ResourceConfig) -> Option<Older> {
     let is_source = |preset: &Preset| {
         let has_burst = |(name, limit): (&String, &LimitConfig)| {
             preset.limits.contains_key(name)
+                && limit.burst.is_some()
                 && limit.burst == preset.burst(name, limit.quota, false)
         };
         preset.usage_days() == Some(days) && config.limits.iter().any(has_burst)

@@ -5,6 +5,7 @@ use ratequeue_api::config::{Grants, LimitUpdate, RateAlgorithm};
 use ratequeue_api::detail::LimitDetail;
 use ratequeue_api::{LimitConfig, ResourceDetail, ResourceUpdate};
 use ratequeue_input::number;
+use ratequeue_limiter::SPEND;
 use serde_json::{Map, Value, json};
 
 use super::definition::GrantMode;
@@ -22,6 +23,13 @@ const SECTIONS: [&str; 6] = ["limits", "queue", "lease", "feedback", "lanes", "p
 const WHOLE: [&str; 3] = ["grants", "usage_days", "prices"];
 /// Top-level lists, whose items are separated by commas.
 const LISTS: [&str; 2] = ["budgets", "shadow_budgets"];
+/// Keys of a file that are written differently here.
+const FILE_KEYS: [(&str, &str); 4] = [
+    ("fail_fast", "queue.fail_fast"),
+    ("budget", "--budget"),
+    ("shadow_budget", "--shadow-budget"),
+    ("spend", "--spend"),
+];
 
 /// The changes to make.
 #[derive(Debug, Args)]
@@ -67,6 +75,8 @@ enum InvalidSetting {
     Syntax,
     #[error("a limit has several fields: name one, such as {0}.quota")]
     NoField(String),
+    #[error("write {0}. To change a limit with that name, name a field, such as {1}.quota")]
+    FileKey(&'static str, String),
     #[error(
         "expected lanes.LANE.FIELD, where FIELD is weight, max_waiting, max.LIMIT or reserve.LIMIT"
     )]
@@ -111,7 +121,10 @@ fn parse_setting(text: &str) -> Result<Setting, InvalidSetting> {
     };
     match path.as_slice() {
         [section, _] if section == "limits" && !value.is_null() => {
-            Err(InvalidSetting::NoField(key.to_owned()))
+            Err(match FILE_KEYS.iter().find(|(own, _)| *own == key) {
+                Some((_, instead)) => InvalidSetting::FileKey(instead, key.to_owned()),
+                None => InvalidSetting::NoField(key.to_owned()),
+            })
         }
         [section, _] if section == "lanes" && !value.is_null() => Err(InvalidSetting::NoLaneField),
         _ => Ok(Setting { path, value }),
@@ -197,6 +210,11 @@ impl Settings {
                 warn(&format!("{name}.quota: {warning}"));
             }
         }
+        for (key, price) in &self.price {
+            let unused = spend::unused_price(key).filter(|_| view::is_adaptive(resource));
+            unused.into_iter().chain(spend::unit_price(key, *price)).for_each(|text| warn(&text));
+        }
+        self.spend.iter().for_each(|(name, _)| join_other_caps(name, update, resource));
         prefer_limits(update, resource);
         if !self.spend.is_empty() && has_budgets(update, resource) {
             return Err(Failed::new(Exit::Usage, spend::NEEDS_BUDGET));
@@ -206,6 +224,27 @@ impl Settings {
             warn(&format!("{} looks like a preset: {}", resource.name, spend::NEEDS_BUDGET));
         }
         complete(update, resource)
+    }
+}
+
+/// Gives a new limit from `--spend` the time zone of the other caps, and warns if one of them has the
+/// same period.
+fn join_other_caps(name: &str, update: &mut ResourceUpdate, resource: &ResourceDetail) {
+    let is_kept = |other: &String| other != name && update.limits.get(other) != Some(&None);
+    let mut caps: Vec<_> = resource.limits.iter().filter(|(other, _)| is_kept(other)).collect();
+    caps.retain(|(_, limit)| limit.cost.as_deref() == Some(SPEND));
+    let Some(Some(change)) = update.limits.get_mut(name) else { return };
+
+    if !resource.limits.contains_key(name) && change.time_zone.is_none() {
+        change.time_zone = caps.iter().find_map(|(_, limit)| limit.time_zone.clone()).map(Some);
+    }
+    for (other, limit) in caps {
+        if limit.period.is_some() && json!(limit.period) == json!(change.period) {
+            warn(&format!(
+                "the limit {other} still caps the same spend at {}. To change that one, set {other}.quota, in millionths",
+                spend::units(limit.quota, true)
+            ));
+        }
     }
 }
 

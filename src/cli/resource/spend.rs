@@ -29,9 +29,11 @@ const PRESET_PRICES: [&str; 8] = [
     "one",
     "load",
 ];
-/// A price below this many millionths was probably meant as whole currency.
+/// A price below this many millionths was probably meant as whole currency, or for one token.
 const PRICE_PLAUSIBLE_MIN: u64 = 1_000;
-/// The same for the quota or usage of a limit.
+/// A price `one` below this was probably meant for one request, and not for a million.
+const REQUEST_PRICE_PLAUSIBLE_MIN: u64 = 1_000_000;
+/// A quota or usage of a limit below this was probably meant as whole currency.
 const AMOUNT_PLAUSIBLE_MIN: u64 = 100_000;
 
 /// Parses one price, such as `input=2.50`.
@@ -76,6 +78,16 @@ pub fn unused_price(key: &str) -> Option<String> {
         format!(
             "the price {key} applies only to loads with that dimension. For a preset, the clients and the proxy send input, output, cache_read and cache_write"
         )
+    })
+}
+
+/// Returns a warning if a price that was given in whole currency looks like that of a single unit.
+pub fn unit_price(key: &str, price: u64) -> Option<String> {
+    let plausible_min =
+        if key == "one" { REQUEST_PRICE_PLAUSIBLE_MIN } else { PRICE_PLAUSIBLE_MIN };
+    (1..plausible_min).contains(&price).then(|| {
+        let shown = money::show(price);
+        format!("prices are per million units. For {shown} per unit, write {key}={price}")
     })
 }
 
