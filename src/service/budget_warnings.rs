@@ -4,24 +4,36 @@ use std::ops::Bound;
 
 use ratequeue_limiter::{
     BudgetEntry, Ineligible, LogTime, ResourceFilter, ResourceName, ResourceSpec, ResourceView,
-    State,
+    SPEND, State,
 };
 
 use super::{Decided, Routed};
 use crate::node::slow_reads::PIECE;
 
 /// Warns about each budget that applied to a name `before` a put, and is now in neither list.
-pub fn dropped(before: Option<&ResourceSpec>, spec: &ResourceSpec) -> Vec<String> {
+pub fn dropped(before: Option<&ResourceSpec>, after: &ResourceView) -> Vec<String> {
+    let (name, spec) = (after.name.template_name(), &after.spec);
     let earlier = before.into_iter().flat_map(ResourceSpec::budget_entries);
     let dropped = earlier.filter(|(entry, _)| spec.budget_entries().all(|(own, _)| own != *entry));
     let warning = |(entry, is_shadow)| {
         format!(
-            "Budget \"{entry}\" is no longer charged, because a put replaces the whole definition. \
-             To keep it, list it in \"{}\".",
+            "Budget \"{entry}\" is no longer charged for {name}, because a put replaces the whole \
+             definition. To keep it, list it in \"{}\".",
             if is_shadow { "shadow_budgets" } else { "budgets" }
         )
     };
     dropped.map(warning).collect()
+}
+
+/// Warns if a definition limits spend, but has a setting that a budget must not have.
+pub fn ineligible_cap(view: &ResourceView) -> Option<String> {
+    let (name, why) = (view.name.template_name(), view.spec.ineligible()?);
+    view.spec.dimensions().iter().any(|dimension| dimension.as_str() == SPEND).then(|| {
+        format!(
+            "{name} limits spend, but cannot be a budget, because {why}. Requests that need it as \
+             one are rejected."
+        )
+    })
 }
 
 /// Warns about each missing or ineligible budget in the result of a put or patch.
@@ -42,7 +54,8 @@ pub async fn unusable<T>(changed: &Routed<T>, view: fn(&T) -> &ResourceView) -> 
         } else {
             budgets.iter().find_map(|budget| ineligible(budget, resource))?
         };
-        Some(format!("Budget \"{entry}\" {problem}. Requests that need it {effect}."))
+        let name = resource.name.template_name();
+        Some(format!("Budget \"{entry}\" of {name} {problem}. Requests that need it {effect}."))
     };
     resource.spec.budget_entries().filter_map(warning).collect()
 }

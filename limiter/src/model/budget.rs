@@ -55,16 +55,21 @@ impl ResourceSpec {
     /// The reason why a resource with this spec cannot be a budget of another one, if any.
     #[must_use]
     pub fn ineligible_for(&self, resource: &Self) -> Option<Ineligible> {
+        let lacks_prices = || resource.prices.is_empty() && self.counts(SPEND);
+        self.ineligible().or_else(|| lacks_prices().then_some(Ineligible::NoPrices))
+    }
+
+    /// The reason why a resource with this spec cannot be a budget at all, if any.
+    #[must_use]
+    pub fn ineligible(&self) -> Option<Ineligible> {
         if self.limits.values().any(|limit| !limit.rule.is_rate()) {
             Some(Ineligible::Concurrency)
         } else if self.grants == Grants::Fast {
             Some(Ineligible::FastGrants)
         } else if !self.lanes.is_empty() {
             Some(Ineligible::Lanes)
-        } else if self.budget_entries().next().is_some() {
-            Some(Ineligible::Budgets)
         } else {
-            (resource.prices.is_empty() && self.counts(SPEND)).then_some(Ineligible::NoPrices)
+            self.budget_entries().next().map(|_| Ineligible::Budgets)
         }
     }
 }

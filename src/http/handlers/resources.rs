@@ -114,7 +114,8 @@ pub async fn put_with(
         let spec = &put.resource.spec;
         let mut warnings = warnings::of_definition(spec, without_cost.map(|(name, _)| name));
         warnings.extend(warnings::lost_lane_settings(before.as_deref(), spec));
-        warnings.extend(budget_warnings::dropped(before.as_deref(), spec));
+        warnings.extend(budget_warnings::dropped(before.as_deref(), &put.resource));
+        warnings.extend(budget_warnings::ineligible_cap(&put.resource));
         warnings.extend(unusable);
         let status = if put.created { StatusCode::CREATED } else { StatusCode::OK };
         (status, render(&put.resource, group, warnings)).into_response()
@@ -184,6 +185,7 @@ pub async fn patch_with(
         let mut warnings = warnings::of_definition(&view.spec, without_cost);
         warnings.extend(warnings::unscaled_bursts(&view.spec, &patch.patch));
         warnings.extend(warnings::lost_lane_settings(before.as_deref(), &view.spec));
+        warnings.extend(budget_warnings::ineligible_cap(&view));
         warnings.extend(unusable);
         render(&view, group, warnings)
     }))

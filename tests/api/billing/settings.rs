@@ -97,10 +97,24 @@ async fn a_definition_warns_about_budgets_that_cannot_work() {
     ] {
         client.patch(R, json!({"budgets": [entry]})).await.warns(&[words]);
         client.put(R, limited(json!({"shadow_budgets": [entry]}))).await.warns(&[words]);
-        client.put(R, limited(json!({}))).await.warns(&["no longer charged"]);
+        client.put(R, limited(json!({}))).await.warns(&["no longer charged for r"]);
     }
     let budgets = ["tenant:{lane}", "tenant:all", "tenant:eu:{lane}", "team:{lane}"];
     client.put(R, limited(json!({"budgets": budgets, "prices": prices()}))).await.warns(&[]);
     client.patch(R, json!({"grants": "fast"})).await.warns(&["budgets or prices"]);
     client.patch(R, json!({"budgets": null, "prices": null})).await.warns(&[]);
+}
+
+#[tokio::test]
+async fn a_change_warns_if_a_spending_cap_can_no_longer_be_a_budget() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    client.define("tenants", json!({"match": "tenant:*", "limits": cap(5, "spend")})).await;
+
+    let slots = json!({"limits": concurrency(3)});
+    let warning = "tenant:acme limits spend, but cannot be a budget, because it has a concurrency";
+    client.patch("/v1/resources/tenant:acme", slots).await.warns(&[warning]);
+    let lanes = json!({"lanes": {"a": {"weight": 2}}});
+    client.patch("/v1/templates/tenants", lanes).await.warns(&["tenants limits spend"]);
+    client.patch("/v1/templates/tenants", json!({"lanes": null})).await.warns(&[]);
 }
