@@ -51,11 +51,11 @@ table! {
     LOAD_RESERVED: Counter "ratequeue_load_reserved_total", "units", ["resource"],
         "Total load of released and expired leases, summed over its dimensions.";
     LOAD_USED: Counter "ratequeue_load_used_total", "units", ["resource"],
-        "Total usage of the same leases. A lease that reported none counts with its load.";
+        "Total usage of the same leases. A lease that reported none counts with its load. Reports after an expiry are omitted.";
     DIMENSION_USED: Counter "ratequeue_dimension_used_total", "units", ["resource", "lane", "dimension"],
         "Usage of released and expired leases by dimension. Beyond 16 in a lane, dimensions are summed as (other).";
     SPEND: Counter "ratequeue_spend_total", "millionths", ["resource", "lane"],
-        "Spend of released and expired leases, in millionths of the currency of the prices.";
+        "Spend of released and expired leases, in millionths of the currency of the prices. Unlike daily usage, it omits reports after an expiry.";
     OVER_BUDGET: Counter "ratequeue_over_budget_total", "requests", ["resource", "budget", "shadow"],
         "Requests that a budget rejected, and grants that a shadow budget would have rejected. The budget is the unexpanded entry.";
     THROTTLED: Counter "ratequeue_throttled_total", "reports", ["resource"],
