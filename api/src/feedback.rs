@@ -75,7 +75,7 @@ impl Observation {
 }
 
 /// Declares a request body that ends with the usage and feedback fields. `serde(flatten)` cannot
-/// share them, because it does not work with `deny_unknown_fields`. `+ billed` adds the field of a
+/// share them, because it does not work with `deny_unknown_fields`. `+ billed` adds the fields of a
 /// release.
 macro_rules! with_feedback {
     ($(#[$meta:meta])* $name:ident { $($fields:tt)* } + billed) => {
@@ -90,6 +90,11 @@ macro_rules! with_feedback {
                     deserialize_with = "money::billed"
                 )]
                 pub billed: Option<BTreeMap<String, u64>>,
+                /// The units that the provider has counted against its quota, if they are not the
+                /// usage. They replace `used` for the limits and lanes of the resource, while
+                /// budgets, spend and daily usage follow `used`.
+                #[serde(default, skip_serializing_if = "Option::is_none")]
+                pub counted: Option<Load>,
             }
         }
     };
@@ -162,15 +167,15 @@ impl ReleaseItemOptions {
     /// Builds the batch item that is equivalent to a single release.
     #[must_use]
     pub fn new(id: String, options: ReleaseOptions) -> Self {
-        let ReleaseOptions { billed, used, outcome, retry_after_ms, observed } = options;
-        Self { id, billed, used, outcome, retry_after_ms, observed }
+        let ReleaseOptions { billed, counted, used, outcome, retry_after_ms, observed } = options;
+        Self { id, billed, counted, used, outcome, retry_after_ms, observed }
     }
 
     /// Splits the item into the lease id and the body of the equivalent single release.
     #[must_use]
     pub fn into_parts(self) -> (String, ReleaseOptions) {
-        let Self { id, billed, used, outcome, retry_after_ms, observed } = self;
-        (id, ReleaseOptions { billed, used, outcome, retry_after_ms, observed })
+        let Self { id, billed, counted, used, outcome, retry_after_ms, observed } = self;
+        (id, ReleaseOptions { billed, counted, used, outcome, retry_after_ms, observed })
     }
 }
 
@@ -179,7 +184,10 @@ impl ExtendOptions {
     #[must_use]
     pub fn into_parts(self) -> (Option<u64>, ReleaseOptions) {
         let Self { ttl_ms, used, outcome, retry_after_ms, observed } = self;
-        (ttl_ms, ReleaseOptions { billed: None, used, outcome, retry_after_ms, observed })
+        (
+            ttl_ms,
+            ReleaseOptions { billed: None, counted: None, used, outcome, retry_after_ms, observed },
+        )
     }
 }
 

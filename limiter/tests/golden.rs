@@ -33,7 +33,7 @@ const OUTCOMES_LISTED_MAX: usize = 12;
 /// Reports that `sync` applies before it fails.
 const REPORTS_MAX: usize = 5;
 /// So many scripts there are: one that is lost is missed.
-const SCRIPTS: usize = 339;
+const SCRIPTS: usize = 340;
 
 struct Script {
     twins: Twins,
@@ -192,6 +192,7 @@ impl Script {
                         used: language::used(args)?,
                         feedback: language::feedback(args)?,
                         billed: language::billing::billed(args)?,
+                        counted: language::billing::counted(args)?,
                     }),
                 )
             }

@@ -158,7 +158,8 @@ fn level_4_fields_have_fixed_numbers_and_set_the_level() {
     assert_eq!(stored(Command::Extend(Extend::new(lease, None))), (1, vec![5, 7, 8, 0]));
 
     let feedback = Feedback { outcome: Some(WorkOutcome::Throttled), ..Feedback::default() };
-    let release = Release { billed: None, lease, used: None, feedback: feedback.clone() };
+    let release =
+        Release { billed: None, counted: None, lease, used: None, feedback: feedback.clone() };
     let bytes = [&[4, 7, 8][..], &MARKER, &[1, 1, 2, 0, 0], &[0, 0]].concat();
     assert_eq!(stored(Command::Release(release)), (4, bytes));
     let extend = Extend { lease, ttl_ms: None, used: Some(Load::Scalar(9)), feedback };
@@ -195,12 +196,14 @@ fn pace_commands() -> Vec<Command> {
         patch(Patch::Reset),
         Command::Release(Release {
             billed: None,
+            counted: None,
             lease,
             used: None,
             feedback: feedback(Some(90), Some(40)),
         }),
         Command::Release(Release {
             billed: None,
+            counted: None,
             lease,
             used: None,
             feedback: feedback(None, Some(40)),
@@ -238,7 +241,13 @@ fn a_resource_with_a_cut_pace_keeps_its_bytes() {
     };
     for (key, feedback) in [("a", observed), ("b", throttled)] {
         let Reply::Acquired(lease) = apply(acquire(key, Load::Scalar(200))) else { unreachable!() };
-        apply(Command::Release(Release { billed: None, lease: lease.id, used: None, feedback }));
+        apply(Command::Release(Release {
+            billed: None,
+            counted: None,
+            lease: lease.id,
+            used: None,
+            feedback,
+        }));
     }
 
     let usage = state.usage(&ResourceName::new("api").unwrap(), state.now()).unwrap();
@@ -517,14 +526,16 @@ fn budgets_prices_and_daily_usage_keep_their_bytes() {
     let acquires = ["a", "b", "c"].map(|key| acquire(key, input(400)));
     let mut outcomes = state.apply(2, LogTime(1), acquires.into()).outcomes;
     let Ok(Reply::Acquired(lease)) = &outcomes[0] else { panic!("{outcomes:?}") };
-    let release =
-        Command::Release(Release { billed: Some(input(7)), ..Release::new(lease.id, None) });
+    let id = lease.id;
+    let release = Command::Release(Release { billed: Some(input(7)), ..Release::new(id, None) });
     outcomes.extend(state.apply(3, LogTime(2), vec![release.clone()]).outcomes);
 
-    assert_eq!([patch.level(), release.level()], [LEVEL_BUDGETS; 2]);
+    let counted = Command::Release(Release { counted: Some(input(9)), ..Release::new(id, None) });
+    assert_eq!([patch.level(), release.level(), counted.level()], [LEVEL_BUDGETS; 3]);
     let mut lines = format!("commands: {}\noutcomes: {}\n", hex(&[patch, release]), hex(&outcomes));
     for (key, record) in state.to_records() {
         lines += &format!("{key:?}: {}\n", hex(&(key, &record)));
     }
+    lines += &format!("counted: {}\n", hex(&counted));
     assert_eq!(lines, include_str!("stored/budgets.hex"), "\nthe format changed:\n{lines}");
 }

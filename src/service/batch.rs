@@ -75,13 +75,13 @@ impl Submission {
         {
             feedback.quotas.clear();
         }
-        // On a release these affect only the bill, which no lease has in such a group.
-        if let Command::Release(Release { feedback, billed, .. }) = &mut command
-            && (billed.is_some() || feedback.outcome == Some(WorkOutcome::Ok))
+        // On a release these matter only for the bill, which no lease has in such a group.
+        if let Command::Release(Release { used, feedback, billed, counted, .. }) = &mut command
+            && (billed.is_some() || counted.is_some() || feedback.outcome == Some(WorkOutcome::Ok))
             && group.level() < LEVEL_BUDGETS
         {
             feedback.outcome.take_if(|outcome| *outcome == WorkOutcome::Ok);
-            *billed = None;
+            (*used, *billed) = (counted.take().or(used.take()), None);
         }
         Self { group: group.clone(), command, batched: None }
     }
@@ -121,8 +121,8 @@ impl Submission {
 fn older_form(command: Command) -> Option<Command> {
     if let Command::Call(Call { acquire, .. }) = command {
         Some(Command::Acquire(acquire))
-    } else if let Command::Release(Release { lease, used, .. }) = command {
-        Some(Command::Release(Release::new(lease, used)))
+    } else if let Command::Release(Release { lease, used, counted, .. }) = command {
+        Some(Command::Release(Release::new(lease, counted.or(used))))
     } else if let Command::Extend(Extend { lease, ttl_ms: Some(ttl_ms), .. }) = command {
         Some(Command::Extend(Extend::new(lease, Some(ttl_ms))))
     } else {

@@ -84,7 +84,7 @@ pub enum DecisionKind {
         refunded: BTreeMap<String, u64>,
         /// The debits by limit.
         debited: BTreeMap<String, u64>,
-        /// The usage that its release reported.
+        /// The usage that its release reported for the limits of its resource.
         #[serde(skip)]
         used: Option<Load>,
         /// The spend of a released or expired lease with prices.
@@ -283,7 +283,9 @@ impl Decision {
         let mut usage = Usage::new();
         for (command, outcome) in replayed.commands.iter().zip(&replayed.applied.outcomes) {
             if let (Command::Release(release), Ok(_)) = (command, outcome) {
-                usage.entry(release.lease).or_insert(release.used.as_ref());
+                usage
+                    .entry(release.lease)
+                    .or_insert(release.counted.as_ref().or(release.used.as_ref()));
             }
         }
 

@@ -204,8 +204,11 @@ impl Held {
         });
     }
 
-    /// Omits `billed` for a lease without prices, so that an older server never sees it.
+    /// Omits the fields that only budgets and prices need, so that an older server never sees them.
     fn applicable(&self, mut report: Report) -> Report {
+        if self.lease.spend.is_none() && self.lease.budgets.is_empty() {
+            report.used = report.counted.take().or(report.used);
+        }
         report.billed.take_if(|_| self.lease.spend.is_none());
         report
     }

@@ -31,6 +31,9 @@ pub struct Report {
     /// The complete usage that the provider bills, in dimensions that do not overlap. It sets the
     /// spend of a lease with prices, and is sent only with a release.
     pub billed: Option<BTreeMap<String, u64>>,
+    /// The units that the provider has counted against its quota, if they are not the usage. They
+    /// replace `used` for the limits of the resource, and are sent only with a release.
+    pub counted: Option<Load>,
     /// The result of the work.
     pub outcome: Option<Outcome>,
     /// The delay that a throttling provider asked for, in milliseconds.
@@ -57,6 +60,7 @@ impl Serialize for Report {
         let options = ReleaseOptions {
             used: self.used.clone(),
             billed: self.billed.clone(),
+            counted: self.counted.clone(),
             outcome: self.outcome,
             retry_after_ms: self.retry_after_ms,
             observed: self.observed.iter().map(observe).collect(),
@@ -143,7 +147,7 @@ impl Client {
     /// charge is debited at once. An empty report extends the lease by the resource's default TTL.
     pub async fn report(&self, lease: &str, report: &Report) -> Result<Lease, ClientError> {
         let send = |report| async move { self.extend_within(self.timeout, lease, &report).await };
-        let report = Report { billed: None, ..report.clone() };
+        let report = Report { billed: None, counted: None, ..report.clone() };
         self.send_report(&report, send).await.map(|(lease, _)| lease)
     }
 
@@ -180,8 +184,8 @@ impl Client {
             |report| async move { self.send_release(lease, &report, Retries::new(deadline)).await };
         let mut report = report.clone();
         loop {
-            let (used, billed) = (report.used.clone(), report.billed.clone());
-            let usage = Report { used, billed, ..Report::default() };
+            let Report { used, billed, counted, .. } = report.clone();
+            let usage = Report { used, billed, counted, ..Report::default() };
             let problem = match self.send_report(&report, send).await {
                 Err(ClientError::Problem(problem))
                     if problem.code == ErrorCode::BadRequest

@@ -13,8 +13,7 @@ use crate::state::{Entry, State};
 
 impl State {
     pub(crate) fn release(&mut self, entry: &mut Entry, release: &Release) -> Outcome {
-        let Release { lease, used, feedback, billed } = release;
-        let statement = Statement { used: used.as_ref(), billed: billed.as_ref() };
+        let (Release { lease, feedback, .. }, statement) = (release, Statement::from(release));
         self.with_lease(entry, *lease, |state, entry, id| {
             match &state.records.lease(lease.number())?.stage {
                 LeaseStage::Waiting { .. } => {
@@ -49,8 +48,7 @@ impl State {
         id: ResourceId,
         release: &Release,
     ) -> Result<(), Refusal> {
-        let Release { lease, used, feedback, billed } = release;
-        let statement = Statement { used: used.as_ref(), billed: billed.as_ref() };
+        let (Release { lease, feedback, .. }, statement) = (release, Statement::from(release));
         let progress = self.records.lease(lease.number())?.progress.as_ref();
         let is_retry = progress.is_some_and(|progress| progress.is_released);
         if is_retry || !self.level().counts_all_usage() || !self.is_alive(id) {
@@ -60,12 +58,17 @@ impl State {
         self.check_feedback(id, feedback)?;
         self.with_feedback(entry, *lease, feedback, Report::Final, |state, entry| {
             let (seq, record) = (lease.number(), state.records.lease(lease.number())?);
-            let counted = (record.reported(), record.spend());
-            let usage =
-                used.as_ref().map_or(Ok(None), |used| state.debit_usage(entry, *lease, used))?;
-            let is_waived =
-                state.correct_bill(entry, seq, statement, usage.as_ref(), Report::Running)?;
-            if is_waived { Ok(()) } else { state.count_excess(seq, counted, usage) }
+            let at_expiry = (record.reported(), record.spend());
+            let usage = match (statement.used, statement.counted) {
+                (Some(used), None) => state.debit_usage(entry, *lease, used)?,
+                (Some(used), Some(_)) => state.complete_usage(seq, used)?,
+                (None, _) => None,
+            };
+            if !state.correct_bill(entry, seq, statement, usage.as_ref(), Report::Running)? {
+                state.count_excess(seq, at_expiry, usage)?;
+            }
+            // This comes last, because it raises the running totals that the bill reads.
+            statement.counted.map_or(Ok(()), |it| state.debit_usage(entry, *lease, it).map(drop))
         })?;
         let record = self.records.edit_lease(lease.number())?;
         record.bill.iter_mut().for_each(|bill| bill.close(&mut self.indexes.charged));
@@ -115,7 +118,7 @@ impl State {
             Ok(state.with_feedback(entry, *lease, feedback, Report::Running, |state, entry| {
                 let Some(used) = used else { return Ok(()) };
                 let usage = state.debit_usage(entry, *lease, used)?;
-                let statement = Statement { used: Some(used), billed: None };
+                let statement = Statement { used: Some(used), ..Statement::default() };
                 state.correct_bill(entry, seq, statement, usage.as_ref(), Report::Running).map(drop)
             })?)
         })?;

@@ -4,6 +4,7 @@ use crate::caps;
 use crate::lease::usage::Report;
 use crate::limit::gate::Origin;
 use crate::limit::{Counter, Limit};
+use crate::model::command::Release;
 use crate::model::event::{BudgetEvent, Corrections, UsageChange};
 use crate::model::feedback::WorkOutcome;
 use crate::model::ids::LeaseSeq;
@@ -20,6 +21,14 @@ use crate::state::{Entry, State};
 pub(crate) struct Statement<'a> {
     pub used: Option<&'a Load>,
     pub billed: Option<&'a Load>,
+    /// Replaces `used` for the limits of the lease's own resource.
+    pub counted: Option<&'a Load>,
+}
+
+impl<'a> From<&'a Release> for Statement<'a> {
+    fn from(Release { used, billed, counted, .. }: &'a Release) -> Self {
+        Self { used: used.as_ref(), billed: billed.as_ref(), counted: counted.as_ref() }
+    }
 }
 
 /// A correction of all charges to budgets.
@@ -135,7 +144,7 @@ impl State {
 }
 
 /// Returns true if the provider has throttled a lease, and no report has any output.
-fn is_waived(lease: &LeaseRecord, Statement { used, billed }: Statement<'_>) -> bool {
+fn is_waived(lease: &LeaseRecord, Statement { used, billed, .. }: Statement<'_>) -> bool {
     let outputs = used.into_iter().chain(billed).filter_map(|load| load.dimension("output"));
     let earlier = lease
         .progress

@@ -24,16 +24,18 @@ impl State {
                 self.abort_deferral(entry, seq)?;
             }
             let mut ending = Ending::of(LeaseState::Released);
-            if let Some(used) = statement.used {
+            if let Some(units) = statement.counted.or(statement.used) {
                 (ending.corrections, ending.used) =
-                    self.true_up(entry, seq, used, Report::Final)?;
+                    self.true_up(entry, seq, units, Report::Final)?;
+                // An empty report confirms the running totals.
+                ending.is_settled =
+                    ending.used.is_some() || self.records.lease(seq)?.reported().is_some();
+            }
+            if statement.counted.is_some() {
+                ending.used = statement.used.map_or(Ok(None), |it| self.complete_usage(seq, it))?;
             }
             ending.is_waived = has_bill
                 && self.correct_bill(entry, seq, statement, ending.used.as_ref(), Report::Final)?;
-            if statement.used.is_some() && ending.used.is_none() {
-                // An empty report confirms the running totals.
-                ending.used = self.records.lease(seq)?.reported();
-            }
             ending
         } else if self.level().rejects_left_over()
             && !lease.places().into_iter().any(|id| self.is_alive(id))

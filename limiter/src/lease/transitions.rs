@@ -60,6 +60,8 @@ pub(crate) struct Ending {
     pub corrections: Corrections,
     /// The usage reported by the release.
     pub used: Option<Load>,
+    /// True if a report has settled the share of the lease's lane.
+    pub is_settled: bool,
     /// True if the provider throttled the lease, so that it does not count.
     pub is_waived: bool,
 }
@@ -72,6 +74,7 @@ impl Ending {
             refusal: None,
             corrections: Corrections::default(),
             used: None,
+            is_settled: false,
             is_waived: false,
         }
     }
@@ -369,7 +372,7 @@ impl State {
         if lease.pool().is_some() {
             self.leave_pool(entry, seq, id)?;
         }
-        if ending.used.is_none() && state != LeaseState::Lapsed {
+        if !ending.is_settled && state != LeaseState::Lapsed {
             self.settle_unreported(id, seq);
         }
         self.leave_lane(id, seq);

@@ -95,6 +95,19 @@ impl State {
         Ok(())
     }
 
+    /// The usage of a lease according to a report, which is not applied; `None` if that is empty.
+    pub(crate) fn complete_usage(
+        &self,
+        seq: LeaseSeq,
+        used: &Load,
+    ) -> Result<Option<Load>, InvariantViolation> {
+        let lease = self.records.lease(seq)?;
+        let used = aliased(used, lease, &self.records.resource(lease.resource)?.spec);
+        let mut usage = usage_of(lease);
+        usage.record(&used);
+        Ok(usage.sum(&lease.load, &used).map(|total| usage.complete(&lease.load, &used, total)))
+    }
+
     /// Applies a usage report. Returns the corrections, and the lease's usage unless the report is
     /// empty.
     pub(crate) fn true_up(

@@ -96,7 +96,9 @@ impl Command {
     pub fn validate(&self) -> Result<(), OutOfBounds> {
         match self {
             Self::Acquire(acquire) | Self::Call(Call { acquire, .. }) => acquire.validate(),
-            Self::Release(Release { used, feedback, billed, .. }) => {
+            Self::Release(Release { used, feedback, billed, counted, .. }) => {
+                let of_counted = counted.as_ref().map_or(Ok(()), Load::validate);
+                of_counted.map_err(|bad| OutOfBounds(format!("counted: {bad}")))?;
                 billed.as_ref().map_or(Ok(()), validate_billed)?;
                 validate_report(used.as_ref(), feedback)
             }
@@ -409,14 +411,21 @@ pub struct Release {
     pub feedback: Feedback,
     /// The complete usage in dimensions that do not overlap. It decides only the spend.
     pub billed: Option<Load>,
+    /// The units that the provider has counted against its quota. They replace `used` for the limits
+    /// and lanes of the resource, but not for budgets, spend or daily usage.
+    pub counted: Option<Load>,
 }
-stored!(Release: [lease] used [] { 1: feedback since LEVEL_FEEDBACK, 2: billed since LEVEL_BUDGETS });
+stored!(Release: [lease] used [] {
+    1: feedback since LEVEL_FEEDBACK,
+    2: billed since LEVEL_BUDGETS,
+    3: counted since LEVEL_BUDGETS
+});
 
 impl Release {
     /// A release without feedback.
     #[must_use]
     pub fn new(lease: LeaseId, used: Option<Load>) -> Self {
-        Self { lease, used, feedback: Feedback::default(), billed: None }
+        Self { lease, used, feedback: Feedback::default(), billed: None, counted: None }
     }
 }
 

@@ -226,6 +226,12 @@ impl Run<'_> {
         if scenario.has_pauses && self.dice.random_bool(0.001) {
             (feedback.outcome, feedback.retry_after_ms) = (Some(WorkOutcome::Throttled), Some(500));
         }
-        Command::Release(Release { billed: None, lease, used: Some(self.load(usage)), feedback })
+        Command::Release(Release {
+            billed: None,
+            counted: None,
+            lease,
+            used: Some(self.load(usage)),
+            feedback,
+        })
     }
 }

@@ -32,6 +32,7 @@ impl World {
         let before = self.pace(nth);
         self.commit(vec![Command::Release(Release {
             billed: None,
+            counted: None,
             lease: view.id,
             used: None,
             feedback,

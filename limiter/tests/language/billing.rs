@@ -38,6 +38,10 @@ pub fn scope(args: &mut ArgumentConsumer<'_>) -> Result<BudgetScope> {
     take(args, "scope").map(patterns).transpose()
 }
 
+pub fn counted(args: &mut ArgumentConsumer<'_>) -> Result<Option<Load>> {
+    take(args, "counted").map(load).transpose()
+}
+
 pub fn billed(args: &mut ArgumentConsumer<'_>) -> Result<Option<Load>> {
     take(args, "billed").map(load).transpose()
 }

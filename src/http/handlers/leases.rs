@@ -89,8 +89,9 @@ pub fn release_item(
     context: RequestContext,
 ) -> Result<ReleaseItem, Failure> {
     let billed = body.billed.take().map(|map| convert::load(Load::Map(map))).transpose()?;
+    let counted = body.counted.take().map(convert::load).transpose()?;
     let (used, feedback) = convert::report(body)?;
-    let release = Release { lease: lease.id, used, feedback, billed };
+    let release = Release { lease: lease.id, used, feedback, billed, counted };
     Ok(ReleaseItem { group: lease.group, release, context })
 }
 

@@ -190,7 +190,8 @@ impl Books {
                 let (used, outcome) = (used.as_ref(), feedback.outcome);
                 bill.report(entry, Report { used, outcome, billed: None, kind: Kind::Extend });
                 self.touched.insert(*lease);
-            } else if let Command::Release(Release { lease, used, feedback, billed }) = command {
+            } else if let Command::Release(Release { lease, used, feedback, billed, .. }) = command
+            {
                 let (used, billed) = (used.as_ref(), billed.as_ref());
                 let report =
                     Report { used, billed, outcome: feedback.outcome, kind: Kind::Release };

@@ -38,7 +38,8 @@ impl Group {
     }
 
     fn release(&mut self, lease: LeaseId, used: Option<u64>, feedback: Feedback) -> Vec<Decision> {
-        let release = Release { lease, used: used.map(Load::Scalar), feedback, billed: None };
+        let release =
+            Release { lease, used: used.map(Load::Scalar), feedback, billed: None, counted: None };
         self.apply(0, vec![Command::Release(release)])
     }
 
@@ -271,7 +272,7 @@ pub(super) fn report(random: &mut StdRng, lease: LeaseId, limit_max: u64) -> Com
     match random.random_range(0..10) {
         0..2 => Command::Recharge(Recharge { lease }),
         2 => Command::Extend(Extend { lease, ttl_ms: None, used, feedback }),
-        _ => Command::Release(Release { lease, used, feedback, billed: None }),
+        _ => Command::Release(Release { lease, used, feedback, billed: None, counted: None }),
     }
 }
 

@@ -120,3 +120,18 @@ async fn the_name_and_the_cost_mark_a_limit_as_money() {
     let rejected = client.acquire("r", json!({"load": {"output": 600}})).await;
     rejected.blames("money", 422, "load-exceeds-capacity").says(&["at most 5000", "millionths"]);
 }
+
+#[tokio::test]
+async fn counted_units_correct_the_limits_but_not_the_spend() {
+    let node = priced(rate(90_000, 60_000)).await;
+    let client = &node.client;
+    let lease = chat(client).await;
+    let invalid = client.release_with(&lease, json!({"counted": -1})).await;
+    invalid.problem(400, "bad-request").says(&["counted"]);
+
+    let report = json!({"used": {"input": 1_000, "output": 800}, "counted": 1_000});
+    let released = client.release_with(&lease, report).await;
+    assert_eq!(released.warns(&[]).body["refunded"], json!({"tpm": 500}));
+    assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 1_000);
+    assert_eq!(client.cap_used("money").await, 10_500);
+}

@@ -294,7 +294,11 @@ impl Run {
         | core::Command::Extend(core::Extend { lease, used, feedback, .. }) = command
             && self.places.get(lease) == Some(&name)
         {
-            books.report(*lease, &self.leases[lease], used.as_ref(), feedback);
+            let counted = match command {
+                core::Command::Release(release) => release.counted.as_ref(),
+                _ => None,
+            };
+            books.report(*lease, &self.leases[lease], counted.or(used.as_ref()), feedback);
         }
         for event in applied.events.iter().filter(|event| event.resource == resource) {
             books.follow(&event.kind, &self.leases)?;

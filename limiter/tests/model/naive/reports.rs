@@ -101,7 +101,8 @@ impl Model {
             let limits = &mut self.resources[self.leases[lease].resource].limits;
             limits.get_mut(name).unwrap().note_provider_limit(quota, self.now);
         }
-        let corrections = report.used.map(|used| self.true_up(lease, used, refunds));
+        let corrections =
+            report.counted.or(report.used).map(|used| self.true_up(lease, used, refunds));
         if let Some(retry_after_ms) = report.throttled {
             self.throttle(lease, retry_after_ms);
         }

@@ -155,8 +155,13 @@ impl Dice {
             11..15 => Command::Extend { request: self.known(), ttl_ms: None, report: self.usage() },
             _ => {
                 let billed = self.one_in(2).then(|| self.pick(&BILLS));
-                let report = Report { billed, ..self.usage() };
-                Command::Release { request: self.known(), report }
+                let (usage, request) = (self.usage(), self.known());
+                let counted = (request % 3 == 0).then_some(match usage.used {
+                    Some(Used::Scalar(n)) => Used::Scalar(n / 2),
+                    Some(Used::Map([a, b])) => Used::Map([b, a]),
+                    None => Used::Scalar(2),
+                });
+                Command::Release { request, report: Report { billed, counted, ..usage } }
             }
         })
     }

@@ -240,6 +240,8 @@ pub struct Report {
     pub limit: Option<u64>,
     pub reset_ms: Option<u64>,
     pub billed: Option<&'static [(&'static str, u64)]>,
+    /// Replaces `used` for the limits of the resource.
+    pub counted: Option<Used>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -82,8 +82,8 @@ fn load(load: &Load, names: Dimensions) -> core::Load {
     }
 }
 
-fn used(report: &Report, names: Dimensions) -> Option<core::Load> {
-    Some(match report.used? {
+fn used(used: Option<Used>, names: Dimensions) -> Option<core::Load> {
+    Some(match used? {
         Used::Scalar(n) => core::Load::Scalar(n),
         Used::Map(units) => {
             map(names.into_iter().zip(units).filter_map(|(name, n)| Some((name, n?))))
@@ -364,14 +364,15 @@ pub fn command(
         }),
         Command::Release { request, report } => core::Command::Release(core::Release {
             lease: lease_of(*request),
-            used: used(report, names),
+            used: used(report.used, names),
             feedback: feedback(report),
             billed: report.billed.map(|parts| map(parts.iter().copied())),
+            counted: used(report.counted, names),
         }),
         Command::Extend { request, ttl_ms, report } => core::Command::Extend(core::Extend {
             lease: lease_of(*request),
             ttl_ms: ttl_ms.map(ttl),
-            used: used(report, names),
+            used: used(report.used, names),
             feedback: feedback(report),
         }),
         Command::Pause { request: id, resource, for_ms } => core::Command::Pause(core::Pause {

@@ -100,7 +100,10 @@ impl History {
             0 => Command::Detach(Detach { calls: vec![(lease, 1)], for_good: true }),
             1 => Command::Recharge(Recharge { lease }),
             2..7 => Command::Extend(Extend { lease, ttl_ms: None, used, feedback }),
-            _ => Command::Release(Release { lease, used, feedback, billed }),
+            n => {
+                let counted = (n < 9).then(|| self.load(most));
+                Command::Release(Release { lease, used, feedback, billed, counted })
+            }
         }
     }
 
