@@ -75,3 +75,5 @@ class Row:
     numbers: dict[str, int]
     target: Target
     client: Literal["python", "typescript", "proxy"] = "python"
+    has_budget: bool = False
+    """If True, the resource has prices, and a spending cap that the run does not reach."""

@@ -142,4 +142,9 @@ OTHER_CLIENTS = [
         replace(PYTHON[name], name=f"proxy-{name}", client="proxy"),
     )
 ]
-ROWS = [*PYTHON.values(), *OTHER_CLIENTS]
+WITH_BUDGETS = [
+    replace(each, name=f"{each.name}-budget", has_budget=True)
+    for each in (*PYTHON.values(), *OTHER_CLIENTS)
+    if each.name in ("openai", "azure", "anthropic-output") or each.name.endswith("-openai-no-numbers")
+]
+ROWS = [*PYTHON.values(), *OTHER_CLIENTS, *WITH_BUDGETS]

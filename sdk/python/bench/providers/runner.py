@@ -32,6 +32,8 @@ GITHUB_RECIPE: Any = {
         "rate": {"kind": "rate", "algorithm": "sliding_window", "quota": 5000, "window_ms": 3_600_000, "cost": "one"}
     }
 }
+PRICES = {"input": 2_500_000, "output": 10_000_000}
+BUDGET: Any = {"limits": {"spend_per_month": {"kind": "rate", "quota": 10**12, "period": "month", "cost": "spend"}}}
 
 
 @dataclass
@@ -88,6 +90,9 @@ def plan(rows: list[Row], mock_url: str, seed: int) -> tuple[list[Case], list[tu
 def create_resource(client: ratequeue.Client, row: Row) -> str:
     """Returns the resource name that the user's process passes."""
     definition = GITHUB_RECIPE if row.preset == "github" else getattr(ratequeue.presets, row.preset)(**row.numbers)
+    if row.has_budget:
+        client.resources.put(f"budget:{row.name}", BUDGET)
+        definition = {**definition, "prices": PRICES, "budgets": [f"budget:{row.name}"]}
     if row.numbers or row.preset == "github":
         client.resources.put(row.name, definition)
         return row.name
