@@ -43,6 +43,8 @@ pub enum Inexact {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Feedback {
     pub used: Usage,
+    /// The provider's charge on arrival, if `used` is the real usage instead.
+    pub counted: Option<Tokens>,
     pub bill: Bill,
     pub outcome: Outcome,
     pub retry_after_ms: Option<u64>,
@@ -69,10 +71,9 @@ impl Feedback {
             // Unknown dimensions repeat their load, because a 0.1 server would refund them.
             let input = self.used.input.unwrap_or(self.load.input);
             let output = self.used.output.unwrap_or(self.load.output);
-            let Tokens { input, output } = Caps::default().apply(Tokens { input, output });
-            let used = [("input".to_owned(), input), ("output".to_owned(), output)];
-            report.used = Some(Load::Map(used.into()));
+            report.used = Some(as_load(Caps::default().apply(Tokens { input, output })));
         }
+        report.counted = self.counted.map(as_load);
         // The client omits this for a lease without prices.
         report.billed = self.bill.dimensions();
         report.outcome = Some(self.outcome).filter(|outcome| *outcome != Outcome::Ok);
@@ -80,6 +81,10 @@ impl Feedback {
         self.observations(limits)
             .fold(report, |report, (name, each)| report.observation(name, each))
     }
+}
+
+fn as_load(Tokens { input, output }: Tokens) -> Load {
+    Load::Map([("input".to_owned(), input), ("output".to_owned(), output)].into())
 }
 
 /// One request that was admitted with the estimate `load`.
@@ -217,7 +222,8 @@ impl Attempt {
             estimates.learn(&self.request, reading.final_usage());
         }
 
-        let on_arrival = estimates.arrival_charge(&self.request, resource);
+        let mut on_arrival = estimates.arrival_charge(&self.request, resource);
+        feedback.counted = on_arrival.take_if(|_| resource.is_billed()).filter(|_| status < 300);
         let used = self.charge(&response, &reading, feedback.outcome, on_arrival);
         if self.request.prompt.is_some() {
             feedback.used = used;

@@ -264,6 +264,8 @@ fn run_step(case: &Value, step: &Value, resource: &Definition, estimates: &mut E
     let context = format!("{}: {step}", case["name"]);
     assert_eq!(json!(early.map(used)), step["early"], "{context}");
     assert_eq!(json!(feedback.outcome), step["outcome"].as_str().unwrap_or("ok"), "{context}");
+    let counted = feedback.counted.map(|it| json!({"input": it.input, "output": it.output}));
+    assert_eq!(json!(counted), step["counted"], "{context}");
     for field in ["load", "used"] {
         assert_eq!(&seen[field], step.get(field).unwrap_or(&seen[field]), "{context}");
     }

@@ -70,7 +70,8 @@ impl Estimates {
     /// Returns the estimate for a request, which is zero if it has no prompt.
     pub fn estimate(&mut self, request: &Request, resource: &Definition, now: Instant) -> Tokens {
         let Some(prompt) = request.prompt else { return Tokens::default() };
-        let load = self.arrival_charge(request, resource).unwrap_or_else(|| {
+        let on_arrival = self.arrival_charge(request, resource).filter(|_| !resource.is_billed());
+        let load = on_arrival.unwrap_or_else(|| {
             let reserved = self.reservation(request).map_or(0, |rule| rule.output(prompt));
             let history = self.history(request, prompt);
             let input = prompt.measured.saturating_mul(history.input_permille.level());
@@ -91,8 +92,8 @@ impl Estimates {
         self.rejected.filter(|(_, until)| now < *until).map(|(caps, _)| caps).unwrap_or_default()
     }
 
-    /// Returns what the provider charges on arrival and never corrects, unless the resource needs
-    /// the real usage.
+    /// Returns what the provider charges on arrival and never corrects, unless the resource's
+    /// limits need the real usage.
     pub(super) fn arrival_charge(
         &self,
         request: &Request,

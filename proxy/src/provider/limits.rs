@@ -47,15 +47,16 @@ pub struct Limit {
 }
 
 impl Definition {
-    /// Returns false for a resource that may need the real usage.
+    /// Returns true if budgets or prices need the real usage.
+    pub(super) fn is_billed(&self) -> bool {
+        !(self.budgets.is_empty() && self.shadow_budgets.is_empty() && self.prices.is_empty())
+    }
+
+    /// Returns false for a resource whose limits may need the real usage.
     pub(super) fn only_mirrors_provider(&self) -> bool {
         let mirrors =
             |limit: &Limit| matches!(&*limit.cost, "one" | "load") && limit.window_ms() <= DAY_MS;
-        self.feedback.adaptive
-            && self.budgets.is_empty()
-            && self.shadow_budgets.is_empty()
-            && self.prices.is_empty()
-            && self.limits.values().filter(|limit| limit.is_rate()).all(mirrors)
+        self.feedback.adaptive && self.limits.values().filter(|limit| limit.is_rate()).all(mirrors)
     }
 }
 

@@ -370,3 +370,29 @@ def test_daily_usage_is_filtered_and_paged(priced, client, ratequeue_node, monke
         proxy.rewrite = lambda body: {**body, "unreachable": ["ap"]}
         with pytest.raises(ratequeue.Unavailable, match="incomplete: cannot reach ap"):
             list(partial.daily_usage(prefix=s.name))
+
+
+def test_limits_follow_the_charge_on_arrival_and_budgets_the_real_usage(priced, client):
+    s = priced(headers=False)
+    billing = {key: client.resources.get(s.name)[key] for key in ("prices", "budgets")}
+    client.resources.put(s.name, {**ratequeue.presets.azure(tpm=5000), **billing})
+    with s.wrap(SDKS["azure"].make(s.url)) as sdk:
+        chat(sdk, False)
+    assert s.charged()["tpm"] == s.account.counts()["charges"][0]["tokens"] == 110
+    assert spent(s) == ONE_CALL
+    assert [row["dimensions"] for row in client.daily_usage(prefix=s.name)] == [{"input": 10, "output": 20}]
+
+
+def test_a_load_for_prompts_is_not_the_price_of_other_requests(priced):
+    image = {"usage": {"input_tokens": 40, "output_tokens": 900}}
+    s = priced(script=[{"status": 200, "body": body} for body in ({"data": []}, {"input_tokens": 5}, image, {})])
+    with s.wrap(httpx.Client(base_url=s.url), load=LOAD, provider="openai") as http:
+        for method, path, total in [
+            ("GET", "/v1/models", 0),
+            ("POST", "/v1/responses/input_tokens", 0),
+            ("POST", "/v1/images/generations", 9100),
+            ("POST", "/v1/audio/speech", 9100 + 7500),
+        ]:
+            http.request(method, path, json=CHAT if method == "POST" else None)
+            s.charged()
+            assert spent(s) == total, path

@@ -132,6 +132,7 @@ def test_a_sequence_of_exchanges(case: Any) -> None:
         feedback = exchange.finish("broken" if ending == "no_response" else ending)
         assert feedback.outcome == step.get("outcome", "ok"), step
         assert "used" not in step or (feedback.used or {}) == step["used"], step
+        assert feedback.counted == step.get("counted"), step
 
 
 @cases("bills")

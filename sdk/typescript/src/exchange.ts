@@ -124,8 +124,11 @@ export class Exchange {
   async #release(ending: Ending): Promise<void> {
     const { lease, context } = this;
     const record = () => {
-      const { used, feedback } = this.#attempt.finalReport(this.#view);
-      lease.reportAtRelease(this.#inFormOfLoad(used), this.#attempt.billed, feedback);
+      const { used, counted, feedback } = this.#attempt.finalReport(this.#view);
+      lease.reportAtRelease(
+        { used: this.#inFormOfLoad(used), billed: this.#attempt.billed, counted },
+        feedback,
+      );
     };
     this.#attempt.finish(ending);
     if (lease.spend !== undefined) {

@@ -27,6 +27,8 @@ export class Holder {
   validUntil: number;
   used: Load | undefined;
   billed: Billed | undefined;
+  /** The provider's own charge, which replaces `used` for the limits of the resource. */
+  counted: Load | undefined;
   /** Feedback fields that are sent with the release. */
   feedback: Report = {};
   reportWasRejected = false;
@@ -210,7 +212,7 @@ export class Holder {
     const { view } = this.grant;
     // An older server grants no lease with a spend, and so never sees the field.
     if (view.spend === undefined) this.billed = undefined;
-    const report = { used: this.used, billed: this.billed, ...this.feedback };
+    const report = { used: this.used, billed: this.billed, counted: this.counted, ...this.feedback };
     const options = { budgetMs, until: now() + budgetMs, detached };
     try {
       const { body } = await this.reports.send(view.id, "release", report, options);
@@ -235,10 +237,10 @@ export class Holder {
   /** Drops the observations, which may name a removed limit, or else the outcome, the usage or the bill. */
   #dropReport(error: RateQueueError): boolean {
     const { observed, ...rest } = this.feedback;
-    const hasUsage = this.used !== undefined || this.billed !== undefined;
+    const hasUsage = (this.used ?? this.counted ?? this.billed) !== undefined;
     const what = Object.keys(this.feedback).length > 0 ? "feedback" : hasUsage ? "usage" : "";
     if (what === "feedback") this.feedback = observed ? rest : {};
-    else if (this.used !== undefined) this.used = undefined;
+    else if ((this.used ?? this.counted) !== undefined) this.used = this.counted = undefined;
     else this.billed = undefined;
     this.reportWasRejected = true;
     const message = `the server rejected the ${what} for ${this.grant.view.resource}`;

@@ -131,10 +131,9 @@ export class Lease implements AsyncDisposable {
    * Sets the usage and the feedback of the release, whichever way it happens.
    * @internal
    */
-  reportAtRelease(used: Load | undefined, billed: Billed | undefined, feedback: Feedback): void {
+  reportAtRelease(usage: Pick<Holder, "used" | "billed" | "counted">, feedback: Feedback): void {
     if (this.released) return;
-    this.#holder.used = used;
-    this.#holder.billed = billed;
+    Object.assign(this.#holder, usage);
     this.#holder.feedback = this.#holder.reports.fields(feedback);
   }
 

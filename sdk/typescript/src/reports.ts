@@ -28,6 +28,7 @@ export interface Report {
   ttl_ms?: number | undefined;
   used?: Load | undefined;
   billed?: Billed | undefined;
+  counted?: Load | undefined;
   outcome?: string;
   retry_after_ms?: number;
   observed?: Record<string, Observation>;

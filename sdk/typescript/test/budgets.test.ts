@@ -290,3 +290,34 @@ test("options merge metadata by key", async (t) => {
   assert.deepEqual([await spent("zed"), await spent("ann"), await spent()], [ONE_CALL, ONE_CALL, 0]);
   assert.equal((await rq.options({ metadata: "ann" as never }, () => send(url + PATH, POST))).status, 400);
 });
+
+test("the limits follow the charge on arrival, and the budget the real usage", async (t) => {
+  const { rq, url, spent } = await priced(t, "arrival", { headers: false, output: 20 });
+  await rq.resources.put("arrival", {
+    ...presets.azure({ tpm: 5000 }),
+    prices,
+    budgets: ["arrival:default"],
+  });
+  const send = rq.fetch("arrival", { provider: "azure" });
+  const body = JSON.stringify({ ...chat, max_tokens: 1000 });
+  await (await send(url + PATH, { method: "POST", body })).text();
+  assert.equal(await spent(), ONE_CALL);
+  assert.equal((await rq.resources.usage("arrival")).limits.tpm?.used, 1010);
+  assert.equal((await all(rq.dailyUsage({ prefix: "arrival" })))[0]?.used, 30);
+});
+
+test("a load for prompts is not the price of other requests", async (t) => {
+  const image = { usage: { input_tokens: 40, output_tokens: 900 } };
+  const script = [{ data: [] }, { input_tokens: 5 }, image, {}].map((body) => ({ status: 200, body }));
+  const { rq, url, spent } = await priced(t, "other", { script });
+  const send = rq.fetch("other", { load: { input: 1000, output: 500 }, provider: "openai" });
+  for (const [path, request, total] of [
+    ["/v1/models", {}, 0],
+    ["/v1/responses/input_tokens", POST, 0],
+    ["/v1/images/generations", POST, 9100],
+    ["/v1/audio/speech", POST, 9100 + 7500],
+  ] as const) {
+    await (await send(url + path, request)).text();
+    assert.equal(await spent(), total, path);
+  }
+});

@@ -20,6 +20,7 @@ type Expected = Partial<
 type Step = Reply &
   Expected & {
     request: string;
+    counted?: object;
     times?: number;
     path?: string;
     stream?: string;
@@ -171,10 +172,11 @@ function play(attempt: Attempt, step: Step, view: Resource | undefined) {
   }
   const early: AttemptReport | undefined = attempt.takeEarlyTurn() ? attempt.earlyReport(view) : undefined;
   attempt.finish(end === "no_response" ? "broken" : end);
-  const { used, feedback } = attempt.finalReport(view);
+  const { used, counted, feedback } = attempt.finalReport(view);
   return {
     load: attempt.plan.load,
     used: plain(used),
+    counted,
     outcome: feedback.outcome ?? "ok",
     early: early?.used ?? {},
   };
@@ -197,8 +199,8 @@ test("sequences of exchanges", () => {
       for (let time = 0; time < (step.times ?? 1); time++) {
         const attempt = attemptOf({ ...each, ...step }, step.request, estimates, each.resource);
         const seen = play(attempt, step, each.resource);
-        const { load = seen.load, used = seen.used, outcome = "ok", early = {} } = step;
-        assert.deepEqual(seen, { load, used, outcome, early }, `${label(each)}, step ${n}`);
+        const { load = seen.load, used = seen.used, counted, outcome = "ok", early = {} } = step;
+        assert.deepEqual(seen, { load, used, counted, outcome, early }, `${label(each)}, step ${n}`);
       }
     }
   }

@@ -68,12 +68,17 @@ class Bill:
     def billed(self, load: Load, text: int) -> Optional[Billed]:
         """Returns the complete bill, or None to have ``used`` priced. ``text`` is the output since the last report."""
         # A resource has prices for the parts of its loads, so another kind of load may come without a price for input.
-        if "input" not in self._counts or isinstance(load, int) or (load and not {"input", "input_tokens"} & set(load)):
+        if "input" not in self._counts or isinstance(load, int) or (load and not has_input(load)):
             return None
         others = {name: units for name, units in load.items() if name not in (*_usage.TOKEN_DIMENSIONS, *_CACHE)}
         parts = {**others, **self._counts, "output": self._counts.get("output", 0) + text}
         billed = {name: units for name, units in parts.items() if units or name == "input"}
         return billed if len(billed) <= DIMENSIONS_MAX and total(billed) <= LOAD_MAX else None
+
+
+def has_input(load: Mapping[str, int]) -> bool:
+    """Returns True if a load has the dimension that the price of input applies to."""
+    return "input" in load or "input_tokens" in load
 
 
 def is_served(response: Any) -> bool:

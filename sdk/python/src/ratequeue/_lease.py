@@ -191,7 +191,7 @@ class LeaseState(Generic[E]):
         if self.grant.debit is not None and used is not None:
             # Estimates err low, so a local limit that ignored the usage would admit too much.
             self.grant.debit({**load, **used} if isinstance(load, Mapping) and isinstance(used, Mapping) else used)
-        self.add_feedback(Feedback(used, feedback.outcome, feedback.retry_after_ms, billed=feedback.billed), defer=True)
+        self.add_feedback(replace(feedback, observed={}), defer=True)
         with self._lock:
             self._queued = self._queued.merged(Feedback(observed=feedback.observed))
 

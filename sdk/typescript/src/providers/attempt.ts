@@ -3,8 +3,9 @@
 import type { Billed, Feedback, Load, Resource } from "../types.js";
 import { total } from "../validate.js";
 import { Frames, STREAM_TYPE, usageIn } from "./bedrock.js";
-import { Bill, NOTHING_BILLED, omitsInput } from "./bill.js";
-import type { Estimates } from "./estimates.js";
+import { Bill, hasInput, NOTHING_BILLED, omitsInput } from "./bill.js";
+import type { Tokens } from "./caps.js";
+import { type Estimates, isBilled } from "./estimates.js";
 import { ESTIMATE } from "./profile.js";
 import { type Head, observe, type Quota, quotasInError, quotasInHeaders } from "./quotas.js";
 import { classify, statusOf } from "./rejections.js";
@@ -33,6 +34,8 @@ export interface Plan {
 
 export interface AttemptReport {
   used: Used;
+  /** The provider's charge on arrival, if `used` is the real usage instead. */
+  counted?: Load | undefined;
   feedback: Feedback;
 }
 
@@ -42,6 +45,8 @@ export class Attempt {
   /** Set if the body is of interest. */
   meter: Meter | undefined;
   readonly #countsTokens: boolean;
+  /** True if the application gave a load of tokens, which must not be the price of a request without a prompt. */
+  readonly #billsTokens: boolean;
   #response: (Head & { status: number }) | undefined;
   /** The quotas that have not been reported yet. */
   #quotas: Quota[] = [];
@@ -50,7 +55,9 @@ export class Attempt {
   #result: Feedback = {};
 
   constructor(readonly plan: Plan) {
-    this.#countsTokens = plan.endpoint.mayHaveUsage && (plan.prompt !== undefined || plan.isEstimate);
+    const { endpoint, prompt, load, isEstimate, isPriced = false } = plan;
+    this.#billsTokens = isPriced && !isEstimate && hasInput(load);
+    this.#countsTokens = endpoint.mayHaveUsage && (prompt !== undefined || isEstimate || this.#billsTokens);
   }
 
   /** Reads the head of the response. */
@@ -122,15 +129,19 @@ export class Attempt {
 
   /** Returns the report for the release. The outcome `ok` is the default, and is left out. */
   finalReport(view: Resource | undefined): AttemptReport {
-    const used = this.#countsTokens ? this.#used(view) : {};
+    const feedback = { ...this.#result, ...observations(this.#quotas, view) };
+    const counted = this.#arrivalCharge(view);
+    if (counted && !isBilled(view)) return { used: counted, feedback };
+    const used = this.#countsTokens ? this.#used() : {};
     const isEmpty = !this.plan.prompt && !used.input && !used.output;
-    return { used: isEmpty ? {} : used, feedback: { ...this.#result, ...observations(this.#quotas, view) } };
+    return { used: isEmpty ? {} : used, counted, feedback };
   }
 
   /** The bill for the release, by "The bill" in `providers.md`. Known after `finish`. */
   get billed(): Billed | undefined {
     if (!this.plan.isPriced) return undefined;
     if (this.#response ? this.#response.status >= 300 : this.#ending === "unsent") return NOTHING_BILLED;
+    if (this.#billsTokens && this.plan.endpoint.isFree) return NOTHING_BILLED;
     const { meter } = this;
     const { load, prompt } = this.plan;
     if (!meter?.bill || typeof load === "number") return undefined;
@@ -183,9 +194,16 @@ export class Attempt {
     return meter.usage.input === undefined && meter.usage.output === undefined;
   }
 
-  /** Returns the tokens that the provider has counted, by the table "Used" in `providers.md`. */
-  #used(view: Resource | undefined): Used {
-    const { endpoint, prompt, estimates, load, isEstimate } = this.plan;
+  /** Returns what the provider has charged a successful request on arrival, if the limits follow that. */
+  #arrivalCharge(view: Resource | undefined): Tokens | undefined {
+    const { endpoint, prompt, estimates, isEstimate } = this.plan;
+    const isServed = this.#response && this.#response.status < 300 && !this.meter?.error;
+    return isServed && isEstimate && prompt ? estimates.arrivalCharge(endpoint, prompt, view) : undefined;
+  }
+
+  /** Returns the tokens that the request has used, by the table "Used" in `providers.md`. */
+  #used(): Used {
+    const { load } = this.plan;
     if (!this.#response) return this.#ending === "unsent" ? NOTHING : {};
     const { meter } = this;
     const [{ status }, input, produced] = [this.#response, meter?.reported.input, meter?.produced ?? 0];
@@ -193,8 +211,6 @@ export class Attempt {
     if ((status >= 300 && status < 500) || isTurnedAway) return NOTHING;
     if (status >= 500 || meter?.error) return { input, output: produced };
 
-    const charge = isEstimate && prompt && estimates.arrivalCharge(endpoint, prompt, view);
-    if (charge) return charge;
     if (!meter?.isStream || meter.finished) return meter?.usage ?? {};
     // The provider may have generated more than has passed, such as reasoning.
     const charged = typeof load === "number" ? 0 : (load.output ?? 0);

@@ -55,7 +55,7 @@ export class Bill {
     const { input, output = 0 } = this.#counts;
     if (input === undefined || typeof load === "number") return undefined;
     // A resource has prices for the parts of its loads, so another kind of load may come without a price for input.
-    if (Object.keys(load).length > 0 && !("input" in load || "input_tokens" in load)) return undefined;
+    if (Object.keys(load).length > 0 && !hasInput(load)) return undefined;
     const parts = [
       ...Object.entries(load).filter(([name]) => !TOKEN_DIMENSION.test(name)),
       ...Object.entries({ ...this.#counts, output: output + text }),
@@ -63,6 +63,11 @@ export class Bill {
     const billed = Object.fromEntries(parts);
     return parts.length <= PAIRS_MAX && total(billed) < LOAD_MAX ? billed : undefined;
   }
+}
+
+/** Returns true if a load has the dimension that the price of input applies to. */
+export function hasInput(load: Load): boolean {
+  return typeof load !== "number" && ("input" in load || "input_tokens" in load);
 }
 
 /** Returns true if a load has dimensions, but none for the input. */

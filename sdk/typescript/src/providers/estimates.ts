@@ -49,7 +49,7 @@ export class Estimates {
   /** Returns the capped load of a request. `view` is the resource, if it is known. */
   load(endpoint: Endpoint, prompt: Prompt, view: Resource | undefined): Tokens {
     const charge = this.arrivalCharge(endpoint, prompt, view);
-    if (charge) return charge;
+    if (charge && !isBilled(view)) return charge;
     const { permille, output } = this.#classOf(endpoint, prompt);
     const expected = endpoint.kind === "generate" ? Math.min(output.level, prompt.maximum ?? Infinity) : 0;
     const load = {
@@ -59,7 +59,7 @@ export class Estimates {
     return capped(load, view ? capsOfLimits(view.limits) : this.rejectedCaps);
   }
 
-  /** Returns what the provider charges on arrival and never corrects, unless the resource needs the real usage. */
+  /** Returns what the provider charges on arrival and never corrects, unless the limits need the real usage. */
   arrivalCharge(endpoint: Endpoint, prompt: Prompt, view: Resource | undefined): Tokens | undefined {
     if (!view || !this.#reservation(endpoint)?.on_arrival || !mirrorsProvider(view)) return undefined;
     const charge = { input: prompt.measured, output: this.#reserved(endpoint, prompt) };
@@ -122,9 +122,15 @@ export class Estimates {
   }
 }
 
-/** Returns false for a resource whose limits, budgets or prices need the real tokens. */
-function mirrorsProvider({ feedback, limits, budgets, shadow_budgets, prices }: Resource): boolean {
-  if (budgets?.length || shadow_budgets?.length || Object.keys(prices ?? {}).length > 0) return false;
+/** Returns true for a resource whose budgets or prices need the real tokens. */
+export function isBilled(view: Resource | undefined): boolean {
+  return [view?.budgets, view?.shadow_budgets, view?.prices].some(
+    (each) => Object.keys(each ?? {}).length > 0,
+  );
+}
+
+/** Returns false for a resource whose limits need the real tokens. */
+function mirrorsProvider({ feedback, limits }: Resource): boolean {
   const isMirror = (limit: Limit) =>
     limit.kind !== "rate" ||
     (["one", "load"].includes(limit.cost ?? "load") && (windowOf(limit) ?? 0) <= DAY_MS);

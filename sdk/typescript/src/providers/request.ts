@@ -40,6 +40,8 @@ export class Endpoint {
   readonly format: Format | undefined;
   readonly kind: "generate" | "embed" | undefined;
   readonly mayHaveUsage: boolean;
+  /** True if the provider bills no tokens for it. */
+  readonly isFree: boolean;
   /** The profile's rule for reserving the maximum output. */
   readonly reservation: Reservation | undefined;
   readonly #path: string;
@@ -54,6 +56,7 @@ export class Endpoint {
     this.format = formatOf(provider);
     this.kind = (["generate", "embed"] as const).find((kind) => is(this.format?.[kind]));
     this.mayHaveUsage = method === "POST" && this.format !== undefined && !is(USAGE.not_after);
+    this.isFree = this.format !== undefined && (method !== "POST" || is(BILLING.free_after));
     this.reservation = provider.reserves?.find(({ path }) => is([path]));
   }
 

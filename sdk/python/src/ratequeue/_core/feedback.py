@@ -43,13 +43,15 @@ class Feedback:
     """Only for the release of a lease that has a spend."""
     recovered: bool = False
     """Only for a release: sends the outcome ``ok`` explicitly, so that a lease that was throttled earlier is billed."""
+    counted: Optional[Mapping[str, int]] = None
+    """Only for a release: the provider's own charge, which replaces ``used`` for the limits of the resource."""
 
     def __bool__(self) -> bool:
         return (
             self.used is not None
             or self.outcome != "ok"
             or self.retry_after_ms is not None
-            or bool(self.observed or self.billed or self.recovered)
+            or bool(self.observed or self.billed or self.recovered or self.counted)
         )
 
     def fields(self) -> dict[str, Any]:
@@ -62,6 +64,7 @@ class Feedback:
             "retry_after_ms": self.retry_after_ms,
             "observed": dict(self.observed) or None,
             "billed": self.billed,
+            "counted": self.counted,
         }
         return {name: value for name, value in fields.items() if value is not None}
 
@@ -75,7 +78,8 @@ class Feedback:
         delays = [ms for ms in (self.retry_after_ms, newer.retry_after_ms) if ms is not None]
         outcome = max(self.outcome, newer.outcome, key=_BY_SEVERITY.index)
         observed = {**self.observed, **newer.observed}
-        return Feedback(used, outcome, max(delays, default=None), observed, newer.billed or self.billed)
+        billed, counted = newer.billed or self.billed, newer.counted or self.counted
+        return Feedback(used, outcome, max(delays, default=None), observed, billed, counted=counted)
 
     def only_remaining(self) -> Feedback:
         """Drops the fields of ``observed`` that a server older than 0.3.0 rejects."""

@@ -56,7 +56,7 @@ class Estimates:
 
     def load(self, request: ProviderRequest, view: Optional[View]) -> Tokens:
         """Returns the uncapped load of a request with a prompt. ``view`` is the resource, if it is known."""
-        if (charge := self.arrival_charge(request, view)) is not None:
+        if not is_billed(view) and (charge := self.arrival_charge(request, view)) is not None:
             return charge
         prompt = request.prompt
         permille, output = (series.level() for series in self._series(request))
@@ -99,7 +99,7 @@ class Estimates:
         return bool(self._reservation(request).get("on_arrival"))
 
     def arrival_charge(self, request: ProviderRequest, view: Optional[View]) -> Optional[Tokens]:
-        """Returns what the provider charges on arrival and never corrects, unless the resource needs the real usage."""
+        """Returns what the provider charges on arrival and never corrects, unless the limits need the real usage."""
         if view is None or not self.charges_on_arrival(request) or not _mirrors_provider(view):
             return None
         return {"input": request.prompt.measured, "output": self._reserved(request)}
@@ -116,10 +116,13 @@ class Estimates:
         return known if now < until else {}
 
 
+def is_billed(view: Optional[View]) -> bool:
+    """Returns True for a resource whose budgets or prices need the real tokens."""
+    return view is not None and any(view.get(setting) for setting in ("budgets", "shadow_budgets", "prices"))
+
+
 def _mirrors_provider(view: View) -> bool:
-    """Returns False for a resource whose limits, budgets or prices need the real tokens."""
-    if any(view.get(setting) for setting in ("budgets", "shadow_budgets", "prices")):
-        return False
+    """Returns False for a resource whose limits need the real tokens."""
     rates = [limit for limit in view["limits"].values() if limit.get("kind") == "rate"]
     return is_adaptive(view) and all(
         limit.get("cost") in ("one", "load") and (window_ms(limit) or 0) <= DAY_MS for limit in rates

@@ -6,14 +6,14 @@ import copy
 from collections.abc import Mapping
 from typing import Literal, Optional
 
-from .._billing import NOTHING, USAGE_HINT, Billed, warn_if_input_is_free
+from .._billing import NOTHING, USAGE_HINT, Billed, has_input, warn_if_input_is_free
 from .._core.feedback import Feedback, Observation, Outcome
 from .._core.limits import View
 from .._core.log import warn_once
 from .._core.wire import Load, total
 from .._usage import Tally
 from . import caps, quotas, rejections, times
-from .estimates import Estimates
+from .estimates import Estimates, is_billed
 from .profiles import COUNT_MAX, data
 from .request import ProviderRequest
 from .response import ProviderResponse
@@ -45,7 +45,10 @@ class Exchange:
         self._priced = priced
         # A load of 1 counts requests, so tokens must not be reported against it.
         self._counts_requests = load == 1 and bool(request.format)
-        self._counts_tokens = not self._counts_requests and (request.has_prompt or estimated) and request.may_have_usage
+        # A load of tokens that the user gave for prompts must not be the price of any other request.
+        self._bills_tokens = priced and not estimated and isinstance(load, Mapping) and has_input(load)
+        reads_usage = request.has_prompt or estimated or self._bills_tokens
+        self._counts_tokens = not self._counts_requests and reads_usage and request.may_have_usage
         self.view: Optional[View] = None
         """The resource, if it is known."""
         self.response: Optional[ProviderResponse] = None
@@ -115,13 +118,20 @@ class Exchange:
                 self._request.profile, status, response.headers, error, self._now_ms
             )
 
-        used = self._used(self._charge(response, outcome))
+        tally, counted = self._charge(response, outcome), self._arrival_charge() if status < 300 else None
+        if counted is not None and not is_billed(self.view):
+            tally, counted = Tally(**counted), None
+        elif (
+            status < 300 and response.finished and tally.output is None and self._request.generates and not self._priced
+        ):
+            warn_once("no usage", "a response has no usage in a known format, so its load stays charged")
+        used = self._used(tally)
         if outcome == "ok" and self._estimated and self._request.has_prompt:
             self._estimates.learn(self._request, response.usage.input, _final_output(response))
         exhausted = quotas.in_error(error) if status == 429 else ()
         keeps_load = self._priced and outcome == "ok" and not self._estimated and self._lacks_usage(response)
         observed = self._observed([*exhausted, *self._quotas])
-        feedback = Feedback(used, outcome, delay_ms, observed, self._billed(response, keeps_load))
+        feedback = Feedback(used, outcome, delay_ms, observed, self._billed(response, keeps_load), counted=counted)
         # The text omits hidden reasoning, so it must not lower a load that the user gave as an upper bound.
         return feedback.without_refund(self._load) if keeps_load else feedback
 
@@ -146,7 +156,7 @@ class Exchange:
 
     def _billed(self, response: ProviderResponse, keeps_load: bool) -> Optional[Billed]:
         request, load, bill = self._request, self._load, response.bill
-        if self._priced and response.status >= 300:
+        if (self._priced and response.status >= 300) or (self._bills_tokens and request.is_free):
             return NOTHING
         if bill is None or isinstance(load, int):
             return None
@@ -157,15 +167,13 @@ class Exchange:
         return None if keeps_load and load else bill.billed(load, response.text)
 
     def _charge(self, response: ProviderResponse, outcome: Outcome) -> Tally:
-        """Returns the tokens that the provider has counted. Unknown parts keep their charge."""
+        """Returns the tokens that the request has used. Unknown parts keep their charge."""
         usage = response.usage
         produced = min((usage.output or 0) + response.text, COUNT_MAX)
         if 300 <= response.status < 500 or (outcome == "throttled" and usage.input is None and not produced):
             return Tally(0, 0)
         if response.status >= 500 or response.error is not None:
             return Tally(usage.input, produced)
-        if self._estimated and self.view and (charge := self._estimates.arrival_charge(self._request, self.view)):
-            return Tally(**caps.apply(caps.of_limits(self.view["limits"]), charge))
 
         if response.is_stream and not response.finished:
             # The provider may have generated more than has passed, such as reasoning.
@@ -173,9 +181,13 @@ class Exchange:
             return Tally(usage.input, produced if known else None)
         usage = copy.copy(usage)
         usage.output = _final_output(response)
-        if usage.output is None and response.finished and self._request.generates and not self._priced:
-            warn_once("no usage", "a response has no usage in a known format, so its load stays charged")
         return usage
+
+    def _arrival_charge(self) -> Optional[caps.Tokens]:
+        """Returns what the provider has charged on arrival, if the resource's limits follow that."""
+        if self._estimated and self.view and (charge := self._estimates.arrival_charge(self._request, self.view)):
+            return caps.apply(caps.of_limits(self.view["limits"]), charge)
+        return None
 
     def _charged_output(self) -> int:
         without = Tally(None, 0).used(self._load)

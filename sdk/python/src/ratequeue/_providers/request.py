@@ -66,6 +66,7 @@ class ProviderRequest:
         self.generates = self._is(self.format.get("generate", ()))
         self.has_prompt = self.generates or self._is(self.format.get("embed", ()))
         self.may_have_usage = self._post and bool(self.format) and not self._is(data()["usage"]["not_after"])
+        self.is_free = bool(self.format) and (not self._post or self._is(data()["billing"]["free_after"]))
 
     def at(self, profile: Profile, url: str, own_model: bool = False) -> ProviderRequest:
         """Returns this request, which :attr:`has_prompt`, for another deployment of the same API."""
