@@ -136,7 +136,9 @@ fn check_queued(
     let is_rate = |limit: &LimitName| spec.limits[limit].rule.is_rate();
     let is_full = usage.limits.iter().filter(|limit| is_rate(&limit.name)).any(|limit| {
         let is_shared = spec.lanes.values().any(|lane| lane.reserve.contains_key(&limit.name));
-        let (own, cost) = (limit.used - limit.debited, acquire.load.cost(&limit.cost));
+        // While the quota is unknown, `used` omits the debit.
+        let own = limit.used.checked_sub(limit.debited).unwrap_or(limit.used);
+        let cost = acquire.load.cost(&limit.cost);
         let exceeds_quota =
             own > 0 && own + cost > limit.quota.max(spec.limits[&limit.name].rule.capacity());
         blocked.violated.contains(&Some(limit.name.clone()))
