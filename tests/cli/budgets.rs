@@ -313,8 +313,19 @@ async fn a_new_cap_follows_the_other_caps_of_its_budget() {
     assert_eq!(org["limits"]["spend_per_day"]["time_zone"], "Europe/Berlin");
     let raised = cli(client, "resource set org --spend 500/month").await;
     said(&raised, 0, &["monthly still caps the same spend at 50.00"]);
-    let replaced = cli(client, "resource set org --spend 600/month monthly=null").await;
-    assert_eq!(said(&replaced, 0, &[]), "");
+    for change in ["monthly.quota=600M", "monthly=null"] {
+        let changed = cli(client, &format!("resource set org --spend 600/month {change}")).await;
+        assert_eq!(said(&changed, 0, &[]), "");
+    }
+
+    ended(&cli(client, "resource create jp --spend 9/month --time-zone Asia/Tokyo").await, 0);
+    for (change, name, zone) in [
+        ("--spend 1/day spend_per_month=null", "spend_per_day", "Asia/Tokyo"),
+        ("--spend 5/week spend_per_day.time_zone=Asia/Seoul", "spend_per_week", "Asia/Seoul"),
+    ] {
+        ended(&cli(client, &format!("resource set jp {change}")).await, 0);
+        assert_eq!(resource(client, "jp").await["limits"][name]["time_zone"], zone);
+    }
 }
 
 #[tokio::test]

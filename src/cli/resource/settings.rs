@@ -211,7 +211,8 @@ impl Settings {
             }
         }
         for (key, price) in &self.price {
-            let unused = spend::unused_price(key).filter(|_| view::is_adaptive(resource));
+            let is_new = view::is_adaptive(resource) && !resource.prices.contains_key(key);
+            let unused = spend::unused_price(key).filter(|_| is_new);
             unused.into_iter().chain(spend::unit_price(key, *price)).for_each(|text| warn(&text));
         }
         self.spend.iter().for_each(|(name, _)| join_other_caps(name, update, resource));
@@ -230,16 +231,22 @@ impl Settings {
 /// Gives a new limit from `--spend` the time zone of the other caps, and warns if one of them has the
 /// same period.
 fn join_other_caps(name: &str, update: &mut ResourceUpdate, resource: &ResourceDetail) {
-    let is_kept = |other: &String| other != name && update.limits.get(other) != Some(&None);
-    let mut caps: Vec<_> = resource.limits.iter().filter(|(other, _)| is_kept(other)).collect();
-    caps.retain(|(_, limit)| limit.cost.as_deref() == Some(SPEND));
+    let is_cap = |(other, limit): &(&String, &LimitDetail)| {
+        *other != name && limit.cost.as_deref() == Some(SPEND)
+    };
+    let caps: Vec<_> = resource.limits.iter().filter(is_cap).collect();
+    let zone = caps.iter().find_map(|(other, limit)| {
+        let new = update.limits.get(*other).and_then(|change| change.as_ref()?.time_zone.clone());
+        new.unwrap_or_else(|| limit.time_zone.clone())
+    });
     let Some(Some(change)) = update.limits.get_mut(name) else { return };
-
     if !resource.limits.contains_key(name) && change.time_zone.is_none() {
-        change.time_zone = caps.iter().find_map(|(_, limit)| limit.time_zone.clone()).map(Some);
+        change.time_zone = zone.map(Some);
     }
+
+    let period = json!(change.period);
     for (other, limit) in caps {
-        if limit.period.is_some() && json!(limit.period) == json!(change.period) {
+        if json!(limit.period) == period && !update.limits.contains_key(other) {
             warn(&format!(
                 "the limit {other} still caps the same spend at {}. To change that one, set {other}.quota, in millionths",
                 spend::units(limit.quota, true)
