@@ -210,8 +210,12 @@ impl Service {
                     Submission::new(group, Command::Release(release.clone()))
                 }
             };
+            let report = match &release.counted {
+                Some(counted) => ("counted", Some(counted)),
+                None => ("used", release.used.as_ref()),
+            };
             let (reply, warnings, index) =
-                update(submission, release.lease, release.used.as_ref(), &self.unnamed).await?;
+                update(submission, release.lease, report, &self.unnamed).await?;
             let Reply::Released(value) = reply else {
                 return Err(ServiceError::unexpected_reply());
             };
@@ -238,7 +242,8 @@ impl Service {
             authorize(group, extend.lease, &context.caller, Action::Resources).await?;
             let submission = Submission::new(group, Command::Extend(extend.clone()));
             let (reply, warnings, index) =
-                update(submission, extend.lease, extend.used.as_ref(), &self.unnamed).await?;
+                update(submission, extend.lease, ("used", extend.used.as_ref()), &self.unnamed)
+                    .await?;
             let Reply::Extended(value) = reply else {
                 return Err(ServiceError::unexpected_reply());
             };
@@ -280,10 +285,11 @@ impl Service {
 }
 
 /// Waits for the decision on a release or extend. Returns its reply, warnings and log index.
+/// `used` is the report that corrects the limits, and `field` its name in the request.
 async fn update(
     submission: Submission,
     lease: LeaseId,
-    used: Option<&Load>,
+    (field, used): (&str, Option<&Load>),
     unnamed: &UnnamedDimensions,
 ) -> Result<(Reply, Vec<String>, Option<u64>), ServiceError> {
     let group = submission.group.clone();
@@ -293,7 +299,7 @@ async fn update(
     let uncounted = used.filter(|used| matches!(used, Load::Map(_))).and_then(|used| {
         let resource = group.read(|state| state.resource(&state.lease_request(lease)?.1))?;
         unnamed.record_usage(&resource, used);
-        warnings::uncounted(&resource, "used", used)
+        warnings::uncounted(&resource, field, used)
     });
     let stripped = is_stripped.then(|| warnings::FEEDBACK_IGNORED.to_owned());
     let unpriced = warnings::unpriced(&reply, used.is_some());

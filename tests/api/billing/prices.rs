@@ -135,3 +135,12 @@ async fn counted_units_correct_the_limits_but_not_the_spend() {
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 1_000);
     assert_eq!(client.cap_used("money").await, 10_500);
 }
+
+#[tokio::test]
+async fn a_misspelled_dimension_in_counted_gets_a_warning() {
+    let node = NodeInside::start().await;
+    node.client.create("r", cap(90_000, "input")).await;
+    let report = json!({"used": {"input": 5}, "counted": {"inptu": 5}});
+    let released = node.client.release_with(&chat(&node.client).await, report).await;
+    released.warns(&["counts any dimension in counted (inptu)"]);
+}
