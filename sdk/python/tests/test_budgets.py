@@ -385,14 +385,18 @@ def test_limits_follow_the_charge_on_arrival_and_budgets_the_real_usage(priced, 
 
 def test_a_load_for_prompts_is_not_the_price_of_other_requests(priced):
     image = {"usage": {"input_tokens": 40, "output_tokens": 900}}
-    s = priced(script=[{"status": 200, "body": body} for body in ({"data": []}, {"input_tokens": 5}, image, {})])
+    batch = {"usage": {"input_tokens": 0, "output_tokens": 0}}
+    bodies = ({"data": []}, {"input_tokens": 5}, image, {}, batch)
+    s = priced(script=[{"status": 200, "body": body} for body in bodies])
     with s.wrap(httpx.Client(base_url=s.url), load=LOAD, provider="openai") as http:
         for method, path, total in [
             ("GET", "/v1/models", 0),
             ("POST", "/v1/responses/input_tokens", 0),
             ("POST", "/v1/images/generations", 9100),
             ("POST", "/v1/audio/speech", 9100 + 7500),
+            ("POST", "/v1/batches", 9100 + 2 * 7500),
         ]:
             http.request(method, path, json=CHAT if method == "POST" else None)
             s.charged()
             assert spent(s) == total, path
+    assert [row["used"] for row in s.client.daily_usage(prefix=s.name)] == [940 + 2 * 1500]

@@ -307,17 +307,20 @@ test("the limits follow the charge on arrival, and the budget the real usage", a
 });
 
 test("a load for prompts is not the price of other requests", async (t) => {
-  const image = { usage: { input_tokens: 40, output_tokens: 900 } };
-  const script = [{ data: [] }, { input_tokens: 5 }, image, {}].map((body) => ({ status: 200, body }));
+  const image = { usage: { input_tokens: 40, output_tokens: 300 } };
+  const batch = { usage: { input_tokens: 0, output_tokens: 0 } };
+  const script = [{ data: [] }, { input_tokens: 5 }, image, {}, batch].map((body) => ({ status: 200, body }));
   const { rq, url, spent } = await priced(t, "other", { script });
   const send = rq.fetch("other", { load: { input: 1000, output: 500 }, provider: "openai" });
   for (const [path, request, total] of [
     ["/v1/models", {}, 0],
     ["/v1/responses/input_tokens", POST, 0],
-    ["/v1/images/generations", POST, 9100],
-    ["/v1/audio/speech", POST, 9100 + 7500],
+    ["/v1/images/generations", POST, 3100],
+    ["/v1/audio/speech", POST, 3100 + 7500],
+    ["/v1/batches", POST, 3100 + 2 * 7500],
   ] as const) {
     await (await send(url + path, request)).text();
     assert.equal(await spent(), total, path);
   }
+  assert.equal((await all(rq.dailyUsage({ prefix: "other" })))[0]?.used, 340 + 2 * 1500);
 });

@@ -130,6 +130,7 @@ export class Attempt {
   /** Returns the report for the release. The outcome `ok` is the default, and is left out. */
   finalReport(view: Resource | undefined): AttemptReport {
     const feedback = { ...this.#result, ...observations(this.#quotas, view) };
+    if (this.#billsTokens && this.plan.endpoint.isFree) return { used: NOTHING, feedback };
     const counted = this.#arrivalCharge(view);
     if (counted && !isBilled(view)) return { used: counted, feedback };
     const used = this.#countsTokens ? this.#used() : {};
@@ -143,8 +144,10 @@ export class Attempt {
     if (this.#response ? this.#response.status >= 300 : this.#ending === "unsent") return NOTHING_BILLED;
     if (this.#billsTokens && this.plan.endpoint.isFree) return NOTHING_BILLED;
     const { meter } = this;
-    const { load, prompt } = this.plan;
+    const { load, prompt, isEstimate } = this.plan;
     if (!meter?.bill || typeof load === "number") return undefined;
+    // The application's load pays for a request without a prompt or usage, such as a new batch.
+    if (!(isEstimate || prompt || meter.reported.input || meter.reported.output)) return undefined;
     if (prompt?.background && prompt.maximum && !meter.error && meter.reported.output === undefined) {
       meter.bill.assume(load, Math.max(prompt.maximum, meter.text));
       return meter.bill.billed(load, 0);

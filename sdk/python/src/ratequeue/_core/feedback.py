@@ -90,7 +90,7 @@ class Feedback:
         if self.observed:
             return replace(self, observed={})
         if self.outcome != "ok":
-            return Feedback(self.used, billed=self.billed)
+            return Feedback(self.used, billed=self.billed, counted=self.counted)
         return Feedback() if self.used is None else Feedback(billed=self.billed, recovered=self.recovered)
 
     def without_refund(self, load: Load) -> Feedback:

@@ -158,7 +158,7 @@ class Exchange:
         request, load, bill = self._request, self._load, response.bill
         if (self._priced and response.status >= 300) or (self._bills_tokens and request.is_free):
             return NOTHING
-        if bill is None or isinstance(load, int):
+        if bill is None or isinstance(load, int) or self._keeps_given_load(response.usage):
             return None
         is_pending = request.has_prompt and response.error is None and response.usage.output is None
         if is_pending and request.prompt.background and request.prompt.maximum:
@@ -193,8 +193,14 @@ class Exchange:
         without = Tally(None, 0).used(self._load)
         return 0 if without is None else total(self._load) - total(without)
 
+    def _keeps_given_load(self, tally: Tally) -> bool:
+        """Returns True if the user's load pays for a request without a prompt or usage, such as a new batch."""
+        return not (self._estimated or self._request.has_prompt or tally.input or tally.output)
+
     def _used(self, tally: Tally) -> Optional[Load]:
-        if not self._counts_tokens:
+        if self._bills_tokens and self._request.is_free:
+            return Tally(0, 0).used(self._load)
+        if not self._counts_tokens or self._keeps_given_load(tally):
             return None
         if not self._estimated:
             return tally.used(self._load)
