@@ -67,7 +67,7 @@ error_codes! {
     /// The API key is missing or invalid.
     Unauthenticated => "unauthenticated", 401, false, true, "Missing or invalid API key";
     /// The API key lacks the required scope.
-    Forbidden => "forbidden", 403, false, true, "Not allowed";
+    Forbidden => "forbidden", 403, false, true, "Not allowed for this API key";
     /// No resource has this name.
     ResourceNotFound => "resource-not-found", 404, false, true, "Resource not found";
     /// The lease does not exist or was evicted.
