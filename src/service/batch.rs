@@ -121,8 +121,8 @@ impl Submission {
 fn older_form(command: Command) -> Option<Command> {
     if let Command::Call(Call { acquire, .. }) = command {
         Some(Command::Acquire(acquire))
-    } else if let Command::Release(Release { lease, used, counted, .. }) = command {
-        Some(Command::Release(Release::new(lease, counted.or(used))))
+    } else if let Command::Release(Release { lease, used, .. }) = command {
+        Some(Command::Release(Release::new(lease, used)))
     } else if let Command::Extend(Extend { lease, ttl_ms: Some(ttl_ms), .. }) = command {
         Some(Command::Extend(Extend::new(lease, Some(ttl_ms))))
     } else {

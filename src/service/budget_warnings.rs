@@ -28,7 +28,7 @@ pub fn dropped(before: Option<&ResourceSpec>, after: &ResourceView) -> Vec<Strin
 /// Warns if a definition limits spend, but has a setting that a budget must not have.
 pub fn ineligible_cap(view: &ResourceView) -> Option<String> {
     let (name, why) = (view.name.template_name(), view.spec.ineligible()?);
-    view.spec.dimensions().iter().any(|dimension| dimension.as_str() == SPEND).then(|| {
+    view.spec.counts(SPEND).then(|| {
         format!(
             "{name} limits spend, but cannot be a budget, because {why}. Requests that need it as \
              one are rejected."

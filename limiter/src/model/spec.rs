@@ -592,7 +592,8 @@ impl ResourceSpec {
     }
 
     /// Returns true if a limit counts this dimension.
-    pub(crate) fn counts(&self, dimension: &str) -> bool {
+    #[must_use]
+    pub fn counts(&self, dimension: &str) -> bool {
         let mut counted = self.limits.values().filter_map(|limit| limit.cost.dimension());
         counted.any(|name| name.as_str() == dimension)
     }
