@@ -118,14 +118,11 @@ class Exchange:
                 self._request.profile, status, response.headers, error, self._now_ms
             )
 
-        tally, counted = self._charge(response, outcome), self._arrival_charge() if status < 300 else None
+        counted = self._arrival_charge() if status < 300 else None
         if counted is not None and not is_billed(self.view):
-            tally, counted = Tally(**counted), None
-        elif (
-            status < 300 and response.finished and tally.output is None and self._request.generates and not self._priced
-        ):
-            warn_once("no usage", "a response has no usage in a known format, so its load stays charged")
-        used = self._used(tally)
+            used, counted = self._used(Tally(**counted)), None
+        else:
+            used = self._used(self._charge(response, outcome))
         if outcome == "ok" and self._estimated and self._request.has_prompt:
             self._estimates.learn(self._request, response.usage.input, _final_output(response))
         exhausted = quotas.in_error(error) if status == 429 else ()
@@ -181,6 +178,8 @@ class Exchange:
             return Tally(usage.input, produced if known else None)
         usage = copy.copy(usage)
         usage.output = _final_output(response)
+        if usage.output is None and response.finished and self._request.generates and not self._priced:
+            warn_once("no usage", "a response has no usage in a known format, so its load stays charged")
         return usage
 
     def _arrival_charge(self) -> Optional[caps.Tokens]:

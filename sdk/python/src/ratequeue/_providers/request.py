@@ -66,7 +66,6 @@ class ProviderRequest:
         self.generates = self._is(self.format.get("generate", ()))
         self.has_prompt = self.generates or self._is(self.format.get("embed", ()))
         self.may_have_usage = self._post and bool(self.format) and not self._is(data()["usage"]["not_after"])
-        self.is_free = bool(self.format) and (not self._post or self._is(data()["billing"]["free_after"]))
 
     def at(self, profile: Profile, url: str, own_model: bool = False) -> ProviderRequest:
         """Returns this request, which :attr:`has_prompt`, for another deployment of the same API."""
@@ -79,6 +78,11 @@ class ProviderRequest:
 
     def _is(self, suffixes: Iterable[str]) -> bool:
         return self._post and self._path.endswith(tuple(suffixes))
+
+    @property
+    def is_free(self) -> bool:
+        """True if the provider bills no tokens for the request."""
+        return bool(self.format) and (not self._post or self._is(data()["billing"]["free_after"]))
 
     @property
     def reservation(self) -> Optional[Mapping[str, Any]]:
