@@ -40,8 +40,10 @@ pub const LEVEL_BLOCK_CAP: u32 = 5;
 pub const LEVEL_FAIRNESS: u32 = 5;
 /// Adds budgets, prices, daily usage and early rejection.
 pub const LEVEL_BUDGETS: u32 = 5;
+/// Adds a pace that tells a busy provider from an exhausted quota.
+pub const LEVEL_NOISE: u32 = 6;
 /// The highest level that this version supports.
-pub const LEVEL_MAX: u32 = LEVEL_PACE;
+pub const LEVEL_MAX: u32 = LEVEL_NOISE;
 
 /// The feature level of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
