@@ -17,7 +17,7 @@ use super::wait::eventually;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The highest feature level.
-pub const LEVEL: u64 = 5;
+pub const LEVEL: u64 = 6;
 
 /// A client of one node. It follows the node to its new port after a restart.
 #[derive(Debug, Clone)]
