@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { cases } from "../../sdk/conformance/presets.json";
+import { cases } from "../../sdk/conformance/preset_cases.json";
 import type { Resource, ResourceStats } from "../src/api/types.ts";
 import { type Edits, type LimitDraft, preview } from "../src/words/change.ts";
 import { EMPTY_DRAFT, make, nameError, SHAPES } from "../src/words/shapes.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { fallback_cases } from "../../sdk/conformance/presets.json";
+import { fallback_cases } from "../../sdk/conformance/preset_cases.json";
 import type { Limit, LimitStats, LogEvent, Resource, ResourceStats } from "../src/api/types.ts";
 import { blocking, pieces, plain } from "../src/words/blocks.ts";
 import { draftOf, type Edits, type LimitDraft, preview } from "../src/words/change.ts";

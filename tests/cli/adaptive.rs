@@ -28,7 +28,7 @@ async fn observe(client: &Client, name: &str, limit: u64) {
 
 fn fallback_case(name: &str) -> Value {
     let file: Value =
-        serde_json::from_str(include_str!("../../sdk/conformance/presets.json")).unwrap();
+        serde_json::from_str(include_str!("../../sdk/conformance/preset_cases.json")).unwrap();
     let mut cases = file["fallback_cases"].as_array().unwrap().iter();
     cases.find(|case| case["name"] == name).unwrap().clone()
 }

@@ -22,7 +22,7 @@ async fn resource(node: &Node, name: &str) -> Value {
 async fn every_preset_is_accepted_and_survives_get_and_apply() {
     let node = Node::start().await;
     let file: Value =
-        serde_json::from_str(include_str!("../../sdk/conformance/presets.json")).unwrap();
+        serde_json::from_str(include_str!("../../sdk/conformance/preset_cases.json")).unwrap();
     for (n, case) in file["cases"].as_array().unwrap().iter().enumerate() {
         let quotas = case["quotas"].as_object().unwrap().iter();
         let flags: String = quotas.map(|(name, quota)| format!(" --{name} {quota}")).collect();

@@ -22,6 +22,7 @@ from ratequeue._providers.request import ProviderRequest
 
 SHARED = Path(__file__).parents[2] / "conformance"
 CASES = json.loads((SHARED / "provider_cases.json").read_text(encoding="utf-8"))
+PRESET_CASES = json.loads((SHARED / "preset_cases.json").read_text(encoding="utf-8"))
 JSON = {"content-type": "application/json"}
 STREAM = {"content-type": "text/event-stream; charset=utf-8"}
 
@@ -148,7 +149,7 @@ def test_only_a_priced_lease_has_a_bill(case: Any) -> None:
         assert feedback.billed == (case["billed"] if priced else None)
 
 
-@pytest.mark.parametrize("case", profiles.data("presets.json")["cases"])
+@pytest.mark.parametrize("case", PRESET_CASES["cases"])
 def test_presets(case: Any) -> None:
     preset = getattr(ratequeue.presets, case["preset"])
     if case["resource"] is None:
@@ -158,7 +159,7 @@ def test_presets(case: Any) -> None:
         assert preset(**case["quotas"]) == case["resource"]
 
 
-@pytest.mark.parametrize("case", profiles.data("presets.json")["fallback_cases"])
+@pytest.mark.parametrize("case", PRESET_CASES["fallback_cases"])
 def test_preset_fallback(case: Any) -> None:
     if case["fallback"] == "needs_upgrade":
         with pytest.raises(ratequeue.ConfigurationError, match="without numbers"):

@@ -7,13 +7,12 @@ import { fallbackOf } from "../src/presets.js";
 import { conformance } from "./harness.js";
 
 const file = conformance<{
-  presets: object;
   cases: { preset: keyof typeof presets; quotas: object; resource: object | null }[];
   fallback_cases: { name: string; resource: Resource; fallback: unknown }[];
-}>("presets.json");
+}>("preset_cases.json");
 
 test("expansion", () => {
-  assert.deepEqual(Object.keys(presets), Object.keys(file.presets));
+  assert.deepEqual(Object.keys(presets), Object.keys(conformance<{ presets: object }>("presets.json").presets));
   for (const { preset, quotas, resource } of file.cases) {
     if (resource) assert.deepEqual(presets[preset](quotas), resource);
     else assert.throws(() => presets[preset](quotas), ConfigurationError);

@@ -200,11 +200,14 @@ impl Shape {
 mod tests {
     use super::*;
 
+    const CASES: &str = include_str!("../../../sdk/conformance/preset_cases.json");
+
     #[test]
     fn matches_the_shared_cases() {
         let file: Value = serde_json::from_str(SOURCE).unwrap();
         assert_eq!(file["open_quota"], OPEN_QUOTA);
         assert_eq!(PRESETS.len(), file["presets"].as_object().unwrap().len());
+        let file: Value = serde_json::from_str(CASES).unwrap();
         for case in file["cases"].as_array().unwrap() {
             let quotas = BTreeMap::deserialize(&case["quotas"]).unwrap();
             let built = build(case["preset"].as_str().unwrap(), &quotas);
@@ -214,7 +217,7 @@ mod tests {
 
     #[test]
     fn matches_the_shared_fallback_cases() {
-        let file: Value = serde_json::from_str(SOURCE).unwrap();
+        let file: Value = serde_json::from_str(CASES).unwrap();
         for case in file["fallback_cases"].as_array().unwrap() {
             let config = ResourceConfig::deserialize(&case["resource"]).unwrap();
             let fallback = older(&config).map(|older| match older {
