@@ -8,6 +8,7 @@ DATA ?= ratequeue-data
 CONFIG ?= cluster-configs/one-region.toml
 
 PYTEST = target/tools/python/bin/python -B -m pytest -q -p no:cacheprovider
+PYTEST_DOCS = RATEQUEUE_BIN=$${RATEQUEUE_BIN:-target/debug/ratequeue} sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider tests/docs
 
 .PHONY: $(shell sed -nE 's/^([a-z-]+):.*/\1/p' Makefile)
 
@@ -31,6 +32,10 @@ setup-sdk: setup-test
 run: setup ## Build and start one node: HTTP=127.0.0.1:7600 DATA=ratequeue-data
 	@$(CARGO) build --profile quick --locked
 	@exec target/quick/ratequeue dev --http $(HTTP) --data $(DATA)
+
+demo: setup ## Build and start a temporary node with simulated tenants: HTTP=127.0.0.1:7600
+	@$(CARGO) build --profile quick --locked
+	@exec target/quick/ratequeue dev --demo --http $(HTTP)
 
 cluster: setup ## Build and start three local nodes: CONFIG=cluster-configs/one-region.toml
 	@scripts/local-cluster.sh $(CONFIG)
@@ -88,7 +93,7 @@ test-dashboard:
 
 test-docs:
 	sdk/python/install.sh
-	RATEQUEUE_BIN=$${RATEQUEUE_BIN:-target/debug/ratequeue} sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider tests/docs
+	$(PYTEST_DOCS) -m 'not slow'
 
 test-ci:
 	scripts/venv.sh
@@ -119,6 +124,8 @@ test-full-disk:
 
 test-readme:
 	scripts/readme.py
+	sdk/python/install.sh
+	$(PYTEST_DOCS) -m slow --numprocesses 6
 
 test-sim:
 	scripts/chaos/checker/selftest.py
@@ -170,7 +177,7 @@ test-packages:
 
 # Tier 4: long runs. .github/workflows/nightly.yml runs each of these targets as a job.
 
-NIGHTLY = test-release lint-docs test-install test-frameworks test-upgrade sim fuzz members chaos-night mutants
+NIGHTLY = test-release lint-docs test-install test-frameworks test-upgrade test-released-clients sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -188,6 +195,7 @@ test-frameworks: debug-build ## Test install() with LangChain, LlamaIndex, LiteL
 	sdk/python/check.sh frameworks
 
 test-upgrade: debug-build
+	scripts/members/upgrade.py --from 1a4e3413
 	scripts/members/upgrade.py --from 794779a
 	scripts/members/upgrade.py --from 082aae7
 	scripts/members/upgrade_66656ad.py
@@ -256,7 +264,7 @@ bench: release-build ## Compare with Redis and a null server, time the clients, 
 	scripts/bench/compare.py --binary target/release/ratequeue
 	scripts/bench/callers.py --binary target/release/ratequeue
 
-bench-providers: release-build ## Run provider workloads with and without RateQueue: ROWS='nginx*' (about ten minutes)
+bench-providers: release-build ## Run provider workloads with and without RateQueue: ROWS='nginx*' (about eleven minutes)
 	scripts/setup.sh providers
 	set -f; RATEQUEUE_BIN=target/release/ratequeue sdk/python/bench/providers/run.sh $(ROWS)
 

@@ -1,11 +1,16 @@
 #!/usr/bin/env python3
-"""Runs the Python and TypeScript tests of the previous release against today's clients and server.
+"""Runs the Python and TypeScript tests of the releases against today's clients and server.
 
-    tests/compat/released_suites.py [python] [typescript]
+    tests/compat/released_suites.py [RELEASE ...] [python] [typescript]
 
-The release's sdk/ directory is taken from git, and today's sources replace its own. The tests, their
-mock provider and their expected values stay as released. excluded.toml names the release, and the
-tests that cannot pass. The server binary is RATEQUEUE_BIN, or target/debug/ratequeue.
+A release's sdk/ directory is taken from git, and today's sources replace its own. The tests, their
+mock provider and their expected values stay as released. The server binary is RATEQUEUE_BIN, or
+target/debug/ratequeue.
+
+releases/RELEASE.excluded.toml has the commit, and the tests that cannot pass. A test belongs there only
+if it uses a private name, or asserts a result that the changelog lists as corrected. Anything else
+is a break, and must be fixed. An entry is a file, or FILE::TEST. A Python test name is a prefix; a
+TypeScript one may contain *.
 """
 
 from __future__ import annotations
@@ -20,13 +25,9 @@ import tomllib
 from fnmatch import fnmatchcase
 from pathlib import Path
 
-from node import BINARY, ENVIRONMENT, HERE, ROOT
+from node import BINARY, ENVIRONMENT, RELEASES, ROOT
 
-EXCLUDED = tomllib.loads((HERE / "excluded.toml").read_text())
-
-
-def excluded(suite: str) -> list[str]:
-    return [test for group in EXCLUDED[suite] for test in group["tests"]]
+SUFFIX = ".excluded.toml"
 
 
 def replace_sources(package: Path) -> None:
@@ -34,25 +35,24 @@ def replace_sources(package: Path) -> None:
     shutil.copytree(ROOT / "sdk" / package.name / "src", package / "src")
 
 
-def python(package: Path, environment: dict[str, str]) -> list[str]:
+def python(package: Path, environment: dict[str, str], skipped: list[str]) -> list[str]:
     """Runs the quick tests in today's virtual environment. Returns the failures."""
     subprocess.run([ROOT / "sdk/python/install.sh"], check=True)
     replace_sources(package)
     command = [str(ROOT / "sdk/python/.venv/bin/python"), "-m", "pytest", "-p", "no:cacheprovider", "-m", "not slow"]
     command += ["--numprocesses", "2", "--dist", "loadfile", "--tb", "short"]
-    command += [f"--{'deselect' if '::' in test else 'ignore'}=tests/{test}" for test in excluded("python")]
+    command += [f"--{'deselect' if '::' in test else 'ignore'}=tests/{test}" for test in skipped]
     done = subprocess.run(command, cwd=package, env=environment | {"PYTHONPATH": str(package / "src")})
     return [f"pytest exited with {done.returncode}"] if done.returncode else []
 
 
-def typescript(package: Path, environment: dict[str, str]) -> list[str]:
+def typescript(package: Path, environment: dict[str, str], skipped: list[str]) -> list[str]:
     """Runs the quick tests with today's npm packages. Returns the failures."""
     today = ROOT / "sdk/typescript"
     subprocess.run([today / "check.sh", "build"], check=True)
     replace_sources(package)
     (package / "node_modules").symlink_to(today / "node_modules")
     subprocess.run(["node_modules/.bin/tsc", "--noCheck"], cwd=package, check=True)
-    skipped = excluded("typescript")
     failures = []
     for source in sorted((package / "test").glob("*.test.ts")):
         if source.name in skipped:
@@ -74,19 +74,29 @@ def typescript(package: Path, environment: dict[str, str]) -> list[str]:
     return failures
 
 
-def main() -> int:
-    suites = {"python": python, "typescript": typescript}
-    names = sys.argv[1:] or list(suites)
-    if not set(names) <= set(suites) or not os.access(BINARY, os.X_OK):
-        print(__doc__, file=sys.stderr)
-        return 2
-    git = ["git", "archive", EXCLUDED["release"], "sdk", "LICENSE"]
+SUITES = {"python": python, "typescript": typescript}
+
+
+def run_suite(release: str, suite: str) -> list[str]:
+    print(f"Running the {suite} tests of {release}", flush=True)
+    excluded = tomllib.loads((RELEASES / f"{release}{SUFFIX}").read_text())
+    skipped = [test for group in excluded.get(suite, []) for test in group["tests"]]
+    git = ["git", "archive", excluded["release"], "sdk", "LICENSE"]
     archive = subprocess.run(git, cwd=ROOT, stdout=subprocess.PIPE, check=True)
     with tempfile.TemporaryDirectory(prefix="ratequeue-released-") as directory:
         subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
         # A copy, so that a concurrent build cannot replace it.
         environment = ENVIRONMENT | {"RATEQUEUE_BIN": shutil.copy(BINARY, directory), "LANGSMITH_TRACING": "false"}
-        failures = [each for name in names for each in suites[name](Path(directory, "sdk", name), environment)]
+        return [f"{release}: {each}" for each in SUITES[suite](Path(directory, "sdk", suite), environment, skipped)]
+
+
+def main() -> int:
+    known, chosen = {path.name.removesuffix(SUFFIX) for path in RELEASES.glob(f"*{SUFFIX}")}, set(sys.argv[1:])
+    if not chosen <= known | set(SUITES) or not os.access(BINARY, os.X_OK):
+        print(__doc__, file=sys.stderr)
+        return 2
+    releases, suites = sorted(chosen & known or known), sorted(chosen - known or SUITES)
+    failures = [each for release in releases for suite in suites for each in run_suite(release, suite)]
     for failure in failures:
         print(f"FAILED {failure}")
     return 1 if failures else 0
