@@ -2,8 +2,9 @@ import json
 import tarfile
 
 import pytest
+from features import PLACES, Resources, wait_for_highest_level
 
-from node import BINARY, RELEASES, serve
+from node import BINARY, RECORDED, RELEASES, serve
 
 
 class Release:
@@ -19,10 +20,18 @@ class Release:
 @pytest.fixture
 def release(request, tmp_path_factory):
     """A fresh copy of what record.py saved of a release: the latest, unless the test names one."""
-    return Release(getattr(request, "param", "0.2.0"), tmp_path_factory.mktemp("release"))
+    return Release(getattr(request, "param", RECORDED[-1]), tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture
 def node(tmp_path):
     with serve(BINARY, tmp_path / "data") as node:
         yield node
+
+
+@pytest.fixture
+def copies(release):
+    """The resources from the checkpoint, and those from the log behind it."""
+    with serve(BINARY, release.directory / "data") as node:
+        wait_for_highest_level(node)
+        yield [Resources(node, place) for place in PLACES]

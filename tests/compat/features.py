@@ -1,4 +1,4 @@
-"""State that uses the features added in 0.2.0, and a way to read it back.
+"""State that uses the features added since 0.2.0, and a way to read it back.
 
 `populate` runs twice, so that one copy is in the checkpoint and one only in the log behind it. Log time stands still
 while a node is down, so limits with a window of a day keep their usage in the archive.
@@ -10,16 +10,19 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 from node import TIMEOUT_S, Node, run
 
 DAY_MS = 86_400_000
+USAGE_DAYS = 400
 PLACES = ("checkpoint", "log")
 PRESETS = {
     "openai": "--rpm 500 --tpm 90000 --rpd 50 --tpd 100",
     "azure": "--rpm 600 --tpm 100000",
     "anthropic": "--rpm 500 --itpm 60000 --otpm 30000",
     "gemini": "--rpm 15 --tpm 250000 --rpd 1000",
+    "bedrock": "--rpm 100 --tpm 200000",
     "groq": "--rpm 30 --tpm 6000",
 }
 TIMES = {"queue": {"max_wait_ms": DAY_MS}, "lease": {"default_ttl_ms": DAY_MS, "max_ttl_ms": DAY_MS}}
@@ -27,7 +30,8 @@ WAIT = {"wait_ms": DAY_MS, "hold_ms": 0}
 DAILY = {"kind": "rate", "quota": 1000, "window_ms": DAY_MS}
 BUCKET = {"kind": "rate", "algorithm": "token_bucket", "quota": 100, "burst": 10, "window_ms": DAY_MS}
 SLOT = {"kind": "concurrency", "quota": 1}
-_LEASE_FIELDS = ("id", "resource", "state", "load", "charged", "fencing_token", "lane", "any_of", "fast")
+_BILL_FIELDS = ("budgets", "over_budget", "spend")
+_LEASE_FIELDS = ("id", "resource", "state", "load", "charged", "fencing_token", "lane", "any_of", "fast", *_BILL_FIELDS)
 
 
 class Resources:
@@ -40,7 +44,7 @@ class Resources:
         return f"{self.place}:{name}"
 
     def path(self, name: str) -> str:
-        return f"/v1/resources/{self.name(name)}"
+        return f"/v1/resources/{quote(self.name(name))}"
 
     def put(self, name: str, limits: dict[str, Any], **settings: Any) -> None:
         self.node.ok("PUT", self.path(name), {"limits": limits, **TIMES, **settings})
@@ -71,13 +75,28 @@ def until(condition: Callable[[], object]) -> None:
         time.sleep(0.02)
 
 
+def wait_for_highest_level(node: Node) -> None:
+    highest = node.ok("GET", "/v1/cluster/nodes")["items"][0]["report"]["feature_level_max"]
+    until(lambda: all(group["feature_level"] == highest for group in node.ok("GET", "/v1/cluster")["groups"].values()))
+
+
 def populate(binary: Path, node: Node, place: str) -> None:
     resources = Resources(node, place)
     for preset, quotas in PRESETS.items():
         create = ("resource", "create", resources.name(preset), "--preset", preset, *quotas.split())
         run(binary, *create, "--url", node.url).check_returncode()
         resources.report(resources.acquire(preset, load={"input": 20, "output": 10}), "release", used={"output": 5})
-    for step in (_usage, _lanes, _templates, _calendars, _pools, _pauses, _fast_grants):
+    create = (
+        "template",
+        "create",
+        resources.name("models"),
+        "--match",
+        resources.name("model:*"),
+        "--preset",
+        "openai",
+    )
+    run(binary, *create, "--url", node.url).check_returncode()
+    for step in (_usage, _lanes, _templates, _calendars, _pools, _paces, _budgets, _tiers, _pauses, _fast_grants):
         step(resources)
 
 
@@ -128,6 +147,52 @@ def _pools(resources: Resources) -> None:
         resources.node.ok("POST", "/v1/acquire", {"any_of": [resources.name("east"), resources.name("west")], **WAIT})
 
 
+def _paces(resources: Resources) -> None:
+    observed = {"tpm": {"limit": 30_000, "remaining": 29_000, "reset_ms": 2000}}
+    resources.report(resources.acquire("model:stated", load=1000), "release", observed=observed)
+
+    resources.put("cut", {"rpm": {**DAILY, "window_ms": 60_000}}, feedback={"adaptive": True})
+    leases = [resources.acquire("cut") for _ in range(15)]
+    for number, lease in enumerate(leases):
+        resources.report(lease, "release", outcome="ok" if number < 10 else "throttled")
+
+
+def _budgets(resources: Resources) -> None:
+    caps = {"tenant": {"spend_per_day": {**DAILY, "cost": "spend"}}, "member": {"day": {**DAILY, "quota": 150}}}
+    for name, limits in caps.items():
+        template = {"match": resources.name(f"{name}:*"), "limits": limits}
+        resources.node.ok("PUT", f"/v1/templates/{resources.name(name)}", template)
+    resources.put(
+        "paid",
+        {"day": DAILY},
+        prices={"input": 2_000_000, "output": 10_000_000, "cache_read": 1_000_000},
+        budgets=[resources.name("tenant:{lane}")],
+        shadow_budgets=[resources.name("member:{metadata.user}")],
+        usage_days=USAGE_DAYS,
+    )
+    request = {"load": {"input": 100, "output": 10}, "lane": "acme", "metadata": {"user": "ann"}}
+    # The first lease spends 170. The second reserves 300, and is held while a price changes.
+    used, billed = {"input": 100, "output": 5}, {"input": 20, "cache_read": 80, "output": 5}
+    resources.report(resources.acquire("paid", **request), "release", used=used, billed=billed)
+    resources.acquire("paid", **request)
+    resources.node.ok("PATCH", resources.path("paid"), {"prices": {"input": 5_000_000}})
+    assert not resources.admits("paid", **request)
+
+
+def _tiers(resources: Resources) -> None:
+    """Uses lanes by prefix, encoded names, corrected usage, early rejection and a nested template."""
+    queue = {**TIMES["queue"], "fail_fast": True}
+    resources.put("tiers", {"day": DAILY}, lanes={"pro:*": {"max": {"day": 200}}}, queue=queue)
+    resources.acquire("tiers", lane="pro:auth0%7C1", load=50)
+    resources.node.ok("POST", f"{resources.path('tiers')}/usage", {"lane": "pro:auth0%7C1", "used": {"day": 120}})
+    resources.node.ok("POST", f"{resources.path('tiers')}/usage", {"used": {"day": 400}})
+
+    path = f"/v1/templates/{resources.name('trials')}"
+    resources.node.ok("PUT", path, {"match": resources.name("user:trial:*"), "limits": {"day": DAILY}, **TIMES})
+    resources.acquire("user:trial:auth0%7C1", load=10)
+    resources.node.ok("DELETE", path)
+
+
 def _pauses(resources: Resources) -> None:
     for name in ("manual", "timed", "throttled", "backoff"):
         resources.put(name, {"day": DAILY}, feedback={"max_pause_ms": DAY_MS})
@@ -145,25 +210,43 @@ def _pauses(resources: Resources) -> None:
 def _fast_grants(resources: Resources) -> None:
     limits = {"day": {**DAILY, "quota": 100_000}, "slots": {**SLOT, "quota": 10_000}}
     resources.put("fast", limits, grants="fast")
-    # Only a lease of at most 15 minutes can be fast.
-    until(lambda: resources.acquire("fast", ttl_ms=900_000).get("fast"))
-    until(lambda: any(lease.get("fast") for lease in resources.leases("fast", "held")))
-    assert resources.stats("fast")["blocks"] > 0
+    _open_block(resources)
+
+
+def _open_block(resources: Resources) -> None:
+    """Takes a fast grant, and waits until it is settled. Its node then keeps a block for a few seconds."""
+    lease: dict[str, Any] = {}
+
+    def is_granted_fast() -> bool:
+        # Only a lease of at most 15 minutes can be fast.
+        lease.update(resources.acquire("fast", ttl_ms=900_000))
+        return "fast" in lease
+
+    until(is_granted_fast)
+    until(lambda: any(held["id"] == lease["id"] for held in resources.leases("fast", "held")))
+
+
+def renew(resources: Resources) -> None:
+    """Renews the pause and the block that last only for seconds, so that a recording ends with both."""
+    _open_block(resources)
+    [lease] = resources.leases("backoff", "held")
+    resources.report(lease, "extend", outcome="throttled", retry_after_ms=5000)
 
 
 def read(node: Node) -> dict[str, Any]:
-    """Returns the templates, and the definition, pause, leases and lasting usage of each resource."""
+    """Returns the templates, and the definition, pause, paces, leases and lasting usage of each resource."""
     state: dict[str, Any] = {"templates": node.ok("GET", "/v1/templates")["items"]}
     for place in PLACES:
         for resource in node.ok("GET", f"/v1/resources?prefix={place}:&instances=true")["items"]:
             resources, name = Resources(node, place), resource["name"].partition(":")[2]
             resource.get("paused", {}).pop("remaining_ms", None)
-            if name == "backoff":
+            if name in ("backoff", "cut"):
                 resource.pop("paused", None)
             usage = resources.stats(name)["limits"]
             # The usage of a fast resource grows when its blocks are written off.
             lasting = [key for key, limit in resource["limits"].items() if limit.get("window_ms") == DAY_MS]
             entry = {"resource": resource, "used": {key: usage[key]["used"] for key in lasting if name != "fast"}}
+            entry["paces"] = {key: [it["pace"], it["pace_cause"]] for key, it in usage.items() if "pace" in it}
             for stage in ("held", "waiting"):
                 leases = resources.leases(name, stage)
                 entry[stage] = [{field: lease[field] for field in _LEASE_FIELDS if field in lease} for lease in leases]

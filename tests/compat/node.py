@@ -21,6 +21,13 @@ RELEASES = HERE / "releases"
 BINARY = Path(os.environ.get("RATEQUEUE_BIN") or ROOT / "target/debug/ratequeue")
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("RATEQUEUE_")}
 TIMEOUT_S = 60
+RECORDED = ["66656ad", "082aae7", "0.2.0", "0.3.0"]
+"""The archives in RELEASES, oldest first."""
+_DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+def since(release: str) -> list[str]:
+    return RECORDED[RECORDED.index(release) :]
 
 
 def run(binary: Path, *args: str | Path) -> subprocess.CompletedProcess[str]:
@@ -30,7 +37,6 @@ def run(binary: Path, *args: str | Path) -> subprocess.CompletedProcess[str]:
 @dataclass
 class Node:
     url: str
-    process: subprocess.Popen[str]
     api_key: str | None = None
 
     def request(self, method: str, path: str, body: Any = None, key: str | None = None) -> tuple[int, Any]:
@@ -43,7 +49,7 @@ class Node:
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url + path, data, headers, method=method)
         try:
-            response = urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=TIMEOUT_S)
+            response = _DIRECT.open(request, timeout=TIMEOUT_S)
         except urllib.error.HTTPError as error:
             response = error
         with response:
@@ -69,7 +75,7 @@ def serve(binary: Path, data: Path, *args: str | Path) -> Iterator[Node]:
             url = re.search(r"http://127\.0\.0\.1:\d+", line)
             if not url:
                 raise RuntimeError(f"the node did not start: {line!r}")
-            node = Node(url[0], process)
+            node = Node(url[0])
             deadline = time.monotonic() + TIMEOUT_S
             while node.request("GET", "/readyz")[0] != 200:
                 if time.monotonic() > deadline:

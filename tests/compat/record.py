@@ -18,10 +18,15 @@ from pathlib import Path
 from typing import Any
 
 import features
+import replay
 import state
 import surface
+import traffic
 
 from node import RELEASES, Node, run, serve
+
+# Before and after the checkpoint. The longest windows last a minute.
+TRAFFIC_S = (10, 75)
 
 
 def create_keys(node: Node, admin: str, revoked: str) -> dict[str, str]:
@@ -48,18 +53,40 @@ def record_data(binary: Path, out: Path) -> dict[str, Any]:
             secrets |= create_keys(node, "admin-in-the-log", "revoked-in-the-log")
             features.populate(binary, node, "log")
             time.sleep(1.5)
+            copies = [features.Resources(node, place) for place in features.PLACES]
+            for resources in copies:
+                features.renew(resources)
             resets_in_ms = features.Resources(node, "log").stats("calendar")["resets_in_ms"]["month"]
             facts = {
                 "state": state.read(node, with_keys=True),
                 "features": features.read(node),
                 "month_ends_at": time.time() + resets_in_ms / 1000,
+                "recorded_at": time.time(),
+                "daily_usage": node.ok("GET", "/v1/usage")["items"],
                 "secrets": secrets,
                 "metrics": sorted(set(surface.metrics(node.ok("GET", "/metrics")))),
             }
+            if not all(each.stats("fast").get("blocks") and "paused" in each.stats("backoff") for each in copies):
+                raise TimeoutError("a block or a pause ended during the recording: try again on an idle machine")
         # From a copy, to keep the log behind the checkpoint.
         with serve(binary, shutil.copytree(data, Path(scratch, "data"))) as node:
             run(binary, "backup", "--url", node.url, "--to", out / "backup").check_returncode()
     return facts
+
+
+def record_traffic(binary: Path, data: Path) -> None:
+    """Writes a second data directory, whose long log would slow down the tests of the first."""
+    with tempfile.TemporaryDirectory() as scratch, serve(binary, data) as node:
+        traffic.send(node, TRAFFIC_S[0])
+        run(binary, "backup", "--url", node.url, "--to", Path(scratch, "discarded")).check_returncode()
+        traffic.send(node, TRAFFIC_S[1])
+
+
+def record_replay(binary: Path, data: Path) -> None:
+    with tempfile.TemporaryDirectory() as scratch:
+        copy = shutil.copytree(data, Path(scratch, "data"))
+        result = {"digests": replay.digests(binary, copy), "decisions": replay.decisions(binary, copy)}
+    data.with_suffix(".replay.json").write_text(json.dumps(result))
 
 
 def main() -> None:
@@ -69,6 +96,9 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         out = Path(directory)
         facts = record_data(binary, out)
+        record_traffic(binary, out / "traffic")
+        record_replay(binary, out / "data")
+        record_replay(binary, out / "traffic")
         facts["cli"] = sorted(set(surface.cli(binary)))
         facts["documented_metrics"] = sorted(surface.documented_metrics(page.read_text())) if page.exists() else []
         (out / "facts.json").write_text(json.dumps(facts, indent=1))

@@ -35,7 +35,7 @@ def populate(node: Node, names: dict[str, str] = RESOURCES) -> None:
 def read(node: Node, with_keys: bool) -> dict[str, Any]:
     """Everything that a restart must preserve, without the values that depend on time."""
     state: dict[str, Any] = {}
-    for resource in node.ok("GET", "/v1/resources")["items"]:
+    for resource in node.ok("GET", "/v1/resources?limit=1000")["items"]:
         if ":" in resource["name"]:
             continue  # features.py reads it.
         path = f"/v1/resources/{resource['name']}"

@@ -4,13 +4,14 @@ import features
 import pytest
 import state
 
-from node import BINARY, ROOT, run, serve
+from node import BINARY, ROOT, run, serve, since
 
 
 def assert_contains(actual, expected, path="state"):
     """Later versions may add fields, and nothing else."""
     if isinstance(expected, dict):
         for name, value in expected.items():
+            assert name in actual, f"{path}.{name}"
             assert_contains(actual[name], value, f"{path}.{name}")
     elif isinstance(expected, list):
         assert len(actual) == len(expected), path
@@ -42,14 +43,14 @@ def assert_intact(node, release):
         assert granted["fencing_token"] > max(lease["fencing_token"] for lease in held)
 
 
-@pytest.mark.parametrize("release", ["66656ad", "082aae7", "0.2.0"], indirect=True)
+@pytest.mark.parametrize("release", since("66656ad"), indirect=True)
 def test_a_data_directory_opens(release):
     auth = "--auth=on" if release.facts["secrets"] else "--auth=off"
     with serve(BINARY, release.directory / "data", "dev", auth) as node:
         assert_intact(node, release)
 
 
-@pytest.mark.parametrize("release", ["66656ad", "082aae7", "0.2.0"], indirect=True)
+@pytest.mark.parametrize("release", since("66656ad"), indirect=True)
 def test_an_idempotency_key_still_names_its_lease(release):
     with serve(BINARY, release.directory / "data") as node:
         for name in ("regional", "everywhere", "in-the-log"):
@@ -57,7 +58,7 @@ def test_an_idempotency_key_still_names_its_lease(release):
             assert lease["id"] in [held["id"] for held in release.facts["state"][name]["held"]]
 
 
-@pytest.mark.parametrize("release", ["082aae7", "0.2.0"], indirect=True)
+@pytest.mark.parametrize("release", since("082aae7"), indirect=True)
 def test_a_backup_restores(release, tmp_path):
     backup, data = release.directory / "backup", tmp_path / "data"
     this_node = ("--cluster", ROOT / "cluster-configs/one-node.toml", "--id", "1")

@@ -3,16 +3,11 @@
 import time
 
 import pytest
-from features import DAY_MS, PLACES, Resources, until
+from features import DAY_MS, until
 
-from node import BINARY, run, serve
+from node import BINARY, run, since
 
-
-@pytest.fixture
-def copies(release):
-    """The resources from the checkpoint, and those from the log behind it."""
-    with serve(BINARY, release.directory / "data") as node:
-        yield [Resources(node, place) for place in PLACES]
+pytestmark = pytest.mark.parametrize("release", since("0.2.0"), indirect=True)
 
 
 def assert_free(resources, name, units, **body):

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from node import ENVIRONMENT, ROOT
+from node import ENVIRONMENT, ROOT, since
 
 PROGRAM = """
 import asyncio
@@ -89,7 +89,7 @@ def assert_program_works(package, node):
     assert (stats["held"], stats["limits"]["tpm"]["used"]) == (0, 100 + 2 * 5 + 5 * 10)
 
 
-@pytest.mark.parametrize("release", ["66656ad", "082aae7", "0.2.0"], indirect=True)
+@pytest.mark.parametrize("release", since("66656ad"), indirect=True)
 def test_a_released_package_works_against_this_server(release, node):
     assert_program_works(release.directory / "python", node)
 
@@ -98,7 +98,7 @@ def test_the_same_program_works_with_this_package(node):
     assert_program_works(CURRENT, node)
 
 
-@pytest.mark.parametrize("release", ["082aae7", "0.2.0"], indirect=True)
+@pytest.mark.parametrize("release", since("082aae7"), indirect=True)
 def test_every_released_name_and_argument_still_exists(release):
     released = set(python(NAMES, release.directory / "python").splitlines())
     assert len(released) > 100

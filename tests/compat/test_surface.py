@@ -8,9 +8,9 @@ import pytest
 import state
 import surface
 
-from node import BINARY, ROOT, run, serve
+from node import BINARY, ROOT, run, serve, since
 
-every_release = pytest.mark.parametrize("release", ["082aae7", "0.2.0"], indirect=True)
+every_release = pytest.mark.parametrize("release", since("082aae7"), indirect=True)
 
 
 @pytest.fixture

@@ -1,0 +1,42 @@
+"""The budgets, bills, daily usage and ceilings of tenants still decide requests after an upgrade."""
+
+import time
+
+import pytest
+from features import USAGE_DAYS
+from test_data import assert_contains
+from test_features import assert_free
+
+from node import since
+
+pytestmark = pytest.mark.parametrize("release", since("0.3.0"), indirect=True)
+
+
+def test_a_held_lease_keeps_its_prices_and_a_budget_its_spend(copies):
+    for resources in copies:
+        [lease] = resources.leases("paid", "held")
+        assert resources.report(lease, "release", used={"input": 100, "output": 3})["spend"] == 230
+        # 600 of 1,000 remain, and the input now costs 5.
+        assert not resources.admits("paid", load={"input": 121}, lane="acme")
+        granted = resources.acquire("paid", load={"input": 120}, lane="acme", metadata={"user": "ann"})
+        assert granted["over_budget"] == [resources.name("member:ann")]
+
+
+def test_daily_usage_remains_until_it_expires(release, copies):
+    may_have_expired = time.time() > release.facts["recorded_at"] + (USAGE_DAYS - 1) * 86_400
+    for resources in copies:
+        [row] = [row for row in release.facts["daily_usage"] if row["resource"] == resources.name("paid")]
+        assert row["spend"] == 170
+        rows = resources.node.ok("GET", f"/v1/usage?prefix={row['resource']}&from={row['day']}&to={row['day']}")[
+            "items"
+        ]
+        if rows or not may_have_expired:
+            assert_contains(rows, [row])
+
+
+def test_corrected_usage_binds_and_a_hopeless_wait_is_rejected(copies):
+    for resources in copies:
+        assert_free(resources, "tiers", 80, lane="pro:auth0%7C1")
+        assert not resources.admits("tiers", load=900, wait_ms=60_000, hold_ms=0)
+        assert_free(resources, "tiers", 520)
+        assert_free(resources, "user:trial:auth0%7C1", 1990)

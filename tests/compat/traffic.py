@@ -1,0 +1,152 @@
+#!/usr/bin/env python3
+"""Sends traffic whose decisions depend on their history: learned paces, the turns of lanes, blocks and budgets.
+
+    tests/compat/traffic.py URL SECONDS
+
+Two versions that apply the resulting log must reach the same state. Most windows last only a few seconds, so that a
+short run has many cuts, plateaus and probes. Needs feature level 5.
+"""
+
+from __future__ import annotations
+
+import random
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from typing import Any
+
+from node import Node
+
+Json = dict[str, Any]
+OPEN = 10**12
+WINDOW_MS = 4000
+LANES = ("paid", "free", "pro:a", "auth0%7C1")
+"""Each resource has one worker in each lane."""
+
+
+@dataclass
+class Provider:
+    """A token bucket of requests, which may also reject at random or be down."""
+
+    quota: int
+    window_ms: int = WINDOW_MS
+    has_headers: bool = False
+    retry_after_ms: int | None = None
+    noise: float = 0
+    outage_s: tuple[float, float] = (0, 0)
+    _used: float = 0
+    _at: float = 0
+    _lock: threading.Lock = field(default_factory=threading.Lock)
+
+    def respond(self, now: float, chance: random.Random) -> Json:
+        """Returns the feedback for a request."""
+        is_faulty = self.outage_s[0] <= now < self.outage_s[1] or chance.random() < self.noise
+        with self._lock:
+            used = max(0, self._used - max(0, now - self._at) * 1000 * self.quota / self.window_ms)
+            is_accepted = not is_faulty and used + 1 <= self.quota
+            used += is_accepted
+            self._used, self._at = used, now
+        feedback: Json = {} if is_accepted else {"outcome": "throttled"}
+        if self.retry_after_ms and not is_accepted:
+            feedback["retry_after_ms"] = self.retry_after_ms
+        if self.has_headers:
+            remaining, reset_ms = int(self.quota - used), int(used * self.window_ms / self.quota)
+            feedback["observed"] = {"requests": {"limit": self.quota, "remaining": remaining, "reset_ms": reset_ms}}
+        return feedback
+
+
+def rate(quota: int, window_ms: int = WINDOW_MS, **settings: Any) -> Json:
+    return {"kind": "rate", "algorithm": "token_bucket", "quota": quota, "window_ms": window_ms, **settings}
+
+
+def adaptive(quota: int, window_ms: int = WINDOW_MS, **settings: Any) -> Json:
+    """Returns a definition in the form of a preset."""
+    tokens = rate(min(OPEN, 200 * quota), window_ms, overdraft=True)
+    limits = {"requests": rate(quota, window_ms, cost="one"), "tokens": tokens}
+    return {"limits": limits, "feedback": {"adaptive": True, "headroom_percent": 5}, **settings}
+
+
+def scenarios() -> dict[str, tuple[Json, Provider | None]]:
+    slot = {"slots": {"kind": "concurrency", "quota": 1}}
+    weights = {"paid": {"weight": 5}, "pro:*": {"weight": 2}}
+    shares = {"paid": {"reserve": {"requests": 6}}, "pro:*": {"max": {"tokens": 400}}}
+    money = {
+        "prices": {"input": 2_500_000, "output": 10_000_000, "cache_read": 250_000},
+        "budgets": ["traffic:tenant:{lane}"],
+        "shadow_budgets": ["traffic:tenant:user:{metadata.user}"],
+        "usage_days": 35,
+    }
+    plain = {"requests": rate(8, cost="one"), "tokens": rate(1200, algorithm="sliding_window")}
+    return {
+        "correct-numbers": (adaptive(40, 60_000), Provider(40, 60_000, has_headers=True)),
+        "headers": (adaptive(OPEN, 60_000), Provider(50, 60_000, has_headers=True)),
+        "wrong-numbers": (adaptive(30, lanes=shares), Provider(8)),
+        "no-numbers": (adaptive(OPEN), Provider(8)),
+        "long-pauses": (adaptive(200, 60_000), Provider(30, 60_000, retry_after_ms=8000)),
+        "noise": (adaptive(OPEN, 60_000), Provider(1000, noise=0.2)),
+        "noise-with-headers": (adaptive(20), Provider(20, has_headers=True, noise=0.2, retry_after_ms=500)),
+        "outage": (adaptive(12), Provider(8, outage_s=(5, 20))),
+        "not-adaptive": ({"limits": plain, "lanes": shares}, Provider(6, has_headers=True, noise=0.1)),
+        "slots": ({"limits": slot, "lanes": weights}, None),
+        "slots-and-rates": ({"limits": slot | plain, "lanes": weights, "queue": {"fail_fast": True}}, None),
+        "budgets": ({"limits": plain, **money}, None),
+        "fast": (adaptive(2000, grants="fast"), Provider(2000, noise=0.1)),
+    }
+
+
+def job(node: Node, resource: str, lane: str, provider: Provider | None, chance: random.Random, began: float) -> None:
+    load = {"input": chance.randint(20, 200), "output": 50}
+    wait_ms = chance.choice((0, 300, 5000, 5000, 5000))
+    request: Json = {"load": load, "wait_ms": wait_ms, "ttl_ms": 2000}
+    if resource != "traffic:fast":
+        request |= {"lane": lane, "priority": chance.choice((0, 5, 5, 5, 5)), "metadata": {"user": chance.choice("ab")}}
+    status, lease = node.request("POST", f"/v1/resources/{resource}/acquire", request)
+    if status not in (200, 202, 410, 429, 503):
+        raise RuntimeError(f"an acquire of {resource} returned {status}: {lease}")
+    feedback = provider.respond(time.monotonic() - began, chance) if provider and status == 200 else {}
+    time.sleep(0.05 if "outcome" in feedback else chance.uniform(0.1, 1))
+    # A few leases are left to expire.
+    if status != 200 or chance.random() < 0.02:
+        return
+    used = {"input": load["input"], "output": chance.randint(0, 100)}
+    reports: list[Json] = [
+        {},
+        {"used": used},
+        {"used": {f"{name}_tokens": units for name, units in used.items()}},
+        {"used": used, "billed": {**used, "input": 10, "cache_read": load["input"] - 10}},
+        {"used": used, "counted": load},
+        {"used": {"output": 0}, "outcome": "failed"},
+    ]
+    steps = [("extend", {"used": used})] if chance.random() < 0.1 else []
+    for action, body in (*steps, ("release", chance.choice(reports) | feedback)):
+        status, result = node.request("POST", f"/v1/leases/{lease['id']}/{action}", body)
+        if status not in (200, 410, 503):
+            raise RuntimeError(f"{action} on {resource} returned {status}: {result}")
+
+
+def send(node: Node, seconds: float) -> None:
+    """Puts the resources, and keeps them busy. The last jobs can take six seconds longer."""
+    caps = {"spend_per_window": rate(2500, cost="spend", algorithm="sliding_window")}
+    node.ok("PUT", "/v1/templates/traffic", {"match": "traffic:tenant:*", "limits": caps})
+    workers = []
+    for name, (definition, provider) in scenarios().items():
+        node.ok("PUT", f"/v1/resources/traffic:{name}", definition)
+        workers += [(f"traffic:{name}", lane, provider) for lane in LANES]
+    began = time.monotonic()
+
+    def work(resource: str, lane: str, provider: Provider | None) -> None:
+        chance = random.Random(f"{resource} {lane}")
+        while time.monotonic() < began + seconds:
+            job(node, resource, lane, provider, chance, began)
+
+    with ThreadPoolExecutor(len(workers)) as pool:
+        for future in [pool.submit(work, *worker) for worker in workers]:
+            future.result()
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 3:
+        sys.exit(__doc__)
+    send(Node(sys.argv[1]), float(sys.argv[2]))
