@@ -3,10 +3,14 @@
 
     scripts/members/upgrade.py --from COMMIT [--binary target/debug/ratequeue]
 
-Builds the earlier version first, in target/upgrade. All nodes are upgraded one by one with the feature level held, rolled
+Builds the earlier version first, unless target/upgrade has a binary named by the first 12 digits of its commit.
+
+All nodes are upgraded one by one with the feature level held, rolled
 back, and upgraded again. Then the level rises, the earlier version must reject a data directory, and the whole cluster
 restarts from its disks. Every request must get a response, no lease or usage may be lost, and the limit must hold. Each
 version verifies a directory before it starts on it, because the peers would hide a loss. Exits with 1 on a breach.
+
+From feature level 5, the mixed cluster also gets the traffic of tests/compat, and both versions must reach the same digest.
 """
 from __future__ import annotations
 
@@ -27,6 +31,8 @@ ROOT = Path(__file__).resolve().parents[2]
 REGION = "eu"
 NODES = (1, 2, 3)
 _RISE_MAX_S = 60.0
+_TRAFFIC_LEVEL = 5
+_TRAFFIC_S = 15
 # What a process ends with when its folder is not for it.
 _DATA = 78
 # Short, so that every version writes checkpoints and purges its log under load.
@@ -81,6 +87,7 @@ class Run:
         levels = self._levels()
 
         self._take(self._new, 1, 2)
+        self._compare_replicas()
         cluster.flags[3] = [*_FLAGS, "--feature-level-max", str(levels[GLOBAL])]
         self._take(self._new, 3)
         if self._levels() != levels:
@@ -92,6 +99,7 @@ class Run:
         known = self._known()
         eventually(f"the feature levels rise to {known}", lambda: set(self._levels().values()) == {known}, _RISE_MAX_S)
         self.load.goes_on(REGION, GLOBAL)
+        self._compare_replicas()
         if set(levels.values()) != {known}:
             self._is_refused(3)
         self._restart_all()
@@ -101,6 +109,25 @@ class Run:
         checks.is_held(cluster, self._leases)
         self._check_usage()
         self._run_old_cli()
+
+    def _compare_replicas(self) -> None:
+        """Nodes 1 and 3 have the same state, after traffic with paces, lanes and budgets if the level allows it."""
+        if self._levels()[REGION] >= _TRAFFIC_LEVEL:
+            url = f"http://{self._cluster.place(1)}"
+            if subprocess.run([sys.executable, "-B", ROOT / "tests/compat/traffic.py", url, str(_TRAFFIC_S)]).returncode:
+                raise Breach("the traffic of tests/compat failed")
+        digests: dict[int, dict[int, str]] = {1: {}, 3: {}}
+
+        def common_entries() -> set[int]:
+            for node, view in self._cluster.views(digests).items():
+                digests[node][view["groups"][REGION]["applied_index"]] = view["groups"][REGION]["digest"]
+            return digests[1].keys() & digests[3].keys()
+
+        eventually("nodes 1 and 3 report the same entry", lambda: bool(common_entries()), _RISE_MAX_S)
+        index = max(common_entries())
+        if digests[1][index] != digests[3][index]:
+            raise Breach(f"nodes 1 and 3 have different states at entry {index}")
+        print(f"nodes 1 and 3 have the same state at entry {index}", flush=True)
 
     def _restart_all(self) -> None:
         """Kills all nodes at once, so that each starts from its own disk."""
