@@ -18,7 +18,7 @@ HEADER = """\
 
 <!-- Generated from the docstrings by `make fix`. Do not edit. -->
 
-The [client's guide](../../sdk/python/README.md) explains how these work together. `ratequeue.aio`
+The [client's guide](../clients/python.md) explains how these work together. `ratequeue.aio`
 has the same API for asyncio, with `AsyncClient` in place of `Client`.
 
 A `Duration` is a number of seconds, a `timedelta`, or text such as `"1m30s"`. A `Load` is an integer,

@@ -43,7 +43,8 @@ test("the README's first example compiles under --strict and runs", async () => 
   const example = /```ts\n(.*?)```/s.exec(readFileSync(join(PACKAGE, "README.md"), "utf8"))?.[1];
   writeFileSync(join(project, "example.ts"), example ?? "");
   await tsc("example.ts");
-  assert.match(await run("node", ["example.js"], { RATEQUEUE_URL: plain.url }), /^job 9 /m);
+  cli("resource", "create", "partner", "--rate", "5/1s", "--url", plain.url);
+  assert.match(await run("node", ["example.js"], { RATEQUEUE_URL: plain.url }), /^0 1 4 .* 81$/m);
 });
 
 test("CommonJS has types and runs", async () => {
