@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the commands of README.md and docs/quickstart.md as a newcomer would, one after the other, and checks what they show.
+"""Runs the commands of the introductory pages as a newcomer would, one after the other, and checks what they show.
 
 Every block of a page that is marked sh or python is run, in order, in one shell. A command that stays in the foreground, like
 `make run`, has a terminal of its own; the next one is started after Ctrl-C there, as the page says. A block marked json or text that
@@ -28,11 +28,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-PAGES = ["README.md", "docs/quickstart.md"]
+PAGES = ["README.md", "docs/quickstart.md", "docs/operating/local-cluster.md"]
 WHEELS = ROOT / "target" / "readme"
 
 # Commands that stay in the foreground, and what they say once they are up.
-STAYING = {"make run": "Ctrl-C stops it", "make cluster": "Ctrl-C stops them"}
+STAYING = {"make demo": "Ctrl-C stops the node", "make run": "Ctrl-C stops it", "make cluster": "Ctrl-C stops them"}
 # What runs this script.
 LEFT_OUT = {"make test"}
 
