@@ -26,7 +26,7 @@ class Limited(RateQueueTask, celery.Task):  # type: ignore[misc]
 @app.task(base=Limited)  # type: ignore[untyped-decorator]
 def summarize(url: str, tokens: int) -> int:
     response = httpx.post(f"{url}/v1/chat/completions", json={"model": "m", "max_tokens": tokens})
-    ratequeue.current_lease().report_from(response)
+    # OpenAI keeps max_tokens charged, so reporting the usage would refund too much.
     return response.status_code
 
 

@@ -135,6 +135,7 @@ export async function serve(t: TestContext, listener: RequestListener): Promise<
 
 interface Counts {
   requests: number;
+  rejected: number;
   active: number;
   bill: { user: string; cost: string; cache_read: number }[];
   last: { target: string; headers: Record<string, string>; body: string; sha256: string };

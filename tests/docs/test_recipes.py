@@ -1,0 +1,86 @@
+"""Runs the main recipes as workers do: in several processes, above their quota, and again after a restart."""
+
+import time
+
+import pytest
+import ratequeue
+import readme
+from manual import local_blocks
+
+pytestmark = pytest.mark.slow
+
+RECIPES = "docs/recipes.md"
+
+
+@pytest.fixture
+def example(node, account, free_port):
+    """Returns a function that finds the only block of a page that contains a text."""
+
+    def find(page, text):
+        [block] = [block for block in local_blocks(page, node, account, free_port) if text in block.text]
+        return block
+
+    return find
+
+
+def sh(shell, command):
+    return shell.run(readme.Block(0, "sh", command))
+
+
+def run_two_workers(shell, program, repeats):
+    """Runs a program `repeats` times in each of two processes, and returns their output."""
+    (shell.scratch / "worker.py").write_text(f"for _ in range({repeats}):\n    exec({program.text!r})\n")
+    return sh(shell, "python3 worker.py & python3 worker.py; wait $!")
+
+
+@pytest.mark.parametrize(
+    ("page", "template", "program"),
+    [
+        pytest.param("README.md", "openai", "ratequeue.install", id="readme"),
+        pytest.param(RECIPES, "openai", "def summarize", id="celery"),
+        pytest.param(RECIPES, "anthropic", "wrap(Anthropic", id="wrap"),
+    ],
+)
+def test_workers_above_the_providers_quota_get_no_429(page, template, program, example, account, shell):
+    limits = {"requests": 13, "tokens": 6_000, "input": 60_000, "output": 30_000}
+    account.reset(limits=limits, output=20, latency_s=0, token_s=0)
+    shell.run(example(page, f"template create {template}"))
+    for _start in range(2):
+        run_two_workers(shell, example(page, program), repeats=5)
+    counts = account.counts()
+    assert (counts["requests"], counts["rejected"]) == (20, 0)
+
+
+@pytest.mark.parametrize(
+    ("page", "resource", "program", "repeats", "jobs", "per_second"),
+    [
+        pytest.param("README.md", "jobs", 'acquire("jobs")', 2, 24, 2, id="readme"),
+        pytest.param(RECIPES, "emails", "def notify", 25, 50, 5, id="celery"),
+    ],
+)
+def test_workers_share_the_rate_of_other_work(page, resource, program, repeats, jobs, per_second, example, shell):
+    shell.run(example(page, f"resource create {resource}"))
+    start = time.monotonic()
+    output = run_two_workers(shell, example(page, program), repeats)
+    assert time.monotonic() - start >= jobs / per_second - 1
+    assert len(output.strip().splitlines()) == jobs
+
+
+def test_a_ceiling_and_a_spending_cap_survive_a_restart_of_every_program(node, account, shell, free_port):
+    blocks = local_blocks(RECIPES, node, account, free_port)
+    for block in blocks:
+        if block.kind in ("sh", "python"):
+            shell.run(block)
+    sh(shell, "ratequeue template create caps --match 'cap:*' --spend 1/month")
+    sh(shell, "ratequeue template set openai --price input=10,output=10 --budget 'cap:{lane}'")
+    sh(shell, "ratequeue resource set cap:small --spend 0.001/month")
+    for block in blocks:
+        if block.kind == "python":
+            shell.run(block)
+
+    with ratequeue.Client(node.url) as client:
+        for lane, too_many, budget in [("trial", 30_001, None), ("small", 101, "cap:small")]:
+            with pytest.raises(ratequeue.LoadTooLarge) as rejection:
+                client.acquire("openai/gpt-4o", load={"input": too_many}, lane=lane).open()
+            assert rejection.value.budget == budget
+            client.acquire("openai/gpt-4o", load={"input": too_many - 1}, lane=lane).open().release()
