@@ -38,7 +38,9 @@ spec:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           # A pod from a drained machine waits for an empty one instead of joining another node.
-          # Keep this equal to `replicas`. With fewer machines, remove this whole constraint.
+          # With fewer than three machines, remove this whole constraint. Two of five nodes may
+          # share a machine, unless this is 5. Changing it restarts the pods, so never change it
+          # together with `replicas`.
           minDomains: 3
           nodeTaintsPolicy: Honor
           whenUnsatisfiable: DoNotSchedule

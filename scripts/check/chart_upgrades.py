@@ -22,7 +22,7 @@ RELEASES = ROOT / "tests/compat/releases"
 Object = dict[str, Any]
 
 # The constraint over machines of a new installation, of 082aae7, and of oneNodePerMachine=false.
-EXCLUSIVE: Object = {"whenUnsatisfiable": "DoNotSchedule", "nodeTaintsPolicy": "Honor", "minDomains": 3}
+EXCLUSIVE: Object = {"whenUnsatisfiable": "DoNotSchedule", "nodeTaintsPolicy": "Honor", "minDomains": 5}
 EVEN: Object = {"whenUnsatisfiable": "DoNotSchedule", "nodeTaintsPolicy": "Honor"}
 PREFERRED: Object = {"whenUnsatisfiable": "ScheduleAnyway"}
 
@@ -66,6 +66,7 @@ def installed_constraints() -> Iterator[tuple[str, Any, Any]]:
     cases: list[tuple[Object | None, Object, Object]] = [
         (None, {}, EXCLUSIVE),
         (EXCLUSIVE, {}, EXCLUSIVE),
+        (EXCLUSIVE | {"minDomains": 3}, {}, EXCLUSIVE),
         (EVEN, {}, EVEN),
         (PREFERRED, {}, PREFERRED),
         (EVEN, {"oneNodePerMachine": True}, EXCLUSIVE),

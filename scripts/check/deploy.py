@@ -133,13 +133,17 @@ def stateful_set(objects: dict) -> dict:
 
 
 def check_availability(chart: helm.Chart) -> None:
-    """Neither a drain nor an update may cost the quorum."""
-    for replicas in (3, 5):
+    """A drain, an update or scaling must not cost the quorum."""
+    sizes = json.loads((CHART / "values.schema.json").read_text())["properties"]["replicas"]["enum"]
+    templates = set()
+    for replicas in sizes:
         nodes = stateful_set(render(chart, f"helm, {replicas} nodes", replicas=replicas))
         machines = nodes["template"]["spec"]["topologySpreadConstraints"][0]
         found = [machines.get(key) for key in ("topologyKey", "maxSkew", "minDomains", "whenUnsatisfiable")]
-        expect("helm: the spread over machines", found, ["kubernetes.io/hostname", 1, replicas, "DoNotSchedule"])
+        expect("helm: the spread over machines", found, ["kubernetes.io/hostname", 1, max(sizes), "DoNotSchedule"])
         expect("helm: the update", nodes["updateStrategy"]["rollingUpdate"], {"maxUnavailable": 1})
+        templates.add(json.dumps(nodes["template"]))
+    expect("helm: the number of different pod templates over all sizes", len(templates), 1)
 
     nodes = stateful_set(render(chart, "helm, one machine", oneNodePerMachine=False, updateStrategy={"type": "OnDelete"}))
     for spread in nodes["template"]["spec"]["topologySpreadConstraints"]:
@@ -253,6 +257,8 @@ def check_kustomize(charted: dict):
         problems.append(f"kubernetes: {built.stderr.strip()}")
         return
     plain = check_objects("kubernetes", built.stdout)
+    # The manifests ask for three machines at any size, so that an overlay can put five nodes on them.
+    stateful_set(charted)["template"]["spec"]["topologySpreadConstraints"][0]["minDomains"] = 3
     for objects in (plain, charted):
         data = objects["ConfigMap", "ratequeue"]["data"]
         data["cluster.toml"] = tomllib.loads(data["cluster.toml"])

@@ -1,4 +1,5 @@
 # The number of nodes, each with its own volume. 3 tolerate one failure, and 5 tolerate two.
+# Changing it later also needs `cluster add-node` or `remove-node`: see docs/operating/containers.md.
 replicas: 3
 
 # The image is not published. Build it (docs/operating/containers.md) and push it to your registry.

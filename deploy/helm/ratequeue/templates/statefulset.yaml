@@ -47,7 +47,9 @@ spec:
           maxSkew: 1
           {{- if eq $spread "exclusive" }}
           # A pod from a drained machine waits for an empty one instead of joining another node.
-          minDomains: {{ .Values.replicas }}
+          # Any number from `replicas` up has that effect. This is the most that the schema allows,
+          # because a pod template that depended on `replicas` would make scaling restart the pods.
+          minDomains: 5
           {{- end }}
           {{- if eq $spread "preferred" }}
           whenUnsatisfiable: ScheduleAnyway
