@@ -4,7 +4,7 @@
     scripts/dist/licences.py x86_64-unknown-linux-gnu
 
 Crates are those that the program is linked from: no build scripts, no macros, no tests. Their licences are read from their sources,
-which a build has fetched. Where a crate leaves the choice, it is used under the Apache License 2.0, whose text is in LICENSE.
+which Cargo fetches if needed. Where a crate leaves the choice, it is used under the Apache License 2.0, whose text is in LICENSE.
 """
 
 import json
@@ -34,7 +34,7 @@ GNU C Library (LGPL-2.1-or-later), linked statically. Its sources are at https:/
 def linked(target: str) -> list[dict]:
     """The crates of others that the program is linked from, by name."""
     cargo = os.environ.get("CARGO", "cargo")
-    command = [cargo, "metadata", "--offline", "--locked", "--format-version", "1", "--filter-platform", target]
+    command = [cargo, "metadata", "--locked", "--format-version", "1", "--filter-platform", target]
     metadata = json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)
     packages = {package["id"]: package for package in metadata["packages"]}
     needs = {node["id"]: node["deps"] for node in metadata["resolve"]["nodes"]}

@@ -25,8 +25,6 @@ mkdir -p "$scripts" "$info/licenses" target/dist/macos
 
 install "$binary" "$scripts/ratequeue"
 cp LICENSE "$info/licenses"
-# licences.py works offline, and also needs the crates that a build does not fetch.
-cargo fetch --quiet --locked --target "$target"
 scripts/dist/licences.py "$target" >"$info/licenses/THIRD-PARTY.txt"
 sed "s/@VERSION@/$version/" packaging/wheel/METADATA >"$info/METADATA"
 {
