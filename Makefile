@@ -177,7 +177,7 @@ test-packages:
 
 # Tier 4: long runs. .github/workflows/nightly.yml runs each of these targets as a job.
 
-NIGHTLY = test-release lint-docs test-install test-frameworks test-upgrade test-released-clients sim fuzz members chaos-night mutants
+NIGHTLY = test-release lint-docs test-install test-frameworks test-upgrade test-released-clients test-kubernetes sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -199,6 +199,9 @@ test-upgrade: debug-build
 	scripts/members/upgrade.py --from 794779a
 	scripts/members/upgrade.py --from 082aae7
 	scripts/members/upgrade_66656ad.py
+
+test-kubernetes: debug-build ## Install, upgrade, scale and restore the Helm chart on a real control plane (needs root)
+	tests/kubernetes/run.sh
 
 test-released-clients: debug-build
 	tests/compat/released_suites.py

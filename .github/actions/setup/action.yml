@@ -10,7 +10,7 @@ runs:
     - uses: taiki-e/install-action@v2
       with:
         tool: cargo-nextest
-    # For actionlint and cargo-deny.
+    # For actionlint, cargo-deny and Kubernetes.
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
