@@ -6,7 +6,7 @@ The first path segment names an account with its own limits and counts, so an SD
 OpenAI and URL/ACCOUNT for the others. Other paths of an account return an empty list.
 
     PUT /_accounts/ACCOUNT    create or reset the account; the body has fields of Settings
-    GET /_accounts/ACCOUNT    {"requests", "rejected", "proxied", "active", "now", "charges", "bill", "last"}
+    GET /_accounts/ACCOUNT    {"requests", "rejected", "proxied", "active", "now", "charges", "bill", "last", ...}
 
 An unknown account is created with the default settings, and counts as its provider does. provider_mock/settings.py
 describes both. They follow the providers' documentation and recorded responses, never RateQueue's own rules, so that
@@ -16,6 +16,7 @@ a test can show where the two differ.
 in seconds since the account's first request. Its "produced" has the part that was charged after arrival, as
 [time, output tokens]. "last" is the latest request as {"method", "target", "headers", "body", "sha256"}.
 "bill" lists each admitted request for a model with prices: its "model", "user", tokens and exact decimal "cost".
+"strays" counts the random rejections among "rejected". "accepted" has the Unix time of each admitted job, by its id.
 A request for an absolute URL is served like any other and counted as "proxied"; nothing is ever forwarded.
 """
 
@@ -33,7 +34,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from provider_mock.account import Account, Rejection
-from provider_mock.feedback import github_headers, limit_headers, too_many_requests
+from provider_mock.feedback import github_headers, limit_headers, rejection_reply
 from provider_mock.replies import REPLIES
 from provider_mock.settings import Json, Settings
 
@@ -155,7 +156,7 @@ class Connection:
             return self._send(status, {}, {"type": "error", "error": {"type": kind, "message": "The request failed"}})
         admission = account.admit(provider, body, stream)
         if isinstance(admission, Rejection):
-            return self._send(429, *too_many_requests(account, provider, admission))
+            return self._send(admission.status, *rejection_reply(account, provider, admission))
 
         settings, output = account.settings, admission.usage.output
         headers = limit_headers(account, provider, stream)

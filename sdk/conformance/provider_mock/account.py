@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import math
 import random
+import re
 import time
 from dataclasses import asdict, dataclass
 from decimal import Decimal
+from urllib.parse import unquote_plus
 
 from .limits import ALGORITHMS, FixedWindow, Limit
 from .prompts import Cache, Prompt, Usage
@@ -24,6 +26,7 @@ class Rejection:
     delay_s: float = 0
     """The delay to report, or 0 for none."""
     oversized: bool = False
+    status: int = 429
 
 
 @dataclass
@@ -50,6 +53,7 @@ class Account:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.counts: Json = {"requests": 0, "rejected": 0, "proxied": 0, "active": 0, "charges": [], "last": None}
+        self.counts.update(strays=0, accepted={})
         self.bill: list[Json] = []
         self.started: float | None = None
         self.limits: dict[str, Limit] = {}
@@ -121,7 +125,13 @@ class Account:
         record = {"at": now, **costs, "produced": []}
         if len(self.counts["charges"]) < MAX_CHARGES:
             self.counts["charges"].append(record)
+            self._record_job(self.counts["last"])
         return record
+
+    def _record_job(self, request: Json) -> None:
+        pattern = self.settings.job_pattern
+        if pattern and (job := re.search(pattern, unquote_plus(request["target"]) + request["body"])):
+            self.counts["accepted"][job[0]] = time.time()
 
     def _update_limits(self, provider: str, now: float) -> None:
         settings, defaults = self.settings, PROVIDERS[provider]
@@ -137,9 +147,13 @@ class Account:
         settings = self.settings
         if settings.reject_after_s is not None and now >= settings.reject_after_s:
             return Rejection(delay_s=1)
-        down = settings.outage_s and settings.outage_s[0] <= now < settings.outage_s[1]
-        stray = settings.reject_fraction and self._random.random() < settings.reject_fraction
-        return Rejection() if down or stray else None
+        if settings.outage_s and settings.outage_s[0] <= now < settings.outage_s[1]:
+            return Rejection()
+        start, end = settings.strays_s or (0, math.inf)
+        if settings.reject_fraction and start <= now < end and self._random.random() < settings.reject_fraction:
+            self.counts["strays"] += 1
+            return Rejection(delay_s=settings.stray_delay_s, status=settings.stray_status)
+        return None
 
     def _exceeded(self, costs: dict[str, int], now: float) -> Rejection | None:
         for name, limit in self.limits.items():

@@ -1,4 +1,4 @@
-"""Each provider's rate-limit headers and 429 responses."""
+"""Each provider's rate-limit headers and rejections."""
 
 from __future__ import annotations
 
@@ -72,14 +72,15 @@ def limit_headers(account: Account, provider: str, stream: bool) -> Json:
     return openai_headers(account.limits, account.now(), azure=provider == "azure")
 
 
-def too_many_requests(account: Account, provider: str, rejection: Rejection) -> tuple[Json, Json]:
-    """Return the headers and the body of a 429."""
+def rejection_reply(account: Account, provider: str, rejection: Rejection) -> tuple[Json, Json]:
+    """Return the headers and the body of a 429 or a 529."""
+    retry_after = {"retry-after": math.ceil(rejection.delay_s)} if rejection.delay_s else {}
+    if rejection.status == 529:
+        return retry_after, {"type": "error", "error": {"type": "overloaded_error", "message": "Overloaded"}}
     message = "Request too large for this account" if rejection.oversized else "Rate limit reached"
     if provider == "gemini":
         return {}, gemini_error(account, rejection, message)
-    headers = limit_headers(account, provider, stream=False)
-    if rejection.delay_s:
-        headers["retry-after"] = math.ceil(rejection.delay_s)
+    headers = {**limit_headers(account, provider, stream=False), **retry_after}
     if provider == "anthropic":
         return headers, {"type": "error", "error": {"type": "rate_limit_error", "message": message}}
     if provider == "azure":

@@ -60,7 +60,13 @@ class Settings:
     retry_after_s: int | None = None
     """The delay in every 429 of a limit, or 0 to send none. Default: the time until the request fits."""
     reject_fraction: float = 0
-    """Fraction of the requests that get a 429 without a delay, at random."""
+    """Fraction of the requests that are rejected at random, whatever their rate. These rejections are "strays"."""
+    stray_status: int = 429
+    """429, or 529 for Anthropic's overloaded_error, which has no rate-limit headers."""
+    stray_delay_s: int = 0
+    """The Retry-After of a stray, or 0 to send none."""
+    strays_s: list[float] | None = None
+    """Strays occur only between these two times after the first request. Default: always."""
     outage_s: list[float] | None = None
     """Between these two times after the first request, respond with a 429 without a delay."""
     reject_after_s: float | None = None
@@ -91,11 +97,15 @@ class Settings:
     """A response takes latency_s plus token_s for each output token."""
     gzip: bool = False
     """Compress responses that are not streams."""
+    job_pattern: str | None = None
+    """A regular expression that finds a job's id in the target or the body of a request, for "accepted"."""
 
     def __post_init__(self) -> None:
         if self.algorithm not in (None, *ALGORITHMS):
             raise ValueError(f"unknown algorithm {self.algorithm!r}")
         if self.counts not in (None, "larger", "sum", "usage"):
             raise ValueError(f"unknown counts {self.counts!r}")
+        if self.stray_status not in (429, 529):
+            raise ValueError(f"stray_status must be 429 or 529, not {self.stray_status!r}")
         if self.keeps:
             self.counts = "sum"
