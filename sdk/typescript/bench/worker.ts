@@ -67,17 +67,27 @@ function jobOf({ url, api_key, model, resource, workload }: Case, onResponse: (s
 async function run(each: Case) {
   await sleep(each.delay_s * 1000);
   const { workload } = each;
-  const log = { responses: [] as unknown[], done: [] as unknown[], failed: [] as unknown[] };
+  const log = {
+    responses: [] as unknown[],
+    done: [] as unknown[],
+    failed: [] as unknown[],
+    spans: {} as Record<string, number[]>,
+    epoch: Date.now() / 1000,
+  };
   const started = performance.now();
   const now = () => (performance.now() - started) / 1000;
   const job = jobOf(each, (status) => log.responses.push([now(), status]));
 
   const runJob = async (text: string) => {
     const began = now();
+    const span = [began, each.seconds];
+    log.spans[text.split(" ", 2).join(" ")] = span;
     try {
       await job(text);
+      span[1] = now();
       log.done.push([now(), now() - began]);
     } catch (error) {
+      span[1] = now();
       log.failed.push([now(), `${error} ${(error as Error).cause ?? ""}`.slice(0, 200)]);
       await sleep(PAUSE_AFTER_FAILURE_MS);
     }

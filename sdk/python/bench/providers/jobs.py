@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
@@ -10,7 +11,7 @@ import httpx
 
 import ratequeue
 
-from .model import Workload
+from .model import JOB_ID, Workload
 
 Job = Callable[[str], Awaitable[Any]]
 """Sends a prompt and reads the whole response."""
@@ -33,6 +34,10 @@ class Endpoint:
 
     def wrap(self, client: Any, **options: Any) -> Any:
         return ratequeue.wrap(client, self.resource, **options) if self.resource else client
+
+
+def job_id(prompt: str) -> str:
+    return str(re.findall(f"^{JOB_ID}", prompt)[0])
 
 
 async def read(response: Any) -> None:
@@ -108,7 +113,7 @@ def langchain(endpoint: Endpoint, workload: Workload) -> Job:
 
     http_client = endpoint.wrap(anthropic.DefaultAsyncHttpxClient(**endpoint.hooks))
     model = ChatAnthropic(model=CLAUDE, base_url=endpoint.url, api_key=endpoint.api_key, http_async_client=http_client)
-    return lambda _: model.ainvoke("Hello")
+    return lambda prompt: model.ainvoke(f"{job_id(prompt)} Hello")
 
 
 def pydantic_ai(endpoint: Endpoint, workload: Workload) -> Job:
@@ -117,16 +122,17 @@ def pydantic_ai(endpoint: Endpoint, workload: Workload) -> Job:
     from pydantic_ai.providers.anthropic import AnthropicProvider
 
     agent = Agent(AnthropicModel(CLAUDE, provider=AnthropicProvider(anthropic_client=anthropic_client(endpoint))))
-    return lambda _: agent.run("Hello")
+    return lambda prompt: agent.run(f"{job_id(prompt)} Hello")
 
 
 def github(endpoint: Endpoint, workload: Workload) -> Job:
     # The profile is named because a loopback URL cannot be detected as GitHub.
     client = endpoint.wrap(httpx.AsyncClient(base_url=endpoint.url, **endpoint.hooks), provider="github")
-    searches = ["/search/issues?q=limit"]
+    searches = ["/search/issues"]
 
-    async def job(_: str) -> None:
-        (await client.get(searches.pop() if searches else "/user/repos")).raise_for_status()
+    async def job(prompt: str) -> None:
+        path = searches.pop() if searches else "/user/repos"
+        (await client.get(path, params={"q": job_id(prompt)})).raise_for_status()
 
     return job
 

@@ -5,30 +5,44 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
-from .figures import Figures, between, counted, misses
+from .figures import between, counted, misses, over_quota, waits
+from .model import Target
 from .runner import SAMPLE_S, Case
 
-COLUMNS = ("Jobs", "Median job", "Share", "429s", "Failed jobs")
+COLUMNS = ("Jobs", "Median job", "Share", "Rejected", "Failed jobs", "p50 wait", "p99 wait", "Longest wait")
 MAX_ERRORS = 5
 MAX_MEAN_LAG_S = 0.02
 MAX_LAG_S = 3
 
 
-def cells(figures: Figures) -> list[str]:
+def cells(case: Case, target: Target) -> list[str]:
+    figures, times = counted(case, target), [f"{each:.1f} s" for each in waits(case)]
     percentages = [f"{100 * each:.1f} %" for each in (figures.share, figures.rejected_fraction)]
-    return [str(figures.jobs), f"{figures.median_s:.1f} s", *percentages, str(figures.failed)]
+    return [str(figures.jobs), f"{figures.median_s:.1f} s", *percentages, str(figures.failed), *times]
 
 
-def table(pairs: list[tuple[Case, Case]], seconds: int) -> str:
+def table(pairs: list[tuple[Case, Case]]) -> str:
     lines = [
         ["Row", *(title for column in COLUMNS for title in (f"{column} without", "With")), "Target"],
         ["---", *["--:"] * (2 * len(COLUMNS)), "---"],
     ]
     for baseline, case in pairs:
-        sides = (cells(counted(each, case.row.target, seconds)) for each in (baseline, case))
-        verdict = ", ".join(misses(baseline, case, seconds)) or "met"
+        sides = (cells(each, case.row.target) for each in (baseline, case))
+        verdict = ", ".join(misses(baseline, case)) or "met"
         lines.append([case.name, *(cell for pair in zip(*sides) for cell in pair), verdict])
     return "".join(f"| {' | '.join(line)} |\n" for line in lines)
+
+
+def notes(baseline: Case, case: Case) -> str:
+    """Returns the figures of a row's target that have no column, as list items."""
+    target, text = case.row.target, ""
+    if target.recovery:
+        without, jobs = (counted(each, target.recovery).jobs for each in (baseline, case))
+        text += f"- {case.name}: after {target.recovery.from_s} s, {without} jobs without and {jobs} with.\n"
+    if case.control:
+        jobs, percent = counted(case.control, target).jobs, 100 * over_quota(case)
+        text += f"- {case.name}: the quota rejected {percent:.1f} %. Without strays, {jobs} jobs finished.\n"
+    return text
 
 
 def lag(lags_s: list[float]) -> str:
@@ -50,14 +64,14 @@ def state(stats: dict[str, Any]) -> str:
     return ", ".join(parts)
 
 
-def series(baseline: Case, case: Case, seconds: int) -> str:
+def series(baseline: Case, case: Case) -> str:
     lines = [
         f"{case.row}",
         "",
         f"{'':5} {'without':^24} | {'with':^24} |",
-        "until" + "  jobs  share  429s failed |" * 2,
+        "until" + "  jobs  share  rej. failed |" * 2,
     ]
-    for start in range(0, seconds, SAMPLE_S):
+    for start in range(0, case.row.seconds, SAMPLE_S):
         line = f"{start + SAMPLE_S:5}"
         for figures in (between(each, start, start + SAMPLE_S) for each in (baseline, case)):
             line += f"{figures.jobs:6} {figures.share:6.0%} {figures.rejected:5} {figures.failed:6} |"

@@ -5,10 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from .model import WARM_UP_S, Provider, Row, Target, Workload
+from .model import RUN_S, WARM_UP_S, Provider, Row, Target, Workload
 
 CHANGE_S = 240
 OUTAGE_S = [60, 180]
+BUSY_RUN_S = 600
+BATCH_RUN_S = 180
 
 UNHINDERED = Target(from_s=0, min_jobs=0.95, may_fail=False)
 UNHINDERED_ONCE_LEARNED = replace(UNHINDERED, from_s=WARM_UP_S)
@@ -17,6 +19,10 @@ UNINFORMED = Target(min_share=0.85, max_rejected=0.04)
 PENALIZED = Target(min_share=0.75, max_rejected=0.04)
 DISTURBED = Target(min_share=0.85)
 RECOVERED = Target(from_s=OUTAGE_S[1] + 120, min_share=0.85)
+TOLERANT = Target(from_s=0, min_jobs=0.85)
+TOLERANT_THEN_UNHINDERED = replace(TOLERANT, recovery=Target(from_s=OUTAGE_S[1] + 60, min_jobs=0.95))
+UNDELAYED = Target(from_s=0, max_added_p99_s=2, may_fail=False)
+RESPONSIVE = Target(from_s=0, max_wait_s=2)
 
 CHAT = Workload("openai")
 AGENTS = Workload("anthropic", prompt=(200, 2600), cached=12_000, max_tokens=64_000, stream=True)
@@ -147,4 +153,75 @@ WITH_BUDGETS = [
     for each in (*PYTHON.values(), *OTHER_CLIENTS)
     if each.name in ("openai", "azure", "anthropic-output") or each.name.endswith("-openai-no-numbers")
 ]
-ROWS = [*PYTHON.values(), *OTHER_CLIENTS, *WITH_BUDGETS]
+
+
+def busy(name: str, provider: Provider, sdk: str, factor: int | None, **strays: Any) -> Row:
+    """Returns a row below the quota, whose provider rejects a share of the requests at any rate."""
+    target = TOLERANT_THEN_UNHINDERED if "strays_s" in strays else TOLERANT
+    workload = Workload(sdk, workers=4, rest_s=1, prompt=(50, 150))
+    return replace(row(f"busy-{name}", with_mock(provider, **strays), workload, target, factor), seconds=BUSY_RUN_S)
+
+
+def busy_saturated(control: str, status: int) -> Row:
+    """Returns a saturated row again, with 10 % of such rejections."""
+    provider = with_mock(PYTHON[control].provider, reject_fraction=0.1, stray_status=status)
+    target = Target(from_s=0, control=control, min_control_jobs=0.85, max_over_quota=0.06)
+    return replace(PYTHON[control], name=f"busy-saturated-{control}", provider=provider, target=target)
+
+
+GATEWAY = Provider({"requests": 180, "tokens": 200_000}, mock=WINDOW.mock)
+LARGE_CLAUDE = Provider(CLAUDE.quotas)
+BUSY = [
+    busy("429s", GATEWAY, "openai", None, reject_fraction=0.12),
+    busy("429s-retry-after", GATEWAY, "openai", 1, reject_fraction=0.2, stray_delay_s=2),
+    busy("429s-passing", GATEWAY, "openai", 2, reject_fraction=0.3, strays_s=OUTAGE_S),
+    busy("529s", LARGE_CLAUDE, "anthropic", 1, reject_fraction=0.2, stray_status=529),
+    busy("529s-passing", LARGE_CLAUDE, "anthropic", None, reject_fraction=0.3, stray_status=529, strays_s=OUTAGE_S),
+    busy_saturated("window", 429),
+    busy_saturated("window-no-numbers", 429),
+    busy_saturated("anthropic-input", 529),
+]
+
+BUCKET = Provider({"requests": 500, "tokens": 80_000}, mock={**OPENAI.mock, "output": 20})
+CLAUDE_BUCKET = replace(RECIPE, quotas={**RECIPE.quotas, "input": 80_000})
+DOCUMENTS = Workload("openai", workers=1, prompt=(1950, 2050), max_tokens=50)
+QUESTIONS = replace(DOCUMENTS, prompt=(150, 250))
+
+
+def refill(name: str, provider: Provider, workload: Workload, seconds: int) -> Row:
+    """Returns a row without numbers that needs a bucket's refill. One earlier job fetches the first headers."""
+    late = row(f"refill-{name}", provider, replace(workload, start_s=10), UNDELAYED, None)
+    return replace(late, background=replace(QUESTIONS, sdk=workload.sdk, rounds=1), seconds=seconds)
+
+
+REFILLS = [
+    refill("52-jobs", with_mock(BUCKET, latency_s=2), replace(DOCUMENTS, workers=4, rounds=13), BATCH_RUN_S),
+    refill("bursts", CLAUDE_BUCKET, replace(DOCUMENTS, sdk="anthropic", burst=25, rest_s=45), BATCH_RUN_S),
+    # On average, this is 80 % of the quota.
+    refill("irregular", BUCKET, replace(DOCUMENTS, workers=4, burst=2, rest_s=15, is_irregular=True), RUN_S),
+]
+
+
+def beside(name: str, workload: Workload, batch: Workload, factor: int | None = 1) -> Row:
+    """Returns a row whose workload must not wait for a batch in the default lane."""
+    return replace(row(f"batch-{name}", BUCKET, workload, RESPONSIVE, factor), background=batch, seconds=BATCH_RUN_S)
+
+
+# The first takes the quota up to the headroom, and the second is twice the quota.
+FULL_BATCH = replace(DOCUMENTS, burst=38, rounds=1)
+BACKLOG = replace(FULL_BATCH, burst=80)
+# These two use a third of the headroom, and the steady lane uses three times the headroom.
+URGENT = replace(QUESTIONS, start_s=5, rest_s=10, options={"priority": 0})
+NEW_LANE = replace(URGENT, options={"lane": "chat"})
+STEADY_LANE = replace(NEW_LANE, start_s=0, rest_s=2, prompt=(400, 600))
+BESIDE_A_BATCH = [
+    beside("priority", URGENT, FULL_BATCH),
+    beside("priority-backlog", URGENT, BACKLOG),
+    beside("priority-no-numbers", URGENT, BACKLOG, None),
+    beside("new-lane", NEW_LANE, FULL_BATCH),
+    beside("new-lane-backlog", NEW_LANE, BACKLOG),
+    beside("new-lane-no-numbers", NEW_LANE, BACKLOG, None),
+    beside("steady-lane", STEADY_LANE, replace(BACKLOG, start_s=70)),
+    beside("steady-lane-no-numbers", STEADY_LANE, replace(BACKLOG, start_s=70), None),
+]
+ROWS = [*PYTHON.values(), *OTHER_CLIENTS, *WITH_BUDGETS, *BUSY, *REFILLS, *BESIDE_A_BATCH]

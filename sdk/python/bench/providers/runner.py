@@ -7,7 +7,7 @@ import subprocess
 import sys
 import time
 from contextlib import ExitStack, suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -45,7 +45,7 @@ class Case:
     limited: bool
     account: mock.Account
     url: str
-    delay_s: float
+    delay_s: float = 0
     api_key: str = "mock"
     resource: str | None = None
     log: Log = field(default_factory=Log)
@@ -53,12 +53,17 @@ class Case:
     """The units that the mock counted, each with its time "at" since the start of the case."""
     stats: list[tuple[float, dict[str, Any]]] = field(default_factory=list)
     """Samples of the resource's stats."""
+    accepted: dict[str, float] = field(default_factory=dict)
+    """The Unix time at which the mock accepted each job, by its id."""
+    strays: int = 0
+    control: Case | None = None
+    """The limited case of the row that the target names."""
 
     @property
     def client(self) -> str:
         return self.row.client if self.limited else "baseline"
 
-    def describe(self, seconds: int) -> dict[str, Any]:
+    def describe(self) -> dict[str, Any]:
         return {
             "name": self.name,
             "url": self.url,
@@ -66,8 +71,9 @@ class Case:
             "model": self.name,
             "resource": None if self.client == "proxy" else self.resource,
             "workload": asdict(self.row.workload),
+            "background": self.row.background and asdict(self.row.background),
             "delay_s": self.delay_s,
-            "seconds": seconds,
+            "seconds": self.row.seconds,
         }
 
 
@@ -77,13 +83,20 @@ def plan(rows: list[Row], mock_url: str, seed: int) -> tuple[list[Case], list[tu
 
     def add(name: str, row: Row, limited: bool) -> Case:
         account = mock.Account(mock_url, **row.provider.mock_settings(seed))
-        cases.append(Case(name, row, limited, account, account.url, STAGGER_S * len(cases)))
+        cases.append(Case(name, row, limited, account, account.url))
         return cases[-1]
+
+    def setup(row: Row) -> object:
+        return row.provider, replace(row.workload, options={}), row.background, row.seconds
 
     pairs: list[tuple[Case, Case]] = []
     for row in rows:
-        shared = (case for case, _ in pairs if (case.row.provider, case.row.workload) == (row.provider, row.workload))
+        shared = (case for case, _ in pairs if setup(case.row) == setup(row))
         pairs.append((next(shared, None) or add(f"{row.name}-without", row, False), add(row.name, row, True)))
+    # The longest cases start first, which keeps the run short.
+    for number, case in enumerate(sorted(cases, key=lambda case: -case.row.seconds)):
+        case.delay_s = STAGGER_S * number
+        case.control = next((each for each in cases if each.name == case.row.target.control), None)
     return cases, pairs
 
 
@@ -116,14 +129,16 @@ def connect(servers: Servers, cases: list[Case]) -> None:
             case.url = servers.proxy(case.name, case.url, case.resource)
 
 
-def start_workers(servers: Servers, cases: list[Case], seconds: int) -> dict[str, subprocess.Popen[str]]:
-    """Baselines have their own processes, so that their retries do not delay the limited cases."""
-    workers = {}
-    for client in dict.fromkeys(case.client for case in cases):
-        own = [case.describe(seconds) for case in cases if case.client == client]
+def start_workers(servers: Servers, cases: list[Case]) -> dict[str, subprocess.Popen[str]]:
+    """Baselines have their own processes, so that their retries delay no limited case. So do rows that bound waits."""
+    groups: dict[tuple[str, bool], list[dict[str, Any]]] = {}
+    for case in cases:
+        groups.setdefault((case.client, case.row.target.bounds_waits), []).append(case.describe())
+    workers: dict[str, subprocess.Popen[str]] = {}
+    for (client, _), own in groups.items():
         count = -(-len(own) // CASES_PER_PROCESS)
         for number in range(count):
-            name = f"worker-{client}-{number}"
+            name = f"worker-{client}-{len(workers)}"
             command = [*WORKERS.get(client, WORKERS["python"]), json.dumps(own[number::count])]
             workers[name] = servers.spawn(name, command, piped=True)
     for name, worker in workers.items():
@@ -140,8 +155,9 @@ def read_line(name: str, worker: subprocess.Popen[str]) -> str:
     return line
 
 
-def sample_stats(client: ratequeue.Client, cases: list[Case], started: float, seconds: int) -> None:
-    while (left := started + cases[-1].delay_s + seconds - time.monotonic()) > 0:
+def sample_stats(client: ratequeue.Client, cases: list[Case], started: float) -> None:
+    end = started + max(case.delay_s + case.row.seconds for case in cases)
+    while (left := end - time.monotonic()) > 0:
         time.sleep(min(SAMPLE_S - (time.monotonic() - started) % SAMPLE_S, left))
         for case in cases:
             # A template's instance exists only after its first request.
@@ -151,9 +167,8 @@ def sample_stats(client: ratequeue.Client, cases: list[Case], started: float, se
                     case.stats.append((time.monotonic() - started - case.delay_s, stats))
 
 
-def read_charges(case: Case, started: float) -> list[dict[str, float]]:
+def read_charges(case: Case, counts: dict[str, Any], started: float) -> list[dict[str, float]]:
     """Returns a charge for each arrival, and one for each part of the output that was counted later."""
-    counts = case.account.counts()
     # The account's clock starts with its first request. LiteLLM sends one of its own when it starts.
     shift = time.monotonic() - counts["now"] - started - case.delay_s
     charges = []
@@ -167,7 +182,7 @@ def read_charges(case: Case, started: float) -> list[dict[str, float]]:
     return [{**charge, "at": max(0, charge["at"] + shift)} for charge in charges]
 
 
-def run(rows: list[Row], seconds: int, seed: int, directory: Path) -> tuple[list[tuple[Case, Case]], list[float]]:
+def run(rows: list[Row], seed: int, directory: Path) -> tuple[list[tuple[Case, Case]], list[float]]:
     """Returns the baseline and the limited case of each row, and samples of the workers' event loop lag."""
     with ExitStack() as stack:
         servers = Servers(stack, directory)
@@ -176,12 +191,14 @@ def run(rows: list[Row], seconds: int, seed: int, directory: Path) -> tuple[list
         for _, case in pairs:
             case.resource = create_resource(client, case.row)
         connect(servers, cases)
-        workers = start_workers(servers, cases, seconds)
+        workers = start_workers(servers, cases)
         started = time.monotonic()
-        sample_stats(client, cases, started, seconds)
+        sample_stats(client, cases, started)
 
         results = [json.loads(read_line(name, worker)) for name, worker in workers.items()]
         logs = {name: log for result in results for name, log in result["cases"].items()}
         for case in cases:
-            case.log, case.charges = Log(**logs[case.name]), read_charges(case, started)
+            counts = case.account.counts()
+            case.log, case.charges = Log(**logs[case.name]), read_charges(case, counts, started)
+            case.accepted, case.strays = counts["accepted"], counts["strays"]
         return pairs, [lag for result in results for lag in result["lags_s"]]

@@ -1,9 +1,9 @@
 """The user's process: runs workloads side by side. sdk/typescript/bench/worker.ts has the same protocol.
 
 The argument is a JSON array of cases: {"name", "url", "api_key", "model", "resource" (null: do not wrap), "workload",
-"delay_s", "seconds"}. The worker builds its clients, prints "ready", and waits for a line on its input. Each case then
-starts after "delay_s" and is cancelled after "seconds". The second line of output is {"lags_s", "cases": {name: Log}},
-where "lags_s" has the lateness of a periodic timer.
+"background", "delay_s", "seconds"}. The worker builds its clients, prints "ready", and waits for a line on its input.
+Each case then starts after "delay_s" and is cancelled after "seconds". The second line of output is
+{"lags_s", "cases": {name: Log}}, where "lags_s" has the lateness of a periodic timer.
 """
 
 from __future__ import annotations
@@ -12,12 +12,15 @@ import asyncio
 import contextlib
 import gc
 import json
+import random
 import sys
 import time
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from .jobs import SDKS, Endpoint
+import ratequeue
+
+from .jobs import SDKS, Endpoint, Job, job_id
 from .model import Workload
 
 PAUSE_AFTER_FAILURE_S = 10
@@ -35,6 +38,10 @@ class Log:
     """With the duration of the job."""
     failed: list[tuple[float, str]] = field(default_factory=list)
     """With the error."""
+    spans: dict[str, list[float]] = field(default_factory=dict)
+    """The start and end of each job by its id, without the background. An unfinished job ends with the run."""
+    epoch: float = 0
+    """The Unix time of the start."""
 
 
 def prompt(workload: Workload, worker: int, number: int) -> str:
@@ -51,12 +58,14 @@ class Case:
         self._workload = Workload(**case["workload"])
         self._started = 0.0
         endpoint = Endpoint(case["url"], case["api_key"], case["model"], case["resource"], self._on_response)
-        self._job = SDKS[self._workload.sdk](endpoint, self._workload)
+        self._workers: list[tuple[Workload, Job]] = []
+        for workload in filter(None, [self._workload, case["background"] and Workload(**case["background"])]):
+            self._workers += [(workload, SDKS[workload.sdk](endpoint, workload))] * workload.workers
 
     async def run(self) -> None:
         await asyncio.sleep(self._case["delay_s"])
-        self._started = time.monotonic()
-        workers = asyncio.gather(*map(self._work, range(self._workload.workers)))
+        self._started, self.log.epoch = time.monotonic(), time.time()
+        workers = asyncio.gather(*map(self._work, range(len(self._workers))))
         with contextlib.suppress(asyncio.TimeoutError):
             await asyncio.wait_for(workers, self._case["seconds"])
 
@@ -67,18 +76,27 @@ class Case:
         self.log.responses.append((self._now(), response.status_code))
 
     async def _work(self, worker: int) -> None:
-        workload, first = self._workload, 0
-        while self._now() < self._case["seconds"]:
-            await asyncio.gather(*(self._run_job(prompt(workload, worker, first + n)) for n in range(workload.burst)))
-            await asyncio.sleep(workload.rest_s)
-            first += workload.burst
+        workload, _ = self._workers[worker]
+        chance, rounds = random.Random(worker), 0
+        await asyncio.sleep(workload.start_s)
+        while self._now() < self._case["seconds"] and rounds != workload.rounds:
+            await asyncio.gather(*(self._run_job(worker, rounds * workload.burst + n) for n in range(workload.burst)))
+            await asyncio.sleep(workload.rest_s * (chance.expovariate(1) if workload.is_irregular else 1))
+            rounds += 1
 
-    async def _run_job(self, text: str) -> None:
-        started = self._now()
+    async def _run_job(self, worker: int, number: int) -> None:
+        workload, job = self._workers[worker]
+        text, started = prompt(workload, worker, number), self._now()
+        span = [started, self._case["seconds"]]
+        if workload is self._workload:
+            self.log.spans[job_id(text)] = span
         try:
-            await self._job(text)
+            with ratequeue.options(**workload.options):
+                await job(text)
+            span[1] = self._now()
             self.log.done.append((self._now(), self._now() - started))
         except Exception as error:
+            span[1] = self._now()
             self.log.failed.append((self._now(), repr(error)[:200]))
             await asyncio.sleep(PAUSE_AFTER_FAILURE_S)
 
