@@ -34,16 +34,17 @@ def run_two_workers(shell, program, repeats):
 
 
 @pytest.mark.parametrize(
-    ("page", "template", "program"),
+    ("page", "template", "program", "quota"),
     [
-        pytest.param("README.md", "openai", "ratequeue.install", id="readme"),
-        pytest.param(RECIPES, "openai", "def summarize", id="celery"),
-        pytest.param(RECIPES, "anthropic", "wrap(Anthropic", id="wrap"),
+        pytest.param("README.md", "openai", "ratequeue.install", {"requests": 13}, id="readme"),
+        pytest.param(RECIPES, "openai", "def summarize", {"tokens": 6_000}, id="celery"),
+        pytest.param(RECIPES, "anthropic", "wrap(Anthropic", {"requests": 13}, id="wrap"),
     ],
 )
-def test_workers_above_the_providers_quota_get_no_429(page, template, program, example, account, shell):
-    limits = {"requests": 13, "tokens": 6_000, "input": 60_000, "output": 30_000}
-    account.reset(limits=limits, output=20, latency_s=0, token_s=0)
+def test_workers_above_the_providers_quota_get_no_429(page, template, program, quota, example, account, shell):
+    limits = {"requests": 500, "tokens": 90_000, "input": 60_000, "output": 30_000, **quota}
+    # Away from api.openai.com, a client recognizes OpenAI's way of counting by its processing time header.
+    account.reset(limits=limits, processing_ms=True, output=20, latency_s=0, token_s=0)
     shell.run(example(page, f"template create {template}"))
     for _start in range(2):
         run_two_workers(shell, example(page, program), repeats=5)
