@@ -95,6 +95,10 @@ macro_rules! with_feedback {
                 /// budgets, spend and daily usage follow `used`.
                 #[serde(default, skip_serializing_if = "Option::is_none")]
                 pub counted: Option<Load>,
+                /// The longest window to which `counted` applies, in milliseconds. Limits with a
+                /// longer window follow `used`. By default, `counted` applies to all limits.
+                #[serde(default, skip_serializing_if = "Option::is_none")]
+                pub counted_window_ms: Option<u64>,
             }
         }
     };
@@ -167,15 +171,43 @@ impl ReleaseItemOptions {
     /// Builds the batch item that is equivalent to a single release.
     #[must_use]
     pub fn new(id: String, options: ReleaseOptions) -> Self {
-        let ReleaseOptions { billed, counted, used, outcome, retry_after_ms, observed } = options;
-        Self { id, billed, counted, used, outcome, retry_after_ms, observed }
+        let ReleaseOptions {
+            billed,
+            counted,
+            counted_window_ms,
+            used,
+            outcome,
+            retry_after_ms,
+            observed,
+        } = options;
+        Self { id, billed, counted, counted_window_ms, used, outcome, retry_after_ms, observed }
     }
 
     /// Splits the item into the lease id and the body of the equivalent single release.
     #[must_use]
     pub fn into_parts(self) -> (String, ReleaseOptions) {
-        let Self { id, billed, counted, used, outcome, retry_after_ms, observed } = self;
-        (id, ReleaseOptions { billed, counted, used, outcome, retry_after_ms, observed })
+        let Self {
+            id,
+            billed,
+            counted,
+            counted_window_ms,
+            used,
+            outcome,
+            retry_after_ms,
+            observed,
+        } = self;
+        (
+            id,
+            ReleaseOptions {
+                billed,
+                counted,
+                counted_window_ms,
+                used,
+                outcome,
+                retry_after_ms,
+                observed,
+            },
+        )
     }
 }
 
@@ -186,7 +218,7 @@ impl ExtendOptions {
         let Self { ttl_ms, used, outcome, retry_after_ms, observed } = self;
         (
             ttl_ms,
-            ReleaseOptions { billed: None, counted: None, used, outcome, retry_after_ms, observed },
+            ReleaseOptions { used, outcome, retry_after_ms, observed, ..ReleaseOptions::default() },
         )
     }
 }

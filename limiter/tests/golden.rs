@@ -193,6 +193,7 @@ impl Script {
                         feedback: language::feedback(args)?,
                         billed: language::billing::billed(args)?,
                         counted: language::billing::counted(args)?,
+                        counted_window_ms: args.lookup_parse("counted_window_ms")?,
                     }),
                 )
             }

@@ -158,8 +158,14 @@ fn level_4_fields_have_fixed_numbers_and_set_the_level() {
     assert_eq!(stored(Command::Extend(Extend::new(lease, None))), (1, vec![5, 7, 8, 0]));
 
     let feedback = Feedback { outcome: Some(WorkOutcome::Throttled), ..Feedback::default() };
-    let release =
-        Release { billed: None, counted: None, lease, used: None, feedback: feedback.clone() };
+    let release = Release {
+        billed: None,
+        counted: None,
+        counted_window_ms: None,
+        lease,
+        used: None,
+        feedback: feedback.clone(),
+    };
     let bytes = [&[4, 7, 8][..], &MARKER, &[1, 1, 2, 0, 0], &[0, 0]].concat();
     assert_eq!(stored(Command::Release(release)), (4, bytes));
     let extend = Extend { lease, ttl_ms: None, used: Some(Load::Scalar(9)), feedback };
@@ -197,6 +203,7 @@ fn pace_commands() -> Vec<Command> {
         Command::Release(Release {
             billed: None,
             counted: None,
+            counted_window_ms: None,
             lease,
             used: None,
             feedback: feedback(Some(90), Some(40)),
@@ -204,6 +211,7 @@ fn pace_commands() -> Vec<Command> {
         Command::Release(Release {
             billed: None,
             counted: None,
+            counted_window_ms: None,
             lease,
             used: None,
             feedback: feedback(None, Some(40)),
@@ -244,6 +252,7 @@ fn a_resource_with_a_cut_pace_keeps_its_bytes() {
         apply(Command::Release(Release {
             billed: None,
             counted: None,
+            counted_window_ms: None,
             lease: lease.id,
             used: None,
             feedback,
@@ -538,4 +547,9 @@ fn budgets_prices_and_daily_usage_keep_their_bytes() {
     }
     lines += &format!("counted: {}\n", hex(&counted));
     assert_eq!(lines, include_str!("stored/budgets.hex"), "\nthe format changed:\n{lines}");
+
+    let window =
+        Command::Release(Release { counted_window_ms: Some(60), ..Release::new(id, None) });
+    assert_eq!(window.level(), ratequeue_limiter::LEVEL_COUNTED_WINDOW);
+    assert_eq!(hex(&window), "0401ebe28cf20dffffffffffffffffff0104013c0000");
 }

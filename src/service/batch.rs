@@ -3,7 +3,9 @@
 //! Batching is only a faster way to the log: the commands of one request that belong to the same
 //! group travel to its leader in one frame. Each item then continues as a single request does.
 
-use ratequeue_limiter::{Call, Command, Extend, LEVEL_BUDGETS, LEVEL_PACE, Release, WorkOutcome};
+use ratequeue_limiter::{
+    Call, Command, Extend, LEVEL_BUDGETS, LEVEL_COUNTED_WINDOW, LEVEL_PACE, Release, WorkOutcome,
+};
 use ratequeue_raft::{Applied, Group, SubmitError};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -74,6 +76,13 @@ impl Submission {
             && group.level() < LEVEL_PACE
         {
             feedback.quotas.clear();
+        }
+        // An older group takes one number for all limits. `used` keeps the long windows right.
+        if let Command::Release(Release { counted, counted_window_ms, .. }) = &mut command
+            && counted_window_ms.is_some()
+            && group.level() < LEVEL_COUNTED_WINDOW
+        {
+            (*counted, *counted_window_ms) = (None, None);
         }
         // On a release these matter only for the bill, which no lease has in such a group.
         if let Command::Release(Release { used, feedback, billed, counted, .. }) = &mut command

@@ -4,13 +4,27 @@ use std::collections::{BTreeMap, HashMap};
 
 use ratequeue_limiter::{
     BlockEvent, BudgetEvent, Command, Cost, Event, EventKind, GrantPath, LeaseId, LimitName, Load,
-    NamePattern, ResourceName, State, Units,
+    NamePattern, Release, ResourceName, Rule, State, Units,
 };
 use ratequeue_raft::Replayed;
 use serde::{Serialize, Serializer};
 
-/// The usage in the releases of one entry.
-type Usage<'a> = HashMap<LeaseId, Option<&'a Load>>;
+/// The releases of one entry.
+type Usage<'a> = HashMap<LeaseId, &'a Release>;
+
+/// The usage that a release reported for the limits of its resource.
+#[derive(Debug, Clone)]
+pub struct FinalUsage(Option<Box<Release>>);
+
+impl FinalUsage {
+    /// The report that corrects a limit with this rule, if any.
+    #[must_use]
+    pub fn under(&self, rule: Rule) -> Option<&Load> {
+        let Release { used, counted, counted_window_ms, .. } = self.0.as_deref()?;
+        let is_covered = counted_window_ms.is_none_or(|ms| rule.window_ms() <= Some(ms));
+        counted.as_ref().filter(|_| is_covered).or(used.as_ref())
+    }
+}
 
 /// A decision.
 #[derive(Debug, Clone, Serialize)]
@@ -86,7 +100,7 @@ pub enum DecisionKind {
         debited: BTreeMap<String, u64>,
         /// The usage that its release reported for the limits of its resource.
         #[serde(skip)]
-        used: Option<Load>,
+        used: FinalUsage,
         /// The spend of a released or expired lease with prices.
         #[serde(skip_serializing_if = "Option::is_none")]
         spend: Option<u64>,
@@ -283,9 +297,7 @@ impl Decision {
         let mut usage = Usage::new();
         for (command, outcome) in replayed.commands.iter().zip(&replayed.applied.outcomes) {
             if let (Command::Release(release), Ok(_)) = (command, outcome) {
-                usage
-                    .entry(release.lease)
-                    .or_insert(release.counted.as_ref().or(release.used.as_ref()));
+                usage.entry(release.lease).or_insert(release);
             }
         }
 
@@ -334,7 +346,7 @@ impl DecisionKind {
                     state: end.as_str(),
                     refunded: corrections.map(|c| amounts(&c.refunded)).unwrap_or_default(),
                     debited: corrections.map(|c| amounts(&c.debited)).unwrap_or_default(),
-                    used: usage.get(lease).and_then(|used| used.cloned()),
+                    used: FinalUsage(usage.get(lease).map(|&release| release.clone().into())),
                     spend: details.as_ref().and_then(|details| details.spend),
                     budget: details.as_ref().and_then(|details| details.budget.clone()),
                 }

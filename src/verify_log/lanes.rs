@@ -159,7 +159,8 @@ impl Lanes {
                     shares.assume_used(lane.as_ref(), debit, at);
                     let Some(held) = leases.get(id) else { continue };
                     let is_free = !is_rate || *state == LeaseState::Lapsed.as_str();
-                    let used = used.as_ref().unwrap_or(&held.load).cost(&shares.limit.cost);
+                    let used = used.under(shares.limit.rule).unwrap_or(&held.load);
+                    let used = used.cost(&shares.limit.cost);
                     shares.refund(*id, lane.as_ref(), held, if is_free { 0 } else { used }, at);
                 }
                 // The rest of a refund that had exceeded a bucket's backlog.

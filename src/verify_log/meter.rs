@@ -26,7 +26,7 @@ const UNANNOUNCED_RISE_PERCENT: u64 = 7;
 /// The recount of one metered limit.
 #[derive(Debug)]
 pub struct Meter {
-    limit: LimitSpec,
+    pub limit: LimitSpec,
     /// The highest pace that can be in force; `None` until the end of an entry that may have
     /// changed it without an event.
     pace: Option<u64>,

@@ -103,7 +103,7 @@ impl Meters {
                     let Some(held) = held(id) else { continue };
                     if *state == LeaseState::Lapsed.as_str() {
                         meter.cancel(*id, held.granted);
-                    } else if let Some(used) = used {
+                    } else if let Some(used) = used.under(meter.limit.rule) {
                         meter.true_up(*id, held.granted, used);
                     }
                 }

@@ -206,7 +206,10 @@ impl Held {
 
     /// Omits the fields that only budgets and prices need, so that an older server never sees them.
     fn applicable(&self, mut report: Report) -> Report {
-        if self.lease.spend.is_none() && self.lease.budgets.is_empty() {
+        if self.lease.spend.is_none()
+            && self.lease.budgets.is_empty()
+            && report.counted_window_ms.is_none()
+        {
             report.used = report.counted.take().or(report.used);
         }
         report.billed.take_if(|_| self.lease.spend.is_none());

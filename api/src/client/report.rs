@@ -34,6 +34,9 @@ pub struct Report {
     /// The units that the provider has counted against its quota, if they are not the usage. They
     /// replace `used` for the limits of the resource, and are sent only with a release.
     pub counted: Option<Load>,
+    /// The longest window to which `counted` applies. Limits with a longer one follow `used`, and
+    /// so do all limits on a server before 0.4.
+    pub counted_window_ms: Option<u64>,
     /// The result of the work.
     pub outcome: Option<Outcome>,
     /// The delay that a throttling provider asked for, in milliseconds.
@@ -61,6 +64,7 @@ impl Serialize for Report {
             used: self.used.clone(),
             billed: self.billed.clone(),
             counted: self.counted.clone(),
+            counted_window_ms: self.counted_window_ms,
             outcome: self.outcome,
             retry_after_ms: self.retry_after_ms,
             observed: self.observed.iter().map(observe).collect(),
@@ -147,7 +151,8 @@ impl Client {
     /// charge is debited at once. An empty report extends the lease by the resource's default TTL.
     pub async fn report(&self, lease: &str, report: &Report) -> Result<Lease, ClientError> {
         let send = |report| async move { self.extend_within(self.timeout, lease, &report).await };
-        let report = Report { billed: None, counted: None, ..report.clone() };
+        let report =
+            Report { billed: None, counted: None, counted_window_ms: None, ..report.clone() };
         self.send_report(&report, send).await.map(|(lease, _)| lease)
     }
 
@@ -184,9 +189,15 @@ impl Client {
             |report| async move { self.send_release(lease, &report, Retries::new(deadline)).await };
         let mut report = report.clone();
         loop {
-            let Report { used, billed, counted, .. } = report.clone();
-            let usage = Report { used, billed, counted, ..Report::default() };
+            let Report { used, billed, counted, counted_window_ms, .. } = report.clone();
+            let usage = Report { used, billed, counted, counted_window_ms, ..Report::default() };
             let problem = match self.send_report(&report, send).await {
+                Err(ClientError::Problem(problem))
+                    if rejects_counted(&problem.detail) && report.counted_window_ms.is_some() =>
+                {
+                    (report.counted, report.counted_window_ms) = (None, None);
+                    continue;
+                }
                 Err(ClientError::Problem(problem))
                     if problem.code == ErrorCode::BadRequest
                         && problem.detail.contains("billed")
@@ -225,7 +236,8 @@ impl Client {
             return send(basic()).await;
         }
         match send(report.clone()).await {
-            Err(ClientError::Problem(problem)) if problem.code == ErrorCode::BadRequest => {}
+            Err(ClientError::Problem(problem))
+                if problem.code == ErrorCode::BadRequest && !rejects_counted(&problem.detail) => {}
             result => return result,
         }
         // Only a success shows that the details were the cause.
@@ -252,4 +264,9 @@ impl Client {
         let request = Request::new(Method::POST, &path, &key, Some(report), TimeShare::Half)?;
         self.retry(&Request { item, ..request }, retries).await?.read()
     }
+}
+
+/// Returns true if an older server does not know `counted` or `counted_window_ms`.
+fn rejects_counted(detail: &str) -> bool {
+    detail.contains("unknown field `counted")
 }

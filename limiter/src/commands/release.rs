@@ -60,7 +60,7 @@ impl State {
             let (seq, record) = (lease.number(), state.records.lease(lease.number())?);
             let at_expiry = (record.reported(), record.spend());
             let usage = match (statement.used, statement.counted) {
-                (Some(used), None) => state.debit_usage(entry, *lease, used)?,
+                (Some(_), None) => state.debit_usage(entry, *lease, statement)?,
                 (Some(used), Some(_)) => state.complete_usage(seq, used)?,
                 (None, _) => None,
             };
@@ -68,7 +68,10 @@ impl State {
                 state.count_excess(seq, at_expiry, usage)?;
             }
             // This comes last, because it raises the running totals that the bill reads.
-            statement.counted.map_or(Ok(()), |it| state.debit_usage(entry, *lease, it).map(drop))
+            if statement.counted.is_some() {
+                state.debit_usage(entry, *lease, statement)?;
+            }
+            Ok(())
         })?;
         let record = self.records.edit_lease(lease.number())?;
         record.bill.iter_mut().for_each(|bill| bill.close(&mut self.indexes.charged));
@@ -117,8 +120,8 @@ impl State {
             }
             Ok(state.with_feedback(entry, *lease, feedback, Report::Running, |state, entry| {
                 let Some(used) = used else { return Ok(()) };
-                let usage = state.debit_usage(entry, *lease, used)?;
                 let statement = Statement { used: Some(used), ..Statement::default() };
+                let usage = state.debit_usage(entry, *lease, statement)?;
                 state.correct_bill(entry, seq, statement, usage.as_ref(), Report::Running).map(drop)
             })?)
         })?;

@@ -23,11 +23,18 @@ pub(crate) struct Statement<'a> {
     pub billed: Option<&'a Load>,
     /// Replaces `used` for the limits of the lease's own resource.
     pub counted: Option<&'a Load>,
+    /// The longest window to which `counted` applies.
+    pub counted_window_ms: Option<u64>,
 }
 
 impl<'a> From<&'a Release> for Statement<'a> {
-    fn from(Release { used, billed, counted, .. }: &'a Release) -> Self {
-        Self { used: used.as_ref(), billed: billed.as_ref(), counted: counted.as_ref() }
+    fn from(Release { used, billed, counted, counted_window_ms, .. }: &'a Release) -> Self {
+        Self {
+            used: used.as_ref(),
+            billed: billed.as_ref(),
+            counted: counted.as_ref(),
+            counted_window_ms: *counted_window_ms,
+        }
     }
 }
 

@@ -24,9 +24,9 @@ impl State {
                 self.abort_deferral(entry, seq)?;
             }
             let mut ending = Ending::of(LeaseState::Released);
-            if let Some(units) = statement.counted.or(statement.used) {
+            if statement.counted.or(statement.used).is_some() {
                 (ending.corrections, ending.used) =
-                    self.true_up(entry, seq, units, Report::Final)?;
+                    self.true_up(entry, seq, statement, Report::Final)?;
                 // An empty report confirms the running totals.
                 ending.is_settled =
                     ending.used.is_some() || self.records.lease(seq)?.reported().is_some();

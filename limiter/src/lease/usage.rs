@@ -4,10 +4,12 @@ use smallvec::SmallVec;
 
 use crate::caps;
 use crate::lease::access::Legacy;
+use crate::lease::billing::Statement;
 use crate::lease::lane_accounts::Correction;
 use crate::model::event::{Corrections, EventKind, UsageChange};
 use crate::model::ids::LeaseSeq;
 use crate::model::lease_id::LeaseId;
+use crate::model::level::Level;
 use crate::model::load::Load;
 use crate::model::name::LimitName;
 use crate::model::outcome::Refusal;
@@ -50,10 +52,10 @@ impl State {
         &mut self,
         entry: &mut Entry,
         lease: LeaseId,
-        used: &Load,
+        statement: Statement<'_>,
     ) -> Result<Option<Load>, InvariantViolation> {
         let (Corrections { debited, .. }, usage) =
-            self.true_up(entry, lease.number(), used, Report::Running)?;
+            self.true_up(entry, lease.number(), statement, Report::Running)?;
         if !debited.is_empty() {
             let resource = self.records.lease_mut(lease.number())?.resource;
             entry.emit(resource, EventKind::Debited { lease, debited });
@@ -108,43 +110,38 @@ impl State {
         Ok(usage.sum(&lease.load, &used).map(|total| usage.complete(&lease.load, &used, total)))
     }
 
-    /// Applies a usage report. Returns the corrections, and the lease's usage unless the report is
-    /// empty.
+    /// Applies a statement's `counted`, or else its `used`. Returns the corrections, and the lease's
+    /// usage according to that report unless it is empty.
+    ///
+    /// With `counted` 4,096, `used` 50 and a `counted_window_ms` of a minute, a limit per minute is
+    /// corrected to 4,096 and a limit per day to 50.
     pub(crate) fn true_up(
         &mut self,
         entry: &mut Entry,
         seq: LeaseSeq,
-        used: &Load,
+        statement: Statement<'_>,
         report: Report,
     ) -> Result<(Corrections, Option<Load>), InvariantViolation> {
         let level = self.level();
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
-        let used = if level.aliases_dimensions() {
-            aliased(used, lease, &resource.spec)
-        } else {
-            used.clone()
+        let read = |units| Reading::new(units, lease, &resource.spec, level);
+        let Some(mut main) = statement.counted.or(statement.used).map(read) else {
+            return Ok((Corrections::default(), None));
         };
-        if level.counts_all_usage() && resource.spec.ignores(&used) {
+        let of_long_windows = statement.counted_window_ms.and(statement.used).map(read);
+        if level.counts_all_usage() && resource.spec.ignores(&main.units) {
             entry.emit(resource, EventKind::UsageWarning);
         }
-        let mut usage = usage_of(lease);
-        let before = usage.clone();
-        usage.record(&used);
-        let actual = |usage: &ReportedUsage, cost: &Cost| match (cost, &used) {
-            (Cost::One, _) | (Cost::Dimension(_), Load::Scalar(_)) => None,
-            _ if !level.counts_all_usage() => Some(used.cost(cost)),
-            (Cost::Load, _) => usage.sum(&lease.load, &used),
-            (Cost::Dimension(name), Load::Map(map)) => map.get(name).map(|_| usage.highest(name)),
-        };
-        let total = actual(&usage, &Cost::Load);
-        usage.total = total.or(usage.total);
-        let complete = total.map(|total| usage.complete(&lease.load, &used, total));
+        let before = usage_of(lease);
+        let complete = main.total.map(|total| main.usage.complete(&lease.load, &main.units, total));
 
         let (mut corrections, mut of_lane) = (Corrections::default(), LaneCorrections::new());
         let record = changes.edit(lease.resource.key(), &mut resource.record);
         for mut limit in record.limits_mut().filter(|limit| limit.spec.rule.is_rate()) {
-            let cost = &limit.spec.cost;
-            let actual = if *cost == Cost::Load { total } else { actual(&usage, cost) };
+            let window_ms = limit.spec.rule.window_ms();
+            let is_long = statement.counted_window_ms.is_some_and(|ms| window_ms > Some(ms));
+            let reading = if is_long { of_long_windows.as_ref() } else { Some(&main) };
+            let actual = reading.and_then(|reading| reading.actual(&limit.spec.cost, level));
             let Some(actual) = actual else { continue };
             let charge = match &lease.stage {
                 LeaseStage::Held(holding) => match limit.charge_in(&holding.charges) {
@@ -155,7 +152,7 @@ impl State {
             };
             // An expired lease no longer has its charges, which were the cost of its load.
             let charged = charge.map_or_else(|| limit.cost(&lease.load), |charge| charge.amount);
-            let counted = usage.counted.get(&limit.counter.id).copied().unwrap_or(charged);
+            let counted = main.usage.counted.get(&limit.counter.id).copied().unwrap_or(charged);
 
             if actual > counted && limit.spec.true_up != TrueUp::None {
                 let debited = limit.debit(actual - counted, entry.now);
@@ -165,7 +162,7 @@ impl State {
                 }
                 of_lane.push((limit.counter.id, Correction::Debit(debited)));
                 if report == Report::Running {
-                    usage.counted.insert(limit.counter.id, actual);
+                    main.usage.counted.insert(limit.counter.id, actual);
                 }
             } else if let (Report::Final, Some(charge), true) = (report, charge, actual < charged) {
                 let (refunded, surplus) =
@@ -181,9 +178,10 @@ impl State {
         }
 
         if report == Report::Running {
-            changes.edit(seq.key(), lease).progress.get_or_insert_default().usage = usage.clone();
+            changes.edit(seq.key(), lease).progress.get_or_insert_default().usage =
+                main.usage.clone();
         }
-        self.true_up_lane(entry, seq, report, (&before, &usage), &of_lane)?;
+        self.true_up_lane(entry, seq, report, (&before, &main.usage), &of_lane)?;
         Ok((corrections, complete))
     }
 
@@ -214,6 +212,42 @@ impl State {
             self.correct_virtual_time(id, seq, before.total.unwrap_or(0).max(load), total);
         }
         Ok(())
+    }
+}
+
+/// A report, combined with the earlier running totals of its lease.
+struct Reading {
+    units: Load,
+    usage: ReportedUsage,
+    /// The usage under the cost `load`; `None` if the report is empty.
+    total: Option<u64>,
+}
+
+impl Reading {
+    fn new(units: &Load, lease: &LeaseRecord, spec: &ResourceSpec, level: Level) -> Self {
+        let units =
+            if level.aliases_dimensions() { aliased(units, lease, spec) } else { units.clone() };
+        let mut usage = usage_of(lease);
+        usage.record(&units);
+        let total = if level.counts_all_usage() {
+            usage.sum(&lease.load, &units)
+        } else {
+            Some(units.cost(&Cost::Load))
+        };
+        usage.total = total.or(usage.total);
+        Self { units, usage, total }
+    }
+
+    /// The usage under a cost; `None` if the report does not cover that cost.
+    fn actual(&self, cost: &Cost, level: Level) -> Option<u64> {
+        match (cost, &self.units) {
+            (Cost::One, _) | (Cost::Dimension(_), Load::Scalar(_)) => None,
+            (Cost::Load, _) => self.total,
+            _ if !level.counts_all_usage() => Some(self.units.cost(cost)),
+            (Cost::Dimension(name), Load::Map(map)) => {
+                map.get(name).map(|_| self.usage.highest(name))
+            }
+        }
     }
 }
 

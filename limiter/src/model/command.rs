@@ -13,8 +13,8 @@ use crate::model::calendar::BeginPeriod;
 use crate::model::feedback::Feedback;
 use crate::model::lease_id::LeaseId;
 use crate::model::level::{
-    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST,
-    LEVEL_KEYS, LEVEL_SHARING,
+    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COUNTED_WINDOW, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK,
+    LEVEL_FIRST, LEVEL_KEYS, LEVEL_SHARING,
 };
 use crate::model::load::Load;
 use crate::model::name::{
@@ -414,18 +414,28 @@ pub struct Release {
     /// The units that the provider has counted against its quota. They replace `used` for the limits
     /// and lanes of the resource, but not for budgets, spend or daily usage.
     pub counted: Option<Load>,
+    /// The longest window to which `counted` applies. Limits with a longer one follow `used`.
+    pub counted_window_ms: Option<u64>,
 }
 stored!(Release: [lease] used [] {
     1: feedback since LEVEL_FEEDBACK,
     2: billed since LEVEL_BUDGETS,
-    3: counted since LEVEL_BUDGETS
+    3: counted since LEVEL_BUDGETS,
+    4: counted_window_ms since LEVEL_COUNTED_WINDOW
 });
 
 impl Release {
     /// A release without feedback.
     #[must_use]
     pub fn new(lease: LeaseId, used: Option<Load>) -> Self {
-        Self { lease, used, feedback: Feedback::default(), billed: None, counted: None }
+        Self {
+            lease,
+            used,
+            feedback: Feedback::default(),
+            billed: None,
+            counted: None,
+            counted_window_ms: None,
+        }
     }
 }
 

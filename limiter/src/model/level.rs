@@ -42,6 +42,8 @@ pub const LEVEL_FAIRNESS: u32 = 5;
 pub const LEVEL_BUDGETS: u32 = 5;
 /// Adds a pace that tells a busy provider from an exhausted quota.
 pub const LEVEL_NOISE: u32 = 6;
+/// Adds `counted_window_ms` to a release.
+pub const LEVEL_COUNTED_WINDOW: u32 = 6;
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u32 = LEVEL_NOISE;
 

@@ -229,6 +229,7 @@ impl Run<'_> {
         Command::Release(Release {
             billed: None,
             counted: None,
+            counted_window_ms: None,
             lease,
             used: Some(self.load(usage)),
             feedback,

@@ -33,6 +33,7 @@ impl World {
         self.commit(vec![Command::Release(Release {
             billed: None,
             counted: None,
+            counted_window_ms: None,
             lease: view.id,
             used: None,
             feedback,

@@ -3,7 +3,7 @@
 //! ```text
 //! put and patch: [budgets='ENTRY ENTRY'] [shadow='ENTRY ENTRY'] [prices=KEY.N/KEY.null] [usage_days=N] [fail_fast=true]
 //! claimed put, patch and delete: [scope='PATTERN PATTERN']
-//! release KEY [billed=DIM.N/DIM.N]
+//! release KEY [billed=DIM.N/DIM.N] [counted=LOAD] [counted_window_ms=N]
 //! usage [prefix=TEXT] [lane=LANE] [from=DAY] [to=DAY]: the rows of daily usage
 //! ```
 

@@ -214,6 +214,6 @@ impl Run {
                 .insert(name(limit), ProviderQuota { limit: Some(quota as u64), reset_ms: None });
         }
         let used = (!response.is_ok).then_some(ratequeue_limiter::Load::Scalar(0));
-        Command::Release(Release { billed: None, counted: None, lease, used, feedback })
+        Command::Release(Release { feedback, ..Release::new(lease, used) })
     }
 }

@@ -90,8 +90,9 @@ pub fn release_item(
 ) -> Result<ReleaseItem, Failure> {
     let billed = body.billed.take().map(|map| convert::load(Load::Map(map))).transpose()?;
     let counted = body.counted.take().map(convert::load).transpose()?;
+    let counted_window_ms = body.counted_window_ms;
     let (used, feedback) = convert::report(body)?;
-    let release = Release { lease: lease.id, used, feedback, billed, counted };
+    let release = Release { lease: lease.id, used, feedback, billed, counted, counted_window_ms };
     Ok(ReleaseItem { group: lease.group, release, context })
 }
 

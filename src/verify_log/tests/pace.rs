@@ -38,8 +38,7 @@ impl Group {
     }
 
     fn release(&mut self, lease: LeaseId, used: Option<u64>, feedback: Feedback) -> Vec<Decision> {
-        let release =
-            Release { lease, used: used.map(Load::Scalar), feedback, billed: None, counted: None };
+        let release = Release { feedback, ..Release::new(lease, used.map(Load::Scalar)) };
         self.apply(0, vec![Command::Release(release)])
     }
 
@@ -272,7 +271,13 @@ pub(super) fn report(random: &mut StdRng, lease: LeaseId, limit_max: u64) -> Com
     match random.random_range(0..10) {
         0..2 => Command::Recharge(Recharge { lease }),
         2 => Command::Extend(Extend { lease, ttl_ms: None, used, feedback }),
-        _ => Command::Release(Release { lease, used, feedback, billed: None, counted: None }),
+        n @ 3..5 => Command::Release(Release {
+            feedback,
+            counted: Some(Load::Scalar(5)),
+            counted_window_ms: Some(if n == 3 { 1 } else { 60_000 }),
+            ..Release::new(lease, used)
+        }),
+        _ => Command::Release(Release { feedback, ..Release::new(lease, used) }),
     }
 }
 

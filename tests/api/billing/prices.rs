@@ -144,3 +144,23 @@ async fn a_misspelled_dimension_in_counted_gets_a_warning() {
     let released = node.client.release_with(&chat(&node.client).await, report).await;
     released.warns(&["counts any dimension in counted (inptu)"]);
 }
+
+#[tokio::test]
+async fn counted_units_apply_to_all_windows_unless_the_release_names_the_longest() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    let per = |ms: u64| json!({"kind": "rate", "quota": 90_000, "window_ms": ms});
+    client.create("r", json!({"tpm": per(60_000), "tpd": per(86_400_000)})).await;
+
+    let mut report = json!({"used": 100, "counted": 1_000});
+    let released = client.release_with(&chat(client).await, report.clone()).await;
+    assert_eq!(released.body["refunded"], json!({"tpm": 500, "tpd": 500}));
+
+    let lease = chat(client).await;
+    report["counted_window_ms"] = json!(-1);
+    let invalid = client.release_with(&lease, report.clone()).await;
+    invalid.problem(400, "bad-request").says(&["counted_window_ms"]);
+    report["counted_window_ms"] = json!(60_000);
+    let released = client.release_with(&lease, report).await;
+    assert_eq!(released.body["refunded"], json!({"tpm": 500, "tpd": 1_400}));
+}

@@ -119,7 +119,13 @@ impl Books {
     }
 
     /// Notes a release or an extend, whether or not it took effect.
-    pub fn report(&mut self, id: LeaseId, lease: &Lease, used: Option<&Load>, feedback: &Feedback) {
+    pub fn report<'a>(
+        &mut self,
+        id: LeaseId,
+        lease: &Lease,
+        usage_by_window: impl Fn(Option<u64>) -> Option<&'a Load>,
+        feedback: &Feedback,
+    ) {
         let (now, is_rejected) = (self.now, feedback.outcome == Some(WorkOutcome::Throttled));
         if let (Some(spec), true) = (&self.spec, is_rejected) {
             let pause_ms = match self.usage.as_ref().and_then(|usage| usage.paused.as_ref()) {
@@ -130,7 +136,7 @@ impl Books {
         }
         let throttled_until = self.throttled_until;
         let _ = self.each(|limit, Account { floor, cover, .. }| {
-            if let Some(used) = used {
+            if let Some(used) = usage_by_window(limit.spec.rule.window_ms()) {
                 floor.report_usage(limit, id, used);
                 // A dimension that the report omits keeps its charge.
                 let most =

@@ -294,11 +294,16 @@ impl Run {
         | core::Command::Extend(core::Extend { lease, used, feedback, .. }) = command
             && self.places.get(lease) == Some(&name)
         {
-            let counted = match command {
-                core::Command::Release(release) => release.counted.as_ref(),
+            let counted = |window_ms| match command {
+                core::Command::Release(release)
+                    if release.counted_window_ms.is_none_or(|ms| window_ms <= Some(ms)) =>
+                {
+                    release.counted.as_ref()
+                }
                 _ => None,
             };
-            books.report(*lease, &self.leases[lease], counted.or(used.as_ref()), feedback);
+            let usage = |window_ms| counted(window_ms).or(used.as_ref());
+            books.report(*lease, &self.leases[lease], usage, feedback);
         }
         for event in applied.events.iter().filter(|event| event.resource == resource) {
             books.follow(&event.kind, &self.leases)?;

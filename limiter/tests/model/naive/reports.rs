@@ -102,7 +102,7 @@ impl Model {
             limits.get_mut(name).unwrap().note_provider_limit(quota, self.now);
         }
         let corrections =
-            report.counted.or(report.used).map(|used| self.true_up(lease, used, refunds));
+            report.counted.or(report.used).map(|used| self.true_up(lease, used, report, refunds));
         if let Some(retry_after_ms) = report.throttled {
             self.throttle(lease, retry_after_ms);
         }
@@ -138,13 +138,26 @@ impl Model {
         }
     }
 
-    fn true_up(&mut self, id: usize, used: Used, refunds: bool) -> (Amounts, Amounts) {
+    fn true_up(
+        &mut self,
+        id: usize,
+        used: Used,
+        report: &Report,
+        refunds: bool,
+    ) -> (Amounts, Amounts) {
         let lease = &mut self.leases[id];
         let mut of_lane = BTreeMap::new();
+        let real = report.used.map(|real| [&lease.progress.reports[..], &[real]].concat());
         lease.progress.reports.push(used);
         let (mut refunded, mut debited) = (Vec::new(), Vec::new());
         for (name, limit) in &mut self.resources[lease.resource].limits {
-            let Some(actual) = lease.actual(limit.spec.cost) else { continue };
+            let reports = match report.counted_window_ms {
+                Some(ms) if limit.spec.window_ms > ms => real.as_deref().unwrap_or_default(),
+                _ => &lease.progress.reports,
+            };
+            let Some(actual) = actual(&lease.acquire.load, reports, limit.spec.cost) else {
+                continue;
+            };
             let charge = lease.charges.get(name).filter(|charge| charge.uid == limit.uid);
             let charged = match charge {
                 _ if limit.spec.kind == Kind::Concurrency || limit.spec.true_up == TrueUp::None => {

@@ -161,7 +161,11 @@ impl Dice {
                     Some(Used::Map([a, b])) => Used::Map([b, a]),
                     None => Used::Scalar(2),
                 });
-                Command::Release { request, report: Report { billed, counted, ..usage } }
+                let has_window =
+                    self.level >= ratequeue_limiter::LEVEL_COUNTED_WINDOW && request % 2 == 0;
+                let counted_window_ms = has_window.then(|| self.pick(&[0, 1_000, 60_000]));
+                let report = Report { billed, counted, counted_window_ms, ..usage };
+                Command::Release { request, report }
             }
         })
     }

@@ -242,6 +242,8 @@ pub struct Report {
     pub billed: Option<&'static [(&'static str, u64)]>,
     /// Replaces `used` for the limits of the resource.
     pub counted: Option<Used>,
+    /// The longest window to which `counted` applies.
+    pub counted_window_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -368,6 +368,7 @@ pub fn command(
             feedback: feedback(report),
             billed: report.billed.map(|parts| map(parts.iter().copied())),
             counted: used(report.counted, names),
+            counted_window_ms: report.counted_window_ms,
         }),
         Command::Extend { request, ttl_ms, report } => core::Command::Extend(core::Extend {
             lease: lease_of(*request),

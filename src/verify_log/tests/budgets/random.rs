@@ -102,7 +102,15 @@ impl History {
             2..7 => Command::Extend(Extend { lease, ttl_ms: None, used, feedback }),
             n => {
                 let counted = (n < 9).then(|| self.load(most));
-                Command::Release(Release { lease, used, feedback, billed, counted })
+                let counted_window_ms = (n == 8).then_some(1);
+                Command::Release(Release {
+                    lease,
+                    used,
+                    feedback,
+                    billed,
+                    counted,
+                    counted_window_ms,
+                })
             }
         }
     }
