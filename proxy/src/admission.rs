@@ -12,6 +12,7 @@ use tokio_util::task::TaskTracker;
 use crate::args::OnUnavailable;
 use crate::local::{Decision, Grant};
 use crate::options::Options;
+use crate::provider::maximum;
 use crate::provider::request::{Request, Tokens};
 use crate::rejection::Rejection;
 use crate::resources::Resource;
@@ -34,21 +35,54 @@ pub enum Permit {
     Degraded(Option<Grant>),
 }
 
-/// Admits a request with its estimate, which it also returns. An estimate that the resource can
-/// never grant is lowered, so that the provider decides whether the request is too large.
+/// The tokens with which a request is admitted.
+#[derive(Debug, Clone, Copy)]
+pub struct Loads {
+    pub estimate: Tokens,
+    /// The load of its lease, if that reserves more output.
+    pub reserved: Option<Tokens>,
+}
+
+/// Admits a request. It reserves the maximum output if the resource needs that, unless a lane or a
+/// budget could never grant so much.
 pub async fn admit(
     proxy: &Proxy,
     resource: &Resource,
     request: &Request,
     options: &Options,
-) -> Result<(Permit, Tokens), Rejection> {
-    let (began, mut estimate, mut retries) = (Instant::now(), resource.estimate(request), 0);
+) -> Result<(Permit, Loads), Rejection> {
+    let maximum = maximum::of(request);
+    let may_reserve = maximum > resource.estimate(request).output;
+    let _creator = if may_reserve { Box::pin(resource.warm_up(&proxy.client)).await } else { None };
+
+    let (began, estimate) = (Instant::now(), resource.estimate(request));
+    let reserved = maximum::reserve(estimate, maximum, &resource.definition());
+    if reserved != estimate {
+        let loads = Loads { estimate, reserved: Some(reserved) };
+        match admit_load(proxy, resource, request, loads, options, began).await {
+            Err(error) if error.exceeds_capacity() => {}
+            result => return result.map(|permit| (permit, loads)),
+        }
+    }
+    admit_estimate(proxy, resource, request, options, began).await
+}
+
+/// Admits a request with its estimate. An estimate that the resource can never grant is lowered, so
+/// that the provider decides whether the request is too large.
+async fn admit_estimate(
+    proxy: &Proxy,
+    resource: &Resource,
+    request: &Request,
+    options: &Options,
+    began: Instant,
+) -> Result<(Permit, Loads), Rejection> {
+    let (mut estimate, mut retries) = (resource.estimate(request), 0);
     loop {
-        let rejection =
-            match admit_load(proxy, resource, &request.load(estimate), options, began).await {
-                Ok(permit) => return Ok((permit, estimate)),
-                Err(rejection) => rejection,
-            };
+        let loads = Loads { estimate, reserved: None };
+        let rejection = match admit_load(proxy, resource, request, loads, options, began).await {
+            Ok(permit) => return Ok((permit, loads)),
+            Err(rejection) => rejection,
+        };
         if !rejection.is_too_large() || retries == CAPPED_RETRIES_MAX {
             return Err(rejection);
         }
@@ -67,7 +101,8 @@ pub async fn admit(
 async fn admit_load(
     proxy: &Proxy,
     resource: &Resource,
-    load: &Load,
+    request: &Request,
+    Loads { estimate, reserved }: Loads,
     Options { place, metadata }: &Options,
     began: Instant,
 ) -> Result<Permit, Rejection> {
@@ -79,7 +114,7 @@ async fn admit_load(
         } else {
             let wait = proxy.args.wait.saturating_sub(began.elapsed());
             let mut request = AcquireOptions::from(AcquireRequest {
-                load: load.clone(),
+                load: request.load(reserved.unwrap_or(estimate)),
                 wait_ms: millis(wait),
                 priority: place.priority.into(),
                 metadata: metadata.clone(),
@@ -97,7 +132,8 @@ async fn admit_load(
         let OnUnavailable::Local(share) = choice else { return Ok(Permit::Degraded(None)) };
         let max_wait = resource.definition().queue.max_wait_ms.map(Duration::from_millis);
         let deadline = began + proxy.args.wait.min(max_wait.unwrap_or(Duration::MAX));
-        if let Some(grant) = wait_locally(resource, share, load, deadline, down_until).await? {
+        let load = request.load(estimate);
+        if let Some(grant) = wait_locally(resource, share, &load, deadline, down_until).await? {
             return Ok(Permit::Degraded(Some(grant)));
         }
     }

@@ -106,10 +106,12 @@ async fn forward(
         let admission =
             space.wait(&resource, &options.place, admit(proxy, &resource, &request, &options));
         match proxy.stopping.run_until_cancelled(admission).await.ok_or_else(shutting_down)? {
-            Ok((permit, load)) => {
+            Ok((permit, loads)) => {
                 proxy.metrics.wait_seconds.observe(began.elapsed().as_secs_f64());
                 may_have_expired = began.elapsed() >= STALE_AFTER && has_sdk_token(&head);
-                exchange.admit(provider, resource, permit, Attempt::new(request, load));
+                let mut attempt = Attempt::new(request, loads.estimate);
+                attempt.is_reserved = loads.reserved.is_some();
+                exchange.admit(provider, resource, permit, attempt);
             }
             Err(rejection) if rejection.lacks_resource() && has_optional_model(proxy, &request) => {
                 resource.warn_once("a request is not limited", &rejection);

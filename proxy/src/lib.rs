@@ -25,6 +25,7 @@ mod admission;
 mod args;
 mod body;
 mod buffer;
+mod cold_start;
 mod exchange;
 mod handler;
 mod links;

@@ -55,7 +55,12 @@ impl Rejection {
 
     /// Returns true if the resource itself can never grant the load.
     pub fn is_too_large(&self) -> bool {
-        self.budget.is_none() && self.code == ErrorCode::LoadExceedsCapacity.as_str()
+        self.budget.is_none() && self.exceeds_capacity()
+    }
+
+    /// Returns true if the resource or one of its budgets can never grant the load.
+    pub fn exceeds_capacity(&self) -> bool {
+        self.code == ErrorCode::LoadExceedsCapacity.as_str()
     }
 
     /// Returns true if the resource does not exist, or is outside the scope of the proxy's key.

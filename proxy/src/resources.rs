@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use ratequeue_api::caps::OPEN_QUOTA;
 use ratequeue_api::client::{Client, Report};
 
+use crate::cold_start::{ColdStart, Creator, Read};
 use crate::local::LocalLimiter;
 use crate::provider::attempt::Feedback;
 use crate::provider::estimate::Estimates;
@@ -60,6 +61,7 @@ pub struct Resource {
     /// Until then, the fallback applies without trying the cluster.
     pub down_until: Mutex<Option<Instant>>,
     definition: Mutex<Arc<Definition>>,
+    cold_start: ColdStart,
     fresh_until: Mutex<Option<Instant>>,
     /// Held during a read, so that concurrent requests share it. Has the start of the last read,
     /// and whether it succeeded.
@@ -118,7 +120,7 @@ impl Resource {
     pub async fn refresh(&self, client: &Client) {
         let mut last = self.reading.lock().await;
         if !self.is_fresh() {
-            *last = Some((Instant::now(), self.read(client).await));
+            *last = Some((Instant::now(), self.read(client).await == Read::Found));
         }
     }
 
@@ -128,11 +130,29 @@ impl Resource {
         let mut last = self.reading.lock().await;
         match *last {
             Some((began, is_read)) if began > asked => is_read,
-            Some(_) | None => last.insert((Instant::now(), self.read(client).await)).1,
+            Some(_) | None => {
+                last.insert((Instant::now(), self.read(client).await == Read::Found)).1
+            }
         }
     }
 
-    async fn read(&self, client: &Client) -> bool {
+    /// Waits for the definition if it has never been read.
+    pub async fn warm_up(&self, client: &Client) -> Option<Creator> {
+        if !self.definition().limits.is_empty() {
+            return None;
+        }
+        let read = async {
+            let result = self.read(client).await;
+            if result == Read::Failed {
+                // The read after the grant is still due.
+                self.expire();
+            }
+            result
+        };
+        self.cold_start.wait(read).await
+    }
+
+    async fn read(&self, client: &Client) -> Read {
         let is_read = match tokio::time::timeout(READ, client.resource_as(&self.name)).await {
             Ok(Ok(Some(definition))) => {
                 *self.definition.lock() = Arc::new(definition);
@@ -145,12 +165,12 @@ impl Resource {
             // The next grant may create the resource from a template, and should then read it.
             Ok(Ok(None)) => {
                 self.expire();
-                return false;
+                return Read::Missing;
             }
             Err(_) => false,
         };
         *self.fresh_until.lock() = Some(Instant::now() + if is_read { FRESH } else { READ });
-        is_read
+        if is_read { Read::Found } else { Read::Failed }
     }
 
     /// Logs each kind of problem once per resource.

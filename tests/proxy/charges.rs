@@ -65,6 +65,7 @@ async fn an_estimate_follows_a_quota_that_has_shrunk() {
 #[tokio::test]
 async fn the_maximum_is_reserved_once_a_response_identifies_openai() {
     let setup = Setup::start(&[]).await;
+    setup.define(json!({"limits": {"tokens": per_minute("load", 10_000)}})).await;
     let identity = "openai-processing-ms: 5\r\n";
     assert_eq!(setup.load_of("m", setup.proxy.chat(), identity, USAGE).await, load(10, 200));
     assert_eq!(setup.load_of("m", setup.proxy.chat(), identity, USAGE).await, load(10, 490));

@@ -22,7 +22,7 @@ async fn forwards_messages_unchanged_and_charges_the_usage() {
     }
     assert!(!seen.contains("ratequeue"), "{seen}");
     let leases = setup.node.client.get("/v1/resources/llm%2Fm/leases").await.body;
-    assert_eq!(leases["items"][0]["load"], json!({"input": 10, "output": 200}));
+    assert_eq!(leases["items"][0]["load"], json!({"input": 10, "output": 500}));
     assert_eq!(leases["items"][0]["priority"], 2);
 
     peer.respond(200, "x-request-id: 7\r\n", USAGE).await;

@@ -9,6 +9,7 @@ mod forwarding;
 mod lanes;
 mod lifecycle;
 mod links;
+mod max_tokens;
 mod origins;
 mod setup;
 mod slow;

@@ -15,6 +15,7 @@ use super::limits::{Definition, Limits};
 use super::meter::{Framing, Meter, Reading};
 use super::quota::{self, Context, Quota};
 use super::request::{Endpoint, Request, Tokens};
+use super::time::MINUTE_MS;
 use super::usage::Usage;
 use super::{DATA, errors, header, time};
 
@@ -45,6 +46,8 @@ pub struct Feedback {
     pub used: Usage,
     /// The provider's charge on arrival, if `used` is the real usage instead.
     pub counted: Option<Tokens>,
+    /// The longest window to which `counted` applies, if the resource has a longer one.
+    pub counted_window_ms: Option<u64>,
     pub bill: Bill,
     pub outcome: Outcome,
     pub retry_after_ms: Option<u64>,
@@ -54,6 +57,8 @@ pub struct Feedback {
     quotas: Vec<Quota>,
     /// The estimate that was acquired.
     load: Tokens,
+    /// True if the report must refund a reservation, even if the usage is unknown.
+    ends_reservation: bool,
 }
 
 impl Feedback {
@@ -67,13 +72,14 @@ impl Feedback {
 
     pub fn report(&self, limits: &Limits) -> Report {
         let mut report = Report::default();
-        if self.used != Usage::UNKNOWN {
+        if self.used != Usage::UNKNOWN || self.ends_reservation {
             // Unknown dimensions repeat their load, because a 0.1 server would refund them.
             let input = self.used.input.unwrap_or(self.load.input);
             let output = self.used.output.unwrap_or(self.load.output);
             report.used = Some(as_load(Caps::default().apply(Tokens { input, output })));
         }
         report.counted = self.counted.map(as_load);
+        report.counted_window_ms = self.counted_window_ms;
         // The client omits this for a lease without prices.
         report.billed = self.bill.dimensions();
         report.outcome = Some(self.outcome).filter(|outcome| *outcome != Outcome::Ok);
@@ -91,6 +97,8 @@ fn as_load(Tokens { input, output }: Tokens) -> Load {
 pub struct Attempt {
     request: Request,
     load: Tokens,
+    /// True if the lease has reserved more output than `load`.
+    pub is_reserved: bool,
     response: Option<Response>,
 }
 
@@ -109,7 +117,7 @@ struct Response {
 
 impl Attempt {
     pub fn new(request: Request, load: Tokens) -> Self {
-        Self { request, load, response: None }
+        Self { request, load, is_reserved: false, response: None }
     }
 
     /// Reads the head of the response.
@@ -197,7 +205,8 @@ impl Attempt {
         estimates: &mut Estimates,
         resource: &Definition,
     ) -> Feedback {
-        let mut feedback = Feedback { load: self.load, ..Feedback::default() };
+        let mut feedback =
+            Feedback { load: self.load, ends_reservation: self.is_reserved, ..Feedback::default() };
         let Some(mut response) = self.response.take() else {
             let is_free = end == End::Unsent && self.request.prompt.is_some();
             let used = if is_free { Usage::ZERO } else { Usage::UNKNOWN };
@@ -223,7 +232,10 @@ impl Attempt {
         }
 
         let mut on_arrival = estimates.arrival_charge(&self.request, resource);
-        feedback.counted = on_arrival.take_if(|_| resource.is_billed()).filter(|_| status < 300);
+        let window_ms = resource.long_token_quota().and(Some(MINUTE_MS));
+        let needs_usage = resource.is_billed() || window_ms.is_some();
+        feedback.counted = on_arrival.take_if(|_| needs_usage).filter(|_| status < 300);
+        feedback.counted_window_ms = feedback.counted.and(window_ms);
         let used = self.charge(&response, &reading, feedback.outcome, on_arrival);
         if self.request.prompt.is_some() {
             feedback.used = used;

@@ -17,6 +17,7 @@ use super::caps::Caps;
 use super::decode::decompress;
 use super::estimate::Estimates;
 use super::limits::Definition;
+use super::maximum::reserve;
 use super::request::{Request, Tokens};
 use super::usage::Usage;
 
@@ -195,6 +196,17 @@ fn load_caps_match_the_shared_cases() {
 }
 
 #[test]
+fn reserved_maxima_match_the_shared_cases() {
+    // The proxy has no pools.
+    for case in cases("maxima").iter().filter(|case| case["resources"][1].is_null()) {
+        let resource = from_value(case["resources"][0].clone()).unwrap();
+        let [maximum, output] = ["maximum", "output"].map(|field| case[field].as_u64().unwrap());
+        let load = reserve(Tokens { input: 100, output: 200 }, maximum, &resource);
+        assert_eq!(load, Tokens { input: 100, output }, "{case}");
+    }
+}
+
+#[test]
 fn caps_learned_from_rejections_match_the_shared_cases() {
     for case in cases("too_large") {
         let (mut estimates, load) = (Estimates::default(), tokens(&case["load"]));
@@ -266,6 +278,7 @@ fn run_step(case: &Value, step: &Value, resource: &Definition, estimates: &mut E
     assert_eq!(json!(feedback.outcome), step["outcome"].as_str().unwrap_or("ok"), "{context}");
     let counted = feedback.counted.map(|it| json!({"input": it.input, "output": it.output}));
     assert_eq!(json!(counted), step["counted"], "{context}");
+    assert_eq!(json!(feedback.counted_window_ms), step["counted_window_ms"], "{context}");
     for field in ["load", "used"] {
         assert_eq!(&seen[field], step.get(field).unwrap_or(&seen[field]), "{context}");
     }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use ratequeue_api::caps::OPEN_QUOTA;
 use serde::Deserialize;
 
 use super::time::{DAY_MS, HOUR_MS, MINUTE_MS};
@@ -57,6 +58,16 @@ impl Definition {
         let mirrors =
             |limit: &Limit| matches!(&*limit.cost, "one" | "load") && limit.window_ms() <= DAY_MS;
         self.feedback.adaptive && self.limits.values().filter(|limit| limit.is_rate()).all(mirrors)
+    }
+
+    /// Returns the smallest quota that counts output tokens over more than a minute, and is not
+    /// open.
+    pub(super) fn long_token_quota(&self) -> Option<u64> {
+        let long = self.limits.values().filter(|it| it.is_rate() && it.window_ms() > MINUTE_MS);
+        long.filter(|limit| matches!(&*limit.cost, "load" | "output" | "output_tokens"))
+            .map(|limit| limit.quota)
+            .filter(|quota| !self.feedback.adaptive || *quota < OPEN_QUOTA)
+            .min()
     }
 }
 

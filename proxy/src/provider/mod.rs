@@ -26,6 +26,7 @@ pub mod estimate;
 pub mod fuzz;
 mod json;
 pub mod limits;
+pub mod maximum;
 mod meter;
 mod quota;
 pub mod request;

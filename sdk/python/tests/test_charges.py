@@ -32,13 +32,19 @@ def hourly(quota: int, cost: str) -> Any:
     return {"kind": "rate", "quota": quota, "window_ms": 3_600_000, "cost": cost}
 
 
+def per_minute(s: Setup) -> Setup:
+    """Replaces the limits per hour, which reserve the maximum for any provider."""
+    s.client.resources.put(s.name, {"limits": {"output": {**hourly(9999, "output"), "window_ms": 60_000}}})
+    return s
+
+
 def held_loads(s: Setup) -> list[Any]:
     return [lease["load"] for lease in s.client.leases(s.name)]
 
 
 @pytest.mark.parametrize(("name", "reserved"), [("anthropic", 200), ("openai", 200), ("azure", 8000)])
 def test_the_maximum_is_reserved_only_where_the_provider_does(name: str, reserved: int, setup: NewSetup) -> None:
-    s = setup(script=[events()])
+    s = per_minute(setup(script=[events()]))
     with s.wrap(SDKS[name].make(s.url)) as client:
         create = client.messages.create if name == "anthropic" else client.chat.completions.create
         with create(**{**CHAT, "max_tokens": 8000}, stream=True):
@@ -46,7 +52,7 @@ def test_the_maximum_is_reserved_only_where_the_provider_does(name: str, reserve
 
 
 def test_clients_of_one_resource_share_what_they_learn(setup: NewSetup) -> None:
-    s, other = setup(), setup()
+    s, other = per_minute(setup()), per_minute(setup())
     with SDKS["openai"].make(s.url) as original:
         chat(s.wrap(original), False)
         with chat(s.wrap(original), True), chat(other.wrap(original), True):

@@ -19,6 +19,7 @@ import { Lease } from "./lease.js";
 import { listPath, pages } from "./management.js";
 import { LongPolls } from "./polls.js";
 import type { Memory } from "./pool.js";
+import { estimateBehind } from "./providers/maximum.js";
 import { Recent } from "./recent.js";
 import { BackgroundReleases } from "./releases.js";
 import { Reports } from "./reports.js";
@@ -211,7 +212,7 @@ export class RateQueue implements AsyncDisposable {
     try {
       const grant = await (choice === "deny"
         ? acquisition.run(patienceMs, HOLD_MS.max)
-        : this.#fallback.acquire(acquisition, choice, patienceMs));
+        : this.#fallback.acquire(acquisition, choice, patienceMs, estimateBehind(options.load)));
       return new Lease(new Holder(this.#cluster, this.#reports, this.#releases, grant, acquisition.ttlMs));
     } catch (error) {
       acquisition.abandon();

@@ -1,8 +1,10 @@
 /** The estimated loads of a client's requests, from what it knows about each resource. */
 
+import { ColdStarts } from "./cold-start.js";
 import type { LoadTooLarge } from "./errors.js";
 import type { Tokens } from "./providers/caps.js";
 import { Estimates } from "./providers/estimates.js";
+import { reserve } from "./providers/maximum.js";
 import type { Endpoint, Prompt } from "./providers/request.js";
 import { Recent } from "./recent.js";
 import type { ResourceCache } from "./resource-cache.js";
@@ -18,8 +20,11 @@ export interface Candidate {
 
 export class Estimator {
   readonly #estimates = new Recent<Estimates>();
+  readonly coldStarts: ColdStarts;
 
-  constructor(private readonly cache: ResourceCache) {}
+  constructor(private readonly cache: ResourceCache) {
+    this.coldStarts = new ColdStarts(cache);
+  }
 
   of(resource: string): Estimates {
     const estimates = this.#estimates.get(resource) ?? new Estimates();
@@ -36,6 +41,21 @@ export class Estimator {
     return loads.reduce((largest, load) => (total(load) > total(largest) ? load : largest));
   }
 
+  /** Returns true if the request can generate more than its estimate. */
+  mayReserve(candidates: readonly Candidate[]): boolean {
+    const load = this.load(candidates);
+    return isTokens(load) && maximumOf(candidates) > load.output;
+  }
+
+  /** Returns a load that reserves more of the maximum output than the estimate does, if a resource needs that. */
+  withMaximum(candidates: readonly Candidate[]): Load | undefined {
+    const estimate = this.load(candidates);
+    if (!isTokens(estimate)) return undefined;
+    const views = candidates.flatMap(({ resource }) => this.cache.known(resource) ?? []);
+    const reserved = reserve(estimate, maximumOf(candidates), views);
+    return reserved.output > estimate.output ? reserved : undefined;
+  }
+
   /** Finds the capacity that a load exceeded. Returns the new load if that is smaller. */
   async lower(candidates: readonly Candidate[], load: Load, error: LoadTooLarge): Promise<Load | undefined> {
     if (!isTokens(load)) return undefined;
@@ -48,6 +68,10 @@ export class Estimator {
     const lower = this.load(candidates);
     return isTokens(lower) && (lower.input < load.input || lower.output < load.output) ? lower : undefined;
   }
+}
+
+function maximumOf([first]: readonly Candidate[]): number {
+  return first?.endpoint.kind === "generate" ? (first.prompt?.maximum ?? 0) : 0;
 }
 
 function isTokens(load: Load): load is Tokens {

@@ -123,10 +123,17 @@ export class Exchange {
 
   async #release(ending: Ending): Promise<void> {
     const { lease, context } = this;
+    // An unknown output costs its estimate. Otherwise ten closed streams could use up the quota.
+    const estimate = this.plan.isReserved ? this.plan.load : undefined;
     const record = () => {
-      const { used, counted, feedback } = this.#attempt.finalReport(this.#view);
+      const { used, counted, countedWindowMs, feedback } = this.#attempt.finalReport(this.#view);
       lease.reportAtRelease(
-        { used: this.#inFormOfLoad(used), billed: this.#attempt.billed, counted },
+        {
+          used: this.#inFormOfLoad(used) ?? estimate,
+          billed: this.#attempt.billed,
+          counted,
+          countedWindowMs,
+        },
         feedback,
       );
     };

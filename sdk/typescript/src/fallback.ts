@@ -31,7 +31,13 @@ export class Fallback {
     this.#stats = new ResourceCache(cluster, "/stats");
   }
 
-  async acquire(acquisition: Acquisition, choice: Choice, patienceMs: number): Promise<Grant> {
+  /** `localLoad` omits a reservation, which a local limiter would never refund. */
+  async acquire(
+    acquisition: Acquisition,
+    choice: Choice,
+    patienceMs: number,
+    localLoad = acquisition.load,
+  ): Promise<Grant> {
     const { name } = acquisition;
     for (;;) {
       let outage = this.#outages.get(name);
@@ -56,7 +62,7 @@ export class Fallback {
       const local =
         choice === "allow"
           ? { resource: resources[0], releaseLocal: () => {} }
-          : await this.#local(acquisition, choice, outage);
+          : await this.#local(acquisition, localLoad, choice, outage);
       if (local) {
         acquisition.abandon();
         const { resource, releaseLocal } = local;
@@ -94,7 +100,8 @@ export class Fallback {
 
   /** Waits for the local limits of any resource. Returns undefined when it is time to try the cluster again. */
   async #local(
-    { name, resources, load, began, timeoutMs, signal }: Acquisition,
+    { name, resources, began, timeoutMs, signal }: Acquisition,
+    load: Load,
     choice: Local,
     outage: { until: number; error: Unavailable },
   ): Promise<{ resource: string; releaseLocal: Release } | undefined> {

@@ -5,7 +5,7 @@ import { type Grant, validUntil } from "./acquire.js";
 import type { Cluster } from "./cluster.js";
 import { LeaseLost, messageOf, RateQueueError, Unavailable } from "./errors.js";
 import type { BackgroundReleases } from "./releases.js";
-import { NOT_ENABLED } from "./replies.js";
+import { isUnknownField, NOT_ENABLED } from "./replies.js";
 import type { Report, Reports } from "./reports.js";
 import { after, Cancellation, now, type Signal } from "./time.js";
 import type { Billed, Load } from "./types.js";
@@ -29,6 +29,8 @@ export class Holder {
   billed: Billed | undefined;
   /** The provider's own charge, which replaces `used` for the limits of the resource. */
   counted: Load | undefined;
+  /** The longest window to which `counted` applies. */
+  countedWindowMs: number | undefined;
   /** Feedback fields that are sent with the release. */
   feedback: Report = {};
   reportWasRejected = false;
@@ -175,7 +177,8 @@ export class Holder {
     if (!isBatchable || this.releasing || this.lost.signal.aborted || !this.releases.accepts(id)) {
       return this.release();
     }
-    void this.#end(() => this.releases.add({ id, used: this.used }, () => this.#release(true)));
+    const item = { id, used: this.used, counted: this.counted, counted_window_ms: this.countedWindowMs };
+    void this.#end(() => this.releases.add(item, () => this.#release(true)));
   }
 
   #end(send: () => Promise<void>): Promise<void> {
@@ -212,7 +215,8 @@ export class Holder {
     const { view } = this.grant;
     // An older server grants no lease with a spend, and so never sees the field.
     if (view.spend === undefined) this.billed = undefined;
-    const report = { used: this.used, billed: this.billed, counted: this.counted, ...this.feedback };
+    const { used, billed, counted } = this;
+    const report = { used, billed, counted, counted_window_ms: this.countedWindowMs, ...this.feedback };
     const options = { budgetMs, until: now() + budgetMs, detached };
     try {
       const { body } = await this.reports.send(view.id, "release", report, options);
@@ -236,11 +240,17 @@ export class Holder {
 
   /** Drops the observations, which may name a removed limit, or else the outcome, the usage or the bill. */
   #dropReport(error: RateQueueError): boolean {
+    if (this.countedWindowMs !== undefined && isUnknownField(error, "counted_window_ms")) {
+      // A server before 0.4.0 takes one number for all limits. The usage keeps the long windows right.
+      this.counted = this.countedWindowMs = undefined;
+      return true;
+    }
     const { observed, ...rest } = this.feedback;
     const hasUsage = (this.used ?? this.counted ?? this.billed) !== undefined;
     const what = Object.keys(this.feedback).length > 0 ? "feedback" : hasUsage ? "usage" : "";
     if (what === "feedback") this.feedback = observed ? rest : {};
-    else if ((this.used ?? this.counted) !== undefined) this.used = this.counted = undefined;
+    else if ((this.used ?? this.counted) !== undefined)
+      this.used = this.counted = this.countedWindowMs = undefined;
     else this.billed = undefined;
     this.reportWasRejected = true;
     const message = `the server rejected the ${what} for ${this.grant.view.resource}`;

@@ -7,6 +7,7 @@ import type { Candidate, Estimator } from "./estimator.js";
 import { Exchange } from "./exchange.js";
 import type { Lease } from "./lease.js";
 import type { Memory } from "./pool.js";
+import { estimateBehind } from "./providers/maximum.js";
 import type { Recent } from "./recent.js";
 import type { ResourceCache } from "./resource-cache.js";
 import { now } from "./time.js";
@@ -69,12 +70,41 @@ export function exchangeOf(
   options: AcquireOptions,
 ): Exchange {
   const estimates = context.estimator.of(route.resource);
-  return new Exchange(context, lease, { ...route, estimates, load, isEstimate: options.load === undefined });
+  const estimate = estimateBehind(load);
+  const plan = { ...route, estimates, load: estimate ?? load, isEstimate: options.load === undefined };
+  return new Exchange(context, lease, { ...plan, isReserved: estimate !== undefined });
 }
 
-/** Acquires from any of the routes. An estimate that is too large is lowered to the capacity. */
+/** Acquires from any of the routes. */
 export async function acquire(context: Context, routes: Route[], options: AcquireOptions): Promise<Granted> {
-  const resources = [...new Set(routes.map(({ resource }) => resource))];
+  const { estimator, cache } = context;
+  if (options.load !== undefined || !estimator.mayReserve(routes))
+    return acquireEstimate(context, routes, options);
+  const resources = resourcesOf(routes);
+  const start = () => acquireMaximum(context, routes, options);
+  return resources.every((name) => cache.known(name))
+    ? start()
+    : estimator.coldStarts.run(resources, options.signal, start);
+}
+
+function resourcesOf(routes: Route[]): string[] {
+  return [...new Set(routes.map(({ resource }) => resource))];
+}
+
+/** Reserves the maximum output where needed, unless a lane or a budget could never grant it. */
+async function acquireMaximum(context: Context, routes: Route[], options: AcquireOptions): Promise<Granted> {
+  const load = context.estimator.withMaximum(routes);
+  try {
+    if (load) return { lease: await context.acquire(resourcesOf(routes), { ...options, load }), load };
+  } catch (error) {
+    if (!(error instanceof LoadTooLarge)) throw error;
+  }
+  return acquireEstimate(context, routes, options);
+}
+
+/** Acquires the given load, or else the estimate. An estimate that is too large is lowered to the capacity. */
+async function acquireEstimate(context: Context, routes: Route[], options: AcquireOptions): Promise<Granted> {
+  const resources = resourcesOf(routes);
   let load = options.load ?? context.estimator.load(routes);
   for (let lowerings = 0; ; lowerings++) {
     try {

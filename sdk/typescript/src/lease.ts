@@ -131,7 +131,10 @@ export class Lease implements AsyncDisposable {
    * Sets the usage and the feedback of the release, whichever way it happens.
    * @internal
    */
-  reportAtRelease(usage: Pick<Holder, "used" | "billed" | "counted">, feedback: Feedback): void {
+  reportAtRelease(
+    usage: Pick<Holder, "used" | "billed" | "counted" | "countedWindowMs">,
+    feedback: Feedback,
+  ): void {
     if (this.released) return;
     Object.assign(this.#holder, usage);
     this.#holder.feedback = this.#holder.reports.fields(feedback);

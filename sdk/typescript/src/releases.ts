@@ -20,6 +20,8 @@ const BUDGET_MS = 3000;
 interface Item {
   id: string;
   used: Load | undefined;
+  counted?: Load | undefined;
+  counted_window_ms?: number | undefined;
 }
 
 interface Pending {

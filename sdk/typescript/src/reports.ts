@@ -29,6 +29,7 @@ export interface Report {
   used?: Load | undefined;
   billed?: Billed | undefined;
   counted?: Load | undefined;
+  counted_window_ms?: number | undefined;
   outcome?: string;
   retry_after_ms?: number;
   observed?: Record<string, Observation>;

@@ -1,5 +1,5 @@
 import { type Cluster, resourceCall } from "./cluster.js";
-import { AuthError, messageOf } from "./errors.js";
+import { AuthError, messageOf, NotFound } from "./errors.js";
 import { Recent } from "./recent.js";
 import { now } from "./time.js";
 import type { ResourceView } from "./types.js";
@@ -14,6 +14,8 @@ const RETRY_MS = 1000;
 interface Entry<View> {
   view?: View | undefined;
   freshUntil: number;
+  /** The error of the last read that failed. */
+  error?: unknown;
   reading?: Promise<void> | undefined;
 }
 
@@ -50,6 +52,16 @@ export class ResourceCache<View = ResourceView> {
     await entry.reading;
   }
 
+  /** Reads a definition unless it is known. Returns true if the resource does not exist. */
+  async readUnknown(name: string): Promise<boolean> {
+    if (!this.known(name)) await this.refresh(name);
+    const error = this.#entries.get(name)?.error;
+    if (this.known(name) || error instanceof AuthError) return false;
+    // The read after the grant is still due.
+    this.expire(name);
+    return error instanceof NotFound;
+  }
+
   async #read(name: string, entry: Entry<View>): Promise<void> {
     let retryMs = RETRY_MS;
     try {
@@ -59,6 +71,7 @@ export class ResourceCache<View = ResourceView> {
       });
       this.store(name, reply.body);
     } catch (error) {
+      entry.error = error;
       if (error instanceof AuthError) {
         retryMs = FRESH_MS;
         this.cluster.warnOnce(`cannot read the limits of ${name}: ${messageOf(error)}`, `limits ${name}`);

@@ -22,6 +22,10 @@ const daily = (cost: string, quota = 1_000_000): Limit => ({
 });
 /** Limits that only usage changes, because their windows are longer than those of the headers. */
 const COUNTED: Resource = { limits: { calls: daily("one"), input: daily("input"), output: daily("output") } };
+/** Without a long window on output, which reserves the maximum for any provider. */
+const ESTIMATED: Resource = {
+  limits: { ...COUNTED.limits, output: { ...daily("output"), window_ms: 60_000 } },
+};
 const STREAM = { "content-type": "text/event-stream" };
 const JSON_TYPE = { "content-type": "application/json" };
 
@@ -49,14 +53,14 @@ function recording(rq: RateQueue, resource: string) {
 
 describe("loads", { concurrency: 4 }, () => {
   for (const [sdk, generate] of Object.entries(SDKS)) {
-    test(`${sdk}: a maximum above the output quota is not reserved`, async (t) => {
+    test(`${sdk}: a maximum above the daily quota reserves a tenth of it`, async (t) => {
       const { rq } = await setUp(t, `${sdk}-hello`, { limits: { output: daily("output", 30_000) } });
       const provider = await account(`${sdk}-hello`, { counts: "usage" });
       const { charges, fetch } = recording(rq, `${sdk}-hello`);
       assert.equal(await generate(rq.fetch(`${sdk}-hello`, { fetch }), provider.url, true, 64_000), text);
       assert.deepEqual(
         [charges, await usedWhenIdle(rq, `${sdk}-hello`)],
-        [[{ output: 200 }], { output: 20 }],
+        [[{ output: 3000 }], { output: 20 }],
       );
     });
   }
@@ -71,8 +75,8 @@ describe("loads", { concurrency: 4 }, () => {
   });
 
   test("each resource learns its own output and its cache hits, across fetch functions", async (t) => {
-    const { rq } = await setUp(t, "learn/a");
-    await rq.resources.put("learn/b", COUNTED);
+    const { rq } = await setUp(t, "learn/a", ESTIMATED);
+    await rq.resources.put("learn/b", ESTIMATED);
     const baseURL = (await account("learn", { limits: { input: 1_000_000 } })).url;
     const system = [
       { type: "text" as const, text: "abcd".repeat(50_000), cache_control: { type: "ephemeral" as const } },
@@ -123,7 +127,7 @@ describe("loads", { concurrency: 4 }, () => {
 
   test("a pool asks for its largest load, and for the next member's own after a failure", async (t) => {
     const { rq } = await setUp(t, "pool-azure");
-    await rq.resources.put("pool-other", COUNTED);
+    await rq.resources.put("pool-other", ESTIMATED);
     const [azure, other] = await Promise.all([
       account("pool-azure", { script: [{ status: 429 }] }),
       account("pool-other", { counts: "usage" }),

@@ -7,6 +7,7 @@ import { Attempt, type AttemptReport, type Ending } from "../src/providers/attem
 import { bodyOf } from "../src/providers/body.js";
 import { capped, capsOfLimits, type Tokens } from "../src/providers/caps.js";
 import { Estimates } from "../src/providers/estimates.js";
+import { reserve } from "../src/providers/maximum.js";
 import { detect, formatOf, providerNamed } from "../src/providers/profile.js";
 import { Endpoint } from "../src/providers/request.js";
 import { conformance } from "./harness.js";
@@ -21,6 +22,7 @@ type Step = Reply &
   Expected & {
     request: string;
     counted?: object;
+    counted_window_ms?: number;
     times?: number;
     path?: string;
     stream?: string;
@@ -36,6 +38,7 @@ const cases = conformance<{
   streams: (Address & Reply & Expected & { eof: boolean })[];
   responses: (Address & Reply & Expected & { resource?: string })[];
   caps: { name: string; limits: Limits; load: Tokens; capped: Tokens }[];
+  maxima: { name: string; resources: Resource[]; maximum: number; output: number }[];
   too_large: { name: string; detail: string; load: Tokens; capped: Tokens }[];
   bills: (Address & Partial<Step> & { billed: unknown })[];
   exchanges: (Address & { resource?: Resource; steps: Step[] })[];
@@ -82,7 +85,8 @@ function reportOf(
 }
 
 test("every table has a runner", () => {
-  const tables = "bills caps detect exchanges limits now_unix requests responses streams too_large usage";
+  const tables =
+    "bills caps detect exchanges limits maxima now_unix requests responses streams too_large usage";
   assert.equal(Object.keys(cases).sort().join(" "), tables);
 });
 
@@ -172,11 +176,12 @@ function play(attempt: Attempt, step: Step, view: Resource | undefined) {
   }
   const early: AttemptReport | undefined = attempt.takeEarlyTurn() ? attempt.earlyReport(view) : undefined;
   attempt.finish(end === "no_response" ? "broken" : end);
-  const { used, counted, feedback } = attempt.finalReport(view);
+  const { used, counted, countedWindowMs, feedback } = attempt.finalReport(view);
   return {
     load: attempt.plan.load,
     used: plain(used),
     counted,
+    countedWindowMs,
     outcome: feedback.outcome ?? "ok",
     early: early?.used ?? {},
   };
@@ -200,8 +205,15 @@ test("sequences of exchanges", () => {
         const attempt = attemptOf({ ...each, ...step }, step.request, estimates, each.resource);
         const seen = play(attempt, step, each.resource);
         const { load = seen.load, used = seen.used, counted, outcome = "ok", early = {} } = step;
-        assert.deepEqual(seen, { load, used, counted, outcome, early }, `${label(each)}, step ${n}`);
+        const expected = { load, used, counted, countedWindowMs: step.counted_window_ms, outcome, early };
+        assert.deepEqual(seen, expected, `${label(each)}, step ${n}`);
       }
     }
+  }
+});
+
+test("a long window reserves the maximum", () => {
+  for (const { name, resources, maximum, output } of cases.maxima) {
+    assert.deepEqual(reserve({ input: 100, output: 200 }, maximum, resources), { input: 100, output }, name);
   }
 });

@@ -6,11 +6,12 @@ import { Frames, STREAM_TYPE, usageIn } from "./bedrock.js";
 import { Bill, hasInput, NOTHING_BILLED, omitsInput } from "./bill.js";
 import type { Tokens } from "./caps.js";
 import { type Estimates, isBilled } from "./estimates.js";
+import { longTokenQuota } from "./maximum.js";
 import { ESTIMATE } from "./profile.js";
 import { type Head, observe, type Quota, quotasInError, quotasInHeaders } from "./quotas.js";
 import { classify, statusOf } from "./rejections.js";
 import type { Endpoint, Prompt } from "./request.js";
-import { httpDate } from "./times.js";
+import { httpDate, MINUTE_MS } from "./times.js";
 import { Meter, type Used } from "./usage.js";
 
 /**
@@ -28,6 +29,8 @@ export interface Plan {
   load: Load;
   /** False if the application gave the load. */
   isEstimate: boolean;
+  /** True if the lease has reserved more output than `load`. */
+  isReserved?: boolean;
   /** True if the lease has a spend. */
   isPriced?: boolean;
 }
@@ -36,6 +39,8 @@ export interface AttemptReport {
   used: Used;
   /** The provider's charge on arrival, if `used` is the real usage instead. */
   counted?: Load | undefined;
+  /** The longest window to which `counted` applies, if the resource has a longer one. */
+  countedWindowMs?: number | undefined;
   feedback: Feedback;
 }
 
@@ -132,10 +137,11 @@ export class Attempt {
     const feedback = { ...this.#result, ...observations(this.#quotas, view) };
     if (this.#billsTokens && this.plan.endpoint.isFree) return { used: NOTHING, feedback };
     const counted = this.#arrivalCharge(view);
-    if (counted && !isBilled(view)) return { used: counted, feedback };
+    const countedWindowMs = counted && view && longTokenQuota(view) ? MINUTE_MS : undefined;
+    if (counted && !countedWindowMs && !isBilled(view)) return { used: counted, feedback };
     const used = this.#countsTokens ? this.#used() : {};
     const isEmpty = !this.plan.prompt && !used.input && !used.output;
-    return { used: isEmpty ? {} : used, counted, feedback };
+    return { used: isEmpty ? {} : used, counted, countedWindowMs, feedback };
   }
 
   /** The bill for the release, by "The bill" in `providers.md`. Known after `finish`. */

@@ -45,6 +45,8 @@ class Feedback:
     """Only for a release: sends the outcome ``ok`` explicitly, so that a lease that was throttled earlier is billed."""
     counted: Optional[Mapping[str, int]] = None
     """Only for a release: the provider's own charge, which replaces ``used`` for the limits of the resource."""
+    counted_window_ms: Optional[int] = None
+    """The longest window to which ``counted`` applies."""
 
     def __bool__(self) -> bool:
         return (
@@ -65,6 +67,7 @@ class Feedback:
             "observed": dict(self.observed) or None,
             "billed": self.billed,
             "counted": self.counted,
+            "counted_window_ms": self.counted_window_ms,
         }
         return {name: value for name, value in fields.items() if value is not None}
 
@@ -78,8 +81,9 @@ class Feedback:
         delays = [ms for ms in (self.retry_after_ms, newer.retry_after_ms) if ms is not None]
         outcome = max(self.outcome, newer.outcome, key=_BY_SEVERITY.index)
         observed = {**self.observed, **newer.observed}
-        billed, counted = newer.billed or self.billed, newer.counted or self.counted
-        return Feedback(used, outcome, max(delays, default=None), observed, billed, counted=counted)
+        merged = Feedback(used, outcome, max(delays, default=None), observed, newer.billed or self.billed)
+        charge = newer if newer.counted else self
+        return replace(merged, counted=charge.counted, counted_window_ms=charge.counted_window_ms)
 
     def only_remaining(self) -> Feedback:
         """Drops the fields of ``observed`` that a server older than 0.3.0 rejects."""
@@ -90,7 +94,7 @@ class Feedback:
         if self.observed:
             return replace(self, observed={})
         if self.outcome != "ok":
-            return Feedback(self.used, billed=self.billed, counted=self.counted)
+            return replace(self, outcome="ok", retry_after_ms=None, recovered=False)
         return Feedback() if self.used is None else Feedback(billed=self.billed, recovered=self.recovered)
 
     def without_refund(self, load: Load) -> Feedback:

@@ -457,7 +457,8 @@ class Core:
         while True:
             wait = float("inf")
             for name, limiter in limiters.items():
-                delay, charged = limiter.acquire(request.load, self.clock())
+                # A local limiter refunds nothing, so it would keep a reservation.
+                delay, charged = limiter.acquire(wire.without_reservation(request.load), self.clock())
                 if delay <= 0:
                     grant = _degraded(request, name, self.clock() - began, functools.partial(limiter.release, charged))
                     return replace(grant, debit=functools.partial(limiter.debit, charged))
@@ -530,6 +531,19 @@ class Core:
         elif self.known.claim_refresh(resource):
             yield Background(functools.partial(self._read_limits, resource))
         return self.known.get(resource)
+
+    def read_unknown(self, resources: Sequence[str]) -> Flow[bool]:
+        """Reads the resources that were not read before. Returns True if one of them does not exist."""
+        is_missing = False
+        for resource in resources:
+            if resource not in self.known and (error := (yield from self._read_limits(resource))):
+                # The read after the grant is still due.
+                if self.known.get(resource) is None and not isinstance(error, AuthError):
+                    self.known.forget(resource)
+                if not isinstance(error, NotFound):
+                    return False
+                is_missing = True
+        return is_missing
 
     def limits(self, resource: str) -> Flow[Optional[Mapping[str, Any]]]:
         view = yield from self.resource(resource)
@@ -682,6 +696,9 @@ class Core:
             self._older_server_until = self.clock() + OLDER_SERVER_FOR
             log.debug("the server is older than 0.3.0, so observed has only remaining: %s", error)
             return rest
+        if feedback.counted_window_ms is not None and wire.rejects_field(error, "counted_window_ms"):
+            log.debug("the server is older than 0.4.0, so all limits follow the real usage: %s", error)
+            return replace(feedback, counted=None, counted_window_ms=None)
         rest = feedback.reduced()
         dropped = " and ".join(name for name in feedback.fields() if name not in rest.fields())
         if feedback.observed:

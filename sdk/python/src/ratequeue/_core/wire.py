@@ -290,10 +290,24 @@ def resource_path(resource: str) -> str:
     return f"/v1/resources/{quote(resource, safe='')}"
 
 
+class Reservation(dict[str, int]):
+    """A valid load whose output is raised above its ``estimate`` until the release."""
+
+    def __init__(self, estimate: Mapping[str, int], output: int) -> None:
+        super().__init__(estimate, output=output)
+        self.estimate = estimate
+
+
+def without_reservation(load: Load) -> Load:
+    return load.estimate if isinstance(load, Reservation) else load
+
+
 def check_load(argument: str, load: Load) -> Load:
     """Validates a load, and copies it if it is a map. Raises :class:`ConfigurationError`."""
     if isinstance(load, int) or not isinstance(load, Mapping):
         return check_amount(argument, load, ", or a dict of such integers")
+    if isinstance(load, Reservation):
+        return load
     checked = {name: check_amount(f"{argument}[{name!r}]", amount) for name, amount in load.items()}
     for name in checked:
         if not isinstance(name, str) or not _DIMENSION.match(name) or name in _RESERVED:

@@ -11,6 +11,7 @@ import bisect
 from collections.abc import Iterable, Mapping
 from typing import Any, Optional
 
+from .._core.cold_start import ColdStart
 from .._core.limits import FRESH_FOR, View
 from .._core.resource import is_adaptive, window_ms
 from . import caps
@@ -40,6 +41,7 @@ class Estimates:
 
     def __init__(self) -> None:
         self._classes: dict[tuple[bool, bool, bool, int], tuple[_Series, _Series]] = {}
+        self.cold_start = ColdStart()
         self._identified = False
         self._refuted = False
         self._rejected: tuple[float, Caps] = (float("-inf"), {})

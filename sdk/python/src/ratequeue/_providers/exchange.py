@@ -14,6 +14,7 @@ from .._core.wire import Load, total
 from .._usage import Tally
 from . import caps, quotas, rejections, times
 from .estimates import Estimates, is_billed
+from .maximum import long_token_quota
 from .profiles import COUNT_MAX, data
 from .request import ProviderRequest
 from .response import ProviderResponse
@@ -119,7 +120,8 @@ class Exchange:
             )
 
         counted = self._arrival_charge() if status < 300 else None
-        if counted is not None and not is_billed(self.view):
+        window_ms = quotas.MINUTE_MS if counted and self.view and long_token_quota(self.view) else None
+        if counted is not None and not (window_ms or is_billed(self.view)):
             used, counted = self._used(Tally(**counted)), None
         else:
             used = self._used(self._charge(response, outcome))
@@ -128,7 +130,8 @@ class Exchange:
         exhausted = quotas.in_error(error) if status == 429 else ()
         keeps_load = self._priced and outcome == "ok" and not self._estimated and self._lacks_usage(response)
         observed = self._observed([*exhausted, *self._quotas])
-        feedback = Feedback(used, outcome, delay_ms, observed, self._billed(response, keeps_load), counted=counted)
+        billed = self._billed(response, keeps_load)
+        feedback = Feedback(used, outcome, delay_ms, observed, billed, counted=counted, counted_window_ms=window_ms)
         # The text omits hidden reasoning, so it must not lower a load that the user gave as an upper bound.
         return feedback.without_refund(self._load) if keeps_load else feedback
 

@@ -4,9 +4,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Optional
+from typing import Any, Optional, Union
 
+from .._core.cold_start import Turn
 from .._core.log import warn_once
+from .._core.wire import Load
+from .._providers.maximum import reserve
 from .._providers.response import ProviderResponse
 from .._wrap import context, signing
 from .._wrap.policy import Attempt
@@ -36,14 +39,55 @@ def acquire(client: Client, attempt: Attempt) -> Optional[Lease]:
 
 def acquire_any(client: Client, candidates: Sequence[Attempt], options: Mapping[str, Any]) -> tuple[Attempt, Lease]:
     """Acquires the resource of whichever candidate is free first, and starts that attempt."""
-    core = client._core
     by_resource = {attempt.resource: attempt for attempt in candidates}
     target = list(by_resource) if candidates[0].pooled else candidates[0].resource
+    turn = Turn()
+    try:
+        reserved = _load_with_maximum(client, candidates, turn)
+        granted = None if reserved is None else _acquire_if_possible(client, target, reserved, options)
+        lease, load = granted or _acquire_estimate(client, target, candidates, options)
+    finally:
+        turn.ended = True
+    attempt = by_resource[lease.resource]
+    attempt.start(client._core, load, priced=lease.spend is not None)
+    return attempt, lease
+
+
+def _load_with_maximum(client: Client, candidates: Sequence[Attempt], turn: Turn) -> Optional[Load]:
+    """Returns a load that reserves more of the maximum output than the estimate does, if a resource needs that."""
+    core, first = client._core, candidates[0]
+    estimate = Attempt.largest_load(core, candidates) if first.maximum else None
+    if not isinstance(estimate, dict) or first.maximum <= estimate["output"]:
+        return None
+    for attempt in candidates:
+        attempt.may_reserve = True
+    names = [attempt.resource for attempt in candidates]
+    if not all(map(core.known.get, names)):
+        runner = client._runners.current()
+        runner.run(first.estimates(core).cold_start.wait(turn, lambda: core.read_unknown(names), core.clock))
+    reserved = reserve(estimate, first.maximum, [view for view in map(core.known.get, names) if view])
+    return None if reserved == estimate else reserved
+
+
+def _acquire_if_possible(
+    client: Client, target: Union[str, list[str]], load: Load, options: Mapping[str, Any]
+) -> Optional[tuple[Lease, Load]]:
+    """Acquires a load. Returns None if a lane or a budget could never grant it."""
+    try:
+        return client.acquire(target, load, **options).open(), load
+    except LoadTooLarge:
+        return None
+
+
+def _acquire_estimate(
+    client: Client, target: Union[str, list[str]], candidates: Sequence[Attempt], options: Mapping[str, Any]
+) -> tuple[Lease, Load]:
+    """Acquires the candidates' load. An estimate that is too large is lowered to the capacity."""
+    core = client._core
     load, recaps = Attempt.largest_load(core, candidates), 0
     while True:
         try:
-            lease = client.acquire(target, load, **options).open()
-            break
+            return client.acquire(target, load, **options).open(), load
         except LoadTooLarge as error:
             if (
                 error.budget
@@ -57,9 +101,6 @@ def acquire_any(client: Client, candidates: Sequence[Attempt], options: Mapping[
             rejected, load, recaps = load, Attempt.largest_load(core, candidates), recaps + 1
             if load == rejected:
                 raise
-    attempt = by_resource[lease.resource]
-    attempt.start(core, load, priced=lease.spend is not None)
-    return attempt, lease
 
 
 def receive(
@@ -67,8 +108,8 @@ def receive(
 ) -> ProviderResponse:
     """Reads the head of a response, and returns the reader for its body."""
     reader = attempt.receive(status, headers)
-    # A resource that has capped the load is refreshed too, in case its quota was raised.
-    if attempt.exchange.needs_view or attempt.capped:
+    # A resource whose limits shape the load is refreshed too, in case they have changed.
+    if attempt.exchange.needs_view or attempt.capped or attempt.may_reserve:
         attempt.exchange.view = client._resource(attempt.resource)
     attempt.report_early(lease)
     return reader

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from .. import _limited
 from .._core.flows import Core
 from .._core.log import warn_once
-from .._core.wire import Load, check_load, check_name, total
+from .._core.wire import Load, Reservation, check_load, check_name, total, without_reservation
 from .._lease import BaseLease
 from .._providers import bedrock, profiles
 from .._providers.estimates import Estimates
@@ -173,6 +173,11 @@ class Attempt:
         self.pooled = pooled
         self.has_prompt = request.has_prompt
         self.estimated = load is None
+        self.maximum = (request.prompt.maximum or 0) if self.estimated and request.generates else 0
+        """The most output that an estimated request can generate, or 0 if it states no maximum."""
+        self.may_reserve = False
+        """True if that maximum exceeds the estimate."""
+        self._reservation: Optional[Reservation] = None
         self.capped = False
         self.finished = False
         self._idle: Optional[IdleWatch] = None
@@ -212,6 +217,8 @@ class Attempt:
         """Records that the lease was granted for ``load``."""
         # Plain HTTP learns nothing, and its resources must not evict those that do.
         estimates = self.estimates(core) if self._request.format else Estimates()
+        self._reservation = load if isinstance(load, Reservation) else None
+        load = without_reservation(load)
         self.exchange = Exchange(self._request, self.resource, load, estimates, self.estimated, priced)
 
     def receive(self, status: int, headers: Mapping[str, str]) -> ProviderResponse:
@@ -247,4 +254,7 @@ class Attempt:
         except ConfigurationError as error:
             warn_once("invalid usage", "ignoring the usage in a response, so its load stays charged: %s", error)
             feedback = replace(feedback, used=None)
+        if self._reservation is not None and not isinstance(feedback.used, int):
+            # An unknown output costs its estimate. Otherwise ten closed streams could use up the quota.
+            feedback = replace(feedback, used={**self._reservation.estimate, **(feedback.used or {})})
         lease._state.add_final_feedback(feedback)

@@ -1,0 +1,38 @@
+"""Reserves a request's ``max_tokens`` against a cap that the user has set for an hour or a day.
+
+Sixty concurrent requests fit a cap of 20,000 tokens at an estimate of 200 each, and may then generate 2,000 each. No
+provider enforces such a cap, so only a reservation can keep it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Optional
+
+from .._core.limits import View
+from .._core.resource import is_adaptive, open_limits, window_ms
+from .._core.wire import Reservation
+from . import caps
+from .caps import Tokens
+from .quotas import MINUTE_MS
+
+QUOTA_PARTS = 10
+"""One request reserves at most the quota divided by this, so that it does not block the others."""
+
+
+def long_token_quota(view: View) -> Optional[int]:
+    """Returns the smallest quota that counts output tokens over more than a minute, and is not open."""
+    unknown = open_limits(view)
+    given = (limit for name, limit in view["limits"].items() if name not in unknown)
+    long = (limit for limit in given if (window_ms(limit) or 0) > MINUTE_MS)
+    quotas = (limit.get("quota") for limit in long if limit.get("cost") in ("load", "output", "output_tokens"))
+    return min((quota for quota in quotas if isinstance(quota, int)), default=None)
+
+
+def reserve(estimate: Tokens, maximum: int, views: Sequence[View]) -> Tokens:
+    """Raises the output of an estimate towards ``maximum``, if one of the resources that may grant it has such a cap."""
+    quota = max((long_token_quota(view) or 0 for view in views if not is_adaptive(view)), default=0)
+    output = min(maximum, quota // QUOTA_PARTS)
+    for view in views:
+        output = caps.apply(caps.of_limits(view["limits"]), {**estimate, "output": output})["output"]
+    return Reservation(estimate, output) if output > estimate["output"] else estimate

@@ -1,0 +1,60 @@
+//! `max_tokens` against limits whose window is above a minute.
+
+use serde_json::{Value, json};
+
+use super::setup::{CHAT, Setup, USAGE, per_minute, send, stats_at};
+
+fn per_day(quota: u64) -> Value {
+    json!({"kind": "rate", "quota": quota, "window_ms": 86_400_000})
+}
+
+#[tokio::test]
+async fn concurrent_first_requests_reserve_their_maximum() {
+    let setup = Setup::start(&[]).await;
+    let limits = json!({"day": per_day(5_000)});
+    setup.define(json!({"limits": limits})).await;
+    let template = json!({"match": "llm/new-*", "limits": limits});
+    setup.node.client.put("/v1/templates/llm", template).await.is(201);
+
+    // The request that creates an instance has only its estimate.
+    for (model, held, used) in [("m", 9, 9 * 510), ("new-1", 10, 210 + 9 * 510)] {
+        let body = CHAT.replace(r#""m""#, &json!(model).to_string());
+        let requests: Vec<_> =
+            (0..15).map(|_| send(setup.proxy.chat().body(body.clone()))).collect();
+        let resource = format!("llm%2F{model}");
+        let stats = stats_at(&setup.node.client, &resource, "/queue_depth", 15 - held).await;
+        assert_eq!(stats["limits"]["day"]["used"], used);
+
+        for _ in &requests {
+            setup.upstream.next().await.1.respond(200, "", USAGE).await;
+        }
+        for request in requests {
+            assert_eq!(request.await.unwrap().text().await.unwrap(), USAGE);
+        }
+        stats_at(&setup.node.client, &resource, "/limits/day/used", 15 * 42).await;
+    }
+}
+
+#[tokio::test]
+async fn a_maximum_above_a_ceiling_or_a_budget_is_not_reserved() {
+    let setup = Setup::start(&[]).await;
+    let limits = json!({"day": per_day(5_000)});
+    setup.node.client.create("small", json!({"day": per_day(400)})).await;
+    for resource in [
+        json!({"limits": limits, "lanes": {"*": {"max": {"day": 400}}}}),
+        json!({"limits": limits, "budgets": ["small"]}),
+    ] {
+        setup.define(resource).await;
+        assert_eq!(setup.load_of("m", setup.proxy.chat(), "", "{}").await["output"], 200);
+    }
+}
+
+#[tokio::test]
+async fn only_the_minute_keeps_the_charge_on_arrival() {
+    let setup = Setup::start(&[]).await;
+    let limits = json!({"tpm": per_minute("load", 90_000), "tpd": per_day(100_000)});
+    setup.define(json!({"limits": limits, "feedback": {"adaptive": true}})).await;
+    setup.load_of("m", setup.proxy.chat(), "openai-processing-ms: 5\r\n", USAGE).await;
+    let limits = &setup.stats_at("/held", 0).await["limits"];
+    assert_eq!(json!([limits["tpm"]["used"], limits["tpd"]["used"]]), json!([500, 42]));
+}
