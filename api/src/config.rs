@@ -223,6 +223,15 @@ pub struct LimitConfig {
     )]
     #[schema(minimum = 1, maximum = 9007199254740992u64)]
     pub burst: Option<u64>,
+    /// The burst that a preset chose. If the resource is not adaptive, a token bucket whose `burst`
+    /// equals this or its quota is stored as a sliding window. Never part of a response.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "optional::<_, 1, LOAD_MAX>"
+    )]
+    #[schema(minimum = 1, maximum = 9007199254740992u64)]
+    pub preset_burst: Option<u64>,
     /// The cost of an acquire: `one`, `load`, or the name of a dimension. Defaults to `load` for a
     /// rate limit and `one` for a concurrency limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -253,6 +262,7 @@ impl LimitConfig {
             quota,
             window_ms: None,
             burst: None,
+            preset_burst: None,
             cost: None,
             true_up: None,
             overdraft: None,
@@ -438,6 +448,12 @@ pub struct LimitUpdate {
     )]
     #[schema(value_type = Option<u64>, minimum = 1, maximum = 9007199254740992u64)]
     pub burst: Option<Option<u64>>,
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "patched::<_, 1, LOAD_MAX>"
+    )]
+    #[schema(value_type = Option<u64>, minimum = 1, maximum = 9007199254740992u64)]
+    pub preset_burst: Option<Option<u64>>,
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
     #[schema(value_type = Option<String>)]
     pub cost: Option<Option<String>>,

@@ -24,6 +24,7 @@ use ratequeue_raft::calendar;
 use serde::Deserialize;
 use serde::de::value;
 
+use super::preset_burst;
 use super::problem::Failure;
 use crate::service::{Updated, wire_pause};
 
@@ -83,6 +84,7 @@ fn spec_with(
 ) -> Result<ResourceSpec, Failure> {
     let mut limits = BTreeMap::new();
     for (name, limit) in &resource.limits {
+        let limit = preset_burst::resolve(limit, resource.feedback.adaptive == Some(true));
         let draft = LimitDraft {
             kind: Some(limit.kind.into()),
             algorithm: limit.algorithm.map(Into::into),

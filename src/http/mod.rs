@@ -18,6 +18,7 @@ mod handlers;
 pub mod money;
 mod openapi;
 mod origin;
+pub mod preset_burst;
 mod problem;
 mod query;
 mod relayed;

@@ -110,6 +110,28 @@ pub fn unscaled_bursts(spec: &ResourceSpec, patch: &ResourcePatch) -> Vec<String
     warnings.collect()
 }
 
+/// Warns about each unchanged token bucket that can admit twice its quota, because a change has
+/// turned `feedback.adaptive` off.
+pub fn lost_window_bounds(before: Option<&ResourceSpec>, spec: &ResourceSpec) -> Vec<String> {
+    let before = before.filter(|before| before.feedback.adaptive && !spec.feedback.adaptive);
+    let warnings = spec.limits.iter().filter_map(|(name, limit)| {
+        let Rule::TokenBucket { quota, window_ms, .. } = limit.rule else { return None };
+        let was_bounded = before?.limits.get(name)? == limit
+            && window_ms <= caps::PACED_WINDOW_MS_MAX
+            && quota < caps::OPEN_QUOTA;
+        let burst = limit.rule.capacity();
+        (was_bounded && burst >= quota).then(|| {
+            format!(
+                "The resource is no longer adaptive, so limit \"{name}\" can admit {} in one window: \
+                 its burst on top of its quota. Set \"algorithm\": \"sliding_window\", or a smaller \
+                 \"burst\".",
+                burst.saturating_add(quota)
+            )
+        })
+    });
+    warnings.collect()
+}
+
 /// Warns about each limit whose `cost` reads like a unit, but is only the name of a dimension.
 fn misleading_costs(spec: &ResourceSpec) -> Vec<String> {
     let warnings = spec.limits.iter().filter_map(|(name, limit)| {

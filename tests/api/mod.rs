@@ -24,6 +24,7 @@ mod metrics;
 mod openapi;
 mod pace_stats;
 mod pools;
+mod preset_burst;
 mod requests;
 mod resources;
 mod series;

@@ -168,3 +168,17 @@ async fn a_preset_falls_back_at_feature_level_4() {
     }
     assert_eq!(resource(client, "a").await["limits"]["itpm"], case["fallback"]["limits"]["itpm"]);
 }
+
+#[tokio::test]
+async fn a_file_with_the_limits_of_a_packages_preset_keeps_their_bound() {
+    let node = Node::start().await;
+    let rpm = json!({
+        "kind": "rate", "algorithm": "token_bucket", "window_ms": 60_000, "cost": "one",
+        "quota": 60, "burst": 60, "preset_burst": 60,
+    });
+    let file = json!({"resources": {"r": {"limits": {"rpm": rpm}}}}).to_string();
+    let apply = async || ended(&fed(&node.client, &["resource", "apply", "-"], &file).await, 0);
+    apply().await;
+    assert_eq!(resource(&node.client, "r").await["limits"]["rpm"]["algorithm"], "sliding_window");
+    assert_eq!(apply().await, "r: unchanged\n");
+}

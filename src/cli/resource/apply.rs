@@ -20,6 +20,7 @@ use crate::cli::output::Failures;
 use crate::cli::progress::Progress;
 use crate::cli::{REQUEST_TIMEOUT, Server, failed};
 use crate::exit::{Exit, Failed};
+use crate::http::preset_burst;
 
 /// Maximum number of concurrent requests. The leader commits them in shared log entries.
 const CONCURRENCY: usize = 128;
@@ -210,7 +211,7 @@ fn bad_name(why: impl std::fmt::Display) -> ClientError {
 }
 
 /// Omits the settings that older servers reject, where they have their default value. The output
-/// of `resource get --json` spells them out.
+/// of `resource get --json` spells them out. Also resolves `preset_burst`, as a newer server would.
 fn without_newer_defaults(config: &ResourceConfig) -> ResourceConfig {
     let (mut config, feedback) = (config.clone(), FeedbackSpec::default());
     config.queue.claim_ms.take_if(|ms| *ms == Queue::default().claim_ms);
@@ -220,6 +221,7 @@ fn without_newer_defaults(config: &ResourceConfig) -> ResourceConfig {
     config.queue.fail_fast.take_if(|fail_fast| !*fail_fast);
     config.usage_days.take_if(|days| *days == 0);
     for limit in config.limits.values_mut() {
+        *limit = preset_burst::resolve(limit, config.feedback.adaptive == Some(true));
         limit.overdraft.take_if(|overdraft| !*overdraft);
     }
     config

@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use super::leases::{bad_cursor, page_cursor, page_items};
 use super::{respond, respond_in};
-use crate::http::convert;
 use crate::http::extract::{BufferedRequest, Precondition, QueryParams, RequestKey, ResourcePath};
 use crate::http::problem::Failure;
 use crate::http::response::json_response;
+use crate::http::{convert, preset_burst};
 use crate::service::{Attempt, Page, PageQuery, ResourceQuery, Service, budget_warnings, warnings};
 
 /// The body of a request that takes no fields.
@@ -113,6 +113,7 @@ pub async fn put_with(
         let without_cost = body.limits.iter().filter(|(_, limit)| limit.cost.is_none());
         let spec = &put.resource.spec;
         let mut warnings = warnings::of_definition(spec, without_cost.map(|(name, _)| name));
+        warnings.extend(warnings::lost_window_bounds(before.as_deref(), spec));
         warnings.extend(warnings::lost_lane_settings(before.as_deref(), spec));
         warnings.extend(budget_warnings::dropped(before.as_deref(), &put.resource));
         warnings.extend(budget_warnings::ineligible_cap(&put.resource));
@@ -158,17 +159,19 @@ pub async fn patch_with(
     request: BufferedRequest,
     render: Render,
 ) -> Result<Response, Failure> {
-    let body: ResourceUpdate = request.json()?;
+    let mut body: ResourceUpdate = request.json()?;
+    let before = if matches!(body.lanes, Some(Some(_))) || preset_burst::affects(&body) {
+        service.local_spec(&resource).await
+    } else {
+        service.applied_spec(&resource)
+    };
+    let of_bursts = before.as_ref().map(|spec| preset_burst::resolve_patch(&mut body, spec));
     let patch =
         convert::resource_patch(&body).map_err(|error| error.about(resource.template_name()))?;
     let patch =
         PatchResource { request: key, resource, patch, condition: Condition::Any, scope: None };
 
     let (context, placement) = (request.into_context(), body.placement.as_deref());
-    let before = match body.lanes {
-        Some(Some(_)) => service.local_spec(&patch.resource).await,
-        Some(None) | None => None,
-    };
     let change = |condition| {
         let command = Command::PatchResource(PatchResource { condition, ..patch.clone() });
         service.change(&patch.resource, command, placement, &context)
@@ -184,7 +187,11 @@ pub async fn patch_with(
         });
         let mut warnings = warnings::of_definition(&view.spec, without_cost);
         warnings.extend(warnings::unscaled_bursts(&view.spec, &patch.patch));
-        warnings.extend(warnings::lost_lane_settings(before.as_deref(), &view.spec));
+        warnings.extend(of_bursts.unwrap_or_default());
+        warnings.extend(warnings::lost_window_bounds(before.as_deref(), &view.spec));
+        if body.lanes.is_some() {
+            warnings.extend(warnings::lost_lane_settings(before.as_deref(), &view.spec));
+        }
         warnings.extend(budget_warnings::ineligible_cap(&view));
         warnings.extend(unusable);
         render(&view, group, warnings)

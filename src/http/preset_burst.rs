@@ -1,0 +1,89 @@
+//! Keeps the limits of a preset within their quotas on a resource that is not adaptive.
+//!
+//! A preset's limit is a token bucket whose burst is its quota. An adaptive resource also bounds
+//! each window, but a plain bucket of 60 a minute admits 119 in its first minute. The limit
+//! therefore carries `preset_burst`, and without `feedback.adaptive` it is stored as a sliding
+//! window, which admits 60 at once and 60 in any minute. The field itself is never stored.
+
+use ratequeue_api::config::{LimitUpdate, RateAlgorithm};
+use ratequeue_api::{LimitConfig, ResourceUpdate};
+use ratequeue_limiter::{Cost, LimitSpec, ResourceSpec, Rule};
+
+/// The names and the window of the limits to which presets give a `preset_burst`.
+const NAMES: [&str; 4] = ["rpm", "tpm", "itpm", "otpm"];
+const WINDOW_MS: u64 = 60_000;
+
+/// Returns the limit to store, which has no `preset_burst`.
+#[must_use]
+pub fn resolve(limit: &LimitConfig, is_adaptive: bool) -> LimitConfig {
+    let mut limit = limit.clone();
+    let is_presets = is_presets(limit.burst, limit.preset_burst.take(), Some(limit.quota));
+    if is_presets && !is_adaptive && limit.algorithm == Some(RateAlgorithm::TokenBucket) {
+        limit.algorithm = Some(RateAlgorithm::SlidingWindow);
+        (limit.burst, limit.overdraft) = (None, None);
+    }
+    limit
+}
+
+/// Returns true if a burst is still the preset's, or has only followed a new quota.
+fn is_presets(burst: Option<u64>, preset_burst: Option<u64>, quota: Option<u64>) -> bool {
+    burst.is_some() && preset_burst.is_some() && (burst == preset_burst || burst == quota)
+}
+
+/// Returns true if [`resolve_patch`] may change this patch.
+pub(super) fn affects(update: &ResourceUpdate) -> bool {
+    update.limits.values().flatten().any(|change| change.burst.flatten().is_some())
+}
+
+/// Like [`resolve`], for a patch of `current`. Returns warnings.
+///
+/// The result is the same once the patch has been applied, so a retry matches its idempotency key.
+pub(super) fn resolve_patch(update: &mut ResourceUpdate, current: &ResourceSpec) -> Vec<String> {
+    let set = update.feedback.and_then(|patch| patch.map_or(Some(None), |patch| patch.adaptive));
+    let is_adaptive = set.map_or(current.feedback.adaptive, Option::unwrap_or_default);
+
+    let mut warnings = Vec::new();
+    for (name, change) in &mut update.limits {
+        let Some(change) = change else { continue };
+        let is_presets = is_presets(
+            change.burst.flatten(),
+            change.preset_burst.flatten(),
+            change.quota.flatten(),
+        );
+        let is_bucket = change.algorithm.flatten() == Some(RateAlgorithm::TokenBucket);
+        if is_presets && !is_adaptive && is_bucket {
+            change.algorithm = Some(Some(RateAlgorithm::SlidingWindow));
+            (change.burst, change.overdraft) = (None, None);
+        } else if let Some((_, limit)) = current.limits.iter().find(|(it, _)| it.as_str() == name) {
+            warnings.extend(accept_burst(name, change, limit));
+        }
+    }
+    warnings
+}
+
+/// Lets a patch set the burst of a window that may have been put as a preset's bucket. Returns a
+/// warning if that makes it a bucket again.
+fn accept_burst(name: &str, change: &mut LimitUpdate, limit: &LimitSpec) -> Option<String> {
+    let burst = change.burst.flatten()?;
+    let keeps_shape = change.algorithm.is_none() && change.window_ms.is_none();
+    if !(keeps_shape && NAMES.contains(&name) && limit.rule.window_ms() == Some(WINDOW_MS)) {
+        return None;
+    }
+    let is_window = matches!(limit.rule, Rule::SlidingWindow { .. });
+    if is_window && burst == change.quota.flatten().unwrap_or(limit.rule.quota()) {
+        (change.burst, change.overdraft) = (None, None);
+        return None;
+    }
+    // A bucket gets the same fields, with the values that it has, because it may be the result.
+    if is_window || matches!(limit.rule, Rule::TokenBucket { .. }) {
+        change.algorithm = Some(Some(RateAlgorithm::TokenBucket));
+        if limit.overdraft || (is_window && limit.cost != Cost::One) {
+            change.overdraft.get_or_insert(Some(true));
+        }
+    }
+    is_window.then(|| {
+        format!(
+            "Limit \"{name}\" was a sliding window, and is now a token bucket with a burst of {burst}."
+        )
+    })
+}

@@ -1,0 +1,92 @@
+//! The limits of a preset on a resource that is not adaptive.
+
+use serde_json::{Value, json};
+
+use crate::harness::NodeInside;
+
+const PATH: &str = "/v1/resources/r";
+
+/// A definition with only a preset's `tpm` of 6,000, and these edits of that limit.
+fn edited(edits: &Value) -> Value {
+    let mut tpm = json!({
+        "kind": "rate", "algorithm": "token_bucket", "window_ms": 60_000, "overdraft": true,
+        "quota": 6000, "burst": 6000, "preset_burst": 6000,
+    });
+    tpm.as_object_mut().unwrap().extend(edits.as_object().unwrap().clone());
+    json!({"limits": {"tpm": tpm}})
+}
+
+fn shape(resource: &Value) -> Value {
+    let tpm = &resource["limits"]["tpm"];
+    assert_eq!(tpm.get("preset_burst"), None, "clients of 0.1.0 reject unknown fields in a limit");
+    json!([tpm["algorithm"], tpm["burst"], tpm["overdraft"]])
+}
+
+fn window() -> Value {
+    json!(["sliding_window", null, null])
+}
+
+fn bucket(burst: Option<u64>) -> Value {
+    json!(["token_bucket", burst, true])
+}
+
+#[tokio::test]
+async fn only_a_presets_own_burst_becomes_a_window_in_a_put_or_a_patch() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    client.put(PATH, edited(&json!({}))).await.is(201);
+    for (edits, is_bounded) in [
+        (json!({}), true),
+        (json!({"quota": 3000}), true),
+        (json!({"quota": 9000, "burst": 9000}), true),
+        (json!({"burst": 100}), false),
+        (json!({"burst": 12_000}), false),
+        (json!({"burst": null}), false),
+        (json!({"preset_burst": null}), false),
+    ] {
+        for adaptive in [false, true] {
+            let mut body = edited(&edits);
+            let burst = body["limits"]["tpm"]["burst"].as_u64();
+            let expected = if is_bounded && !adaptive { window() } else { bucket(burst) };
+            body["feedback"] = json!({"adaptive": adaptive});
+            assert_eq!(shape(&client.patch(PATH, body.clone()).await.is(200).body), expected);
+            assert_eq!(shape(&client.put(PATH, body).await.is(200).body), expected, "{edits}");
+            assert_eq!(shape(&client.patch(PATH, edited(&edits)).await.is(200).body), expected);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_patch_can_still_set_the_burst() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    client.put(PATH, edited(&json!({}))).await.is(201);
+    for (change, expected, warns) in [
+        (json!({"quota": 9000, "burst": 9000}), window(), false),
+        (json!({"burst": 100}), bucket(Some(100)), true),
+        (json!({"burst": 9000}), bucket(Some(9000)), false),
+    ] {
+        let patched = client.patch(PATH, json!({"limits": {"tpm": change}})).await;
+        let body = &patched.is(200).body;
+        assert_eq!((shape(body), body["warnings"][0].is_string()), (expected, warns), "{change}");
+    }
+}
+
+#[tokio::test]
+async fn turning_the_pace_off_warns_about_a_full_burst() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    client.put(PATH, edited(&json!({}))).await.is(201);
+    for (burst, warns) in [(6000, true), (100, false)] {
+        let plain = edited(&json!({"burst": burst, "preset_burst": null}));
+        let adaptive = json!({"limits": plain["limits"], "feedback": {"adaptive": true}});
+        client.put(PATH, adaptive.clone()).await.is(200);
+        let patched = client.patch(PATH, json!({"feedback": null})).await;
+        client.put(PATH, adaptive).await.is(200);
+        let put = client.put(PATH, plain).await;
+        for response in [patched, put] {
+            let warning = response.is(200).body["warnings"][0].as_str();
+            assert_eq!(warning.map(|text| text.contains("admit 12000")), warns.then_some(true));
+        }
+    }
+}
