@@ -15,6 +15,7 @@ TypeScript one may contain *.
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -35,10 +36,18 @@ def replace_sources(package: Path) -> None:
     shutil.copytree(ROOT / "sdk" / package.name / "src", package / "src")
 
 
+def restore_preset_cases(package: Path) -> None:
+    """Up to 0.3.0, the tests read the preset cases from the package's private data."""
+    data = package / "src/ratequeue/_providers/presets.json"
+    released = json.loads((package.parent / "conformance/presets.json").read_text())
+    data.write_text(json.dumps(released | json.loads(data.read_text())))
+
+
 def python(package: Path, environment: dict[str, str], skipped: list[str]) -> list[str]:
     """Runs the quick tests in today's virtual environment. Returns the failures."""
     subprocess.run([ROOT / "sdk/python/install.sh"], check=True)
     replace_sources(package)
+    restore_preset_cases(package)
     command = [str(ROOT / "sdk/python/.venv/bin/python"), "-m", "pytest", "-p", "no:cacheprovider", "-m", "not slow"]
     command += ["--numprocesses", "2", "--dist", "loadfile", "--tb", "short"]
     command += [f"--{'deselect' if '::' in test else 'ignore'}=tests/{test}" for test in skipped]

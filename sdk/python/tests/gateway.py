@@ -62,7 +62,7 @@ def gateway(node: str) -> Iterator[Gateway]:
             response = http.request(self.command, self.path, content=content, headers=headers)
             return response.status_code, state.rewrite(response.json()) if response.content else b""
 
-        do_GET = do_POST = do_PUT = handle_request
+        do_GET = do_POST = do_PUT = do_PATCH = handle_request
 
         def log_message(self, format: str, *args: Any) -> None:
             pass

@@ -15,7 +15,7 @@ import ratequeue
 from ratequeue import _definitions, _usage
 from ratequeue._core.feedback import Feedback
 from ratequeue._core.resource import OPEN_QUOTA
-from ratequeue._providers import caps, profiles, response
+from ratequeue._providers import caps, maximum, profiles, response
 from ratequeue._providers.estimates import Estimates
 from ratequeue._providers.exchange import Ending, Exchange
 from ratequeue._providers.request import ProviderRequest
@@ -106,6 +106,12 @@ def test_limits_cap_an_estimate(case: Any) -> None:
     assert caps.apply(caps.of_limits(case["limits"]), case["load"]) == case["capped"]
 
 
+@cases("maxima")
+def test_a_long_window_reserves_the_maximum(case: Any) -> None:
+    load = maximum.reserve({"input": 100, "output": 200}, case["maximum"], case["resources"])
+    assert load == {"input": 100, "output": case["output"]}
+
+
 @cases("too_large")
 def test_a_rejection_caps_an_estimate_for_a_minute(case: Any) -> None:
     estimates = Estimates()
@@ -134,6 +140,7 @@ def test_a_sequence_of_exchanges(case: Any) -> None:
         assert feedback.outcome == step.get("outcome", "ok"), step
         assert "used" not in step or (feedback.used or {}) == step["used"], step
         assert feedback.counted == step.get("counted"), step
+        assert feedback.counted_window_ms == step.get("counted_window_ms"), step
 
 
 @cases("bills")
@@ -156,7 +163,10 @@ def test_presets(case: Any) -> None:
         with pytest.raises((TypeError, ratequeue.ConfigurationError), match="pm"):
             preset(**case["quotas"])
     else:
-        assert preset(**case["quotas"]) == case["resource"]
+        resource = preset(**case["quotas"])
+        for name, limit in resource["limits"].items():
+            assert limit.pop("preset_burst", None) == (limit["burst"] if name.endswith("pm") else None)
+        assert resource == case["resource"]
 
 
 @pytest.mark.parametrize("case", PRESET_CASES["fallback_cases"])

@@ -1,12 +1,12 @@
-/** Puts, conditions and paging, which the management of resources and of templates share. */
+/** Writes, conditions and paging, which the management of resources and of templates share. */
 
 import type { Cluster } from "./cluster.js";
 import { ConfigurationError, Unavailable } from "./errors.js";
 import { fallbackOf } from "./presets.js";
 import { foreign, isUnknownField, NOT_ENABLED, objectOf } from "./replies.js";
 import type { Call, Reply } from "./transport.js";
-import type { Resource } from "./types.js";
-import { checkInteger, checkOptions } from "./validate.js";
+import type { Patch, Resource } from "./types.js";
+import { checkInteger, checkOptions, isObject } from "./validate.js";
 
 const PAGE_SIZE = 1000;
 /** Time that a preset waits for feature level 5, which a cluster that has just started may lack. */
@@ -24,6 +24,45 @@ export async function put<T extends Resource>(
   checkOptions(options, ["ifVersion", "createOnly"]);
   const condition = options.createOnly ? { "if-none-match": "*" } : ifMatch(options.ifVersion);
   const call = (body: T) => withHeaders(callFor("PUT", name, "", body), condition);
+  return write(definition, (body) => putOrFallBack(cluster, name, body, call));
+}
+
+/** Applies a JSON merge patch. */
+export async function applyPatch(
+  cluster: Cluster,
+  name: string,
+  patch: Patch<Resource>,
+  options: { ifVersion?: number },
+  callFor: (method: string, name: string, suffix: string, body: Patch<Resource>) => Call,
+): Promise<Reply> {
+  checkOptions(options, ["ifVersion"]);
+  const condition = ifMatch(options.ifVersion);
+  return write(patch, (body) => cluster.call(withHeaders(callFor("PATCH", name, "", body), condition)));
+}
+
+/** Sends a body, and again without `preset_burst` to a server before 0.4.0. */
+async function write<T extends { limits?: unknown }>(
+  body: T,
+  send: (body: T) => Promise<Reply>,
+): Promise<Reply> {
+  try {
+    return await send(body);
+  } catch (error) {
+    if (!isUnknownField(error, "preset_burst") || !isObject(body.limits)) throw error;
+    const limits = Object.entries(body.limits).map(([name, limit]) => [
+      name,
+      isObject(limit) ? { ...limit, preset_burst: undefined } : limit,
+    ]);
+    return send({ ...body, limits: Object.fromEntries(limits) });
+  }
+}
+
+async function putOrFallBack<T extends Resource>(
+  cluster: Cluster,
+  name: string,
+  definition: T,
+  call: (body: T) => Call,
+): Promise<Reply> {
   const fallback = fallbackOf(definition);
   if (!fallback) return cluster.call(call(definition));
   try {
@@ -46,11 +85,11 @@ export async function put<T extends Resource>(
   return reply;
 }
 
-export function withHeaders(call: Call, headers: Record<string, string>): Call {
+function withHeaders(call: Call, headers: Record<string, string>): Call {
   return { ...call, headers: { ...call.headers, ...headers } };
 }
 
-export function ifMatch(version: number | undefined): Record<string, string> {
+function ifMatch(version: number | undefined): Record<string, string> {
   return version === undefined ? {} : { "if-match": `"${checkInteger("ifVersion", version)}"` };
 }
 

@@ -4,6 +4,8 @@ import { OPEN_QUOTA, PRESETS } from "./data.generated.js";
 import type { Limit, Resource } from "./types.js";
 import { checkInteger, checkOptions, isObject } from "./validate.js";
 
+const MINUTE_MS = 60_000;
+
 type Quotas<Name extends string> = { [K in Name]?: number | undefined };
 type Entry = Omit<Limit, "quota"> & { burst_ms?: number };
 
@@ -19,7 +21,10 @@ function expand({ limits: entries, settings }: Preset, quotas: Quotas<string> = 
   const limits: Record<string, Limit> = {};
   for (const [name, entry] of Object.entries(entries)) {
     const quota = isOpen ? OPEN_QUOTA : quotas[name];
-    if (quota !== undefined) limits[name] = limitOf(entry, checkInteger(name, quota, 1));
+    if (quota === undefined) continue;
+    const limit = limitOf(entry, checkInteger(name, quota, 1));
+    if (limit.burst && limit.window_ms === MINUTE_MS) limit.preset_burst = limit.burst;
+    limits[name] = limit;
   }
   return { limits, ...structuredClone(settings) };
 }

@@ -1,5 +1,5 @@
 import { type Cluster, resourceCall } from "./cluster.js";
-import { ifMatch, listPath, pages, put, withHeaders } from "./management.js";
+import { applyPatch, listPath, pages, put } from "./management.js";
 import { objectOf } from "./replies.js";
 import type { ResourceCache } from "./resource-cache.js";
 import type { Call, Reply } from "./transport.js";
@@ -32,8 +32,7 @@ export class Resources {
     patch: Patch<Resource>,
     options: { ifVersion?: number } = {},
   ): Promise<ResourceView> {
-    checkOptions(options, ["ifVersion"]);
-    return this.#view(name, resourceCall("PATCH", name, "", patch), ifMatch(options.ifVersion));
+    return this.#store(name, await applyPatch(this.#cluster, name, patch, options, resourceCall));
   }
 
   /** Returns a resource, or throws `NotFound`. */
@@ -97,8 +96,8 @@ export class Resources {
     return objectOf(await this.#cluster.call(call)) as unknown as Usage;
   }
 
-  async #view(name: string, call: Call, headers: Record<string, string> = {}): Promise<ResourceView> {
-    return this.#store(name, await this.#cluster.call(withHeaders(call, headers)));
+  async #view(name: string, call: Call): Promise<ResourceView> {
+    return this.#store(name, await this.#cluster.call(call));
   }
 
   #store(name: string, reply: Reply): ResourceView {

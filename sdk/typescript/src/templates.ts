@@ -1,5 +1,5 @@
 import { type Cluster, templateCall } from "./cluster.js";
-import { ifMatch, listPath, pages, put, withHeaders } from "./management.js";
+import { applyPatch, listPath, pages, put } from "./management.js";
 import { objectOf } from "./replies.js";
 import type { Call } from "./transport.js";
 import type { Patch, Resource, Template, TemplateView } from "./types.js";
@@ -30,8 +30,8 @@ export class Templates {
     patch: Patch<Resource>,
     options: { ifVersion?: number } = {},
   ): Promise<TemplateView> {
-    checkOptions(options, ["ifVersion"]);
-    return this.#view(templateCall("PATCH", name, "", patch), ifMatch(options.ifVersion));
+    const reply = await applyPatch(this.#cluster, name, patch, options, templateCall);
+    return objectOf(reply) as unknown as TemplateView;
   }
 
   /** Returns a template, or throws `NotFound`. */
@@ -53,7 +53,7 @@ export class Templates {
     return pages(this.#cluster, { method: "GET", path: listPath("/v1/templates"), subject: "list" });
   }
 
-  async #view(call: Call, headers: Record<string, string> = {}): Promise<TemplateView> {
-    return objectOf(await this.#cluster.call(withHeaders(call, headers))) as unknown as TemplateView;
+  async #view(call: Call): Promise<TemplateView> {
+    return objectOf(await this.#cluster.call(call)) as unknown as TemplateView;
   }
 }

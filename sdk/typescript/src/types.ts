@@ -109,6 +109,8 @@ export interface Limit {
   time_zone?: string;
   algorithm?: Open<"sliding_window" | "token_bucket" | "fixed_window">;
   burst?: number;
+  /** The burst that a preset chose. Unless you set another `burst`, no window admits more than `quota`. */
+  preset_burst?: number;
   overdraft?: boolean;
   /** `one`, `load`, the name of a dimension, or in a budget `spend`. */
   cost?: Open<"one" | "load" | "spend">;

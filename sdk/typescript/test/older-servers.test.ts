@@ -19,7 +19,7 @@ import {
 
 /** The binary of release 0.2.0. Without it, the gateway rejects new fields as that release does. */
 const RELEASED = process.env.RATEQUEUE_RELEASED_BIN;
-const NEW_FIELD = /"(adaptive|usage_days|limit|reset_ms)":/;
+const NEW_FIELD = /"(preset_burst|adaptive|usage_days|limit|reset_ms)":/;
 
 const [[held], released, account] = await Promise.all([
   startCluster({ eu: [1] }, ["--feature-level-max", "4"]),
@@ -73,6 +73,17 @@ describe("older servers", { concurrency: 4 }, () => {
       const edited = { ...presets.openai({ rpm: 600 }), feedback: { max_pause_ms: 5 } };
       const { feedback, usage_days } = await rq.resources.put(`${server}-edited`, edited);
       assert.deepEqual([feedback?.max_pause_ms, usage_days], [5, undefined]);
+    });
+
+    test(`${server}: the limits of a preset can be put and patched`, async (t) => {
+      const { rq } = await connectTo(t);
+      const name = `${server}-limits`;
+      const algorithm = server === "released" ? "token_bucket" : "sliding_window";
+      const put = await rq.resources.put(name, { limits: presets.openai({ rpm: 60, tpm: 900 }).limits });
+      assert.equal(put.limits.rpm?.algorithm, algorithm);
+      const patch = { limits: { ...presets.openai({ rpm: 90 }).limits, tpm: null } };
+      const { limits } = await rq.resources.patch(name, patch, { ifVersion: put.version });
+      assert.deepEqual([limits.rpm?.algorithm, limits.rpm?.quota, limits.tpm], [algorithm, 90, undefined]);
     });
 
     test(`${server}: a template falls back, and an SDK works with its instance`, async (t) => {

@@ -12,10 +12,21 @@ const file = conformance<{
 }>("preset_cases.json");
 
 test("expansion", () => {
-  assert.deepEqual(Object.keys(presets), Object.keys(conformance<{ presets: object }>("presets.json").presets));
+  assert.deepEqual(
+    Object.keys(presets),
+    Object.keys(conformance<{ presets: object }>("presets.json").presets),
+  );
   for (const { preset, quotas, resource } of file.cases) {
-    if (resource) assert.deepEqual(presets[preset](quotas), resource);
-    else assert.throws(() => presets[preset](quotas), ConfigurationError);
+    if (!resource) {
+      assert.throws(() => presets[preset](quotas), ConfigurationError);
+      continue;
+    }
+    const expanded = presets[preset](quotas);
+    for (const [name, limit] of Object.entries(expanded.limits)) {
+      assert.equal(limit.preset_burst, name.endsWith("pm") ? limit.burst : undefined);
+      delete limit.preset_burst;
+    }
+    assert.deepEqual(expanded, resource);
   }
   assert.deepEqual(presets.openai(), presets.openai({}));
 });

@@ -32,6 +32,29 @@ def expand_limit(entry: Mapping[str, Any], quota: int) -> dict[str, Any]:
 
 def put(core: Core, name: str, definition: Definition, build: Callable[[Definition], Request]) -> Flow[Response]:
     """Sends the request that ``build`` makes of a definition."""
+    return _write(definition, lambda body: _put(core, name, body, build))
+
+
+def patch(core: Core, changes: Definition, build: Callable[[Definition], Request]) -> Flow[Response]:
+    """Sends the request that ``build`` makes of a merge patch."""
+    return _write(changes, lambda body: core.send(build(body)))
+
+
+def _write(body: Definition, send: Callable[[Definition], Flow[Response]]) -> Flow[Response]:
+    """Sends a body, and again without ``preset_burst`` to a server before 0.4.0."""
+    try:
+        return (yield from send(body))
+    except ConfigurationError as error:
+        if not (wire.rejects_field(error, "preset_burst") and isinstance(body.get("limits"), Mapping)):
+            raise
+    older = copy.deepcopy(dict(body))
+    for limit in older["limits"].values():
+        if isinstance(limit, dict):
+            limit.pop("preset_burst", None)
+    return (yield from send(older))
+
+
+def _put(core: Core, name: str, definition: Definition, build: Callable[[Definition], Request]) -> Flow[Response]:
     request = build(definition)
     if _recognize(definition) is None:
         return (yield from core.send(request))

@@ -22,6 +22,8 @@ from .errors import ConfigurationError
 
 __all__ = ["anthropic", "azure", "bedrock", "gemini", "groq", "openai"]
 
+_MINUTE_MS = 60_000
+
 
 def openai(
     *, rpm: Optional[int] = None, tpm: Optional[int] = None, rpd: Optional[int] = None, tpd: Optional[int] = None
@@ -65,4 +67,6 @@ def _expand(name: str, **quotas: Optional[int]) -> ResourceSettings:
         if not is_integer(quota, 1, LOAD_MAX):
             raise ConfigurationError(f"{limit} is {quota!r}: expected an integer from 1 to 2**53")
         limits[limit] = expand_limit(preset["limits"][limit], int(quota))
+        if limits[limit].get("window_ms") == _MINUTE_MS:
+            limits[limit]["preset_burst"] = limits[limit]["burst"]
     return cast(ResourceSettings, {"limits": limits, **preset["settings"]})

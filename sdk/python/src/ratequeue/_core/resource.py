@@ -49,6 +49,8 @@ class LimitSettings(_Limit, total=False):
     algorithm: Algorithm
     burst: int
     """Capacity of a token bucket."""
+    preset_burst: int
+    """The burst that a preset chose. Unless you set another ``burst``, no window admits more than ``quota``."""
     overdraft: bool
     """Grants a load above ``burst`` (up to ``quota``) when the bucket is full, and leaves the bucket in debt."""
     cost: str
@@ -142,6 +144,7 @@ class LimitChanges(TypedDict, total=False):
     time_zone: Optional[str]
     algorithm: Optional[Algorithm]
     burst: Optional[int]
+    preset_burst: Optional[int]
     overdraft: Optional[bool]
     cost: Optional[str]
     true_up: Optional[Literal["both", "debit_only", "none"]]

@@ -63,7 +63,7 @@ class Resources:
 
         Raises :class:`NotFound` and the errors of :meth:`put`.
         """
-        return self._client._read(admin.RESOURCES.patch(name, changes, if_version))
+        return self._client._cached(self._client._patch(admin.RESOURCES, name, changes, if_version))
 
     def delete(self, name: str) -> None:
         """Deletes a resource and its leases. Its waiters get an error. Raises :class:`NotFound`."""
@@ -135,7 +135,7 @@ class Templates:
 
     def patch(self, name: str, changes: ResourceChanges, *, if_version: Optional[int] = None) -> Resource:
         """Applies a JSON merge patch, and returns the template. Raises :class:`NotFound` and the errors of :meth:`put`."""
-        return self._view(admin.TEMPLATES.patch(name, changes, if_version))
+        return responses.view(self._client._patch(admin.TEMPLATES, name, changes, if_version))
 
     def delete(self, name: str, *, force: bool = False) -> None:
         """Deletes a template and its instances, unless an enclosing template takes them over.
@@ -359,6 +359,13 @@ class Client:
         build = functools.partial(kind.put, name, if_version=if_version, create_only=create_only)
         runner = self._runners.current()
         return runner.run(_definitions.put(self._core, name, body, build))
+
+    def _patch(
+        self, kind: admin.Collection, name: str, changes: Mapping[str, Any], if_version: Optional[int]
+    ) -> Response:
+        build = functools.partial(kind.patch, name, if_version=if_version)
+        runner = self._runners.current()
+        return runner.run(_definitions.patch(self._core, changes, build))
 
     def _read(self, request: Request) -> dict[str, Any]:
         return self._cached(self._send(request))
