@@ -9,6 +9,9 @@ use ratequeue_limiter::{
 pub const FEEDBACK_IGNORED: &str = "The feedback in this request was ignored: it needs feature \
     level 4, which is enabled once every node has been upgraded.";
 
+/// Maximum number of dropped settings that a warning names.
+const DROPPED_NAMES_MAX: usize = 8;
+
 /// Warns about a map in `field` that no limit counts, because one typo would disable a limit.
 pub fn uncounted(view: &ResourceView, field: &str, load: &Load) -> Option<String> {
     let Load::Map(map) = load else { return None };
@@ -103,7 +106,7 @@ pub fn unscaled_bursts(spec: &ResourceSpec, patch: &ResourcePatch) -> Vec<String
         (sets_only_quota && burst != quota).then(|| {
             format!(
                 "Limit \"{name}\" has a quota of {quota} and keeps its burst of {burst}. Set \
-                 \"burst\" too, or put the preset again if the limit comes from one."
+                 \"burst\" too, or use `ratequeue resource set`, which scales a preset's burst."
             )
         })
     });
@@ -174,14 +177,42 @@ pub fn lost_lane_settings(before: Option<&ResourceSpec>, spec: &ResourceSpec) ->
     warnings.collect()
 }
 
+/// Warns about the prices and lane settings that applied to a name `before` a put, and that the put
+/// left out. A program that puts its definition at every start erases an operator's changes this way.
+pub fn dropped_settings(before: Option<&ResourceSpec>, after: &ResourceView) -> Option<String> {
+    let (before, spec) = (before?, &after.spec);
+    let prices = before.prices.keys().filter(|key| !spec.prices.contains_key(*key));
+    let unconfigured = LaneSpec::default();
+    let lanes = before.lanes.iter().flat_map(|(key, earlier)| {
+        let lost = missing_from(spec.lanes.get(key).unwrap_or(&unconfigured), earlier);
+        lost.into_iter().map(move |setting| format!("lanes.{key}.{setting}"))
+    });
+    let mut dropped = prices.map(|key| format!("prices.{key}")).chain(lanes);
+    let named: Vec<_> = dropped.by_ref().take(DROPPED_NAMES_MAX).collect();
+    let others = match dropped.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    (!named.is_empty()).then(|| {
+        format!(
+            "{} no longer has {}{others}, because a put replaces the whole definition. To change \
+             single settings, use a patch, `resource set` or `template set`.",
+            after.name.template_name(),
+            named.join(", ")
+        )
+    })
+}
+
 /// Lists the settings of `outer` that `own` leaves at their defaults.
 fn missing_from(own: &LaneSpec, outer: &LaneSpec) -> Vec<String> {
     let default = LaneSpec::default().weight;
     let weight = (own.weight == default && outer.weight != default).then_some(outer.weight);
     let ceilings = outer.max.iter().filter(|(limit, _)| !own.max.contains_key(*limit));
+    let reserves = outer.reserve.iter().filter(|(limit, _)| !own.reserve.contains_key(*limit));
     let max_waiting = outer.max_waiting.filter(|_| own.max_waiting.is_none());
     (weight.map(|weight| format!("weight={weight}")).into_iter())
         .chain(ceilings.map(|(limit, units)| format!("max.{limit}={units}")))
+        .chain(reserves.map(|(limit, units)| format!("reserve.{limit}={units}")))
         .chain(max_waiting.map(|max| format!("max_waiting={max}")))
         .collect()
 }

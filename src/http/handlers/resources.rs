@@ -116,6 +116,7 @@ pub async fn put_with(
         warnings.extend(warnings::lost_window_bounds(before.as_deref(), spec));
         warnings.extend(warnings::lost_lane_settings(before.as_deref(), spec));
         warnings.extend(budget_warnings::dropped(before.as_deref(), &put.resource));
+        warnings.extend(warnings::dropped_settings(before.as_deref(), &put.resource));
         warnings.extend(budget_warnings::ineligible_cap(&put.resource));
         warnings.extend(unusable);
         let status = if put.created { StatusCode::CREATED } else { StatusCode::OK };

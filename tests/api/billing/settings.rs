@@ -118,3 +118,36 @@ async fn a_change_warns_if_a_spending_cap_can_no_longer_be_a_budget() {
     client.patch("/v1/templates/tenants", lanes).await.warns(&["tenants limits spend"]);
     client.patch("/v1/templates/tenants", json!({"lanes": null})).await.warns(&[]);
 }
+
+#[tokio::test]
+async fn a_put_warns_about_the_prices_and_lane_settings_that_it_drops() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    let limits = json!({"tpm": {"kind": "rate", "quota": 100, "window_ms": 60_000}});
+    let lane = |settings: Value| json!({"a": settings});
+    let many: Map<_, _> = (10..30).map(|n| (format!("l{n}"), json!({"weight": 2}))).collect();
+    let cases: [(_, _, _, &[&str]); 7] = [
+        ("lanes", lane(json!({"max": {"tpm": 9}})), json!({}), &["has lanes.a.max.tpm=9, because"]),
+        (
+            "lanes",
+            lane(json!({"weight": 2, "reserve": {"tpm": 9}})),
+            lane(json!({"weight": 2})),
+            &["has lanes.a.reserve.tpm=9, because"],
+        ),
+        ("lanes", lane(json!({"max": {"tpm": 9}})), lane(json!({"max": {"tpm": 5}})), &[]),
+        ("lanes", many.into(), json!({}), &["lanes.l17.weight=2 and 12 more, because"]),
+        ("prices", json!({"input": 2}), json!({}), &["has prices.input, because"]),
+        ("prices", json!({"input": 2, "output": 3}), json!({"input": 2}), &["has prices.output,"]),
+        ("prices", json!({"input": 2}), json!({"input": 1, "output": 3}), &[]),
+    ];
+    for (field, before, after, warnings) in cases {
+        let template = json!({"match": "t:*", "limits": limits});
+        for (path, mut body) in [(R, json!({"limits": limits})), ("/v1/templates/t", template)] {
+            body[field] = before.clone();
+            assert!(client.put(path, body.clone()).await.is_success());
+            body[field] = after.clone();
+            client.put(path, body.clone()).await.warns(warnings);
+            client.put(path, body).await.warns(&[]);
+        }
+    }
+}
