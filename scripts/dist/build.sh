@@ -93,7 +93,12 @@ clients() {
   # In a copy, because npm writes to the package directory.
   mkdir "$work/npm"
   git ls-files -z sdk/typescript sdk/conformance | xargs -0 cp --parents -t "$work/npm"
-  (cd "$work/npm/sdk/typescript" && npm ci --no-audit --no-fund --loglevel=error && npm pack --silent) >/dev/null
+  # Trusted publishing requires the package to name the repository that built it.
+  if [ -n "${GITHUB_REPOSITORY:-}" ]; then
+    (cd "$work/npm/sdk/typescript" && npm pkg set repository.type=git repository.directory=sdk/typescript \
+      "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git")
+  fi
+  (cd "$work/npm/sdk/typescript" && npm ci --no-audit --no-fund --loglevel=error && npm pack --silent) >&2
   mv "$work"/npm/sdk/typescript/*.tgz "$dist/out"
 }
 
