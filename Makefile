@@ -101,14 +101,14 @@ test-ci:
 
 # Tier 2: slow tests, and those that need root or system packages. .ci/run schedules the same targets.
 
-test-system: setup-system ## Run the slow tests and those that need root: clusters, disks, browser, chaos
+test-system: setup-system ## Run the slow tests and those that need root: clusters, disks, browser, chaos, packages
 	$(MAKE) debug-build
 	$(MAKE) test-rust-timed
 	$(MAKE) test-python-timed
 	$(MAKE) test-rust-slow
 	$(MAKE) --jobs 2 --output-sync test-chaos test-full-disk test-readme test-sim lint-extra lint-dependencies
 	$(MAKE) --jobs 2 --output-sync test-python-slow test-typescript-slow
-	$(MAKE) test-browser
+	$(MAKE) --jobs 2 --output-sync test-browser test-packages test-empty-cache
 
 test-rust-timed:
 	scripts/test.sh timed
@@ -154,6 +154,14 @@ test-typescript-slow:
 test-browser:
 	dashboard/e2e.sh
 
+test-packages:
+	scripts/dist/build.sh --quick
+	scripts/dist/check.sh
+	scripts/dist/check-wheels.sh
+
+test-empty-cache:
+	scripts/dist/check-empty-cache.sh
+
 check: ## Run what CI runs: lint, test and test-system, overlapped (needs root)
 	.ci/run
 
@@ -163,17 +171,8 @@ test-release: setup-system ## Test the packages, the npm tarball on Node.js, Den
 	$(MAKE) debug-build
 	scripts/test.sh release
 	sdk/typescript/check.sh package
-	$(MAKE) static-build
-	$(MAKE) --jobs 2 --output-sync test-browser test-packages
-
-# This replaces target/debug/ratequeue, so no other test may be starting nodes meanwhile.
-static-build:
-	scripts/dist/program.sh --quick
-
-test-packages:
-	scripts/dist/build.sh --quick
-	scripts/dist/check.sh
-	scripts/dist/check-wheels.sh
+	$(MAKE) test-packages
+	RATEQUEUE_BINARY=$(CURDIR)/target/dist/image/ratequeue dashboard/e2e.sh
 
 # Tier 4: long runs. .github/workflows/nightly.yml runs each of these targets as a job.
 

@@ -16,8 +16,9 @@ program=(--locked --package ratequeue --bin ratequeue)
 
 if [ "${1:-}" = --quick ]; then
   # `rustc`: the libraries are those of every other build, and the program alone is linked anew.
-  ${CARGO:-cargo} rustc "${program[@]}" -- "${static[@]}" >&2
-  echo target/debug/ratequeue
+  # --emit keeps cargo from replacing target/debug/ratequeue, which other tests may be running.
+  ${CARGO:-cargo} rustc "${program[@]}" -- "${static[@]}" --emit "link=$dist/quick" >&2
+  echo target/dist/quick
   exit
 fi
 
