@@ -211,7 +211,7 @@ impl State {
     /// Returns true if a request may join the queue. One lane cannot fill it for those with few waiters.
     fn has_queue_space(&self, resource: ResourceRef<'_>, lane: &LaneName) -> bool {
         let (kept, max) = (resource.live.queue.kept(), u64::from(resource.spec.queue.max_waiting));
-        let lane = || self.lane(resource.id, lane).filter(|_| resource.fairness().is_some());
+        let lane = || self.lane(resource.id, lane).filter(|_| !resource.has_level_4_lanes());
         let has_few = |lane: &Lane| lane.queue.kept() < max.div_ceil(caps::LANE_SPARE_DIVISOR);
         kept < max || (kept < 2 * max && lane().is_some_and(has_few))
     }

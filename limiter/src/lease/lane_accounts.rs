@@ -297,7 +297,7 @@ impl State {
     ) {
         let Some(mut lane) = self.edit_lane(id, seq) else { return };
         let (lease, none, is_level_4) =
-            (lane.lease, Share::default(), lane.record.standing.is_none());
+            (lane.lease, Share::default(), lane.resource.has_level_4_lanes());
         let share = lease.share.as_deref().unwrap_or(&none);
         lane.each_part(|mut limit, is_ceiling| {
             let charges = if is_ceiling { &share.ceilings } else { &share.reserves };

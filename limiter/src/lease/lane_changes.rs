@@ -27,11 +27,11 @@ impl State {
             let needs_lanes = !resource.spec.lanes.is_empty() && !resource.live.timers.is_empty();
             return if needs_lanes { self.start_lanes(now, id) } else { Ok(()) };
         }
-        let Some(fairness) = resource.fairness() else {
+        if resource.has_level_4_lanes() {
             return self.respec_level_4_lanes(now, id, before);
-        };
+        }
         // The counters of level 4 cannot be read without their spec.
-        if fairness.sweep.is_some_and(|sweep| sweep.upgrades) {
+        if resource.fairness().and_then(|all| all.sweep).is_some_and(|sweep| sweep.upgrades) {
             let lanes = resource.live.lanes.iter().flat_map(|order| order.all.iter().copied());
             lanes.collect::<Vec<_>>().into_iter().for_each(|lane| self.upgrade_lane(lane, before));
         }
@@ -40,9 +40,11 @@ impl State {
 
     /// Has the fixed windows of every lane follow the periods of its resource.
     pub(crate) fn reset_lanes(&mut self, id: ResourceId) -> Result<(), InvariantViolation> {
-        match self.records.resource(id)?.fairness() {
+        let resource = self.records.resource(id)?;
+        match resource.lane_clock() {
+            Some(_) if resource.has_level_4_lanes() => self.reset_level_4_lanes(id),
             Some(_) => self.begin_lane_epoch(id, false),
-            None => self.reset_level_4_lanes(id),
+            None => Ok(()),
         }
     }
 

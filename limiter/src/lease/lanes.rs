@@ -102,7 +102,9 @@ impl State {
             idle_until: None,
             standing: None,
         };
-        if let Some(LaneClock { epoch, fairness: Some(_), .. }) = resource.lane_clock() {
+        if let Some(LaneClock { epoch, .. }) = resource.lane_clock()
+            && !resource.has_level_4_lanes()
+        {
             let held =
                 |cost: &Cost| HeldCost(held.iter().map(|it| u128::from(it.cost(cost))).sum());
             let parts = parts::convert(&[], resource, settings, |cost| Some(held(cost)), now);
@@ -178,9 +180,9 @@ impl State {
             self.records.edit_resource(id)?.edit_sharing(|sharing| sharing.lanes = None);
             return Ok(());
         }
-        let has_reserves = match resource.fairness() {
-            Some(_) => order.reserves.is_some(),
-            None => resource.spec.lanes.values().any(|lane| !lane.reserve.is_empty()),
+        let has_reserves = match resource.has_level_4_lanes() {
+            false => order.reserves.is_some(),
+            true => resource.spec.lanes.values().any(|lane| !lane.reserve.is_empty()),
         };
         if has_reserves && let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut() {
             clock.advanced = now;

@@ -67,7 +67,7 @@ impl State {
     ) -> Result<usize, InvariantViolation> {
         while steps > 0 {
             let resource = self.records.resource(id)?;
-            if resource.fairness().is_some() && !resource.live.deferred.is_empty() {
+            if !resource.has_level_4_lanes() && !resource.live.deferred.is_empty() {
                 steps = self.refresh_lanes(entry.now, id, steps)?;
             }
             let resource = self.records.resource(id)?;

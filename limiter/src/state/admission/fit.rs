@@ -74,7 +74,7 @@ impl State {
     ) -> Fit {
         let needed = limit.needed(request.load, self.level());
         let Some(reserves) = resource.reserves() else {
-            let is_plain = resource.spec.lanes.is_empty() || resource.fairness().is_some();
+            let is_plain = resource.spec.lanes.is_empty() || resource.keeps_reserve_sums();
             return if is_plain {
                 limit.fit(needed)
             } else {

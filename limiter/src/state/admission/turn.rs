@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::collections::lane_order::{Listing, Turn};
+use crate::collections::lane_order::Turn;
 use crate::collections::reserves::{ReservedHead, Reserves};
 use crate::limit::{Fit, Limit};
 use crate::model::ids::LeaseSeq;
@@ -21,7 +21,7 @@ impl Resource {
     /// hold back delays only that lane.
     pub(crate) fn first_deferred(&self) -> Option<LeaseSeq> {
         let first = self.live.deferred.first()?;
-        match self.live.lanes.as_ref().filter(|_| self.fairness().is_some()) {
+        match self.live.lanes.as_ref().filter(|_| !self.has_level_4_lanes()) {
             Some(order) => order.recharging.keys().next().copied(),
             None => Some(*first),
         }
@@ -106,16 +106,7 @@ impl State {
             let heads = heads.take_while(|head| !is_due || head.at <= from);
             self.first_to_fit(resource, heads, from)
         });
-        let settings = resource.fairness().is_none().then_some(&resource.resource.spec.lanes);
-        let reserving = settings.into_iter().flatten().filter(|(_, lane)| !lane.reserve.is_empty());
-        let of_level_4 = reserving.filter_map(move |(key, _)| {
-            let lane = self.lane(resource.id, &key.lane()?)?;
-            let Listing::Ready(Turn { seq, .. }) = lane.listing else { return None };
-            let lease = self.records.leases.get(seq)?;
-            let load = lease.load_in(&resource.spec);
-            Some((seq, self.reserved_fit(resource, lane, lease.request_with(seq, &load), from)))
-        });
-        indexed.chain(of_level_4)
+        indexed.chain(self.level_4_reserved_heads(resource, from))
     }
 
     /// The head that fits first among those of lanes that reserve the same limits, and the time.

@@ -10,9 +10,7 @@
 //! | [`standing`] | Predicted usage and credit |
 //! | [`parts`], [`reserves`] | The ceilings and reserves of one lane; their sums over all lanes |
 //! | [`index`] | Finding a lane, and its place in the order |
-//!
-//! Below feature level 5 the price is the load, a lane has no standing, and its counters follow the
-//! spec by position.
+//! | [`level_4`] | The lanes of old logs, whose price is the load |
 //!
 //! # Invariants
 //!
@@ -26,6 +24,7 @@
 pub(crate) mod binding;
 pub(crate) mod check;
 pub(crate) mod index;
+pub(crate) mod level_4;
 pub(crate) mod parts;
 pub(crate) mod price;
 pub(crate) mod reserves;

@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use crate::limit::gate::scale;
 use crate::limit::part::{self, Part, PartKind};
 use crate::limit::{Counter, Fit, HeldCost, Limit};
-use crate::model::lane::{LaneAmounts, LaneSpec};
+use crate::model::lane::LaneSpec;
 use crate::model::load::Load;
 use crate::model::name::LimitName;
-use crate::model::spec::{Cost, LimitSpec, ResourceSpec};
+use crate::model::spec::{Cost, LimitSpec};
 use crate::model::time::LogTime;
 use crate::state::lanes::{LANE_RULES, Lane, LaneRecord};
 use crate::state::resource::{Resource, ResourceRecord};
@@ -72,14 +72,14 @@ impl Resource {
     pub(crate) fn parts<'a>(&self, lane: &'a Lane, now: LogTime) -> Cow<'a, [Part]> {
         match &lane.standing {
             Some(standing) if !self.is_stale(lane) => Cow::Borrowed(&standing.parts),
-            None if self.fairness().is_none() => lane.level_4_parts(&self.spec, self).into(),
+            None if self.has_level_4_lanes() => lane.level_4_parts(&self.spec, self).into(),
             Some(_) | None => lane.parts_under(self, None, now).into(),
         }
     }
 
     /// Returns true if a lane has yet to follow a change of its resource, a reset or level 5.
     pub(crate) fn is_stale(&self, lane: &LaneRecord) -> bool {
-        let clock = self.lane_clock().filter(|clock| clock.fairness.is_some());
+        let clock = self.lane_clock().filter(|_| !self.has_level_4_lanes());
         clock.is_some_and(|clock| lane.standing.as_ref().is_none_or(|own| own.epoch != clock.epoch))
     }
 
@@ -166,28 +166,4 @@ pub(crate) fn convert(
     }
     parts.shrink_to_fit();
     parts
-}
-
-impl LaneRecord {
-    /// The counters of a lane of level 4, which follow from `spec` by position, as parts.
-    pub(crate) fn level_4_parts(
-        &self,
-        spec: &ResourceSpec,
-        resource: &ResourceRecord,
-    ) -> Vec<Part> {
-        if self.ceilings.is_empty() && self.reserves.is_empty() {
-            return Vec::new();
-        }
-        let parts = |kind, amounts: &LaneAmounts, counters: &[Counter]| -> Vec<Part> {
-            let parts = amounts.iter().zip(counters).filter_map(|((name, quota), counter)| {
-                let rule = part::spec_of(spec.limits.get(name)?, *quota, spec.feedback).rule;
-                let whole = resource.counters.iter().find(|whole| whole.id == counter.id);
-                Some(Part::new(kind, rule, counter.clone(), whole.map_or(0, |whole| whole.epoch)))
-            });
-            parts.collect()
-        };
-        let settings = spec.lane(&self.name);
-        let ceilings = parts(PartKind::Ceiling, &settings.max, &self.ceilings);
-        [ceilings, parts(PartKind::Reserve, &settings.reserve, &self.reserves)].concat()
-    }
 }

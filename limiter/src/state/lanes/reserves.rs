@@ -22,6 +22,11 @@ impl ResourceRecord {
 }
 
 impl Resource {
+    /// Returns true if [`Resource::reserves`] has the sums over all reserves that the spec defines.
+    pub(crate) fn keeps_reserve_sums(&self) -> bool {
+        self.lane_clock().is_some() && !self.has_level_4_lanes()
+    }
+
     pub(crate) fn reserves(&self) -> Option<&Reserves> {
         self.live.lanes.as_ref()?.reserves.as_ref()
     }
@@ -30,7 +35,7 @@ impl Resource {
     pub(crate) fn reserved_in(&self, limit: &Limit<'_>) -> (u64, u64) {
         match self.reserves().and_then(|reserves| reserves.of_limit(limit.counter.id)) {
             Some(reserves) => (reserves.quota, reserves.capacity),
-            None if self.fairness().is_some() => (0, 0),
+            None if self.keeps_reserve_sums() => (0, 0),
             None => self.sum_reserves(limit),
         }
     }
@@ -81,7 +86,7 @@ impl State {
         let reserving = resource.spec.lanes.iter().filter(|(_, lane)| !lane.reserve.is_empty());
         let mut reserves = Reserves::default();
         reserves.lanes = reserving.filter_map(|(key, _)| Some((key.lane()?, None))).collect();
-        if reserves.lanes.is_empty() || resource.fairness().is_none() {
+        if reserves.lanes.is_empty() || !resource.keeps_reserve_sums() {
             return None;
         }
         for limit in resource.limits() {
