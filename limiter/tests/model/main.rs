@@ -206,6 +206,14 @@ fn lanes_in_use_follow_the_group_to_level_5() {
     sequences(seeds(20), steps::upgrade_steps, check, &["deferred", "withdrawn"]);
 }
 
+#[test]
+fn resources_in_use_follow_the_group_to_level_6() {
+    let check = |steps: &[Step], seed| {
+        adaptive::run_from(ratequeue_limiter::LEVEL_PACE, steps, with_twins(seed))
+    };
+    sequences(seeds(20), steps::level_5_steps, check, &["deferred", "withdrawn"]);
+}
+
 /// The sums were computed by the limiter of commit 082aae7, and that of level 4 by release 0.2.0.
 #[test]
 fn earlier_levels_replay_as_they_did_in_the_last_release() {
@@ -222,4 +230,13 @@ fn earlier_levels_replay_as_they_did_in_the_last_release() {
             4_422_800_144_149_864_511
         ]
     );
+}
+
+/// The sum was computed by the rules of release 0.3.0.
+#[test]
+fn level_5_replays_as_it_did_in_its_release() {
+    let digests = (1..=640).map(|seed| {
+        adaptive::digests(ratequeue_limiter::LEVEL_PACE, &steps::level_5_steps(seed, 80)).unwrap()
+    });
+    assert_eq!(digests.fold(0, u64::wrapping_add), 15_612_752_784_212_427_988);
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Acquire, Algorithm, Applied, Command, Cost, EventKind, LEVEL_MAX, LEVEL_SHARING, LaneKey,
-    LaneName, LaneSpec, LeaseId, LeaseSpec, LeaseState, LeaseView, LimitDraft, LimitName, Load,
-    Outcome, Priority, QueueSpec, Recharge, Refusal, Release, Reply, ResourceSpec, TrueUp, WaitMs,
+    Acquire, Algorithm, Applied, Command, Cost, EventKind, LEVEL_FAIRNESS, LEVEL_MAX,
+    LEVEL_SHARING, LaneKey, LaneName, LaneSpec, LeaseId, LeaseSpec, LeaseState, LeaseView,
+    LimitDraft, LimitName, Load, Outcome, Priority, QueueSpec, Recharge, Refusal, Release, Reply,
+    ResourceSpec, TrueUp, WaitMs,
 };
 
 use super::{Group, rate, resource, slots, spec, units};
@@ -300,7 +301,7 @@ fn a_lane_has_the_settings_of_its_longest_prefix() {
     ];
     let spec = spec(slots(100, Cost::One), &lanes);
     let mut group = Group::with(&spec);
-    assert_eq!(group.put("api", &spec).level(), LEVEL_MAX);
+    assert_eq!(group.put("api", &spec).level(), LEVEL_FAIRNESS);
     for (lane, max) in
         [("pro", 1), ("pro:", 2), ("pro:a", 2), ("pro:b", 2), ("pro:eu:bob", 3), ("pro:eu:ann", 4)]
     {

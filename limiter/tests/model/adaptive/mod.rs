@@ -133,22 +133,7 @@ pub fn run(steps: &[Step], twins: bool) -> Result<Tally, String> {
 /// Starts at a feature level. A lower one is raised halfway, and then only the invariants of the state
 /// are checked.
 pub fn run_from(level: u32, steps: &[Step], twins: bool) -> Result<Tally, String> {
-    let puts_budget =
-        |command: &Command| matches!(command, Command::Put { resource, .. } if is_budget(resource));
-    let has_budgets = steps.iter().flat_map(|step| &step.commands).any(puts_budget);
-    let mut run = Run {
-        level,
-        tenants: has_budgets.then(Tenants::new),
-        state: State::at_level(level),
-        twins: twins.then(|| Twins::at_level(level)),
-        index: 0,
-        books: NAMES.map(|name| (name, Books::default())).into(),
-        leases: BTreeMap::new(),
-        places: BTreeMap::new(),
-        requests: BTreeMap::new(),
-        salts: BTreeMap::new(),
-        tally: Tally::new(),
-    };
+    let mut run = Run::new(level, steps, twins);
     for (nth, step) in steps.iter().enumerate() {
         if nth == steps.len() / 2 && level < LEVEL_MAX {
             run.apply(run.state.now(), core::Command::RaiseLevel(LEVEL_MAX))?;
@@ -160,7 +145,34 @@ pub fn run_from(level: u32, steps: &[Step], twins: bool) -> Result<Tally, String
     Ok(run.tally)
 }
 
+/// Runs steps at an earlier feature level, and returns the sum of the digests after each.
+pub fn digests(level: u32, steps: &[Step]) -> Result<u64, String> {
+    let mut run = Run::new(level, steps, false);
+    steps.iter().try_fold(0, |sum, step| {
+        run.step(step)?;
+        Ok(run.state.digest().wrapping_add(sum))
+    })
+}
+
 impl Run {
+    fn new(level: u32, steps: &[Step], twins: bool) -> Self {
+        let puts_budget = |command: &Command| matches!(command, Command::Put { resource, .. } if is_budget(resource));
+        let has_budgets = steps.iter().flat_map(|step| &step.commands).any(puts_budget);
+        Self {
+            level,
+            tenants: has_budgets.then(Tenants::new),
+            state: State::at_level(level),
+            twins: twins.then(|| Twins::at_level(level)),
+            index: 0,
+            books: NAMES.map(|name| (name, Books::default())).into(),
+            leases: BTreeMap::new(),
+            places: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            salts: BTreeMap::new(),
+            tally: Tally::new(),
+        }
+    }
+
     fn step(&mut self, step: &Step) -> Result<(), String> {
         if step.reload {
             reload(&mut self.state)?;
@@ -253,7 +265,7 @@ impl Run {
                     let view = self.state.lease(*lease, self.state.now()).unwrap();
                     self.leases.insert(*lease, Lease::new(&view.load, view.lane.as_ref()));
                     let place = NAMES.iter().find(|name| **name == event.resource.as_str());
-                    self.places.insert(*lease, place.unwrap());
+                    self.places.extend(place.map(|place| (*lease, *place)));
                     let request = match step {
                         Command::Adopt { request, .. } if view.is_fast => Some(*request),
                         _ => self.state.request(*lease).unwrap().as_str()[1..].parse().ok(),
