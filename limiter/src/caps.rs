@@ -147,12 +147,12 @@ pub const LANES_MAX: usize = 2_000_000;
 pub const LANE_DEBT_US: u64 = 60_000_000;
 /// The longest window that the price of a request assumes, in milliseconds.
 pub const LANE_HORIZON_MS_MAX: u64 = 60_000;
-/// The time for which the price of a request assumes that a slot is held, in milliseconds.
+/// The time that stands in for the window of a concurrency limit in prices and debts, in milliseconds.
 pub const LANE_SLOT_MS: u64 = 8_000;
 /// A window divided by this number is the most that a waiting lane may catch up on: of its turns, and
 /// of the refill of a ceiling or a reserve. It is also how far a limit can be from binding.
 pub const LANE_SLACK_DIVISOR: u64 = 8;
-/// The most that a lane can owe on a resource with nothing but slots, in requests of the same load.
+/// The most that a lane can owe while lanes share the load, in requests of the same load.
 pub const LANE_DEBT_REQUESTS: u64 = 1_000;
 /// A lane with fewer waiters than `queue.max_waiting` divided by this number may join a full queue,
 /// until that has twice its size.

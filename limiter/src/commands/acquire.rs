@@ -169,6 +169,7 @@ impl State {
             quote = Some(result?);
         }
         self.open_lane(now, id, lane)?;
+        self.note_dimensions(id, lane, load)?;
 
         let resource = self.records.resource(id)?;
         let request = Request { load, priority: acquire.priority.get(), lane, seq: LeaseSeq::NEW };

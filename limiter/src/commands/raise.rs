@@ -23,7 +23,7 @@ impl State {
             let features = self.records.features.get_or_insert_with(create);
             self.records.changes.edit(RecordKey::Features, features).level = level;
 
-            if self.level().isolates_lanes() && !before.isolates_lanes() {
+            if self.level().isolates_lanes() && !before.learns_holds() {
                 self.upgrade_lanes()?;
             }
             // Due times depend on the level.

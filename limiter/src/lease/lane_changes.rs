@@ -1,4 +1,4 @@
-//! Carries a change of the spec, a calendar reset or feature level 5 through to a resource's lanes.
+//! Carries a change of the spec, a calendar reset or a feature level through to a resource's lanes.
 //!
 //! There may be 200,000 of them. So such an event only starts a new epoch. A lane catches up with it
 //! when it is next used, and a sweep visits the others in bounded steps.
@@ -48,17 +48,49 @@ impl State {
         }
     }
 
-    /// Moves the lanes of every resource to level 5. O(resources).
+    /// Moves the lanes of every resource to the group's new level, which is at least 5. O(resources).
     pub(crate) fn upgrade_lanes(&mut self) -> Result<(), InvariantViolation> {
         let resources = self.records.resources.iter();
         let laned =
             resources.filter(|(_, resource)| resource.live.lanes.is_some() && !resource.deleted);
         for id in laned.map(|(id, _)| id).collect::<Vec<_>>() {
+            let (level, resource) = (self.level(), self.records.resource(id)?);
+            let (upgrades, measures_holds) =
+                (resource.has_level_4_lanes(), resource.measures_holds());
             if let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut() {
-                clock.fairness = Some(Box::default());
+                clock.follow(level);
             }
-            self.begin_lane_epoch(id, true)?;
-            self.finish_lanes(self.now(), id)?;
+            // The new epoch prices the waiters again.
+            if upgrades || measures_holds {
+                self.begin_lane_epoch(id, upgrades)?;
+                self.finish_lanes(self.now(), id)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Switches lanes from sharing the load to sharing the time of slots, if the load of a new request
+    /// has dimensions. That lasts until the last lane is evicted.
+    pub(crate) fn note_dimensions(
+        &mut self,
+        id: ResourceId,
+        lane: &LaneName,
+        load: &Load,
+    ) -> Result<(), InvariantViolation> {
+        if matches!(load, Load::Scalar(_)) || !self.level().learns_holds() {
+            return Ok(());
+        }
+        let resource = self.records.resource(id)?;
+        let Some(order) = resource.live.lanes.as_ref().filter(|_| resource.shares_load()) else {
+            return Ok(());
+        };
+        let has_old_prices = order.all.len() > 1 || resource.live.has_waiting();
+        if let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut() {
+            clock.has_dimensions = true;
+        }
+        if has_old_prices {
+            self.begin_lane_epoch(id, false)?;
+            self.lane_id(id, lane).map(|lane| self.catch_up_lane(lane, None));
         }
         Ok(())
     }

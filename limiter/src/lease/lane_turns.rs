@@ -144,11 +144,19 @@ impl State {
         ratios: [(Measure, Option<UsageRatio>); 2],
     ) -> Option<()> {
         let ratios = ratios.into_iter().filter_map(|(measure, ratio)| Some((measure, ratio?)));
+        let learns_holds = self.level().learns_holds();
+        let learn = |averages: &mut Averages, others: Averages| {
+            for (measure, ratio) in ratios.clone() {
+                averages.learn(measure, ratio, others);
+                if learns_holds && measure == Measure::Hold {
+                    averages.cap_hold(ratio);
+                }
+            }
+        };
         let all = &mut self.records.edit_resource(id).ok()?.fairness_mut()?.averages;
         let before = *all;
-        ratios.clone().for_each(|(measure, ratio)| all.learn(measure, ratio, Averages::default()));
-        let own = &mut self.edit_lane(id, seq)?.record.standing.as_mut()?.averages;
-        ratios.for_each(|(measure, ratio)| own.learn(measure, ratio, before));
+        learn(all, Averages::default());
+        learn(&mut self.edit_lane(id, seq)?.record.standing.as_mut()?.averages, before);
         Some(())
     }
 

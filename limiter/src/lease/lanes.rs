@@ -66,8 +66,8 @@ impl State {
         live.lanes = Some(Box::default());
         let seqs: Vec<LeaseSeq> =
             live.queue.kept_from(0, LeaseSeq::FIRST).chain(live.held.iter().copied()).collect();
-        let fairness = self.level().isolates_lanes().then(Box::default);
-        let clock = LaneClock { fairness, ..LaneClock::default() };
+        let mut clock = LaneClock::default();
+        clock.follow(self.level());
         self.records.edit_resource(id)?.edit_sharing(|sharing| sharing.lanes = Some(clock));
         self.index_reserves(id);
         if seqs.is_empty() {

@@ -40,6 +40,8 @@ pub const LEVEL_BLOCK_CAP: u32 = 5;
 pub const LEVEL_FAIRNESS: u32 = 5;
 /// Adds budgets, prices, daily usage and early rejection.
 pub const LEVEL_BUDGETS: u32 = 5;
+/// Adds lanes that share the time of slots from the first request.
+pub const LEVEL_FAIR_SLOTS: u32 = 6;
 /// Adds a pace that tells a busy provider from an exhausted quota.
 pub const LEVEL_NOISE: u32 = 6;
 /// Adds `counted_window_ms` to a release.
@@ -105,6 +107,8 @@ rules! {
     counts_successes since 5;
     /// Lanes share the limit that binds, follow changes in bounded steps, and can join a full queue.
     isolates_lanes since 5;
+    /// Lanes assume no hold time before they have measured one, and share it also without a rate limit.
+    learns_holds since 6;
     /// A keepalive advances a resource once for all its consecutive leases.
     groups_keepalives since 5;
     /// A refusal also names the pause and the deferred lease that block its request.

@@ -11,8 +11,9 @@
 
 mod run;
 mod scenario;
+mod slots;
 
-use ratequeue_limiter::{LEVEL_MAX, LEVEL_SHARING};
+use ratequeue_limiter::{LEVEL_FAIRNESS, LEVEL_MAX, LEVEL_SHARING, State};
 use scenario::{Scenario, Shape};
 
 const TOLERANCE: f64 = 0.1;
@@ -53,10 +54,13 @@ fn assert_fixed(scenario: &Scenario) {
     assert_fair(scenario);
 }
 
+fn seeds() -> u64 {
+    std::env::var("RATEQUEUE_FAIRNESS_SEEDS").map_or(60, |text| text.parse().unwrap())
+}
+
 /// Every second seed, so that two tests share the work.
 fn random_scenarios(first: u64) {
-    let seeds = std::env::var("RATEQUEUE_FAIRNESS_SEEDS").map_or(60, |text| text.parse().unwrap());
-    let seeds = (first..=seeds).step_by(2);
+    let seeds = (first..=seeds()).step_by(2);
     let errors: Vec<_> =
         seeds.map(|seed| error(&Scenario::random(seed, &SHAPES), LEVEL_MAX)).collect();
     println!(
@@ -85,6 +89,20 @@ fn the_random_scenarios_find_the_faults_of_level_4() {
     let shapes = [Shape::PacedPreset, Shape::Buckets, Shape::Windows];
     let errors = (1..=12).map(|seed| error(&Scenario::random(seed, &shapes), LEVEL_SHARING).0);
     assert!(errors.filter(|error| *error > TOLERANCE).count() >= 3);
+}
+
+/// The sum was computed by the rules of release 0.3.0.
+#[test]
+fn saturated_lanes_replay_at_level_5_as_they_did_in_its_release() {
+    let mut sum = 0_u64;
+    for seed in 1..=12 {
+        run::run(&Scenario::random(seed, &SHAPES), LEVEL_FAIRNESS, &mut |index, _, _, state| {
+            if index.is_multiple_of(1_000) {
+                sum = sum.wrapping_add(State::from_records(state.to_records()).unwrap().digest());
+            }
+        });
+    }
+    assert_eq!(sum, 396_644_794_249_545_368);
 }
 
 #[test]

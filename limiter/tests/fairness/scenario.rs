@@ -59,7 +59,7 @@ pub struct Scenario {
     pub has_pauses: bool,
 }
 
-fn pick<T: Copy>(dice: &mut SmallRng, options: &[T]) -> T {
+pub fn pick<T: Copy>(dice: &mut SmallRng, options: &[T]) -> T {
     options[dice.random_range(0..options.len())]
 }
 

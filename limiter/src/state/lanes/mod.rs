@@ -39,7 +39,7 @@ use crate::collections::lane_order::Listing;
 use crate::collections::queue::LaneQueue;
 use crate::limit::Counter;
 use crate::model::ids::{LeaseSeq, ResourceId};
-use crate::model::level::{LEVEL_FAIRNESS, LEVEL_SHARING, Level};
+use crate::model::level::{LEVEL_FAIR_SLOTS, LEVEL_FAIRNESS, LEVEL_SHARING, Level};
 use crate::model::name::LaneName;
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
@@ -91,10 +91,29 @@ pub(crate) struct LaneClock {
     pub epoch: u32,
     /// `None` below level 5.
     pub fairness: Option<Box<Fairness>>,
+    /// A copy of [`Level::learns_holds`], so that a price depends only on its resource.
+    pub learns_holds: bool,
+    /// True once a load with dimensions has arrived while the resource had nothing but slots.
+    pub has_dimensions: bool,
 }
-stored!(LaneClock: [times] advanced [epoch] { 1: fairness since LEVEL_FAIRNESS });
+stored!(LaneClock: [times] advanced [epoch] {
+    1: fairness since LEVEL_FAIRNESS,
+    2: learns_holds since LEVEL_FAIR_SLOTS,
+    3: has_dimensions since LEVEL_FAIR_SLOTS,
+});
 
 impl LaneClock {
+    /// Adopts the rules of a feature level.
+    pub fn follow(&mut self, level: Level) {
+        if level.isolates_lanes() {
+            let fairness = self.fairness.get_or_insert_default();
+            self.learns_holds = level.learns_holds();
+            if self.learns_holds {
+                fairness.averages.assume_brief_holds();
+            }
+        }
+    }
+
     /// The lowest virtual time of a lane without a waiter of this priority: idleness earns no
     /// credit. `None` if the lane has such a waiter.
     pub fn floor(&self, queue: &LaneQueue, priority: u8) -> Option<u128> {

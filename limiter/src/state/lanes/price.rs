@@ -4,9 +4,12 @@
 //! With 500 requests and 90,000 tokens a minute, a load of 3,000 costs 0.12 s while `rpm` binds, and
 //! 2 s while `tpm` does. Until a limit has held a waiter back, the highest of these prices applies, as
 //! in dominant resource fairness (A. Ghodsi et al., 2011).
+//!
+//! Slots have no price until a hold is measured, so they take no part in that comparison. Instead they
+//! count as binding if all are taken, or if the resource has no other limit.
 
 use crate::caps;
-use crate::limit::Limit;
+use crate::limit::{Fit, Limit};
 use crate::model::load::Load;
 use crate::model::name::LaneName;
 use crate::model::spec::{Cost, LimitSpec, TrueUp};
@@ -30,27 +33,43 @@ fn counts_leases(limit: &LimitSpec) -> bool {
 }
 
 impl Resource {
-    /// Returns true if the limits count nothing but leases held. Lanes then share the load, as they
-    /// do at level 4.
-    fn shares_load(&self) -> bool {
+    fn has_only_slots(&self) -> bool {
         self.spec.limits.values().all(counts_leases)
     }
 
-    /// Returns true if a resource has both slots and other limits, so that either measure may apply.
+    fn learns_holds(&self) -> bool {
+        self.lane_clock().is_some_and(|clock| clock.learns_holds)
+    }
+
+    /// Returns true if lanes share the load, which users may have chosen to stand for a slot's time.
+    /// A load with dimensions ends that, because the clients estimate such loads automatically.
+    pub(crate) fn shares_load(&self) -> bool {
+        self.has_only_slots() && !self.lane_clock().is_some_and(|clock| clock.has_dimensions)
+    }
+
+    /// Returns true if lanes share the time of slots whenever those bind.
     pub(crate) fn measures_holds(&self) -> bool {
         self.spec.limits.values().any(counts_leases) && !self.shares_load()
     }
 
     /// What the lanes share in the limit that binds.
     pub(crate) fn measure(&self) -> Measure {
-        let binding = self.fairness().and_then(|fairness| fairness.binding.limit);
-        let binds =
-            |limit: Limit<'_>| Some(limit.counter.id) == binding && counts_leases(limit.spec);
-        if self.measures_holds() && self.limits().any(binds) {
-            Measure::Hold
-        } else {
-            Measure::Report
+        if self.measures_holds() && self.slots_bind() { Measure::Hold } else { Measure::Report }
+    }
+
+    fn slots_bind(&self) -> bool {
+        let is_full =
+            |limit: Limit<'_>| counts_leases(limit.spec) && limit.fit(1) == Fit::OnRelease;
+        match self.binding_limit() {
+            Some(limit) => counts_leases(limit.spec),
+            None => self.learns_holds() && (self.has_only_slots() || self.limits().any(is_full)),
         }
+    }
+
+    /// The limit that binds. `None` until one of several limits has held a waiter back.
+    fn binding_limit(&self) -> Option<Limit<'_>> {
+        let binding = self.fairness()?.binding.limit?;
+        self.limits().find(|limit| limit.counter.id == binding)
     }
 
     /// Returns true if rate limits count a cost, and keep its units even if they are not used.
@@ -73,11 +92,13 @@ impl Resource {
             let per_unit = (horizon_ms(&limit) * UNITS_PER_MS / pace).max(1);
             virtual_cost(units(&limit.spec.cost).min(pace), 1) * u128::from(per_unit)
         };
-        let binding = self.fairness().and_then(|fairness| fairness.binding.limit);
-        match self.limits().find(|limit| Some(limit.counter.id) == binding) {
-            Some(limit) => price(limit),
-            None => self.limits().map(price).max().unwrap_or(0),
+        if let Some(limit) = self.binding_limit() {
+            return price(limit);
         }
+        let slots_bind = self.slots_bind();
+        let may_bind =
+            |limit: &Limit<'_>| counts_leases(limit.spec) == slots_bind || !self.learns_holds();
+        self.limits().filter(may_bind).map(price).max().unwrap_or(0)
     }
 
     /// The most that a lane may stay behind the clock while a ceiling blocks it: a part of its smallest

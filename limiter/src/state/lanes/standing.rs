@@ -5,7 +5,9 @@
 //! report above that is debited at once. One below it becomes credit, which pays for up to half of
 //! each later turn. So no refund moves a lane behind the clock, where it would shut out new lanes.
 //!
-//! While slots bind, the usage is the time for which a lease holds its slot.
+//! While slots bind, the usage is the time for which a lease holds its slot. A prediction that is
+//! too short is corrected at the release, but one that is too long keeps the lane from the grant that
+//! would correct it. So from level 6 the average starts at almost nothing, and falls quickly.
 
 use serde::{Deserialize, Serialize};
 
@@ -79,6 +81,16 @@ impl Averages {
             Measure::Hold => self.hold.or(others.hold),
         };
         average.unwrap_or(UsageRatio::FULL)
+    }
+
+    /// Predicts almost no time for a hold, unless one has been measured.
+    pub fn assume_brief_holds(&mut self) {
+        self.hold.get_or_insert(UsageRatio::of_hold(0));
+    }
+
+    /// Lowers the predicted hold to at most twice the latest one.
+    pub fn cap_hold(&mut self, latest: UsageRatio) {
+        self.hold = self.hold.map(|average| UsageRatio(average.0.min(latest.0.saturating_mul(2))));
     }
 
     pub fn learn(&mut self, measure: Measure, latest: UsageRatio, others: Self) {

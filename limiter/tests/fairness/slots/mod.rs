@@ -1,0 +1,150 @@
+//! Lanes share the time of slots by weight, from the first request of a new resource.
+
+mod run;
+mod workload;
+
+use ratequeue_limiter::{LEVEL_FAIRNESS, LEVEL_MAX, Load};
+
+use crate::TOLERANCE;
+use run::Run;
+use workload::{Tenant, Workload, tokens};
+
+/// The lengths of the measured intervals, in multiples of the longest hold.
+const INTERVALS: [f64; 4] = [5.0, 15.0, 50.0, 150.0];
+
+/// The largest error of a share in intervals that start at `from_s`, as a multiple of the allowed one.
+/// A slot cannot be preempted, so two holds of every slot are allowed besides the tolerance.
+fn error(workload: &Workload, mut run: Run<'_>, from_s: f64) -> f64 {
+    let (hold_s, mut error) = (workload.longest_hold_s(), 0.0_f64);
+    for length_s in INTERVALS.map(|holds| holds * hold_s) {
+        run = run.until(from_s + length_s);
+        for (tenant, share) in workload.shares().into_iter().enumerate() {
+            let allowed = TOLERANCE * share * length_s + 2.0 * hold_s * workload.slots as f64;
+            let used = run.slot_time(tenant, from_s, from_s + length_s);
+            error = error.max((used - share * length_s).abs() / allowed);
+        }
+    }
+    error
+}
+
+fn cold_error(workload: &Workload, level: u32) -> f64 {
+    error(workload, Run::new(workload, level), workload.start_s())
+}
+
+/// Random workloads in which every tenant always has waiters.
+fn workloads() -> impl Iterator<Item = Workload> {
+    (1..=crate::seeds()).map(Workload::random).map(|mut workload| {
+        // Equal holds free all slots in one instant, before any of their workers acquires again.
+        if workload.spread == 0.0 {
+            workload.tenants.iter_mut().for_each(|tenant| tenant.workers += workload.slots);
+        }
+        workload
+    })
+}
+
+fn assert_fair(workloads: impl Iterator<Item = Workload>, error: impl Fn(&Workload) -> f64) {
+    let errors = workloads.map(|workload| (error(&workload), workload));
+    let unfair = errors.filter(|(error, _)| *error > 1.0);
+    let unfair: Vec<_> = unfair.map(|(error, it)| format!("{error:.2} times: {it:?}")).collect();
+    assert!(unfair.is_empty(), "{} are unfair:\n{}", unfair.len(), unfair.join("\n"));
+}
+
+/// A batch with weight 10, and just after it a tenant with weight 1.
+fn paid_and_free() -> Workload {
+    let paid = Tenant { weight: 10, workers: 5, load: Load::Scalar(1), hold_s: 0.3, start_s: 0.0 };
+    let free = Tenant { weight: 1, workers: 2, start_s: 0.1, ..paid.clone() };
+    Workload::two_slots(Some(6_000), [paid, free])
+}
+
+/// A batch of small loads, and one worker with a large load that takes no longer.
+fn batch_and_chat(load: fn(u64) -> Load) -> Workload {
+    let batch = Tenant { weight: 1, workers: 8, load: load(40), hold_s: 4.0, start_s: 0.0 };
+    let chat = Tenant { workers: 1, load: load(1_500), start_s: 1.0, ..batch.clone() };
+    Workload::two_slots(None, [batch, chat])
+}
+
+/// The longest series of grants to the first tenant.
+fn longest_series(run: &Run<'_>) -> usize {
+    run.holds.split(|hold| hold.tenant != 0).map(<[_]>::len).max().unwrap()
+}
+
+#[test]
+fn lanes_get_their_shares_from_a_cold_start() {
+    assert_fair(workloads(), |workload| cold_error(workload, LEVEL_MAX));
+}
+
+/// The measurement starts once the turns that level 5 has predicted are over. Short holds would need
+/// too many leases until then.
+#[test]
+fn lanes_with_waiters_and_held_leases_get_their_shares_after_a_raise() {
+    assert_fair(workloads().filter(|it| it.longest_hold_s() >= 2.0), |workload| {
+        let holds = [0.01, 1.5, 20.0][workload.seed as usize % 3];
+        let at_s = workload.start_s() + holds * workload.longest_hold_s();
+        error(workload, Run::new(workload, LEVEL_FAIRNESS).raised_at(at_s), at_s + 120.0)
+    });
+}
+
+#[test]
+fn a_raise_serves_a_lane_that_level_5_has_starved() {
+    for (workload, by_s) in [(paid_and_free(), 12.0), (batch_and_chat(tokens), 20.0)] {
+        let served = |run: Run<'_>| run.until(by_s).slot_time(1, 0.0, by_s) > 0.0;
+        assert!(!served(Run::new(&workload, LEVEL_FAIRNESS)));
+        assert!(served(Run::new(&workload, LEVEL_FAIRNESS).raised_at(10.0)), "{workload:?}");
+    }
+}
+
+#[test]
+fn the_random_workloads_find_both_faults_of_level_5() {
+    for has_rate in [false, true] {
+        let mut workloads = workloads().filter(|it| it.rpm.is_some() == has_rate);
+        assert!(workloads.any(|workload| cold_error(&workload, LEVEL_FAIRNESS) > 2.0));
+    }
+}
+
+/// The sum was computed by the rules of release 0.3.0.
+#[test]
+fn slots_replay_at_level_5_as_they_did_in_its_release() {
+    let digests = (1..=30).map(Workload::random).map(|workload| {
+        Run::new(&workload, LEVEL_FAIRNESS).until(20.0 * workload.longest_hold_s()).state.digest()
+    });
+    assert_eq!(digests.fold(0, u64::wrapping_add), 16_414_344_224_362_606_592);
+}
+
+#[test]
+fn a_low_weight_is_served_when_a_batch_starts() {
+    let mut workload = paid_and_free();
+    // With an early start, the low weight has the first waiter of the resource.
+    for (paid_start_s, free_workers) in [(0.0, 2), (0.2, 3)] {
+        (workload.tenants[0].start_s, workload.tenants[1].workers) = (paid_start_s, free_workers);
+        let grants = |level| Run::new(&workload, level).until(28.0).slot_time(1, 0.4, 28.0) / 0.3;
+        assert!(grants(LEVEL_FAIRNESS) < 1.0);
+        assert!((14.0..19.0).contains(&grants(LEVEL_MAX)), "{} of 184", grants(LEVEL_MAX));
+    }
+}
+
+#[test]
+fn slow_first_leases_do_not_starve_another_lane() {
+    let workload = Workload { warm_up_s: 30.0, ..paid_and_free() };
+    let run = Run::new(&workload, LEVEL_MAX).until(90.0);
+    let grants = run.slot_time(1, 40.0, 90.0) / 0.3;
+    assert!((25.0..35.0).contains(&grants), "{grants} of 333");
+}
+
+#[test]
+fn a_long_prompt_does_not_wait_longer_for_a_slot() {
+    let workload = batch_and_chat(tokens);
+    let series = |level| longest_series(&Run::new(&workload, level).until(300.0));
+    assert!(series(LEVEL_FAIRNESS) > 25);
+    // The batch takes both slots before the single worker asks again. Arrival order would give 8.
+    assert!(series(LEVEL_MAX) <= 4, "{}", series(LEVEL_MAX));
+}
+
+#[test]
+fn plain_loads_on_only_slots_keep_the_order_of_level_5() {
+    let workload = batch_and_chat(Load::Scalar);
+    let order =
+        |run: Run<'_>| -> Vec<_> { run.until(600.0).holds.iter().map(|it| it.tenant).collect() };
+    let expected = order(Run::new(&workload, LEVEL_FAIRNESS));
+    assert_eq!(order(Run::new(&workload, LEVEL_MAX)), expected);
+    assert_eq!(order(Run::new(&workload, LEVEL_FAIRNESS).raised_at(50.0)), expected);
+}
