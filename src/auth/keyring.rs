@@ -13,6 +13,8 @@ use super::secret;
 
 /// How long a request with an unrecognized key waits for this node to catch up with the leader.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Further time allowed, in round trips between regions.
+const CATCH_UP_ROUND_TRIPS: u32 = 4;
 
 /// The credentials that a request presents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,6 +94,7 @@ impl Keyring {
         &self,
         global: &Group,
         credentials: Credentials<'_>,
+        round_trip: Duration,
     ) -> Result<Option<ValidKey>, SubmitError> {
         if let Some(key) = credentials.verify_locally(global) {
             return Ok(Some(key));
@@ -103,9 +106,10 @@ impl Keyring {
             return Ok(None);
         }
 
+        let timeout = CATCH_UP_TIMEOUT + round_trip * CATCH_UP_ROUND_TRIPS;
         // Another node may have just created or rotated the key. Boxed to keep the future of
         // every other request small.
-        let caught_up = Box::pin(self.catch_up(global)).await;
+        let caught_up = Box::pin(self.catch_up(global, timeout)).await;
         let key = credentials.verify_locally(global);
         // A known id with the wrong secret is rejected even without a quorum. Clients may be
         // configured to proceed on 503, and a secret that was rotated out must not let them.
@@ -113,7 +117,7 @@ impl Keyring {
     }
 
     /// Catches up with the leader and returns true on success. Concurrent callers share one attempt.
-    async fn catch_up(&self, global: &Group) -> bool {
+    async fn catch_up(&self, global: &Group, timeout: Duration) -> bool {
         let requested = Instant::now();
         let mut last = self.last_catch_up.lock().await;
         if let Some((started, succeeded)) = *last
@@ -122,7 +126,7 @@ impl Keyring {
             return succeeded;
         }
         let started = Instant::now();
-        let barrier = tokio::time::timeout(CATCH_UP_TIMEOUT, global.read_barrier()).await;
+        let barrier = tokio::time::timeout(timeout, global.read_barrier()).await;
         let succeeded = matches!(barrier, Ok(Ok(_)));
         *last = Some((started, succeeded));
         succeeded

@@ -50,6 +50,8 @@ use crate::exit::{Exit, Failed};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after which a command gives up on a node.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same over TLS. Creating a global resource takes up to seven round trips of 500 ms.
+const TLS_FAILOVER_TIMEOUT: Duration = Duration::from_secs(4);
 /// The lane of a lease that names none.
 const DEFAULT_LANE: &str = "default";
 
@@ -117,7 +119,9 @@ struct Server {
 impl Server {
     fn client(&self) -> Result<Client, Failed> {
         let client = self.access.client(self.url(), REQUEST_TIMEOUT)?;
-        client.with_failover_timeout(FAILOVER_TIMEOUT).map_err(failed)
+        let uses_tls = client.urls().iter().any(|url| url.starts_with("https:"));
+        let timeout = if uses_tls { TLS_FAILOVER_TIMEOUT } else { FAILOVER_TIMEOUT };
+        client.with_failover_timeout(timeout).map_err(failed)
     }
 
     fn url(&self) -> &str {

@@ -10,8 +10,14 @@ use super::view;
 use crate::node::Node;
 use crate::node::peer_calls::{PeerAnswer, PeerCall, PeerError};
 
-/// Timeout of a status request.
+/// Timeout of a status request within a region.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the timeout of a status request. The first one to a node also opens the connection, and
+/// takes four round trips of up to 500 ms.
+pub fn response_timeout(node: &Node) -> Duration {
+    RESPONSE_TIMEOUT + node.options.cluster.round_trip() * 2
+}
 
 /// Returns a node's view of the cluster.
 ///
@@ -22,7 +28,7 @@ pub async fn ask(node: &Node, of: &NodeView) -> Result<ClusterView, PeerError> {
         return Ok(view::of(node).await);
     }
     let regions = node.member().map(|member| &member.regions).ok_or(PeerError::NotJoined)?;
-    let answer = regions.call_node(of, &PeerCall::View, RESPONSE_TIMEOUT).await?;
+    let answer = regions.call_node(of, &PeerCall::View, response_timeout(node)).await?;
     let PeerAnswer::View(view) = answer else { return Err(PeerError::Failed) };
     Ok(view)
 }

@@ -10,13 +10,11 @@ use ratequeue_api::cluster::{
 use ratequeue_raft::{DiskPressure, Group, NodeId, NodeRole};
 
 use super::book::{AddressBook, Change};
+use super::survey::response_timeout;
 use crate::auth::keyring::unix_ms;
 use crate::node::Node;
 use crate::node::peer_calls::{PeerAnswer, PeerCall, PeerError};
 use crate::telemetry::metrics::open_files;
-
-/// Timeout of a report request.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns this node's view of the cluster.
 pub async fn of(node: &Node) -> ClusterView {
@@ -172,8 +170,8 @@ pub async fn nodes(node: &Node, own: NodeReport) -> NodesView {
 
 async fn ask(node: &Node, other: &NodeView) -> Result<NodeReport, PeerError> {
     let member = node.member().ok_or(PeerError::NotJoined)?;
-    let asking = member.regions.call_node(other, &PeerCall::Report, REPORT_TIMEOUT);
-    match tokio::time::timeout(REPORT_TIMEOUT, asking).await {
+    let asking = member.regions.call_node(other, &PeerCall::Report, response_timeout(node));
+    match tokio::time::timeout(response_timeout(node), asking).await {
         Ok(Ok(PeerAnswer::Report(report))) => Ok(report),
         Ok(Ok(_)) => Err(PeerError::Failed),
         Ok(Err(error)) => Err(error),

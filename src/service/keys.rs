@@ -82,7 +82,8 @@ impl Service {
             // Only the bootstrap routes work in this state.
             return Ok(Caller::Bootstrap);
         }
-        match self.node.keyring.verify(global, credentials).await? {
+        let round_trip = self.options().cluster.round_trip();
+        match self.node.keyring.verify(global, credentials, round_trip).await? {
             Some(key) => Ok(Caller::Key(key)),
             None if self.has_keys() => Err(Denied::Unauthenticated.into()),
             // A key, if one was presented, belongs to another cluster.

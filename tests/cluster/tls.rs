@@ -14,7 +14,7 @@ use ratequeue_tls::issue::{Authority, Issued, authority};
 use ratequeue_tls::{Certificates, Clients, Files, PortTls};
 use serde_json::json;
 
-use crate::cluster::{Cluster, done};
+use crate::cluster::{Cluster, done, failed};
 use crate::harness::{Tree, concurrency, eventually, run};
 use crate::member::Member;
 use crate::turn::Turn;
@@ -280,4 +280,23 @@ async fn a_running_cluster_is_switched_over_node_by_node() {
             .then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn nodes_and_commands_need_no_system_ca_store() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described(3);
+    let certs = cluster.certify().await;
+    let no_store = [("SSL_CERT_FILE", "/dev/null"), ("SSL_CERT_DIR", "/nonexistent")];
+    for member in cluster.members.values_mut() {
+        member.secure(&certs);
+        member.args.push("--form".to_owned());
+        member.env.extend(no_store.map(|(name, value)| (name, value.to_owned())));
+    }
+    cluster.start().await;
+    cluster.node(1).ready().await;
+
+    let (url, ca) = (cluster.node(1).url(), certs.join("ca.crt"));
+    done(&run(&["resource", "list", "--url", &url, "--ca", ca.to_str().unwrap()], &no_store).await);
+    failed(&run(&["resource", "list", "--url", &url], &no_store).await, 1, &["--ca"]);
 }

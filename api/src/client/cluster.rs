@@ -12,8 +12,8 @@ use super::stream::{ByteStream, unavailable};
 use super::{Client, ClientError};
 use crate::{cluster, path};
 
-/// How long a node waits for an unresponsive peer.
-const SILENT_NODE: Duration = Duration::from_secs(2);
+/// How long a node waits for an unresponsive peer, at the longest round trip between regions.
+const SILENT_NODE: Duration = Duration::from_secs(3);
 /// Time allowed for opening the Raft groups, on a machine that starts many nodes at once.
 const OPENING_GROUPS: Duration = Duration::from_secs(20);
 
@@ -37,7 +37,7 @@ impl Client {
         .await
     }
 
-    /// Returns every node's status report. An unresponsive node delays the response by 2 s.
+    /// Returns every node's status report. An unresponsive node delays the response by 2 to 3 s.
     pub async fn nodes(&self) -> Result<cluster::NodesView, ClientError> {
         // Do not mistake a node that waits for a dead peer for a dead node.
         let (share, path) = (TimeShare::Half, "/v1/cluster/nodes");

@@ -1,16 +1,22 @@
 //! API key management.
 
+use std::time::Duration;
+
 use reqwest::Method;
 
+use super::attempt::TimeShare;
 use super::{Client, ClientError, param};
 use crate::key::{CreateKeyRequest, KeyView, NewKey, RotateKeyRequest};
 use crate::path;
 use crate::resource::List;
 
+/// Extra time for a response with a secret, which a retry cannot return again.
+const SECRET_WAIT: Duration = Duration::from_secs(2);
+
 impl Client {
     /// Creates an API key. Its secret is returned only once.
     pub async fn create_key(&self, request: &CreateKeyRequest) -> Result<NewKey, ClientError> {
-        self.call(Method::POST, "/v1/keys", Some(request)).await
+        self.call_with(TimeShare::Half, SECRET_WAIT, Method::POST, "/v1/keys", Some(request)).await
     }
 
     /// Returns one page of API keys, ordered by id.
@@ -34,7 +40,7 @@ impl Client {
         request: &RotateKeyRequest,
     ) -> Result<NewKey, ClientError> {
         let path = format!("/v1/keys/{}/rotate", path::segment(id));
-        self.call(Method::POST, &path, Some(request)).await
+        self.call_with(TimeShare::Half, SECRET_WAIT, Method::POST, &path, Some(request)).await
     }
 
     /// Revokes an API key.

@@ -148,9 +148,15 @@ impl Client {
     /// the next node, or fails if it could connect to none. Held and queued leases are not given up
     /// any sooner.
     pub fn with_failover_timeout(self, timeout: Duration) -> Result<Self, ClientError> {
+        let client = Self { failover_timeout: Some(timeout), ..self };
+        client.with_connect_timeout(timeout.min(CONNECT_TIMEOUT))
+    }
+
+    /// Limits the time for the DNS lookup and the TCP and TLS handshakes of a connection. The
+    /// default is 2 s. Call this after [`Client::with_failover_timeout`], which also sets it.
+    pub fn with_connect_timeout(self, timeout: Duration) -> Result<Self, ClientError> {
         let (trust, file) = (self.connector.get().0, self.connector.ca_file.clone());
-        let connector = Arc::new(Connector::new(trust, file, timeout.min(CONNECT_TIMEOUT))?);
-        Ok(Self { connector, failover_timeout: Some(timeout), ..self })
+        Ok(Self { connector: Arc::new(Connector::new(trust, file, timeout)?), ..self })
     }
 
     /// Passes each distinct warning to `handler` instead of logging it with `tracing`. The server

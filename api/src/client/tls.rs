@@ -80,13 +80,20 @@ impl Trust {
             }
         };
         let http = builder.connect_timeout(connect_timeout).build();
-        http.map_err(|error| ClientError::Configuration(reason(&error)))
+        match http {
+            // A minimal image has no system store, and `with_ca` may follow. Otherwise requests
+            // fail with the advice to pass a CA.
+            Err(_) if *self == Self::System => Self::Empty.http_client(connect_timeout),
+            http => http.map_err(|error| ClientError::Configuration(reason(&error))),
+        }
     }
 }
 
 #[expect(deprecated, reason = "ring lacks post-quantum algorithms, but aws-lc needs cmake")]
 fn crypto_provider() -> Arc<CryptoProvider> {
-    let ring = rustls::crypto::ring::default_provider();
+    let mut ring = rustls::crypto::ring::default_provider();
+    // Nodes prefer X25519. Offering another group first would add a round trip to the handshake.
+    ring.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
     // reqwest needs a process default. If the process already has one, that one stays in use.
     let _ = ring.clone().install_default();
     CryptoProvider::get_default().map_or_else(|| Arc::new(ring), Arc::clone)

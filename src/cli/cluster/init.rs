@@ -17,7 +17,7 @@ use ratequeue_api::cluster::{AdoptRequest, Founding, NodeView, Restored, Unreach
 use ratequeue_api::key::{CreateKeyRequest, KeyAction, KeyScope};
 
 use super::nodes::client_of;
-use super::{FILE, NodeReport, Nodes, POLL_INTERVAL, PollError, is_formed};
+use super::{CONNECT_TIMEOUT, FILE, NodeReport, Nodes, POLL_INTERVAL, PollError, is_formed};
 use crate::cli::backup::RECOVERY;
 use crate::cli::connection::Access;
 use crate::cli::{failed, print};
@@ -28,6 +28,8 @@ use crate::server::auth::administrator_key;
 
 /// Time allowed for electing leaders.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Further time allowed, in round trips between regions.
+const READY_ROUND_TRIPS: u32 = 60;
 
 /// Bootstrap a new cluster
 ///
@@ -84,7 +86,9 @@ impl Bootstrapped {
 /// Asks one node to bootstrap the cluster from its own cluster file.
 async fn bootstrap_via(url: &str, access: &Access) -> Result<Bootstrapped, Failed> {
     let client = client_of(url, access)?;
-    let until = Instant::now() + READY_TIMEOUT;
+    let round_trip = Duration::from_millis(client.cluster().await.map_err(failed)?.round_trip_ms);
+    // The node first has to contact all others.
+    let until = Instant::now() + READY_TIMEOUT + round_trip * READY_ROUND_TRIPS * 2;
     loop {
         let response = client.form().await.map_err(failed)?;
         if response.formed {
@@ -108,7 +112,8 @@ async fn bootstrap_via(url: &str, access: &Access) -> Result<Bootstrapped, Faile
     Ok(Bootstrapped { name, id, count: all.len(), nodes: report.into_iter().collect() })
 }
 
-/// Bootstraps the cluster, and waits up to `within` for every group to have a leader.
+/// Bootstraps the cluster, and waits for every group to have a leader: up to `within`, and longer
+/// if the regions are far apart.
 pub async fn init(
     nodes: &Nodes,
     file: &ClusterFile,
@@ -149,6 +154,7 @@ pub async fn init(
         // Restored nodes wait on their own until they all reach each other.
         check_peers_reachable(file, &founding, &polled, &cluster_id).await?;
     }
+    let within = within + file.round_trip() * READY_ROUND_TRIPS;
     let nodes = wait_ready(nodes, within, is_restored).await?;
     Ok(Bootstrapped { name: file.name.clone(), id: cluster_id, count: nodes.len(), nodes })
 }
@@ -167,7 +173,8 @@ async fn create_first_key(polled: &[NodeReport], access: &Access) -> Result<(), 
     };
     // Without a key, the server creates one only if the cluster has none. With the user's key, every
     // run would create another.
-    let client = client_of(&node.client.urls().join(","), &access.anonymous())?;
+    let client = access.anonymous().client(&node.client.urls().join(","), READY_TIMEOUT)?;
+    let client = client.with_connect_timeout(CONNECT_TIMEOUT).map_err(failed)?;
     match client.create_key(&request).await {
         Ok(made) => print(&administrator_key(&made.key)),
         Err(error) if error.code() == Some(ErrorCode::Unauthenticated) => {}

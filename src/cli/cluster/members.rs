@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use ratequeue_api::cluster::{AdoptRequest, ChangeRequest, NodeView};
 
-use super::{ClusterArgs, Nodes, Target};
+use super::{ClusterArgs, Nodes, Target, check_authenticated, is_formed};
 use crate::cli::{failed, print};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
@@ -139,6 +139,9 @@ async fn adopt(nodes: &Nodes, cluster: &str, id: u64) -> Result<NodeView, Failed
     nodes.region_of(id)?;
     let fail = |text: String| Failed::new(Exit::Failed, text);
     let all = nodes.poll().await?;
+    if !is_formed(&all, GLOBAL) {
+        check_authenticated(&all)?;
+    }
     let Some(new) = all.iter().find(|polled| polled.node.id == id) else {
         return Err(fail(format!("the file has no node {id}")));
     };

@@ -22,6 +22,10 @@ use crate::exit::{Exit, Failed};
 
 /// Time limit for a request to one node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for DNS, TCP and TLS, which take up to four round trips of 500 ms.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long to retry a node that refuses connections.
+const REFUSED_TIMEOUT: Duration = Duration::from_millis(800);
 /// How long to wait for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

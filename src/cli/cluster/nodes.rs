@@ -3,17 +3,19 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use ratequeue_api::ErrorCode;
 use ratequeue_api::client::{Client, ClientError, Unavailable};
 use ratequeue_api::cluster::{
     ChangeKind, ChangeView, ClusterView, GroupView, NodeView, Restored, Role,
 };
 
-use super::{LEADER_TIMEOUT, NODE_TIMEOUT, POLL_INTERVAL};
+use super::{CONNECT_TIMEOUT, LEADER_TIMEOUT, NODE_TIMEOUT, POLL_INTERVAL, REFUSED_TIMEOUT};
 use crate::cli::backup::RECOVERY;
 use crate::cli::connection::Access;
-use crate::cli::{FAILOVER_TIMEOUT, failed};
+use crate::cli::failed;
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 
@@ -40,7 +42,7 @@ pub enum PollError {
     Unavailable(Unavailable),
     #[error(transparent)]
     Call(ClientError),
-    #[error("no response in {} s", FAILOVER_TIMEOUT.as_secs())]
+    #[error("no response in {} s", NODE_TIMEOUT.as_secs())]
     TimedOut,
 }
 
@@ -110,6 +112,16 @@ pub fn is_formed(polled: &[NodeReport], group: &str) -> bool {
     polled.iter().any(|polled| polled.has_voters(group))
 }
 
+/// Returns true if one of the nodes leads the group, and a majority of the voters is in its term.
+fn has_agreed_leader(polled: &[NodeReport], group: &str) -> bool {
+    let leaders = polled.iter().filter(|node| node.leads(group));
+    leaders.filter_map(|leader| leader.group(group)).any(|led| {
+        let voters = polled.iter().filter(|voter| led.voters.contains(&voter.node.id));
+        let views = voters.filter_map(|voter| voter.group(group));
+        views.filter(|view| view.term == led.term).count() * 2 > led.voters.len()
+    })
+}
+
 /// Fails if any node rejected the request for a missing or invalid API key.
 pub fn check_authenticated(polled: &[NodeReport]) -> Result<(), Failed> {
     let needs_key =
@@ -135,8 +147,12 @@ impl Nodes {
         self.nodes.iter().map(|node| node.region.as_str()).collect()
     }
 
-    /// Polls all nodes concurrently, waiting at most a second for a dead one.
+    /// Polls all nodes concurrently, waiting at most [`NODE_TIMEOUT`] for a hung one.
     pub async fn poll(&self) -> Result<Vec<NodeReport>, Failed> {
+        Ok(join_all(self.polls()?).await)
+    }
+
+    fn polls(&self) -> Result<Vec<impl Future<Output = NodeReport> + use<>>, Failed> {
         let mut polls = Vec::new();
         for node in self.nodes.iter().cloned() {
             let client = client_of(&node.http, &self.access)?;
@@ -145,14 +161,29 @@ impl Nodes {
                 NodeReport { node, client, view }
             });
         }
-        Ok(join_all(polls).await)
+        Ok(polls)
+    }
+
+    /// Polls the nodes until a majority of a group agrees on its leader, or all have been polled.
+    async fn poll_group(&self, group: &str) -> Result<Vec<NodeReport>, Failed> {
+        let mut polls: FuturesUnordered<_> = self.polls()?.into_iter().collect();
+        let mut polled = Vec::new();
+        while !has_agreed_leader(&polled, group)
+            && let Some(report) = polls.next().await
+        {
+            polled.push(report);
+        }
+        Ok(polled)
     }
 
     /// Waits for a group to have a leader, and returns it.
     pub async fn leader(&self, group: &str) -> Result<NodeReport, Failed> {
         let give_up = Instant::now() + LEADER_TIMEOUT;
         loop {
-            let polled = self.poll().await?;
+            let polled = self.poll_group(group).await?;
+            if !is_formed(&polled, group) {
+                check_authenticated(&polled)?;
+            }
             // A deposed leader may not know it yet, so take the highest term.
             let leaders = polled.into_iter().filter(|polled| polled.leads(group));
             if let Some(leader) =
@@ -193,7 +224,11 @@ impl Nodes {
         let node = self.nodes.iter().find(|node| node.id == id);
         node.map(|node| node.region.as_str()).ok_or_else(|| {
             let ids: Vec<u64> = self.nodes.iter().map(|node| node.id).collect();
-            let add = if self.source == FILE { ". Add it there first" } else { "" };
+            let add = if self.source == FILE {
+                ". Add it there first"
+            } else {
+                ". It may have been removed already"
+            };
             Failed::new(
                 Exit::Usage,
                 format!("{} has no node {id}: its nodes are {ids:?}{add}", self.source),
@@ -215,15 +250,16 @@ impl Nodes {
     }
 }
 
-/// Creates a client for one node. It fails just before [`poll`] times out, to preserve the cause.
+/// Creates a client for one node. A failed connection ends before [`poll`] times out, which
+/// preserves its cause.
 pub fn client_of(url: &str, access: &Access) -> Result<Client, Failed> {
-    let client = access.client(url, NODE_TIMEOUT)?;
-    client.with_failover_timeout(FAILOVER_TIMEOUT * 4 / 5).map_err(failed)
+    let client = access.client(url, NODE_TIMEOUT)?.with_failover_timeout(REFUSED_TIMEOUT);
+    client.and_then(|client| client.with_connect_timeout(CONNECT_TIMEOUT)).map_err(failed)
 }
 
 /// Fetches a node's view of the cluster.
 pub async fn poll(client: &Client) -> Result<ClusterView, PollError> {
-    match tokio::time::timeout(FAILOVER_TIMEOUT, client.cluster()).await {
+    match tokio::time::timeout(NODE_TIMEOUT, client.cluster()).await {
         Ok(Ok(view)) => Ok(view),
         Ok(Err(ClientError::Unavailable(unavailable))) => Err(PollError::Unavailable(unavailable)),
         Ok(Err(error)) => Err(PollError::Call(error)),

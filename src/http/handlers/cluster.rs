@@ -30,7 +30,7 @@ pub async fn view(State(service): State<Service>) -> Response {
 /// List the nodes with their status
 #[utoipa::path(
     get, path = "/v1/cluster/nodes", tag = "monitoring",
-    responses((status = 200, description = "The status of each node that responded within 2 s", body = NodesView))
+    responses((status = 200, description = "The status of each node that responded in time", body = NodesView))
 )]
 pub async fn nodes(State(service): State<Service>) -> Response {
     json_response(&service.nodes().await)
