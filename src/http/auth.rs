@@ -219,7 +219,11 @@ pub async fn authorize(
     }
 
     promote_api_key_header(&mut parts.headers);
-    let caller = service.authenticate(credentials(parts, is_relayed)).await?;
+    let caller = if is_open_for_joining(service, needs, parts).await {
+        Caller::Bootstrap
+    } else {
+        service.authenticate(credentials(parts, is_relayed)).await?
+    };
     if let Some(record) = record {
         record.set_key(caller.key_id());
     }
@@ -234,6 +238,17 @@ pub async fn authorize(
     }
     parts.extensions.insert(caller);
     Ok(slot)
+}
+
+/// Returns true for a request of the bootstrap or of a join that would be allowed without a key.
+///
+/// Its key is ignored, because a node that is not a member yet cannot verify any. Other requests
+/// with a key get 503 there, so that their clients try the next node.
+async fn is_open_for_joining(service: &Service, needs: Needs, parts: &Parts) -> bool {
+    let is_cluster_route = |path: &MatchedPath| path.as_str().starts_with("/v1/cluster");
+    matches!(needs, Needs::Bootstrap | Needs::AnyKey)
+        && parts.extensions.get().is_some_and(is_cluster_route)
+        && matches!(service.authenticate(Credentials::None).await, Ok(Caller::Bootstrap))
 }
 
 fn is_relayed(parts: &Parts) -> bool {

@@ -1,0 +1,51 @@
+//! Cluster commands that are run again after a rejection, with API keys.
+
+use serde_json::json;
+
+use crate::cluster::{Cluster, done, failed};
+use crate::turn::Turn;
+
+#[tokio::test]
+async fn a_rejected_replacement_can_be_retried_and_opens_nothing() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described(3);
+    let key = cluster.start_with_keys().await;
+    cluster.describe(4).args.push("--auth=on".to_owned());
+    cluster.node_mut(4).start().await;
+    let replace = async |id| {
+        cluster.cli(&["replace-node", "--id", id, "--with", "4", "--api-key", &key]).await
+    };
+
+    for command in [&["add-node", "--id", "4"][..], &["rebalance"]] {
+        failed(&cluster.cli(command).await, 1, &["requires an API key"]);
+    }
+    for _ in 0..2 {
+        failed(&replace("33").await, 1, &["33 does not vote"]);
+    }
+
+    let unknown = format!("rq_{}_{}", "0".repeat(16), "0".repeat(64));
+    let anonymous = cluster.at(4);
+    let (admin, stranger) = (anonymous.with_key(&key), anonymous.with_key(&unknown));
+    for path in ["/v1/resources", "/v1/keys", "/v1/cluster/nodes", "/v1/cluster/groups/global/copy"]
+    {
+        anonymous.get(path).await.problem(401, "unauthenticated");
+        // A 401 would keep a worker with a valid key from trying the next node.
+        for client in [&admin, &stranger] {
+            assert_eq!(client.get(path).await.status, 503, "{path}");
+        }
+    }
+    let first_key = json!({"name": "k", "scopes": [{"action": "cluster"}]});
+    for client in [anonymous, &stranger] {
+        assert!(client.post("/v1/keys", first_key.clone()).await.status >= 400);
+    }
+
+    for _ in 0..2 {
+        assert!(done(&replace("3").await).contains("node 4 has replaced node 3"));
+    }
+    crate::keys::catch_up(&admin).await;
+    assert_eq!(admin.get("/v1/keys").await.is(200).body["items"].as_array().unwrap().len(), 1);
+    for id in [3, 4] {
+        cluster.at(id).get("/v1/cluster").await.problem(401, "unauthenticated");
+    }
+    stranger.get("/v1/cluster").await.problem(401, "unauthenticated");
+}
