@@ -142,7 +142,7 @@ pub struct NodeConfig {
 #[serde(deny_unknown_fields)]
 pub struct GlobalConfig {
     /// Voters per region, 1 to 3, reduced where one region would otherwise have half of all votes.
-    /// The default is 1 with three or more regions, 2 with two, and up to 3 with one.
+    /// The default is 1 with three or more regions, 2 with two, and up to 5 with one.
     pub voters_per_region: Option<u32>,
     /// The longest round-trip time between regions, 0 to 500 ms, which determines election
     /// timeouts. The default is 150, or 0 with one region.

@@ -18,6 +18,8 @@ def losses(voters: int) -> int:
 def global_voters(regions: dict[str, list[int]]) -> list[int]:
     """Who votes in the global group when every region has its members."""
     count = {1: 3, 2: 2}.get(len(regions), 1)
+    if len(regions) == 1 and all(len(nodes) >= 5 for nodes in regions.values()):
+        count = 5
     return sorted(node for nodes in regions.values() for node in sorted(nodes)[:count])
 
 

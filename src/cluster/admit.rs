@@ -7,7 +7,8 @@ use ratequeue_raft::NodeId;
 
 use super::book::{AddressBook, Change, Entry, moved};
 use super::survey::{RegionReport, ask, ask_all};
-use super::{Refused, checks, global, global_voters};
+use super::votes::update_voters;
+use super::{Refused, checks, global_voters};
 use crate::config::GLOBAL;
 use crate::node::{Member, Node};
 
@@ -156,7 +157,7 @@ impl Admission<'_> {
             return Ok(self.progress());
         }
         if let Some(progress) =
-            global::update_voters(self.node, self.member, &self.book, None, false).await?
+            update_voters(self.node, self.member, &self.book, None, false).await?
         {
             return Ok(in_progress(progress));
         }

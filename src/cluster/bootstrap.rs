@@ -5,7 +5,7 @@
 //!  agree         each node checks over the peer link that all others store the same
 //!  form regions  by the lowest id of each region, once all agree
 //!  form global   by its voter with the lowest id, once every region has a leader
-//!  complete      the global leader adds the remaining nodes as learners
+//!  complete      the global leader adds the remaining nodes as learners or voters
 //! ```
 //! Every step is retried until it succeeds, so any node may restart in between. A node that was
 //! adopted to join an existing cluster stores no bootstrap configuration and never forms a group
@@ -17,13 +17,14 @@ use std::sync::Arc;
 use ratequeue_api::cluster::{ClusterView, Founding, NodeView};
 use ratequeue_raft::{Address, Group, NodeId};
 
+use super::Refused;
 use super::book::{AddressBook, Change, Entry};
 use super::survey::ask_all;
-use super::{Refused, global_voters};
+use super::votes::update_voters;
 use crate::config::GLOBAL;
 use crate::node::peer_calls::PeerError;
 use crate::node::regions::{address, is_founding};
-use crate::node::{Member, Node};
+use crate::node::{Member, Node, initial_voters};
 
 /// Assigns a node to a cluster, to bootstrap it or to join it. Returns the id of its cluster.
 ///
@@ -166,7 +167,7 @@ pub async fn step(node: &Node, member: &Member) -> Result<Option<String>, Refuse
         if !waiting.is_empty() {
             return Ok(Some(format!("nodes {waiting:?} have no leader in their regions yet")));
         }
-        let voters = global_voters(&founding.nodes, founding.voters_per_region);
+        let voters = initial_voters(&founding);
         let voters = founding.nodes.iter().filter(|node| voters.contains(&node.id));
         let entry = |node: &NodeView| Entry { node: node.clone(), change: Some(Change::Founding) };
         member.global.form(voters.map(|node| (node.id, entry(node).address())).collect()).await?;
@@ -188,7 +189,7 @@ pub(super) fn region_to_form<'a>(
 
 /// Returns true if this node, as the lowest voter id, must form the global group.
 pub(super) fn forms_global(founding: &Founding, own: NodeId, views: &[ClusterView]) -> bool {
-    let voters = global_voters(&founding.nodes, founding.voters_per_region);
+    let voters = initial_voters(founding);
     voters.first() == Some(&own) && !is_formed(views, GLOBAL)
 }
 
@@ -237,7 +238,7 @@ pub(super) fn agreement(
             // That node learned of the completed bootstrap before this one.
             None if has_voters(&view, GLOBAL) => {
                 let theirs = view.groups.get(GLOBAL).map(|group| &group.voters);
-                let ours = global_voters(&founding.nodes, founding.voters_per_region);
+                let ours = initial_voters(founding);
                 if theirs.is_none_or(|theirs| !ours.iter().eq(theirs)) {
                     return Err(Disagreement::Formed(node.id));
                 }
@@ -276,7 +277,7 @@ pub async fn gather(node: &Node, member: &Member) -> Option<String> {
     None
 }
 
-/// Completes the bootstrap on the global leader by adding the non-voters as learners.
+/// Completes the bootstrap on the global leader by adding the remaining nodes and voters.
 pub async fn complete(
     node: &Node,
     member: &Member,
@@ -288,6 +289,10 @@ pub async fn complete(
     let missing: BTreeMap<NodeId, Address> = missing.map(|node| (node.id, address(node))).collect();
     if !missing.is_empty() {
         member.global.add_learners(missing).await?;
+        return Ok(Some("the remaining nodes are being added".to_owned()));
+    }
+    if let Some(progress) = update_voters(node, member, book, None, false).await? {
+        return Ok(Some(progress));
     }
 
     let founders = book.changes().filter_map(|(id, _)| book.get(id));

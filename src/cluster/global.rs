@@ -1,18 +1,16 @@
 //! The global leader's part of a membership change: it updates the global voters and completes the
 //! change.
 
-use std::collections::BTreeSet;
-
 use ratequeue_api::cluster::GroupView;
-use ratequeue_raft::{NodeId, VoterChange};
+use ratequeue_raft::NodeId;
 
 use super::LAG_MAX;
 use super::Refused;
 use super::book::{AddressBook, Change, Entry};
 use super::bootstrap;
 use super::finish_joint;
-use super::next_voters;
 use super::survey::RegionReport;
+use super::votes::update_voters;
 use crate::node::{Member, Node};
 
 /// Takes the next step in the global group, and returns what it is waiting for.
@@ -140,39 +138,4 @@ async fn waits_for_region(
         Some(_) => Some(report.progress().unwrap_or_else(|| format!("waiting for group {region}"))),
         None => Some(format!("group {region} has no reachable leader")),
     }
-}
-
-/// Recomputes the global voters, excluding `without`. Keeps the current ones if the change would
-/// reduce fault tolerance, unless one of them must leave.
-pub async fn update_voters(
-    node: &Node,
-    member: &Member,
-    book: &AddressBook,
-    without: Option<NodeId>,
-    shrink: bool,
-) -> Result<Option<String>, Refused> {
-    let group = &member.global;
-    let now: BTreeSet<NodeId> = group.status().voters.into_keys().collect();
-    let per_region = node.options.cluster.global.voters_per_region;
-    let Some(wanted) = next_voters(&now, book.nodes(), per_region, without) else {
-        return Ok(None);
-    };
-
-    // A leader that loses its vote transfers leadership first, to avoid an election timeout.
-    if !wanted.contains(&group.node()) {
-        let mut refused = None;
-        for to in wanted.intersection(&now) {
-            match group.transfer_leadership(Some(*to)).await {
-                Ok(to) => return Ok(Some(format!("node {to} leads group global now"))),
-                Err(error) => refused = Some(error),
-            }
-        }
-        if let Some(error) = refused {
-            return Err(error.into());
-        }
-    }
-
-    let (add, remove) = (&wanted - &now, &now - &wanted);
-    group.change_voters(VoterChange { add, remove, keep: true, shrink }).await?;
-    Ok(None)
 }

@@ -30,7 +30,6 @@ use ratequeue_raft::{ChangeError, FormError, Group, NodeId, SubmitError, VoterCh
 pub use crate::node::global_voters;
 pub use address::advertise as advertise_address;
 pub use admit::admit;
-pub use votes::next_voters;
 
 use crate::node::{Member, Node};
 use book::AddressBook;

@@ -11,7 +11,7 @@ use ratequeue_raft::InitialMembers;
 use ratequeue_storage::{DataDir, OpenError};
 
 use super::regions::{FOUNDING, address};
-use super::{StartError, global_voters};
+use super::{StartError, initial_voters};
 use crate::backup::{self, RestoreError};
 use crate::config::ClusterFile;
 
@@ -87,7 +87,7 @@ fn founders(founding: &Founding, region: &str) -> [InitialMembers; 2] {
     let voters = of_region.map(|node| (node.id, address(node))).collect();
     let of_region = InitialMembers { voters, ..InitialMembers::default() };
 
-    let ids = global_voters(&founding.nodes, founding.voters_per_region);
+    let ids = initial_voters(founding);
     let member = |node: &NodeView| {
         let mut address = address(node);
         if founding.nodes.len() > 1 {

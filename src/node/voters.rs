@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratequeue_api::cluster::NodeView;
+use ratequeue_api::cluster::{Founding, NodeView};
 use ratequeue_raft::NodeId;
 
 /// Global voters in a cluster of one region.
-const VOTERS_OF_ONE_REGION: usize = 3;
+pub const VOTERS_OF_ONE_REGION: usize = 3;
+/// The same if the region has at least this many nodes.
+pub const VOTERS_OF_LARGE_REGION: usize = 5;
 
 /// Returns the global voters: the lowest ids of each region. `per_region` defaults to three for one
-/// region, two for two regions, and one otherwise. It is reduced if that keeps a single region from
-/// holding half of the votes.
+/// region (five if it has that many nodes), two for two regions, and one otherwise. It is reduced
+/// if that keeps a single region from holding half of the votes.
 pub fn global_voters<'a>(
     members: impl IntoIterator<Item = &'a NodeView>,
     per_region: Option<u32>,
@@ -21,6 +23,9 @@ pub fn global_voters<'a>(
     }
 
     let default = match regions.len() {
+        1 if regions.values().all(|ids| ids.len() >= VOTERS_OF_LARGE_REGION) => {
+            VOTERS_OF_LARGE_REGION
+        }
         0 | 1 => VOTERS_OF_ONE_REGION,
         2 => 2,
         _ => 1,
@@ -32,6 +37,14 @@ pub fn global_voters<'a>(
     };
     let count = (1..=most).rev().find(|count| !has_half(count)).unwrap_or(most);
     regions.into_values().flat_map(|ids| ids.into_iter().take(count)).collect()
+}
+
+/// Returns the voters that the global group is formed with. Every version must choose the same, so
+/// a single region starts with at most three, and the last step of the bootstrap adds the others.
+pub fn initial_voters(founding: &Founding) -> BTreeSet<NodeId> {
+    let voters = global_voters(&founding.nodes, founding.voters_per_region);
+    let regions: BTreeSet<&str> = founding.nodes.iter().map(|node| node.region.as_str()).collect();
+    if regions.len() > 1 { voters } else { voters.into_iter().take(VOTERS_OF_ONE_REGION).collect() }
 }
 
 #[cfg(test)]
@@ -55,7 +68,10 @@ mod tests {
     fn only_regions_with_members_count_for_the_global_voters() {
         for (counts, voters) in [
             (vec![1], vec![1]),
-            (vec![5], vec![1, 2, 3]),
+            (vec![4], vec![1, 2, 3]),
+            (vec![5], vec![1, 2, 3, 4, 5]),
+            (vec![7], vec![1, 2, 3, 4, 5]),
+            (vec![5, 1], vec![1, 2, 11]),
             (vec![3, 1], vec![1, 2, 11]),
             (vec![3, 3], vec![1, 2, 11, 12]),
             (vec![3, 3, 1], vec![1, 11, 21]),

@@ -9,6 +9,8 @@ use serde::Serialize;
 
 use crate::cli::backup::RECOVERY;
 use crate::cli::cluster::PollError;
+use crate::config::GLOBAL;
+use crate::node::VOTERS_OF_LARGE_REGION;
 
 /// Every acquire waits for an fsync, so clients notice anything slower.
 const FSYNC_SLOW_US: u64 = 5_000;
@@ -121,6 +123,7 @@ pub fn findings(probes: &[NodeProbe]) -> Vec<Finding> {
     }
 
     found.extend(groups(&states));
+    found.extend(too_few_global_voters(&states));
     let reports: Vec<(u64, &NodeReport)> = probes
         .iter()
         .filter_map(|probe| probe.report().map(|report| (probe.node.id, report)))
@@ -270,6 +273,19 @@ fn groups(states: &BTreeMap<&str, GroupState<'_>>) -> Vec<Finding> {
         }));
     }
     found
+}
+
+/// Warns if the only region tolerates two failures, but the global group does not.
+fn too_few_global_voters(states: &BTreeMap<&str, GroupState<'_>>) -> Option<Finding> {
+    let global = states.get(GLOBAL)?.view;
+    let (voters, nodes) = (global.voters.len(), global.voters.len() + global.learners.len());
+    let is_one_region = states.values().any(|state| state.view.voters.len() == nodes);
+    (is_one_region && nodes >= VOTERS_OF_LARGE_REGION && voters < VOTERS_OF_LARGE_REGION).then(|| {
+        let text = format!("{GLOBAL}: only {voters} of {nodes} nodes vote, so two failures can stop it");
+        let advice = "run `ratequeue cluster rebalance`, once all nodes run 0.4.0 or later without \
+             global.voters_per_region";
+        Finding::warning("groups", text, advice)
+    })
 }
 
 /// Finds nodes that respond to this command but cannot reach each other.

@@ -11,10 +11,10 @@ use ratequeue_raft::NodeId;
 use super::super::bootstrap::{
     agreement, check, check_begun, forms_global, has_leader, region_to_form,
 };
-use super::super::global_voters;
 use super::cluster::{empty_group, empty_view};
 use super::sequences;
 use crate::config::GLOBAL;
+use crate::node::initial_voters;
 use crate::node::peer_calls::PeerError;
 
 const STEPS: usize = 40;
@@ -182,7 +182,7 @@ impl World {
         if forms_global(&founding, id, &views) && views.iter().all(has_leader) {
             self.globals.push(ids(&founding.nodes));
             self.founded.extend(cluster_id);
-            let voters = global_voters(&founding.nodes, founding.voters_per_region);
+            let voters = initial_voters(&founding);
             for node in &founding.nodes {
                 self.founders.get_mut(&node.id).unwrap().global = voters.clone();
             }

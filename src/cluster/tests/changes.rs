@@ -9,7 +9,8 @@ use ratequeue_api::cluster::{GroupView, NodeView};
 use ratequeue_raft::{NodeId, VoterChange};
 
 use super::super::book::{AddressBook, Change, Entry};
-use super::super::{checks, global, global_voters, next_voters, region};
+use super::super::votes::{must_spread, next_voters};
+use super::super::{checks, global, global_voters, region};
 use super::cluster::{Cluster, Group};
 
 impl Cluster {
@@ -266,6 +267,11 @@ impl Cluster {
                 return false;
             }
         }
+        let spreads = must_spread(&now, book.nodes());
+        if spreads {
+            self.global.floor = self.global.floor.min(1);
+        }
+        let shrink = shrink || spreads;
         let (add, remove) = (&wanted - &now, &now - &wanted);
         let change = VoterChange { add, remove, keep: true, shrink };
         self.change_voters(crate::config::GLOBAL, &change, may_die)

@@ -8,7 +8,8 @@ use rand::seq::SliceRandom;
 use ratequeue_api::cluster::NodeView;
 use ratequeue_raft::{Address, NodeId, tolerated_losses};
 
-use super::super::{global_voters, next_voters};
+use super::super::global_voters;
+use super::super::votes::next_voters;
 use super::cluster::Cluster;
 use super::{Seen, sequences};
 

@@ -1,0 +1,62 @@
+//! The global voters of a region with five nodes.
+
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, GLOBAL, REGION, done, stdout};
+use crate::harness::run;
+use crate::turn::Turn;
+
+async fn voters(cluster: &Cluster) -> Value {
+    let leader = cluster.leader_of(GLOBAL).await;
+    cluster.groups_of(GLOBAL).await[&leader]["voters"].clone()
+}
+
+async fn advises_rebalance(cluster: &Cluster) -> bool {
+    let output = run(&["doctor", "--cluster", cluster.file.to_str().unwrap()], &[]).await;
+    stdout(&output).contains("`ratequeue cluster rebalance`")
+}
+
+#[tokio::test]
+async fn five_nodes_survive_the_loss_of_two() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::formed(5).await;
+    assert_eq!(voters(&cluster).await, json!([1, 2, 3, 4, 5]));
+    for id in [1, 2] {
+        cluster.node_mut(id).kill().await;
+    }
+    let urls = cluster.urls(3..=5);
+    done(&run(&["resource", "create", "r", "--rate", "1/1s", "--url", &urls], &[]).await);
+
+    cluster.describe(6).start().await;
+    done(&cluster.cli(&["replace-node", "--id", "1", "--with", "6"]).await);
+    assert_eq!(voters(&cluster).await, json!([2, 3, 4, 5, 6]));
+}
+
+#[tokio::test]
+async fn rebalance_adds_voters_and_new_regions_take_them_over() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described(5);
+    cluster.global = "[global]\nround_trip_ms = 0\nvoters_per_region = 3\n".to_owned();
+    cluster.write();
+    cluster.start().await;
+    cluster.init().await;
+
+    cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
+    cluster.write();
+    for id in cluster.ids_in(REGION) {
+        cluster.node_mut(id).kill().await;
+    }
+    cluster.start().await;
+    assert_eq!(voters(&cluster).await, json!([1, 2, 3]));
+    assert!(advises_rebalance(&cluster).await);
+    done(&cluster.cli(&["rebalance"]).await);
+    assert_eq!(voters(&cluster).await, json!([1, 2, 3, 4, 5]));
+    assert!(!advises_rebalance(&cluster).await);
+
+    for (region, id) in [("us", 6), ("ap", 7)] {
+        cluster.describe_in(region, id).start().await;
+        done(&cluster.cli(&["add-node", "--id", &id.to_string()]).await);
+    }
+    assert_eq!(voters(&cluster).await, json!([1, 6, 7]));
+    assert!(!advises_rebalance(&cluster).await);
+}
