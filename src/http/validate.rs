@@ -2,7 +2,9 @@
 //! conversions, so both reach the same verdict.
 
 use ratequeue_api::{Problem, ResourceConfig, ResourceDetail, TemplateConfig};
-use ratequeue_limiter::{Command, Condition, NamePattern, PutResource, RequestId, ResourceName};
+use ratequeue_limiter::{
+    Command, Condition, NamePattern, PutResource, RequestId, ResourceName, ResourceSpec,
+};
 
 use super::convert;
 use super::problem::Failure;
@@ -34,7 +36,12 @@ pub fn template(name: &str, config: &TemplateConfig) -> Result<u32, Box<Problem>
 /// Returns the settings that a node would report for a definition, with all defaults filled in, or
 /// `None` if the definition is invalid.
 pub fn normalized(config: &ResourceConfig) -> Option<ResourceDetail> {
-    convert::existing_spec(config).ok().as_ref().map(convert::settings)
+    spec(config).as_ref().map(convert::settings)
+}
+
+/// Returns a definition as a node would store it, or `None` if it is invalid.
+pub fn spec(config: &ResourceConfig) -> Option<ResourceSpec> {
+    convert::existing_spec(config).ok()
 }
 
 fn put(

@@ -17,6 +17,7 @@ mod resources;
 mod sharing;
 mod shell;
 mod top;
+mod unusable_budgets;
 mod usage;
 
 use std::process::{Output, Stdio};

@@ -120,6 +120,16 @@ impl Client {
         self.get(&format!("/v1/resources?limit={limit}{filters}{}", param("cursor", cursor))).await
     }
 
+    /// Like [`Client::resources_as`], without the instances of templates.
+    pub async fn resources_without_instances<T: DeserializeOwned>(
+        &self,
+        limit: u64,
+        cursor: Option<&str>,
+    ) -> Result<List<T>, ClientError> {
+        let cursor = param("cursor", cursor);
+        self.get(&format!("/v1/resources?limit={limit}&instances=false{cursor}")).await
+    }
+
     /// Deletes a resource.
     pub async fn delete_resource(&self, name: &str) -> Result<(), ClientError> {
         self.call::<(), ()>(Method::DELETE, &resource_path(name, ""), None).await

@@ -1,5 +1,6 @@
 //! `ratequeue doctor`: collects a report from every node, which `findings` evaluates.
 
+mod budgets;
 mod faults;
 mod findings;
 mod replication;
@@ -36,11 +37,14 @@ impl Doctor {
     pub async fn run(self) -> Result<Exit, Failed> {
         let polled = self.target.nodes().await?.poll().await?;
         check_authenticated(&polled)?;
-        let (stalled, faults) =
-            tokio::join!(replication::stalled(&polled), faults::faults(&polled));
+        let (stalled, faults, budgets) = tokio::join!(
+            replication::stalled(&polled),
+            faults::faults(&polled),
+            budgets::unusable(&polled, &self.target.access)
+        );
         let probes = join_all(polled.into_iter().map(probe)).await;
         let mut found = findings(&probes);
-        found.extend(stalled.into_iter().chain(faults));
+        found.extend(stalled.into_iter().chain(faults).chain(budgets));
         if self.json {
             print(&json(&found));
         } else {

@@ -16,7 +16,7 @@ use super::check::{Checker, rejection};
 use super::fallback::Fallback;
 use super::order::{self, Stage};
 use super::{diff, files, print_changes};
-use crate::cli::output::Failures;
+use crate::cli::output::{Failures, warn};
 use crate::cli::progress::Progress;
 use crate::cli::{REQUEST_TIMEOUT, Server, failed};
 use crate::exit::{Exit, Failed};
@@ -75,9 +75,17 @@ impl Apply {
         let fallback = Fallback::prepare(&client, resources.values().chain(&of_templates)).await;
         let (applier, fallback) = (Applier { client, checker }, fallback.map_err(failed)?);
         let mut report = Report::new(total, self.dry_run);
+        let patterns = templates.values().map(|template| &template.pattern);
+        let listed = resources.keys().chain(patterns).cloned().collect();
 
         for stage in order::stages(templates, resources) {
             applier.stage(&stage, fallback, &mut report).await?;
+        }
+        if let Some(checker) = applier.checker {
+            report.progress.clear();
+            for warning in checker.unusable_budgets(&listed).await {
+                warn(&warning);
+            }
         }
         report.finish()
     }

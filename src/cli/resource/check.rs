@@ -1,6 +1,6 @@
 //! Predicts whether the cluster would accept a definition, for `resource apply --dry-run`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use ratequeue_api::caps::PAGE_ITEMS_MAX;
@@ -10,6 +10,7 @@ use ratequeue_api::template::TemplateDetail;
 use ratequeue_api::{ErrorCode, Problem, ResourceConfig, ResourceDetail, TemplateConfig};
 use ratequeue_limiter::LEVEL_FIRST;
 
+use super::budgets::Definitions;
 use crate::cli::template;
 use crate::config::GLOBAL;
 use crate::http::validate;
@@ -24,6 +25,8 @@ pub struct Checker {
     level: u32,
     /// The existing templates and those that would be created, by prefix.
     templates: Mutex<BTreeMap<String, Placed>>,
+    /// The definitions that would be written.
+    planned: Mutex<Definitions>,
 }
 
 #[derive(Debug, Clone)]
@@ -60,6 +63,7 @@ impl Checker {
             region: groups.into_keys().find(|name| name != GLOBAL).unwrap_or_default(),
             level: level.max(LEVEL_FIRST),
             templates: Mutex::new(templates.collect()),
+            planned: Mutex::default(),
         })
     }
 
@@ -78,7 +82,9 @@ impl Checker {
             config.limits.insert("queue_".to_owned(), limit);
         }
         self.supports(validate::resource(name, &config).map_err(ClientError::Problem)?)?;
-        self.placement(name, config.placement.as_deref(), current).map(drop)
+        let placement = self.placement(name, config.placement.as_deref(), current)?;
+        self.planned.lock().insert(name, name, &placement, &config);
+        Ok(())
     }
 
     /// Checks a template that would replace `current`. Later checks assume that it was applied.
@@ -109,11 +115,30 @@ impl Checker {
             {
                 return Err(overlaps(other));
             }
-            self.templates
-                .lock()
-                .insert(prefix.to_owned(), Placed { name: name.to_owned(), placement });
+            self.templates.lock().insert(
+                prefix.to_owned(),
+                Placed { name: name.to_owned(), placement: placement.clone() },
+            );
         }
+        let (pattern, config) = config.clone().into_parts();
+        self.planned.lock().insert(&pattern, name, &placement, &config);
         Ok(())
+    }
+
+    /// Describes the budgets that would be unusable after the checked changes. `listed` has the
+    /// resource names and template patterns of the files; problems among others are left out.
+    pub async fn unusable_budgets(self, listed: &BTreeSet<String>) -> Vec<String> {
+        let planned = self.planned.into_inner();
+        match Definitions::fetch(&self.client).await {
+            Ok(mut all) => {
+                all.apply(planned);
+                all.unusable(&self.client, |key| listed.contains(key)).await
+            }
+            Err(why) if planned.has_budgets() => {
+                vec![format!("could not check the budgets: {why}")]
+            }
+            Err(_) => Vec::new(),
+        }
     }
 
     /// Returns the templates, and the first page of resources, whose names start with `prefix`.

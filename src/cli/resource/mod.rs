@@ -1,6 +1,7 @@
 //! `ratequeue resource`.
 
 mod apply;
+pub mod budgets;
 mod check;
 mod create;
 pub mod definition;

@@ -1,0 +1,30 @@
+//! Reports budgets that their resources cannot use.
+
+use ratequeue_limiter::LEVEL_BUDGETS;
+
+use super::findings::Finding;
+use crate::cli::REQUEST_TIMEOUT;
+use crate::cli::cluster::NodeReport;
+use crate::cli::connection::Access;
+use crate::cli::resource::budgets::Definitions;
+
+/// Returns a warning for each unusable budget.
+pub async fn unusable(polled: &[NodeReport], access: &Access) -> Vec<Finding> {
+    let supports_budgets = |node: &&NodeReport| {
+        let group = node.own_group();
+        group.is_some_and(|group| group.leader.is_some() && group.feature_level >= LEVEL_BUDGETS)
+    };
+    let Some(node) = polled.iter().find(supports_budgets) else { return Vec::new() };
+    check(&node.node.http, access).await.unwrap_or_else(|why| {
+        let advice = "retry when all regions are up, with a key that has the `read` scope";
+        vec![Finding::warning("skipped", format!("could not check budgets: {why}"), advice)]
+    })
+}
+
+async fn check(url: &str, access: &Access) -> Result<Vec<Finding>, String> {
+    let client = access.client(url, REQUEST_TIMEOUT).map_err(|failed| failed.text)?;
+    let definitions = Definitions::fetch(&client).await.map_err(|why| why.to_string())?;
+    let advice = "create or correct the budget, in the same placement as the resource";
+    let unusable = definitions.unusable(&client, |_| true).await;
+    Ok(unusable.into_iter().map(|text| Finding::warning("budgets", text, advice)).collect())
+}

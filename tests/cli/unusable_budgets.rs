@@ -1,0 +1,77 @@
+//! `apply --dry-run` and `doctor` report a budget exactly if an acquire cannot use it.
+
+use serde_json::{Value, json};
+
+use super::{cli, ended, fed, said};
+use crate::harness::{Client, Node};
+
+async fn dry_run(client: &Client, file: &Value) -> String {
+    said(&fed(client, &["resource", "apply", "--dry-run", "-"], &file.to_string()).await, 0, &[])
+}
+
+async fn apply(client: &Client, file: &Value) {
+    ended(&fed(client, &["resource", "apply", "-"], &file.to_string()).await, 0);
+}
+
+#[tokio::test]
+async fn the_reports_agree_with_acquires() {
+    let node = Node::start().await;
+    let client = &node.client;
+    let budgets = [
+        Some(json!({"rate": "9/1h"})),
+        Some(json!({"rate": "9/1h", "placement": "global"})),
+        Some(json!({"concurrency": 1})),
+        Some(json!({"spend": "9/month"})),
+        None,
+    ];
+    let mut file = json!({"resources": {}, "templates": {}});
+    let mut names = Vec::new();
+    for (nth, budget) in budgets.iter().enumerate() {
+        for (is_template, value) in [(true, "{lane}"), (true, "a"), (false, "{lane}"), (false, "a")]
+        {
+            let name = format!("r{nth}-{}", names.len());
+            file["resources"][&name] =
+                json!({"preset": "openai", "rpm": 9, "budgets": [format!("{name}:{value}")]});
+            match budget.clone() {
+                Some(mut budget) if is_template => {
+                    budget["match"] = json!(format!("{name}:*"));
+                    file["templates"][&name] = budget;
+                }
+                Some(budget) => file["resources"][format!("{name}:a")] = budget,
+                None => {}
+            }
+            names.push(name);
+        }
+    }
+
+    let before = dry_run(client, &file).await;
+    assert!(before.contains("its placement is global, not local"), "{before}");
+    apply(client, &file).await;
+    let reports = [before, dry_run(client, &file).await, ended(&cli(client, "doctor").await, 0)];
+    let mut rejected = 0;
+    for name in names {
+        let path = format!("/v1/resources/{name}/acquire");
+        let is_rejected = client.post(&path, json!({"lane": "a"})).await.status >= 400;
+        rejected += usize::from(is_rejected);
+        for report in &reports {
+            let is_reported = report.contains(&format!("of the resource {name} "));
+            assert_eq!(is_reported, is_rejected, "{name}: {report}");
+        }
+    }
+    assert_eq!(rejected, 16);
+}
+
+#[tokio::test]
+async fn a_dry_run_reports_only_what_its_files_affect() {
+    let node = Node::start().await;
+    let existing = json!({
+        "resources": {"cap": {"rate": "9/1h"}, "other": {"rate": "9/1h", "budgets": ["missing"]}},
+        "templates": {"models": {"match": "m/*", "rate": "9/1h", "shadow_budgets": ["cap"]}},
+    });
+    apply(&node.client, &existing).await;
+
+    assert_eq!(dry_run(&node.client, &json!({"resources": {"cap": {"rate": "8/1h"}}})).await, "");
+    let report = dry_run(&node.client, &json!({"resources": {"cap": {"concurrency": 1}}})).await;
+    assert!(report.contains("of the template models cannot use the resource cap"), "{report}");
+    assert!(report.contains("listed as over budget") && !report.contains("missing"), "{report}");
+}
