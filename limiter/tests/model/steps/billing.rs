@@ -163,7 +163,8 @@ impl Dice {
                 });
                 let has_window =
                     self.level >= ratequeue_limiter::LEVEL_COUNTED_WINDOW && request % 2 == 0;
-                let counted_window_ms = has_window.then(|| self.pick(&[0, 1_000, 60_000]));
+                let counted_window_ms =
+                    has_window.then_some(if request % 4 == 0 { 1_000 } else { 60_000 });
                 let report = Report { billed, counted, counted_window_ms, ..usage };
                 Command::Release { request, report }
             }
