@@ -125,7 +125,7 @@ fn every_table_has_a_test() {
     tables.sort_unstable();
     assert_eq!(
         tables.join(" "),
-        "bills caps detect exchanges requests responses streams too_large usage"
+        "bills caps detect exchanges maxima requests responses streams too_large usage"
     );
 }
 
