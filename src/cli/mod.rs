@@ -50,7 +50,7 @@ use crate::exit::{Exit, Failed};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after which a command gives up on a node.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same over TLS. Creating a global resource takes up to seven round trips of 500 ms.
+/// The same over TLS. A global write on a new connection takes five round trips or more.
 const TLS_FAILOVER_TIMEOUT: Duration = Duration::from_secs(4);
 /// The lane of a lease that names none.
 const DEFAULT_LANE: &str = "default";

@@ -281,11 +281,16 @@ impl Regions {
     }
 
     async fn ask(&self, peers: &Peers, region: &str) -> Contact {
+        let before = &self.contact(region);
         let asked = self.nodes_of(region).into_iter().map(|node| async move {
-            (node.id, peers.ping(node.id, &address(&node), PING_LIMIT).await.ok())
+            let took = peers.ping(node.id, &address(&node), PING_LIMIT).await.ok();
+            if took.is_some() && (before.via.is_none() || before.missed.contains(&node.id)) {
+                peers.preconnect(node.id, &address(&node));
+            }
+            (node.id, took)
         });
         let answers = join_all(asked).await;
-        self.contact(region).after(&answers)
+        before.after(&answers)
     }
 }
 

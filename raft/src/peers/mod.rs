@@ -132,6 +132,15 @@ impl Peers {
         Ok(since.elapsed())
     }
 
+    /// Opens the connections that carry client requests to a node, in the background. The first
+    /// request would otherwise wait three more round trips for TCP, TLS and the link's handshake.
+    pub fn preconnect(&self, node: NodeId, address: &Address) {
+        let to = Target { group: NO_GROUP.to_owned(), ..itself(node, address) };
+        for channel in [Channel::Forward, Channel::Call] {
+            tokio::spawn(self.shared.call(&to, channel, Bytes::new(), caps::PEER_CALL_TIMEOUT));
+        }
+    }
+
     /// Checks that a node responds at an address, without affecting existing connections.
     ///
     /// # Errors
@@ -161,6 +170,8 @@ impl fmt::Debug for Peers {
 
 /// The group name of node-level requests. No real group can have it.
 const NODE: &str = "*";
+/// A name that no group has, so that a peer rejects the request without any effect.
+const NO_GROUP: &str = "-";
 
 fn itself(node: NodeId, address: &Address) -> Target {
     Target { group: NODE.to_owned(), node, address: address.clone() }
