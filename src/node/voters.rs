@@ -39,12 +39,17 @@ pub fn global_voters<'a>(
     regions.into_values().flat_map(|ids| ids.into_iter().take(count)).collect()
 }
 
-/// Returns the voters that the global group is formed with. Every version must choose the same, so
-/// a single region starts with at most three, and the last step of the bootstrap adds the others.
+/// Returns the voters that the global group is formed with. Restored nodes each compute them, and
+/// must agree across versions. A restored single region therefore starts with at most three, and
+/// the last step of the bootstrap adds the others.
 pub fn initial_voters(founding: &Founding) -> BTreeSet<NodeId> {
     let voters = global_voters(&founding.nodes, founding.voters_per_region);
     let regions: BTreeSet<&str> = founding.nodes.iter().map(|node| node.region.as_str()).collect();
-    if regions.len() > 1 { voters } else { voters.into_iter().take(VOTERS_OF_ONE_REGION).collect() }
+    if regions.len() > 1 || founding.restored.is_none() {
+        voters
+    } else {
+        voters.into_iter().take(VOTERS_OF_ONE_REGION).collect()
+    }
 }
 
 #[cfg(test)]

@@ -31,6 +31,16 @@ def check_health(cluster):
     cluster.cli(f"cluster status {FILE}")
 
 
+def back_up_and_restore(cluster):
+    cluster.cli("backup --to backup")
+    cluster.kill(*cluster.nodes)
+    for node in cluster.regions:
+        shutil.rmtree(cluster.directory / f"data-{node}")
+        cluster.cli(f"restore --from backup {FILE} --id {node} --data data-{node}")
+    cluster.start_all()
+    cluster.cli(f"cluster init {FILE}")
+
+
 def test_bootstrap_keys_backup_and_restore(cluster):
     # The shell still has the key of another cluster.
     foreign_key = f"rq_{'0' * 16}_{'0' * 64}"
@@ -52,13 +62,7 @@ def test_bootstrap_keys_backup_and_restore(cluster):
         cluster.cli(f"resource create in-{placement} --rate 1/1h --placement {placement}", site="eu")
         cluster.cli(f"acquire in-{placement} -- true")
 
-    cluster.cli("backup --to backup")
-    cluster.kill(*cluster.nodes)
-    for node in cluster.regions:
-        shutil.rmtree(cluster.directory / f"data-{node}")
-        cluster.cli(f"restore --from backup {FILE} --id {node} --data data-{node}")
-    cluster.start_all()
-    cluster.cli(f"cluster init {FILE}")
+    back_up_and_restore(cluster)
     cluster.cli("cluster transfer-leader --group global --to 4")
     check_health(cluster)
     for placement in placements:
@@ -105,3 +109,11 @@ def test_membership_changes_can_be_run_again(cluster):
     del cluster.regions[3]
     assert "[2, 4, 5]" in cluster.cli("cluster rebalance")
     check_health(cluster)
+
+
+def test_five_restored_nodes_all_vote(tmp_path):
+    with deployed(tmp_path, ["eu"] * 5, round_trip_ms=0) as cluster:
+        cluster.start_all()
+        cluster.use_key(cluster.cli(f"cluster init {FILE}"))
+        back_up_and_restore(cluster)
+        assert cluster.view(5)["groups"]["global"]["voters"] == [1, 2, 3, 4, 5]
