@@ -71,7 +71,8 @@ async fn metrics_count_fast_grants_by_resource_or_template() {
     assert!(misses("no_block") >= 1.0);
     assert_eq!(["recalled", "too_large", "ineligible"].map(misses), [0.0, 0.0, 1.0]);
 
-    assert!(sample(text, "ratequeue_blocks", &[]) >= 1.0);
+    assert!(sample(text, "ratequeue_blocks", &[r]) >= 1.0);
+    assert_eq!(samples(text, "ratequeue_blocks").len(), 3, "{text}");
     let units = |name: &str| sample(text, name, &[r, "limit=\"units\""]);
     assert!(units("ratequeue_limit_reserved") > 0.0);
     assert_eq!(units("ratequeue_limit_reserved") + units("ratequeue_limit_remaining"), 99_999.0);

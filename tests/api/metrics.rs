@@ -195,3 +195,64 @@ async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
     assert_eq!(samples(&text, "ratequeue_held").len(), 1_000 + 1 + 1);
     assert_eq!(sum(&text, "ratequeue_held", ""), 1_005.0);
 }
+
+#[tokio::test]
+async fn metrics_list_the_busiest_and_the_fullest_instances_of_each_template() {
+    let node = NodeInside::pinning(&["user:pinned"]).await;
+    let client = &node.client;
+    for name in ["user", "vendor"] {
+        client
+            .define(name, json!({"match": format!("{name}:*"), "limits": rate(100, 600_000)}))
+            .await;
+    }
+    // The interesting names come last, beyond those that one scrape examines.
+    let mut loads: Vec<_> = (0..1_100).map(|n| (format!("user:{n}"), 10)).collect();
+    let special = [("user:full", 90), ("user:pinned", 95), ("vendor:quiet", 1)];
+    loads.extend(
+        special
+            .into_iter()
+            .chain([("user:busy", 1); 5])
+            .map(|(name, load)| (name.to_owned(), load)),
+    );
+    for chunk in loads.chunks(256) {
+        let items: Vec<_> =
+            chunk.iter().map(|(name, load)| json!({"resource": name, "load": load})).collect();
+        client.post("/v1/acquire:batch", json!({"items": items})).await.is(200);
+    }
+
+    let utilization = "ratequeue_utilization_ratio";
+    metrics_with(&node, utilization, &["user:busy"]).await;
+    let text = metrics_with(&node, utilization, &["user:full"]).await;
+    for (name, expected) in
+        [("user:full", 0.9), ("user:pinned", 0.95), ("user:busy", 0.05), ("vendor:quiet", 0.01)]
+    {
+        assert_eq!(sample(&text, utilization, &[name]), expected, "{name}");
+    }
+    assert!((100..=200).contains(&samples(&text, "ratequeue_instance_held").len()));
+    assert_eq!(samples(&text, "ratequeue_held").iter().map(|(_, n)| n).sum::<f64>(), 1_108.0);
+
+    // An override takes its leases out of the template's sum.
+    client.patch("/v1/resources/user:full", json!({"limits": rate(200, 600_000)})).await.is(200);
+    let text = metrics_with(&node, "ratequeue_held", &["user:full"]).await;
+    assert_eq!(sample(&text, utilization, &["user:full"]), 0.45);
+    assert!(!text.contains("ratequeue_instance_held{resource=\"user:full\""));
+}
+
+#[tokio::test]
+async fn metrics_list_a_budget_that_runs_out_before_saturated_instances() {
+    let node = NodeInside::start().await;
+    let limits = json!({
+        "hour": {"kind": "rate", "quota": 100, "window_ms": 3_600_000, "cost": "input"},
+        "day": {"kind": "rate", "quota": 100, "window_ms": 86_400_000, "cost": "output"},
+    });
+    node.client.define("users", json!({"match": "user:*", "limits": limits})).await;
+    let loads = (0..110).map(|n| (n.to_string(), 90, 1));
+    let special = [("budget".to_owned(), 1, 80), ("saturated".to_owned(), 100, 0)];
+    let items: Vec<_> = loads.chain(special).map(|(name, input, output)| {
+        json!({"resource": format!("user:{name}"), "load": {"input": input, "output": output}})
+    }).collect();
+    node.client.post("/v1/acquire:batch", json!({"items": items})).await.is(200);
+    for name in ["user:budget", "user:saturated"] {
+        metrics_with(&node, "ratequeue_utilization_ratio", &[name]).await;
+    }
+}

@@ -209,7 +209,14 @@ async fn metrics_count_instances_under_their_template() {
     assert_eq!(sample(&text, "ratequeue_held", &[users]), 5.0);
     assert_eq!(sample(&text, "ratequeue_queue_depth", &[users]), 1.0);
     assert_eq!(sample(&text, "ratequeue_template_instances", &["template=\"users\""]), 5.0);
-    assert!(!text.contains("user:0"), "{text}");
+    for metric in ["acquires_total", "throttled_total", "held", "queue_depth", "queue_load"] {
+        let [summed, own] = ["ratequeue", "ratequeue_instance"]
+            .map(|prefix| samples(&text, &format!("{prefix}_{metric}")));
+        assert!(summed.iter().all(|(labels, _)| !labels.contains("user:0")), "{text}");
+        let [summed, own] = [summed, own].map(|all| all.iter().map(|(_, n)| n).sum::<f64>());
+        assert_eq!(summed, own, "{metric}");
+    }
+    assert_eq!(sample(&text, "ratequeue_utilization_ratio", &["user:0"]), 1.0);
     assert_eq!(client.stats("user:1").await["throughput"]["granted_per_s"], 0.1);
 }
 

@@ -102,9 +102,9 @@ async fn busy_nodes_tell_every_metric_that_is_documented_and_no_other() {
     let observed = json!({"observed": {"tpm": {"remaining": 400, "limit": 500}}});
     client.post(&release, observed).await.is(200);
 
-    let priced = json!({"limits": concurrency(1), "budgets": ["user:1"], "prices": {"input": 1}});
+    let priced = json!({"match": "priced*", "limits": concurrency(1), "budgets": ["user:1"], "prices": {"input": 1}});
     client.define("priced", priced).await;
-    let lease = client.granted("priced", json!({"load": {"input": 1}})).await;
+    let lease = client.granted("priced-1", json!({"load": {"input": 1}})).await;
     client.release(&lease.id()).await.is(200);
 
     let documented = documented();

@@ -1,8 +1,10 @@
-//! Renders the Prometheus metrics that `table` defines. Only the last text is kept between scrapes.
+//! Renders the Prometheus metrics that `table` defines. Only the last text and its choice of
+//! instances are kept between scrapes.
 
 mod billing;
 mod exposition;
 mod groups;
+mod instances;
 mod process;
 mod resources;
 pub mod table;
@@ -18,6 +20,7 @@ use ratequeue_raft::Group;
 use crate::telemetry::fast::FastCounters;
 use crate::telemetry::stats::Stats;
 use exposition::{Exposition, MICROS};
+use instances::Listing;
 pub use process::open_files;
 
 /// Time for which a rendered text is reused.
@@ -60,10 +63,12 @@ pub struct RegionContact {
 pub struct Metrics {
     /// The last text and the time it was rendered.
     last: Mutex<Option<(Instant, Bytes)>>,
+    /// The listed instances, in the order of the groups.
+    listings: Mutex<[Listing; 2]>,
 }
 
 impl Metrics {
-    /// Returns the metrics, reusing a recent text. Rendering is slow but holds no lock for long.
+    /// Returns the metrics, reusing a recent text. Rendering is slow but locks the state only briefly.
     pub fn text(&self, sources: &Sources<'_>) -> Bytes {
         let last = self.last.lock().clone();
         if let Some((made, text)) = last
@@ -72,14 +77,14 @@ impl Metrics {
             return text;
         }
 
-        let text = Bytes::from(sources.expose().into_text());
+        let text = Bytes::from(sources.expose(&mut self.listings.lock()).into_text());
         *self.last.lock() = Some((Instant::now(), text.clone()));
         text
     }
 }
 
 impl Sources<'_> {
-    fn expose(&self) -> Exposition {
+    fn expose(&self, listings: &mut [Listing; 2]) -> Exposition {
         let mut out = Exposition::default();
         out.set(&table::BUILD_INFO, &[env!("CARGO_PKG_VERSION"), self.region], 1.0);
         process::expose(&mut out);
@@ -91,7 +96,7 @@ impl Sources<'_> {
 
         let Some(cluster) = &self.cluster else { return out };
         self.stats.take_fast(self.fast, cluster.groups);
-        resources::expose(&mut out, self.stats, cluster.groups);
+        resources::expose(&mut out, self.stats, cluster.groups, listings);
         for (group, failing) in cluster.groups.into_iter().zip(cluster.settles_failing) {
             let leader_changes = self.stats.leader_changes(group.name());
             groups::expose(&mut out, group, leader_changes, self.stats.uptime());

@@ -1,5 +1,6 @@
 //! Per-resource metrics. Listed resources have their own series, and the rest are summed. The
-//! instances of a template are summed under its `match`.
+//! instances of a template are summed under its `match`. A listed instance also has the gauges that
+//! are never summed, and reports its part of the sums under separate names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +12,10 @@ use ratequeue_raft::Group;
 
 use super::billing;
 use super::exposition::Exposition;
-use super::table::{self, OTHER};
+use super::instances::{Listing, Sweep};
+use super::table::{self, Metric, OTHER};
 use crate::telemetry::fast::FastCounts;
-use crate::telemetry::stats::{CHUNK, LISTED_MAX, Stats, Tally, Units, ratio};
+use crate::telemetry::stats::{CHUNK, Counts, LISTED_MAX, Stats, Tally, Units, ratio};
 
 /// The resources of both groups that are not listed.
 #[derive(Debug, Default)]
@@ -32,6 +34,15 @@ struct Live {
 }
 
 impl Live {
+    fn of(usage: &ResourceUsage) -> Self {
+        Self {
+            resources: 1,
+            waiting: usage.queue_depth,
+            waiting_load: usage.queue_load,
+            held: usage.held,
+        }
+    }
+
     fn add(&mut self, live: &LiveLeases) {
         self.resources += 1;
         self.waiting += live.waiting;
@@ -49,10 +60,15 @@ impl Live {
 
 /// Adds the counters of the busiest and the pinned resources. A leader also adds their gauges, and
 /// those of further resources up to the listing limit.
-pub(super) fn expose(out: &mut Exposition, stats: &Stats, groups: [&Group; 2]) {
+pub(super) fn expose(
+    out: &mut Exposition,
+    stats: &Stats,
+    groups: [&Group; 2],
+    listings: &mut [Listing; 2],
+) {
     let mut others = Others::default();
-    for group in groups {
-        expose_group(out, stats, group, &mut others);
+    for (group, listing) in groups.into_iter().zip(listings) {
+        expose_group(out, stats, group, listing, &mut others);
     }
 
     expose_tally(out, OTHER, &others.tally);
@@ -68,7 +84,13 @@ fn expose_live(out: &mut Exposition, name: &str, live: &Live) {
     out.count(&table::HELD, &[name], live.held);
 }
 
-fn expose_group(out: &mut Exposition, stats: &Stats, group: &Group, others: &mut Others) {
+fn expose_group(
+    out: &mut Exposition,
+    stats: &Stats,
+    group: &Group,
+    listing: &mut Listing,
+    others: &mut Others,
+) {
     let is_leader = group.leader() == Some(group.node());
     let (mut counted, unlisted) = stats.choose(group.name());
     others.tally.add(&unlisted);
@@ -83,12 +105,15 @@ fn expose_group(out: &mut Exposition, stats: &Stats, group: &Group, others: &mut
     let mut names: BTreeSet<ResourceName> = counted.keys().cloned().collect();
     let mut templates = expose_templates(out, stats, group, is_leader);
     if is_leader {
-        let live = fill_up(group, &mut names, &mut templates);
+        let mut sweep = Sweep::new(group, std::mem::take(listing));
+        let live = fill_up(group, &mut names, &mut templates, &mut sweep);
+        *listing = sweep.choose(stats, group, &names);
+        names.extend(listing.names.iter().cloned());
         templates.iter().for_each(|(pattern, live)| expose_live(out, pattern.as_str(), live));
         out.count(&table::LEFT_OUT, &[group.name()], live.resources);
         others.live.get_or_insert_default().add_all(&live);
     }
-    expose_listed(out, stats, group, &names, &counted, is_leader);
+    expose_listed(out, stats, group, &names, &listing.names, &counted, is_leader);
 }
 
 /// Adds the counters of the templates, and on a leader their numbers of instances. Returns empty
@@ -131,6 +156,7 @@ fn expose_listed(
     stats: &Stats,
     group: &Group,
     names: &BTreeSet<ResourceName>,
+    instances: &BTreeSet<ResourceName>,
     counted: &BTreeMap<ResourceName, Tally>,
     is_leader: bool,
 ) {
@@ -151,6 +177,17 @@ fn expose_listed(
             let Some((mut usage, spec, lanes)) = usage else { continue };
             if is_leader {
                 stats.complete(group.name(), name, &mut usage.limits);
+                if instances.contains(*name) {
+                    expose_instance(
+                        out,
+                        name.as_str(),
+                        &spec,
+                        &usage,
+                        &stats.instance(group.name(), name),
+                    );
+                } else {
+                    expose_live(out, name.as_str(), &Live::of(&usage));
+                }
                 expose_usage(out, name.as_str(), &usage);
                 expose_blocks(out, name.as_str(), &spec, &usage);
             }
@@ -164,6 +201,24 @@ fn expose_listed(
                 billing::expose(out, name.as_str(), &spec, tally);
             }
         }
+    }
+}
+
+/// Adds an instance's part of the sums of its template.
+fn expose_instance(
+    out: &mut Exposition,
+    name: &str,
+    spec: &ResourceSpec,
+    usage: &ResourceUsage,
+    counts: &Counts,
+) {
+    out.count(&table::INSTANCE_QUEUE_DEPTH, &[name], usage.queue_depth);
+    out.count(&table::INSTANCE_QUEUE_LOAD, &[name], usage.queue_load);
+    out.count(&table::INSTANCE_HELD, &[name], usage.held);
+    expose_acquires(out, &table::INSTANCE_ACQUIRES, name, counts);
+    out.count(&table::INSTANCE_THROTTLED, &[name], counts.throttled);
+    if counts.spend > 0 || !spec.prices.is_empty() {
+        out.count(&table::INSTANCE_SPEND, &[name], counts.spend);
     }
 }
 
@@ -224,6 +279,7 @@ fn fill_up(
     group: &Group,
     names: &mut BTreeSet<ResourceName>,
     templates: &mut BTreeMap<NamePattern, Live>,
+    sweep: &mut Sweep,
 ) -> Live {
     let mut others = Live::default();
     let mut after = None;
@@ -238,6 +294,7 @@ fn fill_up(
             }
             if let Some(pattern) = &live.pattern {
                 templates.get_mut(pattern).unwrap_or(&mut others).add(&live);
+                sweep.offer(&live.resource, pattern);
             } else if names.len() < LISTED_MAX {
                 names.insert(live.resource);
             } else {
@@ -247,20 +304,26 @@ fn fill_up(
     }
 }
 
+fn expose_acquires(out: &mut Exposition, metric: &Metric, name: &str, counts: &Counts) {
+    for (outcome, n) in [
+        ("granted", counts.granted),
+        ("refused", counts.refused),
+        ("timed_out", counts.timed_out),
+        ("rejected", counts.rejected),
+        ("cancelled", counts.cancelled),
+    ] {
+        out.count(metric, &[name, outcome], n);
+    }
+}
+
 /// Adds the counters of a resource.
 fn expose_tally(out: &mut Exposition, name: &str, tally: &Tally) {
     let counts = &tally.counts;
-    for (metric, outcome, n) in [
-        (&table::ACQUIRES, "granted", counts.granted),
-        (&table::ACQUIRES, "refused", counts.refused),
-        (&table::ACQUIRES, "timed_out", counts.timed_out),
-        (&table::ACQUIRES, "rejected", counts.rejected),
-        (&table::ACQUIRES, "cancelled", counts.cancelled),
-        (&table::LEASES_ENDED, "released", counts.released),
-        (&table::LEASES_ENDED, "expired", counts.expired),
-        (&table::LEASES_ENDED, "lapsed", counts.lapsed),
-    ] {
-        out.count(metric, &[name, outcome], n);
+    expose_acquires(out, &table::ACQUIRES, name, counts);
+    for (outcome, n) in
+        [("released", counts.released), ("expired", counts.expired), ("lapsed", counts.lapsed)]
+    {
+        out.count(&table::LEASES_ENDED, &[name, outcome], n);
     }
 
     out.count(&table::THROTTLED, &[name], counts.throttled);
@@ -299,12 +362,9 @@ fn expose_fast(out: &mut Exposition, name: &str, Tally { counts, holder, .. }: &
     }
 }
 
-/// Adds the gauges of a resource.
+/// Adds the gauges of a resource that have no sum for a template.
 fn expose_usage(out: &mut Exposition, name: &str, usage: &ResourceUsage) {
-    out.count(&table::QUEUE_DEPTH, &[name], usage.queue_depth);
-    out.count(&table::QUEUE_LOAD, &[name], usage.queue_load);
     out.set(&table::OLDEST_WAIT, &[name], ratio(usage.oldest_wait_ms, 1_000));
-    out.count(&table::HELD, &[name], usage.held);
     out.count(&table::QUEUE_SKIPPED, &[name], usage.skipped);
     out.count(&table::DEFERRED, &[name], usage.deferred);
     for cause in [PauseCause::Manual, PauseCause::Throttled] {
@@ -315,6 +375,9 @@ fn expose_usage(out: &mut Exposition, name: &str, usage: &ResourceUsage) {
     for limit in &usage.limits {
         let labels = [name, limit.name.as_str()];
         out.count(&table::QUOTA, &labels, limit.quota);
+        if let Some(window_ms) = limit.window_ms {
+            out.set(&table::WINDOW, &labels, ratio(window_ms, 1_000));
+        }
         if let Some(pace) = limit.pace {
             out.count(&table::PACE, &labels, pace);
         }

@@ -79,6 +79,8 @@ table! {
         "Held leases. Leader only.";
     QUOTA: Gauge "ratequeue_limit_quota", "units", ["resource", "limit"],
         "Quota of the limit. Leader only.";
+    WINDOW: Gauge "ratequeue_limit_window_seconds", "seconds", ["resource", "limit"],
+        "Window of a rate limit; nominal for a calendar period. Leader only.";
     PACE: Gauge "ratequeue_limit_pace", "units", ["resource", "limit"],
         "Units per window that an adaptive limit admits, while that is below its quota. Leader only.";
     PROVIDER_LIMIT: Gauge "ratequeue_limit_provider_limit", "units", ["resource", "limit"],
@@ -110,6 +112,18 @@ table! {
         "Free units of the same reserve. Leader only.";
     INSTANCES: Gauge "ratequeue_template_instances", "resources", ["template"],
         "Instances of the template. Other metrics sum them, with its match as the resource label. Leader only.";
+    INSTANCE_ACQUIRES: Counter "ratequeue_instance_acquires_total", "acquires", ["resource", "outcome"],
+        "A listed instance's part of its template's ratequeue_acquires_total. Leader only.";
+    INSTANCE_THROTTLED: Counter "ratequeue_instance_throttled_total", "reports", ["resource"],
+        "A listed instance's part of its template's ratequeue_throttled_total. Leader only.";
+    INSTANCE_SPEND: Counter "ratequeue_instance_spend_total", "millionths", ["resource"],
+        "A listed instance's part of its template's ratequeue_spend_total. Leader only.";
+    INSTANCE_QUEUE_DEPTH: Gauge "ratequeue_instance_queue_depth", "leases", ["resource"],
+        "A listed instance's part of its template's ratequeue_queue_depth. Leader only.";
+    INSTANCE_QUEUE_LOAD: Gauge "ratequeue_instance_queue_load", "units", ["resource"],
+        "A listed instance's part of its template's ratequeue_queue_load. Leader only.";
+    INSTANCE_HELD: Gauge "ratequeue_instance_held", "leases", ["resource"],
+        "A listed instance's part of its template's ratequeue_held. Leader only.";
 
     FAST_GRANTS: Counter "ratequeue_fast_grants_total", "leases", ["resource"],
         "Leases that this node granted from its blocks.";

@@ -23,7 +23,7 @@ pub const LISTED_MAX: usize = 1_000;
 /// Maximum number of resources per group with time series.
 pub(super) const SERIES_MAX: usize = 1_000;
 /// A resource must be this many times busier to displace a listed one, so that series do not flap.
-const LISTED_FACTOR: u64 = 2;
+pub const LISTED_FACTOR: u64 = 2;
 
 /// The tracked resources of a group.
 #[derive(Debug, Default)]
@@ -90,6 +90,9 @@ impl Activities {
         activity.count(second, &count);
         self.total.count(second, &count);
         if is_counted {
+            if activity.template.is_some() {
+                count(&mut activity.exported.counts);
+            }
             count(
                 &mut exported(activity, &mut self.templates).unwrap_or(&mut self.unlisted).counts,
             );
@@ -262,6 +265,14 @@ impl Activities {
         }
         self.listed = chosen.len();
         chosen
+    }
+
+    pub(super) fn busy_instances(&self, second: u64) -> Vec<(ResourceName, NamePattern, u64)> {
+        let instances = self.by_resource.iter().filter_map(|(name, activity)| {
+            let (pattern, score) = (activity.template.as_ref()?, activity.busy.at(second));
+            (score > 0).then(|| (name.clone(), pattern.clone(), score))
+        });
+        instances.collect()
     }
 
     /// Returns the rank just after the top `kept` eligible resources, once at least `full` are

@@ -36,6 +36,8 @@ pub struct Counts {
     pub usage_warnings: u64,
     pub load_reserved: u64,
     pub load_used: u64,
+    /// The spend over all lanes.
+    pub spend: u64,
     /// The permits among `granted`.
     pub fast: u64,
     pub adopted: u64,
@@ -85,6 +87,7 @@ impl Counts {
         self.throttled += other.throttled;
         self.usage_warnings += other.usage_warnings;
         self.add_load(other.load_reserved, other.load_used);
+        self.add_spend(other.spend);
         self.fast += other.fast;
         self.adopted += other.adopted;
         self.duplicate_keys += other.duplicate_keys;
@@ -96,6 +99,10 @@ impl Counts {
         self.fast += u64::from(path.is_fast());
         self.adopted += u64::from(path == GrantPath::Adopted);
         self.duplicate_keys += u64::from(path == GrantPath::FastDuplicate);
+    }
+
+    pub(super) fn add_spend(&mut self, spend: u64) {
+        self.spend = self.spend.saturating_add(spend);
     }
 
     pub(super) fn add_load(&mut self, reserved: u64, used: u64) {
@@ -119,7 +126,7 @@ pub(super) struct Score {
 
 #[derive(Debug, Default)]
 pub(super) struct Activity {
-    /// Counted while the resource was listed.
+    /// Counted while the resource was listed. An instance has only `counts`, listed or not.
     pub(super) exported: Tally,
     pub(super) busy: Score,
     /// The resource has its own metric series.

@@ -29,7 +29,7 @@ use ratequeue_raft::{
 
 use crate::telemetry::fast::FastCounters;
 use activities::Activities;
-pub use activities::LISTED_MAX;
+pub use activities::{LISTED_FACTOR, LISTED_MAX};
 use activity::RECENT_S;
 pub use activity::{Counts, Recent, Tally, ratio, shown};
 pub use corrected::Units;
@@ -240,6 +240,10 @@ impl Stats {
                     activities.granted(&event.resource, second, is_counted, (lane, load));
                 } else if is_counted && let Some((total, details)) = usage_of(&event.kind) {
                     activities.used(&event.resource, lane).add_lease(total, details);
+                    if let Some(spend) = details.and_then(|details| details.spend) {
+                        let add = |counts: &mut Counts| counts.add_spend(spend);
+                        activities.count(&event.resource, second, is_counted, add);
+                    }
                 }
             }
             activities.has_recent = true;
@@ -374,6 +378,19 @@ impl Stats {
     /// Returns the counters of a group's instances, by the `match` of their template.
     pub fn templates(&self, group: &str) -> BTreeMap<NamePattern, Tally> {
         self.of(group, |activities| activities.templates.clone())
+    }
+
+    /// Returns the recently active instances, with their template's `match` and their activity score.
+    pub fn busy_instances(&self, group: &str) -> Vec<(ResourceName, NamePattern, u64)> {
+        let second = self.second();
+        self.of(group, |activities| activities.busy_instances(second))
+    }
+
+    /// Returns the counters of an instance. They restart at 0 after it is evicted.
+    pub fn instance(&self, group: &str, name: &ResourceName) -> Counts {
+        self.of(group, |activities| {
+            activities.get(name).map(|activity| activity.exported.counts).unwrap_or_default()
+        })
     }
 
     /// Drops the counters of a deleted template.
