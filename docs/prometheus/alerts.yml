@@ -11,6 +11,22 @@ groups:
           summary: "{{ $labels.instance }} is down"
           description: "Its metrics could not be scraped for a minute. The cluster stays available while a majority is up."
 
+      - alert: RateQueueClusterDown
+        expr: max by (job) (up{job=~"ratequeue.*"}) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.job }} responds"
+          description: "All nodes are down, or Prometheus has lost its network path or its API key."
+
+      - alert: RateQueueNodeOutsideCluster
+        expr: ratequeue_build_info unless on (job, instance) ratequeue_leader
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} runs, but belongs to no cluster"
+          description: "It has lost its volume, or was never added. Run ratequeue doctor."
+
       - alert: RateQueueNoLeader
         expr: max by (job, group) (ratequeue_leader) == 0
         for: 30s
@@ -73,8 +89,35 @@ groups:
           summary: "Clients of {{ $labels.resource }} disconnect while waiting"
           description: "Each disconnect leaves a slot unused for up to claim_ms."
 
+      - alert: RateQueueBudgetLow
+        expr: |
+          max by (job, resource, limit) (
+            ratequeue_quota_utilization_ratio and ratequeue_limit_window_seconds >= 86400
+          ) >= 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.resource }} has used {{ $value | humanizePercentage }} of {{ $labels.limit }}"
+          description: "This limit lasts a day or longer. Raise it, or expect rejections once it is exhausted."
+
+      - alert: RateQueueProviderRejecting
+        expr: |
+          sum by (job, resource) (rate(ratequeue_throttled_total[5m]))
+            > 0.25 * sum by (job, resource) (rate(ratequeue_acquires_total{outcome="granted"}[5m]))
+          or
+          sum by (job, resource) (rate(ratequeue_instance_throttled_total[5m]))
+            > 0.25 * sum by (job, resource) (rate(ratequeue_instance_acquires_total{outcome="granted"}[5m]))
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The provider of {{ $labels.resource }} keeps rejecting requests"
+          description: "Over a quarter of the grants end in a 429. Check the provider's status, its quota, and who else uses it."
+
+      # The last requests of a long window often overshoot a little, and that lasts until it resets.
       - alert: RateQueueOverdrawn
-        expr: ratequeue_utilization_ratio > 1
+        expr: |
+          ratequeue_utilization_ratio > 1
+            unless (ratequeue_utilization_ratio <= 1.1 and ratequeue_limit_window_seconds >= 900)
         for: 15m
         labels: { severity: warning }
         annotations:

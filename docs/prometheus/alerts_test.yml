@@ -121,3 +121,138 @@ tests:
             exp_annotations:
               summary: "The http certificate of a has expired"
               description: "New connections fail. Replace its file; the node reloads it without a restart."
+
+  - name: the last node of a cluster stops, beside a healthy cluster
+    interval: 1m
+    input_series:
+      - series: 'up{job="ratequeue", instance="a"}'
+        values: "0x10"
+      - series: 'up{job="ratequeue", instance="b"}'
+        values: "1x4 0x5"
+      - series: 'up{job="ratequeue-2", instance="a"}'
+        values: "1x10"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: RateQueueClusterDown
+        exp_alerts: []
+      - eval_time: 7m
+        alertname: RateQueueClusterDown
+        exp_alerts:
+          - exp_labels: { severity: critical, job: ratequeue }
+            exp_annotations:
+              summary: "No node of ratequeue responds"
+              description: "All nodes are down, or Prometheus has lost its network path or its API key."
+
+  - name: a node restarts with an empty volume, and another joins in time
+    interval: 1m
+    input_series:
+      - series: 'ratequeue_build_info{job="ratequeue", instance="a"}'
+        values: "1x10"
+      - series: 'ratequeue_leader{job="ratequeue", instance="a", group="eu"}'
+        values: "0 stale"
+      - series: 'ratequeue_build_info{job="ratequeue", instance="b"}'
+        values: "1x10"
+      - series: 'ratequeue_leader{job="ratequeue", instance="b", group="eu"}'
+        values: "_x3 0x7"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: RateQueueNodeOutsideCluster
+        exp_alerts: []
+      - eval_time: 7m
+        alertname: RateQueueNodeOutsideCluster
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ratequeue, instance: a }
+            exp_annotations:
+              summary: "a runs, but belongs to no cluster"
+              description: "It has lost its volume, or was never added. Run ratequeue doctor."
+
+  - name: a budget at 80 % moves between leaders, beside one at 79 % and a saturated rate
+    interval: 1m
+    input_series:
+      - series: 'ratequeue_quota_utilization_ratio{job="ratequeue", instance="a", resource="acme", limit="cap"}'
+        values: "0.8x2 stale"
+      - series: 'ratequeue_limit_window_seconds{job="ratequeue", instance="a", resource="acme", limit="cap"}'
+        values: "86400x20"
+      - series: 'ratequeue_quota_utilization_ratio{job="ratequeue", instance="b", resource="acme", limit="cap"}'
+        values: "_x3 0.8x17"
+      - series: 'ratequeue_limit_window_seconds{job="ratequeue", instance="b", resource="acme", limit="cap"}'
+        values: "86400x20"
+      - series: 'ratequeue_quota_utilization_ratio{job="ratequeue", instance="a", resource="globex", limit="cap"}'
+        values: "0.79x20"
+      - series: 'ratequeue_limit_window_seconds{job="ratequeue", instance="a", resource="globex", limit="cap"}'
+        values: "86400x20"
+      - series: 'ratequeue_quota_utilization_ratio{job="ratequeue", instance="a", resource="model", limit="cap"}'
+        values: "1x20"
+      - series: 'ratequeue_limit_window_seconds{job="ratequeue", instance="a", resource="model", limit="cap"}'
+        values: "60x20"
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: RateQueueBudgetLow
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ratequeue, resource: acme, limit: cap }
+            exp_annotations:
+              summary: "acme has used 80% of cap"
+              description: "This limit lasts a day or longer. Raise it, or expect rejections once it is exhausted."
+
+  - name: a small overshoot is normal only in a long window
+    interval: 1m
+    input_series:
+      - series: 'ratequeue_utilization_ratio{job="ratequeue", instance="a", resource="acme", limit="cap"}'
+        values: "1.01x20"
+      - series: 'ratequeue_limit_window_seconds{job="ratequeue", instance="a", resource="acme", limit="cap"}'
+        values: "86400x20"
+      - series: 'ratequeue_utilization_ratio{job="ratequeue", instance="a", resource="globex", limit="cap"}'
+        values: "1.5x20"
+      - series: 'ratequeue_limit_window_seconds{job="ratequeue", instance="a", resource="globex", limit="cap"}'
+        values: "86400x20"
+      - series: 'ratequeue_utilization_ratio{job="ratequeue", instance="a", resource="model", limit="cap"}'
+        values: "1.01x20"
+      - series: 'ratequeue_limit_window_seconds{job="ratequeue", instance="a", resource="model", limit="cap"}'
+        values: "60x20"
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: RateQueueOverdrawn
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ratequeue, resource: globex, limit: cap, instance: a }
+            exp_annotations:
+              summary: "cap of globex is used to 150%"
+              description: "Clients use more than they acquire, or the quota was lowered."
+          - exp_labels: { severity: warning, job: ratequeue, resource: model, limit: cap, instance: a }
+            exp_annotations:
+              summary: "cap of model is used to 101%"
+              description: "Clients use more than they acquire, or the quota was lowered."
+
+  - name: lasting 429s on a resource and an instance, beside occasional and brief ones
+    interval: 1m
+    input_series:
+      - series: 'ratequeue_throttled_total{job="ratequeue", instance="a", resource="plain"}'
+        values: "0+1x20"
+      - series: 'ratequeue_acquires_total{job="ratequeue", instance="a", resource="plain", outcome="granted"}'
+        values: "0+1x20"
+      - series: 'ratequeue_instance_throttled_total{job="ratequeue", instance="a", resource="openai/down"}'
+        values: "0+1x20"
+      - series: 'ratequeue_instance_acquires_total{job="ratequeue", instance="a", resource="openai/down", outcome="granted"}'
+        values: "0+1x20"
+      - series: 'ratequeue_instance_throttled_total{job="ratequeue", instance="a", resource="openai/busy"}'
+        values: "0+5x20"
+      - series: 'ratequeue_instance_acquires_total{job="ratequeue", instance="a", resource="openai/busy", outcome="granted"}'
+        values: "0+100x20"
+      - series: 'ratequeue_throttled_total{job="ratequeue", instance="a", resource="brief"}'
+        values: "0 100 200x18"
+      - series: 'ratequeue_acquires_total{job="ratequeue", instance="a", resource="brief", outcome="granted"}'
+        values: "0+100x20"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: RateQueueProviderRejecting
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: RateQueueProviderRejecting
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ratequeue, resource: plain }
+            exp_annotations:
+              summary: "The provider of plain keeps rejecting requests"
+              description: "Over a quarter of the grants end in a 429. Check the provider's status, its quota, and who else uses it."
+          - exp_labels: { severity: warning, job: ratequeue, resource: openai/down }
+            exp_annotations:
+              summary: "The provider of openai/down keeps rejecting requests"
+              description: "Over a quarter of the grants end in a 429. Check the provider's status, its quota, and who else uses it."
