@@ -122,6 +122,10 @@ test("dialogs are found by axe to be sound, and the keyboard reaches everything"
   expect(await violations(page)).toEqual([]);
   await page.keyboard.press("Escape");
   await expect(page.getByRole("button", { name: "Change limits" })).toBeFocused();
+
+  await page.getByRole("button", { name: "Change a lane" }).press("Enter");
+  await expect(page.getByLabel("Lane", { exact: true })).toBeFocused();
+  expect(await violations(page)).toEqual([]);
 });
 
 test("light and dark can be chosen, and are remembered", async ({ page, home }) => {

@@ -34,10 +34,13 @@ test("a preset without numbers shows what it learns, and never its ceiling", asy
   await expect(page.locator("main")).not.toContainText(/\d(,\d{3}){3}|resource set/);
 });
 
-test("a wrong quota is a warning, and Resume resets the pace", async ({ page, worker, home }) => {
+test("a wrong quota is a warning, and a button resets the pace", async ({ page, worker, home }) => {
   await worker.put("high", perMinute("tpm", 90_000), ADAPTIVE);
   await page.goto(resourceUrl(home, "high"));
-  const [tpm, resume] = [page.locator('[data-limit="tpm"]'), page.getByRole("button", { name: "Resume" })];
+  const [tpm, resume] = [
+    page.locator('[data-limit="tpm"]'),
+    page.getByRole("button", { name: "Reset feedback" }),
+  ];
   await expect(tpm).toContainText("0 of 90,000 used");
   await expect(resume).toHaveCount(0);
 

@@ -27,8 +27,9 @@ test("lanes show their usage, and appear in the lease lists and events", async (
     "1",
     "100",
     "25%",
+    "Change",
   ]);
-  await expect(cells("web")).toHaveText(["web", "3", "0", "1", "1", "300", "75%"]);
+  await expect(cells("web")).toHaveText(["web", "3", "0", "1", "1", "300", "75%", "Change"]);
   await expect(page.getByTestId("blocks")).toContainText("lane has reached its maximum of slots");
   const tags = (list: string) => page.getByRole("region", { name: list }).locator(".tag");
   await expect(tags("Waiting leases")).toHaveText(["lane batch", "lane batch"]);

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { LogEvent, Resource, Series, StatsRange } from "../src/api/types.ts";
-import { Board } from "../src/live/board.ts";
+import { Board, BUDGET_ROWS_EXTRA, INSTANCE_ROWS_MAX } from "../src/live/board.ts";
 import { join } from "../src/live/history.ts";
 import { arrange } from "../src/live/order.ts";
 import { parseRoute, resourceHref } from "../src/router.ts";
@@ -29,6 +29,7 @@ function stats(name: string, depth: number, endMs: number): StatsRange {
     queue_depth: one,
     held: [1],
     granted: [2],
+    rejected: [0],
     utilization: { tpm: [0.5], rpm: [0.9] },
   } as unknown as Series;
   return {
@@ -90,6 +91,30 @@ test("the hottest are first, and filters hold", () => {
   expect(names("all")).toEqual(["waits-more", "waits", "busy", "idle"]);
   expect(names("waiting")).toEqual(["waits-more", "waits"]);
   expect(names("all", "more")).toEqual(["waits-more"]);
+});
+
+test("a budget that rejects requests has a failing row for a minute", () => {
+  const board = new Board();
+  board.setPrefixes(new Set(["tenant:"]));
+  board.apply(event("model", { kind: "rejected", budget: "tenant:acme" }));
+  board.apply(event("plain", { kind: "rejected" }));
+  const failing = (afterS: number) =>
+    board.byName.filter((row) => row.isFailing(NOW / 1_000 + afterS)).map((row) => row.name);
+  expect(failing(59)).toEqual(["model", "tenant:acme"]);
+  expect(failing(61)).toEqual([]);
+  board.dropIdleInstances(NOW + 59_000);
+  expect(board.rows.has("tenant:acme")).toBe(true);
+  board.dropIdleInstances(NOW + 61_000);
+  expect(board.rows.has("tenant:acme")).toBe(false);
+});
+
+test("busy instances do not hide a rejecting budget, and both are bounded", () => {
+  const board = new Board();
+  board.setPrefixes(new Set(["user:", "tenant:"]));
+  for (let i = 0; i < 3_000; i++) board.apply(event(`user:${i}`, {}));
+  for (let i = 0; i < 500; i++) board.apply(event("user:2999", { kind: "rejected", budget: `tenant:${i}` }));
+  expect(board.rows.has("tenant:0")).toBe(true);
+  expect(board.rows.size).toBe(INSTANCE_ROWS_MAX + BUDGET_ROWS_EXTRA);
 });
 
 test("routes take any name back as it was", () => {

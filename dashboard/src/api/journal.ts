@@ -3,13 +3,16 @@
 import { createParser } from "eventsource-parser";
 import { BASE, headers, query } from "./client.ts";
 import { parse } from "./events.ts";
-import type { LogEvent } from "./types.ts";
+import type { EventKind, LogEvent } from "./types.ts";
 
 /** The stream does not mark the end of the journal, so this much silence counts as the end. */
 const QUIET_MS = 1_000;
 
 export interface JournalRange {
-  resource: string;
+  /** Defaults to all resources. */
+  resource?: string;
+  /** Defaults to all kinds. */
+  kinds?: EventKind[];
   group: string;
   /** The first and the last log index. */
   from: number;
@@ -18,7 +21,7 @@ export interface JournalRange {
 
 /** Reports the retained events of a range in order. Returns true if the journal has no older ones. */
 export async function readJournal(
-  { resource, group, from, to }: JournalRange,
+  { resource, kinds, group, from, to }: JournalRange,
   onEvent: (event: LogEvent) => void,
   signal: AbortSignal,
 ): Promise<boolean> {
@@ -34,7 +37,7 @@ export async function readJournal(
     },
   });
 
-  const response = await fetch(`${BASE}/v1/events${query({ resource, region: group })}`, {
+  const response = await fetch(`${BASE}/v1/events${query({ resource, kinds, region: group })}`, {
     headers: headers({ Accept: "text/event-stream", "Last-Event-ID": `${group}:${Math.max(1, from)}:0` }),
     cache: "no-store",
     signal: AbortSignal.any([signal, done.signal]),

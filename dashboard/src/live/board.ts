@@ -2,12 +2,20 @@
 // views read them on each tick. A thousand events per second therefore cost a thousand assignments and four
 // paints.
 
-import type { Head, LogEvent, Pause, Resource, Series, StatsRange } from "../api/types.ts";
+import type { Head, LogEvent, Pause, Resource, ResourceStats, Series, StatsRange } from "../api/types.ts";
 import { textOf } from "../words/names.ts";
-import { fullnessSeries } from "../words/usage.ts";
+import { fullness, fullnessSeries } from "../words/usage.ts";
 import { clock } from "./clock.ts";
 import { LastMinute } from "./recent.ts";
 import { Ring } from "./ring.ts";
+
+export type Failure = "timeouts" | "throttled" | "rejected";
+
+/** Recent rejections by budgets, with the name of the other side of the latest one. */
+interface Rejections {
+  counts: LastMinute;
+  other: string;
+}
 
 export class Row {
   depth: number | null = null;
@@ -19,10 +27,17 @@ export class Row {
   head: Head | null = null;
   /** The time of the queue depth, by the node's clock. */
   atMs = 0;
-  rejectedAtMs = 0;
+  /** The wait of the oldest waiter at the last poll. With lanes or priorities, it may not be the head. */
+  oldestWaitMs = 0;
+  /** The time of the last request for the resource's own statistics, by the browser's clock. */
+  polledAt = 0;
+  /** The requests to this resource that a budget rejected. */
+  byBudget: Rejections | null = null;
+  /** The requests to other resources that this one rejected as their budget. */
+  asBudget: Rejections | null = null;
   paused: Pause | null = null;
   /** Set once the server has a series for the resource. */
-  recent: Record<"timeouts" | "throttled" | "wait", LastMinute> | null = null;
+  recent: Record<Failure | "wait", LastMinute> | null = null;
   #ring: Ring | null = null;
   /** The name and its text, for the filter. */
   readonly lower: string;
@@ -50,20 +65,49 @@ export class Row {
     return this.#ring !== null;
   }
 
-  /** Counts the timeouts or the provider's 429s of the last minute. Null if the state is unknown. */
-  failures(kind: "timeouts" | "throttled", nowSecond: number): number | null {
-    return this.depth === null ? null : (this.recent?.[kind].total(nowSecond) ?? 0);
+  /** Counts one kind of failure in the last minute. Null if the state is unknown. */
+  failures(kind: Failure, nowSecond: number): number | null {
+    if (this.depth === null) return null;
+    const own = this.recent?.[kind].total(nowSecond) ?? 0;
+    if (kind !== "rejected") return own;
+    // The series includes rejections by budgets, but lags behind the events.
+    const byBudget = this.byBudget?.counts.total(nowSecond) ?? 0;
+    return Math.max(own, byBudget) + (this.asBudget?.counts.total(nowSecond) ?? 0);
   }
 
+  /** Describes the latest rejection by a budget. Null if there was none in the last minute. */
+  budgetWords(nowSecond: number): string | null {
+    if (this.asBudget?.counts.total(nowSecond)) return `rejected requests to ${textOf(this.asBudget.other)}`;
+    if (this.byBudget?.counts.total(nowSecond)) return `rejected by ${textOf(this.byBudget.other)}`;
+    return null;
+  }
+
+  /** Rejections by the resource's own limits do not count: they are routine for clients that never wait. */
   isFailing(nowSecond: number): boolean {
-    return Boolean(this.failures("timeouts", nowSecond) || this.failures("throttled", nowSecond));
+    return Boolean(
+      this.failures("timeouts", nowSecond) ||
+        this.failures("throttled", nowSecond) ||
+        this.budgetWords(nowSecond),
+    );
   }
 
-  /** Returns the highest p99 wait of the last minute, or the wait of the first waiter if that is longer. */
+  /** Returns the highest p99 wait of the last minute, or the wait of the oldest waiter if that is longer. */
   waitMs(nowSecond: number): number | null {
     if (this.depth === null) return null;
-    const waiting = this.depth > 0 ? (this.head?.waited_ms ?? 0) : 0;
-    return Math.max(waiting, this.recent?.wait.highest(nowSecond) ?? 0);
+    const granted = this.recent?.wait.highest(nowSecond) ?? 0;
+    if (this.depth === 0) return granted;
+    // Until the first poll, the wait of a queue is unknown rather than 0.
+    return Math.max(granted, this.head?.waited_ms ?? 0, this.oldestWaitMs) || null;
+  }
+
+  /** Applies the resource's own statistics, for the figures that its series lacks. */
+  takeStats(stats: ResourceStats): void {
+    this.oldestWaitMs = stats.oldest_wait_ms;
+    this.depth ??= stats.queue_depth;
+    this.held ??= stats.held;
+    this.paused = stats.paused ?? null;
+    const limits = Object.entries(stats.limits).map(([name, now]) => [name, [fullness(now)]]);
+    this.utilization = fullestOf(Object.fromEntries(limits));
   }
 
   rate(nowSecond: number): number | null {
@@ -81,6 +125,8 @@ export function compareNames(a: string, b: string): number {
 
 /** Clients create instances of templates, so only this many active ones get a row. */
 export const INSTANCE_ROWS_MAX = 2_000;
+/** Further rows for budgets that reject requests, so that healthy instances cannot hide them. */
+export const BUDGET_ROWS_EXTRA = 200;
 /** An instance loses its row after this long without a lease or an event. */
 const INSTANCE_IDLE_MS = 60_000;
 
@@ -94,6 +140,8 @@ export class Board {
   readonly byName: Row[] = [];
   /** Incremented when rows are added or removed. */
   shape = 0;
+  /** The instances that the current search found. They keep their rows while idle. */
+  #found = new Set<string>();
 
   upsert(spec: Resource): Row {
     const row = this.rows.get(spec.name) ?? this.#add(new Row(spec.name, spec.placement, spec));
@@ -125,11 +173,54 @@ export class Board {
     return false;
   }
 
-  #addInstance(name: string, placement: string): Row | undefined {
-    if (this.instances.size >= INSTANCE_ROWS_MAX) return undefined;
+  #addInstance(name: string, placement: string, max = INSTANCE_ROWS_MAX): Row | undefined {
+    if (this.instances.size >= max) return undefined;
     const row = this.#add(new Row(name, placement, null));
     this.instances.add(row);
     return row;
+  }
+
+  /** Replaces the results of the search, which bounds their number. */
+  setFound(instances: Resource[]): void {
+    this.#found = new Set(instances.map(({ name }) => name));
+    for (const { name, placement } of instances) {
+      if (!this.rows.has(name)) this.#addInstance(name, placement, Number.POSITIVE_INFINITY);
+    }
+  }
+
+  /** Returns true if a row shows figures that only the resource's own statistics have. */
+  needsStats(row: Row): boolean {
+    return Boolean(row.depth || row.asBudget || this.#found.has(row.name) || (row.paused && !row.recent));
+  }
+
+  /** Counts a rejection by a budget for both sides. A budget has no events, so this also creates its row. */
+  countRejection({ kind, resource, budget, group, reason, at_ms: atMs }: LogEvent): void {
+    if (kind !== "rejected" || !resource || !budget || clock.now() - atMs > INSTANCE_IDLE_MS) return;
+    const counted = (old: Rejections | null, other: string): Rejections => {
+      const counts = old?.counts ?? new LastMinute();
+      counts.add(Math.floor(atMs / 1_000));
+      return { counts, other };
+    };
+    const row = this.rows.get(resource);
+    if (row) row.byBudget = counted(row.byBudget, budget);
+
+    if (reason === "resource-not-found") return;
+    if (!this.rows.has(budget) && this.#matchesTemplate(budget)) {
+      this.#addInstance(budget, group, INSTANCE_ROWS_MAX + BUDGET_ROWS_EXTRA);
+    }
+    const own = this.rows.get(budget);
+    if (!own) return;
+    own.asBudget = counted(own.asBudget, resource);
+    own.depth ??= 0;
+    own.atMs = Math.max(own.atMs, atMs);
+  }
+
+  /** Clears the rejections by budgets, before they are read again from the journal. */
+  clearRejections(): void {
+    for (const row of this.rows.values()) {
+      row.byBudget = null;
+      row.asBudget = null;
+    }
   }
 
   /** Turns a row into that of an instance, once the server reports it as one. */
@@ -143,6 +234,7 @@ export class Board {
   /** Removes the rows of idle instances, which the server evicts without an event. */
   dropIdleInstances(now: number): void {
     for (const row of this.instances) {
+      if (this.#found.has(row.name)) continue;
       if (!row.depth && !row.held && !row.paused && now - row.atMs > INSTANCE_IDLE_MS) this.remove(row.name);
     }
   }
@@ -190,6 +282,7 @@ export class Board {
     const row =
       known ??
       (isInstance ? this.#addInstance(name, event.group) : this.#add(new Row(name, event.group, null)));
+    this.countRejection(event);
     if (!row) return null;
     // The events of one resource arrive in log order.
     row.depth = event.queue_depth ?? row.depth;
@@ -197,7 +290,7 @@ export class Board {
     row.held = event.held ?? row.held;
     row.atMs = event.at_ms;
     if (event.kind === "paused" || event.kind === "resumed") row.paused = event.paused ?? null;
-    if (event.kind === "rejected" || event.kind === "timed_out") row.rejectedAtMs = event.at_ms;
+    if (row.depth === 0) row.oldestWaitMs = 0;
     row.ring.record(Math.floor(event.at_ms / 1_000), row.depth ?? 0, event.kind === "granted" ? 1 : 0);
     return (!known && !isInstance) || event.kind === "limit_changed" ? name : null;
   }
@@ -236,7 +329,9 @@ export class Board {
 }
 
 function isActive(series: Series): boolean {
-  return [series.queue_depth, series.held, series.granted].some((column) => column.some(Boolean));
+  return [series.queue_depth, series.held, series.granted, series.rejected].some((column) =>
+    column.some(Boolean),
+  );
 }
 
 function lastKnown(column: (number | null)[] | undefined): number | null {
@@ -255,10 +350,17 @@ function takeSeries(row: Row, series: Series, endMs: number, endSecond: number, 
     row.held = lastKnown(series.held) ?? row.held;
   }
   row.paused = series.paused ?? null;
-  row.recent ??= { timeouts: new LastMinute(), throttled: new LastMinute(), wait: new LastMinute() };
+  row.recent ??= {
+    timeouts: new LastMinute(),
+    throttled: new LastMinute(),
+    rejected: new LastMinute(),
+    wait: new LastMinute(),
+  };
   row.recent.wait.fill(endSecond, series.wait_p99_ms);
   row.recent.timeouts.fill(endSecond, series.timed_out);
   row.recent.throttled.fill(endSecond, series.throttled);
+  const rejected = series.rejected.map((all, i) => (all ?? 0) - (series.timed_out?.[i] ?? 0));
+  row.recent.rejected.fill(endSecond, rejected);
   if (first) row.ring.fill(endSecond, series.queue_depth, series.granted);
   row.utilization = fullestOf(fullnessSeries(series)) ?? row.utilization;
 }

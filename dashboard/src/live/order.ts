@@ -23,7 +23,7 @@ export function stateOf(row: Row, now: number): Exclude<State, "all"> | "unknown
 }
 
 export function matches(row: Row, filter: Filter, now: number): boolean {
-  if (filter.text && !row.lower.includes(filter.text)) return false;
+  if (filter.text && !row.lower.includes(filter.text.toLowerCase())) return false;
   if (filter.region && row.placement !== filter.region) return false;
   return filter.state === "all" || stateOf(row, now) === filter.state;
 }

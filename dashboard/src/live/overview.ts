@@ -3,11 +3,13 @@
 import { signal } from "@preact/signals";
 import { ApiError, failureWords, get, query, resourcePath } from "../api/client.ts";
 import { EventStream, type Link } from "../api/events.ts";
-import type { LogEvent, Page, Resource, StatsRange, Template } from "../api/types.ts";
+import { readJournal } from "../api/journal.ts";
+import type { LogEvent, Page, Resource, ResourceStats, StatsRange, Template } from "../api/types.ts";
 import { Board } from "./board.ts";
 import { clock } from "./clock.ts";
 import { cluster, readCluster, readNodes } from "./cluster.ts";
 import { RING_S } from "./ring.ts";
+import { findInstances } from "./search.ts";
 import { changed } from "./ticker.ts";
 
 const POLL_MS = 2_000;
@@ -15,6 +17,10 @@ const FIRST_POLL_MS = 300;
 const PAGE = 1_000;
 /** More names would make the URL too long, and no screen shows more rows. */
 const POLLED_MOST = 60;
+/** The rows whose own statistics one poll reads. Each costs a request. */
+const STATS_PER_POLL = 3;
+/** The log entries to search for rejections from before the stream started. */
+const LOOK_BACK = 16_384;
 
 /** Maps the error for a route that an older node lacks to null. */
 function unsupported(error: unknown): null {
@@ -44,6 +50,8 @@ export class Overview {
   #farEnds = new Map<string, number>();
   #round = 0;
   #templatesChanged = false;
+  /** The log index of each group at the start of the stream, until the earlier rejections are read. */
+  #startedAt: Record<string, number> = {};
 
   constructor(readonly region: string) {}
 
@@ -52,6 +60,10 @@ export class Overview {
       region: this.region || undefined,
       onEvent: (event) => this.#apply(event),
       onReread: () => void this.#read(),
+      onStart: (at) => {
+        this.board.clearRejections();
+        this.#startedAt = at;
+      },
       onLink: (link) => {
         this.link.value = link;
       },
@@ -64,6 +76,12 @@ export class Overview {
     this.#stream?.close();
     this.#stop.abort();
     clearTimeout(this.#poll);
+  }
+
+  /** Adds rows for the idle instances that match a search text. */
+  async search(text: string, signal: AbortSignal): Promise<void> {
+    this.board.setFound(text ? await findInstances(this.board.prefixes, text, signal) : []);
+    changed();
   }
 
   #apply(event: LogEvent): void {
@@ -149,6 +167,21 @@ export class Overview {
     this.#seriesEnd = stats.end_ms;
     this.board.take(stats, true);
     this.board.settleIdle(Object.keys(stats.index), Object.keys(stats.resources).length < PAGE);
+    // History is optional, and the stream reports an unreachable node.
+    if (stats.total.rejected.some(Boolean)) void this.#readRejections().catch(() => {});
+  }
+
+  /** Reads the rejections from before the stream started, because the series do not name their budgets. */
+  async #readRejections(): Promise<void> {
+    const groups = Object.entries(this.#startedAt);
+    this.#startedAt = {};
+    for (const [group, to] of groups) {
+      await readJournal(
+        { kinds: ["rejected"], group, from: to - LOOK_BACK, to },
+        (event) => this.board.countRejection(event),
+        this.#stop.signal,
+      );
+    }
   }
 
   #later(ms = POLL_MS): void {
@@ -165,6 +198,7 @@ export class Overview {
     try {
       if (this.#templatesChanged) await this.#readTemplates();
       await this.#readWanted();
+      void this.#readStats();
       await this.#readVisible();
       await this.#readFar();
       this.board.dropIdleInstances(clock.now());
@@ -192,6 +226,21 @@ export class Overview {
     const stats = await get<StatsRange>(path, this.#stop.signal);
     this.board.take(stats, false);
     this.board.takeHeads(names, stats.heads ?? {});
+  }
+
+  /** Reads the statistics of the visible rows that need them, in turn. A row keeps its figures on an error. */
+  async #readStats(): Promise<void> {
+    const rows = this.visible
+      .flatMap((name) => this.board.rows.get(name) ?? [])
+      .filter((row) => this.board.needsStats(row))
+      .sort((a, b) => a.polledAt - b.polledAt);
+    const signal = AbortSignal.any([this.#stop.signal, AbortSignal.timeout(POLL_MS)]);
+    const reads = rows.slice(0, STATS_PER_POLL).map(async (row) => {
+      row.polledAt = Date.now();
+      row.takeStats(await get<ResourceStats>(resourcePath(row.name, "/stats"), signal));
+    });
+    await Promise.allSettled(reads);
+    changed();
   }
 
   /** The node streams only its own groups, so the other regions are polled in turn. */

@@ -11,6 +11,17 @@ export class LastMinute {
     column?.forEach((value, i) => {
       if (value) this.#bySecond.set(endSecond - column.length + 1 + i, value);
     });
+    this.#trim(endSecond);
+  }
+
+  /** Counts one event. */
+  add(second: number): void {
+    const before = this.#bySecond.get(second) ?? 0;
+    this.#bySecond.set(second, before + 1);
+    if (before === 0) this.#trim(second);
+  }
+
+  #trim(endSecond: number): void {
     for (const second of this.#bySecond.keys()) {
       if (second <= endSecond - SPAN_S) this.#bySecond.delete(second);
     }

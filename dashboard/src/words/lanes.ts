@@ -1,7 +1,8 @@
 // The rows of the lane table: the settings of each lane joined with its recent usage.
 
 import type { Lane, LaneLimits, LaneStats, Resource, ResourceStats } from "../api/types.ts";
-import { count, load } from "./format.ts";
+import { count } from "./format.ts";
+import { unitsOf } from "./money.ts";
 
 /** The settings under this name apply to each lane that has none of its own. */
 const OTHER_LANES = "*";
@@ -18,22 +19,27 @@ export interface LaneRow {
 }
 
 /** `at most tpm 45,000; reserves tpm 20,000; up to 100 waiting`. */
-export function laneWords(lane: Lane | undefined): string {
+export function laneWords(lane: Lane | undefined, specs: Resource["limits"] = {}): string {
+  const amounts = (byLimit: Record<string, number>) =>
+    Object.entries(byLimit)
+      .map(([name, units]) => `${name} ${unitsOf(name, specs[name])(units)}`)
+      .join(", ");
   const parts = [
-    lane?.max && `at most ${load(lane.max)}`,
-    lane?.reserve && `reserves ${load(lane.reserve)}`,
+    lane?.max && `at most ${amounts(lane.max)}`,
+    lane?.reserve && `reserves ${amounts(lane.reserve)}`,
     lane?.max_waiting != null && `up to ${count(lane.max_waiting)} waiting`,
   ];
   return parts.filter(Boolean).join("; ");
 }
 
 /** `tpm: 900 of 1,000 used, 100 left; reserved rpm: 2 of 10 used, 8 left`. */
-export function laneLimitWords(limits: LaneLimits | undefined): string {
+export function laneLimitWords(limits: LaneLimits | undefined, specs: Resource["limits"] = {}): string {
   const kinds = [["", limits?.max] as const, ["reserved ", limits?.reserve] as const];
   const parts = kinds.flatMap(([kind, all]) =>
     Object.entries(all ?? {}).map(([name, { quota, capacity, used, remaining }]) => {
-      const most = `${capacity === quota ? "" : "a burst of "}${count(capacity)}`;
-      return `${kind}${name}: ${count(used)} of ${most} used, ${count(remaining)} left`;
+      const units = unitsOf(name, specs[name]);
+      const most = `${capacity === quota ? "" : "a burst of "}${units(capacity)}`;
+      return `${kind}${name}: ${units(used)} of ${most} used, ${units(remaining)} left`;
     }),
   );
   return parts.join("; ");
@@ -44,11 +50,14 @@ export function prefixOf(name: string): string | null {
   return name.endsWith("*") ? name.slice(0, -1) : null;
 }
 
-/** Returns the settings of a lane: its own, or else those of its longest prefix. */
-function settingsOf(configured: Map<string, Lane>, name: string): Lane | undefined {
-  let lane = configured.get(name);
-  for (let end = name.length; !lane && end >= 0; end--) lane = configured.get(`${name.slice(0, end)}*`);
-  return lane;
+/** Returns the key of a lane's settings: its name, or the longest prefix if only prefixes have settings. */
+export function sourceOf(configured: Map<string, Lane>, name: string): string {
+  if (configured.has(name)) return name;
+  for (let end = name.length; end >= 0; end--) {
+    const prefix = `${name.slice(0, end)}*`;
+    if (configured.has(prefix)) return prefix;
+  }
+  return name;
 }
 
 /** Returns the lanes by name, so that rows keep their places, with `*` last. */
@@ -62,11 +71,18 @@ export function laneRows(resource: Resource, stats: ResourceStats | undefined): 
   names.sort((a, b) => Number(a === OTHER_LANES) - Number(b === OTHER_LANES) || a.localeCompare(b, "en"));
 
   return names.map((name) => {
-    const lane = settingsOf(configured, name);
+    const lane = configured.get(sourceOf(configured, name));
     const usage = used.get(name);
     const share = usage && total > 0 ? usage.granted_load / total : null;
-    const [weight, settings] = [lane?.weight ?? 1, laneWords(lane)];
-    return { name, weight, settings, usage, limits: laneLimitWords(limits.get(name)), share };
+    const [weight, settings] = [lane?.weight ?? 1, laneWords(lane, resource.limits)];
+    return {
+      name,
+      weight,
+      settings,
+      usage,
+      limits: laneLimitWords(limits.get(name), resource.limits),
+      share,
+    };
   });
 }
 

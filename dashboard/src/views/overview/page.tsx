@@ -2,6 +2,7 @@
 
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { cluster, watchCluster } from "../../live/cluster.ts";
+import { useLoaded } from "../../live/loaded.ts";
 import type { Filter, Sort, State } from "../../live/order.ts";
 import { Overview } from "../../live/overview.ts";
 import { tick } from "../../live/ticker.ts";
@@ -12,6 +13,9 @@ import { Regions } from "./regions.tsx";
 import { Table } from "./table.tsx";
 import { Toolbar } from "./toolbar.tsx";
 import { Totals } from "./totals.tsx";
+
+/** The pause in typing after which a search asks the server. */
+const SEARCH_DELAY_MS = 250;
 
 // The list keeps its state while the user visits a resource's page.
 let remembered: { filter: Filter; sort: Sort } = {
@@ -48,6 +52,13 @@ export function OverviewPage() {
   }, [overview]);
 
   const loading = overview.loading.value;
+  const search = useLoaded(
+    async (signal) => {
+      await new Promise((resolve) => setTimeout(resolve, SEARCH_DELAY_MS));
+      if (!signal.aborted) await overview.search(filter.text, signal);
+    },
+    [overview, filter.text, loading],
+  );
   const error = overview.error.value;
   const waiting = loading && overview.board.rows.size === 0;
   const empty = !loading && !error && overview.board.rows.size === 0 && overview.board.prefixes.size === 0;
@@ -75,6 +86,7 @@ export function OverviewPage() {
       {!empty && !waiting && (
         <>
           <Toolbar filter={filter} sort={sort} onFilter={setFilter} onSort={setSort} />
+          {search.error && <p class="note">Idle instances were not searched. {search.error}</p>}
           <Table overview={overview} filter={filter} sort={sort} loading={loading} />
         </>
       )}

@@ -2,11 +2,12 @@
 
 import type { RefObject } from "preact";
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
-import { INSTANCE_ROWS_MAX, type Row } from "../../live/board.ts";
+import { type Failure, INSTANCE_ROWS_MAX, type Row } from "../../live/board.ts";
 import { clock } from "../../live/clock.ts";
 import { cluster } from "../../live/cluster.ts";
 import { arrange, type Filter, type Sort, stateOf } from "../../live/order.ts";
 import type { Overview } from "../../live/overview.ts";
+import { FOUND_MAX } from "../../live/search.ts";
 import { tick } from "../../live/ticker.ts";
 import { resourceHref } from "../../router.ts";
 import { Empty, Meter, Words } from "../../ui/parts.tsx";
@@ -18,13 +19,13 @@ import { textOf } from "../../words/names.ts";
 
 /** Must match the style sheet. */
 const ROW = 56;
-const ROW_NARROW = 152;
+const ROW_NARROW = 168;
 /** Rows are reordered only at this interval, because moving rows are hard to read. */
 const REORDER_MS = 2_000;
 
 const STATE_WORDS = {
   paused: "Paused",
-  failing: "Timeouts or provider 429s in the last minute",
+  failing: "Timeouts, provider 429s or budget rejections in the last minute",
   waiting: "Requests are waiting",
   full: "Full",
   busy: "In use",
@@ -47,20 +48,16 @@ function Legend() {
 
 interface FailureProps {
   row: Row;
-  kind: "timeouts" | "throttled";
+  kind: Failure;
   name: string;
   second: number;
 }
 
 function FailureCell({ row, kind, name, second }: FailureProps) {
   const failures = row.failures(kind, second);
+  const tone = kind !== "rejected" || row.budgetWords(second) ? "failing" : "";
   return (
-    <div
-      role="cell"
-      class={`cell-figure ${failures ? "failing" : "zero"}`}
-      data-name={name}
-      data-figure={kind}
-    >
+    <div role="cell" class={`cell-figure ${failures ? tone : "zero"}`} data-name={name} data-figure={kind}>
       {compact(failures)}
     </div>
   );
@@ -82,7 +79,8 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
   const second = Math.floor(now / 1_000);
   const waitMs = row.waitMs(second);
   const blocked = state === "waiting" && row.head ? briefly(row.head) : null;
-  const reason = row.paused ? [pauseWords(row.paused, 0)] : blocked;
+  const budget = row.budgetWords(second);
+  const reason = row.paused ? [pauseWords(row.paused, 0)] : (blocked ?? (budget ? [budget] : null));
   const facts = [placed && row.placement, row.spec?.grants === "fast" && "fast grants"]
     .filter(Boolean)
     .join(" · ");
@@ -136,6 +134,7 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
       <div role="cell" class={`cell-figure ${waitMs ? "" : "zero"}`} data-name="Wait" data-figure="wait">
         {waitMs === 0 ? "0" : duration(waitMs)}
       </div>
+      <FailureCell row={row} kind="rejected" name="Rejected" second={second} />
       <FailureCell row={row} kind="timeouts" name="Timeouts" second={second} />
       <FailureCell row={row} kind="throttled" name="429s" second={second} />
       <Meter
@@ -199,14 +198,16 @@ function useFocusKept(body: RefObject<HTMLDivElement | null>): void {
 
 export function Table({ overview, filter, sort, loading }: Props) {
   const body = useRef<HTMLDivElement>(null);
-  const narrow = useMedia("(max-width: 760px)");
+  const narrow = useMedia("(max-width: 920px)");
   const height = narrow ? ROW_NARROW : ROW;
   useFocusKept(body);
   const rows = useArranged({ overview, filter, sort, loading }, body);
   const { first, end } = useWindowRange(body, height, rows.length);
   const shown = rows.slice(first, end);
   const placed = Object.keys(cluster.value?.regions ?? {}).length > 1;
-  overview.visible = shown.filter((row) => row.depth !== null || overview.region).map((row) => row.name);
+  overview.visible = shown
+    .filter((row) => row.depth !== null || overview.region || overview.board.needsStats(row))
+    .map((row) => row.name);
 
   return (
     <>
@@ -220,6 +221,7 @@ export function Table({ overview, filter, sort, loading }: Props) {
               <span role="columnheader">Granted</span>
               <span role="columnheader">Held</span>
               <span role="columnheader">Wait</span>
+              <span role="columnheader">Rejected</span>
               <span role="columnheader">Timeouts</span>
               <span role="columnheader">429s</span>
               <span role="columnheader">Fullest limit</span>
@@ -237,15 +239,16 @@ export function Table({ overview, filter, sort, loading }: Props) {
           </div>
         </div>
         <p class="note table-foot">
-          {count(rows.length)} of {count(overview.board.rows.size)} shown. Wait (highest p99), timeouts and
-          the provider's 429s cover the last minute.
+          {count(rows.length)} of {count(overview.board.rows.size)} shown. Wait (the highest p99, or the
+          oldest waiter), rejections, timeouts and the provider's 429s cover the last minute.
           {shown.some((row) => row.depth === null) &&
             " A dash means unknown: the region is unreachable, or tracks only busier resources."}
           {overview.board.prefixes.size > 0 && (
             <>
               {" "}
               Only active instances of <a href="#/templates">templates</a> are listed, up to{" "}
-              {count(INSTANCE_ROWS_MAX)}.
+              {count(INSTANCE_ROWS_MAX)}. A search adds up to {FOUND_MAX} others by the exact start of their
+              id.
             </>
           )}
         </p>

@@ -52,7 +52,7 @@ export function Toolbar({ filter, sort, onFilter, onSort }: Props) {
           placeholder="Search resources"
           title="Press / to search"
           value={filter.text}
-          onInput={(event) => onFilter({ ...filter, text: event.currentTarget.value.toLowerCase() })}
+          onInput={(event) => onFilter({ ...filter, text: event.currentTarget.value })}
         />
       </label>
       <Segments

@@ -1,11 +1,14 @@
 // Explains why requests are waiting.
 
 import type { Resource, ResourceStats } from "../../api/types.ts";
+import { clock } from "../../live/clock.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
+import { resourceHref } from "../../router.ts";
 import { Words } from "../../ui/parts.tsx";
 import { alerts, behindHead, blocking, cappedLanes, idle, pauseWords, turn } from "../../words/blocks.ts";
 import { compact, duration } from "../../words/format.ts";
+import { textOf } from "../../words/names.ts";
 
 interface Props {
   model: ResourceModel;
@@ -40,6 +43,12 @@ export function Blocking({ model, resource }: Props) {
     <section class={`card blocking ${head || paused ? "waits" : "clear"}`} aria-label="Why requests wait">
       <h2>{title(stats)}</h2>
       <div class="sentences" data-testid="blocks">
+        {model.decisions.rejectingBudgets(clock.now()).map((budget) => (
+          <p key={budget} class="break warn-text">
+            The budget <a href={resourceHref(budget)}>{textOf(budget)}</a> rejected requests in the last
+            minute.
+          </p>
+        ))}
         {paused && <p class="break">{pauseWords(paused, passed)}.</p>}
         {head
           ? sentences.map((sentence, i) => (

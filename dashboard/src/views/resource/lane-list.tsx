@@ -37,7 +37,13 @@ function Name({ of }: { of: string }) {
   );
 }
 
-export function LaneList({ resource, stats }: { resource: Resource; stats?: ResourceStats | undefined }) {
+interface Props {
+  resource: Resource;
+  stats?: ResourceStats | undefined;
+  onEdit: (lane: string) => void;
+}
+
+export function LaneList({ resource, stats, onEdit }: Props) {
   const rows = laneRows(resource, stats);
   if (rows.length === 0) return null;
   return (
@@ -61,6 +67,9 @@ export function LaneList({ resource, stats }: { resource: Resource; stats?: Reso
                   <th class="bar">Share of the load</th>
                 </>
               )}
+              <th class="right">
+                <span class="sr">Actions</span>
+              </th>
             </tr>
           </thead>
           <tbody>
@@ -72,6 +81,16 @@ export function LaneList({ resource, stats }: { resource: Resource; stats?: Reso
                 </td>
                 <Figure label="Weight" text={String(row.weight)} />
                 {stats && <Usage row={row} />}
+                <td class="right">
+                  <button
+                    type="button"
+                    class="button small quiet"
+                    aria-label={`Change the lane ${textOf(row.name)}`}
+                    onClick={() => onEdit(row.name)}
+                  >
+                    Change
+                  </button>
+                </td>
               </tr>
             ))}
           </tbody>

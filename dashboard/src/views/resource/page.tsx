@@ -13,6 +13,7 @@ import { Accounting } from "./accounting.tsx";
 import { Blocking } from "./blocking.tsx";
 import { Charts } from "./charts.tsx";
 import { DecisionList } from "./decision-list.tsx";
+import { EditLane } from "./edit-lane.tsx";
 import { EditLimits } from "./edit-limits.tsx";
 import { Holders } from "./holders.tsx";
 import { LaneList } from "./lane-list.tsx";
@@ -71,6 +72,7 @@ function Missing({ name, template }: { name: string; template: string | undefine
 export function ResourcePage({ name }: { name: string }) {
   const model = useModel(name);
   const [editing, setEditing] = useState(false);
+  const [lane, setLane] = useState<string | null>(null);
   const [done, setDone] = useState<string | null>(null);
 
   const resource = model.resource.value;
@@ -80,6 +82,17 @@ export function ResourcePage({ name }: { name: string }) {
   if (!resource) return <p class="note">Loading…</p>;
   const snapshot = model.snapshot.value;
   const changedAt = model.changedAt.value;
+  const edit = {
+    path: resourcePath(name),
+    resource,
+    note:
+      resource.template &&
+      `This creates an override: later changes of the template ${resource.template} no longer apply to it.`,
+    onDone: (message: string) => {
+      setDone(message);
+      model.refresh();
+    },
+  };
 
   return (
     <>
@@ -103,6 +116,9 @@ export function ResourcePage({ name }: { name: string }) {
         </p>
         <div class="head-actions">
           <PauseButton model={model} />
+          <button type="button" class="button" onClick={() => setLane("")}>
+            Change a lane
+          </button>
           <button type="button" class="button" onClick={() => setEditing(true)}>
             Change limits
           </button>
@@ -118,7 +134,7 @@ export function ResourcePage({ name }: { name: string }) {
         <LimitList resource={resource} snapshot={snapshot} />
       </div>
       <Accounting resource={resource} prefix={name} />
-      <LaneList resource={resource} stats={snapshot?.stats} />
+      <LaneList resource={resource} stats={snapshot?.stats} onEdit={setLane} />
       <Charts key={model.region} name={name} region={model.region} />
       <QueueList model={model} />
       <Holders model={model} />
@@ -126,22 +142,8 @@ export function ResourcePage({ name }: { name: string }) {
         <DecisionList model={model} />
         <UseIt resource={resource} />
       </div>
-      {editing && (
-        <EditLimits
-          path={resourcePath(name)}
-          resource={resource}
-          stats={snapshot?.stats ?? null}
-          note={
-            resource.template &&
-            `This creates an override: later changes of the template ${resource.template} no longer apply to it.`
-          }
-          onClose={() => setEditing(false)}
-          onDone={(message) => {
-            setDone(message);
-            model.refresh();
-          }}
-        />
-      )}
+      {editing && <EditLimits {...edit} stats={snapshot?.stats ?? null} onClose={() => setEditing(false)} />}
+      {lane !== null && <EditLane {...edit} lane={lane} onClose={() => setLane(null)} />}
     </>
   );
 }

@@ -56,7 +56,7 @@ export function PauseButton({ model }: { model: ResourceModel }) {
       {error && <Problem text={error} />}
       {(paused || clears) && (
         <button type="button" class={paused ? "button primary" : "button"} title={clears} onClick={resume}>
-          Resume
+          {paused ? "Resume" : "Reset feedback"}
         </button>
       )}
       {/* A pause that a 429 caused ends soon, so a manual one may replace it. */}

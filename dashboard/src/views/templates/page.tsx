@@ -7,6 +7,7 @@ import { usePolled } from "../../live/polled.ts";
 import { Empty, Problem } from "../../ui/parts.tsx";
 import { textOf } from "../../words/names.ts";
 import { Accounting } from "../resource/accounting.tsx";
+import { EditLane } from "../resource/edit-lane.tsx";
 import { EditLimits } from "../resource/edit-limits.tsx";
 import { LaneList } from "../resource/lane-list.tsx";
 import { LimitList } from "../resource/limit-list.tsx";
@@ -14,6 +15,7 @@ import { Instances } from "./instances.tsx";
 
 export function TemplatePage({ name }: { name: string }) {
   const [editing, setEditing] = useState(false);
+  const [lane, setLane] = useState<string | null>(null);
   const [done, setDone] = useState("");
   const path = templatePath(name);
   const { value: template, error } = usePolled((signal) => get<Template>(path, signal), [path, done]);
@@ -28,6 +30,8 @@ export function TemplatePage({ name }: { name: string }) {
     );
   }
   if (!template) return error ? <Problem text={`${error.text} Retrying.`} /> : <p class="note">Loading…</p>;
+  const note = "The change applies to all instances at once. Overrides keep their own limits.";
+  const edit = { path, resource: template, note, onDone: setDone };
 
   return (
     <>
@@ -40,10 +44,14 @@ export function TemplatePage({ name }: { name: string }) {
           matches <code>{textOf(template.match)}</code> · {template.placement}
           {template.grants === "fast" && " · fast grants"} · version {template.version}
         </p>
-        <span class="grow" />
-        <button type="button" class="button" onClick={() => setEditing(true)}>
-          Change limits
-        </button>
+        <div class="head-actions">
+          <button type="button" class="button" onClick={() => setLane("")}>
+            Change a lane
+          </button>
+          <button type="button" class="button" onClick={() => setEditing(true)}>
+            Change limits
+          </button>
+        </div>
       </div>
       {error && <Problem text={`${error.text} Retrying.`} />}
       {done && (
@@ -53,20 +61,12 @@ export function TemplatePage({ name }: { name: string }) {
       )}
       <div class="settings">
         <LimitList resource={template} />
-        <LaneList resource={template} />
+        <LaneList resource={template} onEdit={setLane} />
       </div>
       <Accounting resource={template} prefix={template.match.slice(0, -1)} />
       <Instances template={template} />
-      {editing && (
-        <EditLimits
-          path={path}
-          resource={template}
-          stats={null}
-          note="The change applies to all instances at once. Overrides keep their own limits."
-          onClose={() => setEditing(false)}
-          onDone={setDone}
-        />
-      )}
+      {editing && <EditLimits {...edit} stats={null} onClose={() => setEditing(false)} />}
+      {lane !== null && <EditLane {...edit} lane={lane} onClose={() => setLane(null)} />}
     </>
   );
 }

@@ -1,0 +1,93 @@
+// A dialog that previews a change of a resource or a template, and applies it as a merge patch.
+
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import { ApiError, call, failureWords, get, idempotencyKey } from "../../api/client.ts";
+import type { Resource } from "../../api/types.ts";
+import { Dialog } from "../../ui/dialog.tsx";
+import { Problem } from "../../ui/parts.tsx";
+import { count } from "../../words/format.ts";
+
+export interface EditProps {
+  /** The API path of the resource or template. */
+  path: string;
+  resource: Resource;
+  /** A remark on the reach of the change. */
+  note: string | undefined;
+  onClose: () => void;
+  onDone: (message: string) => void;
+}
+
+interface Props extends Omit<EditProps, "resource"> {
+  title: string;
+  /** The version that the edits apply to. If-Match rejects any other. */
+  base: Resource;
+  /** Receives the latest version after a conflict. */
+  onRebase: (latest: Resource) => void;
+  lines: string[];
+  /** Null while there is no valid change. */
+  patch: object | null;
+  children: ComponentChildren;
+}
+
+export function PatchDialog(props: Props) {
+  const { title, path, note, base, lines, patch, onRebase, onClose, onDone, children } = props;
+  const [busy, setBusy] = useState(false);
+  const [error, setError] = useState("");
+
+  const apply = async (event: Event) => {
+    event.preventDefault();
+    if (!patch || busy) return;
+    setBusy(true);
+    setError("");
+    try {
+      const { body } = await call<Resource>(path, {
+        method: "PATCH",
+        body: patch,
+        headers: { "If-Match": `"${base.version}"`, "Idempotency-Key": idempotencyKey() },
+      });
+      onDone(`Version ${count(body.version)} took effect at log index ${count(body.effective_index)}.`);
+      onClose();
+    } catch (failure) {
+      const conflict = failure instanceof ApiError && failure.status === 412;
+      const latest = conflict ? await get<Resource>(path).catch(() => null) : null;
+      if (latest) onRebase(latest);
+      setError(
+        latest
+          ? "The limits were changed in the meantime. The preview now compares with the latest version."
+          : failureWords(failure),
+      );
+      setBusy(false);
+    }
+  };
+
+  return (
+    <Dialog title={title} onClose={onClose} wide>
+      <form class="edit" onSubmit={apply}>
+        {note && <p class="muted">{note}</p>}
+        {children}
+        <div class="preview" aria-live="polite">
+          <h3>Preview</h3>
+          {lines.length === 0 ? (
+            <p class="muted">No changes yet.</p>
+          ) : (
+            <ul>
+              {lines.map((line) => (
+                <li key={line}>{line}</li>
+              ))}
+            </ul>
+          )}
+        </div>
+        {error && <Problem text={error} />}
+        <div class="actions">
+          <button type="button" class="button" onClick={onClose}>
+            Cancel
+          </button>
+          <button type="submit" class="button primary" disabled={!patch || busy}>
+            Apply
+          </button>
+        </div>
+      </form>
+    </Dialog>
+  );
+}
