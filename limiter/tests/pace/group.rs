@@ -16,7 +16,8 @@ pub struct Group {
 
 impl Group {
     pub fn with(spec: &ResourceSpec) -> Self {
-        let mut group = Self { state: State::at_level(LEVEL_MAX), now: LogTime(0), index: 0 };
+        let level = setting("RATEQUEUE_PACE_LEVEL").unwrap_or(LEVEL_MAX);
+        let mut group = Self { state: State::at_level(level), now: LogTime(0), index: 0 };
         let (request, spec, condition) = (group.request(), spec.clone(), Condition::Any);
         let put = PutResource { request, resource: resource(), spec, condition, pattern: None };
         group.apply(Command::PutResource(put)).outcomes.remove(0).unwrap();
@@ -41,12 +42,12 @@ impl Group {
     }
 
     /// An acquire that waits as long as it takes. An empty lane is the default one.
-    pub fn wait(&self, lane: &str, load: u64) -> Command {
+    pub fn wait(&self, lane: &str, priority: Priority, load: u64) -> Command {
         Command::Acquire(Acquire {
             request: self.request(),
             resource: resource(),
             load: Load::Scalar(load),
-            priority: Priority::DEFAULT,
+            priority,
             wait_ms: WaitMs::new(caps::DURATION_MS_MAX).unwrap(),
             ttl_ms: None,
             metadata: Metadata::default(),
@@ -54,6 +55,12 @@ impl Group {
             alternatives: Vec::new(),
         })
     }
+}
+
+/// The number in an environment variable, if it is set.
+#[expect(clippy::disallowed_methods, reason = "the test, not the core, reads the environment")]
+pub fn setting(variable: &str) -> Option<u32> {
+    std::env::var(variable).ok().map(|value| value.parse().unwrap())
 }
 
 fn resource() -> ResourceName {

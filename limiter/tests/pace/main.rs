@@ -9,6 +9,8 @@
 mod group;
 mod provider;
 mod run;
+mod scenario;
+mod sweep;
 
 use std::ops::Range;
 

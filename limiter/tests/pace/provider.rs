@@ -23,6 +23,26 @@ pub enum Delay {
     Minute,
 }
 
+/// The `reset` header.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Reset {
+    None,
+    /// The time until the whole quota is free.
+    Full,
+    /// The same in whole seconds, as a date gives it.
+    FullSeconds,
+    /// The time until the oldest request leaves a window.
+    Oldest,
+}
+
+/// The headers on one quota.
+#[derive(Debug, Clone, Copy)]
+pub struct Headers {
+    pub limit: f64,
+    pub remaining: f64,
+    pub reset: Option<f64>,
+}
+
 #[derive(Debug, Clone)]
 pub struct Provider {
     pub algorithm: Algorithm,
@@ -34,6 +54,13 @@ pub struct Provider {
     pub headers_until: f64,
     /// The share of requests that it rejects whatever the quota.
     pub random: f64,
+    /// The time in which it does so.
+    pub random_during: std::ops::Range<f64>,
+    /// The `Retry-After` of those rejections.
+    pub random_delay: Option<f64>,
+    /// True if they are 429s, which have the usual headers. A 529 has none.
+    pub random_is_429: bool,
+    pub reset: Reset,
     /// The time in which it rejects everything.
     pub outage: std::ops::Range<f64>,
     /// The time from which the quotas are multiplied by a factor.
@@ -52,8 +79,8 @@ struct Count {
 pub struct Response {
     pub is_ok: bool,
     pub retry_after: Option<f64>,
-    /// `limit` and `remaining` of requests and tokens.
-    pub headers: Option<[(f64, f64); 2]>,
+    /// On requests and on tokens.
+    pub headers: Option<[Headers; 2]>,
 }
 
 impl Provider {
@@ -66,6 +93,10 @@ impl Provider {
             has_headers: false,
             headers_until: f64::INFINITY,
             random: 0.0,
+            random_during: 0.0..f64::INFINITY,
+            random_delay: None,
+            random_is_429: false,
+            reset: Reset::None,
             outage: 0.0..0.0,
             change: (0.0, 1.0),
             counts: Default::default(),
@@ -83,8 +114,12 @@ impl Provider {
 
     /// Answers a request. `dice` is uniform in 0 to 1.
     pub fn request(&mut self, tokens: f64, now: f64, dice: f64) -> Response {
-        if self.outage.contains(&now) || dice < self.random {
+        if self.outage.contains(&now) {
             return Response { is_ok: false, retry_after: None, headers: None };
+        }
+        let is_random = dice < self.random && self.random_during.contains(&now);
+        if is_random && !self.random_is_429 {
+            return Response { is_ok: false, retry_after: self.random_delay, headers: None };
         }
         let (quotas, costs, algorithm) = (self.quotas_at(now), [1.0, tokens], self.algorithm);
         let capacities = [0, 1].map(|nth| match algorithm {
@@ -97,20 +132,31 @@ impl Provider {
             count.wait(algorithm, quotas[nth], count.used + costs[nth] - capacities[nth], now)
         });
         let wait = waits[0].max(waits[1]);
-        for (count, cost) in self.counts.iter_mut().zip(costs).filter(|_| wait == 0.0) {
+        let is_ok = wait == 0.0 && !is_random;
+        for (count, cost) in self.counts.iter_mut().zip(costs).filter(|_| is_ok) {
             count.used += cost;
             count.charges.extend((algorithm == Algorithm::Sliding).then_some((now, cost)));
         }
         let retry_after = match self.delay {
+            _ if is_random => self.random_delay,
             Delay::None => None,
             Delay::Exact => Some(wait.ceil()),
             Delay::Minute => Some(MINUTE),
         };
-        let headers =
-            [0, 1].map(|nth| (quotas[nth], (capacities[nth] - self.counts[nth].used).max(0.0)));
+        let headers = [0, 1].map(|nth| {
+            let (count, limit) = (&self.counts[nth], quotas[nth]);
+            let until_free = |units| count.wait(algorithm, limit, units, now);
+            let reset = match self.reset {
+                Reset::None => None,
+                Reset::Full => Some(until_free(count.used)),
+                Reset::FullSeconds => Some((now + until_free(count.used)).ceil() - now.floor()),
+                Reset::Oldest => Some(until_free(1.0)),
+            };
+            Headers { limit, remaining: (capacities[nth] - count.used).max(0.0), reset }
+        });
         Response {
-            is_ok: wait == 0.0,
-            retry_after: retry_after.filter(|_| wait > 0.0),
+            is_ok,
+            retry_after: retry_after.filter(|_| !is_ok),
             headers: (self.has_headers && now < self.headers_until).then_some(headers),
         }
     }

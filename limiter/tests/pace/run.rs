@@ -1,4 +1,4 @@
-//! Runs workers against a provider through the state machine, in simulated time.
+//! Runs workers against a provider in simulated time, through the state machine or with no limiter.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -6,11 +6,11 @@ use std::ops::Range;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{
-    Command, EventKind, Feedback, Keepalive, LeaseId, LogTime, ProviderQuota, Release,
-    ResourceSpec, WorkOutcome,
+    Command, EventKind, Feedback, Keepalive, LeaseId, LogTime, Priority, ProviderQuota, Release,
+    ResourceSpec, WorkOutcome, caps,
 };
 
-use crate::group::{Group, LIMITS, name};
+use crate::group::{Group, LIMITS, name, preset};
 use crate::provider::{MINUTE, Provider, Response};
 
 /// The retries of the providers' SDKs.
@@ -26,12 +26,25 @@ pub struct Workload {
     pub latency: f64,
     /// The mean tokens of a job at a time.
     pub tokens: fn(f64) -> f64,
+    /// The lanes that those jobs take in turn.
+    pub lanes: &'static [&'static str],
+    /// Further jobs, each with its own terms.
+    pub guests: Vec<Arrival>,
+}
+
+/// The terms of one job.
+#[derive(Debug, Clone, Copy)]
+pub struct Arrival {
+    pub at: f64,
+    pub tokens: f64,
+    pub lane: &'static str,
+    pub priority: Priority,
 }
 
 impl Workload {
     pub fn saturating(workers: u32, latency: f64) -> Self {
         let workers = vec![0.0; workers as usize];
-        Self { jobs: Vec::new(), workers, latency, tokens: |_| 500.0 }
+        Self { jobs: Vec::new(), workers, latency, tokens: |_| 500.0, lanes: &[""], guests: Vec::new() }
     }
 
     pub fn of_jobs(jobs: Vec<f64>) -> Self {
@@ -43,8 +56,9 @@ impl Workload {
 #[derive(Debug, Clone, Copy)]
 pub struct Sent {
     pub at: f64,
+    /// The time in the limiter's queue.
     pub waited: f64,
-    pub tokens: f64,
+    pub job: Arrival,
     pub is_ok: bool,
     /// True if its job has no retry left.
     pub is_last: bool,
@@ -52,6 +66,9 @@ pub struct Sent {
 
 pub struct History {
     pub sent: Vec<Sent>,
+    /// The jobs that were still in the queue at the end.
+    queued: Vec<Arrival>,
+    end: f64,
     provider: Provider,
 }
 
@@ -65,7 +82,7 @@ impl History {
     pub fn share(&self, minutes: &Range<u32>) -> f64 {
         let [rpm, tpm] = self.provider.quotas_at(f64::from(minutes.start) * MINUTE);
         let accepted = || self.within(minutes).filter(|sent| sent.is_ok);
-        let tokens: f64 = accepted().map(|sent| sent.tokens).sum();
+        let tokens: f64 = accepted().map(|sent| sent.job.tokens).sum();
         100.0 * (accepted().count() as f64 / rpm).max(tokens / tpm) / minutes.len() as f64
     }
 
@@ -73,6 +90,35 @@ impl History {
     pub fn rejected(&self, minutes: &Range<u32>) -> f64 {
         let rejected = self.within(minutes).filter(|sent| !sent.is_ok).count();
         100.0 * rejected as f64 / self.within(minutes).count().max(1) as f64
+    }
+
+    pub fn jobs(&self, minutes: &Range<u32>) -> f64 {
+        self.within(minutes).filter(|sent| sent.is_ok).count() as f64
+    }
+
+    /// A quantile of the time from the start of a job until the provider accepts it, or the run ends.
+    pub fn wait(&self, quantile: f64, counts: impl Fn(&Arrival) -> bool) -> f64 {
+        let accepted = self.sent.iter().filter(|sent| sent.is_ok).map(|sent| (&sent.job, sent.at));
+        let jobs = accepted.chain(self.queued.iter().map(|job| (job, self.end)));
+        let mut waits: Vec<_> =
+            jobs.filter(|(job, _)| counts(job)).map(|(job, until)| until - job.at).collect();
+        waits.sort_by(f64::total_cmp);
+        waits[((waits.len() - 1) as f64 * quantile).round() as usize]
+    }
+
+    /// The largest part of a quota that the requests of any minute asked for, including retries.
+    pub fn busiest_minute(&self) -> f64 {
+        let [rpm, tpm] = self.provider.quotas;
+        let (mut oldest, mut tokens, mut most) = (0, 0.0, 0.0_f64);
+        for (nth, sent) in self.sent.iter().enumerate() {
+            tokens += sent.job.tokens;
+            while self.sent[oldest].at + MINUTE <= sent.at {
+                tokens -= self.sent[oldest].job.tokens;
+                oldest += 1;
+            }
+            most = most.max((nth + 1 - oldest) as f64 / rpm).max(tokens / tpm);
+        }
+        most
     }
 
     pub fn failed_jobs(&self) -> usize {
@@ -87,25 +133,27 @@ impl History {
 
 #[derive(Debug, Clone, Copy)]
 struct Job {
-    tokens: f64,
+    arrival: Arrival,
     retries: u32,
     is_of_worker: bool,
 }
 
 enum Step {
     Acquire(Job),
-    Release(LeaseId, Job, Response),
+    Release(Option<LeaseId>, Job, Response),
     Keepalive,
 }
 
 struct Run {
     group: Group,
+    is_limited: bool,
     provider: Provider,
     workload: Workload,
     dice: SmallRng,
     /// By time in microseconds, and order of scheduling.
     steps: BTreeMap<(u64, u64), Step>,
     scheduled: u64,
+    started: usize,
     waiting: BTreeMap<LeaseId, Job>,
     sent: Vec<Sent>,
 }
@@ -117,24 +165,41 @@ pub fn run(
     minutes: u32,
     seed: u64,
 ) -> History {
+    run_with(Some(spec), provider, workload, minutes, seed)
+}
+
+/// Runs a workload. Without a spec there is no limiter, and only the SDK's retries remain.
+pub fn run_with(
+    spec: Option<&ResourceSpec>,
+    provider: Provider,
+    workload: Workload,
+    minutes: u32,
+    seed: u64,
+) -> History {
     let mut run = Run {
-        group: Group::with(spec),
+        group: Group::with(spec.unwrap_or(&preset([f64::INFINITY; 2]))),
+        is_limited: spec.is_some(),
         provider,
         workload: workload.clone(),
         dice: SmallRng::seed_from_u64(seed),
         steps: BTreeMap::new(),
         scheduled: 0,
+        started: 0,
         waiting: BTreeMap::new(),
         sent: Vec::new(),
     };
     workload.jobs.iter().for_each(|at| run.start_job(*at, false));
     workload.workers.iter().for_each(|at| run.start_job(*at, true));
+    for &arrival in &workload.guests {
+        run.schedule(arrival.at, Step::Acquire(Job { arrival, retries: 0, is_of_worker: false }));
+    }
     run.schedule(0.0, Step::Keepalive);
     while run.group.seconds() < f64::from(minutes) * MINUTE {
         run.step();
     }
     run.group.check();
-    History { sent: run.sent, provider: run.provider }
+    let queued = run.waiting.values().map(|job| job.arrival).collect();
+    History { sent: run.sent, queued, end: run.group.seconds(), provider: run.provider }
 }
 
 impl Run {
@@ -145,7 +210,10 @@ impl Run {
 
     fn start_job(&mut self, at: f64, is_of_worker: bool) {
         let tokens = ((self.workload.tokens)(at) * self.dice.random_range(0.2..1.8)).ceil();
-        self.schedule(at, Step::Acquire(Job { tokens, retries: 0, is_of_worker }));
+        let lane = self.workload.lanes[self.started % self.workload.lanes.len()];
+        self.started += 1;
+        let arrival = Arrival { at, tokens, lane, priority: Priority::DEFAULT };
+        self.schedule(at, Step::Acquire(Job { arrival, retries: 0, is_of_worker }));
     }
 
     fn step(&mut self) {
@@ -153,16 +221,31 @@ impl Run {
         let tick = self.group.state.next_tick().filter(|tick| *tick < next);
         self.group.now = self.group.now.max(tick.unwrap_or(next));
         let step = if tick.is_some() { None } else { self.steps.pop_first().map(|(_, step)| step) };
-        let (command, mut new) = match step {
-            None => (Command::Tick, None),
-            Some(Step::Acquire(job)) => (self.group.wait("", job.tokens as u64), Some(job)),
-            Some(Step::Release(lease, job, response)) => (self.finish(lease, job, response), None),
+        match step {
+            None => self.apply(Command::Tick, None),
+            Some(Step::Acquire(job)) if self.is_limited => {
+                let Arrival { lane, priority, tokens, .. } = job.arrival;
+                self.apply(self.group.wait(lane, priority, tokens as u64), Some(job));
+            }
+            Some(Step::Acquire(job)) => self.send(None, job, 0.0),
+            Some(Step::Release(lease, job, response)) => {
+                self.finish(job, response);
+                if let Some(lease) = lease {
+                    self.apply(release(lease, response), None);
+                }
+            }
             Some(Step::Keepalive) => {
                 self.schedule(self.group.seconds() + 10.0, Step::Keepalive);
-                let leases = self.waiting.keys().copied().collect();
-                (Command::Keepalive(Keepalive { leases }), None)
+                let leases: Vec<_> = self.waiting.keys().copied().collect();
+                for leases in leases.chunks(caps::KEEPALIVE_LEASES_MAX) {
+                    self.apply(Command::Keepalive(Keepalive { leases: leases.into() }), None);
+                }
             }
-        };
+        }
+    }
+
+    /// Applies a command, and sends the requests that it grants. `new` is the job of an acquire.
+    fn apply(&mut self, command: Command, mut new: Option<Job>) {
         let applied = self.group.apply(command);
         assert!(applied.outcomes[0].is_ok(), "{:?}", applied.outcomes);
         for event in applied.events {
@@ -170,19 +253,19 @@ impl Run {
                 self.waiting.insert(lease, new.take().unwrap());
             } else if let EventKind::Granted { lease, waited_us, .. } = event.kind {
                 let job = self.waiting.remove(&lease).or_else(|| new.take()).unwrap();
-                self.send(lease, job, waited_us as f64 / 1e6);
+                self.send(Some(lease), job, waited_us as f64 / 1e6);
             }
         }
     }
 
-    fn send(&mut self, lease: LeaseId, job: Job, waited: f64) {
+    fn send(&mut self, lease: Option<LeaseId>, job: Job, waited: f64) {
         let at = self.group.seconds();
-        let response = self.provider.request(job.tokens, at, self.dice.random());
+        let response = self.provider.request(job.arrival.tokens, at, self.dice.random());
         let Response { is_ok, .. } = response;
         self.sent.push(Sent {
             at,
             waited,
-            tokens: job.tokens,
+            job: job.arrival,
             is_ok,
             is_last: job.retries == RETRIES,
         });
@@ -191,8 +274,8 @@ impl Run {
         self.schedule(at + latency, Step::Release(lease, job, response));
     }
 
-    /// Schedules what follows a response, and returns the release that reports it.
-    fn finish(&mut self, lease: LeaseId, job: Job, response: Response) -> Command {
+    /// Schedules what follows a response.
+    fn finish(&mut self, job: Job, response: Response) {
         let now = self.group.seconds();
         if !response.is_ok && job.retries < RETRIES {
             let backoff = response.retry_after.unwrap_or(0.5 * f64::from(1 << job.retries));
@@ -200,20 +283,22 @@ impl Run {
         } else if job.is_of_worker {
             self.start_job(now, true);
         }
-
-        let mut feedback = Feedback {
-            outcome: (!response.is_ok).then_some(WorkOutcome::Throttled),
-            retry_after_ms: response.retry_after.map(|seconds| (seconds * 1e3) as u64),
-            ..Feedback::default()
-        };
-        for (limit, (quota, remaining)) in LIMITS.iter().zip(response.headers.into_iter().flatten())
-        {
-            feedback.observed.insert(name(limit), remaining as u64);
-            feedback
-                .quotas
-                .insert(name(limit), ProviderQuota { limit: Some(quota as u64), reset_ms: None });
-        }
-        let used = (!response.is_ok).then_some(ratequeue_limiter::Load::Scalar(0));
-        Command::Release(Release { feedback, ..Release::new(lease, used) })
     }
+}
+
+/// The release that reports a response, as the clients do.
+fn release(lease: LeaseId, response: Response) -> Command {
+    let mut feedback = Feedback {
+        outcome: (!response.is_ok).then_some(WorkOutcome::Throttled),
+        retry_after_ms: response.retry_after.map(|seconds| (seconds * 1e3) as u64),
+        ..Feedback::default()
+    };
+    for (limit, headers) in LIMITS.iter().zip(response.headers.into_iter().flatten()) {
+        let reset_ms = headers.reset.map(|seconds| (seconds.clamp(1.0, MINUTE) * 1e3) as u64);
+        let quota = ProviderQuota { limit: Some(headers.limit as u64), reset_ms };
+        feedback.observed.insert(name(limit), headers.remaining as u64);
+        feedback.quotas.insert(name(limit), quota);
+    }
+    let used = (!response.is_ok).then_some(ratequeue_limiter::Load::Scalar(0));
+    Command::Release(Release { feedback, ..Release::new(lease, used) })
 }

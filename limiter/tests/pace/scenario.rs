@@ -1,0 +1,147 @@
+//! Draws a provider, a preset and a workload from a seed.
+
+use std::fmt;
+use std::ops::Range;
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::group::preset;
+use crate::provider::Algorithm::{Bucket, Fixed, Sliding};
+use crate::provider::{Delay, MINUTE, Provider, Reset};
+use crate::run::{History, Workload, run_with};
+
+/// The length of a run in minutes.
+pub const MINUTES: u32 = 10;
+pub const END: f64 = MINUTES as f64 * MINUTE;
+/// The mean tokens of a job.
+pub const TOKENS: f64 = 500.0;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Shape {
+    /// Workers that run one job after another.
+    Workers,
+    /// Independent arrivals.
+    Steady,
+    Bursts,
+    /// A single batch.
+    Batch,
+}
+
+pub struct Dice(SmallRng);
+
+impl Dice {
+    pub fn new(seed: u64) -> Self {
+        Self(SmallRng::seed_from_u64(seed))
+    }
+
+    pub fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.0.random_range(0..choices.len())]
+    }
+
+    pub fn flip(&mut self) -> bool {
+        self.0.random()
+    }
+
+    pub fn within(&mut self, range: Range<f64>) -> f64 {
+        self.0.random_range(range)
+    }
+
+    /// Draws each order of magnitude equally often.
+    pub fn magnitude(&mut self, range: Range<f64>) -> f64 {
+        self.within(range.start.ln()..range.end.ln()).exp()
+    }
+
+    /// The times of independent arrivals.
+    pub fn arrivals(&mut self, per_minute: f64, during: Range<f64>) -> Vec<f64> {
+        let count = (per_minute * (during.end - during.start) / MINUTE).ceil() as usize;
+        (0..count).map(|_| self.within(during.clone())).collect()
+    }
+}
+
+#[derive(Clone)]
+pub struct Scenario {
+    pub provider: Provider,
+    /// The preset's numbers as a multiple of the provider's. Infinity stands for none.
+    pub numbers: f64,
+    pub workload: Workload,
+    shape: Shape,
+    demand: f64,
+    seed: u64,
+}
+
+impl Scenario {
+    /// A provider without noise, a preset, and no work yet.
+    pub fn draw(dice: &mut Dice) -> Self {
+        let offset = dice.within(0.0..MINUTE).round();
+        let algorithm = dice.pick(&[Bucket(MINUTE), Sliding, Fixed(offset)]);
+        let jobs = dice.magnitude(60.0..1_500.0).round();
+        let provider = Provider::new(algorithm, 0).with(|it| {
+            it.quotas = dice.pick(&[[jobs, 10.0 * jobs * TOKENS], [10.0 * jobs, jobs * TOKENS]]);
+            it.has_headers = dice.flip();
+            it.delay = dice.pick(&[Delay::None, Delay::Exact]);
+            it.reset = dice.pick(&[Reset::None, Reset::Full, Reset::FullSeconds, Reset::Oldest]);
+        });
+        let wrong = dice.pick(&[2.0, 10.0]);
+        let numbers = dice.pick(&[1.0, wrong, f64::INFINITY]);
+        let lanes = dice.pick(&[&[""][..], &["a", "b", "c"]]);
+        let workload = Workload { lanes, ..Workload::saturating(0, dice.magnitude(0.3..10.0)) };
+        Self { provider, numbers, workload, shape: Shape::Batch, demand: 0.0, seed: dice.0.random() }
+    }
+
+    /// The jobs that the provider accepts in a minute.
+    pub fn capacity(&self) -> f64 {
+        self.provider.quotas[0].min(self.provider.quotas[1] / TOKENS)
+    }
+
+    /// Adds rejections that do not depend on the rate.
+    pub fn add_noise(&mut self, share: f64, dice: &mut Dice) {
+        self.provider.random = share;
+        self.provider.random_is_429 = dice.flip();
+        self.provider.random_delay = dice.pick(&[None, None, Some(1.0), Some(2.0)]);
+    }
+
+    /// Adds work that begins at `from`, and asks for this multiple of the quota.
+    pub fn add_work(&mut self, shape: Shape, demand: f64, from: f64, dice: &mut Dice) {
+        (self.shape, self.demand) = (shape, demand);
+        let (per_minute, work) = (demand * self.capacity(), &mut self.workload);
+        match shape {
+            Shape::Workers => {
+                work.workers = vec![from; (per_minute * work.latency / MINUTE).ceil() as usize];
+            }
+            Shape::Steady => work.jobs.extend(dice.arrivals(per_minute, from..END)),
+            Shape::Bursts => {
+                let every = dice.within(10.0..90.0);
+                let size = (per_minute * (every / MINUTE).min(1.0)).ceil() as usize;
+                let starts = (0..).map(|nth| from + every * f64::from(nth));
+                // The last burst has time for its retries.
+                let starts = starts.take_while(|at| *at < END - 10.0);
+                work.jobs.extend(starts.flat_map(|at| vec![at; size]));
+            }
+            Shape::Batch => work.jobs.extend(vec![from; per_minute.ceil() as usize]),
+        }
+    }
+
+    pub fn limited(&self, minutes: u32) -> History {
+        let spec = preset(self.provider.quotas.map(|quota| quota * self.numbers));
+        run_with(Some(&spec), self.provider.clone(), self.workload.clone(), minutes, self.seed)
+    }
+
+    pub fn unlimited(&self, minutes: u32) -> History {
+        run_with(None, self.provider.clone(), self.workload.clone(), minutes, self.seed)
+    }
+}
+
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { provider, numbers, shape, demand, workload, .. } = self;
+        let Provider { algorithm, quotas, delay, random, random_during, random_delay, .. } = provider;
+        let headers = provider.has_headers.then_some(provider.reset);
+        write!(f, "{algorithm:?} {quotas:?} x{numbers}, delay {delay:?}, headers {headers:?}")?;
+        if *random > 0.0 {
+            write!(f, ", noise {random:.2} in {random_during:.0?} delay {random_delay:?}")?;
+        }
+        let (latency, lanes) = (workload.latency, workload.lanes.len());
+        write!(f, "; {shape:?} x{demand:.2}, {latency:.1} s, {lanes} lanes")
+    }
+}

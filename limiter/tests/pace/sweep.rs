@@ -1,0 +1,234 @@
+//! Seeded combinations of providers, presets and workloads, each beside a run with no limiter or no
+//! noise. Everything counts from the first second. *Noise* is rejections that do not depend on the rate.
+//!
+//! A scenario must meet its targets in 95 % of the seeds, and no seed may get less than half of its
+//! target for jobs. `RATEQUEUE_PACE_SEEDS` sets the number of seeds, `RATEQUEUE_PACE_SEED` the first
+//! one, and `RATEQUEUE_PACE_LEVEL` an older feature level to compare with.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use ratequeue_limiter::Priority;
+
+use crate::group::setting;
+use crate::provider::Algorithm::Bucket;
+use crate::provider::{MINUTE, Reset};
+use crate::run::{Arrival, History};
+use crate::scenario::Shape::{Batch, Bursts, Steady, Workers};
+use crate::scenario::{Dice, MINUTES, Scenario, TOKENS};
+
+const ALL: Range<u32> = 0..MINUTES;
+/// The headroom of a preset.
+const HEADROOM: f64 = 0.05;
+/// The time by which a request from the start of a run has its response.
+const WARM: f64 = 20.0;
+
+#[derive(Clone, Copy)]
+enum Target {
+    /// The least jobs, in percent.
+    Jobs(f64),
+    AtMost(f64),
+    /// The figure is only reported.
+    None,
+}
+
+type Figures = Vec<(&'static str, f64, Target)>;
+
+/// Runs one trial for each seed. A trial returns `None` for a draw outside its conditions.
+fn sweep(title: &str, trial: impl Fn(&mut Scenario, &mut Dice) -> Option<Figures>) {
+    let first = setting("RATEQUEUE_PACE_SEED").unwrap_or(0);
+    let count = setting("RATEQUEUE_PACE_SEEDS").unwrap_or(20);
+    let (mut missed, mut starved, mut all) = (0, 0, BTreeMap::<_, Vec<_>>::new());
+    for seed in first..first + count {
+        let mut dice = Dice::new(seed.into());
+        let (scenario, figures) = loop {
+            let mut scenario = Scenario::draw(&mut dice);
+            if let Some(figures) = trial(&mut scenario, &mut dice) {
+                break (scenario, figures);
+            }
+        };
+        let mut misses = Vec::new();
+        for (name, value, target) in figures {
+            all.entry(name).or_default().push(value);
+            let is_met = match target {
+                Target::Jobs(least) => value >= least,
+                Target::AtMost(most) => value <= most,
+                Target::None => true,
+            };
+            starved += u32::from(matches!(target, Target::Jobs(least) if value < least / 2.0));
+            misses.extend((!is_met).then(|| format!("{name}: {value:.1}")));
+        }
+        if !misses.is_empty() {
+            missed += 1;
+            println!("seed {seed}: {}; {scenario}", misses.join(", "));
+        }
+    }
+    println!("{title}: {} of {count} seeds met the targets", count - missed);
+    for (name, mut values) in all {
+        values.sort_by(f64::total_cmp);
+        let quantiles = [0, 5, 50, 95, 100].map(|at| values[(values.len() - 1) * at / 100]);
+        println!("  {name} (least, p5, p50, p95, most): {quantiles:.1?}");
+    }
+    assert!(missed * 20 <= count && starved == 0, "{missed} seeds missed, {starved} by over half");
+}
+
+fn percent_of_jobs(run: &History, control: &History, minutes: &Range<u32>) -> f64 {
+    100.0 * run.jobs(minutes) / control.jobs(minutes)
+}
+
+/// The failed jobs beyond those of the control, in percent of its jobs.
+fn added_failures(run: &History, control: &History) -> f64 {
+    100.0 * (run.failed_jobs() as f64 - control.failed_jobs() as f64) / control.jobs(&ALL)
+}
+
+fn added_wait(run: &History, control: &History, quantile: f64) -> f64 {
+    run.wait(quantile, |_| true) - control.wait(quantile, |_| true)
+}
+
+#[test]
+fn noise_below_the_quota_costs_few_jobs() {
+    sweep("noise below the quota", |scenario, dice| {
+        scenario.add_noise(dice.within(0.0..0.3), dice);
+        let ends = dice.pick(&[None, None, Some(3), Some(5)]);
+        scenario.provider.random_during = dice.pick(&[0.0, MINUTE])
+            ..ends.map_or(f64::INFINITY, |minute| f64::from(minute) * MINUTE);
+        // Only workers lose jobs to every delay. Arrivals can catch up.
+        let shape = dice.pick(&[Workers, Workers, Workers, Steady, Bursts, Batch]);
+        scenario.add_work(shape, dice.within(0.03..0.9), 0.0, dice);
+        let free = Some(scenario.unlimited(MINUTES)).filter(|run| run.busiest_minute() < 0.9)?;
+
+        let run = scenario.limited(MINUTES);
+        let mut figures = vec![
+            ("% of the jobs", percent_of_jobs(&run, &free, &ALL), Target::Jobs(85.0)),
+            ("% more failed", added_failures(&run, &free), Target::None),
+            ("added median wait", added_wait(&run, &free, 0.5), Target::None),
+            ("added p99 wait", added_wait(&run, &free, 0.99), Target::None),
+        ];
+        if let Some(ends) = ends.filter(|_| shape != Batch) {
+            let jobs = percent_of_jobs(&run, &free, &(ends + 1..MINUTES));
+            figures.push(("% of the jobs afterwards", jobs, Target::Jobs(95.0)));
+        }
+        Some(figures)
+    });
+}
+
+/// Adds more work than the provider accepts.
+fn saturate(scenario: &mut Scenario, dice: &mut Dice) {
+    let (shape, most) = dice.pick(&[(Workers, 20.0), (Workers, 20.0), (Steady, 1.5), (Bursts, 2.0)]);
+    scenario.add_work(shape, dice.magnitude(1.2..most), 0.0, dice);
+}
+
+#[test]
+fn a_quota_is_found_beneath_noise() {
+    sweep("saturated, with noise", |scenario, dice| {
+        saturate(scenario, dice);
+        let calm = scenario.limited(MINUTES);
+        scenario.add_noise(0.1, dice);
+        let run = scenario.limited(MINUTES);
+        Some(vec![
+            ("% of the jobs", percent_of_jobs(&run, &calm, &ALL), Target::Jobs(85.0)),
+            ("% rejected", run.rejected(&ALL), Target::AtMost(16.0)),
+        ])
+    });
+}
+
+#[test]
+fn a_quota_is_not_taken_for_noise() {
+    sweep("saturated, without noise", |scenario, dice| {
+        saturate(scenario, dice);
+        let (free, run) = (scenario.unlimited(MINUTES), scenario.limited(MINUTES));
+        Some(vec![
+            ("% of the jobs", percent_of_jobs(&run, &free, &ALL), Target::Jobs(80.0)),
+            ("% rejected", run.rejected(&ALL), Target::AtMost(6.0)),
+            ("% more failed", added_failures(&run, &free), Target::AtMost(0.0)),
+        ])
+    });
+}
+
+/// Returns true if the requests of a run never take the last 5 % of the provider's buckets.
+fn leaves_the_headroom(run: &History, quotas: [f64; 2]) -> bool {
+    let (mut used, mut then) = ([0.0_f64; 2], 0.0);
+    run.sent.iter().all(|sent| {
+        let refilled = (sent.at - std::mem::replace(&mut then, sent.at)) / MINUTE;
+        let costs = [1.0, sent.job.tokens];
+        used = [0, 1].map(|nth| (used[nth] - refilled).max(0.0) + costs[nth] / quotas[nth]);
+        used.iter().all(|used| *used <= 1.0 - HEADROOM)
+    })
+}
+
+#[test]
+fn a_bucket_that_refills_is_followed() {
+    sweep("a bucket with headers, no numbers", |scenario, dice| {
+        let provider = &mut scenario.provider;
+        (provider.algorithm, provider.has_headers) = (Bucket(MINUTE), true);
+        provider.reset = dice.pick(&[Reset::Full, Reset::FullSeconds]);
+        (scenario.numbers, scenario.workload.jobs) = (f64::INFINITY, vec![0.0]);
+        if dice.flip() {
+            scenario.add_work(Batch, dice.within(0.2..0.95), dice.within(WARM..300.0), dice);
+        }
+        scenario.add_work(dice.pick(&[Workers, Steady, Bursts]), dice.within(0.3..0.95), WARM, dice);
+        let free = Some(scenario.unlimited(MINUTES))
+            .filter(|run| leaves_the_headroom(run, scenario.provider.quotas))?;
+
+        let run = scenario.limited(MINUTES);
+        Some(vec![
+            ("added p99 wait", added_wait(&run, &free, 0.99), Target::AtMost(2.0)),
+            ("% of the jobs", percent_of_jobs(&run, &free, &ALL), Target::Jobs(95.0)),
+            ("% rejected", run.rejected(&ALL), Target::AtMost(0.0)),
+        ])
+    });
+}
+
+/// Adds a batch of at least the quota. Returns `None` unless the numbers or the headers state that
+/// quota: otherwise the batch exhausts it before any headroom can be kept.
+fn add_batch(scenario: &mut Scenario, at: f64, dice: &mut Dice) -> Option<()> {
+    scenario.workload.jobs.push(0.0);
+    let (shape, demand) = dice.pick(&[(Batch, 1.0), (Batch, 3.0), (Workers, 10.0)]);
+    scenario.add_work(shape, demand, at, dice);
+    (scenario.numbers == 1.0 || scenario.provider.has_headers).then_some(())
+}
+
+#[test]
+fn priority_and_new_lanes_pass_a_batch() {
+    sweep("priority 0 or a new lane after a batch", |scenario, dice| {
+        add_batch(scenario, WARM, dice)?;
+        let urgent = (scenario.workload.lanes[0], Priority::new(0).unwrap());
+        let (lane, priority) = dice.pick(&[urgent, ("new", Priority::DEFAULT)]);
+        // The last job of a burst may reach into the headroom, by up to twice the mean.
+        let count = (scenario.capacity() * HEADROOM - 2.0).min(dice.within(1.0..10.0)) as usize;
+        let from = WARM + dice.within(0.1..100.0);
+        scenario.workload.guests.extend((0..count).map(|_| {
+            let (at, tokens) = (from + dice.within(0.0..10.0), dice.within(1.0..TOKENS).ceil());
+            Arrival { at, tokens, lane, priority }
+        }));
+
+        let run = scenario.limited(4);
+        let wait = run.wait(1.0, |job| (job.lane, job.priority) == (lane, priority));
+        Some(vec![
+            ("longest wait", wait, Target::AtMost(2.0)),
+            ("% rejected", run.rejected(&ALL), Target::AtMost(1.0)),
+        ])
+    });
+}
+
+#[test]
+fn a_steady_lane_is_not_stalled_by_a_batch() {
+    sweep("a steady lane beside a batch", |scenario, dice| {
+        add_batch(scenario, dice.within(70.0..120.0), dice)?;
+        let share = (1.0 - HEADROOM) / (scenario.workload.lanes.len() + 1) as f64;
+        let every = MINUTE / (scenario.capacity() * share * dice.within(0.1..0.9));
+        scenario.workload.guests.extend((0..(5.0 * MINUTE / every) as u32).map(|nth| Arrival {
+            at: every * (f64::from(nth) + dice.within(0.0..1.0)),
+            tokens: (TOKENS * dice.within(0.5..1.5)).ceil(),
+            lane: "steady",
+            priority: Priority::DEFAULT,
+        }));
+
+        let run = scenario.limited(5);
+        let wait = run.wait(1.0, |job| job.lane == "steady" && job.at > MINUTE);
+        Some(vec![
+            ("longest wait", wait, Target::AtMost(5.0)),
+            ("% rejected", run.rejected(&ALL), Target::AtMost(1.0)),
+        ])
+    });
+}
