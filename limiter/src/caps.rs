@@ -217,6 +217,12 @@ pub const START_PACE: u64 = 60;
 pub const START_BURST_DIVISOR: u64 = 15;
 /// A limit is saturated once it has held a request back for its window divided by this number.
 pub const SATURATED_WINDOW_DIVISOR: u64 = 8;
+/// The most of its headroom that a metered limit lends, in percent of the pace.
+pub const LOAN_PERCENT_MAX: u64 = 5;
+/// A rejection that asks for a longer delay than this many milliseconds is never noise.
+pub const NOISE_DELAY_MS_MAX: u64 = 5_000;
+/// Noise is forgotten after this many milliseconds without a rejection.
+pub const NOISE_MEMORY_MS: u64 = 300_000;
 /// A pace with a longer window admits a request at least this often, in milliseconds.
 pub const PROBE_INTERVAL_MS: u64 = 60_000;
 /// A `remaining` of at most the provider's `limit` divided by this number explains a rejection.

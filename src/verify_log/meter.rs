@@ -6,7 +6,8 @@
 //! ```
 //!
 //! A cost above the bound fits an empty window. The headroom is not checked: evenly spaced grants keep
-//! it free on average, and not in every window.
+//! it free on average, and not in every window. From feature level 6, a limit without a number may follow
+//! the provider's bucket, which admits up to twice its `limit` in a window.
 //!
 //! Both sums are lower bounds. They omit debts, because the log shows how much of a debt the limit
 //! took, but not how much its window did. The accepted sum starts again at a lower `limit`.
@@ -14,7 +15,8 @@
 use std::collections::VecDeque;
 
 use ratequeue_limiter::{
-    Cost, FeedbackSpec, LeaseId, LimitSpec, LimitUsage, Load, LogTime, PaceCause, TrueUp, caps,
+    Cost, FeedbackSpec, LEVEL_NOISE, LeaseId, LimitSpec, LimitUsage, Load, LogTime, PaceCause,
+    TrueUp, caps,
 };
 
 use super::accounts::dimension;
@@ -145,17 +147,19 @@ impl Meter {
     }
 
     /// Checks that a grant or a block of `units` fits beside the `reserved` units of other blocks.
-    pub fn check(&mut self, units: u64, reserved: u64, at: LogTime) -> Check {
+    pub fn check(&mut self, units: u64, reserved: u64, level: u32, at: LogTime) -> Check {
         self.pass(at);
         let quota = self.limit.rule.quota();
         let pace = self.pace.unwrap_or(quota);
+        let may_refill = self.is_reported && quota >= caps::OPEN_QUOTA && level >= LEVEL_NOISE;
+        let bound = if may_refill { 2 * pace } else { pace };
         let [admitted, accepted] =
             [self.admitted, self.accepted].map(|sum| sum.saturating_add(reserved));
         let detail = if units == 0 {
             return Check::Ok;
         } else if admitted.saturating_add(units.min(quota)) > quota {
             format!("{units} units were admitted after {admitted} in a window of {quota}")
-        } else if accepted.saturating_add(units.min(pace)) > pace {
+        } else if accepted.saturating_add(units.min(pace)) > bound {
             format!("{units} units were admitted after {accepted} at a pace of at most {pace}")
         } else {
             return Check::Ok;

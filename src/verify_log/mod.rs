@@ -258,7 +258,8 @@ impl Verifier {
     /// Recounts the metered limits and the lanes, while the leases are those before the decision.
     fn recount_parts(&mut self, decision: &Decision, is_checked: bool) {
         let broken = self.resources.get_mut(&decision.resource).map(|ledger| {
-            let mut broken = ledger.meters.take(decision, &ledger.held, &ledger.blocks, is_checked);
+            let mut broken =
+                ledger.meters.take(decision, &ledger.held, &ledger.blocks, is_checked, self.level);
             broken.extend(ledger.lanes.take(decision, &ledger.spec, &ledger.held, is_checked));
             broken
         });

@@ -62,6 +62,7 @@ impl Meters {
         leases: &HashMap<LeaseId, Held>,
         blocks: &Blocks,
         is_checked: bool,
+        level: u32,
     ) -> Vec<(String, String)> {
         let (index, at) = (decision.index, LogTime(decision.time_us));
         let held = |id: &LeaseId| leases.get(id);
@@ -73,7 +74,7 @@ impl Meters {
             let reserved = blocks.reserved(meter.limit());
             let mut check = |meter: &mut Meter, units: &dyn Fn(&Cost) -> u64| {
                 let units = if is_checked { units(&meter.limit().cost) } else { 0 };
-                if let Check::Breach(detail) = meter.check(units, reserved, at) {
+                if let Check::Breach(detail) = meter.check(units, reserved, level, at) {
                     broken.push((name.clone(), detail));
                 }
             };

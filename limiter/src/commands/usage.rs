@@ -8,12 +8,12 @@
 
 use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
-use crate::limit::gate::scale;
 use crate::limit::part::{Part, PartKind};
 use crate::model::command::SetUsage;
 use crate::model::event::{EventKind, UsageChange};
 use crate::model::ids::{LaneId, ResourceId};
 use crate::model::name::{LaneName, LimitName};
+use crate::model::numbers::scale;
 use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;

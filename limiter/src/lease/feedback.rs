@@ -5,12 +5,14 @@ use smallvec::SmallVec;
 use crate::caps;
 use crate::lease::usage::Report;
 use crate::limit::Limit;
+use crate::limit::refill::Reading;
 use crate::model::event::EventKind;
 use crate::model::feedback::{Feedback, WorkOutcome};
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;
 use crate::model::outcome::Refusal;
-use crate::model::time::LogTime;
+use crate::model::time::{LogTime, us};
+use crate::state::feedback::pacer::{Signal, Verdict};
 use crate::state::feedback::paces::Attempt;
 use crate::state::lease::{LeaseRecord, LeaseStage};
 use crate::state::store::records::EditLease;
@@ -137,13 +139,20 @@ impl State {
         if feedback.quotas.is_empty() {
             return Ok(());
         }
+        let follows_buckets = self.level().follows_buckets();
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
+        let age_us = now.since_us(attempt_of(lease).sent_at);
         let record = changes.edit(lease.resource.key(), &mut resource.record);
         let settings = record.spec.feedback;
         for mut limit in record.limits_mut() {
-            let quota = feedback.quotas.get(limit.name).and_then(|quota| quota.limit);
-            if let (Some(quota), Some(remaining)) = (quota, feedback.observed.get(limit.name)) {
-                limit.follow(quota, (*remaining, limit.cost(&lease.load)), settings, now);
+            let stated = feedback.quotas.get(limit.name).copied().unwrap_or_default();
+            let Some((quota, &remaining)) = stated.limit.zip(feedback.observed.get(limit.name))
+            else {
+                continue;
+            };
+            limit.follow(quota, (remaining, limit.cost(&lease.load)), settings, now);
+            if let Some(reset_us) = stated.reset_ms.filter(|_| follows_buckets).map(us) {
+                limit.learn_refill(Reading { limit: quota, remaining, reset_us, age_us });
             }
         }
         Ok(())
@@ -160,7 +169,7 @@ impl State {
         if observations.is_empty() {
             return Ok(());
         }
-        let is_gated = self.level().gates_observations();
+        let level = self.level();
         let EditLease { lease: held, resource, changes, .. } =
             self.records.lease_mut(lease.number())?;
         let record = changes.edit(held.resource.key(), &mut resource.record);
@@ -169,12 +178,13 @@ impl State {
         for mut limit in record.limits_mut() {
             let found = observations.iter().find(|(id, ..)| *id == limit.counter.id);
             let Some(&(id, remaining, ends)) = found else { continue };
-            let (units, slack) = if is_gated {
+            let (units, slack) = if level.gates_observations() {
                 limit.observe(
                     remaining,
                     (limit.cost(&held.load), age_us),
                     ends,
                     settings,
+                    level,
                     entry.now,
                 )
             } else {
@@ -212,7 +222,7 @@ impl State {
         id: LeaseId,
         feedback: &Feedback,
     ) -> Result<(), InvariantViolation> {
-        let (retry_after_ms, now) = (feedback.retry_after_ms, entry.now);
+        let (retry_after_ms, now, level) = (feedback.retry_after_ms, entry.now, self.level());
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(id.number())?;
         // A resent extend, or a release that repeats its report, must not lengthen the pause.
         let last = lease.progress.as_ref().and_then(|progress| progress.throttled);
@@ -227,16 +237,27 @@ impl State {
             return Ok(());
         }
         let record = changes.edit(lease.resource.key(), &mut resource.record);
-        let (attempt, has_delay) = (attempt_of(lease), retry_after_ms.is_some());
-        let reacts = record.count_rejection(attempt, has_delay, now);
+        if let Some(pacer) = record.open_pacer().filter(|_| level.tolerates_noise()) {
+            pacer.expect_noise(resource.live.held.len() as u64, now);
+        }
+        let is_exhausted = record.limits().any(|limit| {
+            let remaining = feedback.observed.get(limit.name);
+            remaining.is_some_and(|remaining| *remaining < limit.cost(&lease.load).max(1))
+        });
+        let (attempt, signal) = (attempt_of(lease), Signal { retry_after_ms, is_exhausted });
+        let verdict = record.count_rejection(attempt, signal, now);
         let (mut until, mut is_longer) = (now.after_ms(caps::REPEATED_REPORT_MS), false);
-        if reacts || has_delay {
+        if matches!(verdict, Verdict::Pause | Verdict::React) {
             let pause = record.pause.get_or_insert_default();
             is_longer = pause.throttle(retry_after_ms, max_pause_ms, now);
             until = pause.throttled_until;
         }
-        if reacts {
-            record.react(attempt, has_delay, now);
+        match verdict {
+            Verdict::React => record.react(attempt, signal, now),
+            Verdict::Restore(estimates) => record.restore(estimates, now),
+            Verdict::Noise => record.replace_rejected(attempt, now),
+            Verdict::Pause if level.tolerates_noise() => record.space_out(attempt.load, now),
+            Verdict::Ignore | Verdict::Pause => {}
         }
         let lease = changes.edit(id.number().key(), lease);
         lease.progress.get_or_insert_default().throttled = Some((until, retry_after_ms));

@@ -230,6 +230,11 @@ impl State {
         // Beside a reserve, a bucket with overdraft grants before it is full.
         debug_assert!(
             resource.fits(&lease.load, entry.now, level)
+                || resource.limits().all(|limit| {
+                    let loan = limit.counter.gate.as_ref().map_or(0, |gate| gate.loan_max());
+                    let fit = limit.fit_with(limit.needed(&lease.load, level), loan);
+                    fit.max(resource.pause_fit()).is_by(entry.now)
+                })
                 || (!resource.spec.lanes.is_empty()
                     && resource.limits().any(|limit| limit.spec.overdraft)),
             "the lease to grant does not fit"
@@ -258,19 +263,22 @@ impl State {
         let timer = tracked.timer();
         let lease = changes.edit(seq.key(), tracked);
         let record = changes.edit(lease.resource.key(), &mut resource.record);
+        let consumer = (record.spec.feedback.adaptive && level.lends_headroom())
+            .then(|| record.spec.consumer(lease.lane(), lease.priority));
         let charges = record.limits_mut().map(|mut limit| {
             // The rates of an adopted permit are charged by its settle or by the write-off.
             let is_unknown = path == GrantPath::Adopted && limit.spec.rule.is_rate();
             let cost = if is_unknown { 0 } else { limit.cost(&lease.load) };
             if let Some(gate) = &mut limit.counter.gate {
                 gate.space_out_if_saturated(cost, lease.arrived, entry.now);
+                consumer.into_iter().for_each(|it| gate.count_consumer(it, cost, entry.now));
             }
             entry.buckets.extend(limit.bucket_change(UsageChange::Charged(cost)));
             limit.charge(cost, entry.now)
         });
         let charges = charges.collect();
         if let Some(pacer) = record.pacer_mut() {
-            pacer.accepted += 1;
+            pacer.count_grant(entry.now);
         }
         // The client of a permit has been promised its TTL already.
         if level.bounds_carry_over() && !path.is_fast() {

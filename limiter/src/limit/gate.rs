@@ -14,6 +14,10 @@
 //! idle, it grants 475 requests at once. The accepted meter then holds the others back until those
 //! have left the window, although the bucket refills. A request that has waited for that empties the
 //! mirror, so from then on the queue is served evenly, at 475 a minute.
+//! Meanwhile other consumers may borrow the [headroom](super::headroom).
+//!
+//! A limit without a number has promised no bound. If its provider is a [bucket](super::refill), the
+//! mirror is that bucket, and the accepted meter allows all that it can: twice the pace.
 //!
 //! # Invariants
 //!
@@ -24,10 +28,15 @@
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
+use crate::limit::consumers::Consumers;
 use crate::limit::pace::Estimate;
+use crate::limit::refill::Refill;
 use crate::limit::usage::{Fit, Usage, bucket_rates, window_rates};
 use crate::model::feedback::{FeedbackSpec, PaceCause};
+use crate::model::level::LEVEL_NOISE;
+use crate::model::numbers::scale;
 use crate::model::spec::Rule;
+use crate::model::stored::stored;
 use crate::model::time::{LogTime, us};
 
 /// A usage together with the rule that it is counted under.
@@ -38,7 +47,7 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    fn holding(rule: Rule, used: u64, now: LogTime) -> Self {
+    pub fn holding(rule: Rule, used: u64, now: LogTime) -> Self {
         Self { rule, usage: Usage::holding(rule, used, now) }
     }
 
@@ -46,15 +55,15 @@ impl Tally {
         self.usage.used(self.rule, now)
     }
 
-    fn free(&self, now: LogTime) -> u64 {
+    pub fn free(&self, now: LogTime) -> u64 {
         self.rule.capacity().saturating_sub(self.used(now))
     }
 
-    fn fit(&self, cost: u64, reserved: u64) -> Fit {
+    pub fn fit(&self, cost: u64, reserved: u64) -> Fit {
         self.fit_under(self.rule, cost, reserved)
     }
 
-    fn fit_under(&self, rule: Rule, cost: u64, reserved: u64) -> Fit {
+    pub fn fit_under(&self, rule: Rule, cost: u64, reserved: u64) -> Fit {
         let cost = cost.min(rule.capacity());
         // A spaced-out bucket begins at the end of a pause. Until then it is not what is exhausted.
         if self.usage.fits(rule, cost.saturating_add(reserved), LogTime(0)) {
@@ -89,8 +98,16 @@ impl Tally {
 /// The two sliding windows of an adaptive limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Meters {
-    admitted: Tally,
+    pub admitted: Tally,
     pub accepted: Tally,
+}
+
+/// An observed debit, as a reserve sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Shortage {
+    /// The provider's `remaining`, less the grants since.
+    pub left: u64,
+    pub drained_at: LogTime,
 }
 
 /// The origin of a charge, which a gate needs in order to refund it.
@@ -112,7 +129,7 @@ pub(super) enum Growth {
 }
 
 /// The gate of one rate limit.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Gate {
     /// The configured rule and feedback settings.
     pub(super) rule: Rule,
@@ -129,11 +146,21 @@ pub(crate) struct Gate {
     pub(super) debit_ends: Option<LogTime>,
     /// True while the mirror spaces the grants evenly, which keeps the headroom free.
     pub(super) is_spaced: bool,
-    charged_at: LogTime,
+    pub(super) charged_at: LogTime,
     lowered_at: Option<LogTime>,
     /// The last time at which the provider reported this quota as nearly used up.
     pub(super) low_at: Option<LogTime>,
+    pub consumers: Consumers,
+    pub(super) refill: Refill,
+    /// The last observation that caused a debit.
+    pub(super) shortage: Option<Shortage>,
 }
+stored!(Gate: [rule, settings] provider_limit
+    [stated_at, estimate, mirror, meters, debit_ends, is_spaced, charged_at, lowered_at, low_at] {
+    1: consumers since LEVEL_NOISE,
+    2: refill since LEVEL_NOISE,
+    3: shortage since LEVEL_NOISE,
+});
 
 impl Gate {
     /// Creates a gate that allows what `usage` allows.
@@ -151,6 +178,9 @@ impl Gate {
             charged_at: now,
             lowered_at: None,
             low_at: None,
+            consumers: Consumers::default(),
+            refill: Refill::default(),
+            shortage: None,
         };
         if settings.meters(rule.window_ms()) {
             let used = usage.used(rule, now);
@@ -168,6 +198,16 @@ impl Gate {
 
     pub fn is_metered(&self) -> bool {
         self.meters.is_some()
+    }
+
+    /// Returns true if the limit has no number, and admits whatever the provider's bucket has free.
+    pub(super) fn follows_bucket(&self) -> bool {
+        self.refill.is_bucket() && self.is_open() && self.cause() == Some(PaceCause::ProviderLimit)
+    }
+
+    /// Returns true if no window admits more than the pace.
+    pub fn is_windowed(&self) -> bool {
+        self.is_metered() && !self.follows_bucket()
     }
 
     /// The usage that binds until a time whatever the pace, with the configured rule for it: that of
@@ -208,16 +248,6 @@ impl Gate {
         self.is_open() && self.cause().is_none()
     }
 
-    pub(super) fn headroom(&self) -> u64 {
-        if self.is_unknown() { 0 } else { self.pace() * self.settings.headroom_percent / 100 }
-    }
-
-    /// The headroom that the accepted meter keeps. If it also bound evenly spaced grants, they would
-    /// bunch up at the edges of its segments.
-    fn meter_headroom(&self) -> u64 {
-        if self.is_spaced { 0 } else { self.headroom() }
-    }
-
     /// Scales a part of the quota to the pace.
     pub fn scaled(&self, amount: u64) -> u64 {
         scale(amount, self.pace(), self.rule.quota())
@@ -230,6 +260,11 @@ impl Gate {
     /// The accepted meter as grants see it: without the headroom.
     pub(super) fn admitting_rule(&self) -> Rule {
         self.meter_rule(self.pace() - self.headroom())
+    }
+
+    /// The accepted meter while the limit follows a bucket: all of the bucket, and its refill.
+    pub(super) fn refilled_rule(&self) -> Rule {
+        self.meter_rule(2 * self.pace())
     }
 
     fn mirror_rule(&self) -> Rule {
@@ -297,7 +332,7 @@ impl Gate {
     }
 
     pub(super) fn clear_mirror(&mut self, now: LogTime) {
-        (self.debit_ends, self.is_spaced) = (None, false);
+        (self.debit_ends, self.shortage, self.is_spaced) = (None, None, false);
         if self.meters.is_none() && self.cause().is_none() {
             self.mirror = None;
         }
@@ -327,7 +362,7 @@ impl Gate {
     }
 
     /// The mirror, unless its debit has ended by `now`.
-    fn mirror_at(&self, now: LogTime) -> Option<&Tally> {
+    pub(super) fn mirror_at(&self, now: LogTime) -> Option<&Tally> {
         self.mirror.as_ref().filter(|_| self.debit_ends.is_none_or(|ends| now < ends))
     }
 
@@ -340,29 +375,33 @@ impl Gate {
         self.debit_ends.into_iter().chain(probe).min().map_or(Fit::OnRelease, Fit::At)
     }
 
-    /// The time at which a cost fits the meters. In a burst, a grant needs a unit beyond the
-    /// headroom to be free, and may then reach into the headroom.
-    fn meter_fit(&self, cost: u64, reserved: u64) -> Fit {
-        self.meters.as_ref().map_or(Fit::ALWAYS, |Meters { admitted, accepted }| {
-            admitted
-                .fit(cost, reserved)
-                .max(accepted.fit(cost.max(self.meter_headroom() + 1), reserved))
-        })
+    /// The time at which a cost of at least 1 fits beside the units that blocks reserve, with a loan
+    /// from the headroom.
+    pub(super) fn fit(&self, cost: u64, reserved: u64, loan: u64) -> Fit {
+        // A provider that has rejected requests, or a small burst, needs the even spacing.
+        let may_burst = self.estimate.is_none() && self.rule.capacity() >= self.rule.quota();
+        let debt = if may_burst { loan } else { 0 };
+        let mirror = self.mirror_fit(cost, reserved, |rule| rule.capacity() + debt);
+        mirror.max(self.meter_fit(cost, reserved, loan))
     }
 
-    /// The time at which a cost of at least 1 fits beside the units that blocks reserve.
-    pub(super) fn fit(&self, cost: u64, reserved: u64) -> Fit {
-        let mirror = self.mirror.as_ref().map_or(Fit::ALWAYS, |mirror| mirror.fit(cost, reserved));
-        mirror.min(self.opens()).max(self.meter_fit(cost, reserved))
+    /// Like [`Gate::fit`], but the mirror may run into debt until a whole pace is in use, unless the
+    /// provider has too little left.
+    pub(super) fn fit_overdrawn(&self, cost: u64, reserved: u64, loan: u64) -> Fit {
+        let shortage = self.shortage.filter(|shortage| shortage.left < cost);
+        let plain = self.mirror_fit(cost, reserved, |rule| rule.capacity());
+        self.mirror_fit(cost, reserved, |rule| rule.capacity().max(rule.quota()))
+            .max(plain.min(shortage.map_or(Fit::ALWAYS, |it| Fit::At(it.drained_at))))
+            .max(self.meter_fit(cost, reserved, loan))
     }
 
-    /// Like [`Gate::fit`], but the mirror may run into debt until a whole pace is in use.
-    pub(super) fn fit_overdrawn(&self, cost: u64, reserved: u64) -> Fit {
-        let mirror = self.mirror.as_ref().map_or(Fit::ALWAYS, |mirror| {
-            let (quota, burst) = (mirror.rule.quota(), mirror.rule.capacity());
-            mirror.fit_under(mirror.rule.resized(quota, burst.max(quota)), cost, reserved)
+    /// The time at which a cost fits the mirror with another burst.
+    fn mirror_fit(&self, cost: u64, reserved: u64, burst: impl Fn(Rule) -> u64) -> Fit {
+        let fit = self.mirror.as_ref().map_or(Fit::ALWAYS, |mirror| {
+            let rule = mirror.rule.resized(mirror.rule.quota(), burst(mirror.rule));
+            mirror.fit_under(rule, cost, reserved)
         });
-        mirror.min(self.opens()).max(self.meter_fit(cost, reserved))
+        fit.min(self.opens())
     }
 
     /// Estimates the microseconds until `amount` has fit, which is the cost of one request and of
@@ -377,7 +416,9 @@ impl Gate {
         let opens_in_us = self.opens().time().map_or(u64::MAX, |at| at.since_us(now));
         let mirror = self.mirror_at(now).and_then(|mirror| fits_in_us(mirror, mirror.rule));
         let meter = self.meters.as_ref().and_then(|Meters { admitted, accepted }| {
-            fits_in_us(admitted, admitted.rule).max(fits_in_us(accepted, self.admitting_rule()))
+            let rule =
+                if self.follows_bucket() { self.refilled_rule() } else { self.admitting_rule() };
+            fits_in_us(admitted, admitted.rule).max(fits_in_us(accepted, rule))
         });
         mirror.unwrap_or(0).min(opens_in_us).max(meter.unwrap_or(0))
     }
@@ -385,7 +426,8 @@ impl Gate {
     /// The units that count as used: those of the last window, or else those of the mirror.
     pub(super) fn used(&self, now: LogTime) -> u64 {
         let tally = self.meters.as_ref().map(|meters| &meters.accepted).or(self.mirror_at(now));
-        tally.map_or(0, |tally| tally.used(now))
+        let most = if self.follows_bucket() { self.pace() } else { u64::MAX };
+        tally.map_or(0, |tally| tally.used(now).min(most))
     }
 
     /// The rule that [`Gate::used`] is counted under.
@@ -399,11 +441,7 @@ impl Gate {
         let mirror = self.mirror.as_ref().map_or(u64::MAX, |mirror| {
             self.mirror_at(now).map_or(mirror.rule.capacity(), |mirror| mirror.free(now))
         });
-        self.meters.as_ref().map_or(mirror, |Meters { admitted, accepted }| {
-            mirror
-                .min(admitted.free(now))
-                .min(accepted.free(now).saturating_sub(self.meter_headroom()))
-        })
+        mirror.min(self.meter_free(now))
     }
 
     /// The microseconds until one more unit than now could be granted, if the gate prevents any.
@@ -441,6 +479,7 @@ impl Gate {
 
     pub(super) fn charge(&mut self, amount: u64, now: LogTime) {
         self.charged_at = now;
+        self.shortage.iter_mut().for_each(|it| it.left = it.left.saturating_sub(amount));
         let spare = amount.saturating_mul(2).saturating_add(self.headroom());
         self.is_spaced &= self.mirror_at(now).is_some_and(|mirror| mirror.free(now) <= spare);
         for tally in self.tallies(now) {
@@ -494,7 +533,7 @@ impl Gate {
     }
 
     /// Refills the mirror, if it is a token bucket. Returns the units that it took back.
-    pub(super) fn refill(&mut self, amount: u64, now: LogTime) -> u64 {
+    pub fn refill(&mut self, amount: u64, now: LogTime) -> u64 {
         self.end_debit(now);
         self.mirror.as_mut().map_or(0, |mirror| mirror.usage.refill(mirror.rule, amount, now))
     }
@@ -513,31 +552,6 @@ impl Gate {
     pub fn reject(&mut self, amount: u64, charged_at: LogTime, now: LogTime) {
         if let Some(meters) = &mut self.meters {
             meters.accepted.refund(amount, (0, charged_at), now);
-        }
-    }
-
-    /// Leaves at most `free` units in the mirror at time `at`, so that later grants are evenly
-    /// spaced until the mirror has had time to refill.
-    pub fn space_out(&mut self, free: u64, at: LogTime) {
-        let used = self.mirror_at(at).map_or(0, |mirror| mirror.used(at));
-        if let (Some(mirror), true) = (&mut self.mirror, self.meters.is_some()) {
-            let used = mirror.rule.capacity().saturating_sub(free).max(used);
-            (*mirror, self.debit_ends) = (Tally::holding(mirror.rule, used, at), None);
-            self.is_spaced = true;
-        }
-    }
-
-    /// Spaces out the grants from this one on if the meters have held all back for long. Otherwise
-    /// the burst that filled them would repeat in every window, with nothing granted in between.
-    pub fn space_out_if_saturated(&mut self, cost: u64, arrived: LogTime, now: LogTime) {
-        let long_us = us(self.rule.window_ms().unwrap_or(0)) / caps::SATURATED_WINDOW_DIVISOR;
-        let waited_long = arrived.max(self.charged_at).after_us(long_us);
-        if waited_long < now && !self.meter_fit(cost.max(1), 0).is_by(waited_long) {
-            self.space_out(cost, now);
-        } else if self.is_spaced && arrived < now && !self.meter_fit(cost.max(1), 0).is_by(arrived)
-        {
-            // After a short wait, one more request may catch up.
-            self.space_out(cost.saturating_mul(2), now);
         }
     }
 
@@ -576,10 +590,4 @@ impl Gate {
             fixed.enter(generation, ends_at);
         }
     }
-}
-
-/// `amount * numerator / denominator`, rounded down.
-pub(crate) fn scale(amount: u64, numerator: u64, denominator: u64) -> u64 {
-    let scaled = u128::from(amount) * u128::from(numerator) / u128::from(denominator.max(1));
-    u64::try_from(scaled).unwrap_or(u64::MAX)
 }

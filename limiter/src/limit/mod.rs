@@ -4,11 +4,14 @@
 //! [`Counter`], along with the gate that feedback from the provider may add. A [`Limit`] borrows both.
 
 mod bucket;
+pub(crate) mod consumers;
 mod fixed;
 pub(crate) mod gate;
+mod headroom;
 mod observe;
 pub(crate) mod pace;
 pub(crate) mod part;
+pub(crate) mod refill;
 mod set;
 pub(crate) mod throttle;
 mod usage;
@@ -200,21 +203,27 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
     pub fn fits(&self, cost: u64, now: LogTime) -> bool {
         let own = self.needed_of_counter(cost).saturating_add(self.reserved);
         cost == 0
-            || (self.counter.usage.fits(self.spec.rule, own, now) && self.gate_fit(cost).is_by(now))
+            || (self.counter.usage.fits(self.spec.rule, own, now)
+                && self.gate_fit(cost, 0).is_by(now))
     }
 
     /// The time at which a cost of at most the capacity fits.
     pub fn fit(&self, cost: u64) -> Fit {
+        self.fit_with(cost, 0)
+    }
+
+    /// Like [`Limit::fit`], with a loan from the headroom.
+    pub fn fit_with(&self, cost: u64, loan: u64) -> Fit {
         if cost == 0 {
             return Fit::ALWAYS;
         }
         let own =
             self.counter.usage.fit(self.spec.rule, self.needed_of_counter(cost), self.reserved);
-        own.max(self.gate_fit(cost))
+        own.max(self.gate_fit(cost, loan))
     }
 
-    fn gate_fit(&self, cost: u64) -> Fit {
-        self.gate().map_or(Fit::ALWAYS, |gate| gate.fit(cost, self.reserved))
+    fn gate_fit(&self, cost: u64, loan: u64) -> Fit {
+        self.gate().map_or(Fit::ALWAYS, |gate| gate.fit(cost, self.reserved, loan))
     }
 
     /// The units per window that feedback allows, or else the quota.
@@ -224,7 +233,7 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
 
     /// Returns true if the usage of a sliding window decides what fits.
     pub fn is_windowed(&self) -> bool {
-        matches!(self.counter.usage, Usage::Window(_)) || self.gate().is_some_and(Gate::is_metered)
+        matches!(self.counter.usage, Usage::Window(_)) || self.gate().is_some_and(Gate::is_windowed)
     }
 
     pub fn is_bucket(&self) -> bool {
@@ -288,7 +297,7 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
     pub fn view(&self, now: LogTime) -> LimitUsage {
         let (rule, usage, gate) = (self.spec.rule, &self.counter.usage, self.gate());
         let (own, available) = (usage.used(rule, now), self.available(now));
-        let accepted = gate.and_then(|gate| gate.accepted(now));
+        let accepted = gate.filter(|gate| gate.is_metered()).map(|gate| gate.used(now));
         let used = accepted.unwrap_or_else(|| gate.map_or(own, |gate| gate.used(now).max(own)));
         let reset_us = match usage {
             Usage::Fixed(fixed) => Some(fixed.resets_in_us(now)),

@@ -1,10 +1,13 @@
 //! Keeps the gate of a limit in step with the provider's headers and with the configuration.
 
 use crate::caps;
-use crate::limit::gate::{Gate, Growth, Tally, scale};
+use crate::limit::gate::{Gate, Growth, Shortage, Tally};
 use crate::limit::pace::Estimate;
+use crate::limit::refill::{Reading, Refill};
 use crate::limit::{Counter, Limit};
 use crate::model::feedback::FeedbackSpec;
+use crate::model::level::Level;
+use crate::model::numbers::scale;
 use crate::model::spec::{Cost, LimitSpec};
 use crate::model::time::LogTime;
 
@@ -58,15 +61,25 @@ impl Limit<'_, &mut Counter> {
         });
     }
 
+    /// Learns from a `reset` whether the provider of a limit without a number is a bucket.
+    pub fn learn_refill(&mut self, reading: Reading) {
+        if let Some(gate) = self.counter.gate.as_mut().filter(|it| it.is_open() && it.is_metered())
+        {
+            let window_us = gate.window_us();
+            gate.refill.learn(reading, window_us);
+        }
+    }
+
     /// Debits the gate until at most `remaining`, less the headroom, is free. The debit ends at
     /// `ends`, or else when it has drained. `cost` and `age_us` are those of the request. Returns
     /// the units debited, and how many more could be free.
     pub fn observe(
         &mut self,
-        remaining: u64,
+        mut remaining: u64,
         (cost, age_us): (u64, u64),
-        ends: Option<LogTime>,
+        mut ends: Option<LogTime>,
         settings: FeedbackSpec,
+        level: Level,
         now: LogTime,
     ) -> (u64, u64) {
         self.with_gate(settings, now, |gate, usage| {
@@ -77,11 +90,21 @@ impl Limit<'_, &mut Counter> {
             let moved =
                 scale(pace, age_us / 2, gate.window_us()).saturating_add(cost.min(headroom));
             let counted = gate.accepted(now).map(|accepted| accepted.saturating_add(moved));
-            if remaining > 0 && counted.is_some_and(|own| own.saturating_add(remaining) >= pace) {
+            if gate.follows_bucket() {
+                // The debit drains as the bucket refills. To end it would also forget later grants.
+                (ends, gate.debit_ends) = (None, None);
+                remaining += gate.unspent_refill(age_us, now);
+            } else if remaining > 0
+                && counted.is_some_and(|own| own.saturating_add(remaining) >= pace)
+            {
                 return (0, remaining);
             }
             let Tally { rule, usage } = gate.mirror_of(usage, now);
             let (debited, slack) = usage.lower_to(*rule, remaining, headroom, now);
+            let drained_at = usage.empty_at(*rule);
+            if debited > 0 && level.reserves_heed_debits() {
+                gate.shortage = Some(Shortage { left: remaining, drained_at });
+            }
             // An observation that agrees with an earlier debit renews it.
             let is_debited = gate.debit_ends.is_some() || (gate.meters.is_none() && slack == 0);
             if debited > 0 || (is_debited && ends.is_some()) {
@@ -106,13 +129,24 @@ impl Limit<'_, &mut Counter> {
     pub fn forget_feedback(&mut self, now: LogTime) {
         let Counter { usage, gate: Some(gate), .. } = &mut *self.counter else { return };
         gate.retune(Growth::Frees, now, |gate| {
-            (gate.provider_limit, gate.low_at) = (None, None);
+            (gate.provider_limit, gate.low_at, gate.refill) = (None, None, Refill::default());
             gate.estimate = first_estimate(gate, self.spec);
         });
         gate.clear_mirror(now);
         if gate.tidy(usage, now) {
             self.counter.gate = None;
         }
+    }
+}
+
+impl Gate {
+    /// The refill of the provider's bucket in the last `us` microseconds, less the grants in that time.
+    fn unspent_refill(&self, us: u64, now: LogTime) -> u64 {
+        let window_us = self.window_us();
+        // The usage that is still in the meter when everything older has left it.
+        let later_us = (window_us + window_us / caps::SEGMENTS_PER_WINDOW).saturating_sub(us);
+        let spent = self.accepted(now.after_us(later_us)).unwrap_or(0);
+        scale(self.pace(), us.min(window_us), window_us).saturating_sub(spent)
     }
 }
 

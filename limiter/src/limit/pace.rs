@@ -13,9 +13,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
-use crate::limit::gate::{Gate, Growth, scale};
+use crate::limit::gate::{Gate, Growth};
 use crate::limit::usage::{Usage, window_rates};
 use crate::model::feedback::PaceCause;
+use crate::model::numbers::scale;
 use crate::model::time::{LogTime, us};
 
 const SECOND_US: u64 = 1_000_000;
@@ -27,6 +28,10 @@ const PLATEAU_RISE: u64 = 80;
 const RISE_POWER: u32 = 5;
 /// The plateau of an unconfirmed estimate is the window divided by this number.
 const PLATEAU_MIN_DIVISOR: u64 = 15;
+/// That of a cut which may be useless is at most the window divided by this number.
+const PLATEAU_DOUBTFUL_DIVISOR: u64 = 3;
+/// A cut may be useless if the provider accepted less than this percentage of what it did at the last.
+const SUNK_PERCENT: u64 = 80;
 /// The longest plateau in windows, unless a rejection costs a long pause.
 const PLATEAU_MAX_WINDOWS: u64 = 5;
 /// A plateau lasts this many times as long as the pause that the provider asked for.
@@ -334,6 +339,34 @@ impl Gate {
         let Usage::Window(window) = &meter.usage else { return 0 };
         let leaves_in_us = window.next_unit_in_us(window_rates(meter.rule), now);
         leaves_in_us.map_or(0, |leaves_in_us| self.window_us().saturating_sub(leaves_in_us))
+    }
+
+    pub fn estimate(&self) -> Option<Estimate> {
+        self.estimate.clone()
+    }
+
+    /// Undoes the cuts since an earlier estimate.
+    pub fn restore(&mut self, estimate: Option<Estimate>, now: LogTime) {
+        let Some(current) = &self.estimate else { return };
+        // Successes or headers may have raised the pace meanwhile.
+        let estimate = estimate.map(|it| Estimate { pace: it.pace.max(current.pace), ..it });
+        let estimate = estimate.filter(|estimate| estimate.pace < self.ceiling());
+        self.retune(Growth::Refills, now, |gate| gate.estimate = estimate);
+    }
+
+    /// Returns true if the last cut came at a clearly lower usage than the one before it, so that it
+    /// confirms nothing.
+    pub fn has_sunk_since(&self, before: &Baseline) -> bool {
+        let cuts = self.estimate.as_ref().and_then(|it| it.cut).zip(before.last_cut());
+        cuts.is_some_and(|(cut, last)| cut.accepted < scale(last.accepted, SUNK_PERCENT, 100))
+    }
+
+    /// Lets the pace recover within a window, because the cut may be useless.
+    pub fn shorten_plateau(&mut self) {
+        let most_us = self.window_us() / PLATEAU_DOUBTFUL_DIVISOR;
+        if let Some(Estimate { cut: Some(cut), .. }) = &mut self.estimate {
+            cut.plateau_us = cut.plateau_us.min(most_us);
+        }
     }
 
     /// Ends the plateau, because the evidence for it no longer applies.

@@ -20,12 +20,13 @@ use crate::limit::usage::{bucket_rates, window_rates};
 use crate::limit::{Counter, Fit, HeldCost, Limit, Usage};
 use crate::model::feedback::FeedbackSpec;
 use crate::model::name::ZoneName;
+use crate::model::numbers;
 use crate::model::spec::{LimitSpec, Rule};
 use crate::model::time::LogTime;
 
 /// The capacity of a part with this quota. A bucket's burst scales in proportion, rounded down.
 pub(crate) fn capacity_of(whole: Rule, quota: u64) -> u64 {
-    super::gate::scale(whole.capacity(), quota, whole.quota())
+    numbers::scale(whole.capacity(), quota, whole.quota())
 }
 
 /// The rule of a part with this quota. Its burst is at least 1.
@@ -133,7 +134,7 @@ impl Part {
     /// Banks a refund that exceeded the backlog, and refills the bucket from the bank.
     pub fn settle_bank(&mut self, rule: Rule, surplus: u64, now: LogTime) {
         let rates = bucket_rates(rule);
-        self.bank(rule, super::gate::scale(surplus, rates.window_us, rates.quota));
+        self.bank(rule, numbers::scale(surplus, rates.window_us, rates.quota));
         if let (Usage::Bucket(bucket), 1..) = (&mut self.counter.usage, self.banked_us) {
             self.banked_us = bucket.drain_ahead(rates, self.banked_us, now);
         }
@@ -177,11 +178,13 @@ impl Limit<'_> {
     /// The time at which the whole limit has space for a grant from a reserve. It does not wait for
     /// the overdraft of another lane to drain, as long as the debt stays within the limit's bound.
     pub fn fit_reserved(&self, needed: u64, cost: u64) -> Fit {
+        // Borrowers may have filled the window up to the headroom, which then holds the reserves.
+        let loan = self.gate().map_or(0, Gate::loan_max);
         if let (Usage::Bucket(bucket), true) = (&self.counter.usage, needed > 0) {
             let rates = BucketRates { burst: self.spec.max_cost(), ..bucket_rates(self.spec.rule) };
             let gate = self.gate().map_or(Fit::ALWAYS, |gate| match self.spec.overdraft {
-                true => gate.fit_overdrawn(needed.max(cost), self.reserved),
-                false => gate.fit(needed, self.reserved),
+                true => gate.fit_overdrawn(needed.max(cost), self.reserved, loan),
+                false => gate.fit(needed, self.reserved, loan),
             });
             let needed = needed.max(cost).saturating_add(self.reserved);
             if self.reserved > 0 && needed > rates.burst {
@@ -189,7 +192,7 @@ impl Limit<'_> {
             }
             return Fit::At(bucket.fits_at(rates, needed)).max(gate);
         }
-        self.fit(needed)
+        self.fit_with(needed, loan)
     }
 
     /// The quota of which the reserves are parts, given their sum. An open limit has none, so its
@@ -205,8 +208,16 @@ impl Limit<'_> {
     pub fn wholes(&self, base: u64) -> impl Iterator<Item = Whole<'_>> {
         let (rule, overdraws) = (self.spec.rule, self.spec.overdraft);
         let opens = Fit::OnRelease;
-        let own = Whole { usage: &self.counter.usage, rule, overdraws, base: rule.quota(), opens };
-        let gated = |usage, rule, opens| Some(Whole { usage, rule, overdraws: true, base, opens });
+        let own = Whole {
+            usage: &self.counter.usage,
+            rule,
+            overdraws,
+            base: rule.quota(),
+            opens,
+            loan: 0,
+        };
+        let gated =
+            |usage, rule, opens| Some(Whole { usage, rule, overdraws: true, base, opens, loan: 0 });
         let wholes = match self.gate() {
             Some(gate @ Gate { meters: Some(meters), .. }) => {
                 [None, gated(&meters.accepted.usage, gate.admitting_rule(), opens)]
@@ -220,10 +231,18 @@ impl Limit<'_> {
     }
 
     /// The time at which `needed` fits, given the time at which it fits each usage beside reserves.
-    pub fn fit_beside(&self, needed: u64, base: u64, fit: impl Fn(&Whole<'_>) -> Fit) -> Fit {
+    pub fn fit_beside(
+        &self,
+        needed: u64,
+        loan: u64,
+        base: u64,
+        fit: impl Fn(&Whole<'_>) -> Fit,
+    ) -> Fit {
         let is_metered = self.gate().is_some_and(Gate::is_metered);
-        let alone = if is_metered { self.fit(needed) } else { Fit::ALWAYS };
-        self.wholes(base).map(|whole| fit(&whole).min(whole.opens)).fold(alone, Ord::max)
+        let alone = if is_metered { self.fit_with(needed, loan) } else { Fit::ALWAYS };
+        self.wholes(base)
+            .map(|whole| fit(&Whole { loan, ..whole }).min(whole.opens))
+            .fold(alone, Ord::max)
     }
 }
 
@@ -237,6 +256,8 @@ pub(crate) struct Whole<'a> {
     pub base: u64,
     /// The time from which it lets any request pass.
     opens: Fit,
+    /// The units beyond its capacity that a request may borrow.
+    pub loan: u64,
 }
 
 impl Whole<'_> {
@@ -257,7 +278,7 @@ impl Whole<'_> {
         let parts: SmallVec<[_; 4]> = reserves
             .iter()
             .map(|reserve| {
-                let quota = super::gate::scale(reserve.quota, rule.quota(), self.base);
+                let quota = numbers::scale(reserve.quota, rule.quota(), self.base);
                 (capacity_of(rule, quota), rule_of(rule, quota), reserve.counter)
             })
             .collect();
@@ -270,7 +291,7 @@ impl Whole<'_> {
             });
             let wanted = unused.sum::<u128>() + u128::from(needed) * scale(rule);
             backlog(usage, rule, *at).saturating_add(wanted)
-                <= u128::from(rule.capacity()) * scale(rule)
+                <= u128::from(rule.capacity() + self.loan) * scale(rule)
         };
 
         let first = match usage {

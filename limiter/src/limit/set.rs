@@ -1,7 +1,7 @@
 //! Replaces the usage of a rate limit or of a lane's part of it, for an administrator.
 
-use crate::limit::gate::scale;
 use crate::limit::{Counter, Usage};
+use crate::model::numbers::scale;
 use crate::model::spec::Rule;
 use crate::model::time::LogTime;
 

@@ -40,7 +40,7 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    fn expire(&mut self, rates: WindowRates, now: LogTime) {
+    pub fn expire(&mut self, rates: WindowRates, now: LogTime) {
         while self.segments.front().is_some_and(|(segment, _)| rates.leaves_at(*segment) <= now) {
             self.segments.pop_front();
         }
@@ -54,6 +54,11 @@ impl Window {
             .iter()
             .copied()
             .skip_while(move |(segment, _)| rates.leaves_at(*segment) <= now)
+    }
+
+    /// The units of the fullest segment that counted at the last change.
+    pub fn peak(&self) -> u64 {
+        self.segments.iter().fold(0, |most, (_, n)| most.max(*n))
     }
 
     /// Units in use.

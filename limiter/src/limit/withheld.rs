@@ -7,10 +7,10 @@
 //!
 //! The sum changes only when a lane's counter does, so a decision need not visit the lanes.
 
-use crate::limit::gate::scale;
 use crate::limit::part::{Whole, capacity_of, rule_of};
 use crate::limit::usage::{bucket_rates, window_rates};
 use crate::limit::{Counter, Fit, Usage};
+use crate::model::numbers::scale;
 use crate::model::spec::Rule;
 use crate::model::time::LogTime;
 
@@ -108,7 +108,8 @@ impl Withheld {
         let (mut all, mut own) = (Cursor::new(&self.covered), Cursor::new(own));
         let mut used = whole.backlog(from);
         let mut fits = |at: LogTime, used: u128| {
-            used + wanted + own.left_at(at) <= u128::from(self.rule.capacity()) + all.left_at(at)
+            used + wanted + own.left_at(at)
+                <= u128::from(self.rule.capacity() + whole.loan) + all.left_at(at)
         };
         if fits(from, used) {
             return Some(from);

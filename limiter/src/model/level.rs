@@ -11,6 +11,7 @@
 //! | 3 | API keys; forwarding commands in batches |
 //! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained; lanes, templates, calendar windows and pools; fast grants |
 //! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names; capped blocks, early and refunded write-offs, and recalls after a rejection; lanes that share the limit that binds, and lane settings by prefix; setting usage; instances that return to an enclosing template; budgets, prices, daily usage and early rejection |
+//! | 6 | Noise that neither pauses nor cuts; following a bucket without numbers; loans from the headroom; reserves that heed `observed`; slot time shared from the first request; `counted_window_ms` |
 
 use serde::{Deserialize, Serialize};
 
@@ -115,6 +116,14 @@ rules! {
     names_all_causes since 5;
     /// Deleting a template returns its instances to the enclosing one, if any.
     returns_instances since 5;
+    /// Rejections that slowing down does not end are noise, which neither pauses nor cuts.
+    tolerates_noise since 6;
+    /// A limit without a number admits what the provider's bucket has free.
+    follows_buckets since 6;
+    /// A higher priority or an underserved lane may borrow the headroom.
+    lends_headroom since 6;
+    /// A reserve waits for an observed debit.
+    reserves_heed_debits since 6;
 }
 
 /// The record of the feature level. Absent until the level is first raised.

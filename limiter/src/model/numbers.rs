@@ -203,6 +203,12 @@ impl From<Metadata> for BTreeMap<String, String> {
     }
 }
 
+/// `amount * numerator / denominator`, rounded down.
+pub(crate) fn scale(amount: u64, numerator: u64, denominator: u64) -> u64 {
+    let scaled = u128::from(amount) * u128::from(numerator) / u128::from(denominator.max(1));
+    u64::try_from(scaled).unwrap_or(u64::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -145,9 +145,10 @@ impl State {
             Some(seq) => self.recharge_at(seq, from),
             None => {
                 let reserved = self.reserved_heads(resource.with_id(id), from, false);
-                let reserved = reserved.map(|(_, fit)| fit);
+                let overtaker = self.overtaker(resource.with_id(id), from);
+                let others = reserved.chain(overtaker).map(|(_, fit)| fit);
                 self.head_fit(resource.with_id(id), from)
-                    .and_then(|fit| reserved.fold(fit, Ord::min).time())
+                    .and_then(|fit| others.fold(fit, Ord::min).time())
             }
         };
         let times = [timer, lane, next_grant, resource.resumes_at()];

@@ -88,7 +88,11 @@ pub fn preset(quotas: [f64; 2]) -> ResourceSpec {
             };
             (name(limit), draft)
         });
-    let queue = QueueSpec { max_wait_ms: caps::DURATION_MS_MAX, ..QueueSpec::default() };
+    let queue = QueueSpec {
+        max_wait_ms: caps::DURATION_MS_MAX,
+        max_waiting: 100_000,
+        ..QueueSpec::default()
+    };
     let feedback = FeedbackSpec { max_pause_ms: 60_000, headroom_percent: 5, adaptive: true };
     let spec = ResourceSpec::new(limits.collect(), queue, LeaseSpec::default());
     spec.unwrap().with_feedback(feedback).unwrap()

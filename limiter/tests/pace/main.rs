@@ -18,7 +18,7 @@ use group::preset;
 use provider::Algorithm::{Bucket, Fixed, Sliding};
 use provider::{Delay, MINUTE, Provider};
 use ratequeue_limiter::ResourceSpec;
-use run::{History, Workload, run};
+use run::{History, Workload, run, run_with};
 
 const NO_NUMBERS: f64 = f64::INFINITY;
 /// The configured quota as a multiple of the real one.
@@ -242,6 +242,36 @@ fn the_pace_survives_an_outage() {
         }
     }
     verdicts.assert_met();
+}
+
+/// At a high rate, many requests are in flight, and chance makes many streaks.
+#[test]
+fn noise_hides_no_outage_and_costs_little_at_a_high_rate() {
+    for (seed, random_delay) in [(0, None), (1, Some(2.0))] {
+        let provider = Provider::new(Bucket(MINUTE), 20_000).with(|it| {
+            (it.random, it.random_delay, it.outage) =
+                (0.2, random_delay, 5.0 * MINUTE..7.0 * MINUTE);
+        });
+        let (spec, workload) = (configured(&provider, 1.0), Workload::saturating(100, 2.0));
+        let free = run_with(None, provider.clone(), workload.clone(), 5, seed);
+        let history = run(&spec, provider, workload, 7, seed);
+        assert!(history.jobs(&(0..5)) >= 0.9 * free.jobs(&(0..5)), "{:?}", history.series());
+        let second_minute = history.within(&(6..7)).count();
+        assert!(second_minute <= 30, "{second_minute} requests to a provider that is down");
+    }
+}
+
+#[test]
+fn noise_hides_no_long_delay() {
+    let provider = Provider::new(Fixed(0.0), 600).with(|it| {
+        (it.random, it.random_delay, it.delay) = (0.2, Some(1.0), Delay::Minute);
+        it.change = (5.0 * MINUTE, 0.1);
+    });
+    let history = run(&configured(&provider, 1.0), provider, Workload::saturating(10, 2.0), 7, 0);
+    let gaps: Vec<_> =
+        history.sent.windows(2).filter(|sent| sent[1].at - sent[0].at > 59.0).collect();
+    let paused_at = gaps.first().unwrap()[0].at;
+    assert!((300.0..330.0).contains(&paused_at), "paused at {paused_at} s");
 }
 
 #[test]

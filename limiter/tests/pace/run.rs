@@ -44,7 +44,14 @@ pub struct Arrival {
 impl Workload {
     pub fn saturating(workers: u32, latency: f64) -> Self {
         let workers = vec![0.0; workers as usize];
-        Self { jobs: Vec::new(), workers, latency, tokens: |_| 500.0, lanes: &[""], guests: Vec::new() }
+        Self {
+            jobs: Vec::new(),
+            workers,
+            latency,
+            tokens: |_| 500.0,
+            lanes: &[""],
+            guests: Vec::new(),
+        }
     }
 
     pub fn of_jobs(jobs: Vec<f64>) -> Self {

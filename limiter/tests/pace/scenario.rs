@@ -6,7 +6,7 @@ use std::ops::Range;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::group::preset;
+use crate::group::{preset, setting};
 use crate::provider::Algorithm::{Bucket, Fixed, Sliding};
 use crate::provider::{Delay, MINUTE, Provider, Reset};
 use crate::run::{History, Workload, run_with};
@@ -75,18 +75,28 @@ impl Scenario {
     pub fn draw(dice: &mut Dice) -> Self {
         let offset = dice.within(0.0..MINUTE).round();
         let algorithm = dice.pick(&[Bucket(MINUTE), Sliding, Fixed(offset)]);
-        let jobs = dice.magnitude(60.0..1_500.0).round();
+        let jobs = dice
+            .magnitude(60.0..setting("RATEQUEUE_PACE_QUOTA").map_or(1_500.0, f64::from))
+            .round();
         let provider = Provider::new(algorithm, 0).with(|it| {
             it.quotas = dice.pick(&[[jobs, 10.0 * jobs * TOKENS], [10.0 * jobs, jobs * TOKENS]]);
             it.has_headers = dice.flip();
             it.delay = dice.pick(&[Delay::None, Delay::Exact]);
-            it.reset = dice.pick(&[Reset::None, Reset::Full, Reset::FullSeconds, Reset::Oldest]);
+            let other = if algorithm == Sliding { Reset::Oldest } else { Reset::Full };
+            it.reset = dice.pick(&[Reset::None, Reset::Full, Reset::FullSeconds, other]);
         });
         let wrong = dice.pick(&[2.0, 10.0]);
         let numbers = dice.pick(&[1.0, wrong, f64::INFINITY]);
         let lanes = dice.pick(&[&[""][..], &["a", "b", "c"]]);
         let workload = Workload { lanes, ..Workload::saturating(0, dice.magnitude(0.3..10.0)) };
-        Self { provider, numbers, workload, shape: Shape::Batch, demand: 0.0, seed: dice.0.random() }
+        Self {
+            provider,
+            numbers,
+            workload,
+            shape: Shape::Batch,
+            demand: 0.0,
+            seed: dice.0.random(),
+        }
     }
 
     /// The jobs that the provider accepts in a minute.
@@ -135,7 +145,8 @@ impl Scenario {
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { provider, numbers, shape, demand, workload, .. } = self;
-        let Provider { algorithm, quotas, delay, random, random_during, random_delay, .. } = provider;
+        let Provider { algorithm, quotas, delay, random, random_during, random_delay, .. } =
+            provider;
         let headers = provider.has_headers.then_some(provider.reset);
         write!(f, "{algorithm:?} {quotas:?} x{numbers}, delay {delay:?}, headers {headers:?}")?;
         if *random > 0.0 {

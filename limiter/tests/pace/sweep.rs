@@ -3,7 +3,8 @@
 //!
 //! A scenario must meet its targets in 95 % of the seeds, and no seed may get less than half of its
 //! target for jobs. `RATEQUEUE_PACE_SEEDS` sets the number of seeds, `RATEQUEUE_PACE_SEED` the first
-//! one, and `RATEQUEUE_PACE_LEVEL` an older feature level to compare with.
+//! one, `RATEQUEUE_PACE_QUOTA` the largest quota in jobs a minute, and `RATEQUEUE_PACE_LEVEL` an older
+//! feature level to compare with.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -88,7 +89,8 @@ fn added_wait(run: &History, control: &History, quantile: f64) -> f64 {
 #[test]
 fn noise_below_the_quota_costs_few_jobs() {
     sweep("noise below the quota", |scenario, dice| {
-        scenario.add_noise(dice.within(0.0..0.3), dice);
+        let shares = [dice.within(0.0..0.3), dice.magnitude(0.002..0.3)];
+        scenario.add_noise(dice.pick(&shares), dice);
         let ends = dice.pick(&[None, None, Some(3), Some(5)]);
         scenario.provider.random_during = dice.pick(&[0.0, MINUTE])
             ..ends.map_or(f64::INFINITY, |minute| f64::from(minute) * MINUTE);
@@ -114,7 +116,8 @@ fn noise_below_the_quota_costs_few_jobs() {
 
 /// Adds more work than the provider accepts.
 fn saturate(scenario: &mut Scenario, dice: &mut Dice) {
-    let (shape, most) = dice.pick(&[(Workers, 20.0), (Workers, 20.0), (Steady, 1.5), (Bursts, 2.0)]);
+    let (shape, most) =
+        dice.pick(&[(Workers, 20.0), (Workers, 20.0), (Steady, 1.5), (Bursts, 2.0)]);
     scenario.add_work(shape, dice.magnitude(1.2..most), 0.0, dice);
 }
 
@@ -138,8 +141,11 @@ fn a_quota_is_not_taken_for_noise() {
         saturate(scenario, dice);
         let (free, run) = (scenario.unlimited(MINUTES), scenario.limited(MINUTES));
         Some(vec![
-            ("% of the jobs", percent_of_jobs(&run, &free, &ALL), Target::Jobs(80.0)),
-            ("% rejected", run.rejected(&ALL), Target::AtMost(6.0)),
+            // Without a limiter, small jobs crowd out large ones, so this compares the quota in use.
+            ("% of the usage", 100.0 * run.share(&ALL) / free.share(&ALL), Target::Jobs(80.0)),
+            // With wrong numbers, the first burst alone can cause more rejections than this.
+            ("% rejected after a minute", run.rejected(&(1..MINUTES)), Target::AtMost(6.0)),
+            ("% rejected", run.rejected(&ALL), Target::None),
             ("% more failed", added_failures(&run, &free), Target::AtMost(0.0)),
         ])
     });
@@ -166,7 +172,12 @@ fn a_bucket_that_refills_is_followed() {
         if dice.flip() {
             scenario.add_work(Batch, dice.within(0.2..0.95), dice.within(WARM..300.0), dice);
         }
-        scenario.add_work(dice.pick(&[Workers, Steady, Bursts]), dice.within(0.3..0.95), WARM, dice);
+        scenario.add_work(
+            dice.pick(&[Workers, Steady, Bursts]),
+            dice.within(0.3..0.95),
+            WARM,
+            dice,
+        );
         let free = Some(scenario.unlimited(MINUTES))
             .filter(|run| leaves_the_headroom(run, scenario.provider.quotas))?;
 
@@ -224,10 +235,12 @@ fn a_steady_lane_is_not_stalled_by_a_batch() {
             priority: Priority::DEFAULT,
         }));
 
+        // At a small quota, even three turns of every lane take several seconds.
+        let turns = 3.0 * MINUTE / (scenario.capacity() * share);
         let run = scenario.limited(5);
         let wait = run.wait(1.0, |job| job.lane == "steady" && job.at > MINUTE);
         Some(vec![
-            ("longest wait", wait, Target::AtMost(5.0)),
+            ("longest wait", wait, Target::AtMost(turns.max(5.0))),
             ("% rejected", run.rejected(&ALL), Target::AtMost(1.0)),
         ])
     });

@@ -203,6 +203,19 @@ fn an_estimated_pace_may_be_a_little_ahead_of_its_event() {
 }
 
 #[test]
+fn only_a_limit_without_a_number_may_admit_twice_a_reported_pace() {
+    for (quota, most) in [(1_000, 50), (ratequeue_limiter::caps::OPEN_QUOTA, 250)] {
+        assert_admits(most, || {
+            let mut group = Group::adaptive(quota, 1_000);
+            group.forge_pace(300, PaceCause::ProviderLimit);
+            group.apply(SECOND_US, vec![Command::Tick]);
+            group.take(if quota == 1_000 { 250 } else { 350 });
+            group
+        });
+    }
+}
+
+#[test]
 fn a_rejected_request_counts_against_the_quota_but_not_the_pace() {
     let rejected = |pace| {
         let mut group = Group::adaptive(100, 1_000);

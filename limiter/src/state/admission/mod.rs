@@ -16,9 +16,11 @@
 //! # Invariants
 //!
 //! - A grant charges all limits or none.
-//! - A waiter is overtaken only by a higher priority, by another lane's turn or by a reserve.
+//! - A waiter is overtaken only by a higher priority, by another lane's turn, by a reserve, or by an
+//!   underserved lane that can [`borrow`] the headroom.
 //! - The next waiter never waits while it fits, unless the entry's work allowance is spent.
 
+pub(crate) mod borrow;
 pub(crate) mod budget;
 pub(crate) mod estimate;
 pub(crate) mod fit;

@@ -69,7 +69,8 @@ impl State {
                 && self.fits(resource, request, now);
         }
         let Some(lane) = self.lane(resource.id, request.lane) else { return false };
-        let is_next = || Self::turn_of(&resource, lane, request).1;
+        let is_next =
+            || Self::turn_of(&resource, lane, request).1 || self.may_overtake(resource, request);
         lane.queue.head().is_none_or(|(first, _)| request.priority < first)
             && lane.deferred.is_empty()
             && resource.ceiling_fit(&resource.parts(lane, now), request.load, false).is_by(now)
@@ -167,6 +168,10 @@ impl State {
         let lease = self.records.leases.get(seq)?;
         let load = lease.load_in(&resource.spec);
         let fits = reserved.is_some() || self.fits(resource, lease.request_with(seq, &load), now);
+        let overtaker = (!fits).then(|| self.overtaker(resource, now)).flatten();
+        if let Some((seq, _)) = overtaker.filter(|(_, fit)| fit.is_by(now)) {
+            return Some((seq, true));
+        }
         Some((seq, fits && resource.impossible_in(lease.lane(), &load).is_none()))
     }
 }

@@ -2,13 +2,17 @@
 //!
 //! For example, five workers report a 429 within a second. The [`pacer`] counts them as one streak,
 //! the resource gets one [`pause`], and [`paces`] cuts the pace of the limit that was most in use.
-//! Later successes raise it again.
+//! Later successes raise it again. If the rejections go on at the lower pace, the [`trial`] undoes the
+//! cuts, and they count as [`noise`].
 //!
 //! # Invariants
 //!
 //! - Feedback only lowers what is admitted. It never raises a limit above its configuration.
 //! - A manual pause and a throttled one never shorten each other.
 
+mod level_5;
+mod noise;
 pub(crate) mod pacer;
 pub(crate) mod paces;
 pub(crate) mod pause;
+mod trial;

@@ -1,39 +1,63 @@
-//! Tells a streak of rejections from a stray one, and remembers the last reaction to a streak.
+//! Decides which rejections need a reaction, and remembers the last one.
 
 use serde::{Deserialize, Serialize};
 
+use crate::caps;
 use crate::limit::pace::{Baseline, Round};
+use crate::model::level::LEVEL_NOISE;
+use crate::model::stored::stored;
 use crate::model::time::LogTime;
+use crate::state::feedback::level_5::Strays;
+use crate::state::feedback::noise::{Count, Noise};
+use crate::state::feedback::trial::{Estimates, Trial};
 
-/// The outcomes that count as recent, out of the 128 that are kept.
-const RECENT: u32 = 20;
-/// The recent rejections that cause a reaction. Noise and each older rejection raise this by one, up
-/// to twice the number, because a provider that rejects at random has short streaks too.
-const RECENT_REJECTIONS: u32 = 3;
-/// The rejections among all kept outcomes that cause a reaction. Noise raises this too.
-const KEPT_REJECTIONS: u32 = 5;
-/// This many rejections since the last reaction cause another, if their share is too high for chance.
-const STEADY_REJECTIONS: u64 = 12;
-/// That share is one in this number.
-const STEADY_DIVISOR: u64 = 25;
-/// The successes for which one stray rejection counts as noise.
-const NOISE_PER_STRAY: u32 = 256;
-/// The most strays that count as noise.
-const NOISE_STRAYS_MAX: u32 = 5;
+/// The provider's own account of a rejection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Signal {
+    pub retry_after_ms: Option<u64>,
+    /// True if its headers show that a quota has no space for the request.
+    pub is_exhausted: bool,
+}
+
+impl Signal {
+    /// Returns true if the rejection cannot be noise.
+    fn is_firm(self) -> bool {
+        self.is_exhausted || self.retry_after_ms > Some(caps::NOISE_DELAY_MS_MAX)
+    }
+}
+
+/// The consequence of a rejection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// None: it is a stray one, or the last reaction covers it.
+    Ignore,
+    /// It is noise, which has used none of the quota.
+    Noise,
+    /// It ends a trial whose cuts were useless.
+    Restore(Estimates),
+    /// Its delay pauses the resource, but the last cut stands.
+    Pause,
+    /// It pauses the resource, and may cut the pace.
+    React,
+}
 
 /// The recent outcomes of an adaptive resource.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Pacer {
-    /// One bit for each outcome, set for a rejection. The lowest is the newest.
-    outcomes: u128,
-    /// Rises for each rejection that leaves `outcomes` without a reaction, and falls with successes.
-    noise: u32,
+    level_5: Strays,
     /// The requests that were granted since the last reaction, and not rejected.
     pub accepted: u64,
     /// The requests that were rejected since then.
     pub rejected: u64,
     pub last: Option<Reaction>,
+    /// `None` until the first rejection at feature level 6.
+    noise: Option<Noise>,
+    trial: Option<Trial>,
 }
+stored!(Pacer: [level_5] accepted [rejected, last] {
+    1: noise since LEVEL_NOISE,
+    2: trial since LEVEL_NOISE,
+});
 
 /// The last reaction to rejections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,38 +73,115 @@ pub(crate) struct Reaction {
 }
 
 impl Pacer {
-    /// Rejections during a probe may be real, so they say nothing about noise.
-    fn push(&mut self, is_rejection: bool, is_probing: bool) {
-        let has_left = self.outcomes.leading_ones() > 0;
-        let noise =
-            if has_left { self.noise + NOISE_PER_STRAY } else { self.noise.saturating_sub(1) };
-        if !is_probing {
-            self.noise = noise.min(NOISE_PER_STRAY * NOISE_STRAYS_MAX);
+    /// Starts to measure the noise, unless rejections are recent. `held` requests are in flight.
+    pub fn expect_noise(&mut self, held: u64, now: LogTime) {
+        let is_over = |noise: &Noise| noise.rejected_at.after_ms(caps::NOISE_MEMORY_MS) < now;
+        if self.noise.as_ref().is_none_or(is_over) {
+            (self.noise, self.trial) = (Some(Noise::new(held, now)), None);
         }
-        self.outcomes = self.outcomes << 1 | u128::from(is_rejection);
     }
 
-    pub fn count_success(&mut self, is_probing: bool) {
-        self.push(false, is_probing);
+    pub fn count_grant(&mut self, now: LogTime) {
+        self.accepted += 1;
+        self.count_retry(now);
     }
 
-    /// Counts a rejection. Returns true if it is not a stray one.
-    pub fn count_rejection(&mut self, is_probing: bool) -> bool {
-        self.push(true, is_probing);
+    /// Counts a further request under a lease that has had a rejection.
+    pub fn count_retry(&mut self, now: LogTime) {
+        self.noise.iter_mut().for_each(|noise| noise.count_request(now));
+    }
+
+    pub fn count_success(&mut self, is_probing: bool, now: LogTime) {
+        match &mut self.noise {
+            Some(noise) => noise.count_success(now),
+            None => self.level_5.push(false, is_probing),
+        }
+    }
+
+    /// Returns true if a rejection has a delay that applies to all requests.
+    pub fn heeds_delay(&self, signal: Signal) -> bool {
+        let is_noisy = self.noise.as_ref().is_some_and(Noise::is_present)
+            || self.trial.as_ref().is_some_and(|trial| trial.has_relapsed);
+        signal.retry_after_ms.is_some() && (signal.is_firm() || !is_noisy)
+    }
+
+    /// Returns true if the provider has accepted nothing since the last reaction.
+    fn is_silent(&self) -> bool {
+        self.last.is_some() && self.accepted == 0
+    }
+
+    /// Counts the rejection of a request that was sent after the last reaction.
+    pub fn count_rejection(
+        &mut self,
+        signal: Signal,
+        sent_at: LogTime,
+        is_probing: bool,
+        now: LogTime,
+    ) -> Verdict {
         self.rejected += 1;
-        let (all, older) = (self.outcomes.count_ones(), (self.outcomes >> RECENT).count_ones());
-        let noise = self.noise.div_ceil(NOISE_PER_STRAY);
-        (self.last.is_some() && self.accepted == 0)
-            || self.outcomes.trailing_ones() >= RECENT_REJECTIONS
-            || all - older >= RECENT_REJECTIONS + (older + noise).min(RECENT_REJECTIONS)
-            || all >= KEPT_REJECTIONS + noise
-            || (self.rejected >= STEADY_REJECTIONS
-                && self.accepted <= self.rejected * STEADY_DIVISOR)
+        let (is_silent, heeds_delay) = (self.is_silent(), self.heeds_delay(signal));
+        let Some(noise) = &mut self.noise else {
+            self.level_5.push(true, is_probing);
+            let is_streak = self.level_5.is_streak(self.accepted, self.rejected);
+            return if is_silent || heeds_delay || is_streak {
+                Verdict::React
+            } else {
+                Verdict::Ignore
+            };
+        };
+
+        self.trial.take_if(|it| signal.is_firm() || it.is_passed(self.accepted, noise.is_proven()));
+        let streak = noise.count_rejection(sent_at, self.trial.is_some(), now);
+        if let (Some(trial), Some(last)) = (&mut self.trial, &mut self.last) {
+            trial.count_rejection(&last.round, last.began, self.accepted, sent_at);
+            let round = Count { sent: self.accepted + self.rejected, rejected: self.rejected };
+            trial.has_relapsed |= streak.is_some() && !round.is_mostly_rejected();
+            let is_lost = |it: &mut Trial| it.shows_noise() && noise.is_below(it.unexplained);
+            if let Some(trial) = self.trial.take_if(is_lost) {
+                noise.prove(trial.unexplained);
+                // Late rejections must not repeat the last cut.
+                last.cuts.clear();
+                return Verdict::Restore(trial.estimates);
+            }
+        }
+
+        match streak {
+            Some(streak) => {
+                noise.discount(streak);
+                // Noise must not deepen the cut.
+                self.rejected = if noise.is_proven() { streak.rejected } else { self.rejected };
+            }
+            None if is_silent || signal.is_firm() => noise.discount(Count { sent: 1, rejected: 1 }),
+            // A single rejection justifies one cut, but not a series of them.
+            None if heeds_delay && self.trial.is_some() => return Verdict::Pause,
+            None if heeds_delay => {}
+            None if noise.is_proven() => return Verdict::Noise,
+            None => return Verdict::Ignore,
+        }
+        Verdict::React
     }
 
-    /// Forgets the outcomes that a reaction has answered.
-    pub fn end_streak(&mut self) {
-        (self.outcomes, self.accepted, self.rejected) = (0, 0, 0);
+    pub fn is_on_trial(&self) -> bool {
+        self.trial.is_some()
+    }
+
+    /// Returns true if rejections have gone on at a rate that the provider had accepted.
+    pub fn doubts_cuts(&self) -> bool {
+        let both = self.trial.as_ref().zip(self.noise.as_ref());
+        both.is_some_and(|(trial, noise)| trial.is_doubtful() && noise.is_below(trial.unexplained))
+    }
+
+    /// Forgets the outcomes that a reaction has answered, and puts its cut on trial unless the
+    /// rejection is beyond doubt. `estimates` are those before the cut.
+    pub fn end_streak(&mut self, signal: Signal, pause_ms: u64, estimates: Estimates) {
+        (self.accepted, self.rejected) = (0, 0);
+        let Some(noise) = &mut self.noise else { return self.level_5.end_streak() };
+        noise.end_streak();
+        if signal.is_firm() || pause_ms > caps::NOISE_DELAY_MS_MAX {
+            self.trial = None;
+        } else {
+            self.trial.get_or_insert_with(|| Trial::new(estimates)).end_round();
+        }
     }
 
     /// Returns true if the last reaction covers a request that was sent at this time.

@@ -10,7 +10,8 @@ use crate::model::event::EventKind;
 use crate::model::feedback::PaceCause;
 use crate::model::load::Load;
 use crate::model::time::LogTime;
-use crate::state::feedback::pacer::{Pacer, Reaction};
+use crate::state::feedback::pacer::{Pacer, Reaction, Signal, Verdict};
+use crate::state::feedback::trial::Estimates;
 use crate::state::resource::ResourceRecord;
 
 /// The leading bits of a pace whose change is worth an event.
@@ -37,14 +38,19 @@ impl ResourceRecord {
         self.pause.as_mut()?.pacer.as_deref_mut()
     }
 
-    /// Counts a rejection. Returns true if it needs a reaction: it is no stray, and the request was
-    /// sent after the last one.
+    /// The pacer, which the first rejection creates; `None` without a metered limit.
+    pub(crate) fn open_pacer(&mut self) -> Option<&mut Pacer> {
+        let is_metered = self.gates().any(Gate::is_metered);
+        is_metered.then(|| &mut **self.pause.get_or_insert_default().pacer.get_or_insert_default())
+    }
+
+    /// Counts a rejection, and decides what follows from it.
     pub(crate) fn count_rejection(
         &mut self,
         attempt: Attempt<'_>,
-        has_delay: bool,
+        signal: Signal,
         now: LogTime,
-    ) -> bool {
+    ) -> Verdict {
         let charges = u64::from(!attempt.charges.is_empty());
         for limit in self.limits_mut() {
             let charge = limit.charge_in(attempt.charges);
@@ -52,25 +58,61 @@ impl ResourceRecord {
             let cost = charge.map_or(0, |charge| charge.amount);
             limit.counter.gate.iter_mut().for_each(|gate| gate.reject(cost, attempt.sent_at, now));
         }
-        if !self.gates().any(Gate::is_metered) {
-            return true;
-        }
         let is_probing = self.gates().any(Gate::is_probing);
-        let pacer = self.pause.get_or_insert_default().pacer.get_or_insert_default();
+        let Some(pacer) = self.open_pacer() else { return Verdict::React };
         if !pacer.covers(attempt.sent_at) {
             pacer.accepted = pacer.accepted.saturating_sub(charges);
-            return pacer.count_rejection(is_probing) || has_delay;
+            if charges == 0 {
+                pacer.count_retry(now);
+            }
+            return pacer.count_rejection(signal, attempt.sent_at, is_probing, now);
         }
+        let verdict = if pacer.heeds_delay(signal) { Verdict::Pause } else { Verdict::Ignore };
         if let Some(last) = pacer.last.as_mut().filter(|last| attempt.sent_at > last.began) {
             last.round.accepted = last.round.accepted.map(|count| count.saturating_sub(charges));
             self.cut(attempt.load, now);
         }
-        false
+        verdict
+    }
+
+    /// Spaces out the grants after the pause, beginning with one request of this load.
+    pub(crate) fn space_out(&mut self, load: &Load, now: LogTime) {
+        let resumes_at = self.pause.as_ref().map_or(now, |pause| pause.throttled_until.max(now));
+        for limit in self.limits_mut() {
+            let cost = limit.cost(load);
+            limit.counter.gate.iter_mut().for_each(|gate| gate.space_out(cost, resumes_at));
+        }
+    }
+
+    fn estimates(&self) -> Estimates {
+        let counters = self.counters.iter();
+        counters.filter_map(|it| Some((it.id, it.gate.as_ref()?.estimate()))).collect()
+    }
+
+    /// Undoes the cuts of a trial.
+    pub(crate) fn restore(&mut self, estimates: Estimates, now: LogTime) {
+        for (id, estimate) in estimates {
+            let counter = self.counters.iter_mut().find(|counter| counter.id == id);
+            if let Some(gate) = counter.and_then(|counter| counter.gate.as_mut()) {
+                gate.restore(estimate, now);
+            }
+        }
+    }
+
+    /// Lets the next request take the place of one that noise has rejected, so that the pace counts
+    /// accepted requests. At a real quota the next one is rejected too, which soon makes a streak.
+    pub(crate) fn replace_rejected(&mut self, attempt: Attempt<'_>, now: LogTime) {
+        for limit in self.limits_mut() {
+            let cost = limit.charge_in(attempt.charges).map_or(0, |charge| charge.amount);
+            if let Some(gate) = limit.counter.gate.as_mut().filter(|gate| gate.is_metered()) {
+                gate.refill(cost, now);
+            }
+        }
     }
 
     /// Reacts to a rejection whose pause has begun: cuts the limit that is closest to its pace and
     /// any other suspect, and spaces out the grants after the pause.
-    pub(crate) fn react(&mut self, attempt: Attempt<'_>, has_delay: bool, now: LogTime) {
+    pub(crate) fn react(&mut self, attempt: Attempt<'_>, signal: Signal, now: LogTime) {
         let Some(pause) = &mut self.pause else { return };
         let Some(mut pacer) = pause.pacer.take() else { return };
         let resumes_at = pause.throttled_until.max(now);
@@ -90,7 +132,7 @@ impl ResourceRecord {
         let round = Round {
             at: now,
             resumes_at,
-            has_delay,
+            has_delay: pacer.heeds_delay(signal),
             accepted: pacer.last.is_some().then_some(pacer.accepted),
             rejected: pacer.rejected,
         };
@@ -111,18 +153,17 @@ impl ResourceRecord {
                 mix: metered.iter().map(|(id, _, accepted, _)| (*id, *accepted)).collect(),
             });
         }
-        pacer.end_streak();
+        pacer.end_streak(signal, resumes_at.in_ms(now), self.estimates());
         self.pause.get_or_insert_default().pacer = Some(pacer);
 
-        for limit in self.limits_mut() {
-            let cost = limit.cost(attempt.load);
-            limit.counter.gate.iter_mut().for_each(|gate| gate.space_out(cost, resumes_at));
-        }
+        self.space_out(attempt.load, now);
         self.cut(attempt.load, now);
     }
 
     fn cut(&mut self, load: &Load, now: LogTime) {
         let Some(last) = self.pacer().and_then(|pacer| pacer.last.clone()) else { return };
+        let is_doubtful = self.pacer().is_some_and(Pacer::doubts_cuts);
+        let is_on_trial = self.pacer().is_some_and(Pacer::is_on_trial);
         for limit in self.limits_mut() {
             let Some((_, before)) = last.cuts.iter().find(|(id, _)| *id == limit.counter.id) else {
                 continue;
@@ -130,7 +171,12 @@ impl ResourceRecord {
             let cost = limit.cost(load);
             // Headers that arrived after the rejection can explain it too.
             let gate = limit.counter.gate.as_mut().filter(|gate| !gate.is_low_since(last.round.at));
-            gate.into_iter().for_each(|gate| gate.cut(&last.round, before, cost, now));
+            if let Some(gate) = gate {
+                gate.cut(&last.round, before, cost, now);
+                if is_doubtful || (is_on_trial && gate.has_sunk_since(before)) {
+                    gate.shorten_plateau();
+                }
+            }
         }
     }
 
@@ -142,7 +188,7 @@ impl ResourceRecord {
         let is_probing = self.gates().any(Gate::is_probing);
         match self.pacer_mut() {
             Some(pacer) if pacer.covers(attempt.sent_at) => return,
-            Some(pacer) => pacer.count_success(is_probing),
+            Some(pacer) => pacer.count_success(is_probing, now),
             None => {}
         }
         let doubted = self.take_changed_mix(now);

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::limit::Limit;
-use crate::limit::gate::scale;
 use crate::model::load::Load;
+use crate::model::numbers::scale;
 use crate::model::spec::Cost;
 use crate::model::time::{LogTime, us};
 

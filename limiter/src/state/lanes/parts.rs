@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use crate::limit::gate::scale;
 use crate::limit::part::{self, Part, PartKind};
 use crate::limit::{Counter, Fit, HeldCost, Limit};
 use crate::model::lane::LaneSpec;
 use crate::model::load::Load;
 use crate::model::name::LimitName;
+use crate::model::numbers::scale;
 use crate::model::spec::{Cost, LimitSpec};
 use crate::model::time::LogTime;
 use crate::state::lanes::{LANE_RULES, Lane, LaneRecord};

@@ -4,12 +4,12 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 
 use crate::collections::live;
-use crate::limit::gate::scale;
 use crate::limit::part::PartKind;
 use crate::limit::{Limit, part};
 use crate::model::ids::ResourceId;
 use crate::model::lane::LaneUsage;
 use crate::model::name::{LaneName, ResourceName};
+use crate::model::numbers::scale;
 use crate::model::outcome::{LaneLimits, LimitUsage};
 use crate::model::time::LogTime;
 use crate::state::State;

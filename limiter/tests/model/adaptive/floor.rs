@@ -11,6 +11,7 @@ struct Charge {
     at: u64,
     lease: LeaseId,
     lane: String,
+    priority: u8,
     /// The units that the client may have used.
     units: u64,
     /// True if it has been refunded, because its grant was late.
@@ -107,12 +108,32 @@ impl Floor {
 
     pub fn charge(&mut self, id: LeaseId, lease: &Lease, units: u64, at: u64) {
         let (lane, is_deferred, is_used, is_rejected) = (lease.lane.clone(), false, false, false);
-        self.charges.push(Charge { at, lease: id, lane, units, is_deferred, is_used, is_rejected });
+        self.charges.push(Charge {
+            at,
+            lease: id,
+            lane,
+            priority: lease.priority,
+            units,
+            is_deferred,
+            is_used,
+            is_rejected,
+        });
     }
 
     fn units(&self, from: usize, counts: impl Fn(&Charge) -> bool) -> impl Iterator<Item = Units> {
         let charges = self.charges.iter().skip(from).filter(move |charge| counts(charge));
         charges.map(|charge| (charge.at, charge.units.into()))
+    }
+
+    /// The most of the headroom that a request may borrow. That takes a reserve, or an earlier grant
+    /// to a lower priority or to another lane.
+    fn loan(&self, limit: &Limit<'_>, lease: &Lease) -> u64 {
+        let is_rival = |charge: &Charge| {
+            charge.priority > lease.priority
+                || (charge.priority == lease.priority && charge.lane != lease.lane)
+        };
+        let may_borrow = !limit.lane(lease).reserve.is_empty() || self.charges.iter().any(is_rival);
+        if may_borrow { limit.headroom().min(limit.pace() / 20) } else { 0 }
     }
 
     /// Checks a grant against every bound. Returns true if it has left no space under the pace.
@@ -154,9 +175,15 @@ impl Floor {
             let from = self.meter_from.max(self.accepted_from);
             let accepted = || self.units(from, |charge| is_sent(charge) && !charge.is_rejected);
             let below_headroom = sliding(rule, limit.pace() - limit.headroom());
+            if limit.may_refill() {
+                let twice = sliding(rule, 2 * limit.pace());
+                check("refilled pace", twice, cost.min(limit.pace()), &mut accepted())?;
+                return Ok(false);
+            }
             check("pace", sliding(rule, limit.pace()), cost, &mut accepted())?;
             if !self.may_be_spaced {
-                check("pace less the headroom", below_headroom, 1, &mut accepted())?;
+                let lent = below_headroom.quota() + self.loan(limit, lease);
+                check("pace less the headroom", sliding(rule, lent), 1, &mut accepted())?;
             }
             let after = accepted().chain([(now, cost.into())]);
             return Ok(

@@ -63,14 +63,15 @@ const IDLE_TICKS_MAX: usize = 20;
 struct Lease {
     load: Load,
     lane: String,
+    priority: u8,
     /// Its highest cost under any limit.
     most: u64,
 }
 
 impl Lease {
-    fn new(load: &Load, lane: Option<&LaneName>) -> Self {
+    fn new(load: &Load, lane: Option<&LaneName>, priority: u8) -> Self {
         let lane = lane.map_or("default", LaneName::as_str).to_owned();
-        Self { load: load.clone(), lane, most: load.total().max(1) }
+        Self { load: load.clone(), lane, priority, most: load.total().max(1) }
     }
 }
 
@@ -90,6 +91,12 @@ impl Limit<'_> {
 
     fn pace(&self) -> u64 {
         self.usage.and_then(|usage| usage.pace).unwrap_or(self.spec.rule.quota())
+    }
+
+    /// Returns true if the limit has no number, so that it may follow the provider's bucket.
+    fn may_refill(&self) -> bool {
+        let cause = self.usage.and_then(|usage| usage.pace_cause);
+        self.spec.rule.quota() >= caps::OPEN_QUOTA && cause == Some(core::PaceCause::ProviderLimit)
     }
 
     fn headroom(&self) -> u64 {
@@ -263,7 +270,8 @@ impl Run {
             let kind = match (&event.kind, step) {
                 (EventKind::Queued { lease, .. } | EventKind::Granted { lease, .. }, _) => {
                     let view = self.state.lease(*lease, self.state.now()).unwrap();
-                    self.leases.insert(*lease, Lease::new(&view.load, view.lane.as_ref()));
+                    self.leases
+                        .insert(*lease, Lease::new(&view.load, view.lane.as_ref(), view.priority));
                     let place = NAMES.iter().find(|name| **name == event.resource.as_str());
                     self.places.extend(place.map(|place| (*lease, *place)));
                     let request = match step {
@@ -330,7 +338,7 @@ impl Run {
             && let Refusal::LimitExceeded(blocked) | Refusal::QueueFull(blocked) = refusal
         {
             let violated: Vec<_> = blocked.violated.iter().flatten().cloned().collect();
-            let request = Lease::new(&acquire.load, acquire.lane.as_ref());
+            let request = Lease::new(&acquire.load, acquire.lane.as_ref(), acquire.priority.get());
             books.check_blocked(&request, &violated, &blocked.ceilings)?;
         }
         if let Some(head) = self.state.queue_head(&resource, self.state.now()) {

@@ -9,7 +9,7 @@ from ..logs import Decision
 from ..rate import _grant, _window
 from ..report import Check
 from ..world import World
-from .replay import SEGMENTS, Replay, is_metered, least_used
+from .replay import OPEN_QUOTA, SEGMENTS, Replay, is_metered, least_used
 
 
 def rate(world: World) -> Check:
@@ -84,9 +84,11 @@ def _judge(result: Check, replay: Replay, limit: str, charges: list[_Charge], gr
     accepted = sum(charge.units for charge in charges if charge.is_accepted)
     result.looked += 1
     result.saw_in_use(replay.resource, (accepted + replay.needed(cost, pace.most)) / pace.most)
+    # A limit without a number may follow the provider's bucket, which refills during the window.
+    may_refill = pace.quota_max >= OPEN_QUOTA and (pace.event is None or pace.event.said == "provider_limit")
     if admitted > pace.quota_max:
         result.violate(f"{replay.name} {limit}: {admitted} units in one window, at a quota of {pace.quota_max}", grant)
-    elif accepted + min(cost, pace.most) > pace.most:
+    elif accepted + min(cost, pace.most) > pace.most * (2 if may_refill else 1):
         text = f"{cost} units were granted after {accepted} in one window, at a pace of at most {pace.most}"
         result.violate(f"{replay.name} {limit}: {text}", pace.event, grant)
 
