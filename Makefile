@@ -176,7 +176,7 @@ test-release: setup-system ## Test the packages, the npm tarball on Node.js, Den
 
 # Tier 4: long runs. .github/workflows/nightly.yml runs each of these targets as a job.
 
-NIGHTLY = test-release lint-docs test-install test-frameworks test-wan test-upgrade test-released-clients test-kubernetes sim fuzz members chaos-night mutants
+NIGHTLY = test-release lint-docs test-install test-frameworks test-wan test-upgrade test-released-clients test-kubernetes test-monitoring sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -205,6 +205,12 @@ test-upgrade: debug-build
 
 test-kubernetes: debug-build ## Install, upgrade, scale and restore the Helm chart on a real control plane (needs root)
 	tests/kubernetes/run.sh
+
+test-monitoring: debug-build ## Test the alerts and panels with Prometheus, and the cost of a scrape
+	scripts/setup.sh monitoring
+	sdk/python/install.sh
+	sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider tests/monitoring
+	PYTHONPATH=tests/compat:scripts/members python3 -B tests/monitoring/scrape_cost.py
 
 test-released-clients: debug-build
 	tests/compat/released_suites.py

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks prerequisites: scripts/setup.sh build | test | lint | system | browser | sdk | bench | providers
+# Checks prerequisites: scripts/setup.sh build | test | lint | system | browser | sdk | bench | providers | monitoring
 # As root on Debian or Ubuntu it installs what is missing. Elsewhere it names the package and fails.
 set -euo pipefail
 
@@ -63,18 +63,18 @@ need_curl() {
   curl --help all | grep -q -- '--json' || { say "$(curl --version | head -n 1) is too old for the examples: install 7.82 or newer"; exit 1; }
 }
 
-# promtool, for the metrics, their alerts and the dashboard. Its package would also start a server, so it is taken out of it.
-need_promtool() {
-  command -v promtool >/dev/null && return
+# Extracts one binary of the prometheus package, because installing it would start a server.
+need_from_prometheus() {
+  command -v "$1" >/dev/null && return
   # Says what to do where nothing can be installed.
-  { [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; } || install promtool prometheus
-  say "installing promtool"
+  { [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; } || install "$1" prometheus
+  say "installing $1"
   local folder; folder=$(mktemp -d)
   (
     cd "$folder"
     apt-get download -qq prometheus 2>/dev/null || { apt-get update -qq && apt-get download -qq prometheus; }
-    dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/promtool
-    command install usr/bin/promtool /usr/local/bin/
+    dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x "./usr/bin/$1"
+    command install "usr/bin/$1" /usr/local/bin/
   )
   rm -r "$folder"
 }
@@ -143,7 +143,7 @@ need_system() {
   need_root
   say "installs these Debian packages if they are missing: libfaketime iproute2 nftables e2fsprogs curl"
   say "chromium nginx redis-server kubernetes-client binutils systemd, and promtool from prometheus"
-  need_faketime; need_ip; need_regions; need_mount; need_disks; need_curl; need_promtool
+  need_faketime; need_ip; need_regions; need_mount; need_disks; need_curl; need_from_prometheus promtool
   need_browser; need_nginx; need_packaging; need_redis
 }
 
@@ -155,5 +155,6 @@ case "${1:-}" in
   system) need_system; need_cargo; need_python; need_node ;;
   bench) need_cargo; need_python; need_node; need_peers ;;
   providers) need_python; need_node; need_nginx ;;
-  *) say "usage: scripts/setup.sh build|test|lint|system|browser|sdk|bench|providers"; exit 2 ;;
+  monitoring) need_python; need_from_prometheus prometheus ;;
+  *) say "usage: scripts/setup.sh build|test|lint|system|browser|sdk|bench|providers|monitoring"; exit 2 ;;
 esac

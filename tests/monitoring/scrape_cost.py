@@ -1,0 +1,71 @@
+"""Compares the series and the CPU time of `/metrics` with 100,000 tenants against release 0.3.0.
+
+`make test-monitoring` runs it. It builds the release, unless its argument names a debug build of it.
+It fails if a scrape takes over twice the CPU time, lists too many tenants, or misses the fullest.
+"""
+
+import re
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from upgrade import build
+
+from node import BINARY, Node, serve
+
+TENANTS, BATCH, SCRAPES, LISTED_MAX = 100_000, 250, 21, 200
+INTERVAL_S = 1.1
+"""Longer than the time for which a node reuses its metrics."""
+
+
+def populate(node: Node) -> None:
+    """Charges each tenant more than the one before, which is the worst order for the ranking."""
+    cap = {"kind": "rate", "algorithm": "fixed_window", "period": "month", "quota": TENANTS}
+    node.ok("PUT", "/v1/templates/tenants", {"match": "tenant:*", "limits": {"cap": cap}})
+    for first in range(0, TENANTS, BATCH):
+        items = [{"resource": f"tenant:{n:05}", "load": n + 1} for n in range(first, first + BATCH)]
+        results = node.ok("POST", "/v1/acquire:batch", {"items": items})["items"]
+        node.ok("POST", "/v1/release:batch", {"items": [{"id": item["id"]} for item in results]})
+
+
+def scrape(node: Node, after_s: float) -> tuple[str, float, float]:
+    """Returns the metrics, the node's CPU time before it rendered them, and the time of the request."""
+    time.sleep(after_s)
+    now, text = time.monotonic(), node.ok("GET", "/metrics")
+    return text, float(re.findall(r"^process_cpu_seconds_total (.*)", text, re.M)[0]), now
+
+
+def measure(binary: Path) -> tuple[str, float]:
+    """Returns the last metrics and the CPU time per scrape, without the node's background work."""
+    with tempfile.TemporaryDirectory() as data, serve(binary, Path(data)) as node:
+        populate(node)
+        # Ended leases are retained for a minute.
+        _, first_cpu, first_at = scrape(node, 70)
+        for _ in range(SCRAPES):
+            text, cpu, at = scrape(node, INTERVAL_S)
+        _, last_cpu, last_at = scrape(node, 15)
+
+    # Each interval has one scrape, so the difference between a long and a short one is background work.
+    short_cpu, short_s = (cpu - first_cpu) / SCRAPES, (at - first_at) / SCRAPES
+    background = max(0, (last_cpu - cpu - short_cpu) / (last_at - at - short_s))
+    cost = short_cpu - background * short_s
+    series = sum(not line.startswith("#") for line in text.splitlines())
+    print(f"{binary}: {series} series, {cost:.3f} s of CPU per scrape ({short_cpu:.3f} s with background work)")
+    assert f'ratequeue_template_instances{{template="tenants"}} {TENANTS}\n' in text
+    return text, cost
+
+
+def main() -> None:
+    release = Path(sys.argv[1]) if sys.argv[1:] else build("1a4e3413")
+    # Both run at once, so that other load on the machine affects them alike.
+    with ThreadPoolExecutor() as pool:
+        (_, old), (text, new) = pool.map(measure, [release, BINARY])
+    listed = set(map(int, re.findall(r'resource="tenant:(\d+)"', text)))
+    assert len(listed) <= LISTED_MAX and listed >= set(range(TENANTS - 100, TENANTS)), listed
+    assert new <= 2 * old
+
+
+if __name__ == "__main__":
+    main()
