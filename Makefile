@@ -176,7 +176,7 @@ test-release: setup-system ## Test the packages, the npm tarball on Node.js, Den
 
 # Tier 4: long runs. .github/workflows/nightly.yml runs each of these targets as a job.
 
-NIGHTLY = test-release lint-docs test-install test-frameworks test-wan test-upgrade test-released-clients test-kubernetes test-monitoring sim fuzz members chaos-night mutants
+NIGHTLY = test-release lint-docs test-install test-frameworks test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -215,6 +215,9 @@ test-monitoring: debug-build ## Test the alerts and panels with Prometheus, and 
 test-released-clients: debug-build
 	tests/compat/released_suites.py
 	sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider -o pythonpath=$(CURDIR)/sdk/python/tests tests/compat/released_budgets.py
+
+test-pace: setup-test ## Run the pace beside no limiter, against SEEDS=500 simulated providers and workloads
+	RATEQUEUE_PACE_SEED=$(or $(SEED),10000) RATEQUEUE_PACE_SEEDS=$(or $(SEEDS),500) $(CARGO) test --workspace --locked --test pace sweep -- --show-output
 
 mutants: setup-system ## Check that the tests catch each deliberate bug
 	scripts/chaos/mutants --all
