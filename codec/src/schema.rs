@@ -19,14 +19,14 @@ pub struct Schema {
     pub bytes_max: usize,
 }
 
-const RECORD_MAX: usize = caps::RECORD_BYTES_MAX - ENVELOPE_BYTES;
+const RECORD_MAX: usize = caps::SMALL_RECORD_BYTES_MAX - ENVELOPE_BYTES;
 
 /// The header of a checkpoint.
 pub const CHECKPOINT: Schema = schema(1, "checkpoint", 1, RECORD_MAX);
 /// A group's time and counters.
 pub const META: Schema = schema(2, "meta", 1, RECORD_MAX);
 /// A resource.
-pub const RESOURCE: Schema = schema(3, "resource", 1, RECORD_MAX);
+pub const RESOURCE: Schema = schema(3, "resource", 1, caps::RECORD_BYTES_MAX - ENVELOPE_BYTES);
 /// A lease.
 pub const LEASE: Schema = schema(4, "lease", 1, RECORD_MAX);
 /// An idempotency record.

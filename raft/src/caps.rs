@@ -261,7 +261,7 @@ const _: () = {
     assert!(2 * (APPEND_WINDOW_BYTES + FRAME_BYTES_MAX) <= Channel::Log.caps().open_bytes_max);
 
     // A page is a chunk and a header. A chunk always has room for the largest record.
-    let page = SNAPSHOT_CHUNK_BYTES_MAX + codec::RECORD_BYTES_MAX;
+    let page = SNAPSHOT_CHUNK_BYTES_MAX + codec::SMALL_RECORD_BYTES_MAX;
     assert!(codec::RECORD_BYTES_MAX <= SNAPSHOT_CHUNK_BYTES_MAX && fits(page, Channel::Bulk));
     let page_s = (page / LINK_BYTES_PER_S_MIN as usize) as u64;
     assert!(page_s < SNAPSHOT_STUCK.as_secs() && page_s < PEER_CALL_TIMEOUT.as_secs());

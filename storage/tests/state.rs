@@ -269,7 +269,7 @@ fn what_could_not_be_read_again_is_not_written() {
         writer.put(99, 1, &value(1, 1)),
         writer.put(0, 0, &value(1, 1)),
         writer.put(KIND_RESOURCE, 1, b"no envelope"),
-        writer.put(KIND_RESOURCE, 1, &vec![0; 70_000]),
+        writer.put(KIND_RESOURCE, 1, &vec![0; 140_000]),
     ];
 
     for result in refused {

@@ -107,3 +107,65 @@ impl StateSink {
         self.loader.finish().map_err(|error| SlotError::Sink(error.to_string()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ratequeue_limiter::{
+        Acquire, Command, Condition, FeedbackSpec, Kind, LEVEL_MAX, LaneKey, LaneName, LaneSpec,
+        LimitDraft, LimitName, Load, LogTime, Priority, PutResource, RequestId, ResourceName,
+        ResourceSpec, WaitMs, caps,
+    };
+
+    use super::*;
+
+    /// An adaptive resource with as many limits and lanes as are allowed, and the longest names.
+    fn largest_spec() -> ResourceSpec {
+        let names = (0..caps::LIMITS_PER_RESOURCE_MAX)
+            .map(|nth| LimitName::new(&format!("{nth:a>0$}", caps::LIMIT_NAME_LEN_MAX)).unwrap());
+        let (kind, quota, window_ms) = (Some(Kind::Rate), Some(1 << 52), Some(60_000));
+        let limit = LimitDraft { kind, quota, window_ms, ..LimitDraft::default() };
+        let capped = names.clone().take(caps::LANE_AMOUNTS_MAX / caps::LANES_CONFIGURED_MAX);
+        let lane =
+            LaneSpec { max: capped.map(|name| (name, 1 << 50)).collect(), ..LaneSpec::default() };
+        let lanes = (0..caps::LANES_CONFIGURED_MAX).map(|nth| {
+            (LaneKey::new(&format!("{nth:a>0$}", caps::LANE_NAME_LEN_MAX)).unwrap(), lane.clone())
+        });
+        let limits = names.map(|name| (name, limit.clone())).collect();
+        let spec = ResourceSpec::new(limits, Default::default(), Default::default()).unwrap();
+        let feedback = FeedbackSpec { adaptive: true, ..FeedbackSpec::default() };
+        spec.with_feedback(feedback).unwrap().with_lanes(lanes.collect()).unwrap()
+    }
+
+    #[test]
+    fn the_largest_resource_fits_its_record_while_it_is_busy() {
+        let (mut state, resource) = (State::at_level(LEVEL_MAX), ResourceName::new("api").unwrap());
+        let put = Command::PutResource(PutResource {
+            request: RequestId::new("put").unwrap(),
+            resource: resource.clone(),
+            spec: largest_spec(),
+            condition: Condition::Any,
+            pattern: None,
+        });
+        let acquires = (0..200).map(|nth| {
+            Command::Acquire(Acquire {
+                request: RequestId::new(&format!("r{nth}")).unwrap(),
+                resource: resource.clone(),
+                load: Load::Scalar(1 << 40),
+                priority: Priority::DEFAULT,
+                wait_ms: WaitMs::new(0).unwrap(),
+                ttl_ms: None,
+                metadata: Default::default(),
+                lane: LaneName::new(&format!("lane{}", nth % 8)).ok(),
+                alternatives: Vec::new(),
+            })
+        });
+        // At this log time, the number of a window's segment has its longest encoding.
+        for (index, command) in (1..).zip([put].into_iter().chain(acquires)) {
+            let now = LogTime((1 << 53) + index * 500_000);
+            state.apply(index, now, vec![command]).outcomes.remove(0).unwrap();
+        }
+
+        let sizes = state.to_records().map(|(_, record)| encode(&record).unwrap().len());
+        assert!(sizes.max().unwrap() > codec::caps::SMALL_RECORD_BYTES_MAX);
+    }
+}
