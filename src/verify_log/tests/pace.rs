@@ -130,8 +130,8 @@ fn a_dimension_keeps_its_own_usage_under_either_name() {
         let (lease, at) = (LeaseId { seq: 1, tag: 0 }, LogTime(1));
         meter.charge(lease, &load("input_tokens", 80), 1, at);
         meter.true_up(lease, at, &load(key, 30));
-        assert_eq!(meter.check(100 - kept, 0, at), Check::Ok, "{key}");
-        assert_ne!(meter.check(101 - kept, 0, at), Check::Ok, "{key}");
+        assert_eq!(meter.check(100 - kept, 0, LEVEL_MAX, at), Check::Ok, "{key}");
+        assert_ne!(meter.check(101 - kept, 0, LEVEL_MAX, at), Check::Ok, "{key}");
     }
 }
 
@@ -204,7 +204,7 @@ fn an_estimated_pace_may_be_a_little_ahead_of_its_event() {
 
 #[test]
 fn only_a_limit_without_a_number_may_admit_twice_a_reported_pace() {
-    for (quota, most) in [(1_000, 50), (ratequeue_limiter::caps::OPEN_QUOTA, 250)] {
+    for (quota, most) in [(1_000, 50), (OPEN_QUOTA, 250)] {
         assert_admits(most, || {
             let mut group = Group::adaptive(quota, 1_000);
             group.forge_pace(300, PaceCause::ProviderLimit);
