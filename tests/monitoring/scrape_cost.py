@@ -9,6 +9,7 @@ import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
+from itertools import pairwise
 from pathlib import Path
 
 from upgrade import build
@@ -42,15 +43,14 @@ def measure(binary: Path) -> tuple[str, float]:
     with tempfile.TemporaryDirectory() as data, serve(binary, Path(data)) as node:
         populate(node)
         # Ended leases are retained for a minute.
-        _, first_cpu, first_at = scrape(node, 70)
-        for _ in range(SCRAPES):
-            text, cpu, at = scrape(node, INTERVAL_S)
-        _, last_cpu, last_at = scrape(node, 15)
+        scrapes = [scrape(node, after_s) for after_s in [65] + [INTERVAL_S] * SCRAPES + [4] * 5]
 
     # Each interval has one scrape, so the difference between a long and a short one is background work.
-    short_cpu, short_s = (cpu - first_cpu) / SCRAPES, (at - first_at) / SCRAPES
-    background = max(0, (last_cpu - cpu - short_cpu) / (last_at - at - short_s))
-    cost = short_cpu - background * short_s
+    # The median and the minimum ignore an interval with a checkpoint.
+    intervals = [(after[1] - before[1], after[2] - before[2]) for before, after in pairwise(scrapes)]
+    (short_cpu, short_s), (long_cpu, long_s) = sorted(intervals[:SCRAPES])[SCRAPES // 2], min(intervals[SCRAPES:])
+    background = max(0, (long_cpu - short_cpu) / (long_s - short_s))
+    text, cost = scrapes[-1][0], short_cpu - background * short_s
     series = sum(not line.startswith("#") for line in text.splitlines())
     print(f"{binary}: {series} series, {cost:.3f} s of CPU per scrape ({short_cpu:.3f} s with background work)")
     assert f'ratequeue_template_instances{{template="tenants"}} {TENANTS}\n' in text
@@ -64,7 +64,7 @@ def main() -> None:
         (_, old), (text, new) = pool.map(measure, [release, BINARY])
     listed = set(map(int, re.findall(r'resource="tenant:(\d+)"', text)))
     assert len(listed) <= LISTED_MAX and listed >= set(range(TENANTS - 100, TENANTS)), listed
-    assert new <= 2 * old
+    assert 0 < new <= 2 * old
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 //! Chooses the instances of templates that have their own series: the busiest and the fullest.
 //!
 //! Reading the usage of every instance would multiply the cost of a scrape. A scrape therefore
-//! examines the instances that were listed last time, the busiest ones, and the next tenth of all
+//! examines the instances that were listed last time, the busiest ones, and the next 5 % of all
 //! instances in name order. That also finds a full budget that has been idle since a restart.
 
 use std::cmp::Reverse;
@@ -15,7 +15,7 @@ use crate::telemetry::stats::{CHUNK, LISTED_FACTOR, Stats};
 /// Maximum number of instances per group that are listed as the busiest, and likewise as the fullest.
 const RANKED_MAX: usize = 100;
 /// Number of scrapes in which a sweep examines all instances.
-const SWEEP_SCRAPES: usize = 10;
+const SWEEP_SCRAPES: usize = 20;
 /// Minimum number of instances that a scrape examines.
 const SWEPT_MIN: usize = 1_000;
 /// The shortest window that the budget alert covers.
@@ -57,10 +57,11 @@ impl Sweep {
         let Self { last, mut swept, swept_max } = self;
         let cursor = swept.get(swept_max - 1).map(|(name, _)| name.clone());
 
+        let active = stats.busy_instances(group.name());
         let mut busiest = Ranking::default();
-        for (name, pattern, score) in stats.busy_instances(group.name()) {
-            let factor = if last.names.contains(&name) { LISTED_FACTOR } else { 1 };
-            busiest.add(&name, &pattern, score.saturating_mul(factor));
+        for (name, pattern, score) in &active {
+            let factor = if last.names.contains(name) { LISTED_FACTOR } else { 1 };
+            busiest.add(name, pattern, score.saturating_mul(factor));
         }
         let mut names = busiest.top();
 
@@ -107,12 +108,11 @@ fn fullness(limits: &[LimitUsage]) -> u64 {
 
 /// The highest scores of each template. Ties go to the first name, so that series do not flap.
 #[derive(Debug, Default)]
-struct Ranking(BTreeMap<NamePattern, BinaryHeap<(Reverse<u64>, ResourceName)>>);
+struct Ranking<'a>(BTreeMap<&'a str, BinaryHeap<(Reverse<u64>, &'a ResourceName)>>);
 
-impl Ranking {
-    fn add(&mut self, name: &ResourceName, pattern: &NamePattern, score: u64) {
-        let (best, rank) =
-            (self.0.entry(pattern.clone()).or_default(), (Reverse(score), name.clone()));
+impl<'a> Ranking<'a> {
+    fn add(&mut self, name: &'a ResourceName, pattern: &'a NamePattern, score: u64) {
+        let (best, rank) = (self.0.entry(pattern.as_str()).or_default(), (Reverse(score), name));
         if best.len() < RANKED_MAX {
             best.push(rank);
         } else if let Some(mut worst) = best.peek_mut().filter(|worst| rank < **worst) {
@@ -126,6 +126,6 @@ impl Ranking {
         let by_template = self.0.into_values().map(BinaryHeap::into_sorted_vec);
         let mut all: Vec<_> = by_template.flat_map(|best| best.into_iter().enumerate()).collect();
         all.sort_unstable();
-        all.into_iter().take(RANKED_MAX).map(|(_, (_, name))| name).collect()
+        all.into_iter().take(RANKED_MAX).map(|(_, (_, name))| name.clone()).collect()
     }
 }
