@@ -8,9 +8,9 @@ mock provider and their expected values stay as released. The server binary is R
 target/debug/ratequeue.
 
 releases/RELEASE.excluded.toml has the commit, and the tests that cannot pass. A test belongs there only
-if it uses a private name, or asserts a result that the changelog lists as corrected. Anything else
-is a break, and must be fixed. An entry is a file, or FILE::TEST. A Python test name is a prefix; a
-TypeScript one may contain *.
+if it uses a private name, or asserts a result that the changelog lists as corrected, such as a preset
+without a field that the correction adds. Anything else is a break, and must be fixed. An entry is a
+file, or FILE::TEST. A Python test name is a prefix; a TypeScript one may contain *.
 """
 
 from __future__ import annotations

@@ -64,7 +64,7 @@ impl Definition {
     /// open.
     pub(super) fn long_token_quota(&self) -> Option<u64> {
         let long = self.limits.values().filter(|it| it.is_rate() && it.window_ms() > MINUTE_MS);
-        long.filter(|limit| matches!(&*limit.cost, "load" | "output" | "output_tokens"))
+        long.filter(|limit| limit.counts_output())
             .map(|limit| limit.quota)
             .filter(|quota| !self.feedback.adaptive || *quota < OPEN_QUOTA)
             .min()
@@ -72,6 +72,10 @@ impl Definition {
 }
 
 impl Limit {
+    pub(super) fn counts_output(&self) -> bool {
+        matches!(&*self.cost, "load" | "output" | "output_tokens")
+    }
+
     pub fn is_rate(&self) -> bool {
         self.kind == "rate"
     }

@@ -19,6 +19,12 @@ pub fn of(request: &Request) -> u64 {
 /// Raises the output of an estimate towards `maximum`, if the resource has such a cap.
 pub fn reserve(estimate: Tokens, maximum: u64, resource: &Definition) -> Tokens {
     let quota = resource.long_token_quota().filter(|_| !resource.feedback.adaptive).unwrap_or(0);
+    // The other limits must not be blocked either, or keep what is not used.
+    let counting = resource.limits.values().filter(|limit| limit.counts_output());
+    let quota = counting.fold(quota, |quota, limit| {
+        let keeps_unused = limit.is_rate() && matches!(&*limit.true_up, "debit_only" | "none");
+        if keeps_unused { 0 } else { quota.min(limit.quota) }
+    });
     let wanted = Tokens { output: maximum.min(quota / QUOTA_PARTS), ..estimate };
     let output = Caps::default().with_limits(&resource.limits).apply(wanted).output;
     Tokens { output: output.max(estimate.output), ..estimate }

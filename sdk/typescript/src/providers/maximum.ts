@@ -14,6 +14,8 @@ import { MINUTE_MS } from "./times.js";
 /** One request reserves at most the quota divided by this, so that it does not block the others. */
 const QUOTA_PARTS = 10;
 
+const OUTPUT_COSTS = ["load", "output", "output_tokens"];
+
 const estimates = new WeakMap<object, Tokens>();
 
 /** Returns the estimate behind a load that `reserve` has raised, and undefined for any other load. */
@@ -25,7 +27,7 @@ export function estimateBehind(load: Load | undefined): Tokens | undefined {
 export function longTokenQuota({ limits, feedback }: Resource): number | undefined {
   const quotas = Object.values(limits)
     .filter((limit) => (windowOf(limit) ?? 0) > MINUTE_MS)
-    .filter(({ cost = "load" }) => ["load", "output", "output_tokens"].includes(cost))
+    .filter(({ cost = "load" }) => OUTPUT_COSTS.includes(cost))
     .map(({ quota }) => quota)
     .filter((quota) => !feedback?.adaptive || quota < OPEN_QUOTA);
   return quotas.length > 0 ? Math.min(...quotas) : undefined;
@@ -34,7 +36,12 @@ export function longTokenQuota({ limits, feedback }: Resource): number | undefin
 /** Raises the output of an estimate towards `maximum`, if a resource that may grant it has such a cap. */
 export function reserve({ input, output }: Tokens, maximum: number, views: readonly Resource[]): Tokens {
   const quotas = views.map((view) => (view.feedback?.adaptive ? 0 : (longTokenQuota(view) ?? 0)));
-  const wanted = Math.min(maximum, Math.floor(Math.max(0, ...quotas) / QUOTA_PARTS));
+  // The other limits must not be blocked either, or keep what is not used.
+  const bounds = views
+    .flatMap(({ limits }) => Object.values(limits))
+    .filter(({ cost = "load" }) => OUTPUT_COSTS.includes(cost))
+    .map((limit) => (limit.kind === "rate" && (limit.true_up ?? "both") !== "both" ? 0 : limit.quota));
+  const wanted = Math.min(maximum, Math.floor(Math.min(Math.max(0, ...quotas), ...bounds) / QUOTA_PARTS));
   const fitting = views.map(({ limits }) => capped({ input, output: wanted }, capsOfLimits(limits)).output);
   const load = { input, output: Math.max(output, Math.min(wanted, ...fitting)) };
   if (load.output > output) estimates.set(load, { input, output });

@@ -16,6 +16,8 @@ from . import caps
 from .caps import Tokens
 from .quotas import MINUTE_MS
 
+_OUTPUT_COSTS = ("load", "output", "output_tokens")
+
 QUOTA_PARTS = 10
 """One request reserves at most the quota divided by this, so that it does not block the others."""
 
@@ -25,13 +27,19 @@ def long_token_quota(view: View) -> Optional[int]:
     unknown = open_limits(view)
     given = (limit for name, limit in view["limits"].items() if name not in unknown)
     long = (limit for limit in given if (window_ms(limit) or 0) > MINUTE_MS)
-    quotas = (limit.get("quota") for limit in long if limit.get("cost") in ("load", "output", "output_tokens"))
+    quotas = (limit.get("quota") for limit in long if limit.get("cost") in _OUTPUT_COSTS)
     return min((quota for quota in quotas if isinstance(quota, int)), default=None)
 
 
 def reserve(estimate: Tokens, maximum: int, views: Sequence[View]) -> Tokens:
     """Raises the output of an estimate towards ``maximum``, if one of the resources that may grant it has such a cap."""
     quota = max((long_token_quota(view) or 0 for view in views if not is_adaptive(view)), default=0)
+    # The other limits must not be blocked either, or keep what is not used.
+    for limit in (limit for view in views for limit in view["limits"].values() if limit.get("cost") in _OUTPUT_COSTS):
+        if limit.get("kind") == "rate" and limit.get("true_up") in ("debit_only", "none"):
+            return estimate
+        if isinstance(own := limit.get("quota"), int):
+            quota = min(quota, own)
     output = min(maximum, quota // QUOTA_PARTS)
     for view in views:
         output = caps.apply(caps.of_limits(view["limits"]), {**estimate, "output": output})["output"]
