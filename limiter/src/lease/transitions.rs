@@ -260,18 +260,19 @@ impl State {
         }
         debug_assert!(!resource.deleted, "a deleted resource grants nothing");
 
+        let lends = resource.spec.feedback.adaptive && resource.reserves().is_none();
+        let consumer = (lends && level.lends_headroom())
+            .then(|| resource.spec.consumer(tracked.lane(), tracked.priority));
         let timer = tracked.timer();
         let lease = changes.edit(seq.key(), tracked);
         let record = changes.edit(lease.resource.key(), &mut resource.record);
-        let consumer = (record.spec.feedback.adaptive && level.lends_headroom())
-            .then(|| record.spec.consumer(lease.lane(), lease.priority));
         let charges = record.limits_mut().map(|mut limit| {
             // The rates of an adopted permit are charged by its settle or by the write-off.
             let is_unknown = path == GrantPath::Adopted && limit.spec.rule.is_rate();
             let cost = if is_unknown { 0 } else { limit.cost(&lease.load) };
             if let Some(gate) = &mut limit.counter.gate {
                 gate.space_out_if_saturated(cost, lease.arrived, entry.now);
-                consumer.into_iter().for_each(|it| gate.count_consumer(it, cost, entry.now));
+                gate.count_consumer(consumer, cost, entry.now);
             }
             entry.buckets.extend(limit.bucket_change(UsageChange::Charged(cost)));
             limit.charge(cost, entry.now)

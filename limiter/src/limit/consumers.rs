@@ -76,6 +76,14 @@ impl Consumers {
         (u128::from(units) << 16) / u128::from(consumer.weight.max(1))
     }
 
+    /// The peak of a consumer if that is at least twice as high as even usage would give, and else 0.
+    pub fn burst(&self, consumer: Consumer) -> u64 {
+        let Some((_, window)) = self.position(consumer).and_then(|nth| self.0.get(nth)) else {
+            return 0;
+        };
+        if window.peak() >= window.total() / (STEPS / 2) { window.peak() } else { 0 }
+    }
+
     /// Returns true if a consumer has a higher priority than another, or less than half its peak.
     pub fn is_behind(&self, consumer: Consumer, other: Consumer) -> bool {
         let is_same = (consumer.lane, consumer.priority) == (other.lane, other.priority);

@@ -387,12 +387,12 @@ impl Gate {
 
     /// Like [`Gate::fit`], but the mirror may run into debt until a whole pace is in use, unless the
     /// provider has too little left.
-    pub(super) fn fit_overdrawn(&self, cost: u64, reserved: u64, loan: u64) -> Fit {
+    pub(super) fn fit_overdrawn(&self, cost: u64, reserved: u64) -> Fit {
         let shortage = self.shortage.filter(|shortage| shortage.left < cost);
         let plain = self.mirror_fit(cost, reserved, |rule| rule.capacity());
         self.mirror_fit(cost, reserved, |rule| rule.capacity().max(rule.quota()))
             .max(plain.min(shortage.map_or(Fit::ALWAYS, |it| Fit::At(it.drained_at))))
-            .max(self.meter_fit(cost, reserved, loan))
+            .max(self.meter_fit(cost, reserved, 0))
     }
 
     /// The time at which a cost fits the mirror with another burst.

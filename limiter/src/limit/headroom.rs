@@ -9,7 +9,7 @@
 //! | Of a [consumer that may borrow](super::consumers) | At most 500, including its own cost |
 
 use crate::caps;
-use crate::limit::consumers::Consumer;
+use crate::limit::consumers::{Consumer, Consumers};
 use crate::limit::gate::{Gate, Meters, Tally};
 use crate::limit::usage::Fit;
 use crate::model::time::{LogTime, us};
@@ -23,7 +23,7 @@ impl Gate {
         if self.is_unknown() { 0 } else { self.pace() * self.settings.headroom_percent / 100 }
     }
 
-    /// Returns true from the first grant under [`lends_headroom`](crate::model::level::Level).
+    /// Returns true if the last grant was at feature level 6 or above, and beside no reserves.
     fn lends(&self) -> bool {
         !self.consumers.is_empty()
     }
@@ -39,9 +39,19 @@ impl Gate {
         if self.consumers.lend_to(consumer) { self.loan_max() } else { 0 }
     }
 
-    pub fn count_consumer(&mut self, consumer: Consumer, cost: u64, now: LogTime) {
-        if self.is_metered() {
-            self.consumers.count(consumer, cost, self.window_us(), now);
+    /// Returns true if a consumer may go out of turn, before one whose burst has filled the window.
+    /// Between lanes that are both steady, or that both send bursts, only the turns decide.
+    pub fn may_overtake(&self, consumer: Consumer, head: Consumer) -> bool {
+        self.consumers.is_behind(consumer, head)
+            && self.consumers.burst(head) > 0
+            && self.consumers.burst(consumer) <= self.loan_max()
+    }
+
+    /// Counts a grant for its consumer, which is `None` if the resource does not lend.
+    pub fn count_consumer(&mut self, consumer: Option<Consumer>, cost: u64, now: LogTime) {
+        match consumer.filter(|_| self.is_metered()) {
+            Some(consumer) => self.consumers.count(consumer, cost, self.window_us(), now),
+            None => self.consumers = Consumers::default(),
         }
     }
 
@@ -84,14 +94,9 @@ impl Gate {
     }
 
     /// The time until which a full window holds a cost back, if it has since the last grant.
-    /// `withheld` units belong to reserves.
-    pub fn stalls_until(&self, cost: u64, withheld: u64) -> Option<Fit> {
-        let accepted = &self.meters.as_ref().filter(|_| self.lends() && cost > 0)?.accepted;
-        let fit = match withheld {
-            0 => self.meter_fit(cost, 0, 0),
-            _ => accepted.fit_under(self.admitting_rule(), cost.saturating_add(withheld), 0),
-        };
-        (!fit.is_by(self.charged_at)).then_some(fit)
+    pub fn stalls_until(&self, cost: u64) -> Option<Fit> {
+        let fit = (self.lends() && cost > 0).then(|| self.meter_fit(cost, 0, 0));
+        fit.filter(|fit| !fit.is_by(self.charged_at))
     }
 
     /// Leaves at most `free` units in the mirror at time `at`, so that later grants are evenly

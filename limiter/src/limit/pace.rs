@@ -31,7 +31,7 @@ const PLATEAU_MIN_DIVISOR: u64 = 15;
 /// That of a cut which may be useless is at most the window divided by this number.
 const PLATEAU_DOUBTFUL_DIVISOR: u64 = 3;
 /// A cut may be useless if the provider accepted less than this percentage of what it did at the last.
-const SUNK_PERCENT: u64 = 80;
+const SUNK_PERCENT: u64 = 70;
 /// The longest plateau in windows, unless a rejection costs a long pause.
 const PLATEAU_MAX_WINDOWS: u64 = 5;
 /// A plateau lasts this many times as long as the pause that the provider asked for.

@@ -178,13 +178,11 @@ impl Limit<'_> {
     /// The time at which the whole limit has space for a grant from a reserve. It does not wait for
     /// the overdraft of another lane to drain, as long as the debt stays within the limit's bound.
     pub fn fit_reserved(&self, needed: u64, cost: u64) -> Fit {
-        // Borrowers may have filled the window up to the headroom, which then holds the reserves.
-        let loan = self.gate().map_or(0, Gate::loan_max);
         if let (Usage::Bucket(bucket), true) = (&self.counter.usage, needed > 0) {
             let rates = BucketRates { burst: self.spec.max_cost(), ..bucket_rates(self.spec.rule) };
             let gate = self.gate().map_or(Fit::ALWAYS, |gate| match self.spec.overdraft {
-                true => gate.fit_overdrawn(needed.max(cost), self.reserved, loan),
-                false => gate.fit(needed, self.reserved, loan),
+                true => gate.fit_overdrawn(needed.max(cost), self.reserved),
+                false => gate.fit(needed, self.reserved, 0),
             });
             let needed = needed.max(cost).saturating_add(self.reserved);
             if self.reserved > 0 && needed > rates.burst {
@@ -192,7 +190,7 @@ impl Limit<'_> {
             }
             return Fit::At(bucket.fits_at(rates, needed)).max(gate);
         }
-        self.fit_with(needed, loan)
+        self.fit(needed)
     }
 
     /// The quota of which the reserves are parts, given their sum. An open limit has none, so its
@@ -208,16 +206,8 @@ impl Limit<'_> {
     pub fn wholes(&self, base: u64) -> impl Iterator<Item = Whole<'_>> {
         let (rule, overdraws) = (self.spec.rule, self.spec.overdraft);
         let opens = Fit::OnRelease;
-        let own = Whole {
-            usage: &self.counter.usage,
-            rule,
-            overdraws,
-            base: rule.quota(),
-            opens,
-            loan: 0,
-        };
-        let gated =
-            |usage, rule, opens| Some(Whole { usage, rule, overdraws: true, base, opens, loan: 0 });
+        let own = Whole { usage: &self.counter.usage, rule, overdraws, base: rule.quota(), opens };
+        let gated = |usage, rule, opens| Some(Whole { usage, rule, overdraws: true, base, opens });
         let wholes = match self.gate() {
             Some(gate @ Gate { meters: Some(meters), .. }) => {
                 [None, gated(&meters.accepted.usage, gate.admitting_rule(), opens)]
@@ -231,18 +221,10 @@ impl Limit<'_> {
     }
 
     /// The time at which `needed` fits, given the time at which it fits each usage beside reserves.
-    pub fn fit_beside(
-        &self,
-        needed: u64,
-        loan: u64,
-        base: u64,
-        fit: impl Fn(&Whole<'_>) -> Fit,
-    ) -> Fit {
+    pub fn fit_beside(&self, needed: u64, base: u64, fit: impl Fn(&Whole<'_>) -> Fit) -> Fit {
         let is_metered = self.gate().is_some_and(Gate::is_metered);
-        let alone = if is_metered { self.fit_with(needed, loan) } else { Fit::ALWAYS };
-        self.wholes(base)
-            .map(|whole| fit(&Whole { loan, ..whole }).min(whole.opens))
-            .fold(alone, Ord::max)
+        let alone = if is_metered { self.fit(needed) } else { Fit::ALWAYS };
+        self.wholes(base).map(|whole| fit(&whole).min(whole.opens)).fold(alone, Ord::max)
     }
 }
 
@@ -256,8 +238,6 @@ pub(crate) struct Whole<'a> {
     pub base: u64,
     /// The time from which it lets any request pass.
     opens: Fit,
-    /// The units beyond its capacity that a request may borrow.
-    pub loan: u64,
 }
 
 impl Whole<'_> {
@@ -291,7 +271,7 @@ impl Whole<'_> {
             });
             let wanted = unused.sum::<u128>() + u128::from(needed) * scale(rule);
             backlog(usage, rule, *at).saturating_add(wanted)
-                <= u128::from(rule.capacity() + self.loan) * scale(rule)
+                <= u128::from(rule.capacity()) * scale(rule)
         };
 
         let first = match usage {

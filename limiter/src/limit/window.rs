@@ -61,6 +61,11 @@ impl Window {
         self.segments.iter().fold(0, |most, (_, n)| most.max(*n))
     }
 
+    /// The units of all those segments.
+    pub fn total(&self) -> u64 {
+        self.segments.iter().fold(0, |sum, (_, n)| sum.saturating_add(*n))
+    }
+
     /// Units in use.
     pub fn used(&self, rates: WindowRates, now: LogTime) -> u64 {
         self.counting(rates, now).fold(0, |sum, (_, n)| sum.saturating_add(n))

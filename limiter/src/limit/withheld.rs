@@ -108,8 +108,7 @@ impl Withheld {
         let (mut all, mut own) = (Cursor::new(&self.covered), Cursor::new(own));
         let mut used = whole.backlog(from);
         let mut fits = |at: LogTime, used: u128| {
-            used + wanted + own.left_at(at)
-                <= u128::from(self.rule.capacity() + whole.loan) + all.left_at(at)
+            used + wanted + own.left_at(at) <= u128::from(self.rule.capacity()) + all.left_at(at)
         };
         if fits(from, used) {
             return Some(from);

@@ -189,6 +189,19 @@ fn a_small_quota_of_either_kind_is_found_when_each_rejection_costs_a_minute() {
     }
 }
 
+/// A nearly full window of tokens still accepts small requests, so its rejections look like noise.
+#[test]
+fn a_small_window_of_tokens_is_found_with_few_rejections() {
+    let rejected = (0..60).map(|seed| {
+        let provider = Provider::new(Sliding, 0).with(|it| it.quotas = [500.0, 23_000.0]);
+        let spec = configured(&provider, WRONG[seed as usize % 3]);
+        run(&spec, provider, Workload::saturating(20, 1.3), 8, seed).rejected(&(2..8))
+    });
+    let mut rejected: Vec<_> = rejected.collect();
+    rejected.sort_by(f64::total_cmp);
+    assert!(rejected[54] <= 4.0, "over a tenth of the runs exceed 4 %: {rejected:.1?}");
+}
+
 #[test]
 fn a_provider_without_any_burst_is_followed() {
     let mut verdicts = Verdicts::default();

@@ -75,24 +75,23 @@ impl State {
         from: LogTime,
     ) -> Fit {
         let needed = limit.needed(request.load, self.level());
-        let loan = resource.spec.loan(limit, request);
         let Some(reserves) = resource.reserves() else {
             let is_plain = resource.spec.lanes.is_empty() || resource.keeps_reserve_sums();
             return if is_plain {
-                limit.fit_with(needed, loan)
+                limit.fit_with(needed, resource.loan(limit, request))
             } else {
                 self.search_fit(resource, limit, request, from)
             };
         };
         let Some(sums) = reserves.of_limit(limit.counter.id).filter(|sums| sums.quota > 0) else {
-            return limit.fit_with(needed, loan);
+            return limit.fit(needed);
         };
         let own = reserves.position(request.lane);
         let own_quota = own.and_then(|_| resource.spec.lane(request.lane).reserve.get(limit.name));
         if needed == 0 || own_quota == Some(&sums.quota) {
-            return limit.fit_with(needed, loan);
+            return limit.fit(needed);
         }
-        limit.fit_beside(needed, loan, limit.reserve_base(|| sums.quota), |whole| {
+        limit.fit_beside(needed, limit.reserve_base(|| sums.quota), |whole| {
             let fit =
                 |withheld: &Withheld| withheld.fit(whole, own, (needed, limit.reserved), from);
             let known =
@@ -123,14 +122,12 @@ impl State {
         });
         let reserves: SmallVec<[_; 4]> = others.collect();
         let needed = limit.needed(request.load, self.level());
-        let loan = resource.spec.loan(limit, request);
         if reserves.is_empty() || needed == 0 {
-            return limit.fit_with(needed, loan);
+            return limit.fit_with(needed, resource.loan(limit, request));
         }
         let base = resource.reserve_base(limit);
-        limit.fit_beside(needed, loan, base, |whole| {
-            whole.search(&reserves, needed, limit.reserved, from)
-        })
+        limit
+            .fit_beside(needed, base, |whole| whole.search(&reserves, needed, limit.reserved, from))
     }
 
     /// The time at which a request fits when it is its turn. Ceilings are not considered.

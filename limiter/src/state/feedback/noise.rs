@@ -113,7 +113,8 @@ impl Noise {
 
     /// The share of rejections that is no streak. A trial has yet to show that strays are noise.
     fn share(&self, is_on_trial: bool) -> u64 {
-        let strays = self.recent.rejected.saturating_sub(REJECTIONS_MIN);
+        // A streak at a real quota must not raise the noise while it builds up.
+        let strays = self.recent.rejected.saturating_sub(2 * REJECTIONS_MIN);
         let count = match (self.is_proven(), is_on_trial) {
             (true, _) => self.recent,
             (false, false) => Count { rejected: strays, ..self.recent },

@@ -18,6 +18,8 @@ use crate::state::feedback::noise::Count;
 const UNEXPLAINED_MAX: u64 = 4;
 /// A cut has worked once this many requests have passed without a rejection, apart from noise.
 const CALM_REQUESTS: u64 = 200;
+/// A rate is clearly lower than another below this percentage of it, since loads differ.
+const SLOWER_PERCENT: u64 = 95;
 const HOUR_US: u64 = 3_600_000_000;
 
 /// The estimate of each limit with a gate, by the id of its counter.
@@ -67,7 +69,7 @@ impl Trial {
 
         let sent = accepted.saturating_sub(self.counted);
         self.counted += sent;
-        if sent > 0 && rate < self.best {
+        if sent > 0 && rate < scale(self.best, SLOWER_PERCENT, 100) {
             self.unexplained = self.unexplained.plus(Count { sent, rejected: 1 });
         }
     }

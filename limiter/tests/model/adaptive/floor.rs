@@ -125,14 +125,14 @@ impl Floor {
         charges.map(|charge| (charge.at, charge.units.into()))
     }
 
-    /// The most of the headroom that a request may borrow. That takes a reserve, or an earlier grant
+    /// The most of the headroom that a request may borrow. That takes an earlier grant
     /// to a lower priority or to another lane.
     fn loan(&self, limit: &Limit<'_>, lease: &Lease) -> u64 {
         let is_rival = |charge: &Charge| {
             charge.priority > lease.priority
                 || (charge.priority == lease.priority && charge.lane != lease.lane)
         };
-        let may_borrow = !limit.lane(lease).reserve.is_empty() || self.charges.iter().any(is_rival);
+        let may_borrow = self.charges.iter().any(is_rival);
         if may_borrow { limit.headroom().min(limit.pace() / 20) } else { 0 }
     }
 
