@@ -99,6 +99,13 @@ macro_rules! with_feedback {
                 /// longer window follow `used`. By default, `counted` applies to all limits.
                 #[serde(default, skip_serializing_if = "Option::is_none")]
                 pub counted_window_ms: Option<u64>,
+                /// True if the work never started. The lease is then refunded and costs nothing,
+                /// unless it was extended. This excludes usage and feedback.
+                #[serde(default, skip_serializing_if = "Option::is_none")]
+                pub unused: Option<bool>,
+                /// True if the usage is a guess. The lease's spend then counts as `estimated_spend`.
+                #[serde(default, skip_serializing_if = "Option::is_none")]
+                pub estimated: Option<bool>,
             }
         }
     };
@@ -175,12 +182,25 @@ impl ReleaseItemOptions {
             billed,
             counted,
             counted_window_ms,
+            unused,
+            estimated,
             used,
             outcome,
             retry_after_ms,
             observed,
         } = options;
-        Self { id, billed, counted, counted_window_ms, used, outcome, retry_after_ms, observed }
+        Self {
+            id,
+            billed,
+            counted,
+            counted_window_ms,
+            unused,
+            estimated,
+            used,
+            outcome,
+            retry_after_ms,
+            observed,
+        }
     }
 
     /// Splits the item into the lease id and the body of the equivalent single release.
@@ -191,6 +211,8 @@ impl ReleaseItemOptions {
             billed,
             counted,
             counted_window_ms,
+            unused,
+            estimated,
             used,
             outcome,
             retry_after_ms,
@@ -202,6 +224,8 @@ impl ReleaseItemOptions {
                 billed,
                 counted,
                 counted_window_ms,
+                unused,
+                estimated,
                 used,
                 outcome,
                 retry_after_ms,

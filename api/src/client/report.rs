@@ -68,6 +68,7 @@ impl Serialize for Report {
             outcome: self.outcome,
             retry_after_ms: self.retry_after_ms,
             observed: self.observed.iter().map(observe).collect(),
+            ..ReleaseOptions::default()
         };
         options.serialize(serializer)
     }
