@@ -37,7 +37,10 @@ impl Refill {
         let Reading { limit, remaining, reset_us, age_us } = reading;
         let refilled_us = scale(window_us, limit.saturating_sub(remaining), limit);
         let nearest_us = refilled_us.clamp(reset_us, reset_us.saturating_add(age_us));
-        let evidence = if nearest_us.abs_diff(refilled_us) > window_us / TOLERANCE_DIVISOR {
+        let disagrees = nearest_us.abs_diff(refilled_us) > window_us / TOLERANCE_DIVISOR;
+        // In a smaller quota, the rounding of `remaining` alone exceeds the tolerance. It may also have
+        // no headroom for a request that reaches the provider sooner than the one before it did.
+        let evidence = if disagrees || limit < TOLERANCE_DIVISOR {
             -DISAGREEMENT
         } else {
             // A nearly full window also takes about its whole length to reset.

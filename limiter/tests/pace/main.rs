@@ -446,3 +446,17 @@ fn a_saturated_resource_grants_evenly_after_its_first_burst() {
     let longest_gap = sent.windows(2).map(|sent| sent[1].at - sent[0].at).fold(0.0, f64::max);
     assert!(longest_gap < 2.0, "{longest_gap} s without a grant");
 }
+
+#[test]
+fn a_small_bucket_tolerates_requests_that_arrive_late() {
+    let mut verdicts = Verdicts::default();
+    for rpm in 2..=40 {
+        let provider = Provider::new(Bucket(MINUTE), rpm).with(|it| {
+            (it.has_headers, it.reset, it.connects_at) = (true, provider::Reset::Full, 0.4);
+        });
+        let (spec, label) = (configured(&provider, NO_NUMBERS), label(&provider, NO_NUMBERS));
+        let history = run(&spec, provider, Workload::saturating(2, 1.0), 10, rpm.into());
+        verdicts.judge(&label, &history, 0..10, 90.0, 0.0);
+    }
+    verdicts.assert_met();
+}

@@ -65,6 +65,8 @@ pub struct Provider {
     pub outage: std::ops::Range<f64>,
     /// The time from which the quotas are multiplied by a factor.
     pub change: (f64, f64),
+    /// Earlier requests arrive at this time, because their clients have to connect first.
+    pub connects_at: f64,
     counts: [Count; 2],
 }
 
@@ -99,6 +101,7 @@ impl Provider {
             reset: Reset::None,
             outage: 0.0..0.0,
             change: (0.0, 1.0),
+            connects_at: 0.0,
             counts: Default::default(),
         }
     }
@@ -114,6 +117,7 @@ impl Provider {
 
     /// Answers a request. `dice` is uniform in 0 to 1.
     pub fn request(&mut self, tokens: f64, now: f64, dice: f64) -> Response {
+        let now = now.max(self.connects_at);
         if self.outage.contains(&now) {
             return Response { is_ok: false, retry_after: None, headers: None };
         }
