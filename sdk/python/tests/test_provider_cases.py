@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -120,15 +121,16 @@ def test_a_rejection_caps_an_estimate_for_a_minute(case: Any) -> None:
     assert estimates.capped(case["load"], None, now=61) == case["load"]
 
 
-@cases("exchanges")
-def test_a_sequence_of_exchanges(case: Any) -> None:
+def played(case: Any, lease: str) -> Iterator[tuple[Any, Exchange, Feedback]]:
+    """Plays and checks the steps of a case, and yields each one's result."""
     estimates, view = Estimates(), case.get("resource")
     for step in (each for each in case["steps"] for _ in range(each.get("times", 1))):
         request = request_of({**case, **step}, expanded(step["request"]))
-        load = load_of(request, estimates, view)
+        load = case.get("given") or load_of(request, estimates, view)
         assert load == step.get("load", load), step
 
-        exchange = Exchange(request, "r", load, estimates, estimated=True)
+        lane = None if lease == "plain" else step.get("lane", "default")
+        exchange = Exchange(request, "r", load, estimates, "given" not in case, lease == "priced", lane)
         ending = step.get("end", "eof")
         if ending not in ("unsent", "no_response"):
             headers = {**(STREAM if "stream" in step else JSON), **step.get("headers", {})}
@@ -141,6 +143,20 @@ def test_a_sequence_of_exchanges(case: Any) -> None:
         assert "used" not in step or (feedback.used or {}) == step["used"], step
         assert feedback.counted == step.get("counted"), step
         assert feedback.counted_window_ms == step.get("counted_window_ms"), step
+        yield step, exchange, feedback
+
+
+@cases("exchanges")
+def test_a_sequence_of_exchanges(case: Any) -> None:
+    assert list(played(case, "plain"))
+
+
+@cases("endings")
+def test_an_unknown_usage_is_guessed_and_marked(case: Any) -> None:
+    for step, exchange, feedback in played(case, case.get("lease", "priced")):
+        bill = exchange.response.bill if exchange.response else None
+        assert (feedback.billed, feedback.estimated) == (step.get("billed"), step.get("estimated", False)), step
+        assert (bill.unpriced if bill else None) == step.get("unpriced"), step
 
 
 @cases("bills")

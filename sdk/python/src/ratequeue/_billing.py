@@ -12,9 +12,10 @@ from collections.abc import Mapping
 from typing import Any, Optional
 
 from . import _usage
+from ._core.feedback import LONG_WRITE
 from ._core.log import warn_once
 from ._core.wire import DIMENSIONS_MAX, LOAD_MAX, Load, total
-from ._providers.profiles import data, select, tokens, utf8_length
+from ._providers.profiles import contains, count, data, select, tokens
 
 Billed = Mapping[str, int]
 NOTHING: Billed = {"input": 0}
@@ -28,6 +29,14 @@ class Bill:
     def __init__(self) -> None:
         self._counts: dict[str, int] = {}
         self._text_bytes = 0
+        self._is_partial = False
+        self.unpriced: Optional[str] = None
+        """A part of the response that prices cannot express, such as a search."""
+
+    @property
+    def is_estimate(self) -> bool:
+        """True if the responses given to :meth:`add` do not determine the cost."""
+        return self._is_partial or self.unpriced is not None
 
     def read_headers(self, headers: Mapping[str, str]) -> None:
         for name, header in data()["billing"]["headers"].items():
@@ -42,7 +51,9 @@ class Bill:
                 if counts := _split(usage, generates):
                     if root in shapes["input_only_roots"]:
                         counts.pop("output", None)
+                    self._is_partial = root in shapes["input_only_roots"]
                     self._counts.update(counts)
+                    self.unpriced = self.unpriced or _unpriced_part(event, usage)
                     return "output" in counts
         return False
 
@@ -52,12 +63,11 @@ class Bill:
         if isinstance(status, int) and status >= 300:
             return self.billed(load, tokens(self._text_bytes)) if self._counts else NOTHING
         event = _usage.unwrap(response)
-        if self.read(event):
-            self._text_bytes = 0
-        else:
-            self._text_bytes += sum(
-                utf8_length(text) for text in select(event, *_text_paths()) if isinstance(text, str)
-            )
+        size = _usage.text_size(event, _text_paths())
+        has_output = self.read(event)
+        self._text_bytes = 0 if has_output else self._text_bytes + size
+        if size and not (has_output and _usage.is_last(event)):
+            self._is_partial = True
         return self.billed(load, tokens(self._text_bytes))
 
     def assume(self, load: Mapping[str, int], maximum: int) -> None:
@@ -70,8 +80,11 @@ class Bill:
         # A resource has prices for the parts of its loads, so another kind of load may come without a price for input.
         if "input" not in self._counts or isinstance(load, int) or (load and not has_input(load)):
             return None
-        others = {name: units for name, units in load.items() if name not in (*_usage.TOKEN_DIMENSIONS, *_CACHE)}
+        replaced = (*_usage.TOKEN_DIMENSIONS, *_CACHE, LONG_WRITE)
+        others = {name: units for name, units in load.items() if name not in replaced}
         parts = {**others, **self._counts, "output": self._counts.get("output", 0) + text}
+        parts[LONG_WRITE] = min(parts.get(LONG_WRITE, 0), parts.get("cache_write", 0))
+        parts["cache_write"] = parts.get("cache_write", 0) - parts[LONG_WRITE]
         billed = {name: units for name, units in parts.items() if units or name == "input"}
         return billed if len(billed) <= DIMENSIONS_MAX and total(billed) <= LOAD_MAX else None
 
@@ -99,10 +112,24 @@ def warn_if_input_is_free(resource: str, load: Load) -> None:
         warn_once(("free input", resource), "input is not billed on %s: add 'input' to the load", resource)
 
 
+def warn_if_unpriced(resource: str, bill: Optional[Bill]) -> None:
+    if bill is not None and bill.unpriced:
+        message = "a response for %s has %s, which its prices cannot express, so its spend is an estimate"
+        warn_once(("unpriced", resource), message, resource, bill.unpriced)
+
+
+def _unpriced_part(*roots: Any) -> Optional[str]:
+    for rule in data()["billing"]["unpriced"]:
+        paths, texts = rule["paths"], rule.get("contains")
+        if any(contains(root, paths, texts) if texts else count(root, *paths, minimum=1) for root in roots):
+            return str(rule["part"])
+    return None
+
+
 def _split(usage: Any, generates: bool) -> dict[str, int]:
     """Returns the known counts of a usage object."""
     rules, shapes = data()["billing"], data()["usage"]
-    paths = {**{name: rules[name] for name in ("input", *_CACHE)}, "output": shapes["output"]}
+    paths = {**{name: rules[name] for name in ("input", *_CACHE, LONG_WRITE)}, "output": shapes["output"]}
     counts = {name: units for name in paths if (units := _usage.with_parts(usage, paths[name])) is not None}
     reported_total = _usage.first_sum(usage, shapes["total"])
     if not generates and reported_total is not None and not {"input", "output"} & set(counts):

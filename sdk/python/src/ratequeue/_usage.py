@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Optional
 
 from ._core.wire import Load
-from ._providers.profiles import COUNT_MAX, count, data, named, select
+from ._providers.profiles import COUNT_MAX, count, data, named, select, utf8_length
 
 # Dimension names that stand for input tokens, output tokens and their sum.
 _INPUT = ("input_tokens", "prompt_tokens", "input", "prompt")
@@ -68,6 +69,16 @@ def used(response: Any, load: Load, provider: Optional[str] = None) -> Optional[
     tally = Tally()
     tally.add(response, provider)
     return tally.used(load)
+
+
+def text_size(event: Any, paths: Iterable[str]) -> int:
+    """Returns the bytes of text in an event."""
+    return sum(utf8_length(text) for text in select(event, *paths) if isinstance(text, str))
+
+
+def is_last(event: Any) -> bool:
+    """Returns True if an event states that the generation has ended."""
+    return next(select(event, *data()["usage"]["final"]), None) is not None
 
 
 def _counts(usage: Any, generates: bool) -> tuple[Optional[int], Optional[int], Optional[int]]:

@@ -12,6 +12,7 @@ from .wire import Load
 
 Outcome = Literal["ok", "failed", "throttled"]
 _BY_SEVERITY: tuple[Outcome, ...] = ("ok", "failed", "throttled")
+LONG_WRITE = "cache_write_1h"
 
 
 class _Remaining(TypedDict):
@@ -47,19 +48,25 @@ class Feedback:
     """Only for a release: the provider's own charge, which replaces ``used`` for the limits of the resource."""
     counted_window_ms: Optional[int] = None
     """The longest window to which ``counted`` applies."""
+    estimated: bool = False
+    """Only for a release: the usage is a guess, or prices cannot express it."""
+    unused: bool = False
+    """Only for a release: the work never started. The other fields are then only for servers older than 0.4.0."""
 
     def __bool__(self) -> bool:
         return (
             self.used is not None
             or self.outcome != "ok"
             or self.retry_after_ms is not None
-            or bool(self.observed or self.billed or self.recovered or self.counted)
+            or bool(self.observed or self.billed or self.recovered or self.counted or self.estimated or self.unused)
         )
 
     def fields(self) -> dict[str, Any]:
         """Returns the fields of the request body. Defaults are omitted, because older servers reject unknown fields."""
         if not self:
             return {}
+        if self.unused:
+            return {"unused": True}
         fields = {
             "used": self.used,
             "outcome": None if self.outcome == "ok" and not self.recovered else self.outcome,
@@ -68,6 +75,8 @@ class Feedback:
             "billed": self.billed,
             "counted": self.counted,
             "counted_window_ms": self.counted_window_ms,
+            # An older server rejects this field, whereas it would ignore a bill that it cannot price.
+            "estimated": self.estimated if self.estimated or LONG_WRITE in (self.billed or ()) else None,
         }
         return {name: value for name, value in fields.items() if value is not None}
 
@@ -81,9 +90,25 @@ class Feedback:
         delays = [ms for ms in (self.retry_after_ms, newer.retry_after_ms) if ms is not None]
         outcome = max(self.outcome, newer.outcome, key=_BY_SEVERITY.index)
         observed = {**self.observed, **newer.observed}
-        merged = Feedback(used, outcome, max(delays, default=None), observed, newer.billed or self.billed)
         charge = newer if newer.counted else self
-        return replace(merged, counted=charge.counted, counted_window_ms=charge.counted_window_ms)
+        return Feedback(
+            used,
+            outcome,
+            max(delays, default=None),
+            observed,
+            newer.billed or self.billed,
+            counted=charge.counted,
+            counted_window_ms=charge.counted_window_ms,
+            estimated=self.estimated or newer.estimated,
+            unused=newer.unused,
+        )
+
+    def unmarked(self) -> Feedback:
+        """Drops ``unused``, ``estimated`` and the one-hour cache writes, which a server older than 0.4.0 does not know."""
+        billed = dict(self.billed or {})
+        if LONG_WRITE in billed:
+            billed["cache_write"] = billed.get("cache_write", 0) + billed.pop(LONG_WRITE)
+        return replace(self, billed=billed or None, estimated=False, unused=False)
 
     def only_remaining(self) -> Feedback:
         """Drops the fields of ``observed`` that a server older than 0.3.0 rejects."""
@@ -91,11 +116,15 @@ class Feedback:
 
     def reduced(self) -> Feedback:
         """Drops the part that a server most likely rejected: ``observed``, then the outcome, the usage and the bill."""
+        if self.unused:
+            return self.unmarked()
         if self.observed:
             return replace(self, observed={})
         if self.outcome != "ok":
             return replace(self, outcome="ok", retry_after_ms=None, recovered=False)
-        return Feedback() if self.used is None else Feedback(billed=self.billed, recovered=self.recovered)
+        if self.used is None:
+            return Feedback()
+        return Feedback(billed=self.billed, recovered=self.recovered, estimated=self.estimated)
 
     def without_refund(self, load: Load) -> Feedback:
         """Raises a running total to at least ``load``, so that a release that carries it only debits."""

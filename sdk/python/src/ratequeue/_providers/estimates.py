@@ -8,6 +8,7 @@ requests waiting for as long as its own runs.
 from __future__ import annotations
 
 import bisect
+from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from typing import Any, Optional
 
@@ -19,6 +20,8 @@ from .caps import Caps, Tokens
 from .profiles import data, is_within
 from .quotas import DAY_MS, Quota
 from .request import ProviderRequest
+
+_Class = tuple[bool, bool, bool, int]
 
 
 class _Series:
@@ -40,7 +43,9 @@ class Estimates:
     """The knowledge that responses have given about one resource."""
 
     def __init__(self) -> None:
-        self._classes: dict[tuple[bool, bool, bool, int], tuple[_Series, _Series]] = {}
+        self._classes: dict[_Class, tuple[_Series, _Series]] = {}
+        self._lanes: OrderedDict[tuple[str, _Class], _Series] = OrderedDict()
+        """The input series of each lane, which keep one tenant's long conversations out of another's bill."""
         self.cold_start = ColdStart()
         self._identified = False
         self._refuted = False
@@ -48,12 +53,9 @@ class Estimates:
 
     def _series(self, request: ProviderRequest) -> tuple[_Series, _Series]:
         """Returns the counted input per thousand measured tokens, and the output, of the request's class."""
-        rules, prompt = data()["estimate"], request.prompt
-        size = bisect.bisect_right(rules["size_classes"], prompt.measured)
-        key = (request.generates, prompt.cached, prompt.hidden_input, size)
+        key = _class_of(request)
         if key not in self._classes:
-            permille = rules["initial_cached_permille" if prompt.cached else "initial_permille"]
-            self._classes[key] = (_Series(permille), _Series(rules["initial_output"]))
+            self._classes[key] = (_input_series(request), _Series(data()["estimate"]["initial_output"]))
         return self._classes[key]
 
     def load(self, request: ProviderRequest, view: Optional[View]) -> Tokens:
@@ -65,11 +67,30 @@ class Estimates:
         expected = min(output, prompt.maximum or output) if request.generates else 0
         return {"input": -(-prompt.measured * permille // 1000), "output": max(expected, self._reserved(request))}
 
-    def learn(self, request: ProviderRequest, counted: Optional[int], output: Optional[int]) -> None:
+    def guess_input(self, request: ProviderRequest, lane: str) -> int:
+        """Returns the input to bill for a response that has not reported it."""
+        series = self._lanes.get((lane, _class_of(request))) or _input_series(request)
+        return -(-request.prompt.measured * series.level() // 1000)
+
+    def guess_output(self, request: ProviderRequest, text: int) -> int:
+        """Returns the output to bill for an unfinished response, of which ``text`` tokens have passed."""
+        output = max(text, self._series(request)[1].level())
+        return min(output, request.prompt.maximum or output)
+
+    def learn(
+        self, request: ProviderRequest, counted: Optional[int], output: Optional[int], lane: Optional[str] = None
+    ) -> None:
         sample_max, measured = data()["estimate"]["sample_max"], request.prompt.measured
         inputs, outputs = self._series(request)
         if counted is not None and measured:
-            inputs.add(1000 * min(counted, sample_max) // measured)
+            permille = 1000 * min(counted, sample_max) // measured
+            inputs.add(permille)
+            if lane is not None:
+                key = (lane, _class_of(request))
+                series = self._lanes[key] = self._lanes.pop(key, None) or _input_series(request)
+                series.add(permille)
+                if len(self._lanes) > data()["estimate"]["lane_series_max"]:
+                    self._lanes.popitem(last=False)
         if output is not None:
             outputs.add(min(output, sample_max))
 
@@ -116,6 +137,16 @@ class Estimates:
     def _rejected_caps(self, now: float) -> Caps:
         until, known = self._rejected
         return known if now < until else {}
+
+
+def _class_of(request: ProviderRequest) -> _Class:
+    prompt = request.prompt
+    size = bisect.bisect_right(data()["estimate"]["size_classes"], prompt.measured)
+    return request.generates, prompt.cached, prompt.hidden_input, size
+
+
+def _input_series(request: ProviderRequest) -> _Series:
+    return _Series(data()["estimate"]["initial_cached_permille" if request.prompt.cached else "initial_permille"])
 
 
 def is_billed(view: Optional[View]) -> bool:

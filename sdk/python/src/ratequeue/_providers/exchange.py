@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Literal, Optional
 
-from .._billing import NOTHING, USAGE_HINT, Billed, has_input, warn_if_input_is_free
+from .._billing import NOTHING, USAGE_HINT, Billed, has_input, warn_if_input_is_free, warn_if_unpriced
 from .._core.feedback import Feedback, Observation, Outcome
 from .._core.limits import View
 from .._core.log import warn_once
@@ -26,7 +27,8 @@ Ending = Literal["eof", "closed", "broken", "unsent"]
 class Exchange:
     """One HTTP attempt under a lease of ``resource``.
 
-    ``estimated`` is False if the user gave the load, and ``priced`` is True if the lease has a spend.
+    ``estimated`` is False if the user gave the load, and ``priced`` is True if the lease has a spend. ``billed_lane`` is
+    the lane of a lease that has a spend or budgets.
     """
 
     def __init__(
@@ -37,7 +39,9 @@ class Exchange:
         estimates: Estimates,
         estimated: bool,
         priced: bool = False,
+        billed_lane: Optional[str] = None,
     ) -> None:
+        self._billed_lane = billed_lane
         self._request = request
         self._resource = resource
         self._load = load
@@ -103,6 +107,43 @@ class Exchange:
 
     def finish(self, ending: Ending) -> Feedback:
         """Returns the feedback for the release, and learns from the usage."""
+        feedback, request, response = self._reported(ending), self._request, self.response
+        if self._is_usage_known(ending, feedback.outcome):
+            is_unpriced = response is not None and response.bill is not None and response.bill.unpriced
+            return replace(feedback, estimated=True) if is_unpriced else feedback
+
+        feedback, load, lane = replace(feedback, estimated=True), self._load, self._billed_lane
+        if lane is None or not self._estimated or (request.prompt.background and request.prompt.maximum):
+            return feedback
+        # The load may be a reservation. The limits keep it, as the provider does, but it must not become the bill.
+        assert not isinstance(load, int)
+        assert not isinstance(feedback.used, int)
+        guess, charge = self._guess(lane), {**load, **(feedback.used or {})}
+        return replace(feedback, used=guess, counted=feedback.counted or (None if charge == guess else charge))
+
+    def _is_usage_known(self, ending: Ending, outcome: Outcome) -> bool:
+        response = self.response
+        if self._counts_requests or not self._request.has_prompt:
+            return True
+        if response is None:
+            return ending == "unsent"
+        return response.status >= 300 or _was_rejected(response, outcome) or response.has_final_usage
+
+    def _guess(self, lane: str) -> caps.Tokens:
+        """Returns the most likely usage of a prompt, where the provider has not reported all of it."""
+        request, response = self._request, self.response
+        usage, text = (Tally(), 0) if response is None else (response.usage, response.text)
+        if not request.generates:
+            output = 0
+        elif response and (response.has_counts or response.error is not None or (response.finished and text)):
+            output = (usage.output or 0) + text
+        else:
+            output = self._estimates.guess_output(request, text)
+        prompt = self._estimates.guess_input(request, lane) if usage.input is None else usage.input
+        return {"input": prompt, "output": output}
+
+    def _reported(self, ending: Ending) -> Feedback:
+        """Returns the feedback that the response itself gives."""
         response = self.response
         if response is None:
             billed = NOTHING if self._priced and ending == "unsent" else None
@@ -126,7 +167,7 @@ class Exchange:
         else:
             used = self._used(self._charge(response, outcome))
         if outcome == "ok" and self._estimated and self._request.has_prompt:
-            self._estimates.learn(self._request, response.usage.input, _final_output(response))
+            self._estimates.learn(self._request, response.usage.input, _final_output(response), self._billed_lane)
         exhausted = quotas.in_error(error) if status == 429 else ()
         keeps_load = self._priced and outcome == "ok" and not self._estimated and self._lacks_usage(response)
         observed = self._observed([*exhausted, *self._quotas])
@@ -135,17 +176,19 @@ class Exchange:
         # The text omits hidden reasoning, so it must not lower a load that the user gave as an upper bound.
         return feedback.without_refund(self._load) if keeps_load else feedback
 
-    def warn_about_bill(self, spend: int) -> None:
+    def warn_about_bill(self, spend: Optional[int]) -> None:
         """Warns if a successful exchange, whose lease was granted for ``spend``, may cost more than it is billed."""
         request, response, resource = self._request, self.response, self._resource
         if response is None or response.status >= 300:
             return
-        if request.has_prompt:
+        if self._priced and request.has_prompt:
             warn_if_input_is_free(resource, self._load)
+        warn_if_unpriced(resource, response.bill)
         if self._lacks_usage(response):
-            message = "a response for %s has no usage, so its spend is an estimate. %s"
-            warn_once(("estimated spend", resource), message, resource, USAGE_HINT)
-        elif request.may_have_usage and not (request.has_prompt or spend or total(self._load) or response.has_counts):
+            message = "a response for %s has no usage, so its %s is an estimate. %s"
+            amount = "spend" if self._priced else "charge to budgets"
+            warn_once(("estimated spend", resource), message, resource, amount, USAGE_HINT)
+        elif spend == 0 and request.may_have_usage and not (request.has_prompt or total(self._load) or response.has_counts):
             message = "a request without tokens is billed nothing on %s. If the provider charges for it, %s"
             warn_once(("no spend", resource), message, resource, "pass load= or set the price 'one'")
 
@@ -170,7 +213,7 @@ class Exchange:
         """Returns the tokens that the request has used. Unknown parts keep their charge."""
         usage = response.usage
         produced = min((usage.output or 0) + response.text, COUNT_MAX)
-        if 300 <= response.status < 500 or (outcome == "throttled" and usage.input is None and not produced):
+        if 300 <= response.status < 500 or _was_rejected(response, outcome):
             return Tally(0, 0)
         if response.status >= 500 or response.error is not None:
             return Tally(usage.input, produced)
@@ -181,7 +224,7 @@ class Exchange:
             return Tally(usage.input, produced if known else None)
         usage = copy.copy(usage)
         usage.output = _final_output(response)
-        if usage.output is None and response.finished and self._request.generates and not self._priced:
+        if usage.output is None and response.finished and self._request.generates and self._billed_lane is None:
             warn_once("no usage", "a response has no usage in a known format, so its load stays charged")
         return usage
 
@@ -218,6 +261,11 @@ class Exchange:
         if self._counts_requests:
             limits = {name: limit for name, limit in limits.items() if limit.get("cost") == "one"}
         return quotas.observed(found, limits)
+
+
+def _was_rejected(response: ProviderResponse, outcome: Outcome) -> bool:
+    """Returns True if the provider has throttled a request before any usage or text."""
+    return outcome == "throttled" and response.usage.input is None and not (response.usage.output or response.text)
 
 
 def _final_output(response: ProviderResponse) -> Optional[int]:

@@ -9,9 +9,9 @@ from typing import Any, Optional
 
 from .._billing import Bill
 from .._core.log import warn_once
-from .._usage import Tally
+from .._usage import Tally, is_last, text_size
 from . import bedrock, rejections
-from .profiles import parse, select, tokens, utf8_length
+from .profiles import parse, tokens
 from .request import ProviderRequest
 
 BUFFER_MAX = 16 << 20
@@ -50,6 +50,7 @@ class ProviderResponse:
         self._buffer = bytearray()
         self._is_clipped = False
         self._text_bytes = 0
+        self._is_output_final = False
 
     @property
     def text(self) -> int:
@@ -60,6 +61,14 @@ class ProviderResponse:
     def has_counts(self) -> bool:
         """True if the provider has reported input or output."""
         return (self.usage.input, self.usage.output) != (None, None)
+
+    @property
+    def has_final_usage(self) -> bool:
+        """True if the provider has reported all the usage of a prompt, and not only a running total."""
+        if self.usage.input is None or not self._request.generates:
+            return self.usage.input is not None
+        has_ended = not self.is_stream or self._is_output_final or (self.finished and self.error is None)
+        return self.usage.output is not None and has_ended
 
     def feed(self, chunk: bytes) -> None:
         """Takes the next part of the decoded body."""
@@ -133,8 +142,10 @@ class ProviderResponse:
         self.usage.read(event, request.profile["counts_cached"], request.generates)
         if self.bill is not None:
             self.bill.read(event, request.generates)
+        size = text_size(event, request.format["stream_text"]) if self.is_stream else 0
         if self.usage.output_reports > reports:
             self._text_bytes = 0
-        elif self.is_stream:
-            texts = select(event, *request.format["stream_text"])
-            self._text_bytes += sum(utf8_length(text) for text in texts if isinstance(text, str))
+            self._is_output_final = is_last(event) or bool(self.usage.output and not size)
+        elif size:
+            self._text_bytes += size
+            self._is_output_final = False
