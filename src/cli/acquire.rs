@@ -126,11 +126,11 @@ impl Acquire {
         };
 
         if let Some(ending) = signals.pending().await {
-            report_release(held.release_unused().await);
+            report_release(held.abandon().await);
             return Ok(ending.exit());
         }
         if held.is_lost() {
-            report_release(held.release_unused().await);
+            report_release(held.abandon().await);
             return Err(Failed::new(
                 Exit::LeaseLost,
                 "the lease was lost before the command started",
@@ -143,7 +143,7 @@ impl Acquire {
         let (child, failure_pipe) = match self.spawn(&held) {
             Ok(spawned) => spawned,
             Err(error) => {
-                report_release(held.release_unused().await);
+                report_release(held.abandon().await);
                 return Err(error);
             }
         };
@@ -151,7 +151,7 @@ impl Acquire {
         let outcome = self.run_holding(child, &mut held, &mut signals).await;
         let is_lost = held.is_lost();
         let released = if outcome.is_ok() && failure_pipe.is_some_and(FailurePipe::never_ran) {
-            held.release_unused().await
+            held.abandon().await
         } else {
             held.release_with(&Report::default()).await
         };

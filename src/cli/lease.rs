@@ -72,6 +72,12 @@ pub struct Release {
     /// the spend [default: --used]
     #[arg(long, value_parser = parse_billed, value_name = "NAME=N,...")]
     billed: Option<BTreeMap<String, u64>>,
+    /// Mark the usage as a guess, so that its spend is shown as estimated
+    #[arg(long)]
+    estimated: bool,
+    /// The work never started: refund the lease, and bill nothing
+    #[arg(long, conflicts_with_all = ["used", "billed", "estimated"])]
+    unused: bool,
     #[command(flatten)]
     server: Server,
 }
@@ -141,9 +147,15 @@ impl Release {
         let client = self.server.client()?;
         let mut report = Report::default();
         (report.used, report.billed) = (self.used, self.billed);
+        report.estimated = self.estimated.then_some(true);
         let mut failures = Failures::default();
         for id in &self.ids {
-            match client.release_detailed(id, &report).await {
+            let result = if self.unused {
+                client.abandon(id).await
+            } else {
+                client.release_detailed(id, &report).await
+            };
+            match result {
                 Ok(released) => print(&describe(&released)),
                 Err(error) => failures.say(id, &failed(error)),
             }

@@ -4,6 +4,7 @@ mod batch;
 mod budgets;
 mod builder;
 mod credentials;
+mod endings;
 mod fake;
 mod fast;
 mod queueing;

@@ -167,8 +167,11 @@ fn failed(error: &ClientError) -> Value {
 
 /// Acquires and works; gives what the caller sees, and the lease if there is one.
 async fn acquire(client: &Client, call: &Value) -> (Value, Option<Held>) {
-    let key = call["key"].as_str().map_or_else(Client::new_key, str::to_owned);
-    let mut acquisition = client.acquisition(text(&call["resource"]), &request_of(call), &key);
+    let mut request = client.request(text(&call["resource"])).options(request_of(call).into());
+    if let Some(key) = call["key"].as_str() {
+        request = request.key(key);
+    }
+    let mut acquisition = request.start();
     let mut positions = Vec::new();
     let patience = Duration::from_millis(call["cancel_after_ms"].as_u64().unwrap_or(NO_END_MS));
     let holding = acquisition.hold(|lease| positions.push(lease.position));

@@ -10,6 +10,7 @@ use reqwest::Method;
 
 use super::attempt::{AttemptError, Cause, Request, Response, TimeShare};
 use super::batch::Item;
+use super::ending::Ending;
 use super::error::Unavailable;
 use super::held::{Held, confirm};
 use super::nodes::{group_subject, subject_of};
@@ -19,7 +20,7 @@ use super::{Client, ClientError, Report};
 use crate::acquire::{AcquireItemOptions, AcquireOptions, PoolRequest};
 use crate::detail::LeaseDetail;
 use crate::error::{ErrorCode, Problem};
-use crate::lease::{Lease, LeaseState, Load};
+use crate::lease::{Lease, LeaseState};
 
 /// Time beyond `wait_ms` for which a queued acquire keeps polling.
 const WAIT_GRACE: Duration = Duration::from_secs(5);
@@ -59,6 +60,8 @@ struct Target {
     path: String,
     subject: Option<String>,
     key: String,
+    /// True if the caller chose the key, so that a duplicate may be using the same lease.
+    is_shared: bool,
     request: AcquireOptions,
 }
 
@@ -69,7 +72,7 @@ enum Pending {
     /// A request was sent and its outcome is unknown. The idempotency key can find the lease.
     Unknown,
     /// A queued or held lease.
-    Lease(String),
+    Lease(Box<LeaseDetail>),
 }
 
 #[derive(Debug)]
@@ -84,15 +87,24 @@ impl Acquisition {
         client: &Client,
         resources: Vec<String>,
         request: AcquireOptions,
-        key: String,
+        key: Option<String>,
     ) -> Self {
+        let (is_shared, key) = (key.is_some(), key.unwrap_or_else(Client::new_key));
         // The members of a pool are in one group, so they have the same leader.
         let first = resources.first().map(|name| resource_path(name, "/acquire"));
         let subject = first.as_deref().and_then(subject_of);
         let path = first.filter(|_| resources.len() == 1).unwrap_or_else(|| "/v1/acquire".into());
         let (now, wait) = (Instant::now(), Duration::from_millis(request.wait_ms));
         Self {
-            target: Target { client: client.clone(), resources, subject, path, key, request },
+            target: Target {
+                client: client.clone(),
+                resources,
+                subject,
+                path,
+                key,
+                is_shared,
+                request,
+            },
             pending: Pending::Nothing,
             retries: client.new_retries(wait),
             wait_until: now + wait + WAIT_GRACE,
@@ -112,7 +124,8 @@ impl Acquisition {
             confirm(&self.target.client, &self.target.request, &lease, sent).await?;
 
         self.pending = Pending::Nothing;
-        Ok(Held::start(&self.target.client, &self.target.request, lease, trusted_until))
+        let Target { client, request, .. } = &self.target;
+        Ok(Held::start(client, request, lease, trusted_until, self.target.unused()))
     }
 
     /// Gives up the queue position or the unused lease, within 5 s. If that fails, it expires on
@@ -233,7 +246,7 @@ impl Acquisition {
             if let ClientError::Unavailable(unavailable) = &mut error {
                 // A queue position is an effect, whatever the latest attempts returned.
                 unavailable.no_effect &= self.pending == Pending::Nothing;
-            } else if error.is_end_of_acquire() {
+            } else if error.is_end_of_acquire() && !(self.is_queued() && error.is_expiry()) {
                 self.pending = Pending::Nothing;
             }
             error
@@ -245,7 +258,7 @@ impl Acquisition {
         let lease: LeaseDetail = response.read()?;
         self.target.prefer_group_of(&lease);
         if lease.state == LeaseState::Held || lease.state == LeaseState::Waiting {
-            self.pending = Pending::Lease(lease.id.clone());
+            self.pending = Pending::Lease(lease.clone().into());
             return Ok(lease);
         }
 
@@ -303,34 +316,40 @@ impl Target {
         }
     }
 
+    /// Returns the report for a lease whose work never starts.
+    fn unused(&self) -> Report {
+        let mut report = Report::unused(&self.request.load);
+        report.unused = !self.is_shared;
+        report
+    }
+
     async fn give_up(&self, pending: &Pending) -> Result<(), ClientError> {
-        let giving_up = async {
-            let id = match pending {
-                Pending::Nothing => None,
-                Pending::Unknown => self.find().await?,
-                Pending::Lease(id) => Some(id.clone()),
-            };
-            let Some(id) = id else { return Ok(()) };
-
-            match self
-                .client
-                .release_within(GIVE_UP_MAX, &id, &nothing_used(&self.request.load))
-                .await
-            {
-                Err(error) if !error.is_end_of_lease() => Err(error),
-                Ok(_) | Err(_) => Ok(()),
+        let deadline = Instant::now() + GIVE_UP_MAX;
+        let lease = match pending {
+            Pending::Nothing => None,
+            Pending::Unknown => {
+                tokio::time::timeout(GIVE_UP_MAX, self.find()).await.map_err(|_| {
+                    let why = format!("no response in {} s", GIVE_UP_MAX.as_secs());
+                    ClientError::Unavailable(Unavailable::silent(
+                        false,
+                        why,
+                        self.client.nodes.all(),
+                    ))
+                })??
             }
+            Pending::Lease(lease) => Some(LeaseDetail::clone(lease)),
         };
+        let Some(lease) = lease else { return Ok(()) };
 
-        let outcome = tokio::time::timeout(GIVE_UP_MAX, giving_up).await;
-        outcome.unwrap_or_else(|_| {
-            let why = format!("no response in {} s", GIVE_UP_MAX.as_secs());
-            Err(ClientError::Unavailable(Unavailable::silent(false, why, self.client.nodes.all())))
-        })
+        let left = deadline.saturating_duration_since(Instant::now());
+        match Ending::new(&self.client, &lease, self.unused(), left).send().await {
+            Err(error) if !error.is_end_of_lease() => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// Finds the lease of the idempotency key by repeating the acquire, the only lookup by key.
-    async fn find(&self) -> Result<Option<String>, ClientError> {
+    async fn find(&self) -> Result<Option<LeaseDetail>, ClientError> {
         let call = self.call(Duration::ZERO, false)?;
         let response =
             match self.client.retry(&call, Retries::new(Instant::now() + GIVE_UP_MAX)).await {
@@ -339,21 +358,10 @@ impl Target {
                 Err(error) => return Err(error),
             };
 
-        let lease: Lease = response.read()?;
+        let lease: LeaseDetail = response.read()?;
         self.prefer_group_of(&lease);
-        Ok(Some(lease.id))
+        Ok(Some(lease))
     }
-}
-
-/// Returns a report of zero usage, in the shape of the load.
-pub(super) fn nothing_used(load: &Load) -> Report {
-    let used = match load {
-        Load::One(_) => Load::One(0),
-        Load::Map(loads) => {
-            Load::Map(loads.keys().map(|dimension| (dimension.clone(), 0)).collect())
-        }
-    };
-    Report::default().used(used)
 }
 
 /// Returns the interval until the next poll.

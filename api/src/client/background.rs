@@ -1,18 +1,32 @@
 //! Releases that no caller waits for.
 
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use super::Client;
 
-/// The background tasks of a client and its clones. Each holds a receiver until it ends. There is
-/// at most one for each lease or acquire, and each has a time limit.
+/// Releases that may wait for the end of an outage.
+const RETRIES_MAX: usize = 10_000;
+/// The number of those releases that are sent at once, which bounds their connections.
+const TURNS_MAX: usize = 32;
+
+/// The background tasks of a client and its clones. There is at most one for each lease or acquire,
+/// and each has a time limit.
 #[derive(Debug)]
-pub(super) struct Background(watch::Sender<()>);
+pub(super) struct Background {
+    /// Each task holds a receiver until it ends. A message cancels the tasks.
+    tasks: watch::Sender<()>,
+    pub retries: Semaphore,
+    pub turns: Semaphore,
+}
 
 impl Default for Background {
     fn default() -> Self {
-        Self(watch::Sender::new(()))
+        Self {
+            tasks: watch::Sender::new(()),
+            retries: Semaphore::new(RETRIES_MAX),
+            turns: Semaphore::new(TURNS_MAX),
+        }
     }
 }
 
@@ -20,9 +34,12 @@ impl Background {
     /// Starts a task. Outside a Tokio runtime it does nothing, and the lease expires.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Ok(runtime) = Handle::try_current() {
-            let running = self.0.subscribe();
+            let mut running = self.tasks.subscribe();
             runtime.spawn(async move {
-                task.await;
+                tokio::select! {
+                    () = task => {}
+                    _ = running.changed() => {}
+                }
                 drop(running);
             });
         }
@@ -37,6 +54,16 @@ impl Client {
     /// release, and so does [`Held::release_in_background`](super::Held::release_in_background).
     pub async fn flush(&self) {
         // A release that is still running has no caller to report to, and its lease expires.
-        let _ = tokio::time::timeout(self.timeout, self.background.0.closed()).await;
+        let _ = tokio::time::timeout(self.timeout, self.background.tasks.closed()).await;
+    }
+
+    /// Cancels the background releases, and passes each report that a bill then lacks to the warning
+    /// handler. Dropping the runtime does the same, but [`std::process::exit`] does not.
+    pub async fn cancel_releases(&self) {
+        let tasks = &self.background.tasks;
+        // A cancelled task may start another one.
+        while tasks.send(()).is_ok() {
+            tokio::task::yield_now().await;
+        }
     }
 }

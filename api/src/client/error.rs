@@ -2,6 +2,7 @@
 
 use super::tls::reason;
 use crate::error::{ErrorCode, Problem};
+use crate::lease::LeaseState;
 
 /// The reason a request failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -93,6 +94,12 @@ impl ClientError {
     #[must_use]
     pub fn budget(&self) -> Option<&str> {
         if let Self::Problem(problem) = self { problem.budget() } else { None }
+    }
+
+    /// Returns true if the lease has expired. It is then billed its reservation until a release.
+    pub(super) fn is_expiry(&self) -> bool {
+        matches!(self, Self::Problem(problem)
+            if problem.code == ErrorCode::LeaseExpired || problem.state == Some(LeaseState::Expired))
     }
 
     /// Returns true if the lease is neither held nor queued.

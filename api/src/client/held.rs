@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::acquire::nothing_used;
+use super::ending::Ending;
 use super::error::Unavailable;
 use super::{Client, ClientError, Report};
 use crate::acquire::AcquireOptions;
@@ -23,7 +23,7 @@ const DRIFT: u32 = 2_500;
 const MARGIN_PART_MAX: u32 = 4;
 /// Time allowed for confirming a lease that has little trusted time left.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
-/// How long after expiry a release is still retried.
+/// How long after expiry a caller still waits for its release.
 const RELEASE_GRACE: Duration = Duration::from_secs(1);
 
 /// A held lease, renewed in the background and released on drop.
@@ -35,6 +35,7 @@ const RELEASE_GRACE: Duration = Duration::from_secs(1);
 pub struct Held {
     client: Client,
     lease: LeaseDetail,
+    /// The report for a lease whose work never starts.
     unused: Report,
     /// The local deadline, or `None` once the lease is lost.
     trusted_until: watch::Receiver<Option<Instant>>,
@@ -123,13 +124,13 @@ impl Held {
         request: &AcquireOptions,
         lease: LeaseDetail,
         trusted_until: Instant,
+        unused: Report,
     ) -> Self {
         let (trust, trusted) = watch::channel(Some(trusted_until));
         let extend = ExtendRequest { ttl_ms: request.ttl_ms };
         let renewer =
             tokio::spawn(renew(client.clone(), lease.id.clone(), extend, trusted_until, trust));
 
-        let unused = nothing_used(&request.load);
         Self {
             client: client.clone(),
             lease,
@@ -175,6 +176,9 @@ impl Held {
     }
 
     /// Releases the lease with usage and provider feedback. See [`Client::release_with`].
+    ///
+    /// If no node responds and the lease has spend or budgets, this returns the error, and the
+    /// release is retried in the background for ten minutes.
     pub async fn release_with(self, report: &Report) -> Result<Released, ClientError> {
         self.release_detailed(report).await.map(|released| released.base)
     }
@@ -184,50 +188,44 @@ impl Held {
         mut self,
         report: &Report,
     ) -> Result<ReleasedDetail, ClientError> {
-        let report = &self.applicable(report.clone());
-        self.renewer.abort();
-        self.released = true;
-        self.client.release_within(self.release_timeout(), &self.lease.id, report).await
+        self.end(report.clone()).send().await
     }
 
     /// Starts the release at once, without waiting for its result. A failure is passed to the
-    /// warning handler, and the lease then expires. See [`Client::flush`].
+    /// warning handler. See [`Client::flush`].
     pub fn release_in_background(mut self, report: Report) {
-        let report = self.applicable(report);
+        self.end(report).spawn(true);
+    }
+
+    /// Releases the lease with a usage of zero. It still counts as a request, unlike after
+    /// [`Held::abandon`].
+    pub async fn release_unused(mut self) -> Result<Released, ClientError> {
+        self.unused.unused = false;
+        self.abandon().await
+    }
+
+    /// Ends a lease whose work never started, so that it costs nothing and counts as no request.
+    ///
+    /// With an idempotency key that the caller chose, a duplicate may be using the lease. It is then
+    /// released as by [`Held::release_unused`], and so it is on a server before 0.4.
+    pub async fn abandon(self) -> Result<Released, ClientError> {
+        let unused = self.unused.clone();
+        self.release_with(&unused).await
+    }
+
+    fn end(&mut self, report: Report) -> Ending {
+        self.renewer.abort();
         self.released = true;
-        let (client, id, timeout) =
-            (self.client.clone(), self.lease.id.clone(), self.release_timeout());
-        self.client.background.spawn(async move {
-            if let Err(error) = client.release_within(timeout, &id, &report).await {
-                client.warnings.emit(&format!("a background release failed: {error}"));
-            }
-        });
-    }
-
-    /// Omits the fields that only budgets and prices need, so that an older server never sees them.
-    fn applicable(&self, mut report: Report) -> Report {
-        if self.lease.spend.is_none()
-            && self.lease.budgets.is_empty()
-            && report.counted_window_ms.is_none()
-        {
-            report.used = report.counted.take().or(report.used);
-        }
-        report.billed.take_if(|_| self.lease.spend.is_none());
-        report
-    }
-
-    fn release_timeout(&self) -> Duration {
         let trusted_until = *self.trusted_until.borrow();
         let left = trusted_until
             .map(|until| until.saturating_duration_since(Instant::now()))
             .unwrap_or_default();
-        self.client.timeout.min(left + RELEASE_GRACE)
-    }
-
-    /// Releases the lease with a usage of zero.
-    pub async fn release_unused(self) -> Result<Released, ClientError> {
-        let unused = self.unused.clone();
-        self.release_with(&unused).await
+        Ending::new(
+            &self.client,
+            &self.lease,
+            report,
+            self.client.timeout.min(left + RELEASE_GRACE),
+        )
     }
 }
 
@@ -235,14 +233,8 @@ impl Drop for Held {
     /// Releases the lease in the background, on a best-effort basis. See [`Client::flush`].
     fn drop(&mut self) {
         self.renewer.abort();
-        if self.released || self.is_lost() {
-            return;
+        if !self.released && !self.is_lost() {
+            self.end(Report::default()).spawn(false);
         }
-        let (client, id, timeout) =
-            (self.client.clone(), self.lease.id.clone(), self.release_timeout());
-        // There is no caller to report to. On failure the lease expires.
-        self.client.background.spawn(async move {
-            drop(client.release_within(timeout, &id, &Report::default()).await);
-        });
     }
 }

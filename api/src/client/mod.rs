@@ -37,6 +37,7 @@ mod background;
 mod batch;
 mod cluster;
 mod credentials;
+mod ending;
 mod error;
 mod events;
 mod held;
@@ -71,6 +72,8 @@ use tls::Trust;
 use warnings::Warnings;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Round trips for DNS, TCP and TLS.
+const CONNECT_ROUND_TRIPS: u32 = 4;
 
 /// A client for one cluster. Clones share connections.
 #[derive(Debug, Clone)]
@@ -87,6 +90,7 @@ pub struct Client {
     /// Time limit for a request with all its retries, excluding time in the queue.
     timeout: Duration,
     failover_timeout: Option<Duration>,
+    round_trip: Duration,
 }
 
 impl Client {
@@ -113,6 +117,7 @@ impl Client {
             omit_details: Arc::default(),
             timeout,
             failover_timeout: None,
+            round_trip: Duration::ZERO,
         })
     }
 
@@ -157,6 +162,15 @@ impl Client {
     pub fn with_connect_timeout(self, timeout: Duration) -> Result<Self, ClientError> {
         let (trust, file) = (self.connector.get().0, self.connector.ca_file.clone());
         Ok(Self { connector: Arc::new(Connector::new(trust, file, timeout)?), ..self })
+    }
+
+    /// Gives each attempt more time, for nodes that are up to `round_trip` from the client and from
+    /// each other. Refused connections fail no later, and a request's own time limit stays. Call this
+    /// after [`Client::with_failover_timeout`].
+    pub fn with_round_trip(self, round_trip: Duration) -> Result<Self, ClientError> {
+        let round_trip = round_trip.min(self.timeout);
+        let timeout = self.connector.connect_timeout.max(round_trip * CONNECT_ROUND_TRIPS);
+        Self { round_trip, ..self }.with_connect_timeout(timeout)
     }
 
     /// Passes each distinct warning to `handler` instead of logging it with `tracing`. The server
@@ -238,7 +252,7 @@ impl Client {
     /// Returns the retry state for a new request, which may `wait` for a node to come back.
     fn new_retries(&self, wait: Duration) -> Retries {
         let now = Instant::now();
-        let retries = Retries::new(now + self.timeout);
+        let retries = Retries::new(now + self.timeout).with_round_trip(self.round_trip);
         match self.failover_timeout {
             Some(failover) => {
                 let deadline = now + failover.max(wait.min(self.timeout));

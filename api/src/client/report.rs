@@ -22,6 +22,9 @@ use crate::path;
 /// long. The cluster may have been upgraded by then.
 const OMIT_DETAILS: Duration = Duration::from_secs(600);
 
+/// The dimension of `billed` that a server before 0.4 has no default price for.
+const CACHE_WRITE_1H: &str = "cache_write_1h";
+
 /// Usage and provider feedback for a lease. Only the fields that are set are sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -37,6 +40,12 @@ pub struct Report {
     /// The longest window to which `counted` applies. Limits with a longer one follow `used`, and
     /// so do all limits on a server before 0.4.
     pub counted_window_ms: Option<u64>,
+    /// True if the usage is a guess, whose spend counts as `estimated_spend`. It is sent only with a
+    /// release. A server before 0.4 gets the release without it, and then also gets `cache_write_1h`
+    /// as part of `cache_write`.
+    pub estimated: Option<bool>,
+    /// True if the work never started. `used` is then zero, and only for a server before 0.4.
+    pub(super) unused: bool,
     /// The result of the work.
     pub outcome: Option<Outcome>,
     /// The delay that a throttling provider asked for, in milliseconds.
@@ -61,20 +70,54 @@ impl Serialize for Report {
             (name.clone(), Observation { remaining, limit, reset_ms })
         };
         let options = ReleaseOptions {
-            used: self.used.clone(),
+            used: self.used.clone().filter(|_| !self.unused),
             billed: self.billed.clone(),
             counted: self.counted.clone(),
             counted_window_ms: self.counted_window_ms,
             outcome: self.outcome,
             retry_after_ms: self.retry_after_ms,
             observed: self.observed.iter().map(observe).collect(),
-            ..ReleaseOptions::default()
+            unused: self.unused.then_some(true),
+            estimated: self.estimated,
         };
         options.serialize(serializer)
     }
 }
 
 impl Report {
+    /// Returns the report for a lease whose work never started.
+    pub(super) fn unused(load: &Load) -> Self {
+        let used = match load {
+            Load::One(_) => Load::One(0),
+            Load::Map(loads) => Load::Map(loads.keys().map(|name| (name.clone(), 0)).collect()),
+        };
+        Self { unused: true, ..Self::default().used(used) }
+    }
+
+    /// Returns the report without a field that an older server has rejected as unknown.
+    fn downgraded(&self, detail: &str) -> Option<Self> {
+        let (field, _) = detail.split_once("unknown field `")?.1.split_once('`')?;
+        let mut report = self.clone();
+        match field {
+            "counted" | "counted_window_ms" => {
+                report.counted_window_ms.take()?;
+                report.counted = None;
+            }
+            "unused" if self.unused => report.unused = false,
+            "estimated" => {
+                report.estimated.take()?;
+                if let Some(billed) = &mut report.billed
+                    && let Some(units) = billed.remove(CACHE_WRITE_1H)
+                {
+                    let sum = billed.entry("cache_write".to_owned()).or_default();
+                    *sum = sum.saturating_add(units);
+                }
+            }
+            _ => return None,
+        }
+        Some(report)
+    }
+
     /// Sets the total usage.
     #[must_use]
     pub fn used(self, used: Load) -> Self {
@@ -86,6 +129,12 @@ impl Report {
     pub fn billed(self, units: impl IntoIterator<Item = (impl Into<String>, u64)>) -> Self {
         let units = units.into_iter().map(|(dimension, n)| (dimension.into(), n));
         Self { billed: Some(units.collect()), ..self }
+    }
+
+    /// Marks the usage as a guess.
+    #[must_use]
+    pub fn estimated(self) -> Self {
+        Self { estimated: Some(true), ..self }
     }
 
     /// Sets the outcome.
@@ -152,8 +201,13 @@ impl Client {
     /// charge is debited at once. An empty report extends the lease by the resource's default TTL.
     pub async fn report(&self, lease: &str, report: &Report) -> Result<Lease, ClientError> {
         let send = |report| async move { self.extend_within(self.timeout, lease, &report).await };
-        let report =
-            Report { billed: None, counted: None, counted_window_ms: None, ..report.clone() };
+        let report = Report {
+            billed: None,
+            counted: None,
+            counted_window_ms: None,
+            estimated: None,
+            ..report.clone()
+        };
         self.send_report(&report, send).await.map(|(lease, _)| lease)
     }
 
@@ -179,6 +233,16 @@ impl Client {
         self.release_within(self.timeout, lease, report).await
     }
 
+    /// Ends a lease whose work never started. See [`Held::abandon`](super::Held::abandon).
+    pub async fn abandon(&self, lease: &str) -> Result<ReleasedDetail, ClientError> {
+        // An older server needs a zero for each dimension. Any error recurs in the release.
+        let load = match self.lease(lease).await {
+            Err(error @ ClientError::Unavailable(_)) => return Err(error),
+            result => result.ok().and_then(|lease| lease.load),
+        };
+        self.release_detailed(lease, &Report::unused(&load.unwrap_or(Load::One(0)))).await
+    }
+
     pub(super) async fn release_within(
         &self,
         timeout: Duration,
@@ -190,38 +254,27 @@ impl Client {
             |report| async move { self.send_release(lease, &report, Retries::new(deadline)).await };
         let mut report = report.clone();
         loop {
-            let Report { used, billed, counted, counted_window_ms, .. } = report.clone();
-            let usage = Report { used, billed, counted, counted_window_ms, ..Report::default() };
             let problem = match self.send_report(&report, send).await {
-                Err(ClientError::Problem(problem))
-                    if rejects_counted(&problem.detail) && report.counted_window_ms.is_some() =>
-                {
-                    (report.counted, report.counted_window_ms) = (None, None);
-                    continue;
-                }
-                Err(ClientError::Problem(problem))
-                    if problem.code == ErrorCode::BadRequest
-                        && problem.detail.contains("billed")
-                        && report.billed.is_some() =>
-                {
-                    self.warnings.emit(&format!("billed usage was dropped: {problem}"));
-                    report.billed = None;
-                    continue;
-                }
-                Err(ClientError::Problem(problem))
-                    if problem.code == ErrorCode::BadRequest && report != usage =>
-                {
+                Err(ClientError::Problem(problem)) if problem.code == ErrorCode::BadRequest => {
                     problem
                 }
                 result => return result,
             };
-            self.warnings.emit(&format!("provider feedback was dropped: {problem}"));
-            // Keep the outcome if possible, because a release without one counts as a success.
-            report = if problem.detail.contains("observed: ") && !report.observed.is_empty() {
-                Report { outcome: report.outcome, retry_after_ms: report.retry_after_ms, ..usage }
+            let unobserved =
+                Report { observed: BTreeMap::new(), details: BTreeMap::new(), ..report.clone() };
+            let usage = Report { outcome: None, retry_after_ms: None, ..unobserved.clone() };
+            if let Some(older) = report.downgraded(&problem.detail) {
+                report = older;
+            } else if problem.detail.contains("billed") && report.billed.take().is_some() {
+                self.warnings.emit(&format!("billed usage was dropped: {problem}"));
+            } else if report == usage {
+                return Err(ClientError::Problem(problem));
             } else {
-                usage
-            };
+                self.warnings.emit(&format!("provider feedback was dropped: {problem}"));
+                // Keep the outcome if possible, because a release without one counts as a success.
+                let keeps_outcome = problem.detail.contains("observed: ") && report != unobserved;
+                report = if keeps_outcome { unobserved } else { usage };
+            }
         }
     }
 
@@ -238,7 +291,8 @@ impl Client {
         }
         match send(report.clone()).await {
             Err(ClientError::Problem(problem))
-                if problem.code == ErrorCode::BadRequest && !rejects_counted(&problem.detail) => {}
+                if problem.code == ErrorCode::BadRequest
+                    && report.downgraded(&problem.detail).is_none() => {}
             result => return result,
         }
         // Only a success shows that the details were the cause.
@@ -265,9 +319,4 @@ impl Client {
         let request = Request::new(Method::POST, &path, &key, Some(report), TimeShare::Half)?;
         self.retry(&Request { item, ..request }, retries).await?.read()
     }
-}
-
-/// Returns true if an older server does not know `counted` or `counted_window_ms`.
-fn rejects_counted(detail: &str) -> bool {
-    detail.contains("unknown field `counted")
 }

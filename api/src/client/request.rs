@@ -97,8 +97,7 @@ impl LeaseRequest<'_> {
     /// start now.
     #[must_use]
     pub fn start(self) -> Acquisition {
-        let key = self.key.unwrap_or_else(Client::new_key);
-        Acquisition::new(self.client, self.resources, self.options, key)
+        Acquisition::new(self.client, self.resources, self.options, self.key)
     }
 }
 

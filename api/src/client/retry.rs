@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use rand::RngExt;
+use reqwest::Method;
 
 use super::attempt::{AttemptError, Cause, Request, Response, TimeShare};
 use super::error::Unavailable;
@@ -28,6 +29,10 @@ const TRY_MIN: Duration = Duration::from_millis(200);
 const LAST_TRY_MIN: Duration = Duration::from_millis(50);
 /// Timeout of a request that only one node can serve.
 const ONE_NODE_MAX: Duration = Duration::from_secs(10);
+/// Round trips for a new TLS connection and a request that commits once in the global group.
+const REQUEST_ROUND_TRIPS: u32 = 6;
+/// Further round trips for a change to a definition, which takes several commits.
+const DEFINITION_ROUND_TRIPS: u32 = 8;
 
 /// The node for the next attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +111,7 @@ pub(super) struct Retries {
     /// True until a connection succeeds.
     never_connected: bool,
     failover: Option<Failover>,
+    round_trip: Duration,
 }
 
 /// Limits on the time spent on dead nodes.
@@ -129,6 +135,7 @@ impl Retries {
             why: None,
             never_connected: true,
             failover: None,
+            round_trip: Duration::ZERO,
         }
     }
 
@@ -137,16 +144,22 @@ impl Retries {
         Self { failover: Some(Failover { attempt, until, nodes }), ..self }
     }
 
+    /// Allows for distant nodes in the timeout of each attempt.
+    pub fn with_round_trip(self, round_trip: Duration) -> Self {
+        Self { round_trip, ..self }
+    }
+
     /// Returns the timeout of the next attempt.
     pub fn timeout(&self, call: &Request<'_>) -> Duration {
-        let timeout = try_timeout(
-            call.share,
-            call.hold,
-            self.until.saturating_duration_since(Instant::now()),
-        );
+        let mut hold = call.hold;
+        if [Method::PUT, Method::PATCH, Method::DELETE].contains(&call.method) {
+            hold += self.round_trip * DEFINITION_ROUND_TRIPS;
+        }
+        let left = self.until.saturating_duration_since(Instant::now());
+        let timeout = try_timeout(call.share, hold, left);
         match self.failover {
             Some(failover) if self.tried.len() + 1 < failover.nodes => {
-                timeout.min(call.hold + failover.attempt)
+                timeout.min(hold + failover.attempt + self.round_trip * REQUEST_ROUND_TRIPS)
             }
             Some(_) | None => timeout,
         }
@@ -292,8 +305,7 @@ mod tests {
             [Cause::NotConnected, Cause::TimedOut, Cause::Gateway, passing(true), passing(false)];
         let url = "http://127.0.0.1:1";
         let client = Client::new(url, None, Duration::from_secs(5)).unwrap();
-        let call = Request::new::<()>(reqwest::Method::POST, "/v1/x", "key", None, TimeShare::Half)
-            .unwrap();
+        let call = Request::new::<()>(Method::POST, "/v1/x", "key", None, TimeShare::Half).unwrap();
 
         for first in causes {
             for second in causes {
@@ -338,6 +350,23 @@ mod tests {
                 ms(timeout),
                 "{share:?}, {hold}, {left}"
             );
+        }
+    }
+
+    #[test]
+    fn a_round_trip_lengthens_attempts_but_not_the_wait_for_refused_connections() {
+        let second = Duration::from_secs(1);
+        let client = Client::new("127.0.0.1:1,127.0.0.1:2", None, second * 10).unwrap();
+        let near = client.with_failover_timeout(second).unwrap();
+        let far = near.clone().with_round_trip(second / 2).unwrap();
+        for (client, method, seconds) in
+            [(&near, Method::PUT, 1), (&far, Method::POST, 4), (&far, Method::PUT, 8)]
+        {
+            let call = Request::new::<()>(method, "/v1/x", "key", None, TimeShare::Half).unwrap();
+            let mut retries = client.new_retries(Duration::ZERO);
+            assert_eq!(retries.timeout(&call), second * seconds);
+            retries.tried.extend(client.urls().iter().cloned());
+            assert!(retries.give_up_at() <= Instant::now() + second);
         }
     }
 

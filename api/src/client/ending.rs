@@ -1,0 +1,155 @@
+//! The one path by which a lease ends, whether it is released, dropped or given up.
+//!
+//! The caller waits only for the first round of attempts. If no node completes it and the lease has
+//! spend or budgets, the release continues in the background, because the server would otherwise
+//! bill the reservation. Such a report is either delivered or logged.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::{Client, ClientError, Report};
+use crate::detail::{LeaseDetail, ReleasedDetail};
+use crate::error::ErrorCode;
+use crate::lease::LeaseState;
+
+/// The server accepts a report for this long after its lease has expired.
+const RETRY_FOR: Duration = Duration::from_secs(600);
+/// The length of one round of attempts in the background, and the pause before it.
+const ROUND: Duration = Duration::from_secs(8);
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
+
+/// A release that has not been delivered yet.
+#[derive(Debug)]
+pub(super) struct Ending {
+    client: Client,
+    id: String,
+    report: Report,
+    /// Time limit for the first round of attempts.
+    timeout: Duration,
+    /// True if the release outlasts an outage.
+    is_retried: bool,
+    /// The resource and the lane, for as long as their bill depends on this release.
+    payer: Option<(String, Option<String>)>,
+    /// The reason that is logged if the release is dropped.
+    cause: &'static str,
+}
+
+/// Moves a release to the background if its caller stops waiting.
+struct Awaited(Option<Ending>);
+
+impl Ending {
+    pub fn new(
+        client: &Client,
+        lease: &LeaseDetail,
+        mut report: Report,
+        timeout: Duration,
+    ) -> Self {
+        let is_billed = lease.spend.is_some() || !lease.budgets.is_empty();
+        // An older server should never see the fields that only budgets and prices need.
+        if !is_billed && report.counted_window_ms.is_none() {
+            report.used = report.counted.take().or(report.used);
+        }
+        report.billed.take_if(|_| lease.spend.is_none());
+        Self {
+            client: client.clone(),
+            id: lease.id.clone(),
+            // A waiter does not show whether its grant would be billed.
+            is_retried: is_billed || report.unused && lease.state == LeaseState::Waiting,
+            report,
+            timeout,
+            payer: is_billed.then(|| (lease.resource.clone(), lease.lane.clone())),
+            cause: "the client has stopped",
+        }
+    }
+
+    /// Returns the result of the first round. Dropping the future does not cancel the release.
+    pub async fn send(self) -> Result<ReleasedDetail, ClientError> {
+        let mut awaited = Awaited(None);
+        let result = awaited.0.insert(self).first_round().await;
+        if let Some(ending) = awaited.0.take() {
+            ending.conclude(&result);
+        }
+        result
+    }
+
+    /// Sends the release without a caller. With `warns`, a failed first round is a warning.
+    pub fn spawn(self, warns: bool) {
+        self.client.background.clone().spawn(async move {
+            let result = self.first_round().await;
+            if let (Err(error), true) = (&result, warns) {
+                self.client.warnings.emit(&format!("a background release failed: {error}"));
+            }
+            self.conclude(&result);
+        });
+    }
+
+    async fn first_round(&self) -> Result<ReleasedDetail, ClientError> {
+        self.client.release_within(self.timeout, &self.id, &self.report).await
+    }
+
+    fn conclude(mut self, result: &Result<ReleasedDetail, ClientError>) {
+        if self.is_retried && !self.settle(result) {
+            self.client.background.clone().spawn(self.retry());
+        }
+    }
+
+    /// Records the result of a round. Returns false if another round may succeed.
+    fn settle(&mut self, result: &Result<ReleasedDetail, ClientError>) -> bool {
+        match result.as_ref().map_err(|error| (error, error.code())) {
+            Err((ClientError::Unavailable(_), _)) => return false,
+            // The server has applied the report of an expired lease.
+            Ok(_) | Err((_, Some(ErrorCode::LeaseExpired))) => self.payer = None,
+            Err((_, Some(ErrorCode::LeaseEnded))) if self.report.unused => self.payer = None,
+            Err((_, code)) => self.cause = code.map_or("invalid response", |code| code.as_str()),
+        }
+        true
+    }
+
+    async fn retry(mut self) {
+        let client = self.client.clone();
+        let Ok(_place) = client.background.retries.try_acquire() else {
+            return self.lose("too many releases are waiting for a node");
+        };
+        let rounds = async {
+            loop {
+                tokio::time::sleep(ROUND_PAUSE).await;
+                let _turn = client.background.turns.acquire().await;
+                let result = client.release_within(ROUND, &self.id, &self.report).await;
+                if self.settle(&result) {
+                    break;
+                }
+            }
+        };
+        if tokio::time::timeout(RETRY_FOR, rounds).await.is_err() {
+            self.lose("no node responded for ten minutes");
+        }
+    }
+
+    fn lose(&mut self, cause: &'static str) {
+        self.cause = cause;
+    }
+}
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        let Self { client, id, report, payer: Some((resource, lane)), cause, .. } = self else {
+            return;
+        };
+        // Without a report, an expiry costs the same as a release.
+        if *report != Report::default() {
+            let (lane, report) = (lane.as_deref().unwrap_or("default"), json!(report));
+            client.warnings.emit(&format!(
+                "a usage report is lost ({cause}): lease {id}, resource {resource}, lane {lane}, {report}"
+            ));
+        }
+    }
+}
+
+impl Drop for Awaited {
+    fn drop(&mut self) {
+        if let Some(ending) = self.0.take() {
+            ending.spawn(false);
+        }
+    }
+}

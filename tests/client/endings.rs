@@ -1,0 +1,113 @@
+//! A report reaches the server or the log, however its release goes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use parking_lot::Mutex;
+use ratequeue_api::client::{Client, ClientError, Held, Report};
+use serde_json::{Value, json};
+
+use super::fake::{problem, serve};
+use crate::harness::eventually;
+
+/// A client of a node that, like 0.3.0, does not know `estimated`. Only `priced` has a spend.
+struct Setup {
+    client: Client,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The response to all releases.
+    error: Option<(u16, Value)>,
+    accepted: Vec<Value>,
+    warnings: Vec<String>,
+}
+
+impl Setup {
+    fn start(error: Option<(u16, Value)>) -> Self {
+        let state = Arc::new(Mutex::new(State { error, ..State::default() }));
+        let (node, log) = (Arc::clone(&state), Arc::clone(&state));
+        let (url, _) = serve(move |request| {
+            let mut node = node.lock();
+            if request.path.ends_with("/acquire") {
+                let spend = request.path.contains("priced").then_some(9);
+                let lease = json!({
+                    "id": "g.1", "resource": "r", "state": "held", "expires_in_ms": 600_000,
+                    "lane": "acme", "spend": spend,
+                });
+                (200, lease)
+            } else if let Some(error) = &node.error {
+                error.clone()
+            } else if request.body.contains_key("estimated") {
+                let (status, mut body) = problem(400, "bad-request");
+                body["detail"] =
+                    json!("unknown field `estimated`, expected one of `billed`, `used`");
+                (status, body)
+            } else {
+                node.accepted.push(json!(request.body));
+                (200, json!({"id": "g.1", "state": "released", "refunded": {}, "debited": {}}))
+            }
+        });
+        let client = Client::new(&url, None, Duration::from_secs(2)).unwrap();
+        let client = client.with_warning_handler(move |text| log.lock().warnings.push(text.into()));
+        Self { client, state }
+    }
+
+    async fn hold(&self, resource: &str) -> Held {
+        self.client.request(resource).hold().await.unwrap()
+    }
+
+    async fn accepts_only(&self, body: Value) {
+        eventually("a release arrives", || async { self.state.lock().accepted.first().cloned() })
+            .await;
+        self.client.flush().await;
+        let state = self.state.lock();
+        assert_eq!((&state.accepted, &state.warnings), (&vec![body], &vec![]));
+    }
+}
+
+fn used(units: u64) -> Report {
+    Report::default().used(units.into())
+}
+
+#[tokio::test]
+async fn only_a_billed_release_outlasts_an_outage() {
+    let setup = Setup::start(Some(problem(503, "no-leader")));
+    let (plain, priced) = (setup.hold("plain").await, setup.hold("priced").await);
+    plain.release_in_background(used(1));
+    assert!(matches!(priced.release_with(&used(2)).await, Err(ClientError::Unavailable(_))));
+    eventually("the other release fails", || async { setup.state.lock().warnings.pop() }).await;
+    setup.state.lock().error = None;
+    setup.accepts_only(json!({"used": 2})).await;
+}
+
+#[tokio::test]
+async fn a_cancelled_release_keeps_its_report() {
+    let setup = Setup::start(None);
+    assert!(setup.hold("plain").await.release_with(&used(7)).now_or_never().is_none());
+    setup.accepts_only(json!({"used": 7})).await;
+}
+
+#[tokio::test]
+async fn a_lost_report_is_logged_with_its_lane_and_amounts() {
+    for (status, code, lost) in
+        [(410, "lease-expired", 0), (404, "lease-not-found", 1), (503, "no-leader", 1)]
+    {
+        let setup = Setup::start(Some(problem(status, code)));
+        setup.hold("priced").await.release_with(&used(7)).await.unwrap_err();
+        setup.client.cancel_releases().await;
+        let warnings = &setup.state.lock().warnings;
+        assert_eq!(warnings.len(), lost, "{code}");
+        assert!(warnings.iter().all(|it| it.ends_with(r#"lane acme, {"used":7}"#)), "{warnings:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_older_server_gets_the_whole_bill_without_the_mark() {
+    let setup = Setup::start(None);
+    let report = Report::default().billed([("cache_write", 1), ("cache_write_1h", 2)]).estimated();
+    setup.hold("priced").await.release_with(&report).await.unwrap();
+    setup.accepts_only(json!({"billed": {"cache_write": 3}})).await;
+}
