@@ -4,10 +4,9 @@ use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
 use ratequeue_api::AcquireOptions;
-use ratequeue_api::client::{Acquisition, Held};
+use ratequeue_api::client::Held;
 use ratequeue_api::lease::{AcquireRequest, Load};
 use tokio::sync::Notify;
-use tokio_util::task::TaskTracker;
 
 use crate::args::OnUnavailable;
 use crate::local::{Decision, Grant};
@@ -157,9 +156,7 @@ async fn acquire(
     let is_deny = proxy.args.on_unavailable == OnUnavailable::Deny;
     let (hold, patience) = if is_deny { DENY_TIMING } else { FALLBACK_TIMING };
     request.hold_ms = millis(hold);
-    let mut pending = GiveUpOnDrop { acquisition: None, tasks: &proxy.tasks };
-    let acquisition = proxy.acquirer.request(name).options(request).start();
-    let acquisition = pending.acquisition.insert(acquisition);
+    let mut acquisition = proxy.acquirer.request(name).options(request).start();
 
     // The client alone would keep a queued request going until its wait is over.
     let progress = Notify::new();
@@ -170,28 +167,11 @@ async fn acquire(
             limit = hold + patience;
         }
     };
-    let held = tokio::select! {
-        held = acquisition.hold(|_| progress.notify_one()) => held?,
+    tokio::select! {
+        held = acquisition.hold(|_| progress.notify_one()) => Ok(held?),
         () = silence => {
             let urls = proxy.client.urls().join(", ");
-            return Err(Rejection::unavailable(format!("no node completed the acquire: {urls}")));
-        }
-    };
-    pending.acquisition = None;
-    Ok(held)
-}
-
-/// Gives up in a tracked task, so that a shutdown waits for it.
-struct GiveUpOnDrop<'a> {
-    acquisition: Option<Acquisition>,
-    tasks: &'a TaskTracker,
-}
-
-impl Drop for GiveUpOnDrop<'_> {
-    fn drop(&mut self) {
-        if let Some(mut acquisition) = self.acquisition.take() {
-            // If this fails, the position or lease expires on the server.
-            self.tasks.spawn(async move { drop(acquisition.give_up().await) });
+            Err(Rejection::unavailable(format!("no node completed the acquire: {urls}")))
         }
     }
 }

@@ -45,6 +45,10 @@ pub struct Args {
     /// them
     #[arg(long)]
     pub(crate) ignore_headers: bool,
+    /// Ask OpenAI-style chat streams for their usage, and hide that chunk from a client that did not
+    /// ask for it
+    #[arg(long)]
+    pub(crate) stream_usage: bool,
     /// Maximum time in the queue; the resource's own maximum also applies
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration)]
     pub(crate) wait: Duration,

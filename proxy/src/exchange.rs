@@ -8,17 +8,20 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
+use hyper::header::CONTENT_LENGTH;
 use hyper::{HeaderMap, Response};
 use tokio::task::JoinHandle;
 
 use crate::admission::Permit;
 use crate::args::OnUnavailable;
+use crate::departure::Departure;
 use crate::metrics::Counted;
-use crate::provider::Provider;
 use crate::provider::attempt::{Attempt, End, Feedback, Inexact};
+use crate::provider::{Provider, header};
 use crate::rejection::Rejection;
 use crate::resources::Resource;
 use crate::state::Proxy;
+use crate::stream_usage::Filter;
 use crate::upstream::SendError;
 
 /// An error response is held back until it has been reported, so that the client's retry meets the
@@ -30,6 +33,9 @@ type Next = Option<reqwest::Result<Frame<Bytes>>>;
 
 /// Releases its permit when the response ends, or when it is dropped.
 pub struct Exchange {
+    pub departure: Departure,
+    /// True if the proxy, and not its client, has asked for the usage of a stream.
+    pub hides_usage: bool,
     proxy: Arc<Proxy>,
     lease: Option<Box<Lease>>,
     in_flight: Option<Counted>,
@@ -47,7 +53,14 @@ struct Lease {
 
 impl Exchange {
     pub fn new(proxy: &Arc<Proxy>) -> Self {
-        Self { proxy: Arc::clone(proxy), lease: None, in_flight: None, release: None }
+        Self {
+            departure: Departure::default(),
+            hides_usage: false,
+            proxy: Arc::clone(proxy),
+            lease: None,
+            in_flight: None,
+            release: None,
+        }
     }
 
     pub fn admit(
@@ -55,8 +68,14 @@ impl Exchange {
         provider: &Provider,
         resource: Arc<Resource>,
         permit: Permit,
-        attempt: Attempt,
+        mut attempt: Attempt,
     ) {
+        if let Permit::Lease(held) = &permit {
+            let lease = held.detail();
+            attempt.is_priced = lease.spend.is_some();
+            attempt.billed_lane = (attempt.is_priced || !lease.budgets.is_empty())
+                .then(|| lease.lane.clone().unwrap_or_default());
+        }
         let needs_limits = provider.uses_limits()
             || matches!(self.proxy.args.on_unavailable, OnUnavailable::Local(_));
         let is_due = needs_limits && matches!(permit, Permit::Lease(_)) && !resource.is_fresh();
@@ -80,11 +99,16 @@ impl Exchange {
         self.in_flight = Some(Counted::new(&metrics.in_flight));
 
         let response = send.await.inspect_err(|error| self.end(error.end));
-        let (head, body) = response.map_err(|error| error.rejection)?.into_parts();
+        let (mut head, body) = response.map_err(|error| error.rejection)?.into_parts();
+        self.departure.leave();
         let status = head.status.as_u16();
         self.proxy.metrics.responses.with_label_values(&[head.status.as_str()]).inc();
         self.start(status, &head.headers);
-        let mut relay = Relay { body, read_ahead: VecDeque::new(), exchange: self };
+        let filter = (self.hides_usage && is_plain_stream(&head.headers)).then(|| {
+            head.headers.remove(CONTENT_LENGTH);
+            Filter::default()
+        });
+        let mut relay = Relay { body, filter, read_ahead: VecDeque::new(), exchange: self };
         if status >= 400 {
             let _ = tokio::time::timeout(ERROR_REPORT, relay.report_error()).await;
         }
@@ -126,10 +150,12 @@ impl Exchange {
         self.in_flight = None;
         let Some(lease) = self.lease.take() else { return };
         let Lease { resource, permit, attempt, previous } = *lease;
+        let is_unused = end == End::Cancelled && self.departure.recall();
+        let end = if is_unused { End::Unsent } else { end };
         let finish = move |resource: &Resource, spend: Option<u64>| {
-            let definition = resource.definition();
+            let (definition, is_billed) = (resource.definition(), attempt.billed_lane.is_some());
             let mut feedback = attempt.finish(end, &mut resource.estimates.lock(), &definition);
-            if let Some(spend) = spend {
+            if is_billed {
                 warn_about_bill(resource, &mut feedback, spend);
             }
             resource.report(&feedback)
@@ -142,11 +168,23 @@ impl Exchange {
                 }
             }
             Permit::Lease(held) => {
+                let exiting = self.proxy.exiting.clone();
                 self.release = Some(self.proxy.tasks.spawn(async move {
-                    join(previous).await;
-                    let report = finish(&resource, held.detail().spend);
-                    if let Err(error) = held.release_with(&report).await {
-                        resource.warn_once("cannot release a lease", &error);
+                    exiting.run_until_cancelled(join(previous)).await;
+                    let release = async {
+                        if is_unused {
+                            return held.abandon().await;
+                        }
+                        let report = finish(&resource, held.detail().spend);
+                        held.release_with(&report).await
+                    };
+                    tokio::select! {
+                        // Once the release has begun, the client delivers or logs its report.
+                        biased;
+                        result = release => if let Err(error) = result {
+                            resource.warn_once("cannot release a lease", &error);
+                        },
+                        () = exiting.cancelled() => {}
                     }
                 }));
             }
@@ -161,22 +199,37 @@ impl Drop for Exchange {
 }
 
 /// Warns if a lease that was granted for `spend` may cost more than it is billed.
-fn warn_about_bill(resource: &Resource, feedback: &mut Feedback, spend: u64) {
+fn warn_about_bill(resource: &Resource, feedback: &mut Feedback, spend: Option<u64>) {
+    if let Some(part) = feedback.bill.unpriced {
+        resource.warn_once(
+            "prices cannot express a part of a response, so its spend is an estimate",
+            &part,
+        );
+    }
     match feedback.inexact {
         Some(Inexact::Estimated) => {
-            // This replaces the warning for a lease without prices.
+            // This replaces the warning for a lease without a bill.
             feedback.lacks_usage = false;
+            let problem = match spend {
+                Some(_) => "a response has no usage, so its spend is an estimate",
+                None => "a response has no usage, so its charge to budgets is an estimate",
+            };
             resource.warn_once(
-                "a response has no usage, so its spend is an estimate",
-                &r#"an OpenAI chat stream needs "stream_options": {"include_usage": true}"#,
+                problem,
+                &r#"an OpenAI chat stream needs "stream_options": {"include_usage": true}, or --stream-usage"#,
             );
         }
-        Some(Inexact::NoTokens) if spend == 0 => resource.warn_once(
+        Some(Inexact::NoTokens) if spend == Some(0) => resource.warn_once(
             "a request without tokens is billed nothing",
             &r#"if the provider charges for it, set the price "one""#,
         ),
         Some(Inexact::NoTokens) | None => {}
     }
+}
+
+fn is_plain_stream(headers: &HeaderMap) -> bool {
+    header(headers, "content-type").to_ascii_lowercase().contains("text/event-stream")
+        && matches!(header(headers, "content-encoding"), "" | "identity")
 }
 
 async fn join(task: Option<JoinHandle<()>>) {
@@ -189,6 +242,7 @@ async fn join(task: Option<JoinHandle<()>>) {
 /// The upstream's body, passed on frame by frame.
 pub struct Relay {
     body: reqwest::Body,
+    filter: Option<Filter>,
     read_ahead: VecDeque<Next>,
     exchange: Exchange,
 }
@@ -218,8 +272,7 @@ impl Relay {
         let mut bytes = 0;
         while self.exchange.lease.is_some() && bytes < ERROR_BYTES_MAX {
             let next = std::future::poll_fn(|context| self.poll_upstream(context)).await;
-            let data = next.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-            bytes += data.map_or(0, Bytes::len);
+            bytes += data_of(&next).map_or(0, Bytes::len);
             self.read_ahead.push_back(next);
         }
         join(self.exchange.release.take()).await;
@@ -231,9 +284,24 @@ impl Body for Relay {
     type Error = reqwest::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Next> {
-        match self.read_ahead.pop_front() {
-            Some(next) => Poll::Ready(next),
-            None => self.poll_upstream(context),
-        }
+        let next = match self.read_ahead.pop_front() {
+            Some(next) => next,
+            None => ready!(self.poll_upstream(context)),
+        };
+        let Some(filter) = &mut self.filter else { return Poll::Ready(next) };
+        let passed = if let Some(data) = data_of(&next) {
+            filter.push(data)
+        } else {
+            let rest = filter.end_event();
+            self.filter = None;
+            self.read_ahead.push_front(next);
+            rest
+        };
+        // The server skips an empty frame.
+        Poll::Ready(Some(Ok(Frame::data(passed.into()))))
     }
+}
+
+fn data_of(next: &Next) -> Option<&Bytes> {
+    next.as_ref()?.as_ref().ok()?.data_ref()
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use http_body_util::Either;
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 use ratequeue_api::name;
@@ -17,13 +17,13 @@ use crate::buffer::Space;
 use crate::exchange::{Exchange, Relay};
 use crate::metrics::Counted;
 use crate::options::Options;
-use crate::origin;
 use crate::provider::attempt::Attempt;
 use crate::provider::request::{self, Endpoint, decoded_path};
-use crate::provider::{Provider, bedrock, header};
+use crate::provider::{Provider, bedrock, header, is_unpriced_read};
 use crate::rejection::Rejection;
 use crate::resources::MODEL;
 use crate::state::Proxy;
+use crate::{origin, stream_usage};
 
 /// Paths below this are served by the proxy itself.
 const OWN_PATHS: &str = "/_ratequeue/";
@@ -87,7 +87,7 @@ async fn forward(
     proxy: &Arc<Proxy>,
     provider: &'static Provider,
     url: Url,
-    head: Parts,
+    mut head: Parts,
     body: Unread,
 ) -> Result<Response<Relay>, Rejection> {
     check_origin(proxy, &head)?;
@@ -96,15 +96,33 @@ async fn forward(
     }
     let options = Options::read(&proxy.args, &head.headers)?;
     let mut space = proxy.buffer.space();
-    let (body, request) = read(proxy, provider, &head, &url, body, &mut space).await?;
+    let (mut body, mut request) = read(proxy, provider, &head, &url, body, &mut space).await?;
     let is_metered = request.endpoint != Endpoint::Unmetered;
 
     let (mut exchange, mut may_have_expired) = (Exchange::new(proxy), false);
     if let Some(name) = resource_name(proxy, &head, &request)? {
+        if proxy.args.stream_usage
+            && request.endpoint == Endpoint::Generate
+            && url.path().ends_with(stream_usage::PATH)
+        {
+            exchange.hides_usage = ask_for_usage(proxy, &mut head, &mut body).await?;
+        }
         let resource = proxy.resources.get(&name);
         let (began, _waiting) = (Instant::now(), Counted::new(&proxy.metrics.waiting));
-        let admission =
-            space.wait(&resource, &options.place, admit(proxy, &resource, &request, &options));
+        let admission = async {
+            loop {
+                match admit(proxy, &resource, &request, &options).await {
+                    Err(error)
+                        if request.has_unit_load
+                            && is_unpriced_read(head.method.as_str(), &error.message) =>
+                    {
+                        request.has_unit_load = false;
+                    }
+                    result => return result,
+                }
+            }
+        };
+        let admission = space.wait(&resource, &options.place, admission);
         match proxy.stopping.run_until_cancelled(admission).await.ok_or_else(shutting_down)? {
             Ok((permit, loads)) => {
                 proxy.metrics.wait_seconds.observe(began.elapsed().as_secs_f64());
@@ -120,13 +138,33 @@ async fn forward(
         }
     }
     space.keep()?;
-    let mut response =
-        exchange.run(proxy.upstream.send(head, url, body.into(), is_metered)).await?;
+    let body = exchange.departure.watch(body.into());
+    let mut response = exchange.run(proxy.upstream.send(head, url, body, is_metered)).await?;
     // The SDK has authenticated before the wait. Its retry does so again.
     if may_have_expired && matches!(response.status().as_u16(), 401 | 403) {
         response.headers_mut().entry("x-should-retry").or_insert(HeaderValue::from_static("true"));
     }
     Ok(response)
+}
+
+/// Makes a chat stream report its usage. Returns false if the request is unchanged.
+async fn ask_for_usage(
+    proxy: &Proxy,
+    head: &mut Parts,
+    body: &mut Received,
+) -> Result<bool, Rejection> {
+    let sent = body.bytes.clone();
+    let changed = if sent.len() <= INLINE_BYTES_MAX {
+        stream_usage::ask(&sent)
+    } else {
+        parse_on_thread(proxy, move || stream_usage::ask(&sent)).await?
+    };
+    let Some(changed) = changed else { return Ok(false) };
+    head.headers.insert(CONTENT_LENGTH, changed.len().into());
+    // A chunk cannot be removed from a compressed stream.
+    head.headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+    body.bytes = changed;
+    Ok(true)
 }
 
 /// Returns true if the OpenAI or Anthropic SDK has sent a token, which may expire.
@@ -229,10 +267,19 @@ async fn inspect(
     }
     let (url, encoding, body) = (url.clone(), encoding.to_owned(), body.bytes.clone());
     let bytes_max = DECODED_BYTES_MAX.max(proxy.args.max_body as usize);
+    let parse =
+        move || request::Request::inspect_encoded(provider, &url, &body, &encoding, bytes_max);
+    parse_on_thread(proxy, parse).await
+}
+
+async fn parse_on_thread<T: Send + 'static>(
+    proxy: &Proxy,
+    parse: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Rejection> {
     let turn = Arc::clone(&proxy.parsers).acquire_owned().await;
     let inspection = tokio::task::spawn_blocking(move || {
         let _turn = turn;
-        request::Request::inspect_encoded(provider, &url, &body, &encoding, bytes_max)
+        parse()
     });
     inspection.await.map_err(|_| {
         Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", "cannot parse the request")

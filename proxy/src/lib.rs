@@ -15,6 +15,7 @@
 //!   local.rs      the in-process limiter of that fallback
 //!   resources.rs  cached state per resource
 //!   upstream.rs   the HTTP client, and which headers are forwarded
+//!   departure.rs  whether a cancelled request has left
 //!   links.rs      the upstream's URLs in response headers
 //!   exchange.rs   the response body, feedback and the release
 //!   rejection.rs  the proxy's own errors
@@ -26,6 +27,7 @@ mod args;
 mod body;
 mod buffer;
 mod cold_start;
+mod departure;
 mod exchange;
 mod handler;
 mod links;
@@ -39,6 +41,7 @@ mod rejection;
 mod resources;
 mod server;
 mod state;
+mod stream_usage;
 mod upstream;
 
 pub use args::Args;

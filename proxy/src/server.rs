@@ -80,8 +80,13 @@ pub async fn run(args: Args, client: Client) -> Result<(), Error> {
     }
     connections.shutdown().await;
     proxy.tasks.close();
-    if timeout(RELEASE_GRACE, proxy.tasks.wait()).await.is_err() {
+    let releases = proxy.tasks.wait().then(|()| proxy.client.flush());
+    if timeout(RELEASE_GRACE, releases).await.is_err() {
         tracing::warn!("some leases were not released, and will expire");
+        // This logs the reports that are lost.
+        proxy.exiting.cancel();
+        proxy.tasks.wait().await;
+        proxy.client.cancel_releases().await;
     }
     Ok(())
 }

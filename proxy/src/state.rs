@@ -39,6 +39,8 @@ pub struct Proxy {
     /// Releases that a shutdown waits for.
     pub tasks: TaskTracker,
     pub stopping: CancellationToken,
+    /// Cancelled when the time for the last releases is over.
+    pub exiting: CancellationToken,
     last_logged: Mutex<Option<Instant>>,
     warned: Mutex<Vec<&'static str>>,
 }
@@ -67,6 +69,7 @@ impl Proxy {
             parsers: Semaphore::new(PARSERS).into(),
             tasks: TaskTracker::new(),
             stopping: CancellationToken::new(),
+            exiting: CancellationToken::new(),
             last_logged: Mutex::default(),
             warned: Mutex::default(),
             args,

@@ -44,7 +44,9 @@ pub enum Inexact {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Feedback {
     pub used: Usage,
-    /// The provider's charge on arrival, if `used` is the real usage instead.
+    /// True if the usage is unknown, or if prices cannot express it.
+    pub is_estimated: bool,
+    /// The charge for the resource's limits, if it is not `used`.
     pub counted: Option<Tokens>,
     /// The longest window to which `counted` applies, if the resource has a longer one.
     pub counted_window_ms: Option<u64>,
@@ -70,18 +72,26 @@ impl Feedback {
         limits.iter().filter_map(|(name, limit)| Some((name, quota::observe(&self.quotas, limit)?)))
     }
 
+    /// Returns `used`, with the load for each unknown dimension.
+    fn charge(&self) -> Tokens {
+        let input = self.used.input.unwrap_or(self.load.input);
+        let output = self.used.output.unwrap_or(self.load.output);
+        Caps::default().apply(Tokens { input, output })
+    }
+
     pub fn report(&self, limits: &Limits) -> Report {
         let mut report = Report::default();
         if self.used != Usage::UNKNOWN || self.ends_reservation {
             // Unknown dimensions repeat their load, because a 0.1 server would refund them.
-            let input = self.used.input.unwrap_or(self.load.input);
-            let output = self.used.output.unwrap_or(self.load.output);
-            report.used = Some(as_load(Caps::default().apply(Tokens { input, output })));
+            report.used = Some(as_load(self.charge()));
         }
         report.counted = self.counted.map(as_load);
         report.counted_window_ms = self.counted_window_ms;
         // The client omits this for a lease without prices.
         report.billed = self.bill.dimensions();
+        // An older server rejects this field, whereas it would ignore a bill that it cannot price.
+        let has_long_write = report.billed.iter().any(|it| it.contains_key("cache_write_1h"));
+        report.estimated = (self.is_estimated || has_long_write).then_some(self.is_estimated);
         report.outcome = Some(self.outcome).filter(|outcome| *outcome != Outcome::Ok);
         report.retry_after_ms = self.retry_after_ms;
         self.observations(limits)
@@ -99,6 +109,10 @@ pub struct Attempt {
     load: Tokens,
     /// True if the lease has reserved more output than `load`.
     pub is_reserved: bool,
+    /// True if the lease has a spend.
+    pub is_priced: bool,
+    /// The lane of a lease with spend or budgets.
+    pub billed_lane: Option<String>,
     response: Option<Response>,
 }
 
@@ -117,7 +131,14 @@ struct Response {
 
 impl Attempt {
     pub fn new(request: Request, load: Tokens) -> Self {
-        Self { request, load, is_reserved: false, response: None }
+        Self {
+            request,
+            load,
+            is_reserved: false,
+            is_priced: false,
+            billed_lane: None,
+            response: None,
+        }
     }
 
     /// Reads the head of the response.
@@ -149,10 +170,18 @@ impl Attempt {
             };
         let encoding = header(headers, "content-encoding");
         let meter = if has_usage {
-            Some(Meter::new(request, status, framing, encoding, Reading::of_headers(headers)))
+            Some(Meter::new(
+                request,
+                status,
+                framing,
+                encoding,
+                Reading::of_headers(headers),
+                self.is_priced,
+            ))
         } else {
-            let for_error =
-                || Meter::new(request, status, Framing::Unknown, encoding, Reading::default());
+            let for_error = || {
+                Meter::new(request, status, Framing::Unknown, encoding, Reading::default(), false)
+            };
             (status >= 400).then(for_error)
         };
         self.response = Some(Response {
@@ -205,17 +234,73 @@ impl Attempt {
         estimates: &mut Estimates,
         resource: &Definition,
     ) -> Feedback {
+        let meter = self.response.as_mut().and_then(|response| response.meter.take());
+        let reading = meter.map(|meter| meter.finish(end == End::Complete)).unwrap_or_default();
+        let mut feedback = self.reported(end, &reading, estimates, resource);
+        feedback.bill.unpriced.take_if(|_| !self.is_priced);
+
+        let is_known = self.is_usage_known(end, &reading, feedback.outcome);
+        feedback.is_estimated = !is_known || feedback.bill.unpriced.is_some();
+        if !is_known && let Some(guess) = self.guess(&reading, estimates) {
+            // The limits keep a reservation, as the provider does, but it must not become the bill.
+            feedback.counted =
+                feedback.counted.or(Some(feedback.charge()).filter(|it| *it != guess));
+            feedback.used = Usage { input: Some(guess.input), output: Some(guess.output) };
+        }
+        feedback
+    }
+
+    fn is_usage_known(&self, end: End, reading: &Reading, outcome: Outcome) -> bool {
+        if self.request.prompt.is_none() {
+            return true;
+        }
+        let Some(response) = &self.response else { return end == End::Unsent };
+        let has_ended = !response.is_stream
+            || reading.is_output_final
+            || (reading.is_finished && reading.error.is_none());
+        let has_output = self.request.endpoint == Endpoint::Embed
+            || (reading.usage.output.is_some() && has_ended);
+        response.status >= 300
+            || is_rejected(reading, outcome)
+            || (reading.usage.input.is_some() && has_output)
+    }
+
+    /// Returns the most likely usage of a billed prompt whose usage is unknown.
+    fn guess(&self, reading: &Reading, estimates: &mut Estimates) -> Option<Tokens> {
+        let prompt = self.request.prompt.filter(|it| !it.is_background || it.maximum.is_none())?;
+        let (usage, text) = (reading.usage, reading.text());
+        let usual = estimates.guess(&self.request, prompt, self.billed_lane.as_ref()?, text);
+        let output = if self.request.endpoint == Endpoint::Embed {
+            0
+        } else if usage != Usage::UNKNOWN
+            || reading.error.is_some()
+            || (reading.is_finished && text > 0)
+        {
+            usage.output.unwrap_or(0) + text
+        } else {
+            usual.output
+        };
+        Some(Tokens { input: usage.input.unwrap_or(usual.input), output })
+    }
+
+    /// Returns the feedback that the response itself gives.
+    fn reported(
+        &mut self,
+        end: End,
+        reading: &Reading,
+        estimates: &mut Estimates,
+        resource: &Definition,
+    ) -> Feedback {
         let mut feedback =
             Feedback { load: self.load, ends_reservation: self.is_reserved, ..Feedback::default() };
-        let Some(mut response) = self.response.take() else {
+        let quotas = self.response.as_mut().map(|response| std::mem::take(&mut response.quotas));
+        let Some((response, quotas)) = self.response.as_ref().zip(quotas) else {
             let is_free = end == End::Unsent && self.request.prompt.is_some();
             let used = if is_free { Usage::ZERO } else { Usage::UNKNOWN };
             let bill = if end == End::Unsent { Bill::FREE } else { Bill::default() };
             return Feedback { used, bill, outcome: Outcome::Failed, ..feedback };
         };
 
-        let meter = response.meter.take();
-        let reading = meter.map(|meter| meter.finish(end == End::Complete)).unwrap_or_default();
         let status = match &reading.error {
             Some(error) if response.status < 400 => errors::status_of(error),
             Some(_) | None => response.status,
@@ -228,7 +313,7 @@ impl Attempt {
         } else if end == End::Failed {
             feedback.outcome = Outcome::Failed;
         } else {
-            estimates.learn(&self.request, reading.final_usage());
+            estimates.learn(&self.request, reading.final_usage(), self.billed_lane.as_deref());
         }
 
         let mut on_arrival = estimates.arrival_charge(&self.request, resource);
@@ -236,21 +321,21 @@ impl Attempt {
         let needs_usage = resource.is_billed() || window_ms.is_some();
         feedback.counted = on_arrival.take_if(|_| needs_usage).filter(|_| status < 300);
         feedback.counted_window_ms = feedback.counted.and(window_ms);
-        let used = self.charge(&response, &reading, feedback.outcome, on_arrival);
+        let used = self.charge(response, reading, feedback.outcome, on_arrival);
         if self.request.prompt.is_some() {
             feedback.used = used;
             feedback.lacks_usage = end == End::Complete && used == Usage::UNKNOWN;
         } else if used.input.max(used.output) > Some(0) {
             feedback.used = used;
         }
-        feedback.bill = if response.status >= 300 { Bill::FREE } else { self.bill(&reading) };
+        feedback.bill = if response.status >= 300 { Bill::FREE } else { self.bill(reading) };
         if status < 300 && feedback.outcome == Outcome::Ok {
-            feedback.inexact = self.inexact(&reading);
+            feedback.inexact = self.inexact(reading);
         }
         if status == 429 {
             feedback.quotas = quota::in_error(error);
         }
-        feedback.quotas.append(&mut response.quotas);
+        feedback.quotas.extend(quotas);
         feedback
     }
 
@@ -284,8 +369,7 @@ impl Attempt {
     ) -> Usage {
         let Usage { input, output } = reading.usage;
         let produced = output.unwrap_or(0) + reading.text();
-        let is_turned_away = outcome == Outcome::Throttled && input.is_none() && produced == 0;
-        if (300..500).contains(&response.status) || is_turned_away {
+        if (300..500).contains(&response.status) || is_rejected(reading, outcome) {
             Usage::ZERO
         } else if response.status >= 500 || reading.error.is_some() {
             Usage { input, output: Some(produced) }
@@ -300,4 +384,10 @@ impl Attempt {
             reading.final_usage()
         }
     }
+}
+
+/// Returns true if the provider has throttled a request before any usage or text.
+fn is_rejected(reading: &Reading, outcome: Outcome) -> bool {
+    let Usage { input, output } = reading.usage;
+    outcome == Outcome::Throttled && input.is_none() && output.unwrap_or(0) + reading.text() == 0
 }

@@ -9,7 +9,7 @@ use hyper::HeaderMap;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::json::{COUNT_MAX, parse_count, select};
+use super::json::{COUNT_MAX, contains, parse_count, select};
 use super::usage::{Alternatives, read, read_with_parts};
 use super::{DATA, header};
 
@@ -19,10 +19,38 @@ pub(super) struct BillingPaths {
     input: Alternatives,
     cache_read: Alternatives,
     cache_write: Alternatives,
+    cache_write_1h: Alternatives,
+    pub unpriced: Vec<Unpriced>,
+    pub unpriced_load: UnpricedLoad,
     pub background_key: String,
     includes_cache: Vec<String>,
     /// Header names by dimension.
     headers: BTreeMap<String, String>,
+}
+
+/// A part of a response that prices cannot express, such as a search.
+#[derive(Debug, Deserialize)]
+pub(super) struct Unpriced {
+    part: String,
+    pub paths: Vec<String>,
+    /// Without these texts, any positive count matches.
+    contains: Option<Vec<String>>,
+}
+
+impl Unpriced {
+    fn matches(&self, root: &Value) -> bool {
+        let mut values = self.paths.iter().flat_map(|path| select(root, path));
+        match &self.contains {
+            Some(texts) => contains(root, &self.paths, texts),
+            None => values.any(|value| value.as_u64() > Some(0)),
+        }
+    }
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct UnpricedLoad {
+    pub methods: Vec<String>,
+    pub detail: String,
 }
 
 /// The counts that a response has reported so far.
@@ -31,26 +59,40 @@ pub struct Bill {
     input: Option<u64>,
     cache_read: Option<u64>,
     cache_write: Option<u64>,
+    /// The part of `cache_write` that is kept for an hour.
+    cache_write_1h: Option<u64>,
     output: Option<u64>,
+    /// The first part of the response that prices cannot express.
+    pub unpriced: Option<&'static str>,
 }
 
 impl Bill {
-    pub const FREE: Self =
-        Self { input: Some(0), cache_read: None, cache_write: None, output: None };
+    pub const FREE: Self = Self {
+        input: Some(0),
+        cache_read: None,
+        cache_write: None,
+        cache_write_1h: None,
+        output: None,
+        unpriced: None,
+    };
 
     pub(super) fn in_headers(headers: &HeaderMap) -> Self {
         let [input, cache_read, cache_write, output] =
             ["input", "cache_read", "cache_write", "output"].map(|dimension| {
                 parse_count(header(headers, DATA.billing.headers.get(dimension)?))
             });
-        Self { input, cache_read, cache_write, output }
+        Self { input, cache_read, cache_write, output, ..Self::default() }
     }
 
     /// Replaces the counts that a body or an event reports.
     pub(super) fn update(&mut self, event: &Value, generates: bool) {
         let find = |roots: &[String]| {
             let objects = roots.iter().flat_map(|root| select(event, root));
-            objects.map(|object| Self::read(object, generates)).find(|it| *it != Self::default())
+            let mut bills = objects.map(|object| (object, Self::read(object, generates)));
+            let (object, bill) = bills.find(|(_, bill)| *bill != Self::default())?;
+            let rule =
+                DATA.billing.unpriced.iter().find(|it| it.matches(event) || it.matches(object));
+            Some(Self { unpriced: rule.map(|rule| rule.part.as_str()), ..bill })
         };
         let input_only = || Some(Self { output: None, ..find(&DATA.usage.input_only_roots)? });
         let found = find(&DATA.billing.roots).or_else(|| find(&DATA.usage.roots));
@@ -59,7 +101,9 @@ impl Bill {
             input: new.input.or(self.input),
             cache_read: new.cache_read.or(self.cache_read),
             cache_write: new.cache_write.or(self.cache_write),
+            cache_write_1h: new.cache_write_1h.or(self.cache_write_1h),
             output: new.output.or(self.output),
+            unpriced: self.unpriced.or(new.unpriced),
         };
     }
 
@@ -83,7 +127,8 @@ impl Bill {
             let prompt = *input + cache_read.unwrap_or(0) + cache_write.unwrap_or(0);
             output = output.max(total.and_then(|total| total.checked_sub(prompt)));
         }
-        Self { input, cache_read, cache_write, output }
+        let cache_write_1h = read_with_parts(object, &paths.cache_write_1h);
+        Self { input, cache_read, cache_write, cache_write_1h, output, unpriced: None }
     }
 
     /// Adds the tokens of text that a stream has not reported.
@@ -98,13 +143,18 @@ impl Bill {
 
     /// Returns `billed` for the release, or `None` if the input is unknown.
     pub fn dimensions(self) -> Option<BTreeMap<String, u64>> {
-        let Self { input, cache_read, cache_write, output } = self;
+        let Self { input, cache_read, cache_write, cache_write_1h, output, .. } = self;
+        let long = cache_write_1h.min(cache_write);
+        let short = cache_write.map(|all| all - long.unwrap_or(0));
         let mut units = BTreeMap::from([("input".to_owned(), input?)]);
         // The server rejects a larger sum.
         let mut left = COUNT_MAX.saturating_sub(input?);
-        for (name, n) in
-            [("cache_read", cache_read), ("cache_write", cache_write), ("output", output)]
-        {
+        for (name, n) in [
+            ("cache_read", cache_read),
+            ("cache_write", short),
+            ("cache_write_1h", long),
+            ("output", output),
+        ] {
             let n = n.unwrap_or(0).min(left);
             left -= n;
             units.extend((n > 0).then(|| (name.to_owned(), n)));

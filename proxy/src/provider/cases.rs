@@ -125,7 +125,7 @@ fn every_table_has_a_test() {
     tables.sort_unstable();
     assert_eq!(
         tables.join(" "),
-        "bills caps detect exchanges maxima requests responses streams too_large usage"
+        "bills caps detect endings exchanges maxima requests responses streams too_large usage"
     );
 }
 
@@ -220,14 +220,34 @@ fn caps_learned_from_rejections_match_the_shared_cases() {
 #[test]
 fn exchanges_match_the_shared_cases() {
     for case in cases("exchanges") {
-        let resource = from_value::<Option<_>>(case["resource"].clone()).unwrap();
-        let (resource, mut estimates) = (resource.unwrap_or_default(), Estimates::default());
-        for step in case["steps"].as_array().unwrap() {
-            for _ in 0..step["times"].as_u64().unwrap_or(1) {
-                run_step(case, step, &resource, &mut estimates);
-            }
+        play(case, "plain");
+    }
+}
+
+#[test]
+fn endings_match_the_shared_cases() {
+    // The proxy's users cannot give a load.
+    for case in cases("endings").iter().filter(|case| case["given"].is_null()) {
+        let lease = case["lease"].as_str().unwrap_or("priced");
+        for (step, feedback) in play(case, lease) {
+            let billed = feedback.bill.dimensions().filter(|_| lease == "priced");
+            assert_eq!(
+                json!([billed, feedback.bill.unpriced, feedback.is_estimated]),
+                json!([step["billed"], step["unpriced"], step["estimated"] == true]),
+                "{}: {step}",
+                case["name"]
+            );
         }
     }
+}
+
+/// Plays and checks the steps of a case, and returns each with its feedback.
+fn play<'a>(case: &'a Value, lease: &str) -> Vec<(&'a Value, Feedback)> {
+    let resource = from_value::<Option<_>>(case["resource"].clone()).unwrap();
+    let (resource, mut estimates) = (resource.unwrap_or_default(), Estimates::default());
+    let steps = case["steps"].as_array().unwrap().iter();
+    let steps = steps.flat_map(|step| (0..step["times"].as_u64().unwrap_or(1)).map(move |_| step));
+    steps.map(|step| (step, run_step(case, step, lease, &resource, &mut estimates))).collect()
 }
 
 #[test]
@@ -260,7 +280,13 @@ fn respond(attempt: &mut Attempt, step: &Value, estimates: &mut Estimates) -> En
     end
 }
 
-fn run_step(case: &Value, step: &Value, resource: &Definition, estimates: &mut Estimates) {
+fn run_step(
+    case: &Value,
+    step: &Value,
+    lease: &str,
+    resource: &Definition,
+    estimates: &mut Estimates,
+) -> Feedback {
     let path = step.get("path").unwrap_or(&case["path"]);
     let target = json!({"provider": case["provider"], "host": case["host"], "path": path});
     let request = request(&target, &body(step, "request"));
@@ -268,6 +294,8 @@ fn run_step(case: &Value, step: &Value, resource: &Definition, estimates: &mut E
     let mut seen = json!({"load": request.load(load)});
 
     let mut attempt = Attempt::new(request, load);
+    attempt.is_priced = lease == "priced";
+    attempt.billed_lane = (lease != "plain").then(|| text(step, "lane").to_owned());
     let end = respond(&mut attempt, step, estimates);
     let early = attempt.early().map(|early| early.used).filter(|used| *used != Usage::UNKNOWN);
     let feedback = attempt.finish(end, estimates, resource);
@@ -282,6 +310,7 @@ fn run_step(case: &Value, step: &Value, resource: &Definition, estimates: &mut E
     for field in ["load", "used"] {
         assert_eq!(&seen[field], step.get(field).unwrap_or(&seen[field]), "{context}");
     }
+    feedback
 }
 
 #[test]

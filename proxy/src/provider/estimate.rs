@@ -28,6 +28,17 @@ struct Class {
     size: usize,
 }
 
+impl Class {
+    fn of(request: &Request, prompt: Prompt) -> Self {
+        Self {
+            generates: request.endpoint == Endpoint::Generate,
+            is_cached: prompt.is_cached,
+            has_hidden_input: prompt.has_hidden_input,
+            size: DATA.estimate.size_classes.partition_point(|size| *size <= prompt.measured),
+        }
+    }
+}
+
 #[derive(Debug)]
 struct History {
     /// Counted input per thousand measured tokens.
@@ -40,6 +51,14 @@ struct History {
 struct Series(VecDeque<u64>);
 
 impl Series {
+    fn of_input(prompt: Prompt) -> Self {
+        let rules = &DATA.estimate;
+        Self(
+            [if prompt.is_cached { rules.initial_cached_permille } else { rules.initial_permille }]
+                .into(),
+        )
+    }
+
     fn add(&mut self, sample: u64) {
         if self.0.len() >= DATA.estimate.samples {
             self.0.pop_front();
@@ -58,6 +77,9 @@ impl Series {
 #[derive(Debug, Default)]
 pub struct Estimates {
     classes: BTreeMap<Class, History>,
+    /// The input series of each billed lane, the most recently updated first. They keep one tenant's
+    /// long conversations out of another's bill.
+    lanes: VecDeque<((String, Class), Series)>,
     /// A response has shown that the server is the provider itself.
     is_identified: bool,
     /// A response has shown that the provider does not reserve the maximum output.
@@ -105,16 +127,43 @@ impl Estimates {
             .then(|| Caps::default().with_limits(&resource.limits).apply(charge))
     }
 
-    pub(super) fn learn(&mut self, request: &Request, usage: Usage) {
+    /// Returns the tokens to bill for an unfinished response, of which `text` tokens have passed.
+    pub(super) fn guess(
+        &mut self,
+        request: &Request,
+        prompt: Prompt,
+        lane: &str,
+        text: u64,
+    ) -> Tokens {
+        let key = (lane.to_owned(), Class::of(request, prompt));
+        let own = self.lanes.iter().find(|(each, _)| *each == key);
+        let permille = own.map_or_else(|| Series::of_input(prompt).level(), |(_, own)| own.level());
+        let output = self.history(request, prompt).output.level().max(text);
+        Tokens {
+            input: prompt.measured.saturating_mul(permille).div_ceil(1_000),
+            output: output.min(prompt.maximum.unwrap_or(u64::MAX)),
+        }
+    }
+
+    /// `lane` is present if the lease has spend or budgets.
+    pub(super) fn learn(&mut self, request: &Request, usage: Usage, lane: Option<&str>) {
         let Some(prompt) = request.prompt else { return };
         let (history, sample_max) = (self.history(request, prompt), DATA.estimate.sample_max);
         let permille = |input: u64| (1_000 * input.min(sample_max)).checked_div(prompt.measured);
-        if let Some(permille) = usage.input.and_then(permille) {
-            history.input_permille.add(permille);
-        }
         if let Some(output) = usage.output {
             history.output.add(output.min(sample_max));
         }
+        let Some(permille) = usage.input.and_then(permille) else { return };
+        history.input_permille.add(permille);
+
+        let Some(lane) = lane else { return };
+        let key = (lane.to_owned(), Class::of(request, prompt));
+        let at = self.lanes.iter().position(|(each, _)| *each == key);
+        let own = at.and_then(|at| self.lanes.remove(at));
+        let mut series = own.map_or_else(|| Series::of_input(prompt), |(_, series)| series);
+        series.add(permille);
+        self.lanes.push_front((key, series));
+        self.lanes.truncate(DATA.estimate.lane_series_max);
     }
 
     /// Returns true if the server is the provider itself, and not merely compatible with it.
@@ -139,18 +188,9 @@ impl Estimates {
     }
 
     fn history(&mut self, request: &Request, prompt: Prompt) -> &mut History {
-        let rules = &DATA.estimate;
-        let class = Class {
-            generates: request.endpoint == Endpoint::Generate,
-            is_cached: prompt.is_cached,
-            has_hidden_input: prompt.has_hidden_input,
-            size: rules.size_classes.partition_point(|size| *size <= prompt.measured),
-        };
-        let permille =
-            if prompt.is_cached { rules.initial_cached_permille } else { rules.initial_permille };
-        self.classes.entry(class).or_insert_with(|| History {
-            input_permille: Series([permille].into()),
-            output: Series([rules.initial_output].into()),
+        self.classes.entry(Class::of(request, prompt)).or_insert_with(|| History {
+            input_permille: Series::of_input(prompt),
+            output: Series([DATA.estimate.initial_output].into()),
         })
     }
 }

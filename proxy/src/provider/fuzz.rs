@@ -66,6 +66,7 @@ pub fn fuzz(input: &[u8]) {
         let read = |chunk_bytes: usize| {
             let (mut attempt, mut estimates) =
                 (Attempt::new(request.clone(), *load), Estimates::default());
+            (attempt.is_priced, attempt.billed_lane) = (true, Some("lane".to_owned()));
             attempt.receive(status, &headers, "search", &mut estimates, UNIX_EPOCH);
             body.chunks(chunk_bytes).for_each(|chunk| attempt.push(chunk));
             let early = attempt.early().unwrap_or_default();

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::bedrock::{self, Frames};
 use super::bill::Bill;
 use super::decode::Decoder;
-use super::json::{Members, strings};
+use super::json::{Members, select, strings};
 use super::request::{Endpoint, Request};
 use super::usage::Usage;
 use super::{DATA, errors, tokens};
@@ -33,6 +33,8 @@ pub struct Reading {
     pub is_started: bool,
     /// True at the end of the body, or after `data: [DONE]`.
     pub is_finished: bool,
+    /// True if the reported output is more than a running total.
+    pub is_output_final: bool,
     text_bytes: u64,
 }
 
@@ -62,19 +64,23 @@ impl Reading {
 pub struct Meter(Decoder<Parser>);
 
 impl Meter {
-    /// `reading` is the result before the body.
+    /// `reading` is the result before the body. With `is_priced`, unpriced parts are read too.
     pub fn new(
         request: &Request,
         status: u16,
         framing: Framing,
         encoding: &str,
         reading: Reading,
+        is_priced: bool,
     ) -> Self {
         let format = request.provider.format().filter(|_| framing != Framing::Unknown);
         let text_paths = format.map_or(&[][..], |format| &format.stream_text);
         let paths =
             [&DATA.usage.roots[..], &DATA.usage.input_only_roots, &DATA.billing.roots, text_paths];
-        let paths = paths.into_iter().flatten().map(String::as_str).chain(errors::paths());
+        let last = DATA.usage.last.iter().filter(|_| format.is_some());
+        let unpriced = DATA.billing.unpriced.iter().filter(|_| is_priced).flat_map(|it| &it.paths);
+        let paths = paths.into_iter().flatten().chain(last).chain(unpriced);
+        let paths = paths.map(String::as_str).chain(errors::paths());
         let parser = Parser {
             generates: request.endpoint == Endpoint::Generate,
             counts_cached: request.provider.counts_cached,
@@ -234,11 +240,15 @@ impl Parser {
         reading.bill.update(&event, self.generates);
         let usage = Usage::read(&event, self.generates, self.counts_cached);
         reading.usage.input = usage.input.or(reading.usage.input);
-        if usage.output.is_some() {
-            (reading.usage.output, reading.text_bytes) = (usage.output, 0);
-        } else {
-            let texts = self.text_paths.iter().flat_map(|path| strings(&event, path));
-            reading.text_bytes += texts.map(|text| text.len() as u64).sum::<u64>();
+        let texts = self.text_paths.iter().flat_map(|path| strings(&event, path));
+        let text_bytes: u64 = texts.map(|text| text.len() as u64).sum();
+        if let Some(output) = usage.output {
+            (reading.usage.output, reading.text_bytes) = (Some(output), 0);
+            reading.is_output_final = (output > 0 && text_bytes == 0)
+                || DATA.usage.last.iter().any(|path| !select(&event, path).is_empty());
+        } else if text_bytes > 0 {
+            reading.text_bytes += text_bytes;
+            reading.is_output_final = false;
         }
     }
 }

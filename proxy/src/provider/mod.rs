@@ -80,6 +80,7 @@ struct EstimateRules {
     cache_key: String,
     size_classes: Vec<u64>,
     samples: usize,
+    lane_series_max: usize,
     sample_max: u64,
     initial_output: u64,
     initial_permille: u64,
@@ -173,6 +174,12 @@ impl Provider {
         fill(&mut body, &fields);
         body.to_string()
     }
+}
+
+/// Returns true if a request only reads, and its load of 1 was rejected because it has no price.
+pub fn is_unpriced_read(method: &str, detail: &str) -> bool {
+    let rule = &DATA.billing.unpriced_load;
+    rule.methods.iter().any(|each| each == method) && detail.contains(&rule.detail)
 }
 
 /// Returns a header's value, or an empty string if it is missing or not ASCII.

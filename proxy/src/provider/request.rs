@@ -94,6 +94,8 @@ pub struct Request {
     /// True if the request is sent without a lease when its model has no resource.
     pub is_model_optional: bool,
     pub endpoint: Endpoint,
+    /// True if the load is 1, and not a number of tokens.
+    pub has_unit_load: bool,
     /// Present for [`Endpoint::Generate`] and [`Endpoint::Embed`].
     pub(super) prompt: Option<Prompt>,
     pub(super) reservation: Option<&'static Reservation>,
@@ -119,6 +121,7 @@ impl Request {
             model: model.map(|(name, _)| name.to_owned()),
             is_model_optional: model.is_some_and(|(_, is_optional)| is_optional),
             endpoint,
+            has_unit_load: provider.format().is_none(),
             prompt,
             reservation: provider.reserves.iter().find(|each| path.ends_with(&each.path)),
             is_identified: provider.identity.as_ref().is_none_or(|own| is_within(host, &own.host)),
@@ -145,10 +148,10 @@ impl Request {
 
     /// Returns the load to acquire for an estimate.
     pub fn load(&self, estimate: Tokens) -> Load {
-        match (self.provider.format(), self.prompt) {
-            (None, _) => Load::One(1),
-            (Some(_), None) => Load::Map([].into()),
-            (Some(_), Some(_)) => {
+        match (self.has_unit_load, self.prompt) {
+            (true, _) => Load::One(1),
+            (false, None) => Load::Map([].into()),
+            (false, Some(_)) => {
                 let Tokens { input, output } = estimate;
                 Load::Map([("input".to_owned(), input), ("output".to_owned(), output)].into())
             }

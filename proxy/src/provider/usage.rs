@@ -17,6 +17,9 @@ pub(super) struct UsagePaths {
     pub output: Alternatives,
     pub total: Alternatives,
     cached: Alternatives,
+    /// The marks of an event that ends the generation.
+    #[serde(rename = "final")]
+    pub last: Vec<String>,
     parts: String,
     pub not_after: Vec<String>,
 }
