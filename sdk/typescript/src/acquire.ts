@@ -12,6 +12,8 @@ import {
 } from "./cluster.js";
 import { LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout } from "./errors.js";
 import { type LongPolls, PARK_MS, type Waiter } from "./polls.js";
+import { Release } from "./release.js";
+import type { Releases } from "./releases.js";
 import { endsAcquire, foreign, leaseOf, NOT_ENABLED, OVERLOADED } from "./replies.js";
 import { now, type Signal, sleep } from "./time.js";
 import type { Call, Reply } from "./transport.js";
@@ -72,7 +74,7 @@ export class Acquisition {
   #call: Call;
   readonly #onWait: AcquireOptions["onWait"];
   /** The lease or queue position that the server holds for this acquire. */
-  #leaseId: string | undefined;
+  #lease: LeaseView | undefined;
   /** True if a request may have created a lease whose id is unknown. */
   #uncertain = false;
   /** The start of the first of the requests that have failed in a row. */
@@ -82,6 +84,7 @@ export class Acquisition {
 
   constructor(
     private readonly cluster: Cluster,
+    private readonly releases: Releases,
     private readonly polls: LongPolls,
     target: Target,
     options: AcquireOptions,
@@ -240,7 +243,7 @@ export class Acquisition {
       if (signal.aborted || !(error instanceof RateQueueError)) onUncertain();
       else if (endsAcquire(error)) {
         this.#recordServed();
-        this.#forget();
+        this.#forget(error);
       } else if (error instanceof Unavailable && this.#isOverload(error, started, budgetMs)) {
         this.#failingSince = Math.min(this.#failingSince, started);
         await sleep(this.#overloadBackoff(error, requiredMs, deadline), signal);
@@ -249,7 +252,7 @@ export class Acquisition {
       if (!(error instanceof Unavailable) || !error.noEffect) throw error;
 
       const { status, requestId, code } = error;
-      if (this.#leaseId !== undefined) {
+      if (this.#lease !== undefined) {
         throw new Unavailable(`${this.name}: lost contact while queued. ${error.message}`, { requestId });
       }
       if (code === OVERLOADED && this.timeoutMs === 0) {
@@ -287,11 +290,11 @@ export class Acquisition {
     try {
       const view = leaseOf(reply);
       if (!this.resources.includes(view.resource)) throw foreign(reply);
-      this.#leaseId = view.id;
+      this.#lease = view;
       this.cluster.nodes.prefer(leaseSubject(view.id), this.cluster.nodes.first(this.#call.subject));
       return view;
     } catch (error) {
-      if (error instanceof LeaseLost) this.#forget();
+      if (error instanceof LeaseLost) this.#forget(error);
       else this.#uncertain = true;
       throw error;
     }
@@ -316,22 +319,25 @@ export class Acquisition {
     return { view, validUntil: until };
   }
 
-  #forget(): void {
-    this.#leaseId = undefined;
+  #forget(error?: RateQueueError): void {
+    // A grant that expired on its way here stays billed until it is released as unused.
+    const hasExpired = error instanceof LeaseLost && error.state === "expired";
+    if (!hasExpired || this.#hasGivenKey) this.#lease = undefined;
     this.#uncertain = false;
   }
 
   /** Releases, in the background, any lease or queue position that this acquire left behind. */
   abandon(): void {
-    if (this.#leaseId !== undefined || this.#uncertain) this.cluster.background(this.#release());
+    if (this.#lease !== undefined || this.#uncertain) this.cluster.background(this.#release());
   }
 
   async #release(): Promise<void> {
-    const options = { detached: true };
     try {
       // Repeating the acquire with its key is the only way to find a lease whose id never arrived.
-      const id = this.#leaseId ?? this.#read(await this.cluster.call(this.#call, options)).id;
-      await this.cluster.call(leaseCall(id, "release", { used: zero(this.load) }), options);
+      const view = this.#lease ?? this.#read(await this.cluster.call(this.#call, { detached: true }));
+      // Another acquire with the caller's key may be using the lease.
+      const report = { used: zero(this.load), unused: this.#hasGivenKey ? undefined : true };
+      await this.releases.send(new Release(this.releases, view, report), Infinity, true);
     } catch (error) {
       // There was nothing to release, or it expires.
       if (!(error instanceof RateQueueError)) throw error;

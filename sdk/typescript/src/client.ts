@@ -21,8 +21,7 @@ import { LongPolls } from "./polls.js";
 import type { Memory } from "./pool.js";
 import { estimateBehind } from "./providers/maximum.js";
 import { Recent } from "./recent.js";
-import { BackgroundReleases } from "./releases.js";
-import { Reports } from "./reports.js";
+import { Releases } from "./releases.js";
 import { ResourceCache } from "./resource-cache.js";
 import { Resources } from "./resources.js";
 import { retryTimeoutOf, Settings } from "./settings.js";
@@ -59,8 +58,7 @@ export class RateQueue implements AsyncDisposable {
   readonly #fallback: Fallback;
   readonly #estimator: Estimator;
   readonly #deployments = new Recent<Memory>();
-  readonly #reports: Reports;
-  readonly #releases: BackgroundReleases;
+  readonly #releases: Releases;
   readonly #polls = new LongPolls();
   readonly #pending = new Map<Cancellation, Promise<unknown>>();
   readonly #overrides = new AsyncLocalStorage<RequestOptions>();
@@ -69,10 +67,9 @@ export class RateQueue implements AsyncDisposable {
   constructor(options: ClientOptions = {}) {
     this.#cluster = new Cluster(new Settings(options));
     this.#cache = new ResourceCache(this.#cluster);
-    this.#reports = new Reports(this.#cluster);
     this.#fallback = new Fallback(this.#cluster, this.#cache);
     this.#estimator = new Estimator(this.#cache);
-    this.#releases = new BackgroundReleases(this.#cluster);
+    this.#releases = new Releases(this.#cluster);
     this.resources = new Resources(this.#cluster, this.#cache);
     this.templates = new Templates(this.#cluster);
   }
@@ -89,7 +86,7 @@ export class RateQueue implements AsyncDisposable {
   ): Promise<Lease | T> {
     if (typeof options === "function") return this.acquire(resource, {}, options);
     checkOptions(options, OPTIONS);
-    const lease = await this.#open(resource, options);
+    const lease = new Lease(await this.#open(resource, options));
     if (work === undefined) return lease;
     try {
       return await work(lease);
@@ -103,7 +100,7 @@ export class RateQueue implements AsyncDisposable {
     checkOptions(options, TRY_OPTIONS);
     const patienceMs = options.patienceMs ?? TRY_PATIENCE_MS;
     try {
-      return await this.#open(resource, { ...options, patienceMs, timeoutMs: 0 });
+      return new Lease(await this.#open(resource, { ...options, patienceMs, timeoutMs: 0 }));
     } catch (error) {
       if (error instanceof Blocked) return null;
       throw error;
@@ -165,7 +162,9 @@ export class RateQueue implements AsyncDisposable {
     for (const cancel of this.#pending.keys()) cancel.abort(this.#closed);
     await Promise.allSettled(this.#pending.values());
     for (const holder of holders) if (holder.cluster === this.#cluster) holder.revoke();
+    this.#releases.retries.tryLast();
     await this.#cluster.close(CLOSE_MS, this.#closed);
+    this.#releases.retries.giveUp(this.#closed.message);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -189,7 +188,7 @@ export class RateQueue implements AsyncDisposable {
     return limitedFetch(context, resource, options, isInstalled);
   }
 
-  async #open(resource: Target, options: AcquireOptions): Promise<Lease> {
+  async #open(resource: Target, options: AcquireOptions): Promise<Holder> {
     if (this.#closed) throw this.#closed;
     options.signal?.throwIfAborted();
     const cancel = new Cancellation();
@@ -204,16 +203,23 @@ export class RateQueue implements AsyncDisposable {
     }
   }
 
-  async #run(resource: Target, options: AcquireOptions, signal: Signal): Promise<Lease> {
+  async #run(resource: Target, options: AcquireOptions, signal: Signal): Promise<Holder> {
     const { settings } = this.#cluster;
     const choice = checkOnUnavailable(options.onUnavailable ?? settings.onUnavailable);
     const patienceMs = retryTimeoutOf(options, settings.patienceMs);
-    const acquisition = new Acquisition(this.#cluster, this.#polls, resource, options, signal);
+    const acquisition = new Acquisition(
+      this.#cluster,
+      this.#releases,
+      this.#polls,
+      resource,
+      options,
+      signal,
+    );
     try {
       const grant = await (choice === "deny"
         ? acquisition.run(patienceMs, HOLD_MS.max)
         : this.#fallback.acquire(acquisition, choice, patienceMs, estimateBehind(options.load)));
-      return new Lease(new Holder(this.#cluster, this.#reports, this.#releases, grant, acquisition.ttlMs));
+      return new Holder(this.#releases, grant, acquisition.ttlMs);
     } catch (error) {
       acquisition.abandon();
       throw error;

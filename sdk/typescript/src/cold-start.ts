@@ -27,7 +27,7 @@ export class ColdStarts {
 
     const isMissing = this.#read(resources);
     const acquired = abortable(isMissing, signal).then(acquire);
-    // Without the result, which would keep the lease from being collected.
+    // Without the result, which would keep the lease and its request in memory.
     const ended = acquired.then(ignore, ignore);
     this.#starts.set(key, { began: now(), wait: this.#secondRead(resources, isMissing, ended) });
     return acquired;

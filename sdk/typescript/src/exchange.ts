@@ -2,23 +2,25 @@
 
 import type { Cluster } from "./cluster.js";
 import { LeaseLost, messageOf } from "./errors.js";
-import type { Lease } from "./lease.js";
+import type { Holder, Work } from "./holder.js";
 import { BODY, passThrough } from "./pass-through.js";
 import { Attempt, type Ending, type Plan } from "./providers/attempt.js";
-import type { Used } from "./providers/usage.js";
+import { inFormOfLoad, shortName } from "./providers/dimensions.js";
+import { hasBill } from "./release.js";
+import type { Report } from "./reports.js";
 import type { ResourceCache } from "./resource-cache.js";
 import { after } from "./time.js";
-import type { Load } from "./types.js";
 import { isUnsent } from "./unsent.js";
 
 /** The longest that a response waits for its release. */
 const RELEASE_WAIT_MS = 1000;
 
-export class Exchange {
+export class Exchange implements Work {
   readonly #attempt: Attempt;
   /** Settles when the limits are known and any early report has been sent. */
   #ready: Promise<void> = Promise.resolve();
   #ended = false;
+  #isSent = false;
   #onReleased = () => {};
   readonly #released = new Promise<void>((resolve) => {
     this.#onReleased = resolve;
@@ -26,26 +28,32 @@ export class Exchange {
 
   constructor(
     private readonly context: { cluster: Cluster; cache: ResourceCache },
-    private readonly lease: Lease,
+    private readonly lease: Holder,
     private readonly plan: Plan,
   ) {
     const { load } = plan;
+    const { view } = lease.grant;
     const renamed = Object.entries(load).map(([name, units]) => [shortName(name), units]);
     this.#attempt = new Attempt({
       ...plan,
       load: typeof load === "number" ? load : Object.fromEntries(renamed),
-      isPriced: lease.spend !== undefined,
+      isPriced: view.spend !== undefined,
+      billedLane: hasBill(view) ? (view.lane ?? "default") : undefined,
     });
+    lease.work = this;
   }
 
   /** `signal` is the request's own. A body that it aborts was closed by the application, and is no failure. */
   async run(send: () => Promise<Response>, signal: AbortSignal | undefined): Promise<Response> {
     const { format, provider } = this.plan.endpoint;
     const usesLimits = format !== undefined || provider.headers.length > 0;
-    if (usesLimits && !this.lease.degraded) this.#ready = this.context.cache.refresh(this.lease.resource);
+    if (usesLimits && !this.lease.grant.releaseLocal)
+      this.#ready = this.context.cache.refresh(this.plan.resource);
 
     let response: Response;
     try {
+      // With an aborted signal, `fetch` only throws its own kind of error.
+      this.#isSent = !signal?.aborted;
       response = await send();
     } catch (error) {
       await this.#end(isUnsent(error) ? "unsent" : "broken");
@@ -61,7 +69,7 @@ export class Exchange {
     const onEnd = (ending: Ending) => this.#end(ending === "broken" && signal?.aborted ? "closed" : ending);
     const onIdle = () => {
       if (this.#ended) return;
-      const unread = `a response for ${this.lease.resource} was not read for ${BODY.idleMs / 1000} s`;
+      const unread = `a response for ${this.plan.resource} was not read for ${BODY.idleMs / 1000} s`;
       this.context.cluster.warnOnce(`${unread}, so its lease was released. Cancel a stream that you leave.`);
       void this.#end("closed");
     };
@@ -82,7 +90,7 @@ export class Exchange {
   }
 
   get #view() {
-    return this.context.cache.known(this.lease.resource);
+    return this.context.cache.known(this.plan.resource);
   }
 
   #reportEarly(): void {
@@ -95,23 +103,22 @@ export class Exchange {
     if (this.#ended) return;
     const { used, feedback } = this.#attempt.earlyReport(this.#view);
     try {
-      await this.lease.reportNow(this.#inFormOfLoad(used), feedback);
+      await this.lease.report({
+        used: inFormOfLoad(used, this.plan, this.#attempt.keepsLoad),
+        ...this.lease.releases.reports.fields(feedback),
+      });
     } catch (error) {
       if (error instanceof LeaseLost) return;
-      // A limit may have been renamed or removed.
-      this.context.cache.expire(this.lease.resource);
-      const message = `cannot report the provider's rate limits for ${this.lease.resource}`;
+      this.onRejection();
+      const message = `cannot report the provider's rate limits for ${this.plan.resource}`;
       this.context.cluster.warnOnce(`${message}: ${messageOf(error)}`, message);
     }
   }
 
   /** Releases the lease. The application waits for that, because its process may exit or be frozen next. */
   async #end(ending: Ending): Promise<void> {
-    if (!this.#ended) {
-      this.#ended = true;
-      this.context.cluster.background(this.#release(ending).finally(() => this.#onReleased()));
-    }
-    if (!this.lease.fast) await this.#waitForRelease();
+    this.#finish(ending);
+    if (!this.lease.grant.view.fast) await this.#waitForRelease();
   }
 
   #waitForRelease(): Promise<void> {
@@ -121,55 +128,34 @@ export class Exchange {
     });
   }
 
-  async #release(ending: Ending): Promise<void> {
-    const { lease, context } = this;
+  /** Stops measuring, and ends the lease once the limits are known. Later calls do nothing. */
+  #finish(ending: Ending): void {
+    if (this.#ended) return;
+    this.#ended = true;
+    const { cluster } = this.context;
+    cluster.background(this.#ready.then(() => this.lease.end(true)).finally(this.#onReleased));
+    this.#attempt.finish(this.#isSent ? ending : "unsent");
+    for (const warning of this.#attempt.warnings(this.lease.grant.view.spend)) cluster.warnOnce(warning);
+  }
+
+  finalReport(): Report {
+    this.#finish("closed");
+    const { used, counted, countedWindowMs, feedback } = this.#attempt.finalReport(this.#view);
     // An unknown output costs its estimate. Otherwise ten closed streams could use up the quota.
     const estimate = this.plan.isReserved ? this.plan.load : undefined;
-    const record = () => {
-      const { used, counted, countedWindowMs, feedback } = this.#attempt.finalReport(this.#view);
-      lease.reportAtRelease(
-        {
-          used: this.#inFormOfLoad(used) ?? estimate,
-          billed: this.#attempt.billed,
-          counted,
-          countedWindowMs,
-        },
-        feedback,
-      );
+    return {
+      used: inFormOfLoad(used, this.plan, this.#attempt.keepsLoad) ?? estimate,
+      billed: this.#attempt.billed,
+      counted,
+      counted_window_ms: countedWindowMs,
+      estimated: this.#attempt.isEstimated || undefined,
+      unused: this.#isSent ? undefined : true,
+      ...this.lease.releases.reports.fields(feedback),
     };
-    this.#attempt.finish(ending);
-    if (lease.spend !== undefined) {
-      for (const warning of this.#attempt.billWarnings(lease.spend)) context.cluster.warnOnce(warning);
-    } else if (this.#attempt.lacksUsage) {
-      context.cluster.warnOnce(`a response for ${lease.resource} has no usage; its load stays charged.`);
-    }
-    // Recorded at once for `close`, and again when the limits are known.
-    record();
-    await this.#ready;
-    record();
-    await lease[Symbol.asyncDispose]();
+  }
+
+  onRejection(): void {
     // A limit may have been renamed or removed.
-    if (lease.reportWasRejected) context.cache.expire(lease.resource);
+    this.context.cache.expire(this.plan.resource);
   }
-
-  /** Returns the usage to report for the load, or undefined if all of the load stays charged. */
-  #inFormOfLoad({ input, output }: Used): Load | undefined {
-    const { load, isEstimate } = this.plan;
-    const { keepsLoad } = this.#attempt;
-    if (typeof load === "number") {
-      const known = (input ?? 0) + (output ?? 0);
-      return (input !== undefined && output !== undefined && !keepsLoad) || known > load ? known : undefined;
-    }
-    const known = (isEstimate ? ["input", "output"] : Object.keys(load)).flatMap((name) => {
-      const amount = shortName(name) === "input" ? input : shortName(name) === "output" ? output : undefined;
-      return amount === undefined || (keepsLoad && amount < (load[name] ?? 0)) ? [] : [[name, amount]];
-    });
-    // Unknown dimensions repeat their load, because a 0.1 server would refund them.
-    return known.length > 0 ? { ...load, ...Object.fromEntries(known) } : undefined;
-  }
-}
-
-/** Returns `input` for `input_tokens`, `output` for `output_tokens`, and any other name unchanged. */
-function shortName(dimension: string): string {
-  return dimension.replace(/^(input|output)_tokens$/, "$1");
 }

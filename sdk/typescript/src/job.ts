@@ -2,12 +2,13 @@
 
 import type { AsyncLocalStorage } from "node:async_hooks";
 import type { Cluster } from "./cluster.js";
-import { LoadTooLarge } from "./errors.js";
+import { ConfigurationError, LoadTooLarge } from "./errors.js";
 import type { Candidate, Estimator } from "./estimator.js";
 import { Exchange } from "./exchange.js";
-import type { Lease } from "./lease.js";
+import type { Holder } from "./holder.js";
 import type { Memory } from "./pool.js";
 import { estimateBehind } from "./providers/maximum.js";
+import { BILLING } from "./providers/profile.js";
 import type { Recent } from "./recent.js";
 import type { ResourceCache } from "./resource-cache.js";
 import { now } from "./time.js";
@@ -19,7 +20,7 @@ const LOWERINGS_MAX = 3;
 const STALE_AFTER_MS = 1000;
 
 export interface Context {
-  acquire(target: Target, options: AcquireOptions): Promise<Lease>;
+  acquire(target: Target, options: AcquireOptions): Promise<Holder>;
   /** Has the options of the enclosing calls of `rq.options`. */
   overrides: AsyncLocalStorage<RequestOptions>;
   cluster: Cluster;
@@ -36,7 +37,7 @@ export interface Route extends Candidate {
 }
 
 export interface Granted {
-  lease: Lease;
+  lease: Holder;
   load: Load;
 }
 
@@ -110,6 +111,10 @@ async function acquireEstimate(context: Context, routes: Route[], options: Acqui
     try {
       return { lease: await context.acquire(resources, { ...options, load }), load };
     } catch (error) {
+      if (load === 1 && options.load === undefined && needsNoPrice(routes, error)) {
+        load = {};
+        continue;
+      }
       const mayLower =
         error instanceof LoadTooLarge &&
         !error.budget &&
@@ -120,4 +125,11 @@ async function acquireEstimate(context: Context, routes: Route[], options: Acqui
       load = lower;
     }
   }
+}
+
+/** Returns true if prices have rejected the default load of a request that only reads, such as `GET /health`. */
+function needsNoPrice(routes: Route[], error: unknown): boolean {
+  const { methods, detail } = BILLING.unpriced_load;
+  const isRead = routes.every(({ endpoint }) => methods.includes(endpoint.method));
+  return isRead && error instanceof ConfigurationError && error.message.includes(detail);
 }

@@ -7,7 +7,7 @@ import { checkBilled, checkDuration, checkLoad, checkOptions, isObject } from ".
 const dropped = new FinalizationRegistry<Holder>((holder) => {
   if (holder.releasing) return;
   holder.cluster.warn(`the ${holder.name} was dropped. Use "await using" or call release().`);
-  void holder.release();
+  void holder.end();
 });
 
 /** A held lease. It is extended in the background until it is released. */
@@ -103,8 +103,8 @@ export class Lease implements AsyncDisposable {
     if (isObject(options)) checkOptions(options, ["billed"]);
     const billed = options?.billed === undefined ? undefined : checkBilled(options.billed);
     if (this.released) this.check();
-    this.#holder.used = checked;
-    this.#holder.billed = billed;
+    this.#holder.reported.used = checked;
+    this.#holder.reported.billed = billed;
   }
 
   /**
@@ -114,38 +114,7 @@ export class Lease implements AsyncDisposable {
    * succeeds, pass `outcome: "ok"` here or to `release`.
    */
   async feedback(feedback: Feedback): Promise<void> {
-    await this.reportNow(undefined, feedback);
-  }
-
-  /**
-   * Like `feedback`, with the usage so far in the same request.
-   * @internal
-   */
-  async reportNow(used: Load | undefined, feedback: Feedback): Promise<void> {
-    const fields = this.#holder.reports.fields(feedback);
-    if (used !== undefined || fields.outcome || fields.observed)
-      await this.#holder.report({ used, ...fields });
-  }
-
-  /**
-   * Sets the usage and the feedback of the release, whichever way it happens.
-   * @internal
-   */
-  reportAtRelease(
-    usage: Pick<Holder, "used" | "billed" | "counted" | "countedWindowMs">,
-    feedback: Feedback,
-  ): void {
-    if (this.released) return;
-    Object.assign(this.#holder, usage);
-    this.#holder.feedback = this.#holder.reports.fields(feedback);
-  }
-
-  /**
-   * True if the server rejected a part of the release's report.
-   * @internal
-   */
-  get reportWasRejected(): boolean {
-    return this.#holder.reportWasRejected;
+    await this.#holder.report(this.#holder.releases.reports.fields(feedback));
   }
 
   /** Extends the lease now. A given `ttlMs` also applies to later heartbeats. */
@@ -156,20 +125,20 @@ export class Lease implements AsyncDisposable {
   /**
    * Releases the lease, optionally with feedback, and waits for the server even if the lease is
    * fast. Later calls do nothing. If no node responds within 3 s, it resolves and the release
-   * continues in the background.
+   * continues in the background, for ten minutes if the lease has a spend or budgets.
    */
   async release(options: Feedback & { billed?: Billed | undefined } = {}): Promise<void> {
     checkOptions(options, ["outcome", "retryAfterMs", "observed", "billed"]);
     const { outcome, retryAfterMs, observed, billed } = options;
-    const fields = this.#holder.reports.fields({ outcome, retryAfterMs, observed });
-    if (!this.released && billed !== undefined) this.#holder.billed = checkBilled(billed);
-    if (!this.released) this.#holder.feedback = fields;
+    const fields = this.#holder.releases.reports.fields({ outcome, retryAfterMs, observed });
+    if (!this.released && billed !== undefined) this.#holder.reported.billed = checkBilled(billed);
+    if (!this.released) Object.assign(this.#holder.reported, fields);
     dropped.unregister(this);
-    await this.#holder.release();
+    await this.#holder.end();
   }
 
-  [Symbol.asyncDispose](): Promise<void> {
+  async [Symbol.asyncDispose](): Promise<void> {
     dropped.unregister(this);
-    return this.#holder.dispose();
+    await this.#holder.end(true);
   }
 }

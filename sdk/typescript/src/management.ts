@@ -79,8 +79,7 @@ async function putOrFallBack<T extends Resource>(
   }
   const reply = await cluster.call(call(fallback));
   cluster.warnOnce(
-    `${name} has the 0.2.0 form of its preset, because adaptive resources and daily usage need ${ADAPTIVE_NEEDS}. ` +
-      "Put it again after the upgrade.",
+    `${name} has the 0.2.0 form of its preset, because adaptive resources and daily usage need ${ADAPTIVE_NEEDS}.`,
   );
   return reply;
 }

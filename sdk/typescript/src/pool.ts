@@ -187,6 +187,6 @@ async function acquireNamed(context: Context, choices: Choice[], options: Acquir
   });
   return {
     ...granted,
-    choice: choices.find(({ route }) => route.resource === granted.lease.resource) as Choice,
+    choice: choices.find(({ route }) => route.resource === granted.lease.grant.view.resource) as Choice,
   };
 }

@@ -1,33 +1,35 @@
 /**
- * Background releases of fast leases.
+ * Delivers a client's releases: alone, in a batch, or from the queue of retries.
  *
- * A release is always committed, so waiting for it would cost the time that a fast grant saves.
- * Each Raft group has at most one batch in flight, and releases that arrive meanwhile form the next.
+ * A release is always committed, so waiting for it would cost the time that a fast grant saves. Fast
+ * leases are therefore released in the background. Each Raft group has at most one such batch in
+ * flight, and releases that arrive meanwhile form the next.
  */
 
 import { encode, takeChunk } from "./batch.js";
 import { type Cluster, leaseSubject, RELEASE_BATCH } from "./cluster.js";
+import { hasBill, type Release } from "./release.js";
+import { Reports } from "./reports.js";
+import { Retries } from "./retries.js";
 import { now } from "./time.js";
-import type { Load } from "./types.js";
 import { isObject } from "./validate.js";
 
-/** Unfinished releases of a client. Beyond this, callers wait for their own releases. */
+/** Unfinished background releases of a client. Beyond this, callers wait for their own releases. */
 export const PENDING_MAX = 512;
 /** Callers also wait while the group's batch has been in flight for longer than this. */
 const LAG_MS_MAX = 1000;
+/** Time that a release blocks its caller. After that it continues in the background. */
 const BUDGET_MS = 3000;
+/** Time for which a bill is retried. The server accepts it for that long after an expiry. */
+const BILL_MS = 600_000;
 
-interface Item {
-  id: string;
-  used: Load | undefined;
-  counted?: Load | undefined;
-  counted_window_ms?: number | undefined;
-}
+/** The releases of all clients that have a bill, during their first attempts. */
+export const billsInFlight = new Set<Release>();
 
 interface Pending {
-  item: Item;
+  item: object;
   bytes: number;
-  done: (released: boolean) => void;
+  done: (result: unknown) => void;
 }
 
 interface Sender {
@@ -35,36 +37,65 @@ interface Sender {
   sentAt: number;
 }
 
-export class BackgroundReleases {
+export class Releases {
+  readonly reports: Reports;
+  readonly retries: Retries;
   readonly #senders = new Map<string, Sender>();
   #pending = 0;
 
-  constructor(private readonly cluster: Cluster) {}
+  constructor(readonly cluster: Cluster) {
+    this.reports = new Reports(cluster);
+    this.retries = new Retries(cluster);
+  }
 
-  /** Returns false if too many releases are unfinished to add that of this lease. */
+  /** Sends a release. If no node completes it soon, resolves and leaves it to the retries. */
+  async send(release: Release, validUntil: number, detached = false): Promise<void> {
+    const began = now();
+    const usefulMs = Math.min(this.cluster.settings.patienceMs, Math.max(validUntil - began, 0) + 1000);
+    if (hasBill(release.view)) billsInFlight.add(release);
+    const isDone = await release.send(Math.min(usefulMs, BUDGET_MS), detached);
+    billsInFlight.delete(release);
+    if (isDone) return;
+    // A waiter may have been granted, and charged, since its last poll.
+    const mayHaveBill = hasBill(release.view) || release.view.state === "waiting";
+    if (mayHaveBill) this.retries.add(release, began + BILL_MS);
+    else if (usefulMs > BUDGET_MS) this.retries.add(release, began + usefulMs);
+    else release.giveUp();
+  }
+
+  /** Returns false if too many releases are unfinished to add that of this lease to a batch. */
   accepts(id: string): boolean {
     const sender = this.#senders.get(leaseSubject(id));
     return this.#pending < PENDING_MAX && (!sender || now() - sender.sentAt <= LAG_MS_MAX);
   }
 
-  /** Releases a lease in a batch. Unless that simply succeeds, `alone` repeats it and handles the error. */
-  async add(item: Item, alone: () => Promise<void>): Promise<void> {
-    const subject = leaseSubject(item.id);
+  /** Sends a release in a batch. Unless that simply succeeds, it is repeated alone. */
+  async sendBatched(release: Release, validUntil: number): Promise<void> {
+    const { id, resource } = release.view;
+    this.#pending++;
+    try {
+      const result = await this.#enqueue(leaseSubject(id), { id, ...release.body });
+      this.cluster.logWarnings(result);
+      if (isObject(result) && result.status === 200) release.confirm(result);
+      else await this.send(release, validUntil);
+    } finally {
+      this.#pending--;
+    }
+    if (release.isDone) return;
+    // No caller has noticed the delay.
+    const delayed = `releases of ${resource} are delayed, and are lost if the process exits`;
+    this.cluster.warnOnce(`${delayed}: ${release.cause}`, delayed);
+  }
+
+  #enqueue(subject: string, item: object): Promise<unknown> {
     const running = this.#senders.get(subject);
     const sender = running ?? { queue: new Set(), sentAt: now() };
-    const released = new Promise<boolean>((done) =>
-      sender.queue.add({ item, bytes: encode(item).bytes, done }),
-    );
+    const result = new Promise((done) => sender.queue.add({ item, bytes: encode(item).bytes, done }));
     if (!running) {
       this.#senders.set(subject, sender);
       this.cluster.background(this.#drain(subject, sender));
     }
-    this.#pending++;
-    try {
-      if (!(await released)) await alone();
-    } finally {
-      this.#pending--;
-    }
+    return result;
   }
 
   async #drain(subject: string, sender: Sender): Promise<void> {
@@ -72,21 +103,19 @@ export class BackgroundReleases {
       const batch = takeChunk(sender.queue);
       sender.sentAt = now();
       const items = batch.map(({ item }) => item);
-      const released = await this.#send(subject, items).catch(() => []);
-      for (const [index, { done }] of batch.entries()) done(released[index] ?? false);
+      const results = await this.#sendBatch(subject, items).catch(() => []);
+      for (const [index, { done }] of batch.entries()) done(results[index]);
     }
     this.#senders.delete(subject);
   }
 
-  /** Returns for each item whether it released a held lease. */
-  async #send(subject: string, items: Item[]): Promise<boolean[]> {
+  /** Returns the result of each item, or none. */
+  async #sendBatch(subject: string, items: object[]): Promise<unknown[]> {
     const call = { method: "POST", path: RELEASE_BATCH, subject, body: { items }, isUrgent: true };
     const budgetMs = Math.min(BUDGET_MS, this.cluster.settings.patienceMs);
     const { body } = await this.cluster.call(call, { budgetMs, until: now() + budgetMs });
-    if (!isObject(body) || !Array.isArray(body.items) || body.items.length !== items.length) return [];
-    return body.items.map((result: unknown) => {
-      this.cluster.logWarnings(result);
-      return isObject(result) && result.status === 200 && result.state === "released";
-    });
+    return isObject(body) && Array.isArray(body.items) && body.items.length === items.length
+      ? body.items
+      : [];
   }
 }

@@ -30,6 +30,8 @@ export interface Report {
   billed?: Billed | undefined;
   counted?: Load | undefined;
   counted_window_ms?: number | undefined;
+  estimated?: boolean | undefined;
+  unused?: boolean | undefined;
   outcome?: string;
   retry_after_ms?: number;
   observed?: Record<string, Observation>;

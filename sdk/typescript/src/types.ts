@@ -271,12 +271,14 @@ export interface DailyUsage {
   /** The lane's name, as `namePart` returns it. */
   lane: string;
   leases: number;
-  /** The leases without a report, which count with their load. */
+  /** The leases whose usage is an estimate. Those without a report count with their load. */
   estimated: number;
   used: number;
   dimensions: Record<string, number>;
   /** Millionths of the currency. Absent without prices. */
   spend?: number;
+  /** The part of `spend` that is estimated. Absent if that is unknown, as in rows from before 0.4.0. */
+  estimated_spend?: number;
 }
 
 export interface LeaseView {

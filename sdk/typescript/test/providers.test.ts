@@ -6,6 +6,7 @@ import type { Limit, Load, Resource } from "../src/index.js";
 import { Attempt, type AttemptReport, type Ending } from "../src/providers/attempt.js";
 import { bodyOf } from "../src/providers/body.js";
 import { capped, capsOfLimits, type Tokens } from "../src/providers/caps.js";
+import { inFormOfLoad } from "../src/providers/dimensions.js";
 import { Estimates } from "../src/providers/estimates.js";
 import { reserve } from "../src/providers/maximum.js";
 import { detect, formatOf, providerNamed } from "../src/providers/profile.js";
@@ -24,10 +25,16 @@ type Step = Reply &
     counted?: object;
     counted_window_ms?: number;
     times?: number;
+    lane?: string;
+    billed?: unknown;
+    unpriced?: string;
+    estimated?: boolean;
     path?: string;
     stream?: string;
     end?: Ending | "no_response";
   };
+
+type Sequence = Address & { resource?: Resource; lease?: string; given?: Load; steps: Step[] };
 
 const cases = conformance<{
   now_unix: number;
@@ -41,7 +48,8 @@ const cases = conformance<{
   maxima: { name: string; resources: Resource[]; maximum: number; output: number }[];
   too_large: { name: string; detail: string; load: Tokens; capped: Tokens }[];
   bills: (Address & Partial<Step> & { billed: unknown })[];
-  exchanges: (Address & { resource?: Resource; steps: Step[] })[];
+  exchanges: Sequence[];
+  endings: Sequence[];
 }>("provider_cases.json");
 
 const JSON_TYPE = { "content-type": "application/json" };
@@ -86,7 +94,7 @@ function reportOf(
 
 test("every table has a runner", () => {
   const tables =
-    "bills caps detect exchanges limits maxima now_unix requests responses streams too_large usage";
+    "bills caps detect endings exchanges limits maxima now_unix requests responses streams too_large usage";
   assert.equal(Object.keys(cases).sort().join(" "), tables);
 });
 
@@ -197,17 +205,47 @@ test("bills, which only a priced lease has", () => {
   }
 });
 
+/** Plays and checks the steps of a case, and returns each with its attempt. */
+function played(each: Sequence, lease: string) {
+  const estimates = new Estimates();
+  const steps = each.steps.flatMap((step): Step[] => Array(step.times ?? 1).fill(step));
+  return steps.map((step) => {
+    const attempt = new Attempt({
+      ...attemptOf({ ...each, ...step }, step.request, estimates, each.resource).plan,
+      ...(each.given === undefined ? {} : { load: each.given, isEstimate: false }),
+      isPriced: lease === "priced",
+      billedLane: lease === "plain" ? undefined : (step.lane ?? "default"),
+    });
+    const seen = play(attempt, step, each.resource);
+    const { load = seen.load, used = seen.used, counted, outcome = "ok", early = {} } = step;
+    if (typeof each.given === "object")
+      seen.used = inFormOfLoad(seen.used, attempt.plan, attempt.keepsLoad) ?? each.given;
+    // A dimension that is left out keeps its load.
+    const expected = {
+      load,
+      used: typeof each.given === "object" ? { ...each.given, ...used } : used,
+      counted,
+      countedWindowMs: step.counted_window_ms,
+      outcome,
+      early,
+    };
+    assert.deepEqual(seen, expected, `${label(each)}, step ${each.steps.indexOf(step)}`);
+    return { step, attempt };
+  });
+}
+
 test("sequences of exchanges", () => {
-  for (const each of cases.exchanges) {
-    const estimates = new Estimates();
-    for (const [n, step] of each.steps.entries()) {
-      for (let time = 0; time < (step.times ?? 1); time++) {
-        const attempt = attemptOf({ ...each, ...step }, step.request, estimates, each.resource);
-        const seen = play(attempt, step, each.resource);
-        const { load = seen.load, used = seen.used, counted, outcome = "ok", early = {} } = step;
-        const expected = { load, used, counted, countedWindowMs: step.counted_window_ms, outcome, early };
-        assert.deepEqual(seen, expected, `${label(each)}, step ${n}`);
-      }
+  for (const each of cases.exchanges) played(each, "plain");
+});
+
+test("an unknown usage is guessed and marked", () => {
+  for (const each of cases.endings) {
+    for (const { step, attempt } of played(each, each.lease ?? "priced")) {
+      assert.deepEqual(
+        [attempt.billed, attempt.isEstimated, attempt.meter?.bill?.unpriced],
+        [step.billed, step.estimated ?? false, step.unpriced],
+        label(each),
+      );
     }
   }
 });

@@ -31,6 +31,8 @@ interface Case {
   times?: number;
   outage?: "deny" | "allow" | number;
   limits?: Resource["limits"];
+  prices?: Record<string, number>;
+  fixed_name?: boolean;
   expect: Expected;
   differs?: Record<string, { expect: Expected }>;
 }
@@ -82,7 +84,7 @@ for (const [library, inner] of Object.entries({ fetch, "node-fetch": nodeFetch a
       const onUnavailable = typeof outage === "number" ? { local: outage } : outage;
       const { rq, warnings } = connect(t, node.url, { onUnavailable });
       const name = `${library}-${n}`;
-      await rq.resources.put(`${name}/m`, { limits });
+      await rq.resources.put(`${name}/m`, { limits, ...(each.prices && { prices: each.prices }) });
       const provider = await account(name, { script });
       if (outage) await kill(node.child);
 
@@ -92,7 +94,7 @@ for (const [library, inner] of Object.entries({ fetch, "node-fetch": nodeFetch a
         timeoutMs: 0,
         retryTimeoutMs: outage ? 200 : undefined,
       };
-      const limited = rq.fetch(`${name}/{model}`, options);
+      const limited = rq.fetch(`${name}/${each.fixed_name ? "m" : "{model}"}`, options);
       const results = [];
       while (results.length < (each.times ?? 1))
         results.push(await send(limited, each.refused ? REFUSED : provider.url, each));

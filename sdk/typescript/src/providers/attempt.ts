@@ -33,11 +33,13 @@ export interface Plan {
   isReserved?: boolean;
   /** True if the lease has a spend. */
   isPriced?: boolean;
+  /** The lane, if the lease has a spend or budgets. */
+  billedLane?: string | undefined;
 }
 
 export interface AttemptReport {
   used: Used;
-  /** The provider's charge on arrival, if `used` is the real usage instead. */
+  /** The charge for the resource's limits, if that differs from `used`. */
   counted?: Load | undefined;
   /** The longest window to which `counted` applies, if the resource has a longer one. */
   countedWindowMs?: number | undefined;
@@ -128,12 +130,55 @@ export class Attempt {
 
     if (response && status >= 400) this.#result = classify(endpoint.provider, status, response, error);
     else if (!response || this.#ending === "broken") this.#result = { outcome: "failed" };
-    else if (meter && prompt && isEstimate) estimates.learn(endpoint, prompt, meter.usage);
+    else if (meter && prompt && isEstimate)
+      estimates.learn(endpoint, prompt, meter.usage, this.plan.billedLane);
     if (status === 429) this.#quotas = [...quotasInError(error), ...this.#quotas];
   }
 
   /** Returns the report for the release. The outcome `ok` is the default, and is left out. */
   finalReport(view: Resource | undefined): AttemptReport {
+    const report = this.#reported(view);
+    const guess = this.#guess();
+    if (!guess) return report;
+    // The load may be a reservation. The limits keep it, as the provider does, but it must not become the bill.
+    const load = this.plan.load as Tokens;
+    const { input = load.input, output = load.output } = report.used;
+    const charge = input === guess.input && output === guess.output ? undefined : { input, output };
+    return { ...report, used: guess, counted: report.counted ?? charge };
+  }
+
+  /** True if the release must mark its amounts as estimated. Known after `finish`. */
+  get isEstimated(): boolean {
+    return !this.#isUsageKnown || this.meter?.bill?.unpriced !== undefined;
+  }
+
+  get #isUsageKnown(): boolean {
+    if (!this.plan.prompt || this.plan.load === 1) return true;
+    if (!this.#response) return this.#ending === "unsent";
+    return this.#response.status >= 300 || this.#wasRejected || this.meter?.hasFinalUsage === true;
+  }
+
+  /** True if the provider has throttled the request before any usage or text. */
+  get #wasRejected(): boolean {
+    return this.outcome === "throttled" && this.meter?.reported.input === undefined && !this.meter?.produced;
+  }
+
+  /** Returns the most likely usage where a bill needs it, by "Unknown usage" in `providers.md`. */
+  #guess(): Tokens | undefined {
+    const { meter } = this;
+    const { endpoint, prompt, estimates, isEstimate, billedLane } = this.plan;
+    if (!prompt || !isEstimate || billedLane === undefined || this.#isUsageKnown) return undefined;
+    if (prompt.background && prompt.maximum) return undefined;
+    const input = meter?.reported.input ?? estimates.guessInput(endpoint, prompt, billedLane);
+    if (endpoint.kind !== "generate") return { input, output: 0 };
+    if (meter && (meter.hasCounts || meter.error || (meter.finished && meter.text))) {
+      return { input, output: meter.produced };
+    }
+    return { input, output: estimates.guessOutput(endpoint, prompt, meter?.text ?? 0) };
+  }
+
+  /** Returns the report that the response itself gives. */
+  #reported(view: Resource | undefined): AttemptReport {
     const feedback = { ...this.#result, ...observations(this.#quotas, view) };
     if (this.#billsTokens && this.plan.endpoint.isFree) return { used: NOTHING, feedback };
     const counted = this.#arrivalCharge(view);
@@ -169,16 +214,23 @@ export class Attempt {
     return this.plan.isPriced === true && !this.plan.isEstimate && this.#lacksCount;
   }
 
-  /** Yields the reasons why a lease that was granted for `spend` may cost more than it is billed. */
-  *billWarnings(spend: number): Generator<string> {
-    const { resource, endpoint, prompt, load } = this.plan;
+  /** Yields the reasons why a lease that was granted for `spend` may have used more than it is charged. */
+  *warnings(spend: number | undefined): Generator<string> {
+    const { meter } = this;
+    const { resource, endpoint, prompt, load, isPriced, billedLane } = this.plan;
     if (!this.#response || this.#response.status >= 300 || this.outcome) return;
-    if (prompt && omitsInput(load)) yield `input is not billed on ${resource}. Add "input" to the load.`;
-    const hasCounts = (this.meter?.reported.input ?? this.meter?.reported.output) !== undefined;
-    if (this.#lacksCount) {
+    if (isPriced && prompt && omitsInput(load))
+      yield `input is not billed on ${resource}. Add "input" to the load.`;
+    if (meter?.bill?.unpriced) {
+      yield `a response for ${resource} has ${meter.bill.unpriced}, which its prices cannot express, so its spend is an estimate.`;
+    }
+    if (this.#lacksCount && billedLane !== undefined) {
       const hint = "An OpenAI chat stream needs stream_options: { include_usage: true }.";
-      yield `a response for ${resource} has no usage, so its spend is an estimate. ${hint}`;
-    } else if (endpoint.mayHaveUsage && !(prompt || spend || total(load) || hasCounts)) {
+      const amount = isPriced ? "spend" : "charge to budgets";
+      yield `a response for ${resource} has no usage, so its ${amount} is an estimate. ${hint}`;
+    } else if (this.#lacksCount && !meter?.hasCounts && !meter?.text) {
+      yield `a response for ${resource} has no usage; its load stays charged.`;
+    } else if (spend === 0 && endpoint.mayHaveUsage && !(prompt || total(load) || meter?.hasCounts)) {
       const hint = 'If the provider charges for it, pass a load or set the price "one".';
       yield `a request without tokens is billed nothing on ${resource}. ${hint}`;
     }
@@ -196,13 +248,6 @@ export class Attempt {
     return this.#result.outcome;
   }
 
-  /** True if a complete, successful response should have had usage. */
-  get lacksUsage(): boolean {
-    const { meter, plan } = this;
-    if (!plan.prompt || !meter?.finished || this.#result.outcome) return false;
-    return meter.usage.input === undefined && meter.usage.output === undefined;
-  }
-
   /** Returns what the provider has charged a successful request on arrival, if the limits follow that. */
   #arrivalCharge(view: Resource | undefined): Tokens | undefined {
     const { endpoint, prompt, estimates, isEstimate } = this.plan;
@@ -216,8 +261,7 @@ export class Attempt {
     if (!this.#response) return this.#ending === "unsent" ? NOTHING : {};
     const { meter } = this;
     const [{ status }, input, produced] = [this.#response, meter?.reported.input, meter?.produced ?? 0];
-    const isTurnedAway = this.#result.outcome === "throttled" && input === undefined && produced === 0;
-    if ((status >= 300 && status < 500) || isTurnedAway) return NOTHING;
+    if ((status >= 300 && status < 500) || this.#wasRejected) return NOTHING;
     if (status >= 500 || meter?.error) return { input, output: produced };
 
     if (!meter?.isStream || meter.finished) return meter?.usage ?? {};

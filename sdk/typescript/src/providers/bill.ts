@@ -8,7 +8,7 @@
 
 import type { Billed, Load } from "../types.js";
 import { LOAD_MAX, PAIRS_MAX, total } from "../validate.js";
-import { BILLING, firstSum, select, USAGE, withParts } from "./profile.js";
+import { BILLING, contains, counts as countsAt, firstSum, select, USAGE, withParts } from "./profile.js";
 
 type Counts = Record<string, number>;
 
@@ -16,11 +16,16 @@ export const NOTHING_BILLED: Billed = { input: 0 };
 const ROOTS = [...BILLING.roots, ...USAGE.roots, ...USAGE.input_only_roots];
 const CACHE = ["cache_read", "cache_write"] as const;
 const DIMENSION_WITH_INPUT = /^((input|prompt|total)(_tokens)?|tokens)$/;
-const TOKEN_DIMENSION = /^((input|prompt|output|completion|total)(_tokens)?|tokens|cache_read|cache_write)$/;
+const TOKEN_DIMENSION =
+  /^((input|prompt|output|completion|total)(_tokens)?|tokens|cache_read|cache_write(_1h)?)$/;
 
 /** The billed tokens of one response, collected from its headers, its body or the events of its stream. */
 export class Bill {
+  /** The first part of the response that prices cannot express, such as "a search". */
+  unpriced: string | undefined;
   readonly #counts: Counts = {};
+  /** The part of `cache_write` that is cached for an hour. */
+  #hourly = 0;
 
   constructor(
     headers: Headers,
@@ -39,6 +44,8 @@ export class Bill {
         if (Object.keys(counts).length === 0) continue;
         if (USAGE.input_only_roots.includes(root)) delete counts.output;
         Object.assign(this.#counts, counts);
+        this.#hourly = withParts(usage, BILLING.cache_write_1h) ?? this.#hourly;
+        this.unpriced ??= unpricedPart(event, usage);
         return;
       }
     }
@@ -52,13 +59,15 @@ export class Bill {
 
   /** Returns the complete bill, or undefined to have `used` priced. `text` is the output since the last report. */
   billed(load: Load, text: number): Billed | undefined {
-    const { input, output = 0 } = this.#counts;
+    const { input, output = 0, cache_write: written = 0 } = this.#counts;
     if (input === undefined || typeof load === "number") return undefined;
     // A resource has prices for the parts of its loads, so another kind of load may come without a price for input.
     if (Object.keys(load).length > 0 && !hasInput(load)) return undefined;
+    const hourly = Math.min(this.#hourly, written);
+    const writes = { cache_write: written - hourly, cache_write_1h: hourly };
     const parts = [
       ...Object.entries(load).filter(([name]) => !TOKEN_DIMENSION.test(name)),
-      ...Object.entries({ ...this.#counts, output: output + text }),
+      ...Object.entries({ ...this.#counts, ...writes, output: output + text }),
     ].filter(([name, units]) => units > 0 || name === "input");
     const billed = Object.fromEntries(parts);
     return parts.length <= PAIRS_MAX && total(billed) < LOAD_MAX ? billed : undefined;
@@ -74,6 +83,12 @@ export function hasInput(load: Load): boolean {
 export function omitsInput(load: Load): boolean {
   const names = Object.keys(load);
   return names.length > 0 && !names.some((name) => DIMENSION_WITH_INPUT.test(name));
+}
+
+function unpricedPart(...roots: unknown[]): string | undefined {
+  return BILLING.unpriced.find(({ paths, contains: parts }) =>
+    roots.some((root) => (parts ? contains(root, paths, parts) : countsAt(root, ...paths).some(Boolean))),
+  )?.part;
 }
 
 /** Returns the known counts of a usage object. */

@@ -7,6 +7,7 @@
  */
 
 import { windowOf } from "../durations.js";
+import { Recent } from "../recent.js";
 import { now } from "../time.js";
 import type { Limit, Resource } from "../types.js";
 import { type Caps, capped, capsOfLimits, capsOfRejection, type Tokens } from "./caps.js";
@@ -42,6 +43,8 @@ class Series {
 export class Estimates {
   /** For each class, the counted input per thousand measured tokens, and the output. */
   readonly #classes = new Map<string, { permille: Series; output: Series }>();
+  /** The input of each class by lane, which keeps one tenant's long conversations out of another's bill. */
+  readonly #lanes = new Recent<Series>(ESTIMATE.lane_series_max);
   #identified = false;
   #refuted = false;
   #rejection: { until: number; caps: Caps } = { until: -Infinity, caps: {} };
@@ -66,10 +69,28 @@ export class Estimates {
     return capped(charge, capsOfLimits(view.limits));
   }
 
-  learn(endpoint: Endpoint, prompt: Prompt, { input, output }: Used): void {
+  /** Returns the input to bill for a response that has not reported it. */
+  guessInput(endpoint: Endpoint, prompt: Prompt, lane: string): number {
+    const { level } = this.#lanes.get(`${classKey(endpoint, prompt)} ${lane}`) ?? inputSeries(prompt);
+    return Math.ceil((prompt.measured * level) / 1000);
+  }
+
+  /** Returns the output to bill for an unfinished response, of which `text` tokens have passed. */
+  guessOutput(endpoint: Endpoint, prompt: Prompt, text: number): number {
+    return Math.min(Math.max(text, this.#classOf(endpoint, prompt).output.level), prompt.maximum ?? Infinity);
+  }
+
+  learn(endpoint: Endpoint, prompt: Prompt, { input, output }: Used, lane?: string): void {
     const series = this.#classOf(endpoint, prompt);
     if (input !== undefined && prompt.measured > 0) {
-      series.permille.add(Math.floor((1000 * Math.min(input, ESTIMATE.sample_max)) / prompt.measured));
+      const permille = Math.floor((1000 * Math.min(input, ESTIMATE.sample_max)) / prompt.measured);
+      series.permille.add(permille);
+      if (lane !== undefined) {
+        const key = `${classKey(endpoint, prompt)} ${lane}`;
+        const own = this.#lanes.get(key) ?? inputSeries(prompt);
+        own.add(permille);
+        this.#lanes.set(key, own);
+      }
     }
     if (output !== undefined) series.output.add(Math.min(output, ESTIMATE.sample_max));
   }
@@ -100,11 +121,10 @@ export class Estimates {
     return now() < this.#rejection.until ? this.#rejection.caps : {};
   }
 
-  #classOf({ kind }: Endpoint, { measured, cached, hiddenInput }: Prompt) {
-    const size = ESTIMATE.size_classes.filter((bound) => bound <= measured).length;
-    const key = [kind, cached, hiddenInput, size].join();
+  #classOf(endpoint: Endpoint, prompt: Prompt) {
+    const key = classKey(endpoint, prompt);
     const series = this.#classes.get(key) ?? {
-      permille: new Series(cached ? ESTIMATE.initial_cached_permille : ESTIMATE.initial_permille),
+      permille: inputSeries(prompt),
       output: new Series(ESTIMATE.initial_output),
     };
     this.#classes.set(key, series);
@@ -120,6 +140,15 @@ export class Estimates {
     if (rule === "sum") return maximum;
     return rule === "larger" ? Math.max(maximum - measured, 0) : 0;
   }
+}
+
+function classKey({ kind }: Endpoint, { measured, cached, hiddenInput }: Prompt): string {
+  const size = ESTIMATE.size_classes.filter((bound) => bound <= measured).length;
+  return [kind, cached, hiddenInput, size].join();
+}
+
+function inputSeries({ cached }: Prompt): Series {
+  return new Series(cached ? ESTIMATE.initial_cached_permille : ESTIMATE.initial_permille);
 }
 
 /** Returns true for a resource whose budgets or prices need the real tokens. */

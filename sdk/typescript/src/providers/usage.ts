@@ -38,6 +38,7 @@ export class Meter {
   #isClipped = false;
   /** The text that has passed since the stream last reported its output. */
   #textBytes = 0;
+  #isOutputFinal = false;
 
   constructor(
     private readonly endpoint: Endpoint,
@@ -63,6 +64,17 @@ export class Meter {
   get usage(): Used {
     const { input, output } = this.reported;
     return { input, output: output ?? ((this.finished && this.produced) || undefined) };
+  }
+
+  get hasCounts(): boolean {
+    return (this.reported.input ?? this.reported.output) !== undefined;
+  }
+
+  /** True if the provider has reported all the usage of a prompt, and not only a running total. */
+  get hasFinalUsage(): boolean {
+    const { input, output } = this.reported;
+    if (input === undefined || this.endpoint.kind !== "generate") return input !== undefined;
+    return output !== undefined && (!this.isStream || this.#isOutputFinal || (this.finished && !this.error));
   }
 
   push(chunk: Uint8Array): void {
@@ -114,12 +126,15 @@ export class Meter {
     this.bill?.read(event);
     const { input, output } = usageOf(this.endpoint, event);
     this.reported.input = input ?? this.reported.input;
+    const texts = this.isStream ? strings(event, ...(this.endpoint.format?.stream_text ?? [])) : [];
+    const bytes = texts.reduce((sum, text) => sum + Buffer.byteLength(text), 0);
     if (output !== undefined) {
       this.reported.output = output;
       this.#textBytes = 0;
-    } else if (this.isStream) {
-      const texts = strings(event, ...(this.endpoint.format?.stream_text ?? []));
-      for (const text of texts) this.#textBytes += Buffer.byteLength(text);
+      this.#isOutputFinal = select(event, ...USAGE.final).length > 0 || (output > 0 && bytes === 0);
+    } else if (bytes > 0) {
+      this.#textBytes += bytes;
+      this.#isOutputFinal = false;
     }
   }
 }

@@ -1,0 +1,27 @@
+/** Translation between a provider's input and output, and the dimensions of the application's load. */
+
+import type { Load } from "../types.js";
+import type { Used } from "./usage.js";
+
+/** Returns the usage to report for the load, or undefined if all of the load stays charged. */
+export function inFormOfLoad(
+  { input, output }: Used,
+  { load, isEstimate }: { load: Load; isEstimate: boolean },
+  keepsLoad: boolean,
+): Load | undefined {
+  if (typeof load === "number") {
+    const known = (input ?? 0) + (output ?? 0);
+    return (input !== undefined && output !== undefined && !keepsLoad) || known > load ? known : undefined;
+  }
+  const known = (isEstimate ? ["input", "output"] : Object.keys(load)).flatMap((name) => {
+    const amount = shortName(name) === "input" ? input : shortName(name) === "output" ? output : undefined;
+    return amount === undefined || (keepsLoad && amount < (load[name] ?? 0)) ? [] : [[name, amount]];
+  });
+  // Unknown dimensions repeat their load, because a 0.1 server would refund them.
+  return known.length > 0 ? { ...load, ...Object.fromEntries(known) } : undefined;
+}
+
+/** Returns `input` for `input_tokens`, `output` for `output_tokens`, and any other name unchanged. */
+export function shortName(dimension: string): string {
+  return dimension.replace(/^(input|output)_tokens$/, "$1");
+}
