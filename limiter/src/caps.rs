@@ -255,7 +255,15 @@ pub const PRICE_UNITS: u64 = 1_000_000;
 pub const USAGE_DAYS_MAX: u64 = 400;
 /// Rows of daily usage in one group. Beyond it, each day has one further row for all new usage.
 pub const USAGE_ROWS_MAX: usize = 1_000_000;
+/// Rows of monthly usage in one group, with one further row for each month beyond it.
+pub const MONTHLY_ROWS_MAX: usize = 1_500_000;
+/// Days for which a monthly row outlasts its month: the longest 13 months.
+pub const MONTHLY_ROW_DAYS: u64 = 397;
 /// The interval at which such rows expire, in microseconds.
 pub const USAGE_EXPIRY_US: u64 = 60_000_000;
+/// The largest difference between two clocks that does not count as a jump, in milliseconds.
+pub const CLOCK_SKEW_MS: u64 = 300_000;
+/// The time for which a jump of the wall clock is retained through later periods, in milliseconds.
+pub const CLOCK_JUMP_KEPT_MS: u64 = 3_600_000;
 /// The leader corrects the estimated end of a calendar period that is off by more milliseconds.
 pub const PERIOD_END_ERROR_MS: u64 = 1_000;

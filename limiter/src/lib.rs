@@ -52,7 +52,9 @@ pub use model::command::{
     Detach, Extend, FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, Pause, PutClaimed,
     PutResource, Reattach, Recharge, Release, Resume, SetUsage, UnclaimName,
 };
-pub use model::daily::{UsageFilter, UsageKey, UsageRow};
+pub use model::daily::{
+    GapCause, RowKind, UsageFilter, UsageGap, UsageKey, UsagePeriod, UsageRow, month_of,
+};
 pub use model::event::{
     BucketChange, BudgetEvent, Corrections, EndDetails, Event, EventKind, QueueCounts, Rejection,
     UsageChange,
@@ -90,7 +92,7 @@ pub use model::time::LogTime;
 pub use state::blocks::Block;
 pub use state::calendar::{Calendars, CurrentPeriod};
 pub use state::check::Broken;
-pub use state::daily::UsageRecord;
+pub use state::daily::row::UsageRecord;
 pub use state::lanes::LaneRecord;
 pub use state::lease::LeaseRecord;
 pub use state::names::{Catalog, NameReservation};

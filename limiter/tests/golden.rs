@@ -33,7 +33,7 @@ const OUTCOMES_LISTED_MAX: usize = 12;
 /// Reports that `sync` applies before it fails.
 const REPORTS_MAX: usize = 5;
 /// So many scripts there are: one that is lost is missed.
-const SCRIPTS: usize = 345;
+const SCRIPTS: usize = 347;
 
 struct Script {
     twins: Twins,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{SignedDuration, Timestamp, ToSpan};
+use ratequeue_limiter::caps::CLOCK_SKEW_MS;
 use ratequeue_limiter::{BeginPeriod, Calendar, CalendarPeriod, LogTime, State, ZoneName};
 
 use crate::caps;
@@ -62,13 +63,17 @@ pub(crate) fn reports(
         // Log time stops during an outage, which makes the estimated end late.
         let error_ms = current.ends_at.in_ms(now).abs_diff(remaining_ms);
         let is_off = current.number == Some(number) && error_ms > caps::PERIOD_END_ERROR_MS;
-        (is_off || current.yields_to(number, calendar, now)).then(|| BeginPeriod {
-            calendar: calendar.clone(),
-            number,
-            remaining_ms,
-        })
+        let report = BeginPeriod { calendar: calendar.clone(), number, remaining_ms };
+        (is_off || current.yields_to(&report, now)).then_some(report)
     });
     (reports.collect(), wait)
+}
+
+/// The start of the latest current period, if the wall clock is well before it.
+pub(crate) fn period_ahead(state: &State, wall: Timestamp) -> Option<Timestamp> {
+    let latest = state.periods().values().filter_map(|period| period.number).max()?;
+    let start = Timestamp::from_second(latest).ok()?;
+    (wall.duration_until(start).as_millis() > i128::from(CLOCK_SKEW_MS)).then_some(start)
 }
 
 #[cfg(test)]
@@ -114,6 +119,12 @@ mod tests {
         fn apply(&mut self, command: Command) -> bool {
             self.index += 1;
             self.state.apply(self.index, self.now, vec![command]).outcomes.remove(0).is_ok()
+        }
+
+        /// The date of the current period.
+        fn day(&self) -> String {
+            let start = self.state.periods().values().next().unwrap().number.unwrap();
+            Timestamp::from_second(start).unwrap().strftime("%F").to_string()
         }
 
         /// Lets the time pass until `wall`, and tries an acquire.
@@ -177,8 +188,38 @@ mod tests {
         assert!(daily.grants_at("2026-06-01T10:00-07"));
         assert!(daily.grants_after_jump_to("2030-01-01T00:00-08"));
         assert!(!daily.grants_after_jump_to("2026-06-01T10:00-07"));
-        assert!(!daily.grants_at("2026-06-02T15:59-07"));
-        assert!(daily.grants_at("2026-06-02T16:00-07"));
+        assert_eq!(daily.day(), "2026-06-01");
+        assert!(!daily.grants_at("2026-06-01T23:59-07"));
+        assert!(daily.grants_at("2026-06-02T00:00-07"));
+        assert!(!daily.grants_at("2026-06-02T23:59-07"));
+        assert!(daily.grants_at("2030-01-01T00:00-08"));
+    }
+
+    #[test]
+    fn a_clock_that_is_behind_and_its_correction_reset_and_misdate_nothing() {
+        for behind in ["2026-06-01T23:59-07", "2026-06-01T12:00-07", "2025-06-02T10:00-07"] {
+            for after_outage in [false, true] {
+                let mut daily = Daily::since("2026-06-01T20:00-07");
+                assert!(daily.grants_at("2026-06-01T20:00-07"));
+                let pass =
+                    if after_outage { Daily::grants_after_jump_to } else { Daily::grants_at };
+                assert!(pass(&mut daily, "2026-06-02T10:00-07"));
+                for wall in [behind, "2026-06-02T10:00-07"] {
+                    assert!(!daily.grants_after_jump_to(wall), "{behind}");
+                    assert_eq!(daily.day(), "2026-06-02", "{behind}");
+                }
+                assert!(daily.grants_at("2026-06-03T00:00-07"));
+            }
+        }
+    }
+
+    #[test]
+    fn leaders_whose_clocks_disagree_reset_a_period_once() {
+        let mut daily = Daily::since("2026-06-01T10:00-07");
+        let days = ["01", "02", "01", "02", "01"];
+        let grants = days.map(|day| daily.grants_after_jump_to(&format!("2026-06-{day}T10:00-07")));
+        assert_eq!(grants, [true, true, false, false, false]);
+        assert!(!daily.grants_at("2026-06-02T00:00-07"));
         assert!(daily.grants_at("2026-06-03T00:00-07"));
     }
 

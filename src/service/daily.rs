@@ -163,6 +163,8 @@ mod tests {
             dimensions: dimensions.map(|name| (name, max)).collect(),
             spend: Some(max),
             estimated: max,
+            estimated_spend: Some(max),
+            kind: ratequeue_limiter::RowKind::Day,
         }
     }
 

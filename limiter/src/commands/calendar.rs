@@ -10,24 +10,22 @@ impl State {
     pub(crate) fn begin_period(&mut self, entry: &mut Entry, begin: &BeginPeriod) -> Reply {
         let BeginPeriod { calendar, number, remaining_ms } = begin;
         let Some(current) = self.periods().get(calendar) else { return Reply::Noted };
-        let begins = current.yields_to(*number, calendar, entry.now);
+        let begins = current.yields_to(begin, entry.now);
         if !begins && current.number != Some(*number) {
             return Reply::Noted;
         }
 
+        let level = self.level();
         let Calendars { periods, generations, advance_from, advance_again } = self.edit_calendars();
         let Some(current) = periods.get_mut(calendar) else { return Reply::Noted };
-        current.ends_at = entry.now.after_ms(*remaining_ms);
-        // The first number only names the period that is being counted already.
-        if begins && current.number.is_some() {
+        if begins && current.renumber(begin, entry.now, level) {
             *generations += 1;
             current.generation = *generations;
             *advance_again = advance_from.is_some();
             advance_from.get_or_insert_default();
         }
-        if begins {
-            (current.number, current.began) = (Some(*number), entry.now);
-        }
+        current.ends_at = entry.now.after_ms(*remaining_ms);
+        self.date_usage_gaps();
         entry.work_left = self.sweep_resets(entry, entry.work_left);
         Reply::Noted
     }

@@ -26,6 +26,9 @@ impl State {
             if self.level().isolates_lanes() && !before.learns_holds() {
                 self.upgrade_lanes()?;
             }
+            if self.level().keeps_months() && !before.keeps_months() {
+                self.begin_months();
+            }
             // Due times depend on the level.
             self.reschedule_all();
         }

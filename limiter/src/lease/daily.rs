@@ -5,7 +5,7 @@ use crate::model::load::Load;
 use crate::model::name::{LaneName, RowName};
 use crate::state::State;
 use crate::state::bill::Adoption;
-use crate::state::daily::Increment;
+use crate::state::daily::row::Increment;
 use crate::state::violation::InvariantViolation;
 
 impl State {
@@ -30,6 +30,7 @@ impl State {
             estimated: reported.is_none().into(),
             used: usage.total(),
             spend: lease.spend(),
+            estimated_spend: lease.spend().filter(|_| reported.is_none()).unwrap_or(0),
             dimensions: usage.dimensions().map(|(name, units)| (name.as_str(), units)).collect(),
         };
         self.count(seq, &lane, &more)
@@ -56,6 +57,7 @@ impl State {
         let more = Increment {
             leases: 0,
             estimated: 0,
+            estimated_spend: 0,
             used: reported
                 .as_ref()
                 .map_or(0, |usage| usage.total().saturating_sub(counted.total())),
@@ -95,12 +97,8 @@ impl State {
         more: &Increment<'_>,
     ) -> Result<(), InvariantViolation> {
         let resource = self.records.resource(self.records.lease(seq)?.resource)?;
-        if resource.spec.usage_days > 0 {
-            self.add_daily_usage(
-                RowName::pair(&resource.name, lane),
-                resource.spec.usage_days,
-                more,
-            );
+        if resource.spec.keeps_usage(self.level()) {
+            self.add_usage(RowName::pair(&resource.name, lane), resource.spec.usage_days, more);
         }
         Ok(())
     }

@@ -385,6 +385,7 @@ impl State {
             self.settle_unreported(id, seq);
         }
         self.leave_lane(id, seq);
+        let level = self.level();
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let timer = lease.timer();
         let fencing_token = match &lease.stage {
@@ -414,7 +415,7 @@ impl State {
         let rejection = ending.refusal.as_deref().and_then(Rejection::of);
         let lease = changes.edit(seq.key(), lease);
         ending.used = ending.used.or_else(|| lease.reported());
-        let is_counted = resource.spec.usage_days > 0 && ending.is_used() && !ending.is_waived;
+        let is_counted = resource.spec.keeps_usage(level) && ending.is_used() && !ending.is_waived;
         let (details, corrections) = (ending.details(lease), ending.corrections.boxed());
         if let Some(bill) = lease.bill.as_mut().filter(|_| state != LeaseState::Expired) {
             bill.close(&mut self.indexes.charged);

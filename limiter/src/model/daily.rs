@@ -1,4 +1,4 @@
-//! The rows of daily usage, as they are read.
+//! The rows of daily and monthly usage, as they are read.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,23 @@ pub struct UsageKey {
     pub resource: RowName,
     /// The lane, or [`RowName::OTHER`].
     pub lane: RowName,
-    /// The UTC day, counted from 1970-01-01.
+    /// The UTC day, counted from 1970-01-01. A monthly row has the first day of its month.
     pub day: i32,
 }
 
-/// The usage of the leases that ended in one lane of one resource on one day. Sums stop at 2^53.
+/// The period of a row.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum RowKind {
+    /// A day that no monthly row includes.
+    #[default]
+    Day,
+    /// A day that a monthly row includes.
+    DayInMonth,
+    /// A month.
+    Month,
+}
+
+/// The usage of the leases that ended in one lane of one resource in one period. Sums stop at 2^53.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageRow {
     /// The resource, lane and day.
@@ -30,11 +42,15 @@ pub struct UsageRow {
     pub dimensions: BTreeMap<String, u64>,
     /// Their spend; `None` if none had prices.
     pub spend: Option<u64>,
-    /// The leases without a report.
+    /// The leases whose usage is an estimate.
     pub estimated: u64,
+    /// Their part of `spend`; `None` without prices, or if the row has spend from before level 6.
+    pub estimated_spend: Option<u64>,
+    /// The period.
+    pub kind: RowKind,
 }
 
-/// A filter for rows of daily usage.
+/// A filter for rows of usage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageFilter {
     /// The start of the resource names.
@@ -45,4 +61,66 @@ pub struct UsageFilter {
     pub from: i32,
     /// The last day.
     pub to: i32,
+}
+
+/// The rows that a query reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UsagePeriod {
+    /// Daily rows.
+    Day,
+    /// The rows of all months that have one of the days.
+    Month,
+    /// The rows of whole months, and the daily rows that those do not include.
+    Auto,
+}
+
+/// A reason why rows may lack usage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum GapCause {
+    /// Daily rows have expired.
+    DaysExpired,
+    /// The daily table was full.
+    DaysFull,
+    /// A resource had prices, but no `usage_days`.
+    DaysNotKept,
+    /// Monthly rows have expired.
+    MonthsExpired,
+    /// The monthly table was full.
+    MonthsFull,
+    /// Usage from before level 6 had no daily row when the level was raised.
+    BeforeMonths,
+    /// The group is below level 6, or is still adding its daily rows to their months.
+    MonthsPending,
+}
+
+/// The days of a query for which its rows may lack usage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct UsageGap {
+    /// The reason.
+    pub cause: GapCause,
+    /// The first day.
+    pub from: i32,
+    /// The last day.
+    pub to: i32,
+}
+
+/// The first and the last day of a day's month. All are counted from 1970-01-01.
+#[must_use]
+pub fn month_of(day: i32) -> (i32, i32) {
+    // Counted from 2000-03-01, every leap day is the last day of its year and of its cycles.
+    let of_400_years = (day.rem_euclid(146_097) - 11_017).rem_euclid(146_097);
+    let of_century = of_400_years - (of_400_years / 36_524).min(3) * 36_524;
+    let of_4_years = of_century % 1_461;
+    let year = (of_4_years / 365).min(3);
+    let is_leap = year == 3 && (of_century / 1_461 < 24 || of_400_years >= 3 * 36_524);
+
+    let (mut into, mut length) = (of_4_years - year * 365, 28 + i32::from(is_leap));
+    for days in [31, 30, 31, 30, 31, 31, 30, 31, 30, 31, 31] {
+        if into < days {
+            length = days;
+            break;
+        }
+        into -= days;
+    }
+    (day.saturating_sub(into), day.saturating_add(length - into - 1))
 }

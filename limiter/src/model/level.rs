@@ -11,7 +11,7 @@
 //! | 3 | API keys; forwarding commands in batches |
 //! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained; lanes, templates, calendar windows and pools; fast grants |
 //! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names; capped blocks, early and refunded write-offs, and recalls after a rejection; lanes that share the limit that binds, and lane settings by prefix; setting usage; instances that return to an enclosing template; budgets, prices, daily usage and early rejection |
-//! | 6 | Noise that neither pauses nor cuts; following a bucket without numbers; loans from the headroom; reserves that heed `observed`; slot time shared from the first request; `counted_window_ms` |
+//! | 6 | Monthly usage and estimated spend; calendars that follow a corrected clock; noise that neither pauses nor cuts; following a bucket without numbers; loans from the headroom; reserves that heed `observed`; slot time shared from the first request; `counted_window_ms` |
 
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +43,8 @@ pub const LEVEL_FAIRNESS: u32 = 5;
 pub const LEVEL_BUDGETS: u32 = 5;
 /// Adds lanes that share the time of slots from the first request.
 pub const LEVEL_FAIR_SLOTS: u32 = 6;
+/// Adds monthly usage, estimated spend, and calendars that follow a corrected clock.
+pub const LEVEL_MONTHS: u32 = 6;
 /// Adds a pace that tells a busy provider from an exhausted quota.
 pub const LEVEL_NOISE: u32 = 6;
 /// Adds `counted_window_ms` to a release.
@@ -116,6 +118,12 @@ rules! {
     names_all_causes since 5;
     /// Deleting a template returns its instances to the enclosing one, if any.
     returns_instances since 5;
+    /// Priced usage also counts in monthly rows, with its estimated part, and gaps are recorded.
+    keeps_months since 6;
+    /// A lower `usage_days` does not shorten the life of a stored row.
+    keeps_row_expiry since 6;
+    /// A calendar returns from a jump ahead as soon as the clock is corrected.
+    undoes_clock_jumps since 6;
     /// Rejections that slowing down does not end are noise, which neither pauses nor cuts.
     tolerates_noise since 6;
     /// A limit without a number admits what the provider's bucket has free.

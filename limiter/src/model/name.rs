@@ -154,6 +154,12 @@ impl RowName {
     /// The resource and the lane of usage that has no row of its own. It sorts before all names.
     pub const OTHER: Self = Self(arcstr::literal!("(other)"));
     pub(crate) const EMPTY: Self = Self(ArcStr::new());
+    /// A bound that sorts after all names.
+    pub(crate) const LAST: Self = Self(arcstr::literal!("\u{10ffff}"));
+
+    pub(crate) fn of_lane(lane: &LaneName) -> Self {
+        Self(lane.0.clone())
+    }
 
     pub(crate) fn pair(resource: &ResourceName, lane: &LaneName) -> (Self, Self) {
         (Self(resource.0.clone()), Self(lane.0.clone()))

@@ -13,7 +13,7 @@ use crate::model::calendar::{Calendar, CalendarPeriod};
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::{self, LaneSpec};
 use crate::model::level::{
-    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING,
+    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING, Level,
 };
 use crate::model::load::Load;
 use crate::model::name::{BudgetEntry, LaneKey, LaneName, LimitName, NamePattern, ZoneName};
@@ -568,6 +568,16 @@ impl ResourceSpec {
     #[must_use]
     pub fn lane(&self, name: &LaneName) -> &LaneSpec {
         lane::settings(&self.lanes, name)
+    }
+
+    /// Returns true if leases count in daily or monthly rows.
+    pub(crate) fn keeps_usage(&self, level: Level) -> bool {
+        self.usage_days > 0 || self.keeps_only_months(level)
+    }
+
+    /// Returns true if leases count in monthly rows, but not in daily ones.
+    pub(crate) fn keeps_only_months(&self, level: Level) -> bool {
+        self.usage_days == 0 && !self.prices.is_empty() && level.keeps_months()
     }
 
     /// The calendars of the fixed windows and of daily usage.

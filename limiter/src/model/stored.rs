@@ -128,6 +128,12 @@ impl<'de> Anchor<'de> for u64 {
     }
 }
 
+impl<'de> Anchor<'de> for u32 {
+    fn finish<A: SeqAccess<'de>>(first: u64, _: &mut A) -> Result<Self, A::Error> {
+        Self::try_from(first).map_err(Error::custom)
+    }
+}
+
 impl<'de> Anchor<'de> for ResourceId {
     fn finish<A: SeqAccess<'de>>(first: u64, _: &mut A) -> Result<Self, A::Error> {
         Ok(Self(first))

@@ -6,7 +6,7 @@
 //! | `resource`, `lease` | The two main records |
 //! | `admission` | The terms of a request, whether it fits, and whose turn it is |
 //! | `lanes`, `templates`, `calendar` | Sharing a limit |
-//! | `bill`, `daily` | The spend and the budgets of a lease; usage by day |
+//! | `bill`, `daily` | The spend and the budgets of a lease; usage by day and month |
 //! | `feedback` | Pauses and the adaptive pace |
 //! | `blocks` | Capacity reserved for fast grants |
 //! | `names` | The catalog of resource names |

@@ -5,12 +5,13 @@
 //! claimed put, patch and delete: [scope='PATTERN PATTERN']
 //! release KEY [billed=DIM.N/DIM.N] [counted=LOAD] [counted_window_ms=N]
 //! usage [prefix=TEXT] [lane=LANE] [from=DAY] [to=DAY]: the rows of daily usage
+//! usage period=month [...]: the monthly rows, their estimated spend and their gaps
 //! ```
 
 use goldenscript::{Argument, ArgumentConsumer};
 use ratequeue_limiter::{
     BudgetEntry, BudgetScope, Load, NamePattern, PriceKey, ResourcePatch, State, UsageFilter,
-    UsageRow,
+    UsagePeriod, UsageRow,
 };
 
 use super::{Result, load, number, set, sharing, take};
@@ -54,6 +55,9 @@ pub fn usage(state: &State, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         from: take(args, "from").map_or(Ok(i32::MIN), number)?,
         to: take(args, "to").map_or(Ok(i32::MAX), number)?,
     };
+    if take(args, "period") == Some("month") {
+        return Ok(months(state, &filter));
+    }
     let next =
         |(_, after): &(_, Option<_>)| Some(state.daily_usage(&filter, Some(after.as_ref()?), 2));
     let pages = std::iter::successors(Some(state.daily_usage(&filter, None, 2)), next);
@@ -61,7 +65,18 @@ pub fn usage(state: &State, args: &mut ArgumentConsumer<'_>) -> Result<String> {
     Ok(if lines.is_empty() { "no usage".to_owned() } else { lines.join("\n") })
 }
 
-fn row(UsageRow { key, leases, used, dimensions, spend, estimated }: UsageRow) -> String {
+fn months(state: &State, filter: &UsageFilter) -> String {
+    let rows = state.monthly_usage(filter, None, 100).0.into_iter().map(|month| {
+        let estimate = month.estimated_spend.map_or("unknown".to_owned(), |it| it.to_string());
+        format!("{}, estimated spend {estimate}", row(month))
+    });
+    let gaps = state.usage_gaps(UsagePeriod::Month, filter);
+    let gaps = gaps.iter().map(|gap| format!("gap until day {}: {:?}", gap.to, gap.cause));
+    let lines: Vec<_> = rows.chain(gaps).collect();
+    if lines.is_empty() { "no usage".to_owned() } else { lines.join("\n") }
+}
+
+fn row(UsageRow { key, leases, used, dimensions, spend, estimated, .. }: UsageRow) -> String {
     let dimensions: String = dimensions.iter().map(|(name, n)| format!(" {name}={n}")).collect();
     let spend = spend.map_or(String::new(), |spend| format!(", spend {spend}"));
     format!(

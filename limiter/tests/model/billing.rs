@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use ratequeue_limiter::{EndDetails, Grant, Released, State, UsageFilter, UsageRow};
+use ratequeue_limiter::{EndDetails, Grant, Released, State, UsageFilter, UsageKey, UsageRow};
 
 use crate::naive::Model;
 use crate::naive::bill::Usage;
-use crate::naive::daily::Row;
+use crate::naive::daily::{Row, Rows};
 use crate::run::ensure;
 use crate::steps::translate::{DIMENSIONS, resource_name};
 
@@ -57,13 +57,25 @@ fn dimensions(units: &BTreeMap<String, u64>) -> [u64; 2] {
     DIMENSIONS.map(|name| units.get(name).copied().unwrap_or(0))
 }
 
-/// All rows of daily usage, read in small pages.
+/// All rows of daily and monthly usage.
 pub fn check_rows(model: &Model, state: &State) -> Result<(), String> {
+    check_table(model, &model.rows, state.usage_rows(), |all, at| state.daily_usage(all, at, 3))?;
+    check_table(model, &model.months, state.monthly_rows(), |all, at| {
+        state.monthly_usage(all, at, 3)
+    })
+}
+
+fn check_table(
+    model: &Model,
+    expected: &Rows,
+    len: usize,
+    page: impl Fn(&UsageFilter, Option<&UsageKey>) -> (Vec<UsageRow>, Option<UsageKey>),
+) -> Result<(), String> {
     let all = UsageFilter { prefix: String::new(), lane: None, from: i32::MIN, to: i32::MAX };
-    let (mut rows, mut after) = state.daily_usage(&all, None, 3);
+    let (mut rows, mut after) = page(&all, None);
     while let Some(key) = after {
-        let (page, next) = state.daily_usage(&all, Some(&key), 3);
-        rows.extend(page);
+        let (more, next) = page(&all, Some(&key));
+        rows.extend(more);
         after = next;
     }
 
@@ -71,11 +83,12 @@ pub fn check_rows(model: &Model, state: &State) -> Result<(), String> {
         let &UsageRow { ref key, leases, estimated, used, spend, .. } = row;
         let usage = Usage { used, spend, dimensions: dimensions(&row.dimensions) };
         let key = (key.resource.as_str(), key.lane.as_str(), Some(i64::from(key.day)));
-        (key, Row { leases, estimated, usage })
+        (key, leases, estimated, usage, row.estimated_spend)
     });
-    let dated = model.rows.iter().filter(|((_, _, day), _)| day.is_some());
-    let is_same = shown.eq(dated.map(|(key, (row, _))| (*key, *row)));
-    ensure(is_same && state.usage_rows() == model.rows.len(), || {
-        format!("{rows:?} should be {:?}", model.rows)
-    })
+    let dated = expected.iter().filter(|((_, _, day), _)| day.is_some()).map(|(key, (row, _))| {
+        let Row { leases, estimated, estimated_spend, usage } = *row;
+        let is_known = usage.spend.is_some() && model.level > 5;
+        (*key, leases, estimated, usage, is_known.then_some(estimated_spend))
+    });
+    ensure(shown.eq(dated) && len == expected.len(), || format!("{rows:?} should be {expected:?}"))
 }

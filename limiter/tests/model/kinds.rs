@@ -124,6 +124,7 @@ pub const BILLING_KINDS: &[&str] = &[
     "excess counted",
     "counted at its settle",
     "row dated",
+    "jump undone",
     "row expired",
     "hopeless",
 ];

@@ -204,6 +204,7 @@ impl Run {
         };
         let acts = !applied.events.is_empty()
             || alone.usage_rows() < self.state.usage_rows()
+            || alone.monthly_rows() < self.state.monthly_rows()
             || self.model.has_rows_to_date()
             || blocks(&alone) != blocks(&self.state)
             || (self.model.resources.iter().any(is_shared)

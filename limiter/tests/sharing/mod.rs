@@ -4,6 +4,7 @@ mod daily;
 mod isolation;
 mod lanes;
 mod many_lanes;
+mod months;
 mod templates;
 
 use ratequeue_limiter::{

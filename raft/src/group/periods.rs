@@ -12,11 +12,20 @@ use crate::{calendar, caps};
 /// Reports each new period. It sleeps while no limit has a calendar.
 pub(crate) async fn begin_periods(replica: Arc<Replica>, commands: TaskSubmitter) {
     let mut roles = replica.roles.subscribe();
+    let mut was_ahead = false;
     while wait_to_lead(&mut roles).await {
-        let now = replica.clock.now();
-        let (is_needed, (reports, wait)) = replica.read(|state| {
-            (!state.periods().is_empty(), calendar::reports(state, now, Timestamp::now()))
+        let (now, wall) = (replica.clock.now(), Timestamp::now());
+        let (is_needed, ahead, (reports, wait)) = replica.read(|state| {
+            let ahead = calendar::period_ahead(state, wall);
+            (!state.periods().is_empty(), ahead, calendar::reports(state, now, wall))
         });
+        if let Some(start) = ahead.filter(|_| !was_ahead) {
+            tracing::warn!(
+                %start,
+                "a calendar period starts in the future: this clock is behind, or a leader's was ahead"
+            );
+        }
+        was_ahead = ahead.is_some();
         if reports.is_empty() {
             tokio::select! {
                 () = tokio::time::sleep(wait), if is_needed => {}

@@ -86,7 +86,9 @@ fn page_response(UsagePage { rows, more, unreachable }: UsagePage, today: Date) 
     json_response(&List { items, next_cursor, unreachable })
 }
 
-fn wire_row(UsageRow { key, leases, used, dimensions, spend, estimated }: UsageRow) -> DailyUsage {
+fn wire_row(
+    UsageRow { key, leases, used, dimensions, spend, estimated, .. }: UsageRow,
+) -> DailyUsage {
     let mut row = DailyUsage::default();
     row.day = days::format(key.day);
     (row.resource, row.lane) = (key.resource.to_string(), key.lane.to_string());

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::caps;
 use crate::limit::Counter;
 use crate::model::calendar::Calendar;
+use crate::model::level::Level;
 use crate::model::spec::{InvalidResource, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::State;
@@ -46,6 +47,11 @@ impl ResourceRecord {
     }
 }
 
+/// The calendars of a spec, including the one that dates its monthly usage.
+fn calendars_used(spec: &ResourceSpec, level: Level) -> impl Iterator<Item = Calendar> {
+    spec.calendars().chain(spec.keeps_only_months(level).then_some(Calendar::UTC_DAYS))
+}
+
 static NO_PERIODS: Periods = BTreeMap::new();
 
 impl State {
@@ -78,7 +84,8 @@ impl State {
     pub(crate) fn check_calendars(&self, spec: &ResourceSpec) -> Result<(), InvalidResource> {
         let new = spec.calendars().filter(|calendar| !self.periods().contains_key(calendar));
         let max = caps::CALENDARS_MAX;
-        if self.periods().len() + new.count() <= max {
+        // Monthly usage may have added one calendar beyond the maximum.
+        if new.count() <= max.saturating_sub(self.periods().len()) {
             return Ok(());
         }
         let allowed = format!("may use at most {max} pairs of period and time_zone in one group");
@@ -86,18 +93,20 @@ impl State {
     }
 
     pub(crate) fn add_calendars(&mut self, spec: &ResourceSpec) {
-        for calendar in spec.calendars() {
-            let Calendars { periods, generations, .. } = self.edit_calendars();
-            let period = periods.entry(calendar).or_insert_with(|| {
-                *generations += 1;
-                CurrentPeriod { generation: *generations, ..CurrentPeriod::default() }
-            });
-            period.users += 1;
-        }
+        calendars_used(spec, self.level()).for_each(|calendar| self.add_calendar(calendar));
+    }
+
+    pub(crate) fn add_calendar(&mut self, calendar: Calendar) {
+        let Calendars { periods, generations, .. } = self.edit_calendars();
+        let period = periods.entry(calendar).or_insert_with(|| {
+            *generations += 1;
+            CurrentPeriod { generation: *generations, ..CurrentPeriod::default() }
+        });
+        period.users += 1;
     }
 
     pub(crate) fn remove_calendars(&mut self, spec: &ResourceSpec) {
-        for calendar in spec.calendars() {
+        for calendar in calendars_used(spec, self.level()) {
             let periods = &mut self.edit_calendars().periods;
             match periods.get_mut(&calendar) {
                 Some(period) if period.users > 1 => period.users -= 1,
@@ -111,9 +120,7 @@ impl State {
         let mut users = BTreeMap::new();
         for (_, resource) in self.records.resources.iter() {
             if !resource.deleted && resource.instance().is_none() {
-                resource
-                    .spec
-                    .calendars()
+                calendars_used(&resource.spec, self.level())
                     .for_each(|calendar| *users.entry(calendar).or_default() += 1);
             }
         }

@@ -16,7 +16,7 @@ use crate::collections::sums::Sums;
 use crate::model::ids::{BlockId, LeaseSeq, ResourceId};
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::time::LogTime;
-use crate::state::daily::UsageIndex;
+use crate::state::daily::index::UsageIndex;
 use crate::state::lease::{LeaseRecord, LeaseStage};
 use crate::state::resource::{Resource, ResourceRecord};
 use crate::state::store::records::Records;

@@ -11,14 +11,15 @@ use serde::{Deserialize, Serialize};
 use crate::collections::paged::Paged;
 use crate::model::api_key::ApiKey;
 use crate::model::ids::{BlockId, LaneId, LeaseSeq, ResourceId, RowId};
-use crate::model::level::{Features, LEVEL_BUDGETS, LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::level::{Features, LEVEL_BUDGETS, LEVEL_FEEDBACK, LEVEL_MONTHS, LEVEL_SHARING};
 use crate::model::name::RequestId;
 use crate::model::outcome::{Reply, ResourceView};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::blocks::Block;
 use crate::state::calendar::Calendars;
-use crate::state::daily::UsageRecord;
+use crate::state::daily::gaps::Gaps;
+use crate::state::daily::row::UsageRecord;
 use crate::state::lanes::{Lane, LaneRecord};
 use crate::state::lease::LeaseRecord;
 use crate::state::names::{Catalog, NameReservation};
@@ -136,7 +137,7 @@ kinds! {
     Calendars holds Calendars on calendars;
     /// A block of fast grants, by the lease number of its first permit.
     Block(seq: u64) holds Block on blocks;
-    /// A row of daily usage.
+    /// A row of daily or monthly usage.
     Usage(id: u64) holds UsageRecord on usage;
 }
 
@@ -403,14 +404,16 @@ pub struct Meta {
     /// The number of the last template change that had instances to reach.
     pub(crate) template_changes: u64,
     pub(crate) rows_made: u64,
-    /// The number of times that usage went to an overflow row.
+    /// The number of times that usage went to a daily overflow row.
     pub(crate) usage_overflow: u64,
+    pub(crate) usage_gaps: Gaps,
 }
 stored!(Meta: [] now [leases_made, resources_made, requests_remembered, fencing_token, forgotten_early] {
     1: lanes_made since LEVEL_SHARING,
     2: template_changes since LEVEL_SHARING,
     3: rows_made since LEVEL_BUDGETS,
     4: usage_overflow since LEVEL_BUDGETS,
+    5: usage_gaps since LEVEL_MONTHS,
 });
 
 /// The retained response to a change.

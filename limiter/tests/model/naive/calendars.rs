@@ -3,11 +3,17 @@
 use super::{LeaseStage, Model};
 use crate::steps::DAYS;
 
+const SKEW_US: u64 = 300_000_000;
+
 #[derive(Debug, Clone, Copy)]
 pub struct Period {
     pub number: i64,
     began: u64,
     pub ends: u64,
+    /// The number for which the counters were last reset.
+    counted: i64,
+    /// The time of a jump, and the number and the end of the period that it cut short.
+    jump: Option<(u64, i64, u64)>,
 }
 
 impl Model {
@@ -21,18 +27,33 @@ impl Model {
             return;
         }
         // The first number only names the period that is being counted.
-        let next = Period { number, began: self.now, ends: self.now + left_ms * 1000 };
+        let (now, ends) = (self.now, self.now + left_ms * 1000);
+        let next = Period { number, began: now, ends, counted: number, jump: None };
         let period = self.periods.entry(calendar).or_insert(next);
-        let Period { number: current, began, .. } = *period;
-        if number == current {
-            period.ends = next.ends;
-        }
-        let is_overdue = self.now >= began + calendar.0 * 1_250;
-        if number == current || (number < current && !is_overdue) {
+        let old = *period;
+        if number == old.number {
+            period.ends = ends;
             return;
         }
-        self.seen.push(if number > current { "reset" } else { "reset to an earlier period" });
-        self.periods.insert(calendar, next);
+        let is_adjacent = number.abs_diff(old.number) * 800 <= calendar.0;
+        if number < old.number && now < old.began + calendar.0 * 1_250 {
+            let is_possible = old.jump.is_some_and(|(_, left, its_end)| {
+                number > left || (number == left && ends <= its_end + SKEW_US)
+            });
+            if is_possible && (!is_adjacent || ends > now + SKEW_US) {
+                *period = Period { number, began: now, ends, ..old };
+                self.seen.push("jump undone");
+            }
+            return;
+        }
+        let is_jump = number > old.number && (!is_adjacent || old.ends > now + SKEW_US);
+        let recent = old.jump.filter(|(at, _, _)| now < at + 3_600_000_000);
+        let jump = recent.or((is_jump && self.level > 5).then_some((now, old.number, old.ends)));
+        *period = Period { jump, ..next };
+        if number == old.counted {
+            return;
+        }
+        self.seen.push(if number > old.number { "reset" } else { "reset to an earlier period" });
 
         for resource in &mut self.resources {
             let counters = resource.limits.values_mut().chain(resource.lanes.counters());
@@ -70,7 +91,7 @@ impl Model {
     fn uses(&self, calendar: (u64, &str)) -> bool {
         self.resources.iter().filter(|resource| !resource.deleted).any(|resource| {
             resource.limits.values().any(|limit| limit.calendar() == Some(calendar))
-                || (calendar == DAYS && resource.spec.billing.usage_days > 0)
+                || (calendar == DAYS && self.keeps_usage(&resource.spec.billing))
         })
     }
 

@@ -1,21 +1,23 @@
-//! The rows of daily usage.
+//! The rows of daily and monthly usage.
 
 use std::collections::BTreeMap;
 
 use super::Model;
 use super::bill::{MAX, Usage};
-use crate::steps::{Acquire, DAYS};
+use crate::steps::{Acquire, Billing, DAYS};
 
 const DAY_US: u64 = 86_400_000_000;
 const MINUTE_US: u64 = 60_000_000;
 
 /// Rows with their expiry, by resource, lane and day. The day is `None` until a leader reports one.
-pub type Rows = BTreeMap<(&'static str, &'static str, Option<i64>), (Row, u64)>;
+pub type Rows = BTreeMap<Key, (Row, u64)>;
+pub type Key = (&'static str, &'static str, Option<i64>);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Row {
     pub leases: u64,
     pub estimated: u64,
+    pub estimated_spend: u64,
     pub usage: Usage,
 }
 
@@ -23,8 +25,22 @@ impl Row {
     fn add(&mut self, more: Self) {
         self.leases += more.leases;
         self.estimated += more.estimated;
+        self.estimated_spend = (self.estimated_spend + more.estimated_spend).min(MAX);
         self.usage = self.usage.zip(more.usage, |sum, more| (sum + more).min(MAX));
     }
+}
+
+/// The first and the last day of a day's month, from 1969 on.
+fn month(day: i64) -> (i64, i64) {
+    let lengths = (1969..).flat_map(|year| {
+        let is_leap = year % 400 == 0 || (year % 4 == 0 && year % 100 != 0);
+        [31, 28 + i64::from(is_leap), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31]
+    });
+    let mut months = lengths.scan(-365, |next, length| {
+        *next += length;
+        Some((*next - length, *next - 1))
+    });
+    months.find(|(_, last)| day <= *last).unwrap()
 }
 
 impl Model {
@@ -32,7 +48,9 @@ impl Model {
     pub(super) fn count_lease(&mut self, lease: usize) {
         let bill = self.bills.get_mut(&lease).unwrap();
         bill.has_ended = true;
-        let row = Row { leases: 1, estimated: bill.is_estimated().into(), usage: bill.usage() };
+        let (estimated, usage) = (u64::from(bill.is_estimated()), bill.usage());
+        let estimated_spend = estimated * usage.spend.unwrap_or(0);
+        let row = Row { leases: 1, estimated, estimated_spend, usage };
         self.count(lease, row, if row.estimated > 0 { "load counted" } else { "usage counted" });
     }
 
@@ -58,36 +76,84 @@ impl Model {
     fn count(&mut self, lease: usize, more: Row, kind: &'static str) {
         let (bill, today) = (&self.bills[&lease], self.periods.get(&DAYS));
         let resource = &self.resources[bill.resource];
-        let days = resource.spec.billing.usage_days;
-        if days == 0 || bill.is_unsettled {
+        let billing = &resource.spec.billing;
+        if !self.keeps_usage(billing) || bill.is_unsettled {
             return;
         }
-        let day_ends = today.map_or(self.now + DAY_US, |today| today.ends.max(self.now));
         let key = (resource.name, bill.lane, today.map(|today| today.number / 86_400));
-        let (row, expiry) = self.rows.entry(key).or_default();
-        row.add(more);
-        *expiry = (day_ends + days * DAY_US).next_multiple_of(MINUTE_US);
+        let for_month = match billing.usage_days {
+            0 => more.usage.spend.and(Some(more)),
+            days => self.add_to_day(key, more, self.expiry(days)).map(|mut unpriced| {
+                unpriced.add(more);
+                unpriced
+            }),
+        };
+        for_month.into_iter().for_each(|more| self.add_to_month(key, more));
         self.seen.push(kind);
+    }
+
+    pub(super) fn keeps_usage(&self, billing: &Billing) -> bool {
+        billing.usage_days > 0 || (self.level > 5 && !billing.prices.is_empty())
+    }
+
+    fn expiry(&self, days: u64) -> u64 {
+        let today = self.periods.get(&DAYS);
+        let day_ends = today.map_or(self.now + DAY_US, |today| today.ends.max(self.now));
+        (day_ends + days * DAY_US).next_multiple_of(MINUTE_US)
+    }
+
+    /// Adds to a daily row. If the row now belongs in its month, returns the earlier sums that the
+    /// month lacks.
+    fn add_to_day(&mut self, key: Key, more: Row, until: u64) -> Option<Row> {
+        let (row, expiry) = self.rows.entry(key).or_default();
+        let unpriced = if row.usage.spend.is_none() { *row } else { Row::default() };
+        row.add(more);
+        *expiry = if self.level > 5 { until.max(*expiry) } else { until };
+        (self.level > 5 && row.usage.spend.is_some()).then_some(unpriced)
+    }
+
+    fn add_to_month(&mut self, (resource, lane, day): Key, more: Row) {
+        let until = self.expiry(397 + day.map_or(30, |day| month(day).1.abs_diff(day)));
+        let key = (resource, lane, day.map(|day| month(day).0));
+        let (row, expiry) = self.months.entry(key).or_default();
+        row.add(more);
+        *expiry = until.max(*expiry);
     }
 
     /// Returns true if the next entry will give rows their day.
     pub fn has_rows_to_date(&self) -> bool {
-        self.periods.contains_key(&DAYS) && self.rows.keys().any(|(_, _, day)| day.is_none())
+        let mut keys = self.rows.keys().chain(self.months.keys());
+        self.periods.contains_key(&DAYS) && keys.any(|(_, _, day)| day.is_none())
     }
 
     /// Dates the rows that have no day, and removes those that have expired.
     pub(super) fn sweep_rows(&mut self) {
         let today = self.periods.get(&DAYS).map(|today| today.number / 86_400);
-        let undated = self.rows.keys().filter(|(_, _, day)| day.is_none() && today.is_some());
-        for key @ (resource, lane, _) in undated.copied().collect::<Vec<_>>() {
-            let (more, expiry) = self.rows.remove(&key).unwrap();
-            let row = self.rows.entry((resource, lane, today)).or_default();
-            row.0.add(more);
-            row.1 = expiry;
+        let undated = |rows: &mut Rows| {
+            let taken: Rows;
+            (taken, *rows) = std::mem::take(rows)
+                .into_iter()
+                .partition(|((_, _, day), _)| day.is_none() && today.is_some());
+            taken
+        };
+        for ((resource, lane, _), (more, until)) in undated(&mut self.rows) {
+            let key = (resource, lane, today);
+            let unpriced = self.add_to_day(key, more, until);
+            let unpriced = unpriced.map(|row| if more.usage.spend.is_none() { more } else { row });
+            if let Some(unpriced) = unpriced.filter(|row| *row != Row::default()) {
+                self.add_to_month(key, unpriced);
+            }
             self.seen.push("row dated");
+        }
+        for ((resource, lane, _), (more, until)) in undated(&mut self.months) {
+            let key = (resource, lane, today.map(|day| month(day).0));
+            let (row, expiry) = self.months.entry(key).or_default();
+            row.add(more);
+            *expiry = until.max(*expiry);
         }
         let before = self.rows.len();
         self.rows.retain(|_, (_, expiry)| *expiry > self.now);
+        self.months.retain(|_, (_, expiry)| *expiry > self.now);
         self.seen.extend((self.rows.len() < before).then_some("row expired"));
     }
 }

@@ -208,6 +208,8 @@ pub struct Model {
     /// By lease, from its grant.
     pub bills: BTreeMap<usize, Bill>,
     pub rows: Rows,
+    /// Monthly rows, by the first day of their month.
+    pub months: Rows,
 }
 
 impl Model {

@@ -1,0 +1,158 @@
+//! Monthly usage over a year, and reading one lane among many.
+
+use std::collections::BTreeMap;
+
+use ratequeue_limiter::{
+    BeginPeriod, Calendar, Command, Cost, GapCause, LEVEL_BUDGETS, LEVEL_MAX, LaneName, Load,
+    LogTime, PriceKey, RecordKey, Release, Reply, ResourceSpec, State, UsageFilter, UsageKey,
+    UsagePeriod, UsageRow, caps,
+};
+
+use super::{Group, slots, spec};
+
+const DAY_MS: u64 = 86_400_000;
+/// 2027-01-01.
+const JANUARY: i32 = 20_819;
+const DECEMBER: i32 = JANUARY - 31;
+
+/// A group in which a unit costs 1.
+fn priced(level: u32, usage_days: u64) -> Group {
+    let prices = BTreeMap::from([(PriceKey::new("load").unwrap(), caps::PRICE_UNITS)]).into();
+    Group::at_level(level, &ResourceSpec { usage_days, prices, ..spec(slots(1, Cost::One), &[]) })
+}
+
+fn days(from: i32, to: i32) -> UsageFilter {
+    UsageFilter { prefix: String::new(), lane: None, from, to }
+}
+
+impl Group {
+    fn begin_day(&mut self, day: i32) {
+        self.now = LogTime(0).after_ms(u64::from(day.abs_diff(DECEMBER)) * DAY_MS);
+        let (calendar, number) = (Calendar::UTC_DAYS, i64::from(day) * 86_400);
+        let begin = BeginPeriod { calendar, number, remaining_ms: DAY_MS };
+        self.decide(Command::BeginPeriod(begin)).unwrap();
+    }
+
+    /// Runs a lease with a load of 10.
+    fn spend(&mut self, lane: &str, used: Option<u64>) {
+        let acquire = Command::Acquire(self.wait(lane, 10));
+        let Ok(Reply::Acquired(lease)) = self.decide(acquire) else { panic!("rejected") };
+        self.decide(Command::Release(Release::new(lease.id, used.map(Load::Scalar)))).unwrap();
+    }
+
+    fn january(&self) -> Vec<UsageRow> {
+        self.state.monthly_usage(&days(JANUARY, JANUARY), None, 5_000).0
+    }
+
+    fn gaps_of_january(&self, period: UsagePeriod) -> Vec<GapCause> {
+        let gaps = self.state.usage_gaps(period, &days(JANUARY, JANUARY + 30));
+        gaps.iter().map(|gap| gap.cause).collect()
+    }
+
+    /// Fills a table with copies of one of its rows, for earlier days.
+    fn fill(&mut self, row: u64, copies: usize) {
+        let mut records = self.state.to_records();
+        let (_, row) = records.find(|(key, _)| *key == RecordKey::Usage(row)).unwrap();
+        drop(records);
+        let stored = postcard::to_stdvec(&row).unwrap();
+        let ((kind, key), rest) = postcard::take_from_bytes::<(u8, UsageKey)>(&stored).unwrap();
+        let copies = (-2_000_000..).zip(100..).take(copies).map(|(day, id)| {
+            let mut bytes = postcard::to_stdvec(&(kind, UsageKey { day, ..key.clone() })).unwrap();
+            bytes.extend(rest);
+            (RecordKey::Usage(id), postcard::from_bytes(&bytes).unwrap())
+        });
+        self.state = State::from_records(self.state.to_records().chain(copies)).unwrap();
+    }
+}
+
+#[test]
+fn january_reads_the_same_for_13_months() {
+    for (level, usage_days, counted, estimate, gaps) in [
+        (LEVEL_MAX, 35, 31, Some(310), &[][..]),
+        (LEVEL_MAX, 0, 31, Some(310), &[]),
+        (LEVEL_BUDGETS, 35, 31, None, &[]),
+        (LEVEL_BUDGETS, 5, 22, None, &[GapCause::BeforeMonths]),
+        (LEVEL_BUDGETS, 0, 16, Some(160), &[GapCause::BeforeMonths]),
+    ] {
+        let (mut group, expiry) = (priced(level, usage_days), JANUARY + 31 + 397);
+        for day in DECEMBER..expiry {
+            group.begin_day(day);
+            group.spend("acme", Some(3));
+            group.spend("acme", None);
+            if day == JANUARY + 14 {
+                group.decide(Command::RaiseLevel(LEVEL_MAX)).unwrap();
+            }
+            group.state = State::from_records(group.state.to_records()).unwrap();
+            if day > JANUARY + 30 {
+                let [row] = &group.january()[..] else { panic!("no row on day {day}") };
+                let expected = (counted * 2, Some(counted * 13), estimate);
+                assert_eq!((row.leases, row.spend, row.estimated_spend), expected, "day {day}");
+                assert_eq!(group.gaps_of_january(UsagePeriod::Month), gaps);
+                assert_eq!(group.gaps_of_january(UsagePeriod::Auto).is_empty(), gaps.is_empty());
+
+                let (daily, _) = group.state.daily_usage(&days(JANUARY, JANUARY + 30), None, 99);
+                assert_eq!(group.gaps_of_january(UsagePeriod::Day).is_empty(), daily.len() == 31);
+            }
+        }
+        group.begin_day(expiry + 31);
+        assert_eq!(group.january(), []);
+        assert!(group.gaps_of_january(UsagePeriod::Month).contains(&GapCause::MonthsExpired));
+    }
+}
+
+#[test]
+fn an_upgrade_rolls_rows_up_in_bounded_steps_while_leases_end() {
+    let mut group = priced(LEVEL_BUDGETS, 35);
+    group.begin_day(JANUARY);
+    (0..4_500).for_each(|nth| group.spend(&format!("t{nth}"), Some(1)));
+    group.decide(Command::RaiseLevel(LEVEL_MAX)).unwrap();
+    group.spend("t4499", Some(1));
+    assert_eq!(group.gaps_of_january(UsagePeriod::Month), [GapCause::MonthsPending]);
+
+    group.state = State::from_records(group.state.to_records()).unwrap();
+    (0..4_499).for_each(|nth| group.spend(&format!("t{nth}"), Some(1)));
+    assert_eq!(group.gaps_of_january(UsagePeriod::Month), []);
+    assert_eq!(Vec::from_iter(group.january().iter().map(|row| row.spend)), [Some(2); 4_500]);
+}
+
+#[test]
+fn a_full_table_warns_and_does_not_affect_the_other() {
+    use UsagePeriod::{Auto, Day, Month};
+    let (days_full, months_full) = (&[GapCause::DaysFull][..], &[GapCause::MonthsFull][..]);
+    for (row, max, lane, gaps) in [
+        (1, caps::USAGE_ROWS_MAX, "acme", [days_full, &[], &[]]),
+        (2, caps::MONTHLY_ROWS_MAX, "(other)", [&[], months_full, months_full]),
+    ] {
+        let mut group = priced(LEVEL_MAX, 35);
+        group.begin_day(DECEMBER);
+        group.spend("z", None);
+        group.fill(row, max - 1);
+        group.begin_day(JANUARY);
+        group.spend("acme", Some(5));
+        let [row] = &group.january()[..] else { panic!("no row") };
+        assert_eq!((row.key.lane.as_str(), row.spend), (lane, Some(5)));
+        assert_eq!([Day, Month, Auto].map(|period| group.gaps_of_january(period)), gaps);
+    }
+}
+
+#[test]
+fn a_filter_skips_other_lanes_and_days_but_no_row_that_it_matches() {
+    let mut group = priced(LEVEL_MAX, 35);
+    for day in JANUARY..JANUARY + 30 {
+        group.begin_day(day);
+        (0..40).filter(|n| (n + day) % 7 > 0).for_each(|n| group.spend(&format!("t{n}"), None));
+    }
+    let (all, _) = group.state.daily_usage(&days(i32::MIN, i32::MAX), None, 2_000);
+    for lane in [None, Some("a"), Some("t0"), Some("t2"), Some("t25x"), Some("t9"), Some("z")] {
+        for (from, length) in (JANUARY - 1..JANUARY + 31).flat_map(|day| [(day, 0), (day, 11)]) {
+            let (to, name) = (from + length, lane.map(|lane| LaneName::new(lane).unwrap()));
+            let filter = UsageFilter { lane: name, ..days(from, to) };
+            let expected = all.iter().filter(|UsageRow { key, .. }| {
+                (from..=to).contains(&key.day) && lane.is_none_or(|it| it == key.lane.as_str())
+            });
+            let max = if lane.is_some() { 40 } else { 2_000 };
+            let read = group.state.daily_usage(&filter, None, max);
+            assert_eq!(read, (expected.cloned().collect(), None), "{filter:?}");
+        }
+    }
+}
