@@ -11,6 +11,7 @@ use clap::Args;
 use ratequeue_api::cluster::{AdoptRequest, ChangeRequest, NodeView};
 
 use super::{ClusterArgs, Nodes, Target, check_authenticated, is_formed};
+use crate::cli::output::warn;
 use crate::cli::{failed, print};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
@@ -74,10 +75,17 @@ impl AddNode {
 impl RemoveNode {
     pub async fn run(self) -> Result<Exit, Failed> {
         let nodes = self.target.nodes().await?;
-        nodes.region_of(self.id)?;
+        let unlisted = match nodes.region_of(self.id) {
+            Err(unlisted) if nodes.is_from_file() => return Err(unlisted),
+            // The cluster no longer lists a node whose removal finished after an interrupted run.
+            listed => listed.err(),
+        };
         let exit =
             change(&nodes, &ChangeRequest::Remove { node: self.id, shrink: self.shrink }).await?;
-        print("Stop the node and remove it from the cluster file.\n");
+        match unlisted {
+            Some(unlisted) => warn(&unlisted.text),
+            None => print("Stop the node and remove it from the cluster file.\n"),
+        }
         Ok(exit)
     }
 }
