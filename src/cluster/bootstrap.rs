@@ -24,7 +24,7 @@ use super::votes::update_voters;
 use crate::config::GLOBAL;
 use crate::node::peer_calls::PeerError;
 use crate::node::regions::{address, is_founding};
-use crate::node::{Member, Node, initial_voters};
+use crate::node::{Member, Node, initial_voters, possible_voters};
 
 /// Assigns a node to a cluster, to bootstrap it or to join it. Returns the id of its cluster.
 ///
@@ -238,8 +238,8 @@ pub(super) fn agreement(
             // That node learned of the completed bootstrap before this one.
             None if has_voters(&view, GLOBAL) => {
                 let theirs = view.groups.get(GLOBAL).map(|group| &group.voters);
-                let ours = initial_voters(founding);
-                if theirs.is_none_or(|theirs| !ours.iter().eq(theirs)) {
+                let ours = possible_voters(founding);
+                if theirs.is_none_or(|theirs| !ours.iter().any(|ours| ours.iter().eq(theirs))) {
                     return Err(Disagreement::Formed(node.id));
                 }
             }

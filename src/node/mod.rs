@@ -36,7 +36,9 @@ use tokio_util::task::AbortOnDropHandle;
 pub use error::{Ended, ShutdownError, StartError};
 pub use member::{Member, NoRegion};
 pub use options::{DEV_REGION, NodeOptions, Origin, WebOptions};
-pub use voters::{VOTERS_OF_LARGE_REGION, VOTERS_OF_ONE_REGION, global_voters, initial_voters};
+pub use voters::{
+    VOTERS_OF_LARGE_REGION, VOTERS_OF_ONE_REGION, global_voters, initial_voters, possible_voters,
+};
 
 use crate::auth::keyring::Keyring;
 use crate::config::GLOBAL;

@@ -43,13 +43,17 @@ pub fn global_voters<'a>(
 /// must agree across versions. A restored single region therefore starts with at most three, and
 /// the last step of the bootstrap adds the others.
 pub fn initial_voters(founding: &Founding) -> BTreeSet<NodeId> {
+    let [fewest, all] = possible_voters(founding);
+    if founding.restored.is_some() { fewest } else { all }
+}
+
+/// Returns the smallest and the full set of voters that a bootstrap can end with. They differ for a
+/// single region of five nodes or more, to which releases up to 0.3.0 give three voters.
+pub fn possible_voters(founding: &Founding) -> [BTreeSet<NodeId>; 2] {
     let voters = global_voters(&founding.nodes, founding.voters_per_region);
     let regions: BTreeSet<&str> = founding.nodes.iter().map(|node| node.region.as_str()).collect();
-    if regions.len() > 1 || founding.restored.is_none() {
-        voters
-    } else {
-        voters.into_iter().take(VOTERS_OF_ONE_REGION).collect()
-    }
+    let fewest = if regions.len() > 1 { voters.len() } else { VOTERS_OF_ONE_REGION };
+    [voters.iter().copied().take(fewest).collect(), voters]
 }
 
 #[cfg(test)]

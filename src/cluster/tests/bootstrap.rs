@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use ratequeue_api::cluster::{ClusterView, Founding, GroupView, NodeView};
+use ratequeue_api::cluster::{ClusterView, Founding, GroupView, NodeView, Restored};
 use ratequeue_raft::NodeId;
 
 use super::super::bootstrap::{
@@ -331,5 +331,22 @@ fn finish(world: &mut World, count: &mut impl FnMut(&'static str)) {
             });
         assert!(odd, "init is refused without a reason");
         count("refused at the end");
+    }
+}
+
+#[test]
+fn a_late_node_of_five_accepts_the_voters_of_either_release() {
+    let node = |id| {
+        let (http, peer) = (format!("http://n{id}:1"), format!("n{id}:2"));
+        NodeView { id, region: "eu".to_owned(), http, peer }
+    };
+    for restored in [None, Some(Restored { checksum: "c".to_owned(), first_number: 1 })] {
+        let nodes = (1..=5).map(node).collect();
+        let founding = Founding { nodes, voters_per_region: None, round_trip_ms: 150, restored };
+        for (ids, agrees) in [(1..=3, true), (1..=5, true), (1..=4, false), (2..=4, false)] {
+            let global = GroupView { voters: ids.clone().collect(), ..empty_group() };
+            let view = empty_view(2, [(GLOBAL.to_owned(), global)].into());
+            assert_eq!(agreement(&founding, vec![(node(2), Ok(view))]).is_ok(), agrees, "{ids:?}");
+        }
     }
 }
