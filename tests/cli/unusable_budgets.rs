@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{cli, ended, fed, said};
-use crate::harness::{Client, Node};
+use crate::harness::{Client, Node, Proxy};
 
 async fn dry_run(client: &Client, file: &Value) -> String {
     said(&fed(client, &["resource", "apply", "--dry-run", "-"], &file.to_string()).await, 0, &[])
@@ -74,4 +74,23 @@ async fn a_dry_run_reports_only_what_its_files_affect() {
     let report = dry_run(&node.client, &json!({"resources": {"cap": {"concurrency": 1}}})).await;
     assert!(report.contains("of the template models cannot use the resource cap"), "{report}");
     assert!(report.contains("listed as over budget") && !report.contains("missing"), "{report}");
+}
+
+#[tokio::test]
+async fn slow_a_check_that_cannot_finish_is_reported() {
+    let node = Node::start().await;
+    let owner = json!({"resources": {"model": {"rate": "9/1h", "budgets": ["cap"]}}});
+    let budget = json!({"resources": {"cap": {"concurrency": 1}}});
+    apply(&node.client, &owner).await;
+
+    let check = async |failing, file| {
+        let proxy = Proxy::start(&node.client.url()).await;
+        proxy.fail_requests_with(failing);
+        let client = Client::new(proxy.url());
+        let (planned, doctor) = tokio::join!(dry_run(&client, file), cli(&client, "doctor"));
+        for report in [planned, ended(&doctor, 0)] {
+            assert!(report.contains("could not check") && report.contains("503"), "{report}");
+        }
+    };
+    tokio::join!(check("/v1/resources/cap ", &owner), check("instances=false", &budget));
 }

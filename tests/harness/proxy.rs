@@ -31,6 +31,7 @@ struct Rules {
     idle_max: Option<(Duration, Cut)>,
     response_delay: Duration,
     is_mute: bool,
+    unavailable: Option<&'static str>,
 }
 
 #[derive(Debug)]
@@ -89,6 +90,11 @@ impl Proxy {
         self.shared.rules.lock().is_mute = is_mute;
     }
 
+    /// Responds with 503 to the requests that contain this text.
+    pub fn fail_requests_with(&self, text: &'static str) {
+        self.shared.rules.lock().unavailable = Some(text);
+    }
+
     /// Returns the number of forwarded requests.
     pub fn calls(&self) -> usize {
         self.shared.calls.load(Ordering::SeqCst)
@@ -137,6 +143,10 @@ async fn forward(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> 
                 let read = read?;
                 if read == 0 {
                     return Ok(());
+                }
+                let unavailable = shared.rules.lock().unavailable;
+                if unavailable.is_some_and(|text| String::from_utf8_lossy(&call[..read]).contains(text)) {
+                    return answer(&mut client, "503 Service Unavailable").await;
                 }
                 shared.calls.fetch_add(usize::from(has_response), Ordering::SeqCst);
                 has_response = false;

@@ -25,6 +25,6 @@ async fn check(url: &str, access: &Access) -> Result<Vec<Finding>, String> {
     let client = access.client(url, REQUEST_TIMEOUT).map_err(|failed| failed.text)?;
     let definitions = Definitions::fetch(&client).await.map_err(|why| why.to_string())?;
     let advice = "create or correct the budget, in the same placement as the resource";
-    let unusable = definitions.unusable(&client, |_| true).await;
+    let unusable = definitions.unusable(&client, |_| true).await.map_err(|why| why.to_string())?;
     Ok(unusable.into_iter().map(|text| Finding::warning("budgets", text, advice)).collect())
 }

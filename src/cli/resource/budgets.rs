@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use ratequeue_api::caps::PAGE_ITEMS_MAX;
 use ratequeue_api::client::{Client, ClientError};
-use ratequeue_api::{ResourceConfig, ResourceDetail};
+use ratequeue_api::{ErrorCode, ResourceConfig, ResourceDetail};
 use ratequeue_limiter::{BudgetEntry, Ineligible, ResourceSpec};
 use serde_json::{Value, json};
 
@@ -30,6 +30,13 @@ pub enum Unchecked {
     Unreachable(String),
     #[error("the resource list has more than {PAGES_MAX} pages")]
     TooMany,
+}
+
+impl Unchecked {
+    /// Returns true if the API key lacks permission, so that a retry would not help.
+    pub fn is_forbidden(&self) -> bool {
+        matches!(self, Self::Request(error) if error.code() == Some(ErrorCode::Forbidden))
+    }
 }
 
 /// Resources by name, and templates by `match`.
@@ -107,9 +114,13 @@ impl Definitions {
 
     /// Describes each unusable budget for which `is_wanted` accepts the key of the resource or of
     /// the budget.
-    pub async fn unusable(&self, client: &Client, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
+    pub async fn unusable(
+        &self,
+        client: &Client,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<String>, Unchecked> {
         let mut warnings = Vec::new();
-        let mut missing = BTreeMap::new();
+        let mut visible = BTreeMap::new();
         for (key, owner) in &self.0 {
             for (entry, is_shadow) in owner.spec.budget_entries() {
                 let Some(Obstacle { budget, text }) = self.obstacle(owner, entry) else { continue };
@@ -117,16 +128,15 @@ impl Definitions {
                     continue;
                 }
                 let name = entry.prefix().unwrap_or(entry.as_str());
-                if budget.is_none() && !missing.contains_key(name) {
-                    // Lists omit what the key may not read, but a lookup of it fails.
-                    missing.insert(name, client.resource_as::<Value>(name).await.is_ok());
+                if budget.is_none() && !visible.contains_key(name) {
+                    visible.insert(name, may_read(client, name).await?);
                 }
-                if budget.is_none() && missing.get(name) == Some(&false) {
+                if budget.is_none() && visible.get(name) == Some(&false) {
                     continue;
                 }
                 if warnings.len() == WARNINGS_MAX {
                     warnings.push(format!("More than {WARNINGS_MAX} budgets are unusable."));
-                    return warnings;
+                    return Ok(warnings);
                 }
                 let effect = if is_shadow { "listed as over budget" } else { "rejected" };
                 warnings.push(format!(
@@ -135,7 +145,7 @@ impl Definitions {
                 ));
             }
         }
-        warnings
+        Ok(warnings)
     }
 
     fn obstacle(&self, owner: &Definition, entry: &BudgetEntry) -> Option<Obstacle<'_>> {
@@ -168,5 +178,15 @@ impl Definitions {
         // No value is empty, so the prefix itself is never the name.
         let under = under.filter(|(key, _)| key.as_str() != name).take(CANDIDATES_MAX);
         template.into_iter().chain(under).collect()
+    }
+}
+
+/// Returns true if the client's key may read a name. Lists omit other names, so a budget that is
+/// absent from them may still exist.
+async fn may_read(client: &Client, name: &str) -> Result<bool, ClientError> {
+    match client.resource_as::<Value>(name).await {
+        Ok(_) => Ok(true),
+        Err(ClientError::Problem(problem)) if problem.status < 500 => Ok(false),
+        Err(why) => Err(why),
     }
 }

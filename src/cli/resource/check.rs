@@ -8,7 +8,7 @@ use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::cluster::ClusterView;
 use ratequeue_api::template::TemplateDetail;
 use ratequeue_api::{ErrorCode, Problem, ResourceConfig, ResourceDetail, TemplateConfig};
-use ratequeue_limiter::LEVEL_FIRST;
+use ratequeue_limiter::{LEVEL_BUDGETS, LEVEL_FIRST};
 
 use super::budgets::Definitions;
 use crate::cli::template;
@@ -128,17 +128,20 @@ impl Checker {
     /// Describes the budgets that would be unusable after the checked changes. `listed` has the
     /// resource names and template patterns of the files; problems among others are left out.
     pub async fn unusable_budgets(self, listed: &BTreeSet<String>) -> Vec<String> {
+        if self.level < LEVEL_BUDGETS {
+            return Vec::new();
+        }
         let planned = self.planned.into_inner();
-        match Definitions::fetch(&self.client).await {
+        // Files without budgets are checked too, because they may change another resource's budget.
+        let checked = match Definitions::fetch(&self.client).await {
             Ok(mut all) => {
                 all.apply(planned);
                 all.unusable(&self.client, |key| listed.contains(key)).await
             }
-            Err(why) if planned.has_budgets() => {
-                vec![format!("could not check the budgets: {why}")]
-            }
-            Err(_) => Vec::new(),
-        }
+            Err(why) if why.is_forbidden() && !planned.has_budgets() => Ok(Vec::new()),
+            Err(why) => Err(why),
+        };
+        checked.unwrap_or_else(|why| vec![format!("could not check the budgets: {why}")])
     }
 
     /// Returns the templates, and the first page of resources, whose names start with `prefix`.
