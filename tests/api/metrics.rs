@@ -256,3 +256,27 @@ async fn metrics_list_a_budget_that_runs_out_before_saturated_instances() {
         metrics_with(&node, "ratequeue_utilization_ratio", &[name]).await;
     }
 }
+
+#[tokio::test]
+async fn metrics_list_low_budgets_beside_exhausted_ones_and_other_templates() {
+    let node = NodeInside::start().await;
+    for name in ["tenant", "user"] {
+        let template = json!({"match": format!("{name}:*"), "limits": rate(1_000, 86_400_000)});
+        node.client.define(name, template).await;
+    }
+    // Among equally busy instances the first names win, so only their usage lists the low budgets.
+    for (prefix, count, load) in [
+        ("tenant:empty", 150, 995),
+        ("user:", 150, 1),
+        ("tenant:low", 49, 800),
+        ("tenant:z", 1, 800),
+    ] {
+        let items: Vec<_> =
+            (0..count).map(|n| json!({"resource": format!("{prefix}{n}"), "load": load})).collect();
+        node.client.post("/v1/acquire:batch", json!({"items": items})).await.is(200);
+    }
+    let text = metrics_with(&node, "ratequeue_instance_held", &["tenant:z0"]).await;
+    let listed = |prefix| text.matches(&format!("instance_held{{resource=\"{prefix}")).count();
+    assert_eq!(listed("tenant:low"), 49);
+    assert!(listed("tenant:empty") >= 50 && listed("") <= 200);
+}

@@ -1,7 +1,8 @@
 """Compares the series and the CPU time of `/metrics` with 100,000 tenants against release 0.3.0.
 
 `make test-monitoring` runs it. It builds the release, unless its argument names a debug build of it.
-It fails if a scrape takes over twice the CPU time, lists too many tenants, or misses the fullest.
+It fails if a scrape takes over twice the CPU time, lists too many tenants, or too few of those
+whose budget is low or exhausted.
 """
 
 import re
@@ -63,7 +64,9 @@ def main() -> None:
     with ThreadPoolExecutor() as pool:
         (_, old), (text, new) = pool.map(measure, [release, BINARY])
     listed = set(map(int, re.findall(r'resource="tenant:(\d+)"', text)))
-    assert len(listed) <= LISTED_MAX and listed >= set(range(TENANTS - 100, TENANTS)), listed
+    percents = [(tenant + 1) * 100 // TENANTS for tenant in listed]
+    low, exhausted = sum(80 <= used < 99 for used in percents), sum(used >= 99 for used in percents)
+    assert len(listed) <= LISTED_MAX and min(low, exhausted) >= 50, sorted(listed)
     assert 0 < new <= 2 * old
 
 

@@ -22,6 +22,8 @@ const SWEPT_MIN: usize = 1_000;
 const BUDGET_WINDOW_MS: u64 = 86_400_000;
 /// The utilization at which the budget alert fires, in millionths.
 const BUDGET_LOW: u32 = 800_000;
+/// The utilization from which a budget counts as exhausted. Its last units rarely fit a request.
+const BUDGET_EXHAUSTED: u32 = 990_000;
 
 /// The choice of a group's last scrape.
 #[derive(Debug, Default)]
@@ -61,7 +63,7 @@ impl Sweep {
         let mut busiest = Ranking::default();
         for (name, pattern, score) in &active {
             let factor = if last.names.contains(name) { LISTED_FACTOR } else { 1 };
-            busiest.add(name, pattern, score.saturating_mul(factor));
+            busiest.add(name, pattern, Class::InUse, score.saturating_mul(factor));
         }
         let mut names = busiest.top();
 
@@ -70,7 +72,8 @@ impl Sweep {
             .filter_map(|name| Some((name.clone(), pattern_of(group, name)?)))
             .collect();
         swept.extend(unswept);
-        names.extend(fullest(group, &swept));
+        let is_active = |name: &ResourceName| active.binary_search_by(|of| of.0.cmp(name)).is_ok();
+        names.extend(fullest(group, &swept, is_active));
         names.retain(|name| !plain.contains(name) && group.read(|state| state.is_instance(name)));
         Listing { names, cursor }
     }
@@ -80,39 +83,73 @@ fn pattern_of(group: &Group, name: &ResourceName) -> Option<NamePattern> {
     group.read(|state| state.template_of(name)?.pattern)
 }
 
-fn fullest(group: &Group, instances: &[(ResourceName, NamePattern)]) -> BTreeSet<ResourceName> {
+fn fullest(
+    group: &Group,
+    instances: &[(ResourceName, NamePattern)],
+    is_active: impl Fn(&ResourceName) -> bool,
+) -> BTreeSet<ResourceName> {
     let mut ranking = Ranking::default();
     for chunk in instances.chunks(CHUNK) {
         let usages: Vec<_> = group
             .read_now(|state, now| chunk.iter().map(|(name, _)| state.usage(name, now)).collect());
         for ((name, pattern), usage) in chunk.iter().zip(usages) {
-            if let Some(usage) = usage {
-                ranking.add(name, pattern, fullness(&usage.limits));
-            }
+            let Some(usage) = usage else { continue };
+            let (class, used) = usage.limits.iter().map(fullness).max().unwrap_or((Class::Idle, 0));
+            // Budgets that filled up days ago must not hide the one that is filling up now.
+            let bonus = if class >= Class::Low && is_active(name) { u32::MAX } else { 0 };
+            ranking.add(name, pattern, class, u64::from(used) + u64::from(bonus));
         }
     }
     ranking.top()
 }
 
-/// Returns the utilization of the fullest limit, in millionths. A budget that is running out gets a
-/// bonus, so that tenants at their rate limit do not displace it.
-fn fullness(limits: &[LimitUsage]) -> u64 {
-    let scores = limits.iter().map(|limit| {
-        let used = u128::from(limit.used) * 1_000_000 / u128::from(limit.capacity.max(1));
-        let used = u32::try_from(used).unwrap_or(u32::MAX);
-        let is_running_out = limit.window_ms >= Some(BUDGET_WINDOW_MS) && used >= BUDGET_LOW;
-        u64::from(used) + if is_running_out { u64::from(u32::MAX) } else { 0 }
-    });
-    scores.max().unwrap_or_default()
+/// The state of an instance's fullest limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Class {
+    Idle,
+    InUse,
+    /// A budget that is running out.
+    Low,
+    /// A budget that has run out.
+    Exhausted,
 }
 
-/// The highest scores of each template. Ties go to the first name, so that series do not flap.
+impl Class {
+    /// Returns the order in which classes get places. Low and exhausted budgets share the first.
+    fn tier(self) -> u8 {
+        match self {
+            Self::Low | Self::Exhausted => 0,
+            Self::InUse => 1,
+            Self::Idle => 2,
+        }
+    }
+}
+
+/// Returns the class of a limit, and its utilization in millionths.
+fn fullness(limit: &LimitUsage) -> (Class, u32) {
+    let used = u128::from(limit.used) * 1_000_000 / u128::from(limit.capacity.max(1));
+    let used = u32::try_from(used).unwrap_or(u32::MAX);
+    let is_budget = limit.window_ms >= Some(BUDGET_WINDOW_MS);
+    let class = match used {
+        BUDGET_EXHAUSTED.. if is_budget => Class::Exhausted,
+        BUDGET_LOW.. if is_budget => Class::Low,
+        _ if limit.used > 0 => Class::InUse,
+        _ => Class::Idle,
+    };
+    (class, used)
+}
+
+/// A score and its instance. Ties go to the first name, so that series do not flap.
+type Rank<'a> = (Reverse<u64>, &'a ResourceName);
+
+/// The highest scores of each template in each class.
 #[derive(Debug, Default)]
-struct Ranking<'a>(BTreeMap<&'a str, BinaryHeap<(Reverse<u64>, &'a ResourceName)>>);
+struct Ranking<'a>(BTreeMap<(Class, &'a str), BinaryHeap<Rank<'a>>>);
 
 impl<'a> Ranking<'a> {
-    fn add(&mut self, name: &'a ResourceName, pattern: &'a NamePattern, score: u64) {
-        let (best, rank) = (self.0.entry(pattern.as_str()).or_default(), (Reverse(score), name));
+    fn add(&mut self, name: &'a ResourceName, pattern: &'a NamePattern, class: Class, score: u64) {
+        let best = self.0.entry((class, pattern.as_str())).or_default();
+        let rank = (Reverse(score), name);
         if best.len() < RANKED_MAX {
             best.push(rank);
         } else if let Some(mut worst) = best.peek_mut().filter(|worst| rank < **worst) {
@@ -120,12 +157,15 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// Takes the best instances from the templates in turn, so that a template with many users does
-    /// not displace one with a few models.
+    /// Takes the best instances tier by tier. Within a tier, the templates and classes take turns, so
+    /// that a template with many users does not displace one with a few models.
     fn top(self) -> BTreeSet<ResourceName> {
-        let by_template = self.0.into_values().map(BinaryHeap::into_sorted_vec);
-        let mut all: Vec<_> = by_template.flat_map(|best| best.into_iter().enumerate()).collect();
+        let mut all = Vec::new();
+        for ((class, _), best) in self.0 {
+            let turns = best.into_sorted_vec().into_iter().enumerate();
+            all.extend(turns.map(|(turn, rank)| (class.tier(), turn, rank)));
+        }
         all.sort_unstable();
-        all.into_iter().take(RANKED_MAX).map(|(_, (_, name))| name.clone()).collect()
+        all.into_iter().take(RANKED_MAX).map(|(_, _, (_, name))| name.clone()).collect()
     }
 }
