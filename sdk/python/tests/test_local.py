@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
 import pytest
+from cluster import nowhere
 
 import ratequeue
 from ratequeue._core.local import LocalLimiter
 
-CASES = json.loads((Path(__file__).parents[2] / "conformance" / "local.json").read_text())["cases"]
+SUITE = json.loads((Path(__file__).parents[2] / "conformance" / "local.json").read_text())
 
 
-@pytest.mark.parametrize("case", CASES, ids=lambda case: case["name"])
+@pytest.mark.parametrize("case", SUITE["cases"], ids=lambda case: case["name"])
 def test_shared_cases(case: Any) -> None:
     limiter = LocalLimiter()
     limiter.resize(case["limits"], ratequeue.local(case["fraction"]).fraction)
@@ -26,6 +28,18 @@ def test_shared_cases(case: Any) -> None:
         if "used" in step:
             limiter.debit(charged, step["used"])
             limiter.release(charged)
+
+
+@pytest.mark.parametrize("case", SUITE["reports"], ids=lambda case: case["name"])
+def test_shared_reports(case: Any) -> None:
+    fallback = ratequeue.local(1, {"a": {"kind": "rate", "quota": case["quota"], "window_ms": 3_600_000}})
+    grants = 0
+    with ratequeue.Client(nowhere(0), on_unavailable=fallback, retry_timeout=0.1) as client:
+        for _ in range(case["grants"] + 1):
+            with contextlib.suppress(ratequeue.Rejected), client.acquire("r", case["load"], timeout=0) as lease:
+                lease.report(case["used"])
+                grants += 1
+    assert grants == case["grants"]
 
 
 def test_the_local_limiter_keeps_to_its_part() -> None:

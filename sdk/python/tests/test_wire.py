@@ -182,10 +182,11 @@ def test_wire(integration, traits, case, setup, request, monkeypatch, caplog):
     s = setup(script=case.get("script", []))
     node = request.getfixturevalue("own_node" if "outage" in case else "ratequeue_node")
     with ratequeue.Client(node.url) as admin:
-        admin.resources.put(s.name, {"limits": case.get("limits", SUITE["limits"])})
+        admin.resources.put(s.name, {"limits": case.get("limits", SUITE["limits"]), "prices": case.get("prices", {})})
 
     upstream = nowhere(0) if case.get("refused") else s.url
-    with integration(case, node.url, s.name.replace("/m", "/{model}"), upstream) as (send, prepare):
+    resource = s.name if case.get("fixed_name") else s.name.replace("/m", "/{model}")
+    with integration(case, node.url, resource, upstream) as (send, prepare):
         if "outage" in case:
             prepare(s.name)
             node.kill()

@@ -2,29 +2,38 @@
 
 The user's handle and the background renewer share a :class:`LeaseState`, and the renewer has no reference to the handle. So
 an abandoned handle is garbage collected, which stops the renewal and releases the lease.
+
+Whatever ends a lease, :meth:`LeaseState.end` builds its one final report. Only the sender of that report differs:
+
+    a block, ``release()``, a response that ends or fails    the caller, or for a fast lease the runner
+    ``release_soon()``, a finalizer, an idle response        the runner, so the caller takes no lock
+    the end of the event loop or of the process              the runner's cleanup
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import threading
 import warnings
 import weakref
 from collections.abc import Mapping
 from dataclasses import replace
-from functools import partial
-from typing import Any, Generic, Optional, Protocol, TypeVar
+from typing import Any, Callable, Generic, Optional, Protocol, TypeVar
 from urllib.parse import unquote
 
 from . import _usage
-from ._billing import NOTHING, USAGE_HINT, Bill, Billed, is_served, warn_if_input_is_free
+from ._billing import NOTHING, USAGE_HINT, Bill, Billed, is_served, warn_if_input_is_free, warn_if_unpriced
 from ._core import wire
 from ._core.durations import Duration
-from ._core.effects import Flow, MakeFlow
-from ._core.feedback import NO_FEEDBACK, Feedback, Observed, Outcome, check_billed, checked
+from ._core.effects import Flow
+from ._core.feedback import NO_FEEDBACK, Ending, Feedback, Observed, Outcome, check_billed, checked, unused
 from ._core.flows import Core, Grant, Release
 from ._core.log import log, warn_once
+from ._core.outbox import OUTBOX
 from ._core.wire import AcquireRequest, Load
+from ._runtime import resender  # noqa: F401  # It serves the outbox.
+from ._runtime.collector import is_collecting
 from ._runtime.runner import Runner, Timer
 from .errors import LeaseLost, RateQueueError
 
@@ -63,6 +72,13 @@ class LeaseState(Generic[E]):
         """True once ``report_from`` was given a response without usage."""
         self.is_waived = False
         """True from a ``throttled`` outcome until a retry succeeds, if the lease has a spend or budgets."""
+        self.read_response: Optional[Callable[[Ending], Feedback]] = None
+        """For the lease of an HTTP request: returns the feedback in what has passed of the response."""
+        self.timers: list[Callable[[], object]] = []
+        """Functions that cancel the lease's timers."""
+        self.handle: Optional[weakref.ref[Any]] = None
+        self._ending: Ending = "closed"
+        self._release: Optional[Release] = None
         self._has_recovered = False
         self._pid = os.getpid()
         self._extends: list[object] = []
@@ -83,23 +99,83 @@ class LeaseState(Generic[E]):
         """True in a forked child, which must not use the parent's lease, connections or locks."""
         return self._pid != os.getpid()
 
-    def release(self) -> Flow[bool]:
-        self.released = True
-        if self._has_recovered:
-            return self._release_recovered(self._final_feedback())
-        return self.core.release(self.grant.view, self._final_feedback(), self.valid_until, self.lost.is_set())
+    def begin_release(self, ending: Ending = "closed") -> bool:
+        """Returns True if the caller must now send the release. The first ``ending`` counts."""
+        if is_collecting():
+            self.release_soon(ending)
+            return False
+        if not self._mark(ending):
+            return False
+        timers, self.timers = self.timers, []
+        for cancel in timers:
+            cancel()
+        return True
 
-    def _release_recovered(self, feedback: Feedback) -> Flow[bool]:
-        """Releases with the outcome ``ok``. An unacknowledged outcome goes first, so that its pause is not lost."""
-        if feedback.outcome != "ok":
-            yield from self.core.report(self.grant.view, Feedback(None, feedback.outcome, feedback.retry_after_ms))
-        feedback = replace(feedback, outcome="ok", retry_after_ms=None, recovered=True)
-        return (yield from self.core.release(self.grant.view, feedback, self.valid_until, self.lost.is_set()))
+    def release_soon(self, ending: Ending = "closed") -> None:
+        """Leaves the release to the runner. Takes no lock, and never blocks."""
+        if not (self.released or self.inherited) and self._mark(ending):
+            with contextlib.suppress(RuntimeError):  # Without a thread, the release remains a cleanup.
+                self.runner.call_soon(self._start_release)
+
+    def _mark(self, ending: Ending) -> bool:
+        if not self.released:
+            self._ending, self.released = ending, True
+        return self in self.runner.cleanups and not self.inherited
+
+    def _start_release(self) -> None:
+        if self.begin_release():
+            if not self.hand_over(wait=True):
+                self.runner.in_background(self.release)
+            self.runner.cleanups.pop(self, None)
+
+    def end(self) -> Release:
+        """Ends the lease in this process, and returns its final report. Idempotent."""
+        self.released = True
+        with self._lock:
+            if self._release is None:
+                self._release = Release(self.grant.view, self._final_feedback())
+                self.read_response = None
+                _open.pop(self.handle, None)
+                self.handle = None
+                if self.grant.degraded:
+                    self._settle_locally(self._release.feedback.used)
+                elif self.grant.view.is_billed:
+                    OUTBOX.add(self.core, self._release, self.request.lane)
+            return self._release
+
+    def hand_over(self, wait: bool) -> bool:
+        """Ends the lease. Returns True if the caller need not run :meth:`release`, as for a fast lease without ``wait``."""
+        release = self.end()
+        # A rejection by the provider must take effect before the caller acquires again.
+        is_urgent = release.feedback.outcome != "ok" or self._has_recovered or self._deferred.observed
+        if wait or is_urgent or not self.grant.view.fast or self.lost.is_set():
+            return self.grant.degraded
+        return self.runner.release_in_background(release)
+
+    def release(self) -> Flow[None]:
+        """Ends the lease at once, and returns the flow that sends its report."""
+        return self._send(self.end())
+
+    def _send(self, release: Release) -> Flow[None]:
+        if self.grant.degraded:
+            return
+        if self._has_recovered and (earlier := self._unsent()).outcome != "ok":
+            # The release has the outcome ok, so the earlier one goes first. Otherwise its pause would be lost.
+            yield from self.core.report(release.lease, Feedback(None, earlier.outcome, earlier.retry_after_ms))
+        if not (yield from self.core.release(release.lease, release.feedback, self.valid_until, self.lost.is_set())):
+            with contextlib.suppress(RuntimeError):  # The event's loop has ended.
+                self.lost.set()
+
+    def _settle_locally(self, used: Optional[Load]) -> None:
+        grant, load = self.grant, self.request.load
+        if grant.debit is not None and used is not None:
+            grant.debit({**load, **used} if isinstance(load, Mapping) and isinstance(used, Mapping) else used)
+        if grant.free is not None:
+            grant.free()
 
     def note_outcome(self, outcome: Optional[Outcome]) -> None:
         """Tracks whether a request has succeeded since the provider last throttled the lease."""
-        view = self.grant.view
-        if self.released or self.inherited or (view.spend is None and not view.budgets):
+        if self.released or self.inherited or not self.grant.view.is_billed:
             return
         with self._lock:
             if outcome == "throttled":
@@ -110,23 +186,25 @@ class LeaseState(Generic[E]):
                     # That was the bill of the rejected request.
                     self.set_billed(None)
 
-    def release_in_background(self) -> bool:
-        """Hands the release of a fast lease to the runner. Returns False if the caller must wait for the release."""
-        if not self.grant.view.fast or self.lost.is_set():
-            return False
-        feedback = self._final_feedback()
-        # A rejection by the provider must take effect before the caller acquires again.
-        if feedback.outcome != "ok" or self._deferred.observed:
-            return False
-        return self.runner.release_in_background(Release(self.grant.view, feedback))
+    def _unsent(self) -> Feedback:
+        with self._lock:
+            if self._in_flight is None and self._queued is NO_FEEDBACK:
+                return self._deferred
+            # A background report may lose the race against the release, so the release repeats it.
+            unacknowledged = (self._in_flight or NO_FEEDBACK).merged(self._queued)
+            return unacknowledged.without_refund(self.request.load).merged(self._deferred)
 
     def _final_feedback(self) -> Feedback:
-        with self._lock:
-            feedback = self._deferred
-            if self._in_flight is not None or self._queued is not NO_FEEDBACK:
-                # A background report may lose the race against the release, so the release repeats it.
-                unacknowledged = (self._in_flight or NO_FEEDBACK).merged(self._queued)
-                feedback = unacknowledged.without_refund(self.request.load).merged(feedback)
+        if self._ending == "unused":
+            return unused(self.request, self.grant.was_extended, "ok" if self.read_response is None else "failed")
+        feedback = self._unsent()
+        if self.read_response is not None:
+            try:
+                feedback = feedback.merged(self.read_response(self._ending))
+            except Exception:
+                log.exception("cannot read the usage of lease %s, so its load stays charged", self.id)
+        if self._has_recovered:
+            feedback = replace(feedback, outcome="ok", retry_after_ms=None, recovered=True)
         if self.usage_missing and self._deferred.used is None:
             message = "report_from found no usage in the response, so the full load stays charged on %s"
             if self.grant.view.spend is not None and feedback.billed is None:
@@ -134,21 +212,11 @@ class LeaseState(Generic[E]):
             warn_once(("usage", self.grant.view.resource), message, self.grant.view.resource)
         return feedback
 
-    def begin_release(self) -> Optional[MakeFlow]:
-        """Marks the lease as released. Returns the release flow, unless there is nothing to send."""
-        self.released = True
-        if self.inherited or self not in self.runner.cleanups:
-            return None
-        if not self.grant.degraded:
-            return self.release
-        if self.runner.cleanups.pop(self, None) is not None and self.grant.free is not None:
-            self.grant.free()
-        return None
-
     def extend(self) -> Flow[bool]:
         """Extends the lease by its TTL. Returns False if another extend overlapped with this one."""
         if self.grant.degraded:
             return True
+        self.grant.was_extended = True
         this, alone = object(), not self._extends
         self._extends.append(this)
         self._latest_extend = this
@@ -163,10 +231,10 @@ class LeaseState(Generic[E]):
 
     def add_feedback(self, feedback: Feedback, defer: bool) -> None:
         """Records feedback, and unless it is deferred, starts to send it in the background."""
-        if not feedback or self.released or self.grant.degraded or self.inherited:
+        if not feedback or self.released or self.inherited:
             return
         with self._lock:
-            if defer:
+            if defer or self.grant.degraded:
                 self._deferred = self._deferred.merged(feedback)
                 return
             self._queued = self._queued.merged(feedback)
@@ -179,21 +247,11 @@ class LeaseState(Generic[E]):
             log.debug("feedback for lease %s is left to its release: %s", self.id, error)
             self._in_flight = None
 
-    def set_billed(self, billed: Optional[Billed]) -> None:
+    def set_billed(self, billed: Optional[Billed], estimated: bool = False) -> None:
         """Replaces the bill of the release. A lease without a spend has none, so an older server never sees the field."""
         if self.grant.view.spend is not None and not (self.released or self.inherited):
             with self._lock:
-                self._deferred = replace(self._deferred, billed=billed)
-
-    def add_final_feedback(self, feedback: Feedback) -> None:
-        """Defers feedback to the release. Its ``observed`` does not make the caller wait for the release of a fast lease."""
-        used, load = feedback.used, self.request.load
-        if self.grant.debit is not None and used is not None:
-            # Estimates err low, so a local limit that ignored the usage would admit too much.
-            self.grant.debit({**load, **used} if isinstance(load, Mapping) and isinstance(used, Mapping) else used)
-        self.add_feedback(replace(feedback, observed={}), defer=True)
-        with self._lock:
-            self._queued = self._queued.merged(Feedback(observed=feedback.observed))
+                self._deferred = replace(self._deferred, billed=billed, estimated=estimated)
 
     def _send_feedback(self) -> Flow[None]:
         """Sends queued feedback, one request at a time. Feedback that fails is queued again."""
@@ -224,9 +282,9 @@ class BaseLease(Generic[E]):
         self._renewer = LeaseRenewer(self._state)
         self._tally: Optional[_usage.Tally] = None
         self._bill: Optional[Bill] = None
-        self._finalizer = weakref.finalize(self, _on_collected, self._state, self._renewer)
-        # The runner's own exit hook releases the lease.
-        self._finalizer.atexit = False
+        self._state.timers.append(self._renewer.stop)
+        self._state.handle = weakref.ref(self, _on_collected)
+        _open[self._state.handle] = self._state
 
     @property
     def id(self) -> str:
@@ -241,7 +299,7 @@ class BaseLease(Generic[E]):
     @property
     def lane(self) -> str:
         """The lane as text, without percent-encoding."""
-        return unquote(self._state.request.fields.get("lane", wire.DEFAULT_LANE))
+        return unquote(self._state.request.lane)
 
     @property
     def lost(self) -> E:
@@ -367,18 +425,18 @@ class BaseLease(Generic[E]):
         if self._tally is None:
             self._tally = _usage.Tally()
         used = self._tally.used(self._state.request.load) if self._tally.add(response, provider) else None
-        billed = None
-        if self.spend is not None:
-            self._bill = self._bill or Bill()
-            billed = self._bill.add(response, self._state.request.load)
-            if self._tally.input:
-                warn_if_input_is_free(self.resource, self._state.request.load)
+        state = self._state
         if used is None:
-            self._state.usage_missing = True
-            self._state.set_billed(billed)
-            self.check()
+            state.usage_missing = True
         else:
-            self.report(used, billed=billed)
+            state.add_feedback(Feedback(wire.check_load("used", used)), defer=True)
+        if self.spend is not None:
+            bill = self._bill = self._bill or Bill()
+            state.set_billed(bill.add(response, state.request.load), bill.is_estimate)
+            warn_if_unpriced(self.resource, bill)
+            if self._tally.input:
+                warn_if_input_is_free(self.resource, state.request.load)
+        self.check()
         return used
 
     def feedback(
@@ -412,10 +470,7 @@ class BaseLease(Generic[E]):
 
     def release_soon(self) -> None:
         """Releases the lease in the background. Never blocks, so it is safe in any thread, callback or finalizer."""
-        state = self._state
-        if self._finalizer.detach() is not None and not state.inherited and not state.released:
-            state.released = True
-            state.runner.call_soon(partial(_release_in_background, state, self._renewer))
+        self._state.release_soon()
 
     def __repr__(self) -> str:
         flags = {
@@ -427,31 +482,21 @@ class BaseLease(Generic[E]):
         status = next((name for name, is_set in flags.items() if is_set), "held")
         return f"<{type(self).__name__} {self.id} of {self.resource}, {status}>"
 
-    def _begin_release(self) -> Optional[MakeFlow]:
-        make = self._state.begin_release()
-        if not self._state.inherited:
-            self._renewer.stop()
-        if make is None:
-            self._finalizer.detach()
-        return make
-
-    def _end_release(self, was_held: Optional[bool]) -> None:
-        """Records that the release has finished or continues in the background."""
-        self._state.runner.cleanups.pop(self._state, None)
-        self._finalizer.detach()
-        if was_held is False:
-            self.lost.set()
-
     def _extend_flow(self, ttl: Optional[Duration]) -> Flow[None]:
         self.check()
         return self._renewer.extend(None if ttl is None else wire.milliseconds("ttl", ttl, 1))
 
 
-def _on_collected(state: LeaseState[Any], renewer: LeaseRenewer[Any]) -> None:
-    if state.inherited or state not in state.runner.cleanups:
+_open: dict[Optional[weakref.ref[Any]], LeaseState[Any]] = {}
+"""The leases that have not ended, by their handles."""
+
+
+def _on_collected(handle: weakref.ref[Any]) -> None:
+    state = _open.pop(handle, None)
+    if state is None or state.released or state.inherited:
         return
     try:
-        state.runner.call_soon(partial(_release_in_background, state, renewer))
+        state.release_soon()
     finally:
         warnings.warn(
             f"lease {state.id} of {state.grant.view.resource} was dropped without a release: use a with block, or call "
@@ -459,14 +504,6 @@ def _on_collected(state: LeaseState[Any], renewer: LeaseRenewer[Any]) -> None:
             ResourceWarning,
             stacklevel=2,
         )
-
-
-def _release_in_background(state: LeaseState[Any], renewer: LeaseRenewer[Any]) -> None:
-    renewer.stop()
-    make = state.begin_release()
-    if make is not None:
-        state.runner.in_background(make)
-        state.runner.cleanups.pop(state, None)
 
 
 class LeaseRenewer(Generic[E]):
@@ -525,7 +562,7 @@ class LeaseRenewer(Generic[E]):
             self._timers.append(self._state.runner.call_later(max(left, EXPIRY_DELAY_MIN), self._on_expiry))
 
     def _on_renewal_due(self) -> None:
-        if self._stopped:
+        if self._stopped or self._state.released:
             return
         try:
             self._state.runner.in_background(self._renew)
@@ -546,7 +583,7 @@ class LeaseRenewer(Generic[E]):
             self.start()
 
     def _lose(self, error: Optional[LeaseLost]) -> None:
-        if self._stopped:
+        if self._stopped or self._state.released:
             return
         self.stop()
         state = self._state

@@ -12,7 +12,7 @@ from .._providers.maximum import reserve
 from .._providers.response import ProviderResponse
 from .._wrap import context, signing
 from .._wrap.policy import Attempt
-from ..errors import AuthError, LoadTooLarge, NotFound
+from ..errors import AuthError, ConfigurationError, LoadTooLarge, NotFound
 from .client import AsyncClient
 from .lease import Lease
 
@@ -50,7 +50,7 @@ async def acquire_any(
     finally:
         turn.ended = True
     attempt = by_resource[lease.resource]
-    attempt.start(client._core, load, priced=lease.spend is not None)
+    attempt.start(client._core, load, lease)
     return attempt, lease
 
 
@@ -102,6 +102,10 @@ async def _acquire_estimate(
             rejected, load, recaps = load, Attempt.largest_load(core, candidates), recaps + 1
             if load == rejected:
                 raise
+        except ConfigurationError as error:
+            if load != 1 or not candidates[0].needs_empty_load(error):
+                raise
+            load = {}
 
 
 async def receive(

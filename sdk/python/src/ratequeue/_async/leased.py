@@ -7,8 +7,9 @@ import functools
 from collections.abc import AsyncIterator
 from typing import Any
 
-from .._providers.exchange import Ending
+from .._runtime.collector import is_collecting
 from .._wrap import context, httpx_like, routes, signing
+from .._wrap.idle import IdleWatch
 from .._wrap.policy import ERROR_BODY_MAX, Attempt, Policy
 from ..errors import RateQueueError
 from . import attempts
@@ -26,7 +27,7 @@ class _LeasedStream:
         self._attempt = attempt
         self._lease = lease
         self._unread = True
-        self._idle = attempt.watch_reads(lease)
+        self._idle = IdleWatch(lease)
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         self._unread = False
@@ -39,9 +40,9 @@ class _LeasedStream:
                 yield part
                 self._idle.read_started()
         except Exception:
-            await self._release("broken")
+            await self._lease._release("broken")
             raise
-        await self._release("eof")
+        await self._lease._release("eof")
 
     async def aclose(self) -> None:
         try:
@@ -50,12 +51,12 @@ class _LeasedStream:
             finally:
                 await self._stream.aclose()
         finally:
-            await self._release("closed")
+            await self._lease._release("closed")
 
     async def _read_discarded_error(self) -> None:
         """Reads an error that an SDK closes unread before a retry: only its body shows whether to pause."""
         response = self._attempt.exchange.response
-        if not (self._unread and response is not None and response.needs_error_body):
+        if not (self._unread and response is not None and response.needs_error_body) or is_collecting():
             return
         self._unread = False
         size = 0
@@ -65,10 +66,6 @@ class _LeasedStream:
                 size += len(part)
                 if size > ERROR_BODY_MAX:
                     break
-
-    async def _release(self, ending: Ending) -> None:
-        self._attempt.finish(self._lease, ending)
-        await self._lease._release(wait=False)
 
 
 async def send(policy: Policy, transport: Any, request: Any) -> Any:
@@ -94,13 +91,12 @@ async def send(policy: Policy, transport: Any, request: Any) -> Any:
 async def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
     """Sends a request under a lease, which is released when the response ends."""
     client: AsyncClient = policy.client(AsyncClient, shared)
-    response, is_signed = None, False
+    response, departure = None, httpx_like.Departure(transport, request)
     try:
         sign = signing.signer_of(request) if attempt.has_waited else None
         if sign is not None:
             await sign(request)
-        is_signed = True
-        with context.sending(policy, client._core.settings.urls, attempt.resource):
+        with context.sending(policy, client._core.settings.urls, attempt.resource), departure:
             response = await _installed(transport, request.url).handle_async_request(request)
         if attempt.has_waited and sign is None:
             signing.allow_retry(request, response)
@@ -115,13 +111,11 @@ async def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: A
         # The transport has already read the body, as caches and mock transports do.
         reader.feed(response.content)
     except BaseException as error:
-        attempt.finish(lease, httpx_like.ending(error, request) if is_signed else "unsent")
-        await lease._release(wait=False)
+        await lease._release(departure.ending(error))
         if response is not None:
             await response.aclose()
         raise
-    attempt.finish(lease, "eof")
-    await lease._release(wait=False)
+    await lease._release("eof")
     return response
 
 

@@ -113,7 +113,7 @@ class AsyncRouter:
             context.handed.reset(token)
             if handed:
                 handed.clear()
-                await _release_unused(lease)
+                await lease._release("unused")
         candidate.health.record_success()
         return result, None
 
@@ -153,12 +153,7 @@ async def _acquire_up(
         candidates = [each for each in candidates if not each.health.is_down]
         if winner in candidates or winner.is_probe or not candidates:
             return winner, lease
-        await _release_unused(lease)
-
-
-async def _release_unused(lease: Lease) -> None:
-    lease.feedback(outcome="failed", used=lease._state.request.nothing_used, defer=True)
-    await lease.release()
+        await lease._release("unused")
 
 
 async def _acquire_named(

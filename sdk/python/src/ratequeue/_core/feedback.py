@@ -12,6 +12,9 @@ from .wire import Load
 
 Outcome = Literal["ok", "failed", "throttled"]
 _BY_SEVERITY: tuple[Outcome, ...] = ("ok", "failed", "throttled")
+Ending = Literal["eof", "closed", "broken", "unsent", "unused"]
+"""The end of an HTTP request: its body was read, the application stopped, the transport failed, the transport failed before it
+sent anything, or the request was abandoned before that."""
 LONG_WRITE = "cache_write_1h"
 
 
@@ -137,6 +140,15 @@ class Feedback:
 
 
 NO_FEEDBACK = Feedback()
+
+
+def unused(request: wire.AcquireRequest, was_extended: bool, outcome: Outcome = "ok") -> Feedback:
+    """Returns the report for work that never started.
+
+    It is only a usage of zero if the server would ignore ``unused``, as after an extend, or if the caller chose the key: a
+    duplicate may then be using the lease.
+    """
+    return Feedback(request.nothing_used, outcome, unused=not (was_extended or request.has_given_key))
 
 
 def checked(

@@ -16,12 +16,13 @@ from . import admin, polls, responses, retry, wire
 from .backlog import Backlog, Member
 from .clock import now
 from .effects import Background, Flow, Park, Progress, Sleep
-from .feedback import Feedback
+from .feedback import Feedback, unused
 from .limits import FRESH_FOR, RESOURCES_MAX, RETRY_AFTER, LimitsCache, View
 from .local import Local, LocalLimiter, enforced
 from .log import log, warn_once
 from .lru import LruMap
 from .nodes import Nodes
+from .outbox import OUTBOX
 from .polls import PARK_MAX, PARK_MIN
 from .resource import open_limits
 from .responses import LeaseView
@@ -54,6 +55,8 @@ SILENT_AFTER = 14.0
 REQUEUES_MAX = 3
 OLDER_SERVER_FOR = 600.0
 """Seconds for which ``observed`` has only ``remaining``, after a server has rejected its other fields."""
+UNMARKED_FOR = 30.0
+"""Seconds for which releases lack ``unused`` and ``estimated``, after a server has rejected them."""
 
 T = TypeVar("T")
 
@@ -76,11 +79,12 @@ class Grant:
     """Releases the charge of the local limiter."""
     debit: Optional[Callable[[wire.Load], None]] = None
     """Charges the local limiter with any usage above the load."""
+    was_extended: bool = False
 
 
 @dataclass(eq=False)
 class Release:
-    """A release that no caller waits for."""
+    """A lease and its final report."""
 
     lease: LeaseView
     feedback: Feedback
@@ -102,11 +106,17 @@ class Attempt:
     """Shares its polls while it is parked. Not set if the caller wants the position from each poll."""
     slots_max: int = polls.PER_QUEUE_MAX
     """The most long polls of its queue."""
+    was_extended: bool = False
 
     @property
     def needs_cleanup(self) -> bool:
         """True if the server may hold a queue position or a lease for this acquire."""
         return self.lease_id is not None or self.outcome_unknown
+
+    def end(self, error: RateQueueError) -> None:
+        """Records that the server has no lease for the acquire. A grant that has expired stays billed until it is abandoned."""
+        if not (self.lease_id and isinstance(error, LeaseLost) and error.state == "expired"):
+            self.clear()
 
     def clear(self) -> None:
         """Records that there is nothing to abandon."""
@@ -124,7 +134,7 @@ class Core:
         self._stats = LimitsCache(clock)
         """The stats of resources with open quotas, whose pace ``local()`` needs."""
         self._learned: LruMap[Any] = LruMap(RESOURCES_MAX)
-        self._older_server_until = float("-inf")
+        self._older_server_until = self._unmarked_until = float("-inf")
         self.batch_disabled_until: dict[tuple[str, str], float] = {}
         """Batch routes that were found to be unsupported, by node URL and path."""
         self._down_until: LruMap[float] = LruMap(RESOURCES_MAX)
@@ -234,7 +244,7 @@ class Core:
                     if lease.state == "held":
                         if waiter is not None:
                             polls.SLOTS.leave(waiter)
-                        return (yield from self._confirm(request, lease, response.sent))
+                        return (yield from self._confirm(request, attempt, lease, response.sent))
                 except PollInterrupted as error:
                     # Check at once: the lease may have been granted meanwhile.
                     interrupted, hold_ms = error, 0
@@ -362,13 +372,13 @@ class Core:
             if has_ended:
                 self._record_served(request)
             if has_ended or not attempt.needs_cleanup:
-                attempt.clear()
+                attempt.end(error)
             raise
 
         try:
             lease = self._lease(request, response)
-        except LeaseLost:
-            attempt.clear()
+        except LeaseLost as error:
+            attempt.end(error)
             raise
         except RateQueueError:
             # The response is unusable, but the node may have granted the lease.
@@ -394,7 +404,7 @@ class Core:
         self.nodes.prefer(wire.lease_subject(lease.id), leader, self.clock())
         return lease
 
-    def _confirm(self, request: AcquireRequest, lease: LeaseView, sent: float) -> Flow[Grant]:
+    def _confirm(self, request: AcquireRequest, attempt: Attempt, lease: LeaseView, sent: float) -> Flow[Grant]:
         """Determines until when a granted lease is valid.
 
         The server reports the time left when it responds, and the response may be delayed, so the client counts from when it
@@ -404,28 +414,42 @@ class Core:
         left = until - self.clock()
         if left < lease.expires_in / 3:
             extend = wire.extend(lease.id, request.fields.get("ttl_ms"))
+            attempt.was_extended = True
             try:
                 until = _valid_until((yield from self.send(extend, left / 2 if left > 0 else 1.0)))
-            except Unavailable:
+            except LeaseLost:
+                attempt.was_extended = False
+                raise
+            except Unavailable as error:
+                attempt.was_extended = not error.no_effect
                 if left <= 0:
                     raise
         if until <= self.clock():
             raise LeaseLost(f"{lease.resource}: the lease expired before it could be used. Use a longer ttl.")
-        return Grant(lease, until)
+        return Grant(lease, until, was_extended=attempt.was_extended)
 
     def abandon(self, request: AcquireRequest, attempt: Attempt, budget: float) -> Flow[None]:
         """Releases the queue position or the unused lease that an acquire may have created."""
         if not attempt.sent:
             return
+        lease_id, feedback = attempt.lease_id, unused(request, attempt.was_extended)
         try:
-            if attempt.lease_id is None:
+            if lease_id is None:
                 # No response has arrived yet. The same idempotency key returns the lease, if there is one.
                 response = yield from self.send(request.http(0), budget)
-                attempt.lease_id = self._lease(request, response).id
-            yield from self.send(wire.release(attempt.lease_id, {"used": request.nothing_used}), budget)
-            attempt.clear()
+                lease_id = attempt.lease_id = self._lease(request, response).id
         except RateQueueError as error:
             log.debug("nothing to abandon for %s: %s", request.name, error)
+            return
+        lease = LeaseView(lease_id, request.name, "waiting", 0, {}, 0.0, 0.0, 0, 0.0)
+        try:
+            yield from self._release(lease, feedback, budget, quiet=True)
+        except Unavailable:
+            # The waiter may still be granted, and would then be billed. A key that the caller chose may be in use again.
+            if not request.has_given_key:
+                OUTBOX.add(self, Release(lease, feedback), request.lane)
+                OUTBOX.retry(lease.id)
+        attempt.clear()
 
     def _abandon_in_background(self, request: AcquireRequest, attempt: Attempt) -> Flow[None]:
         if attempt.needs_cleanup:
@@ -594,7 +618,7 @@ class Core:
         """Releases a lease, and returns False if it had already been lost. ``lost`` means that this was already logged.
 
         Never raises, because the work is done. Retries end when the lease expires, unless there is feedback, which the
-        server still applies to an expired lease.
+        server still applies to an expired lease. The outbox takes over a release that decides a bill.
         """
         budget = self.settings.retry_timeout
         if not feedback:
@@ -603,6 +627,8 @@ class Core:
         try:
             return (yield from self._release(lease, feedback, min(budget, RELEASE_FOR), lost))
         except Unavailable as error:
+            if OUTBOX.retry(lease.id, error.retry_after or 0.0):
+                return not lost
             start = self.clock() + (error.retry_after or 0.0)
             if until - start > retry.RESPONSE_TIME_MIN:
                 yield Background(functools.partial(self._release_later, lease, feedback, start, until, lost))
@@ -613,50 +639,62 @@ class Core:
     def release_all(self, releases: Sequence[Release]) -> Flow[None]:
         """Releases leases of one group, in one batch if possible. Failures are logged, not raised."""
         left = list(releases)
-        if self.clock() < self._older_server_until:
-            left = [Release(release.lease, release.feedback.only_remaining()) for release in left]
         try:
-            if len(left) > 1:
-                left = yield from self._release_batch(left)
-            while left:
-                yield from self._release(left[0].lease, left[0].feedback, self.settings.retry_timeout, lost=False)
-                del left[0]
+            yield from self._release_many(left, self.settings.retry_timeout, quiet=False)
         except Unavailable as error:
-            others = f" and {len(left) - 1} more" if len(left) > 1 else ""
-            log.warning(_NOT_RELEASED, left[0].lease.id + others, error)
+            if left := [release for release in left if not OUTBOX.retry(release.lease.id)]:
+                others = f" and {len(left) - 1} more" if len(left) > 1 else ""
+                log.warning(_NOT_RELEASED, left[0].lease.id + others, error)
 
-    def _release_batch(self, releases: list[Release]) -> Flow[list[Release]]:
+    def resend(self, releases: Sequence[Release], seconds: float) -> Flow[None]:
+        """Repeats releases of one group, whose leases may have expired meanwhile. Raises :class:`Unavailable`."""
+        return self._release_many(list(releases), seconds, quiet=True)
+
+    def _release_many(self, left: list[Release], seconds: float, quiet: bool) -> Flow[None]:
+        """Sends releases, and removes each from the list once a node has responded to it."""
+        if self.clock() < max(self._older_server_until, self._unmarked_until):
+            left[:] = [Release(release.lease, self._accepted(release.feedback)) for release in left]
+        if len(left) > 1:
+            left[:] = yield from self._release_batch(left, seconds)
+        while left:
+            yield from self._release(left[0].lease, left[0].feedback, seconds, quiet)
+            del left[0]
+
+    def _release_batch(self, releases: list[Release], seconds: float) -> Flow[list[Release]]:
         """Returns the releases that did not simply succeed. Repeating each alone is safe, and handles its error."""
         subject = wire.lease_subject(releases[0].lease.id)
         request = wire.batch(wire.RELEASE_BATCH, subject, [release.item for release in releases])
         try:
-            items = responses.batch_items((yield from self.send(request)), len(releases))
+            items = responses.batch_items((yield from self.send(request, seconds)), len(releases))
         except RateQueueError as error:
             if isinstance(error, Unavailable) and error.status != 501:
                 raise
             return releases
         if items is None:
             return releases
-        for item in items:
+        left = []
+        for release, item in zip(releases, items):
             for warning in responses.warnings(item):
                 warn_once((subject, warning), "server warning (%s): %s", subject, warning)
-        return [
-            release
-            for release, item in zip(releases, items)
-            if item.status != 200 or responses.release_state(item) != "released"
-        ]
+            if item.status == 200 and responses.release_state(item) == "released":
+                OUTBOX.remove(release.lease.id)
+            else:
+                left.append(release)
+        return left
 
-    def _release(self, lease: LeaseView, feedback: Feedback, seconds: float, lost: bool) -> Flow[bool]:
+    def _release(self, lease: LeaseView, feedback: Feedback, seconds: float, quiet: bool) -> Flow[bool]:
         """Releases a lease, dropping any feedback that the server rejects. Raises :class:`Unavailable` after ``seconds``."""
         until = self.clock() + seconds
-        level = logging.DEBUG if lost else logging.WARNING
+        level = logging.DEBUG if quiet else logging.WARNING
         feedback = self._accepted(feedback)
         while True:
             try:
                 response = yield from self.send(wire.release(lease.id, feedback.fields()), seconds, until)
             except LeaseLost as error:
                 if error.code == "lease-not-found":
+                    OUTBOX.lose(lease.id, "the server no longer knows the lease")
                     return True
+                OUTBOX.remove(lease.id)
                 log.log(level, "lease %s ended before its work did: %s", lease.id, error)
                 return False
             except RateQueueError as error:
@@ -665,13 +703,15 @@ class Core:
                     continue
                 if isinstance(error, Unavailable):
                     raise
-                log.warning(_NOT_RELEASED, lease.id, error)
+                if not OUTBOX.lose(lease.id, error):
+                    log.log(level, _NOT_RELEASED, lease.id, error)
                 return True
 
+            OUTBOX.remove(lease.id)
             if lease.spend is not None:
                 lease.spend = responses.final_spend(response, lease.spend)
             state = responses.release_state(response)
-            if state in (None, "released", "cancelled"):
+            if state in (None, "released", "cancelled") or feedback.unused:
                 return True
             log.log(level, "lease %s ended before its work did (%s)", lease.id, state)
             return False
@@ -688,6 +728,7 @@ class Core:
 
     def _accepted(self, feedback: Feedback) -> Feedback:
         """Returns feedback without the fields that the server is known to reject."""
+        feedback = feedback.unmarked() if self.clock() < self._unmarked_until else feedback
         return feedback.only_remaining() if self.clock() < self._older_server_until else feedback
 
     def _reduce(self, lease: LeaseView, feedback: Feedback, error: RateQueueError) -> Feedback:
@@ -695,6 +736,10 @@ class Core:
         if wire.rejects_field(error, "limit", "reset_ms") and (rest := feedback.only_remaining()) != feedback:
             self._older_server_until = self.clock() + OLDER_SERVER_FOR
             log.debug("the server is older than 0.3.0, so observed has only remaining: %s", error)
+            return rest
+        if wire.rejects_field(error, "unused", "estimated") and (rest := feedback.unmarked()) != feedback:
+            self._unmarked_until = self.clock() + UNMARKED_FOR
+            log.debug("the server is older than 0.4.0, so releases are not marked: %s", error)
             return rest
         if feedback.counted_window_ms is not None and wire.rejects_field(error, "counted_window_ms"):
             log.debug("the server is older than 0.4.0, so all limits follow the real usage: %s", error)

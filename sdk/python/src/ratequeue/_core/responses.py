@@ -64,6 +64,10 @@ class LeaseView:
     spend: Optional[int] = None
     """Replaced by the final spend after the release."""
 
+    @property
+    def is_billed(self) -> bool:
+        return self.spend is not None or bool(self.budgets)
+
 
 def lease(response: Response) -> LeaseView:
     """Parses a lease. Raises :class:`LeaseLost` if it has ended, and :class:`RateQueueError` for any other body."""

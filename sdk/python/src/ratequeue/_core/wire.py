@@ -159,6 +159,10 @@ class AcquireRequest:
         return ", ".join(self.resources)
 
     @property
+    def lane(self) -> str:
+        return str(self.fields.get("lane", DEFAULT_LANE))
+
+    @property
     def subject(self) -> str:
         """The routing key. All members of a pool have the same leader."""
         return resource_subject(self.resources[0])

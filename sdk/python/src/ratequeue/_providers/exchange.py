@@ -5,10 +5,10 @@ from __future__ import annotations
 import copy
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Literal, Optional
+from typing import Optional
 
 from .._billing import NOTHING, USAGE_HINT, Billed, has_input, warn_if_input_is_free, warn_if_unpriced
-from .._core.feedback import Feedback, Observation, Outcome
+from .._core.feedback import Ending, Feedback, Observation, Outcome
 from .._core.limits import View
 from .._core.log import warn_once
 from .._core.wire import Load, total
@@ -19,9 +19,6 @@ from .maximum import long_token_quota
 from .profiles import COUNT_MAX, data
 from .request import ProviderRequest
 from .response import ProviderResponse
-
-Ending = Literal["eof", "closed", "broken", "unsent"]
-"""The body was read to its end, the application stopped, the transport failed, or it failed before it sent anything."""
 
 
 class Exchange:
@@ -188,7 +185,11 @@ class Exchange:
             message = "a response for %s has no usage, so its %s is an estimate. %s"
             amount = "spend" if self._priced else "charge to budgets"
             warn_once(("estimated spend", resource), message, resource, amount, USAGE_HINT)
-        elif spend == 0 and request.may_have_usage and not (request.has_prompt or total(self._load) or response.has_counts):
+        elif (
+            spend == 0
+            and request.may_have_usage
+            and not (request.has_prompt or total(self._load) or response.has_counts)
+        ):
             message = "a request without tokens is billed nothing on %s. If the provider charges for it, %s"
             warn_once(("no spend", resource), message, resource, "pass load= or set the price 'one'")
 

@@ -57,6 +57,7 @@ class ProviderRequest:
         self.profile = profile
         self.format: Mapping[str, Any] = data()["formats"].get(profile["format"], {})
         self.host = parts.hostname
+        self.method = method
         self._post = method == "POST"
         self._path = unquote(parts.path)
         self._raw = body

@@ -14,6 +14,7 @@ from .._core import wire
 from .._core.effects import Flow
 from .._core.flows import Release
 from .._core.log import log
+from .._core.outbox import OUTBOX
 
 if TYPE_CHECKING:
     from .runner import Runner
@@ -77,11 +78,12 @@ class BackgroundReleases:
         return True
 
     def give_up(self, runner: Runner) -> None:
-        """Drops the unfinished releases when their runner ends, and logs them."""
+        """Drops the unfinished releases when their runner ends, and logs them. Those with a bill remain in the outbox."""
         with self._lock:
-            count = len(self)
+            count = sum(not release.lease.is_billed for sender in self._senders for release in sender.pending)
             for sender in list(self._senders):
                 self._remove(runner, sender)
+        OUTBOX.retry_all(runner.core)
         if count:
             log.warning("the client stopped before %d fast leases were released; they will expire", count)
 
@@ -103,7 +105,7 @@ class BackgroundReleases:
     def _next_batch(self, runner: Runner, sender: _Sender) -> Optional[list[Release]]:
         with self._lock:
             if sender.pending:
-                return _batch(sender.pending)
+                return first_batch(sender.pending)
             self._remove(runner, sender)
             return None
 
@@ -118,7 +120,7 @@ class BackgroundReleases:
         runner.cleanups.pop(sender, None)
 
 
-def _batch(releases: Collection[Release]) -> list[Release]:
+def first_batch(releases: Collection[Release]) -> list[Release]:
     """Returns the first releases that fit one request."""
     if len(releases) == 1:
         return list(releases)

@@ -62,7 +62,7 @@ class Runner:
 
     def release_in_background(self, release: Release) -> bool:
         """Sends a release without waiting for it. Returns False if the caller must send it instead."""
-        _clean_up_in_worker(os.getpid())
+        clean_up_in_worker(os.getpid())
         return self._releases.add(self, release)
 
     def clean_up(self, until: float) -> None:
@@ -74,9 +74,7 @@ class Runner:
         self.cleanups.clear()
         _runners.discard(self)
 
-    def _next_cleanup(self, until: float) -> Optional[MakeFlow]:
-        if time.monotonic() >= until:
-            return None
+    def _next_cleanup(self) -> Optional[MakeFlow]:
         try:
             # No emptiness check first: another thread could take the last entry in between.
             return self.cleanups.popitem()[1]
@@ -109,6 +107,8 @@ class Runner:
 
 
 _runners: weakref.WeakSet[Runner] = weakref.WeakSet()
+last_cleanups: list[Callable[[float], None]] = []
+"""Functions that run after the cleanups of all runners, with the same deadline."""
 
 
 @atexit.register
@@ -117,10 +117,12 @@ def clean_up_all(seconds: float = CLEANUP_TIMEOUT) -> None:
     until = time.monotonic() + seconds
     for runner in list(_runners):
         runner.clean_up(until)
+    for clean_up in last_cleanups:
+        clean_up(until)
 
 
 @functools.lru_cache(maxsize=1)
-def _clean_up_in_worker(pid: int) -> None:
+def clean_up_in_worker(pid: int) -> None:
     """Runs the cleanups at the end of a ``multiprocessing`` worker, which may skip ``atexit``. Registers once per process."""
     if "multiprocessing" in sys.modules:
         from multiprocessing import parent_process, util

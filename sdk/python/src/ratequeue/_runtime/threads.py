@@ -100,10 +100,13 @@ class ThreadRunner(Runner):
             connection.close()
 
     def clean_up(self, until: float) -> None:
-        # In the calling thread, because an exiting interpreter starts no new ones.
-        while (make := self._next_cleanup(until)) is not None:
+        # In the calling thread, because an exiting interpreter starts no new ones. After the deadline, the remaining leases
+        # still end, which leaves their reports in the outbox. Other threads may keep adding cleanups, so those are counted.
+        overdue_left = len(self.cleanups)
+        while overdue_left and (make := self._next_cleanup()) is not None:
+            overdue_left -= time.monotonic() >= until
             try:
-                self._run_until(make(), until)
+                self.run_until(make(), until)
             except Exception:
                 log.exception("a lease could not be released at exit")
         self._join(until)
@@ -150,7 +153,7 @@ class ThreadRunner(Runner):
                     return
                 make = inbox.get()
 
-    def _run_until(self, flow: Flow[object], until: float) -> None:
+    def run_until(self, flow: Flow[object], until: float) -> None:
         """Runs a flow until a deadline. Its background flows become cleanups."""
         reply: Reply = None
         with contextlib.closing(flow), contextlib.suppress(StopIteration):

@@ -128,13 +128,13 @@ class Timers:
         return callbacks
 
 
-def new_thread(run: Callback) -> threading.Thread:
+def new_thread(run: Callback, name: str = "ratequeue-beat") -> threading.Thread:
     """Returns a daemon thread that has not been started."""
-    return threading.Thread(target=run, name="ratequeue-beat", daemon=True)
+    return threading.Thread(target=run, name=name, daemon=True)
 
 
-def in_thread(run: Callback) -> threading.Thread:
+def in_thread(run: Callback, name: str = "ratequeue-beat") -> threading.Thread:
     """Runs a function in a new daemon thread."""
-    thread = new_thread(run)
+    thread = new_thread(run, name)
     thread.start()
     return thread

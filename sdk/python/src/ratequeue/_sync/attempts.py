@@ -13,7 +13,7 @@ from .._providers.maximum import reserve
 from .._providers.response import ProviderResponse
 from .._wrap import context, signing
 from .._wrap.policy import Attempt
-from ..errors import AuthError, LoadTooLarge, NotFound
+from ..errors import AuthError, ConfigurationError, LoadTooLarge, NotFound
 from .client import Client
 from .lease import Lease
 
@@ -49,7 +49,7 @@ def acquire_any(client: Client, candidates: Sequence[Attempt], options: Mapping[
     finally:
         turn.ended = True
     attempt = by_resource[lease.resource]
-    attempt.start(client._core, load, priced=lease.spend is not None)
+    attempt.start(client._core, load, lease)
     return attempt, lease
 
 
@@ -101,6 +101,10 @@ def _acquire_estimate(
             rejected, load, recaps = load, Attempt.largest_load(core, candidates), recaps + 1
             if load == rejected:
                 raise
+        except ConfigurationError as error:
+            if load != 1 or not candidates[0].needs_empty_load(error):
+                raise
+            load = {}
 
 
 def receive(

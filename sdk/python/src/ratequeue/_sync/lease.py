@@ -10,11 +10,12 @@ from typing import Optional, TypeVar
 from .. import otel
 from .._acquire import BaseAcquire, start_attempt
 from .._core.durations import Duration
+from .._core.feedback import Ending
 from .._core.flows import Grant
 from .._core.wire import AcquireRequest
 from .._lease import BaseLease
 from .._runtime.threads import SyncRunners, ThreadRunner
-from ..errors import QueueFull, Rejected
+from ..errors import LeaseLost, QueueFull, Rejected
 
 L = TypeVar("L")
 
@@ -37,22 +38,21 @@ class Lease(BaseLease[threading.Event]):
         """
         self._release(wait=True)
 
-    def _release(self, *, wait: bool) -> None:
+    def _release(self, ending: Ending = "closed", *, wait: bool = False) -> None:
         """Releases the lease. Without ``wait``, as at the end of a block, a fast lease is released in the background."""
-        make = self._begin_release()
-        if make is None:
+        state = self._state
+        if not state.begin_release(ending):
             return
 
         try:
-            handed_over = not wait and self._state.release_in_background()
-            was_held = None if handed_over else self._runner.run(make())
+            if not state.hand_over(wait):
+                self._runner.run(state.release())
         except BaseException:
             # Interrupted by Ctrl-C or a cancellation. A second release is harmless, and a missing one is not.
-            self._runner.finish(make)
-            self._end_release(None)
+            self._runner.finish(state.release)
+            self._runner.cleanups.pop(state, None)
             raise
-
-        self._end_release(was_held)
+        self._runner.cleanups.pop(state, None)
 
     def extend(self, ttl: Optional[Duration] = None) -> None:
         """Moves the deadline to one TTL from now. ``ttl`` replaces the lease's TTL.
@@ -82,15 +82,21 @@ class Acquire(BaseAcquire[SyncRunners, L]):
             with otel.acquiring(core.settings.tracer, request) as granted:
                 grant = runner.run(core.open(request, attempt, self._on_unavailable), self._on_wait)
                 granted(grant.view, grant.degraded)
+            if runner.cleanups.pop(attempt, None) is None:
+                # A cleanup has taken the attempt, and may have released this grant as unused.
+                raise LeaseLost(
+                    f"{request.name}: the acquire was abandoned, because the process or event loop is ending."
+                )
             lease = Lease(runner, request, grant)
             lease._renewer.start()
         except BaseException as error:
             # After Ctrl-C, a cancellation, an error in on_wait or a renewer that cannot start, the queue position or the
             # lease is abandoned. A rejection by the server has already cleared the attempt.
             if lease is not None:
-                lease._begin_release()
-                lease._end_release(None)
-            if attempt.sent:
+                lease._state.begin_release("unused")
+                runner.finish(lease._state.release)
+                runner.cleanups.pop(lease._state, None)
+            elif attempt.sent:
                 runner.finish(abandon)
             if isinstance(error, (Rejected, QueueFull)):
                 return self._on_rejected(error)
@@ -111,4 +117,4 @@ class Acquire(BaseAcquire[SyncRunners, L]):
     ) -> None:
         lease: Optional[Lease] = self._leave()
         if lease is not None:
-            lease._release(wait=False)
+            lease._release()

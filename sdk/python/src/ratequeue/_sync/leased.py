@@ -8,8 +8,9 @@ import functools
 from collections.abc import Iterator
 from typing import Any
 
-from .._providers.exchange import Ending
+from .._runtime.collector import is_collecting
 from .._wrap import context, httpx_like, routes, signing
+from .._wrap.idle import IdleWatch
 from .._wrap.policy import ERROR_BODY_MAX, Attempt, Policy
 from ..errors import RateQueueError
 from . import attempts
@@ -27,7 +28,7 @@ class _LeasedStream:
         self._attempt = attempt
         self._lease = lease
         self._unread = True
-        self._idle = attempt.watch_reads(lease)
+        self._idle = IdleWatch(lease)
 
     def __iter__(self) -> Iterator[bytes]:
         self._unread = False
@@ -40,9 +41,9 @@ class _LeasedStream:
                 yield part
                 self._idle.read_started()
         except Exception:
-            self._release("broken")
+            self._lease._release("broken")
             raise
-        self._release("eof")
+        self._lease._release("eof")
 
     def close(self) -> None:
         try:
@@ -51,12 +52,12 @@ class _LeasedStream:
             finally:
                 self._stream.close()
         finally:
-            self._release("closed")
+            self._lease._release("closed")
 
     def _read_discarded_error(self) -> None:
         """Reads an error that an SDK closes unread before a retry: only its body shows whether to pause."""
         response = self._attempt.exchange.response
-        if not (self._unread and response is not None and response.needs_error_body):
+        if not (self._unread and response is not None and response.needs_error_body) or is_collecting():
             return
         self._unread = False
         size = 0
@@ -66,10 +67,6 @@ class _LeasedStream:
                 size += len(part)
                 if size > ERROR_BODY_MAX:
                     break
-
-    def _release(self, ending: Ending) -> None:
-        self._attempt.finish(self._lease, ending)
-        self._lease._release(wait=False)
 
 
 def send(policy: Policy, transport: Any, request: Any) -> Any:
@@ -95,13 +92,12 @@ def send(policy: Policy, transport: Any, request: Any) -> Any:
 def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
     """Sends a request under a lease, which is released when the response ends."""
     client: Client = policy.client(Client, shared)
-    response, is_signed = None, False
+    response, departure = None, httpx_like.Departure(transport, request)
     try:
         sign = signing.signer_of(request) if attempt.has_waited else None
         if sign is not None:
             sign(request)
-        is_signed = True
-        with context.sending(policy, client._core.settings.urls, attempt.resource):
+        with context.sending(policy, client._core.settings.urls, attempt.resource), departure:
             response = _installed(transport, request.url).handle_request(request)
         if attempt.has_waited and sign is None:
             signing.allow_retry(request, response)
@@ -116,13 +112,11 @@ def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: Any, re
         # The transport has already read the body, as caches and mock transports do.
         reader.feed(response.content)
     except BaseException as error:
-        attempt.finish(lease, httpx_like.ending(error, request) if is_signed else "unsent")
-        lease._release(wait=False)
+        lease._release(departure.ending(error))
         if response is not None:
             response.close()
         raise
-    attempt.finish(lease, "eof")
-    lease._release(wait=False)
+    lease._release("eof")
     return response
 
 

@@ -112,7 +112,7 @@ class Router:
             context.handed.reset(token)
             if handed:
                 handed.clear()
-                _release_unused(lease)
+                lease._release("unused")
         candidate.health.record_success()
         return result, None
 
@@ -152,12 +152,7 @@ def _acquire_up(
         candidates = [each for each in candidates if not each.health.is_down]
         if winner in candidates or winner.is_probe or not candidates:
             return winner, lease
-        _release_unused(lease)
-
-
-def _release_unused(lease: Lease) -> None:
-    lease.feedback(outcome="failed", used=lease._state.request.nothing_used, defer=True)
-    lease.release()
+        lease._release("unused")
 
 
 def _acquire_named(

@@ -17,7 +17,7 @@ from .._async import attempts
 from .._async.client import AsyncClient
 from .._async.functions import shared
 from .._async.lease import Lease
-from .._providers.exchange import Ending
+from .._core.feedback import Ending
 from .._providers.response import ProviderResponse
 from . import patches, routes
 from .policy import Attempt, Policy, Request, content_of
@@ -81,21 +81,18 @@ async def _exchange(client: AsyncClient, attempt: Attempt, lease: Lease, send: C
         elif isinstance(error, aiohttp.ClientResponseError) and error.status >= 400 and error.headers:
             # With raise_for_status, only the head of the response is left.
             attempt.receive(error.status, error.headers)
-        attempt.finish(lease, _ending(error))
-        await lease._release(wait=False)
+        await lease._release(_ending(error))
         raise
 
     content = response.content
     for chunk in getattr(content, "_buffer", ()):
         reader.feed(chunk)
     if content.is_eof() or response.connection is None or response.status == 101:
-        attempt.finish(lease, _body_ending(content))
-        await lease._release(wait=False)
+        await lease._release(_body_ending(content))
         return response
 
     def end() -> None:
-        attempt.finish(lease, _body_ending(content))
-        lease.release_soon()
+        lease._state.release_soon(_body_ending(content))
 
     attempt.report_early(lease)
     content._buffer = _InspectedBuffer(content._buffer, reader, lambda: attempt.report_early(lease))

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import sys
 from typing import Any, Optional
 
-from .._providers.exchange import Ending
+from .._core.feedback import Ending
 from .._providers.response import ProviderResponse
 from ..errors import RateQueueError
 from . import sdk_errors
@@ -57,25 +58,49 @@ def read_ahead(stream: Any) -> Any:
     return subclass(ReadAhead, base)(stream) if isinstance(stream, base) else stream
 
 
-def ending(error: BaseException, request: Any) -> Ending:
-    """Returns how an exception from a transport ends an exchange."""
-    httpx = library(request)
-    unsent = (
-        httpx.ConnectError,
-        httpx.ConnectTimeout,
-        httpx.PoolTimeout,
-        httpx.ProxyError,
-        httpx.UnsupportedProtocol,
-        httpx.LocalProtocolError,
-    )
-    # A RateQueueError is from the acquire of an inner layer.
-    return (
-        "unsent"
-        if isinstance(error, (*unsent, RateQueueError))
-        else "broken"
-        if isinstance(error, Exception)
-        else "closed"
-    )
+class Departure:
+    """Surrounds the call of a transport, and tracks whether its request may have reached the provider.
+
+    A task is often cancelled while it waits for a connection. The library's own transport shows that through its ``trace``.
+    """
+
+    def __init__(self, transport: Any, request: Any) -> None:
+        self._request = request
+        self._httpx = library(request)
+        self._extensions = request.extensions
+        self._is_traced = type(transport) is self._httpx.AsyncHTTPTransport and "trace" not in request.extensions
+        self._has_started = self._was_written = False
+
+    def __enter__(self) -> None:
+        self._has_started = True
+        if self._is_traced:
+            self._request.extensions = {**self._extensions, "trace": self._trace}
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        self._was_written |= kind is None
+        if self._is_traced:
+            self._request.extensions = self._extensions
+
+    async def _trace(self, event: str, _: object) -> None:
+        # HTTP/2 shares its buffer, so another request may write what a cancelled one has left there.
+        self._was_written |= event.startswith(("http11.receive_response", "http2.send_request"))
+
+    def ending(self, error: BaseException) -> Ending:
+        """Returns how an exception ends the exchange."""
+        httpx = self._httpx
+        is_withdrawn = self._is_traced and not self._was_written and isinstance(error, asyncio.CancelledError)
+        # A RateQueueError is from the acquire of an inner layer.
+        if is_withdrawn or not self._has_started or isinstance(error, RateQueueError):
+            return "unused"
+        unsent = (
+            httpx.ConnectError,
+            httpx.ConnectTimeout,
+            httpx.PoolTimeout,
+            httpx.ProxyError,
+            httpx.UnsupportedProtocol,
+            httpx.LocalProtocolError,
+        )
+        return "unsent" if isinstance(error, unsent) else "broken" if isinstance(error, Exception) else "closed"
 
 
 def prevent_sdk_retry(error: RateQueueError, policy: Policy, request: Any) -> None:

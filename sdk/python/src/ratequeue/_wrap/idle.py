@@ -12,7 +12,7 @@ import time
 import weakref
 from collections import deque
 from collections.abc import AsyncIterator
-from typing import Any, Callable, Optional
+from typing import Any, Optional
 
 from .._core.log import warn_once
 from .._lease import BaseLease
@@ -27,12 +27,12 @@ READ_AHEAD_MAX = 8 << 20
 class IdleWatch:
     """Releases a lease after ``IDLE_MAX`` without a read. A read that waits for the provider is not idle time."""
 
-    def __init__(self, lease: BaseLease[Any], finish: Callable[[BaseLease[Any]], None]) -> None:
+    def __init__(self, lease: BaseLease[Any]) -> None:
         # Weak, so that dropping the response still releases the lease at once.
         self._lease = weakref.ref(lease)
-        self._finish = finish
         self._since: Optional[float] = time.monotonic()
         self._timer = lease._state.runner.call_later(IDLE_MAX, self._check)
+        lease._state.timers.append(self.cancel)
 
     def read_started(self) -> None:
         self._since = None
@@ -53,7 +53,6 @@ class IdleWatch:
             return
         message = "a response for %s was not read for %g s, so its lease was released. Close a stream that you leave"
         warn_once(("idle", lease.resource), message, lease.resource, IDLE_MAX)
-        self._finish(lease)
         lease.release_soon()
 
 

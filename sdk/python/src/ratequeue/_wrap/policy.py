@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import io
 import re
 import time
@@ -11,18 +12,19 @@ from typing import Any, NamedTuple, Optional
 from urllib.parse import urlsplit
 
 from .. import _limited
+from .._core.feedback import Ending, Feedback
 from .._core.flows import Core
 from .._core.log import warn_once
+from .._core.responses import LeaseView
 from .._core.wire import Load, Reservation, check_load, check_name, total, without_reservation
 from .._lease import BaseLease
 from .._providers import bedrock, profiles
 from .._providers.estimates import Estimates
-from .._providers.exchange import Ending, Exchange
+from .._providers.exchange import Exchange
 from .._providers.request import ProviderRequest
 from .._providers.response import ProviderResponse
 from ..errors import ConfigurationError
 from . import context
-from .idle import IdleWatch
 
 MODEL = "{model}"
 ERROR_BODY_MAX = 64 << 10
@@ -179,8 +181,6 @@ class Attempt:
         """True if that maximum exceeds the estimate."""
         self._reservation: Optional[Reservation] = None
         self.capped = False
-        self.finished = False
-        self._idle: Optional[IdleWatch] = None
         self.has_waited = False
         """True if the request's credentials may have expired in the queue."""
         self.spares_health = False
@@ -213,13 +213,21 @@ class Attempt:
         self.capped = load != estimate
         return load
 
-    def start(self, core: Core, load: Load, priced: bool) -> None:
-        """Records that the lease was granted for ``load``."""
+    def needs_empty_load(self, error: ConfigurationError) -> bool:
+        """Returns True if a resource that needs dimensions has rejected the default load of a request that only reads."""
+        rule = profiles.data()["billing"]["unpriced_load"]
+        return self.estimated and self._request.method in rule["methods"] and rule["detail"] in str(error)
+
+    def start(self, core: Core, load: Load, lease: BaseLease[Any]) -> None:
+        """Records that the lease was granted for ``load``. However the lease ends, it then reports this attempt."""
         # Plain HTTP learns nothing, and its resources must not evict those that do.
         estimates = self.estimates(core) if self._request.format else Estimates()
         self._reservation = load if isinstance(load, Reservation) else None
         load = without_reservation(load)
-        self.exchange = Exchange(self._request, self.resource, load, estimates, self.estimated, priced)
+        view = lease._state.grant.view
+        priced, lane = view.spend is not None, lease.lane if view.is_billed else None
+        self.exchange = Exchange(self._request, self.resource, load, estimates, self.estimated, priced, lane)
+        lease._state.read_response = functools.partial(self._finish, view)
 
     def receive(self, status: int, headers: Mapping[str, str]) -> ProviderResponse:
         return self.exchange.receive(status, headers, time.time())
@@ -229,21 +237,10 @@ class Attempt:
         if (feedback := self.exchange.early()) is not None:
             lease._state.add_feedback(feedback, defer=False)
 
-    def watch_reads(self, lease: BaseLease[Any]) -> IdleWatch:
-        """Starts to bound the time for which an unread body holds the lease."""
-        self._idle = IdleWatch(lease, lambda held: self.finish(held, "closed"))
-        return self._idle
-
-    def finish(self, lease: BaseLease[Any], ending: Ending) -> None:
-        """Leaves the usage, the outcome and the headers for the release. Only the first call has an effect."""
-        if self.finished:
-            return
-        self.finished = True
-        idle, self._idle = self._idle, None
-        if idle is not None:
-            idle.cancel()
+    def _finish(self, lease: LeaseView, ending: Ending) -> Feedback:
+        """Returns the usage, the outcome and the headers for the release."""
         feedback = self.exchange.finish(ending)
-        if lease.spend is not None and feedback.outcome == "ok":
+        if lease.is_billed and feedback.outcome == "ok":
             self.exchange.warn_about_bill(lease.spend)
         response = self.exchange.response
         is_over_budget = response is not None and "ratequeue-budget" in response.headers
@@ -257,4 +254,4 @@ class Attempt:
         if self._reservation is not None and not isinstance(feedback.used, int):
             # An unknown output costs its estimate. Otherwise ten closed streams could use up the quota.
             feedback = replace(feedback, used={**self._reservation.estimate, **(feedback.used or {})})
-        lease._state.add_final_feedback(feedback)
+        return feedback

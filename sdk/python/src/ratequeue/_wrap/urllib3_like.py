@@ -7,15 +7,15 @@ import functools
 import ssl
 import weakref
 from collections.abc import Iterator
-from types import MappingProxyType
 from typing import Any, Optional
 
 from urllib3._collections import HTTPHeaderDict
 from urllib3.exceptions import ConnectTimeoutError, MaxRetryError
 from urllib3.util import Retry
 
-from .._providers.exchange import Ending
+from .._core.feedback import Ending
 from .._providers.response import ProviderResponse
+from .._runtime.collector import is_collecting
 from .._sync import attempts
 from .._sync.client import Client
 from .._sync.functions import shared
@@ -45,11 +45,10 @@ class Held:
         self._attempt.report_early(self._lease)
 
     def watch_reads(self) -> IdleWatch:
-        return self._attempt.watch_reads(self._lease)
+        return IdleWatch(self._lease)
 
     def release(self, ending: Ending) -> None:
-        self._attempt.finish(self._lease, ending)
-        self._lease._release(wait=False)
+        self._lease._release(ending)
 
     @property
     def has_waited(self) -> bool:
@@ -57,7 +56,7 @@ class Held:
 
     @property
     def finished(self) -> bool:
-        return self._attempt.finished
+        return self._lease.released
 
     def discard(self, response: Any, error: Optional[BaseException]) -> None:
         """Ends an attempt whose urllib3 response, if it has one, never reaches the application."""
@@ -73,8 +72,10 @@ def ending(error: BaseException) -> Ending:
     """Returns how an exception ends an exchange. requests and urllib3 each wrap the cause."""
     cause: Any = error
     for _ in range(WRAPPERS_MAX):
+        if isinstance(cause, RateQueueError):
+            return "unused"
         # A refused connection and a failed name lookup are kinds of ConnectTimeoutError.
-        if isinstance(cause, (ConnectTimeoutError, ssl.SSLCertVerificationError, RateQueueError)):
+        if isinstance(cause, (ConnectTimeoutError, ssl.SSLCertVerificationError)):
             return "unsent"
         arguments = getattr(cause, "args", ())
         cause = getattr(cause, "reason", None) or next(
@@ -174,36 +175,45 @@ def _text(value: Any) -> str:
 
 def release_with_body(raw: Any, reader: ProviderResponse, held: Held) -> None:
     """Inspects a streamed urllib3 response, and releases the lease when the body ends or the response is closed or dropped."""
-    body = _Body(raw, reader, held)
-    for name in _Body.METHODS:
-        if hasattr(raw, name):
-            setattr(raw, name, functools.partial(getattr(body, _Body.METHODS[name]), name))
+    kind = type(raw)
+    vars(raw).setdefault("_ratequeue", {})[kind] = _Body(raw, reader, held)
+    raw.__class__ = _inspecting(kind)  # type: ignore[arg-type]
+
+
+_HANDLERS = {
+    **dict.fromkeys(("read", "read1"), "read"),
+    **dict.fromkeys(("stream", "read_chunked"), "iterate"),
+    **dict.fromkeys(("release_conn", "drain_conn", "close"), "close"),
+}
+"""The method of :class:`_Body` for each method of a response."""
+
+
+@functools.lru_cache(maxsize=64)
+def _inspecting(kind: type[Any]) -> type[Any]:
+    """Returns a subclass whose methods go through a :class:`_Body`. A response under two leases gets two such layers."""
+
+    def method(name: str) -> Any:
+        def call(raw: Any, *args: Any, **kwargs: Any) -> Any:
+            body = raw._ratequeue[kind]
+            original = body.overridden.get(name) or getattr(kind, name).__get__(raw)
+            return getattr(body, _HANDLERS[name])(raw, original, *args, **kwargs)
+
+        return call
+
+    methods = {name: method(name) for name in _HANDLERS if hasattr(kind, name)}
+    return type(kind.__name__, (kind,), {"__module__": kind.__module__, **methods})
 
 
 class _Body:
-    """Replaces the methods of one urllib3 response. It refers to that weakly, so dropping the response drops the lease at once."""
-
-    METHODS = MappingProxyType(
-        {
-            **dict.fromkeys(("read", "read1"), "read"),
-            **dict.fromkeys(("stream", "read_chunked"), "iterate"),
-            **dict.fromkeys(("release_conn", "drain_conn", "close"), "close"),
-        }
-    )
+    """Inspects one urllib3 response. It has no reference to that, so dropping the response drops the lease at once."""
 
     def __init__(self, raw: Any, reader: ProviderResponse, held: Held) -> None:
-        self._raw = weakref.ref(raw)
-        self._overridden = {name: vars(raw).get(name) for name in self.METHODS}
+        self.overridden = {name: vars(raw).pop(name, None) for name in _HANDLERS if hasattr(type(raw), name)}
         self._reader = reader
         self._held = held
         self._idle = held.watch_reads()
         # The methods call each other, and urllib3 releases the connection before it returns the last chunk.
         self._inside = False
-
-    def _original(self, name: str) -> Any:
-        raw = self._raw()
-        # In a reference cycle, the response's finalizer calls close after the reference has been cleared.
-        return self._overridden[name] or ((lambda: None) if raw is None else getattr(type(raw), name).__get__(raw))
 
     def _call(self, function: Any, *args: Any, **kwargs: Any) -> Any:
         self._inside = True
@@ -221,18 +231,17 @@ class _Body:
             self._held.report_early()
         return chunk
 
-    def read(self, name: str, amt: Optional[int] = None, *args: Any, **kwargs: Any) -> Any:
+    def read(self, raw: Any, original: Any, amt: Optional[int] = None, *args: Any, **kwargs: Any) -> Any:
         if self._inside or self._held.finished:
-            return self._original(name)(amt, *args, **kwargs)
-        chunk = self._call(self._original(name), amt, *args, **kwargs)
-        raw: Any = self._raw()
+            return original(amt, *args, **kwargs)
+        chunk = self._call(original, amt, *args, **kwargs)
         # After the last byte has arrived, a decoder may still hold more than was asked for.
         if raw.isclosed() and (len(chunk or b"") != amt or "content-encoding" not in raw.headers):
             self._held.release("eof")
         return chunk
 
-    def iterate(self, name: str, *args: Any, **kwargs: Any) -> Any:
-        chunks = self._original(name)(*args, **kwargs)
+    def iterate(self, raw: Any, original: Any, *args: Any, **kwargs: Any) -> Any:
+        chunks = original(*args, **kwargs)
         return chunks if self._inside else self._inspected(chunks)
 
     def _inspected(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
@@ -240,17 +249,17 @@ class _Body:
             yield chunk
         self._held.release("eof")
 
-    def close(self, name: str) -> None:
+    def close(self, raw: Any, original: Any) -> None:
         # A finalizer must not block. The lease has its own, which releases it in the background.
-        is_dropped = self._raw() is None or hasattr(self._raw(), "_finalizing")
+        is_dropped = is_collecting() or hasattr(raw, "_finalizing")
         if self._inside or self._held.finished or is_dropped:
-            self._original(name)()
+            original()
             return
         try:
             # Only the body of an error shows whether to pause.
             if self._reader.needs_error_body:
                 with contextlib.suppress(Exception):
-                    self._call(self._original("read"), ERROR_BODY_MAX, decode_content=True)
-            self._call(self._original(name))
+                    self._call(raw.read, ERROR_BODY_MAX, decode_content=True)
+            self._call(original)
         finally:
             self._held.release("closed")

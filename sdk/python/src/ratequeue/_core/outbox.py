@@ -1,0 +1,78 @@
+"""The releases of this process that decide a bill, until a node has responded to them.
+
+A release is recorded before its first attempt. If that fails, or its client or event loop ends first, the release becomes *due*,
+and :mod:`.._runtime.resender` repeats it. Only atomic dict operations are used, so there is no lock.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Callable
+
+from .log import log
+
+if TYPE_CHECKING:
+    from .flows import Core, Release
+
+RETRY_FOR = 600.0
+"""Seconds for which a release is repeated. The server accepts a report for as long after the lease's expiry."""
+DUE_MAX = 10_000
+
+
+@dataclass
+class Entry:
+    core: Core
+    release: Release
+    lane: str
+    until: float
+    not_before: float = 0.0
+
+
+class Outbox:
+    def __init__(self) -> None:
+        self.entries: dict[str, Entry] = {}
+        """All unanswered releases, by lease id."""
+        self.due: dict[str, Entry] = {}
+        self.on_due: Callable[[], None] = lambda: None
+
+    def add(self, core: Core, release: Release, lane: str) -> None:
+        self.entries[release.lease.id] = Entry(core, release, lane, core.clock() + RETRY_FOR)
+
+    def remove(self, lease_id: str) -> None:
+        self.entries.pop(lease_id, None)
+        self.due.pop(lease_id, None)
+
+    def retry(self, lease_id: str, delay: float = 0.0) -> bool:
+        """Makes a release due. Returns False if it is not in the outbox."""
+        entry = self.entries.get(lease_id)
+        if entry is None:
+            return False
+        if len(self.due) >= DUE_MAX and lease_id not in self.due:
+            return self.lose(lease_id, f"{DUE_MAX} other reports are waiting for the cluster")
+        entry.not_before = max(entry.not_before, entry.core.clock() + delay)
+        self.due[lease_id] = entry
+        self.on_due()
+        return True
+
+    def retry_all(self, core: Core) -> None:
+        for lease_id, entry in self.entries.copy().items():
+            if entry.core is core:
+                self.retry(lease_id)
+
+    def lose(self, lease_id: str, reason: object) -> bool:
+        """Drops a release, and logs what is needed to correct the invoice. Returns False if it is not in the outbox."""
+        self.due.pop(lease_id, None)
+        entry = self.entries.pop(lease_id, None)
+        if entry is None:
+            return False
+        lease, report = entry.release.lease, entry.release.feedback.fields()
+        message = (
+            "lease %s could not be released, so its report is lost (resource %s, lane %s, spend %s, report %s): %s"
+        )
+        level = logging.WARNING if lease.is_billed else logging.DEBUG
+        log.log(level, message, lease_id, lease.resource, entry.lane, lease.spend, report, reason)
+        return True
+
+
+OUTBOX = Outbox()

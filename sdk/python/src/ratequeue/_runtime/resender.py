@@ -1,0 +1,95 @@
+"""Repeats the due releases of the outbox.
+
+One thread serves the whole process, and exists only while releases are due. It has its own connections, because a report must
+outlive the client and the event loop that made it.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import time
+
+from .._core import wire
+from .._core.flows import Core, Release
+from .._core.log import log
+from .._core.outbox import OUTBOX, RETRY_FOR, Entry
+from ..errors import Unavailable
+from . import runner
+from .releases import first_batch
+from .shared import after_fork
+from .threads import ThreadRunner
+from .timers import in_thread
+
+INTERVAL = 1.0
+"""Mean seconds between two rounds."""
+ATTEMPT_FOR = 4.0
+
+
+class Resender:
+    def __init__(self) -> None:
+        self._permit = [True]
+        """Empty while the thread runs."""
+        OUTBOX.on_due = self._start
+        runner.last_cleanups.append(self._clean_up)
+        after_fork(self)
+
+    def _start(self) -> None:
+        runner.clean_up_in_worker(os.getpid())
+        try:
+            self._permit.pop()
+            in_thread(self._run, "ratequeue-reports")
+        except IndexError:
+            pass
+        except RuntimeError:  # The next due release, or the exit, tries again.
+            self._permit.append(True)
+
+    def _run(self) -> None:
+        while OUTBOX.due:
+            time.sleep(INTERVAL * random.uniform(0.5, 1.5))
+            _send(OUTBOX.due.copy(), float("inf"))
+        self._permit.append(True)
+        if OUTBOX.due:
+            self._start()
+
+    def _clean_up(self, until: float) -> None:
+        _send(OUTBOX.entries.copy(), until)
+        for lease_id in OUTBOX.entries.copy():
+            OUTBOX.lose(lease_id, "the process is exiting")
+
+    def _after_fork(self) -> None:
+        OUTBOX.entries, OUTBOX.due, self._permit = {}, {}, [True]
+
+
+def _send(entries: dict[str, Entry], until: float) -> None:
+    """Sends releases until a ``time.monotonic`` deadline. A Raft group that fails is not asked again."""
+    groups: dict[tuple[Core, str], list[Release]] = {}
+    for lease_id, entry in entries.items():
+        if entry.core.clock() > entry.until:
+            OUTBOX.lose(lease_id, f"no node has responded for {RETRY_FOR:g} s")
+        elif entry.core.clock() >= entry.not_before:
+            groups.setdefault((entry.core, wire.lease_subject(lease_id)), []).append(entry.release)
+
+    failed = set()
+    for (core, subject), releases in groups.items():
+        if (core.nodes.urls, subject) not in failed and not _send_group(core, releases, until):
+            failed.add((core.nodes.urls, subject))
+
+
+def _send_group(core: Core, releases: list[Release], until: float) -> bool:
+    blocking = ThreadRunner(core)
+    try:
+        while batch := first_batch(releases):
+            blocking.run_until(core.resend(batch, ATTEMPT_FOR), until)
+            del releases[: len(batch)]
+    except Unavailable as error:
+        for release in releases:
+            OUTBOX.retry(release.lease.id, error.retry_after or 0.0)
+    except Exception:
+        log.exception("a background request failed")
+    finally:
+        blocking.close()
+    return not releases
+
+
+RESENDER = Resender()

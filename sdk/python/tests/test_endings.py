@@ -1,0 +1,266 @@
+"""The bill of a lease that does not end normally, with a real node."""
+
+import asyncio
+import gc
+import json
+import subprocess
+import sys
+import threading
+import time
+
+import httpx
+import pytest
+import requests
+from gateway import gateway, problem
+from waiting import eventually
+
+import ratequeue
+from ratequeue._core import outbox
+from ratequeue._runtime import collector, resender
+from ratequeue.aio import AsyncClient
+
+PRICES = {"input": 10**6, "output": 10**7, "one": 10**9}
+FEE = 1000
+LOAD, USED = {"input": 500, "output": 500}, {"input": 7, "output": 9}
+PATH = "/v1/chat/completions"
+CHAT = {"model": "m", "messages": "abcd" * 10, "max_tokens": 5000}
+TEXT, USAGE = {"choices": [{"delta": {"content": "abcd"}}]}, {"usage": {"prompt_tokens": 7, "completion_tokens": 9}}
+MEASURED, GUESSED = (FEE + 97, 0), (FEE + 2010, 1)
+"""The spend and the estimated leases, for that usage and for the prompt with the usual output."""
+
+
+@pytest.fixture
+def priced(setup, client):
+    def priced(event=USAGE):
+        chunks = [{"text": f"data: {json.dumps(event)}\n\n"}]
+        reply = {"status": 200, "headers": {"content-type": "text/event-stream"}, "chunks": chunks, "end": "hang"}
+        s = setup(script=[reply])
+        client.resources.patch(s.name, {"prices": PRICES, "usage_days": 2})
+        return s
+
+    return priced
+
+
+@pytest.fixture
+def gate(ratequeue_node):
+    with gateway(ratequeue_node.url) as gate:
+        yield gate
+
+
+def bill(s):
+    eventually("the leases are released", lambda: s.stats()["held"] == 0)
+    rows = list(s.client.daily_usage(prefix=s.name))
+    return sum(row["spend"] for row in rows), sum(row["estimated"] for row in rows)
+
+
+def open_stream(http, s):
+    response = http.send(http.build_request("POST", s.url + PATH, json=CHAT), stream=True)
+    chunks = response.iter_raw()
+    next(chunks)
+    return response, chunks
+
+
+def closed(s):
+    with s.wrap(httpx.Client(), provider="azure") as http:
+        open_stream(http, s)[0].close()
+
+
+def dropped(s):
+    with s.wrap(requests.Session(), provider="azure") as http:
+        assert http.post(s.url + PATH, json=CHAT, stream=True).raw.read1()
+
+
+def collected_under_the_locks(s):
+    def like_an_sdk(response, chunks):
+        try:
+            yield
+        finally:
+            response.close()
+
+    def collect():
+        with runner._lock, runner._timers._lock:
+            cycles.clear()
+            gc.collect()
+
+    with s.wrap(httpx.Client(), provider="azure") as http:
+        runner, cycles = s.client._runners.current(), [[like_an_sdk(*open_stream(http, s))]]
+        next(cycles[0][0])
+        cycles[0].append(cycles[0])
+        thread = threading.Thread(target=collect, daemon=True)
+        thread.start()
+        thread.join(20)
+        assert not thread.is_alive()
+
+
+def left_to_the_end_of_the_loop(s):
+    async def run():
+        async with s.wrap(httpx.AsyncClient(), provider="azure") as http:
+            response = await http.send(http.build_request("POST", s.url + PATH, json=CHAT), stream=True)
+            await response.aiter_raw().__anext__()
+            return response
+
+    asyncio.run(run())
+
+
+def run_program(s, url, code):
+    start = f"import httpx, ratequeue\nname, client = {s.name!r}, ratequeue.Client({url!r}, retry_timeout=1)\n"
+    return subprocess.run([sys.executable, "-c", start + code], check=True, capture_output=True, text=True).stderr
+
+
+def left_to_the_exit(s):
+    code = f"""
+http = ratequeue.wrap(httpx.Client(), name, client=client, provider="azure")
+chunks = http.send(http.build_request("POST", {s.url + PATH!r}, json={CHAT}), stream=True).iter_raw()
+next(chunks)
+"""
+    assert run_program(s, s.client._core.settings.urls, code) == ""
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+@pytest.mark.parametrize(("event", "expected"), [(USAGE, MEASURED), (TEXT, GUESSED)], ids=["usage", "text"])
+@pytest.mark.parametrize(
+    "end", [closed, dropped, collected_under_the_locks, left_to_the_end_of_the_loop, left_to_the_exit]
+)
+def test_every_ending_reports_what_was_read(end, event, expected, priced):
+    s = priced(event)
+    end(s)
+    assert bill(s) == expected
+    assert s.charged()["output"] == (9 if event is USAGE else 5000)
+
+
+def test_only_the_collecting_thread_is_in_a_collection():
+    seen = []
+
+    class Cycle:
+        def __del__(self):
+            seen.append(collector.is_collecting())
+            other = threading.Thread(target=lambda: seen.append(collector.is_collecting()))
+            other.start()
+            other.join()
+
+    cycle = Cycle()
+    cycle.cycle = cycle
+    del cycle
+    gc.collect()
+    assert [*seen, collector.is_collecting()] == [True, False, False]
+
+
+def test_a_cancelled_backlog_costs_only_what_started(priced, ratequeue_node):
+    s = priced()
+    s.client.resources.patch(s.name, {"limits": {"slots": {"kind": "concurrency", "quota": 2}}})
+
+    async def job(client):
+        async with client.acquire(s.name, {}):
+            await asyncio.sleep(60)
+
+    async def run():
+        async with AsyncClient(ratequeue_node.url) as client:
+            jobs = asyncio.gather(*(job(client) for _ in range(30)), return_exceptions=True)
+            await asyncio.to_thread(eventually, "the jobs wait", lambda: s.stats()["queue_depth"] == 28)
+            await asyncio.sleep(0.2)
+            jobs.cancel()
+            await asyncio.gather(jobs, return_exceptions=True)
+
+    asyncio.run(run())
+    assert (bill(s)[0], s.charged()["requests"]) == (2 * FEE, 2)
+
+
+def test_a_request_that_is_cancelled_before_it_has_a_connection_costs_nothing(priced):
+    s = priced()
+
+    async def run():
+        plain = httpx.AsyncClient(limits=httpx.Limits(max_connections=1), timeout=60)
+        async with s.wrap(plain) as http, plain.stream("POST", s.url + PATH, json=CHAT):
+            task = asyncio.create_task(http.post(s.url + PATH, json=CHAT))
+            await asyncio.to_thread(eventually, "it has its lease", lambda: s.stats()["held"] == 1)
+            await asyncio.sleep(0.1)
+            task.cancel()
+            await asyncio.wait([task])
+
+    asyncio.run(run())
+    assert (bill(s), s.charged()["requests"]) == ((0, 0), 0)
+
+
+def test_a_grant_that_the_exit_has_abandoned_is_not_entered(priced, gate):
+    s = priced()
+    with ratequeue.Client(gate.url) as client:
+
+        def exit_meanwhile(body):
+            gate.rewrite = lambda body: body
+            client._runners.current().clean_up(time.monotonic() + 20)
+            return body
+
+        gate.rewrite = exit_meanwhile
+        with pytest.raises(ratequeue.LeaseLost):
+            client.acquire(s.name, LOAD).open()
+    assert bill(s) == (0, 0)
+
+
+def fail_releases(seen):
+    return problem(503, "no-quorum") if seen.action.startswith("release") else None
+
+
+@pytest.mark.parametrize("bound", [None, "RETRY_FOR", "DUE_MAX"])
+def test_a_report_outlives_an_outage_and_its_event_loop_or_is_logged(bound, priced, gate, monkeypatch, caplog):
+    monkeypatch.setattr(resender, "INTERVAL", 0.05)
+    if bound:
+        monkeypatch.setattr(outbox, bound, 0)
+    s, gate.intercept = priced(), fail_releases
+
+    async def run():
+        async with (
+            AsyncClient(gate.url, retry_timeout=0.2) as client,
+            client.acquire(s.name, LOAD, lane="acme", retry_timeout=20) as lease,
+        ):
+            lease.report(USED)
+
+    asyncio.run(run())
+    gate.intercept = lambda seen: None
+    if bound:
+        eventually("the loss is logged", lambda: f"lane acme, spend 6500, report {{'used': {USED}}}" in caplog.text)
+    else:
+        assert (bill(s), caplog.text) == (MEASURED, "")
+
+
+def test_an_exit_during_an_outage_logs_every_report(priced, gate):
+    s, gate.intercept = priced(), fail_releases
+    code = "held = [client.acquire(name, {}, lane='acme', retry_timeout=20).open() for _ in range(5)]"
+    assert run_program(s, gate.url, code).count("lane acme") == 5
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+def test_one_hour_cache_writes_have_their_price_unless_the_server_is_older(is_older, priced, gate):
+    s, unknown = priced(), problem(400, "bad-request", detail="unknown field `estimated`")
+    s.client.resources.patch(s.name, {"prices": {"cache_write_1h": 2 * 10**6}})
+    gate.intercept = lambda seen: unknown if is_older and "estimated" in seen.body else None
+    writes = {"cache_creation_input_tokens": 50, "cache_creation": {"ephemeral_1h_input_tokens": 30}}
+    with ratequeue.Client(gate.url) as client, client.acquire(s.name, LOAD) as lease:
+        lease.report_from({"usage": {"input_tokens": 0, "output_tokens": 0, **writes}})
+    assert bill(s) == (FEE + (50 if is_older else 80), 0)
+
+
+@pytest.mark.parametrize(
+    ("events", "estimated"),
+    [
+        ([TEXT, USAGE], 0),
+        ([{**USAGE, "service_tier": "flex"}] * 2, 1),
+        ([{"message": {"usage": {"input_tokens": 7}}}, {"delta": {"text": "abcd" * 9}}], 1),
+    ],
+)
+def test_report_from_marks_an_estimate(events, estimated, priced, caplog):
+    s = priced()
+    with s.client.acquire(s.name, LOAD) as lease:
+        for event in events:
+            lease.report_from(event)
+    assert bill(s) == (FEE + 97, estimated)
+    assert caplog.text.count("a service tier") == ("service_tier" in events[0])
+
+
+def test_a_budget_of_tokens_warns_about_a_stream_without_usage(setup, make, caplog):
+    s = setup()
+    budget = make(limits={"tokens": {"kind": "rate", "quota": 10**6, "window_ms": 60_000}})
+    s.client.resources.patch(s.name, {"shadow_budgets": [budget]})
+    with s.wrap(httpx.Client()) as http:
+        for _ in range(2):
+            http.post(s.url + PATH, json={**CHAT, "stream": True})
+    assert caplog.text.count("include_usage") == 1
