@@ -86,6 +86,8 @@ class Client:
 
     async def _bursts(self, resource: Resource) -> None:
         delay_s, callers = _FIRST_BURST_S, _BURST_CALLERS // self.load.clients
+        # Pauses and debits spread the burst of an adaptive resource out, so it must exceed a window's quota to fill one.
+        callers *= 2 if resource.is_adaptive else 1
         while await self._continues_after(delay_s):
             delay_s = _BURST_EVERY_S
             for _ in range(callers):
