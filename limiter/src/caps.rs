@@ -245,6 +245,10 @@ pub const RESET_SKEW_DIVISOR: u64 = 12;
 pub const BUDGETS_MAX: usize = 4;
 /// Bytes of one such entry.
 pub const BUDGET_ENTRY_LEN_MAX: usize = 320;
+/// The time after an expiry in which a report still sets the bill, in microseconds.
+pub const LATE_REPORT_US: u64 = 600_000_000;
+/// Maximum expired leases that one group keeps for such a report, beyond the usual retention.
+pub const LATE_LEASES_MAX: usize = 100_000;
 /// Approximate bytes of the bill of an ended lease.
 pub const REMEMBERED_BILL_BYTES: u64 = 128;
 /// Prices of one resource.

@@ -48,9 +48,9 @@ pub use model::block::{
 pub use model::budget::{Ineligible, Unpriced};
 pub use model::calendar::{BeginPeriod, Calendar, CalendarPeriod};
 pub use model::command::{
-    Acquire, BudgetScope, Call, Cancel, ChangeKey, ClaimName, Command, Condition, DeleteResource,
-    Detach, Extend, FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, Pause, PutClaimed,
-    PutResource, Reattach, Recharge, Release, Resume, SetUsage, UnclaimName,
+    Acquire, Basis, BudgetScope, Call, Cancel, ChangeKey, ClaimName, Command, Condition,
+    DeleteResource, Detach, Extend, FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource,
+    Pause, PutClaimed, PutResource, Reattach, Recharge, Release, Resume, SetUsage, UnclaimName,
 };
 pub use model::daily::{
     GapCause, RowKind, UsageFilter, UsageGap, UsageKey, UsagePeriod, UsageRow, month_of,
@@ -65,9 +65,9 @@ pub use model::feedback::{
 pub use model::lane::{LaneAmounts, LaneSpec, LaneUsage};
 pub use model::lease_id::{BadLeaseId, LeaseId};
 pub use model::level::{
-    Features, LEVEL_BATCH, LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COUNTED_WINDOW, LEVEL_FAIRNESS,
-    LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX, LEVEL_NAMES, LEVEL_NOISE,
-    LEVEL_PACE, LEVEL_SHARING,
+    Features, LEVEL_BATCH, LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COUNTED_WINDOW, LEVEL_ENDINGS,
+    LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX, LEVEL_MONTHS,
+    LEVEL_NAMES, LEVEL_NOISE, LEVEL_PACE, LEVEL_SHARING,
 };
 pub use model::load::{BadLoad, Load};
 pub use model::name::{

@@ -33,7 +33,7 @@ const OUTCOMES_LISTED_MAX: usize = 12;
 /// Reports that `sync` applies before it fails.
 const REPORTS_MAX: usize = 5;
 /// So many scripts there are: one that is lost is missed.
-const SCRIPTS: usize = 347;
+const SCRIPTS: usize = 352;
 
 struct Script {
     twins: Twins,
@@ -194,6 +194,7 @@ impl Script {
                         billed: language::billing::billed(args)?,
                         counted: language::billing::counted(args)?,
                         counted_window_ms: args.lookup_parse("counted_window_ms")?,
+                        basis: language::billing::basis(args)?,
                     }),
                 )
             }

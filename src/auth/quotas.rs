@@ -23,7 +23,7 @@ pub enum Traffic {
     /// An extend or release whose lease this node cannot attribute to the key, such as one in
     /// another region. Like `General`, but with a separate allowance of `requests_per_s`.
     LeaseUpdate,
-    /// A read of the key's own lease. It may be a long poll, so it counts against the share.
+    /// A read or poll of the key's own lease. It may take long, so it counts against the share.
     OwnLeaseRead,
     /// An extend or release of the key's own lease. Always admitted.
     OwnLeaseUpdate,
@@ -57,6 +57,12 @@ impl Quotas {
             return Ok(None);
         }
         let slot = self.requests.take(key.id).ok_or(NotAdmitted::Requests)?;
+        self.admit_rate(key, traffic)?;
+        Ok(Some(slot))
+    }
+
+    /// Counts a request against `requests_per_s`, if that applies to its class.
+    pub fn admit_rate(&self, key: &ApiKey, traffic: Traffic) -> Result<(), NotAdmitted> {
         if let Some(per_s) = key.requests_per_s.filter(|_| traffic != Traffic::OwnLeaseRead) {
             let mut rates = self.rates.lock();
             if rates.len() > 2 * API_KEYS_MAX {
@@ -67,7 +73,7 @@ impl Quotas {
                 rates.entry((key.id, traffic)).or_insert_with(|| Throttle::new(per_s.into()));
             rate.admit(self.now()).map_err(|us| NotAdmitted::Rate(Duration::from_micros(us)))?;
         }
-        Ok(Some(slot))
+        Ok(())
     }
 
     /// Admits an event stream. It counts as open until the slot is dropped.

@@ -13,7 +13,7 @@ use ratequeue_tls::Role;
 
 use super::audit::AuditRecord;
 use super::conn::tls::ClientCertificate;
-use super::extract::{LeasePath, ResourcePath};
+use super::extract::{LeasePath, RequestKey, ResourcePath};
 use super::origin;
 use super::problem::Failure;
 use super::relayed::{CALLER_KEY, Relayed};
@@ -157,9 +157,16 @@ impl Needs {
 
     /// Selects the per-key quotas that a request counts against.
     async fn traffic(self, service: &Service, caller: &Caller, parts: &mut Parts) -> Traffic {
+        if matches!(self, Self::Named(Action::Acquire) | Self::Pool) {
+            let key = RequestKey::from_request_parts(parts, &()).await;
+            return key.map_or(Traffic::General, |key| service.acquire_traffic(caller, &key.0));
+        }
         let Self::Lease(action) = self else {
             return if self == Self::ReleaseBatch {
                 Traffic::LeaseUpdate
+            } else if self == Self::AcquireBatch {
+                // The handler counts it against the rate, unless it begins with a poll.
+                Traffic::OwnLeaseRead
             } else {
                 Traffic::General
             };

@@ -3,13 +3,13 @@
 //! Batching is only a faster way to the log: the commands of one request that belong to the same
 //! group travel to its leader in one frame. Each item then continues as a single request does.
 
-use ratequeue_limiter::{
-    Call, Command, Extend, LEVEL_BUDGETS, LEVEL_COUNTED_WINDOW, LEVEL_PACE, Release, WorkOutcome,
-};
+use ratequeue_limiter::Command;
 use ratequeue_raft::{Applied, Group, SubmitError};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+
+use super::older_levels::{adapt, older_form};
 
 pub type Decision = Result<Applied, SubmitError>;
 
@@ -69,29 +69,7 @@ pub struct Submission {
 
 impl Submission {
     pub fn new(group: &Group, mut command: Command) -> Self {
-        // These details only refine an observation, so a group that is not upgraded does without.
-        if let Command::Release(Release { feedback, .. }) | Command::Extend(Extend { feedback, .. }) =
-            &mut command
-            && !feedback.quotas.is_empty()
-            && group.level() < LEVEL_PACE
-        {
-            feedback.quotas.clear();
-        }
-        // An older group takes one number for all limits. `used` keeps the long windows right.
-        if let Command::Release(Release { counted, counted_window_ms, .. }) = &mut command
-            && counted_window_ms.is_some()
-            && group.level() < LEVEL_COUNTED_WINDOW
-        {
-            (*counted, *counted_window_ms) = (None, None);
-        }
-        // On a release these matter only for the bill, which no lease has in such a group.
-        if let Command::Release(Release { used, feedback, billed, counted, .. }) = &mut command
-            && (billed.is_some() || counted.is_some() || feedback.outcome == Some(WorkOutcome::Ok))
-            && group.level() < LEVEL_BUDGETS
-        {
-            feedback.outcome.take_if(|outcome| *outcome == WorkOutcome::Ok);
-            (*used, *billed) = (counted.take().or(used.take()), None);
-        }
+        adapt(&mut command, group);
         Self { group: group.clone(), command, batched: None }
     }
 
@@ -122,19 +100,5 @@ impl Submission {
             return (Box::pin(group.submit(older)).await, true);
         }
         (decision, false)
-    }
-}
-
-/// Strips the parts of a command that need a newer feature level, where the rest must not fail
-/// because of them: during a rolling upgrade a lease must still be acquired, renewed and released.
-fn older_form(command: Command) -> Option<Command> {
-    if let Command::Call(Call { acquire, .. }) = command {
-        Some(Command::Acquire(acquire))
-    } else if let Command::Release(Release { lease, used, .. }) = command {
-        Some(Command::Release(Release::new(lease, used)))
-    } else if let Command::Extend(Extend { lease, ttl_ms: Some(ttl_ms), .. }) = command {
-        Some(Command::Extend(Extend::new(lease, Some(ttl_ms))))
-    } else {
-        None
     }
 }

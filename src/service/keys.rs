@@ -119,11 +119,6 @@ impl Service {
     }
 
     /// Counts a request against the quotas of its key until the slot is dropped.
-    pub fn admit(&self, caller: &Caller) -> Result<Option<KeySlot>, ServiceError> {
-        self.admit_as(caller, Traffic::General)
-    }
-
-    /// Like [`Self::admit`], for a request of the given class.
     pub fn admit_as(
         &self,
         caller: &Caller,
@@ -133,7 +128,7 @@ impl Service {
         Ok(self.node.keyring.quotas.admit(key, traffic).map_err(Denied::from)?)
     }
 
-    /// Like [`Self::admit`], for an extend or a release.
+    /// Like [`Self::admit_as`], for an extend or a release.
     pub fn admit_lease_update(
         &self,
         caller: &Caller,
@@ -142,6 +137,22 @@ impl Service {
     ) -> Result<Option<KeySlot>, ServiceError> {
         let is_own = self.is_own_lease(caller, group, lease);
         self.admit_as(caller, if is_own { Traffic::OwnLeaseUpdate } else { Traffic::LeaseUpdate })
+    }
+
+    /// Counts a request that already has a slot against the rate of its key.
+    pub fn admit_rate(&self, caller: &Caller, traffic: Traffic) -> Result<(), ServiceError> {
+        let Some(key) = caller.key() else { return Ok(()) };
+        Ok(self.node.keyring.quotas.admit_rate(key, traffic).map_err(Denied::from)?)
+    }
+
+    /// The class of an acquire. One that repeats the idempotency key of a live lease is a poll.
+    pub fn acquire_traffic(&self, caller: &Caller, key: &RequestId) -> Traffic {
+        let has_rate = caller.key().is_some_and(|key| key.requests_per_s.is_some());
+        let is_poll = self.node.member().filter(|_| has_rate).is_some_and(|member| {
+            let request = caller.name_request(key);
+            member.groups().iter().any(|group| group.read(|state| state.is_live_request(&request)))
+        });
+        if is_poll { Traffic::OwnLeaseRead } else { Traffic::General }
     }
 
     /// Counts an event stream against the share of its key until the slot is dropped.

@@ -16,6 +16,7 @@ mod fast;
 mod keys;
 mod leases;
 mod lists;
+mod older_levels;
 mod peers;
 mod put;
 pub mod relay;

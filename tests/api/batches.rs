@@ -125,6 +125,28 @@ async fn each_item_counts_against_the_rate_limit_of_the_api_key() {
 }
 
 #[tokio::test]
+async fn polls_do_not_count_against_the_rate_limit_of_the_api_key() {
+    let node = NodeInside::with_keys().await;
+    node.client.create("a", concurrency(1)).await;
+    node.client.granted("a", json!({})).await;
+    let body = json!({"name": "slow", "scopes": [{"action": "acquire"}], "requests_per_s": 1});
+    let slow = node.client.with_key(node.client.post("/v1/keys", body).await.is(201).str("key"));
+    let item = |key: &str| json!({"resource": "a", "key": key, "wait_ms": 60_000});
+    let mut rejected = 0;
+    for nth in 0..10 {
+        let poll = json!({"wait_ms": 60_000, "hold_ms": 0});
+        slow.keyed("/v1/resources/a/acquire", "k", poll).await.is(202);
+        assert_eq!(
+            statuses(&slow.post(ACQUIRE, json!({"items": [item("k"), item("k")]})).await),
+            [202, 202]
+        );
+        let new = slow.post(ACQUIRE, json!({"items": [item(&nth.to_string())]})).await;
+        rejected += u32::from(new.status == 429);
+    }
+    assert!(rejected > 0, "new acquires still count");
+}
+
+#[tokio::test]
 async fn each_item_needs_the_scope_of_a_single_request() {
     let node = NodeInside::with_keys().await;
     let admin = &node.client;

@@ -47,7 +47,7 @@ impl State {
         let submission = Submission { acquire, body, call };
         let seq =
             self.with_resources(entry, &ids, |state, entry| state.submit(entry, &ids, submission))?;
-        self.lease_reply(seq, entry.now).map(Reply::Acquired)
+        self.deliver(seq, entry.now).map(Reply::Acquired)
     }
 
     /// Offers a new acquire to its resources in order. The first that can grant it does. Otherwise
@@ -136,7 +136,7 @@ impl State {
         let lease = self.records.lease(seq)?;
         match &lease.stage {
             LeaseStage::Waiting { .. } | LeaseStage::Held(_) => {
-                self.lease_reply(seq, entry.now).map(Reply::Acquired)
+                self.deliver(seq, entry.now).map(Reply::Acquired)
             }
             LeaseStage::Ended(end) => Err(match (&end.state, end.refusal.as_deref()) {
                 (LeaseState::TimedOut | LeaseState::Rejected, Some(refusal)) => {

@@ -4,7 +4,6 @@ use crate::caps;
 use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
 use crate::lease::transitions::GrantStamp;
-use crate::model::api_key::KeyId;
 use crate::model::block::{
     Adopt, BlockEvent, CloseBlock, GrantPath, HolderId, OpenBlock, Settle, SyncBlocks, units_of,
 };
@@ -122,9 +121,7 @@ impl State {
         let (request, path) = if self.find_request(&acquire.request).is_none() {
             (acquire.request, GrantPath::Fast)
         } else {
-            let owner = acquire.request.as_str().split_once(':').map(|(owner, _)| owner);
-            let owner = owner.and_then(|owner| owner.parse::<KeyId>().ok());
-            (RequestId::unkeyed(owner, lease.seq), GrantPath::FastDuplicate)
+            (acquire.request.without_key(lease.seq), GrantPath::FastDuplicate)
         };
         let mut record = LeaseRecord {
             body,

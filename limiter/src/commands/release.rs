@@ -2,8 +2,7 @@
 
 use crate::lease::billing::Statement;
 use crate::lease::usage::Report;
-use crate::model::command::{Extend, Release};
-use crate::model::ids::ResourceId;
+use crate::model::command::{Basis, Extend, Release};
 use crate::model::lease_id::LeaseId;
 use crate::model::numbers::TtlMs;
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Released, Reply};
@@ -15,9 +14,13 @@ impl State {
     pub(crate) fn release(&mut self, entry: &mut Entry, release: &Release) -> Outcome {
         let (Release { lease, feedback, .. }, statement) = (release, Statement::from(release));
         self.with_lease(entry, *lease, |state, entry, id| {
-            match &state.records.lease(lease.number())?.stage {
+            let record = state.records.lease(lease.number())?;
+            match &record.stage {
                 LeaseStage::Waiting { .. } => {
                     Ok(state.release_live(entry, lease.number(), Statement::default())?)
+                }
+                LeaseStage::Held(_) if statement.is_unused(record) => {
+                    Ok(state.lapse(entry, lease.number())?)
                 }
                 LeaseStage::Held(_) => {
                     state.check_feedback(id, feedback)?;
@@ -38,65 +41,28 @@ impl State {
         if !entry.surplus.is_empty() {
             self.spend_surplus(entry, *lease)?;
         }
-        self.release_reply(*lease)
-    }
-
-    /// Applies the first report on an expired lease: the longest requests use the most.
-    fn release_expired(
-        &mut self,
-        entry: &mut Entry,
-        id: ResourceId,
-        release: &Release,
-    ) -> Result<(), Refusal> {
-        let (Release { lease, feedback, .. }, statement) = (release, Statement::from(release));
-        let progress = self.records.lease(lease.number())?.progress.as_ref();
-        let is_retry = progress.is_some_and(|progress| progress.is_released);
-        if is_retry || !self.level().counts_all_usage() || !self.is_alive(id) {
-            return Ok(());
-        }
-
-        self.check_feedback(id, feedback)?;
-        self.with_feedback(entry, *lease, feedback, Report::Final, |state, entry| {
-            let (seq, record) = (lease.number(), state.records.lease(lease.number())?);
-            let at_expiry = (record.reported(), record.spend());
-            let usage = match (statement.used, statement.counted) {
-                (Some(_), None) => state.debit_usage(entry, *lease, statement)?,
-                (Some(used), Some(_)) => state.complete_usage(seq, used)?,
-                (None, _) => None,
-            };
-            if !state.correct_bill(entry, seq, statement, usage.as_ref(), Report::Running)? {
-                state.count_excess(seq, at_expiry, usage)?;
-            }
-            // This comes last, because it raises the running totals that the bill reads.
-            if statement.counted.is_some() {
-                state.debit_usage(entry, *lease, statement)?;
-            }
-            Ok(())
-        })?;
-        let record = self.records.edit_lease(lease.number())?;
-        record.bill.iter_mut().for_each(|bill| bill.close(&mut self.indexes.charged));
-        record.progress.insert(Box::default()).is_released = true;
-        Ok(())
+        self.release_reply(*lease, release.basis)
     }
 
     /// The response to a release, which is the same for every retry.
-    fn release_reply(&self, id: LeaseId) -> Outcome {
+    fn release_reply(&self, id: LeaseId, basis: Basis) -> Outcome {
         let lease = self.records.lease(id.number())?;
         let LeaseStage::Ended(end) = &lease.stage else {
             return Err(InvariantViolation::new("a released lease has not ended").into());
         };
         match end.state {
-            LeaseState::Released | LeaseState::Cancelled => {
+            LeaseState::Lapsed if basis != Basis::Unused => Err(Refusal::LeaseEnded(end.state)),
+            state @ (LeaseState::Released | LeaseState::Cancelled | LeaseState::Lapsed) => {
                 let corrections = end.corrections.as_deref().cloned().unwrap_or_default();
                 let (refunded, debited) = (corrections.refunded, corrections.debited);
-                let (state, spend) = (end.state, lease.spend());
+                let spend =
+                    lease.spend().map(|spend| if state == LeaseState::Lapsed { 0 } else { spend });
                 let unpriced = lease.bill.as_ref().and_then(|bill| bill.unpriced.clone());
                 Ok(Reply::Released(Released { id, state, refunded, debited, spend, unpriced }))
             }
             LeaseState::Expired => Err(Refusal::LeaseExpired),
             state @ (LeaseState::TimedOut
             | LeaseState::Rejected
-            | LeaseState::Lapsed
             | LeaseState::Waiting
             | LeaseState::Held) => Err(Refusal::LeaseEnded(state)),
         }

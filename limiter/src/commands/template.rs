@@ -132,7 +132,9 @@ impl State {
         let (spec, mut role) = (template.spec.clone(), self.role_under(template));
         // A lease that has just expired can still report usage, which needs its instance.
         if let Role::Instance(instance) = &mut role {
-            instance.keep_until = entry.now.after_us(caps::REMEMBERED_US_MIN);
+            let is_billed = self.level().amends_expired_bills() && resource.spec.keeps_accounts();
+            let kept_us = if is_billed { caps::LATE_REPORT_US } else { caps::REMEMBERED_US_MIN };
+            instance.keep_until = entry.now.after_us(kept_us);
         }
         let version = template.version;
         // The change then gives it the version of the template.

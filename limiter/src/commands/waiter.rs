@@ -43,7 +43,7 @@ impl State {
             entry.advance_on_exit = true;
             Ok(state.attach(entry, lease.number(), call)?)
         })?;
-        self.lease_reply(lease.number(), entry.now).map(Reply::Attended)
+        self.deliver(lease.number(), entry.now).map(Reply::Attended)
     }
 
     pub(crate) fn detach(&mut self, entry: &mut Entry, detach: &Detach) -> Outcome {

@@ -4,10 +4,11 @@ use crate::caps;
 use crate::lease::usage::Report;
 use crate::limit::gate::Origin;
 use crate::limit::{Counter, Limit};
-use crate::model::command::Release;
+use crate::model::command::{Basis, Release};
 use crate::model::event::{BudgetEvent, Corrections, UsageChange};
 use crate::model::feedback::WorkOutcome;
 use crate::model::ids::LeaseSeq;
+use crate::model::level::Level;
 use crate::model::load::{Load, find_dimension};
 use crate::model::spec::TrueUp;
 use crate::state::admission::budget::Amounts;
@@ -25,15 +26,39 @@ pub(crate) struct Statement<'a> {
     pub counted: Option<&'a Load>,
     /// The longest window to which `counted` applies.
     pub counted_window_ms: Option<u64>,
+    pub basis: Basis,
+}
+
+impl Statement<'_> {
+    /// Returns true if the work of a lease never started. An extend proves that it did.
+    pub fn is_unused(self, lease: &LeaseRecord) -> bool {
+        self.basis == Basis::Unused && !lease.is_extended()
+    }
+
+    /// Returns true if the bill of a lease, which this release has corrected, is its real usage.
+    /// `usage` is as for [`State::correct_bill`].
+    pub fn is_measured(self, lease: &LeaseRecord, usage: Option<&Load>) -> bool {
+        let has_totals = lease.progress.as_ref().is_some_and(|it| it.usage.total.is_some());
+        let is_known = match lease.bill.as_deref() {
+            Some(Bill { unpriced: Some(_), .. }) => false,
+            // Running totals alone do not replace a higher reservation.
+            Some(Bill { spend: Some(spend), floor, .. }) => {
+                self.billed.or(usage).is_some() || (has_totals && spend <= floor)
+            }
+            Some(_) | None => usage.is_some() || has_totals,
+        };
+        is_known && matches!(self.basis, Basis::Unstated | Basis::Measured)
+    }
 }
 
 impl<'a> From<&'a Release> for Statement<'a> {
-    fn from(Release { used, billed, counted, counted_window_ms, .. }: &'a Release) -> Self {
+    fn from(Release { used, billed, counted, counted_window_ms, basis, .. }: &'a Release) -> Self {
         Self {
             used: used.as_ref(),
             billed: billed.as_ref(),
             counted: counted.as_ref(),
             counted_window_ms: *counted_window_ms,
+            basis: *basis,
         }
     }
 }
@@ -69,7 +94,7 @@ impl State {
     }
 
     /// Applies a statement to the bill of a lease. `usage` is its `used`, completed by the load and
-    /// the running totals. Returns true if the lease costs nothing, because it was throttled.
+    /// the running totals. Returns true if the lease costs nothing, because it was throttled or unused.
     pub(crate) fn correct_bill(
         &mut self,
         entry: &mut Entry,
@@ -78,8 +103,9 @@ impl State {
         usage: Option<&Load>,
         report: Report,
     ) -> Result<bool, InvariantViolation> {
+        let level = self.level();
         let lease = self.records.edit_lease(seq)?;
-        let is_waived = is_waived(lease, statement);
+        let is_waived = is_waived(lease, statement) || statement.is_unused(lease);
         let is_extend = report == Report::Running && lease.is_held();
         let Some(bill) = &mut lease.bill else { return Ok(false) };
         if let (true, Some(progress)) = (is_extend, &lease.progress) {
@@ -87,11 +113,11 @@ impl State {
                 Load::Scalar(progress.usage.scalar),
                 Load::Map(progress.usage.dimensions.clone().into()),
             ];
-            let spends = totals.iter().filter_map(|total| bill.prices.spend(total).ok());
+            let spends = totals.iter().filter_map(|total| bill.prices.spend(total, level).ok());
             bill.floor = spends.fold(bill.floor, u64::max);
         }
         if !is_waived {
-            bill.reprice(statement, usage, report);
+            bill.reprice(statement.billed.or(usage), report, level);
             let amounts = Amounts { load: usage, spend: bill.spend };
             self.adjust_budgets(entry, seq, Adjustment::To(amounts, report))?;
         } else if report == Report::Final {
@@ -118,9 +144,12 @@ impl State {
     ) -> Result<(), InvariantViolation> {
         let record = self.records.edit_lease(seq)?;
         let Some(mut bill) = record.bill.take() else { return Ok(()) };
-        // A recharge moves only the charges to the resource, and an expired lease refunds nothing.
-        let at =
-            if let LeaseStage::Held(holding) = &record.stage { holding.granted } else { entry.now };
+        // A recharge moves only the charges to the resource.
+        let at = match (&record.stage, &bill.expiry) {
+            (LeaseStage::Held(holding), _) => holding.granted,
+            (_, expiry) => expiry.as_ref().map_or(entry.now, |expiry| expiry.granted),
+        };
+        let is_late = bill.expiry.is_some();
         let (lease, origin) = (record.id(seq), Origin { at, is_rejected: false });
         // These go with the next event of the lease's own resource.
         let pending = std::mem::take(&mut entry.buckets);
@@ -133,6 +162,7 @@ impl State {
             for mut limit in self.records.edit_resource(budget.id)?.limits_mut() {
                 if let Some(own) =
                     budget.limits.iter_mut().find(|own| own.charge.id == limit.counter.id)
+                    && !(is_late && own.is_of_earlier_period(limit.counter))
                 {
                     let (refunded, debited) = own.adjust(entry, &mut limit, adjustment, origin);
                     limit.list(refunded, &mut made.refunded);
@@ -163,9 +193,9 @@ fn is_waived(lease: &LeaseRecord, Statement { used, billed, .. }: Statement<'_>)
 
 impl Bill {
     /// Prices a report. Only a final one can lower the spend.
-    fn reprice(&mut self, statement: Statement<'_>, usage: Option<&Load>, report: Report) {
+    fn reprice(&mut self, usage: Option<&Load>, report: Report, level: Level) {
         let Some(charged) = self.spend else { return };
-        let priced = statement.billed.or(usage).map(|usage| self.prices.spend(usage));
+        let priced = usage.map(|usage| self.prices.spend(usage, level));
         let (price, unpriced) = match priced.unwrap_or(Ok(charged)) {
             Ok(price) if report == Report::Final => (price, None),
             Ok(price) => (price.max(charged), None),
@@ -176,6 +206,14 @@ impl Bill {
 }
 
 impl BudgetCharge {
+    /// Returns true if the counter has a calendar, and has been reset since the charge.
+    fn is_of_earlier_period(&self, counter: &Counter) -> bool {
+        self.charge.epoch == counter.epoch
+            && counter
+                .period()
+                .is_some_and(|(generation, _)| u128::from(generation) != self.charge.mark)
+    }
+
     /// Corrects the charge. Returns the units refunded and those debited.
     fn adjust(
         &mut self,

@@ -7,6 +7,7 @@ use crate::limit::Charge;
 use crate::model::budget::Ineligible;
 use crate::model::event::{BudgetEvent, EventKind, UsageChange};
 use crate::model::ids::{LeaseSeq, ResourceId};
+use crate::model::level::Level;
 use crate::model::load::Load;
 use crate::model::name::{BudgetEntry, LaneName, LimitName, ResourceName};
 use crate::model::numbers::Metadata;
@@ -38,7 +39,7 @@ impl State {
         (lane, metadata): (&LaneName, &Metadata),
     ) -> Result<Box<Quote>, Refusal> {
         let spec = self.records.resource(id)?.spec.clone();
-        let spend = price(&spec.prices, load)?;
+        let spend = price(&spec.prices, load, self.level())?;
         let amounts = Amounts::of_request(load, spend, &spec.prices);
         let mut quote = Box::new(Quote { spend, budgets: SmallVec::new(), over: Vec::new() });
 
@@ -194,11 +195,11 @@ impl State {
 }
 
 /// The spend of a request; `None` without prices.
-fn price(prices: &Prices, load: &Load) -> Result<Option<u64>, Refusal> {
+fn price(prices: &Prices, load: &Load, level: Level) -> Result<Option<u64>, Refusal> {
     if prices.is_empty() {
         return Ok(None);
     }
-    let (cost, capacity) = (prices.spend(load).map_err(Refusal::Unpriced)?, caps::LOAD_MAX);
+    let (cost, capacity) = (prices.spend(load, level).map_err(Refusal::Unpriced)?, caps::LOAD_MAX);
     if cost > capacity {
         return Err(Refusal::LoadExceedsCapacity { limit: LimitName::SPEND, cost, capacity });
     }

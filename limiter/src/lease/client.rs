@@ -11,12 +11,19 @@
 //! Each client request has a number (its *call*), and a lease stores the latest. Only the
 //! disconnect of that request counts, so a late notice cannot harm a retry at another node. Once a
 //! second request arrives for a claimed lease, no disconnect counts, because either client may be
-//! using it. A client that stays connected causes no additional log entries.
+//! using it.
+//!
+//! A waiter also counts as attached between two polls, and after its node has crashed. If the charge
+//! of a grant from the queue would outlast its TTL, the grant is therefore unclaimed too, until its
+//! deadline. A node claims it before it responds, so a delivered grant never lapses.
 
 use crate::caps;
 use crate::model::command::NO_CALL;
 use crate::model::ids::LeaseSeq;
-use crate::state::lease::{Client, LeaseStage, Presence};
+use crate::model::outcome::{LeaseView, Refusal};
+use crate::model::spec::ResourceSpec;
+use crate::model::time::LogTime;
+use crate::state::lease::{Client, LeaseRecord, LeaseStage, Presence};
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -58,6 +65,17 @@ impl State {
         Ok(())
     }
 
+    /// The lease as its client is about to receive it. That claims a grant of the same command.
+    pub(crate) fn deliver(&mut self, seq: LeaseSeq, now: LogTime) -> Result<LeaseView, Refusal> {
+        let is_due = |lease: &LeaseRecord| lease.is_unclaimed() && !lease.is_overdue(now);
+        if self.level().claims_queued_grants()
+            && self.records.leases.get(seq).is_some_and(|it| is_due(it))
+        {
+            self.edit_live(seq, |lease| lease.client.claim_until = None)?;
+        }
+        self.lease_reply(seq, now)
+    }
+
     /// Stops skipping a waiter, and rejects it if its load has become impossible.
     fn unskip(&mut self, entry: &mut Entry, seq: LeaseSeq) -> Result<(), InvariantViolation> {
         self.set_skipped(seq, false)?;
@@ -94,7 +112,11 @@ impl State {
                 self.edit_live(seq, |lease| lease.client.presence = Presence::Detached)
             }
             // The lease was granted, but its client never received it.
-            LeaseStage::Held(_) if client.claim_until.is_none() => {
+            LeaseStage::Held(holding)
+                if client.claim_until.is_none_or(|at| {
+                    at == holding.deadline && self.level().claims_queued_grants()
+                }) =>
+            {
                 let claim_until = Some(entry.now.after_ms(claim_ms));
                 self.edit_live(seq, |lease| lease.client.claim_until = claim_until)?;
                 self.end_overdue(entry, seq).map(|_| ())
@@ -116,7 +138,8 @@ impl State {
         let client = Client { call: NO_CALL, presence: Presence::Attached, claim_until: None };
         let may_be_late =
             self.level().recharges_late_grants() && lease.recharges() < caps::RECHARGES_MAX;
-        if !lease.is_held() || (lease.client == client && !may_be_late) {
+        let is_first = self.level().marks_estimates() && !lease.is_extended();
+        if !lease.is_held() || (lease.client == client && !may_be_late && !is_first) {
             return Ok(());
         }
         self.edit_live(seq, |lease| {
@@ -124,6 +147,21 @@ impl State {
             if may_be_late {
                 lease.progress.get_or_insert_default().recharges = caps::RECHARGES_MAX;
             }
+            if is_first {
+                lease.progress.get_or_insert_default().is_extended = true;
+            }
         })
+    }
+}
+
+impl ResourceSpec {
+    /// Returns true if a lease has a bill, or counts in usage rows.
+    pub(crate) fn keeps_accounts(&self) -> bool {
+        self.is_billed() || self.usage_days > 0
+    }
+
+    /// Returns true if a lease that expires after this TTL leaves a charge behind.
+    pub(crate) fn charges_outlast(&self, ttl_ms: u64) -> bool {
+        self.keeps_accounts() || self.limits.values().any(|it| it.rule.window_ms() > Some(ttl_ms))
     }
 }

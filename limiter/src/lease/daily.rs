@@ -5,7 +5,8 @@ use crate::model::load::Load;
 use crate::model::name::{LaneName, RowName};
 use crate::state::State;
 use crate::state::bill::Adoption;
-use crate::state::daily::row::Increment;
+use crate::state::daily::row::{Increment, Posting};
+use crate::state::lease::LeaseRecord;
 use crate::state::violation::InvariantViolation;
 
 impl State {
@@ -14,29 +15,61 @@ impl State {
         &mut self,
         seq: LeaseSeq,
         reported: Option<Load>,
+        is_measured: bool,
     ) -> Result<(), InvariantViolation> {
-        let lease = self.records.edit_lease(seq)?;
-        let (load, lane) = match lease.bill.as_mut().and_then(|bill| bill.adoption.as_deref_mut()) {
-            None => (lease.load.clone(), lease.lane().clone()),
-            Some(Adoption::Settled { load, lane }) => (load.clone(), lane.clone()),
-            Some(adoption) => {
-                *adoption = Adoption::Ended { reported };
-                return Ok(());
-            }
+        let lease = self.records.lease(seq)?;
+        let Some((load, lane)) = terms(lease) else {
+            return self.await_settle(
+                seq,
+                match reported {
+                    Some(reported) if !is_measured => Adoption::Estimated { reported },
+                    reported => Adoption::Ended { reported },
+                },
+            );
         };
-        let usage = reported.as_ref().unwrap_or(&load);
-        let more = Increment {
-            leases: 1,
-            estimated: reported.is_none().into(),
-            used: usage.total(),
-            spend: lease.spend(),
-            estimated_spend: lease.spend().filter(|_| reported.is_none()).unwrap_or(0),
-            dimensions: usage.dimensions().map(|(name, units)| (name.as_str(), units)).collect(),
-        };
-        self.count(seq, &lane, &more)
+        let (usage, lane) = (reported.unwrap_or_else(|| load.clone()), lane.clone());
+        let has_expired = lease.expiry().is_some();
+        let posting = self.count(seq, &lane, &increment(&usage, lease.spend(), is_measured))?;
+        if has_expired && let Some(bill) = &mut self.records.edit_lease(seq)?.bill {
+            bill.expiry.iter_mut().for_each(|expiry| expiry.posting = posting);
+        }
+        Ok(())
     }
 
-    /// Counts what the release of an expired lease reports beyond its usage and spend at the expiry.
+    /// Replaces the running `totals` and the spend that were counted at an expiry. `report` is as for
+    /// [`State::count_lease`], or `None` if the lease does not count.
+    pub(crate) fn recount_lease(
+        &mut self,
+        seq: LeaseSeq,
+        totals: Option<&Load>,
+        spent: Option<u64>,
+        report: Option<(Option<Load>, bool)>,
+    ) -> Result<(), InvariantViolation> {
+        let lease = self.records.lease(seq)?;
+        let Some((load, lane)) = terms(lease) else {
+            return match report {
+                Some((reported, is_measured)) => self.count_lease(seq, reported, is_measured),
+                None => self.await_settle(seq, Adoption::Unsettled),
+            };
+        };
+        let Some(posting) = lease.expiry().and_then(|expiry| expiry.posting) else { return Ok(()) };
+        let (load, pair) = (load.clone(), RowName::pair(&lease.resource_name, lane));
+        let new = report.as_ref().map_or_else(Increment::default, |(reported, is_measured)| {
+            increment(reported.as_ref().unwrap_or(&load), lease.spend(), *is_measured)
+        });
+        self.amend_usage(pair, posting, &increment(totals.unwrap_or(&load), spent, false), &new);
+        Ok(())
+    }
+
+    /// Records how an adopted permit will count once it is settled.
+    fn await_settle(&mut self, seq: LeaseSeq, end: Adoption) -> Result<(), InvariantViolation> {
+        if let Some(bill) = &mut self.records.edit_lease(seq)?.bill {
+            bill.adoption = Some(Box::new(end));
+        }
+        Ok(())
+    }
+
+    /// Counts what a lease that expired below level 6 reports beyond its usage and spend at that time.
     pub(crate) fn count_excess(
         &mut self,
         seq: LeaseSeq,
@@ -44,10 +77,8 @@ impl State {
         reported: Option<Load>,
     ) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
-        let (load, lane) = match lease.bill.as_ref().and_then(|bill| bill.adoption.as_deref()) {
-            None => (&lease.load, lease.lane().clone()),
-            Some(Adoption::Settled { load, lane }) => (load, lane.clone()),
-            Some(_) => return self.count_lease(seq, reported.or(earlier)),
+        let Some((load, lane)) = terms(lease) else {
+            return self.await_settle(seq, Adoption::Ended { reported: reported.or(earlier) });
         };
         let counted = earlier.as_ref().unwrap_or(load);
         let dimensions = reported.iter().flat_map(Load::dimensions).filter_map(|(name, units)| {
@@ -65,7 +96,7 @@ impl State {
             dimensions: dimensions.collect(),
         };
         let is_any = more.used > 0 || more.spend > Some(0) || !more.dimensions.is_empty();
-        if is_any { self.count(seq, &lane, &more) } else { Ok(()) }
+        if is_any { self.count(seq, &lane.clone(), &more).map(drop) } else { Ok(()) }
     }
 
     /// Records the load and the lane of an adopted permit, and counts it if it has ended.
@@ -85,7 +116,11 @@ impl State {
         let settled =
             Adoption::Settled { load: load.clone(), lane: lane.unwrap_or(LaneName::DEFAULT) };
         match std::mem::replace(adoption, settled) {
-            Adoption::Ended { reported } => self.count_lease(seq, reported),
+            Adoption::Ended { reported } => {
+                let is_measured = reported.is_some();
+                self.count_lease(seq, reported, is_measured)
+            }
+            Adoption::Estimated { reported } => self.count_lease(seq, Some(reported), false),
             Adoption::Unsettled | Adoption::Settled { .. } => Ok(()),
         }
     }
@@ -95,11 +130,36 @@ impl State {
         seq: LeaseSeq,
         lane: &LaneName,
         more: &Increment<'_>,
-    ) -> Result<(), InvariantViolation> {
+    ) -> Result<Option<Posting>, InvariantViolation> {
         let resource = self.records.resource(self.records.lease(seq)?.resource)?;
-        if resource.spec.keeps_usage(self.level()) {
-            self.add_usage(RowName::pair(&resource.name, lane), resource.spec.usage_days, more);
+        if !resource.spec.keeps_usage(self.level()) {
+            return Ok(None);
         }
-        Ok(())
+        Ok(Some(self.add_usage(
+            RowName::pair(&resource.name, lane),
+            resource.spec.usage_days,
+            more,
+        )))
+    }
+}
+
+/// The load and the lane of a lease; `None` for an adopted permit that has not been settled.
+fn terms(lease: &LeaseRecord) -> Option<(&Load, &LaneName)> {
+    match lease.bill.as_ref().and_then(|bill| bill.adoption.as_deref()) {
+        None => Some((&lease.load, lease.lane())),
+        Some(Adoption::Settled { load, lane }) => Some((load, lane)),
+        Some(_) => None,
+    }
+}
+
+/// The contribution of one lease to a row.
+fn increment(usage: &Load, spend: Option<u64>, is_measured: bool) -> Increment<'_> {
+    Increment {
+        leases: 1,
+        estimated: (!is_measured).into(),
+        used: usage.total(),
+        spend,
+        estimated_spend: spend.filter(|_| !is_measured).unwrap_or(0),
+        dimensions: usage.dimensions().map(|(name, units)| (name.as_str(), units)).collect(),
     }
 }

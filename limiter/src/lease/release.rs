@@ -36,6 +36,8 @@ impl State {
             }
             ending.is_waived = has_bill
                 && self.correct_bill(entry, seq, statement, ending.used.as_ref(), Report::Final)?;
+            ending.is_measured =
+                statement.is_measured(self.records.lease(seq)?, ending.used.as_ref());
             ending
         } else if self.level().rejects_left_over()
             && !lease.places().into_iter().any(|id| self.is_alive(id))

@@ -18,7 +18,8 @@ impl State {
         if self.level().retains_changes_apart() {
             let steps = caps::FORGOTTEN_PER_ENTRY_MORE + events;
             self.evict_changes(now, steps);
-            return self.evict_leases(now, steps);
+            self.evict_leases(now, steps)?;
+            return self.evict_archived(now, steps);
         }
         self.evict_under_shared_bound(now, events)
     }
@@ -69,6 +70,41 @@ impl State {
                 self.count_early_eviction();
             }
             self.indexes.ended.pop_first();
+            let lease = self.records.lease(seq)?;
+            if lease.expiry().is_some() && !lease.is_released_late() {
+                self.archive(at, seq)?;
+            } else {
+                self.evict(seq)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps an expired lease for a late report. Its idempotency key becomes free, as by an eviction.
+    fn archive(&mut self, ended: LogTime, seq: LeaseSeq) -> Result<(), InvariantViolation> {
+        let (lease, indexes) = (self.records.edit_lease(seq)?, &mut self.indexes);
+        let (number, bytes) = (Retained::Lease(seq).number(), lease.retained_bytes());
+        indexes.requests.remove(indexes.requests.hash(lease.request.as_str()), number);
+        lease.request = lease.request.without_key(seq.0);
+        lease.metadata.clear();
+        if let Some(expiry) = lease.bill.as_mut().and_then(|bill| bill.expiry.as_mut()) {
+            expiry.is_archived = true;
+        }
+        indexes.requests.insert(indexes.requests.hash(lease.request.as_str()), number);
+        indexes.retained_bytes =
+            indexes.retained_bytes.saturating_sub(bytes) + lease.retained_bytes();
+        indexes.archived.push(ended, seq);
+        Ok(())
+    }
+
+    fn evict_archived(&mut self, now: LogTime, steps: usize) -> Result<(), InvariantViolation> {
+        for _ in 0..steps {
+            let archived = &mut self.indexes.archived;
+            let Some((at, seq)) = archived.first() else { break };
+            if now < at.after_us(caps::LATE_REPORT_US) && archived.len() <= caps::LATE_LEASES_MAX {
+                break;
+            }
+            archived.pop_first();
             self.evict(seq)?;
         }
         Ok(())

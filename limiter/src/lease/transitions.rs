@@ -28,6 +28,7 @@ use crate::model::numbers::TtlMs;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::time::LogTime;
 use crate::state::admission::terms::Terms;
+use crate::state::bill::Expiry;
 use crate::state::lease::{Client, Ended, Holding, LeaseRecord, LeaseStage, Pool, Presence, Share};
 use crate::state::store::indexes::Retained;
 use crate::state::store::records::{EditLease, RecordKey};
@@ -64,6 +65,8 @@ pub(crate) struct Ending {
     pub is_settled: bool,
     /// True if the provider throttled the lease, so that it does not count.
     pub is_waived: bool,
+    /// True if the release has the real usage.
+    pub is_measured: bool,
 }
 
 impl Ending {
@@ -76,6 +79,7 @@ impl Ending {
             used: None,
             is_settled: false,
             is_waived: false,
+            is_measured: false,
         }
     }
 
@@ -293,12 +297,17 @@ impl State {
             log_index,
             charges,
         });
+        let was_queued = resource.live.queue.remove(lease.priority, seq);
         if lease.client.presence != Presence::Attached {
             let claim_until = Some(entry.now.after_ms(record.spec.queue.claim_ms));
             lease.client = Client { presence: Presence::Attached, claim_until, ..lease.client };
+        } else if was_queued
+            && level.claims_queued_grants()
+            && record.spec.charges_outlast(lease.ttl_ms)
+        {
+            lease.client.claim_until = Some(deadline);
         }
 
-        resource.live.queue.remove(lease.priority, seq);
         let is_new = resource.live.held.insert(seq);
         debug_assert!(is_new, "a lease is granted once");
         resource.add_held_cost(lease);
@@ -388,6 +397,9 @@ impl State {
         let level = self.level();
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let timer = lease.timer();
+        let awaits_report = state == LeaseState::Expired
+            && level.amends_expired_bills()
+            && (lease.bill.is_some() || resource.spec.usage_days > 0);
         let fencing_token = match &lease.stage {
             LeaseStage::Waiting { .. } => {
                 let existed = resource.live.queue.remove(lease.priority, seq);
@@ -403,7 +415,10 @@ impl State {
                 record.limits_mut().for_each(|mut limit| limit.free(&lease.load));
                 // An expired lease can still report usage, which needs its instance.
                 if let (LeaseState::Expired, Some(instance)) = (state, record.instance_mut()) {
-                    instance.keep_until = entry.now.after_us(caps::REMEMBERED_US_MIN);
+                    instance.keep_until = match awaits_report {
+                        true => instance.keep_until.max(entry.now.after_us(caps::LATE_REPORT_US)),
+                        false => entry.now.after_us(caps::REMEMBERED_US_MIN),
+                    };
                 }
                 Some(holding.fencing_token)
             }
@@ -419,6 +434,10 @@ impl State {
         let (details, corrections) = (ending.details(lease), ending.corrections.boxed());
         if let Some(bill) = lease.bill.as_mut().filter(|_| state != LeaseState::Expired) {
             bill.close(&mut self.indexes.charged);
+        }
+        if let (true, LeaseStage::Held(Holding { granted, .. })) = (awaits_report, &lease.stage) {
+            let expiry = Expiry { granted: *granted, posting: None, is_archived: false };
+            lease.bill.get_or_insert_default().expiry = Some(Box::new(expiry));
         }
         lease.finish(Ended {
             state,
@@ -443,7 +462,9 @@ impl State {
             details,
         };
         entry.emit_in(resource, lease.named_lane(), ended);
-        if is_counted { self.count_lease(seq, ending.used) } else { Ok(()) }
+        let is_measured =
+            if level.marks_estimates() { ending.is_measured } else { ending.used.is_some() };
+        if is_counted { self.count_lease(seq, ending.used, is_measured) } else { Ok(()) }
     }
 
     /// Evicts an ended lease, which frees its request id. The caller updates the eviction order.

@@ -22,7 +22,7 @@ use crate::state::{Entry, State};
 /// The kind of a usage report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Report {
-    /// Usage so far, or usage of an expired lease. It is only ever debited.
+    /// Usage so far, or that of an expired lease under its own limits. It is only ever debited.
     Running,
     /// The usage at a release, which also refunds what was not used.
     Final,
@@ -34,11 +34,8 @@ type LaneCorrections = SmallVec<[(u32, Correction); 4]>;
 impl State {
     /// Refuses a running total that would make the lease's record grow without bound.
     pub(crate) fn check_running_total(&self, seq: LeaseSeq, used: &Load) -> Result<(), Refusal> {
-        let lease = self.records.lease(seq)?;
-        let mut usage = usage_of(lease);
-        usage.record(&aliased(used, lease, &self.records.resource(lease.resource)?.spec));
         let max = caps::DIMENSIONS_PER_LOAD_MAX;
-        if usage.dimensions.len() > max {
+        if self.read(seq, used)?.usage.dimensions.len() > max {
             return Err(Refusal::Malformed(format!(
                 "used: a lease can report at most {max} dimensions"
             )));
@@ -103,11 +100,12 @@ impl State {
         seq: LeaseSeq,
         used: &Load,
     ) -> Result<Option<Load>, InvariantViolation> {
+        Ok(self.read(seq, used)?.complete(&self.records.lease(seq)?.load))
+    }
+
+    fn read(&self, seq: LeaseSeq, used: &Load) -> Result<Reading, InvariantViolation> {
         let lease = self.records.lease(seq)?;
-        let used = aliased(used, lease, &self.records.resource(lease.resource)?.spec);
-        let mut usage = usage_of(lease);
-        usage.record(&used);
-        Ok(usage.sum(&lease.load, &used).map(|total| usage.complete(&lease.load, &used, total)))
+        Ok(Reading::new(used, lease, &self.records.resource(lease.resource)?.spec, self.level()))
     }
 
     /// Applies a statement's `counted`, or else its `used`. Returns the corrections, and the lease's
@@ -133,7 +131,7 @@ impl State {
             entry.emit(resource, EventKind::UsageWarning);
         }
         let before = usage_of(lease);
-        let complete = main.total.map(|total| main.usage.complete(&lease.load, &main.units, total));
+        let complete = main.complete(&lease.load);
 
         let (mut corrections, mut of_lane) = (Corrections::default(), LaneCorrections::new());
         let record = changes.edit(lease.resource.key(), &mut resource.record);
@@ -215,7 +213,7 @@ impl State {
     }
 }
 
-/// A report, combined with the earlier running totals of its lease.
+/// A report in its normal form: spelled like its lease, and combined with the earlier running totals.
 struct Reading {
     units: Load,
     usage: ReportedUsage,
@@ -225,8 +223,7 @@ struct Reading {
 
 impl Reading {
     fn new(units: &Load, lease: &LeaseRecord, spec: &ResourceSpec, level: Level) -> Self {
-        let units =
-            if level.aliases_dimensions() { aliased(units, lease, spec) } else { units.clone() };
+        let units = aliased(units, lease, spec, level);
         let mut usage = usage_of(lease);
         usage.record(&units);
         let total = if level.counts_all_usage() {
@@ -236,6 +233,11 @@ impl Reading {
         };
         usage.total = total.or(usage.total);
         Self { units, usage, total }
+    }
+
+    /// The usage of a lease with this load; `None` if the report is empty.
+    fn complete(&self, load: &Load) -> Option<Load> {
+        self.total.map(|total| self.usage.complete(load, &self.units, total))
     }
 
     /// The usage under a cost; `None` if the report does not cover that cost.
@@ -256,13 +258,16 @@ fn usage_of(lease: &LeaseRecord) -> ReportedUsage {
 }
 
 /// Spells the dimensions of `used` like those of the lease's load or, failing that, of the limits.
-fn aliased(used: &Load, lease: &LeaseRecord, spec: &ResourceSpec) -> Load {
+fn aliased(used: &Load, lease: &LeaseRecord, spec: &ResourceSpec, level: Level) -> Load {
+    if !level.aliases_dimensions() {
+        return used.clone();
+    }
     let in_load = |name: &str| lease.load.dimensions().any(|(key, _)| key.as_str() == name);
     let is_known = |name: &str| in_load(name) || spec.counts(name);
     let used = used.aliased(is_known);
-    // A report of `input_tokens` would otherwise be billed on top of an estimate of `input`.
+    // A report of `input_tokens` would otherwise count on top of an estimate of `input`.
     let has_long_name = || used.dimensions().any(|(name, _)| name.as_str().ends_with("_tokens"));
-    if (spec.is_billed() || spec.usage_days > 0) && has_long_name() {
+    if (level.shortens_reports() || spec.keeps_accounts()) && has_long_name() {
         used.shortened(is_known)
     } else {
         used

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
+use crate::model::level::Level;
 use crate::model::load::{Load, find_dimension};
 use crate::model::name::{BudgetEntry, LaneName, LimitName, ResourceName};
 use crate::model::numbers::Metadata;
@@ -93,7 +94,7 @@ impl Prices {
     ///
     /// # Errors
     /// [`Unpriced`] for the first nonzero part without a price.
-    pub fn spend(&self, load: &Load) -> Result<u64, Unpriced> {
+    pub(crate) fn spend(&self, load: &Load, level: Level) -> Result<u64, Unpriced> {
         let price = |name: &str| find_dimension(self, name).map(u128::from);
         let mut sum = price("one").unwrap_or(0);
         if let Load::Scalar(units @ 1..) = load {
@@ -104,6 +105,9 @@ impl Prices {
                 SPEND => return Err(Unpriced::Spend),
                 _ if units == 0 => continue,
                 cached @ ("cache_read" | "cache_write") => price(cached).or_else(|| price("input")),
+                long @ "cache_write_1h" if level.prices_long_cache_writes() => {
+                    [long, "cache_write", "input"].into_iter().find_map(price)
+                }
                 other => price(other),
             };
             let price = price.ok_or_else(|| Unpriced::Dimension(name.clone()))?;

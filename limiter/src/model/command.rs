@@ -13,8 +13,8 @@ use crate::model::calendar::BeginPeriod;
 use crate::model::feedback::Feedback;
 use crate::model::lease_id::LeaseId;
 use crate::model::level::{
-    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COUNTED_WINDOW, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK,
-    LEVEL_FIRST, LEVEL_KEYS, LEVEL_SHARING,
+    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COUNTED_WINDOW, LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST,
+    LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_SHARING,
 };
 use crate::model::load::Load;
 use crate::model::name::{
@@ -96,12 +96,7 @@ impl Command {
     pub fn validate(&self) -> Result<(), OutOfBounds> {
         match self {
             Self::Acquire(acquire) | Self::Call(Call { acquire, .. }) => acquire.validate(),
-            Self::Release(Release { used, feedback, billed, counted, .. }) => {
-                let of_counted = counted.as_ref().map_or(Ok(()), Load::validate);
-                of_counted.map_err(|bad| OutOfBounds(format!("counted: {bad}")))?;
-                billed.as_ref().map_or(Ok(()), validate_billed)?;
-                validate_report(used.as_ref(), feedback)
-            }
+            Self::Release(release) => release.validate(),
             Self::Extend(Extend { ttl_ms, used, feedback, .. }) => {
                 ttl_ms.map_or(Ok(()), TtlMs::check)?;
                 validate_report(used.as_ref(), feedback)
@@ -416,13 +411,30 @@ pub struct Release {
     pub counted: Option<Load>,
     /// The longest window to which `counted` applies. Limits with a longer one follow `used`.
     pub counted_window_ms: Option<u64>,
+    /// What the holder knows about the usage.
+    pub basis: Basis,
 }
 stored!(Release: [lease] used [] {
     1: feedback since LEVEL_FEEDBACK,
     2: billed since LEVEL_BUDGETS,
     3: counted since LEVEL_BUDGETS,
-    4: counted_window_ms since LEVEL_COUNTED_WINDOW
+    4: counted_window_ms since LEVEL_COUNTED_WINDOW,
+    5: basis since LEVEL_ENDINGS,
 });
+
+/// The basis of the usage in a release.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Basis {
+    /// The holder does not say, so its usage counts as measured.
+    #[default]
+    Unstated,
+    /// The provider has reported the usage.
+    Measured,
+    /// The usage is the holder's estimate.
+    Estimated,
+    /// The work never started.
+    Unused,
+}
 
 impl Release {
     /// A release without feedback.
@@ -435,7 +447,32 @@ impl Release {
             billed: None,
             counted: None,
             counted_window_ms: None,
+            basis: Basis::Unstated,
         }
+    }
+
+    /// Checks the bounds of the report, and that an unused lease has none.
+    ///
+    /// # Errors
+    /// [`OutOfBounds`] for the first invalid field.
+    pub fn validate(&self) -> Result<(), OutOfBounds> {
+        let Self { used, feedback, billed, counted, .. } = self;
+        if self.basis == Basis::Unused {
+            let reports = [
+                ("used", used.is_some()),
+                ("billed", billed.is_some()),
+                ("counted", counted.is_some()),
+                ("outcome", feedback.outcome.is_some()),
+                ("observed", !feedback.observed.is_empty()),
+            ];
+            if let Some((field, _)) = reports.into_iter().find(|(_, is_set)| *is_set) {
+                return Err(OutOfBounds(format!("unused cannot be combined with {field}")));
+            }
+        }
+        let of_counted = counted.as_ref().map_or(Ok(()), Load::validate);
+        of_counted.map_err(|bad| OutOfBounds(format!("counted: {bad}")))?;
+        billed.as_ref().map_or(Ok(()), validate_billed)?;
+        validate_report(used.as_ref(), feedback)
     }
 }
 

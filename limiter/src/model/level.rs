@@ -11,7 +11,7 @@
 //! | 3 | API keys; forwarding commands in batches |
 //! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained; lanes, templates, calendar windows and pools; fast grants |
 //! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names; capped blocks, early and refunded write-offs, and recalls after a rejection; lanes that share the limit that binds, and lane settings by prefix; setting usage; instances that return to an enclosing template; budgets, prices, daily usage and early rejection |
-//! | 6 | Monthly usage and estimated spend; calendars that follow a corrected clock; noise that neither pauses nor cuts; following a bucket without numbers; loans from the headroom; reserves that heed `observed`; slot time shared from the first request; `counted_window_ms` |
+//! | 6 | Monthly usage and estimated spend; calendars that follow a corrected clock; noise that neither pauses nor cuts; following a bucket without numbers; loans from the headroom; reserves that heed `observed`; slot time shared from the first request; `counted_window_ms`; unused and estimated leases; late reports that set the bill; claims of queued grants |
 
 use serde::{Deserialize, Serialize};
 
@@ -49,6 +49,8 @@ pub const LEVEL_MONTHS: u32 = 6;
 pub const LEVEL_NOISE: u32 = 6;
 /// Adds `counted_window_ms` to a release.
 pub const LEVEL_COUNTED_WINDOW: u32 = 6;
+/// Adds unused and estimated leases, and late reports that set the bill.
+pub const LEVEL_ENDINGS: u32 = 6;
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u32 = LEVEL_NOISE;
 
@@ -130,6 +132,16 @@ rules! {
     follows_buckets since 6;
     /// A higher priority or an underserved lane may borrow the headroom.
     lends_headroom since 6;
+    /// A grant from the queue whose charge would outlast it lapses unless it is claimed.
+    claims_queued_grants since 6;
+    /// A lease counts as estimated unless its release has measured the usage.
+    marks_estimates since 6;
+    /// An expired lease is kept for a late report, which sets its bill in both directions.
+    amends_expired_bills since 6;
+    /// A report of `input_tokens` corrects a load of `input` on every resource.
+    shortens_reports since 6;
+    /// The price of `cache_write_1h` defaults to that of `cache_write`.
+    prices_long_cache_writes since 6;
     /// A reserve waits for an observed debit.
     reserves_heed_debits since 6;
 }

@@ -12,6 +12,7 @@ use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::caps;
+use crate::model::api_key::KeyId;
 use crate::model::level::{LEVEL_ESCAPES, LEVEL_FAIRNESS, LEVEL_FIRST, LEVEL_NAMES, LEVEL_SHARING};
 
 const LIMIT_NAME: &str = "a limit or dimension name";
@@ -442,6 +443,12 @@ impl RequestId {
     /// owner, and has a space, so that no client can send it.
     pub(crate) fn unkeyed(owner: Option<impl fmt::Display>, seq: u64) -> Self {
         Self(format!("{}: {seq}", owner.map_or_else(String::new, |owner| owner.to_string())).into())
+    }
+
+    /// The unkeyed request id with the same owner.
+    pub(crate) fn without_key(&self, seq: u64) -> Self {
+        let owner = self.as_str().split_once(':').map(|(owner, _)| owner);
+        Self::unkeyed(owner.and_then(|owner| owner.parse::<KeyId>().ok()), seq)
     }
 }
 

@@ -21,13 +21,17 @@ use crate::collections::sums::Sums;
 use crate::limit::Charge;
 use crate::model::budget::Unpriced;
 use crate::model::ids::ResourceId;
+use crate::model::level::LEVEL_ENDINGS;
 use crate::model::load::Load;
 use crate::model::name::{LaneName, LimitName, ResourceName};
 use crate::model::outcome::BillView;
 use crate::model::price::Prices;
+use crate::model::stored::stored;
+use crate::model::time::LogTime;
+use crate::state::daily::row::Posting;
 
 /// The part of a lease's record that only budgets, prices and daily usage need.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Bill {
     /// The prices at the grant, while the lease can still report.
     pub prices: Prices,
@@ -43,6 +47,20 @@ pub(crate) struct Bill {
     /// True after a `throttled` report, until a report of success.
     pub is_throttled: bool,
     pub adoption: Option<Box<Adoption>>,
+    pub expiry: Option<Box<Expiry>>,
+}
+stored!(Bill: [prices, budgets, over_budget] spend [floor, unpriced, is_throttled, adoption] {
+    1: expiry since LEVEL_ENDINGS
+});
+
+/// What a late report needs in order to amend the bill of an expired lease.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Expiry {
+    pub granted: LogTime,
+    /// The usage rows that count the lease, if any.
+    pub posting: Option<Posting>,
+    /// True once the usual retention is over, and the lease has lost its idempotency key.
+    pub is_archived: bool,
 }
 
 /// The charges of one lease to one budget.
@@ -68,8 +86,17 @@ pub(crate) struct BudgetCharge {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Adoption {
     Unsettled,
-    Settled { load: Load, lane: LaneName },
-    Ended { reported: Option<Load> },
+    Settled {
+        load: Load,
+        lane: LaneName,
+    },
+    Ended {
+        reported: Option<Load>,
+    },
+    /// Ended with a report that is an estimate.
+    Estimated {
+        reported: Load,
+    },
 }
 
 impl BudgetCharges {

@@ -272,7 +272,9 @@ impl State {
                 LeaseStage::Waiting { .. } => None,
                 LeaseStage::Held(holding) => Some(holding.fencing_token),
                 LeaseStage::Ended(end) => {
-                    ensure(self.indexes.ended.contains(end.at, seq), || {
+                    let indexes = &self.indexes;
+                    let list = if lease.is_archived() { &indexes.archived } else { &indexes.ended };
+                    ensure(list.contains(end.at, seq), || {
                         format!("ended lease {seq} would never be evicted")
                     })?;
                     let over = !matches!(end.state, LeaseState::Waiting | LeaseState::Held);

@@ -13,7 +13,7 @@ use crate::model::command::NO_CALL;
 use crate::model::event::Corrections;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;
-use crate::model::level::LEVEL_FAIRNESS;
+use crate::model::level::{LEVEL_ENDINGS, LEVEL_FAIRNESS};
 use crate::model::load::Load;
 use crate::model::name::{LaneName, LimitName, RequestId, ResourceName};
 use crate::model::numbers::Metadata;
@@ -22,7 +22,7 @@ use crate::model::spec::ResourceSpec;
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::admission::Request;
-use crate::state::bill::Bill;
+use crate::state::bill::{Bill, Expiry};
 use crate::state::lanes::standing::{Measure, UsageRatio};
 use crate::state::stored::lease::{StoredEnd, StoredLease};
 
@@ -85,7 +85,7 @@ pub(crate) static DEFAULT_LANE: LaneName = LaneName::DEFAULT;
 
 /// The reports and recharges of a lease since its grant. An expired lease keeps them for a late
 /// release; any other end drops them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     /// The recharges so far. An extend proves delivery, and sets this to the maximum.
     pub recharges: u64,
@@ -96,7 +96,11 @@ pub(crate) struct Progress {
     pub throttled: Option<(LogTime, Option<u64>)>,
     /// True once the lease has been released after its expiry.
     pub is_released: bool,
+    pub is_extended: bool,
 }
+stored!(Progress: [] recharges [recharged_at, deferral, usage, throttled, is_released] {
+    1: is_extended since LEVEL_ENDINGS
+});
 
 /// The state of a held lease that waits to be recharged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,7 +131,7 @@ pub(crate) struct Client {
     /// The call number of the latest request, whose disconnect counts; 0 if none does.
     pub call: u64,
     pub presence: Presence,
-    /// The deadline for claiming a lease that was granted while its client was away.
+    /// The deadline for claiming a lease that was granted while its client may have been away.
     pub claim_until: Option<LogTime>,
 }
 
@@ -267,6 +271,24 @@ impl LeaseRecord {
 
     pub(crate) fn spend(&self) -> Option<u64> {
         self.bill.as_ref()?.spend
+    }
+
+    pub(crate) fn expiry(&self) -> Option<&Expiry> {
+        self.bill.as_ref()?.expiry.as_deref()
+    }
+
+    /// Returns true if the lease is kept only for a late report.
+    pub(crate) fn is_archived(&self) -> bool {
+        self.expiry().is_some_and(|expiry| expiry.is_archived)
+    }
+
+    pub(crate) fn is_released_late(&self) -> bool {
+        self.progress.as_ref().is_some_and(|progress| progress.is_released)
+    }
+
+    /// Returns true if its holder has extended it. Below level 6, only a report left a trace.
+    pub(crate) fn is_extended(&self) -> bool {
+        self.progress.as_ref().is_some_and(|it| it.is_extended || it.usage.total.is_some())
     }
 
     pub(crate) fn recharges(&self) -> u64 {

@@ -80,7 +80,10 @@ impl State {
     pub fn next_forgotten(&self) -> Option<LogTime> {
         let lease = self.indexes.ended.first().map(|(at, _)| at);
         let change = self.records.remembered.first().map(|(_, change)| change.at);
-        lease.into_iter().chain(change).min().map(|at| at.after_us(caps::REMEMBERED_US_MIN))
+        let archived =
+            self.indexes.archived.first().map(|(at, _)| at.after_us(caps::LATE_REPORT_US));
+        let usual = lease.into_iter().chain(change).map(|at| at.after_us(caps::REMEMBERED_US_MIN));
+        usual.chain(archived).min()
     }
 
     /// Updates the position of a resource in the schedule, if it exists.

@@ -230,6 +230,7 @@ impl Run<'_> {
             billed: None,
             counted: None,
             counted_window_ms: None,
+            basis: ratequeue_limiter::Basis::Unstated,
             lease,
             used: Some(self.load(usage)),
             feedback,

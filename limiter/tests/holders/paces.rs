@@ -34,6 +34,7 @@ impl World {
             billed: None,
             counted: None,
             counted_window_ms: None,
+            basis: ratequeue_limiter::Basis::Unstated,
             lease: view.id,
             used: None,
             feedback,

@@ -3,7 +3,7 @@
 //! ```text
 //! put and patch: [budgets='ENTRY ENTRY'] [shadow='ENTRY ENTRY'] [prices=KEY.N/KEY.null] [usage_days=N] [fail_fast=true]
 //! claimed put, patch and delete: [scope='PATTERN PATTERN']
-//! release KEY [billed=DIM.N/DIM.N] [counted=LOAD] [counted_window_ms=N]
+//! release KEY [billed=DIM.N/DIM.N] [counted=LOAD] [counted_window_ms=N] [basis=estimated|unused]
 //! usage [prefix=TEXT] [lane=LANE] [from=DAY] [to=DAY]: the rows of daily usage
 //! usage period=month [...]: the monthly rows, their estimated spend and their gaps
 //! ```
@@ -83,4 +83,14 @@ fn row(UsageRow { key, leases, used, dimensions, spend, estimated, .. }: UsageRo
         "{} {} day {}: {leases} leases, {estimated} estimated, used {used}{dimensions}{spend}",
         key.resource, key.lane, key.day
     )
+}
+
+pub fn basis(args: &mut ArgumentConsumer<'_>) -> Result<ratequeue_limiter::Basis> {
+    use ratequeue_limiter::Basis;
+    match args.lookup("basis").map(|arg| arg.value.as_str()) {
+        None => Ok(Basis::Unstated),
+        Some("estimated") => Ok(Basis::Estimated),
+        Some("unused") => Ok(Basis::Unused),
+        Some(other) => Err(format!("unknown basis {other}").into()),
+    }
 }

@@ -19,13 +19,14 @@ pub const NEEDS_BUDGET: &str = "only a budget limits spend, so --spend (`spend` 
     work with a preset or budgets. First run `ratequeue resource create cap --spend 100/month`, \
     then give this resource `--budget cap` and --price";
 /// The keys that can price the requests to a preset's provider.
-const PRESET_PRICES: [&str; 8] = [
+const PRESET_PRICES: [&str; 9] = [
     "input",
     "output",
     "input_tokens",
     "output_tokens",
     "cache_read",
     "cache_write",
+    "cache_write_1h",
     "one",
     "load",
 ];
@@ -76,7 +77,7 @@ pub fn parse_budget(text: &str) -> Result<String, &'static str> {
 pub fn unused_price(key: &str) -> Option<String> {
     (!PRESET_PRICES.contains(&key)).then(|| {
         format!(
-            "the price {key} applies only to loads with that dimension. For a preset, the clients and the proxy send input, output, cache_read and cache_write"
+            "the price {key} applies only to loads with that dimension. For a preset, the clients and the proxy send input, output, cache_read, cache_write and cache_write_1h"
         )
     })
 }

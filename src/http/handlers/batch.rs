@@ -20,6 +20,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::{acquire, leases};
+use crate::auth::Traffic;
 use crate::http::extract::{BufferedRequest, Json, LeasePath, unquote};
 use crate::http::problem::Failure;
 use crate::http::response::{self, NamedLeader, json_response};
@@ -43,9 +44,28 @@ pub async fn acquire(
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
     let batch = Arc::new(request);
+    count_first_item(&service, &batch)?;
     let (slots, items) = parse(&batch, |slot, body| acquire_item(&service, &batch, slot, body))?;
     let results = service.acquire_all(items.into()).await;
     Ok(batch_response(&service, slots, results, acquire::status_and_body))
+}
+
+/// Counts a batch against its API key's rate, unless its first item polls a live lease.
+fn count_first_item(service: &Service, batch: &BufferedRequest) -> Result<(), Failure> {
+    #[derive(serde::Deserialize)]
+    struct Keyed {
+        key: Option<String>,
+    }
+
+    let caller = batch.caller();
+    if caller.key().is_none_or(|key| key.requests_per_s.is_none()) {
+        return Ok(());
+    }
+    let first = batch.json::<Batch<Keyed>>().ok().and_then(|batch| batch.items.into_iter().next());
+    let key = first.and_then(|item| item.key).unwrap_or_else(|| format!("{}#0", batch.key()));
+    let key = RequestId::new(unquote(&key));
+    let traffic = key.map_or(Traffic::General, |key| service.acquire_traffic(&caller, &key));
+    Ok(service.admit_rate(&caller, traffic)?)
 }
 
 fn acquire_item(
@@ -54,9 +74,12 @@ fn acquire_item(
     slot: &mut Slot,
     mut body: AcquireItemOptions,
 ) -> Result<AcquireItem, Failure> {
-    let key_slot = if slot.is_admitted() { None } else { service.admit(&batch.caller())? };
     let has_own_key = body.key.is_some();
     let key = RequestId::new(body.key.as_deref().map_or(&slot.key, unquote));
+    let caller = batch.caller();
+    let traffic =
+        key.as_ref().map_or(Traffic::General, |key| service.acquire_traffic(&caller, key));
+    let key_slot = if slot.is_admitted() { None } else { service.admit_as(&caller, traffic)? };
     if let Ok(key) = &key {
         slot.key = key.to_string();
     }

@@ -7,7 +7,7 @@ use axum::response::Response;
 use ratequeue_api::caps::{CURSOR_LEN_MAX, HOLD_MS_MAX, PAGE_ITEMS_DEFAULT, PAGE_ITEMS_MAX};
 use ratequeue_api::lease::Load;
 use ratequeue_api::{ExtendOptions, LeaseDetail, List, ReleaseOptions, ReleasedDetail};
-use ratequeue_limiter::{Extend, Phase, Release, TtlMs};
+use ratequeue_limiter::{Basis, Extend, Phase, Release, TtlMs};
 use serde::Deserialize;
 
 use super::respond;
@@ -91,8 +91,22 @@ pub fn release_item(
     let billed = body.billed.take().map(|map| convert::load(Load::Map(map))).transpose()?;
     let counted = body.counted.take().map(convert::load).transpose()?;
     let counted_window_ms = body.counted_window_ms;
+    let basis = match (body.unused, body.estimated) {
+        (Some(true), Some(true)) => {
+            return Err(Failure::bad_request("unused cannot be combined with estimated."));
+        }
+        (Some(true), _) => Basis::Unused,
+        (_, Some(true)) => Basis::Estimated,
+        (_, Some(false)) => Basis::Measured,
+        (_, None) => Basis::Unstated,
+    };
     let (used, feedback) = convert::report(body)?;
-    let release = Release { lease: lease.id, used, feedback, billed, counted, counted_window_ms };
+    let release =
+        Release { lease: lease.id, used, feedback, billed, counted, counted_window_ms, basis };
+    // An older group never sees the basis, so it cannot check this.
+    if basis == Basis::Unused {
+        release.validate()?;
+    }
     Ok(ReleaseItem { group: lease.group, release, context })
 }
 

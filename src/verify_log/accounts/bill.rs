@@ -7,7 +7,7 @@ use ratequeue_limiter::{
 
 use super::balance::Balances;
 use super::charge::{Charge, Progress};
-use super::daily::Sums;
+use super::daily::{Change, Sums, known_day};
 use super::entry::{Entry, Version};
 use super::request::{Request, dimension};
 use super::usage::{Kind, Report, Usage};
@@ -34,6 +34,10 @@ struct End {
     at: LogTime,
     /// The usage that daily usage has counted.
     counted: Load,
+    /// The day of that row, if it is known.
+    day: Option<(i32, u64)>,
+    /// True if a late release replaces the bill, and false if it only adds its excess.
+    is_amendable: bool,
 }
 
 impl Bill {
@@ -92,7 +96,7 @@ impl Bill {
         let spec = entry.spec(&self.resource).filter(|_| is_tracked);
         self.usage.take_if(|_| spec.is_none());
         let usage = self.usage.as_mut()?;
-        let used = usage.report(report, spec.as_deref()?);
+        let used = usage.report(report, spec.as_deref()?, entry.knows_endings());
         for charge in self.charges.iter_mut().filter(|_| !usage.is_waived) {
             charge.report(used.as_ref(), usage.spend, report.kind == Kind::Release);
         }
@@ -110,7 +114,16 @@ impl Bill {
         let reported = is_released.then(|| self.report(entry, release));
         let total = used.or(self.usage.as_ref().map(|usage| usage.load.total())).unwrap_or(0);
         let counted = details.dimensions.clone().unwrap_or(Load::Scalar(total));
-        let end = self.end.insert(End { state, at: entry.state.now(), counted });
+        let end = self.end.insert(End {
+            state,
+            at: entry.state.now(),
+            counted,
+            day: known_day(entry),
+            is_amendable: entry.knows_endings(),
+        });
+        if state == LeaseState::Lapsed && self.usage.as_ref().is_some_and(|it| it.is_extended) {
+            return Some("lapsed although it was extended".to_owned());
+        }
 
         let usage = self.usage.as_ref().filter(|_| state != LeaseState::Lapsed)?;
         let due = reported.flatten().or_else(|| usage.total.is_none().then(|| usage.load.clone()));
@@ -126,24 +139,38 @@ impl Bill {
         }
     }
 
-    /// Applies a release after the expiry. Returns its addition to daily usage, if that is known.
-    pub fn release_late(&mut self, entry: Entry<'_>, release: Report<'_>) -> Option<Sums> {
+    /// Applies a release after the expiry. Returns its change to daily usage, if that is known.
+    pub fn release_late(&mut self, entry: Entry<'_>, release: Report<'_>) -> Option<Change> {
         if std::mem::replace(&mut self.is_released_late, true) {
-            return Some(Sums::default());
+            return Some(Change::default());
         }
-        let End { at, counted, .. } = self.end.as_ref()?;
+        let &End { at, ref counted, day, is_amendable, .. } = self.end.as_ref()?;
         let (counted, name, state) = (counted.clone(), &self.resource, entry.state);
         // The report is ignored if the resource has been deleted or evicted since.
-        let is_kept = state.now() < at.after_us(caps::REMEMBERED_US_MIN)
+        let kept_us = if is_amendable { caps::LATE_REPORT_US } else { caps::REMEMBERED_US_MIN };
+        let is_kept = state.now() < at.after_us(kept_us)
             || (state.has_resource(name) && !state.is_instance(name));
-        let is_untracked = self.is_plain() && release.outcome == Some(WorkOutcome::Throttled);
+        let is_untracked =
+            !is_amendable && self.is_plain() && release.outcome == Some(WorkOutcome::Throttled);
         self.usage.take_if(|_| !is_kept || is_untracked || entry.version(name) != self.version);
 
         let spent = self.usage.as_ref()?.spend;
+        if is_amendable {
+            let used = self.report(entry, release).unwrap_or_else(|| counted.clone());
+            let usage = self.usage.as_ref()?;
+            let more =
+                (!usage.is_waived).then(|| Sums::of_lease(&used, usage.spend, usage.is_measured));
+            let change = Change {
+                less: Sums::of_lease(&counted, spent, false),
+                more: more.unwrap_or_default(),
+            };
+            return (day? == known_day(entry)?).then_some(change);
+        }
+        let release = Report { kind: Kind::LateRelease, ..release };
         let used = self.report(entry, release).unwrap_or(Load::Scalar(0));
         let usage = self.usage.as_ref()?;
         if usage.is_waived {
-            return Some(Sums::default());
+            return Some(Change::default());
         }
         let dimensions = used.dimensions().map(|(name, units)| {
             (
@@ -152,11 +179,24 @@ impl Bill {
             )
         });
         let spend = usage.spend.zip(spent).map(|(spend, spent)| spend.saturating_sub(spent));
-        Some(Sums::of_excess(
-            used.total().saturating_sub(counted.total()),
-            spend,
-            dimensions.collect(),
-        ))
+        Some(
+            Sums::of_excess(
+                used.total().saturating_sub(counted.total()),
+                spend,
+                dimensions.collect(),
+            )
+            .into(),
+        )
+    }
+
+    /// Returns true if the release had the real usage; `None` if that is unknown.
+    pub fn is_measured(&self) -> Option<bool> {
+        self.usage.as_ref().map(|usage| usage.is_measured)
+    }
+
+    /// Ends the recount of the usage, because the rules have changed within an entry.
+    pub fn forget_usage(&mut self) {
+        self.usage = None;
     }
 
     /// Returns true if the lease has ended, and can no longer report.
@@ -168,12 +208,21 @@ impl Bill {
     pub fn finish(&mut self, entry: Entry<'_>, balances: &mut Balances) -> Vec<String> {
         let has_lapsed = self.end.as_ref().is_some_and(|end| end.state == LeaseState::Lapsed);
         let is_waived = self.usage.as_ref().is_some_and(|usage| usage.is_waived);
+        let is_amended =
+            self.is_released_late && self.end.as_ref().is_some_and(|end| end.is_amendable);
+        let is_closed = self.is_closed() || is_amended;
         let progress = Progress {
             granted: self.granted,
             is_recounted: self.usage.is_some(),
-            is_closed: self.is_closed(),
-            is_undone: has_lapsed || (self.is_closed() && is_waived),
+            is_closed,
+            is_amended,
+            is_undone: has_lapsed || (is_closed && is_waived),
         };
-        self.charges.iter_mut().flat_map(|it| it.finish(entry, balances, progress)).collect()
+        let wrong =
+            self.charges.iter_mut().flat_map(|it| it.finish(entry, balances, progress)).collect();
+        if is_amended {
+            self.charges.clear();
+        }
+        wrong
     }
 }

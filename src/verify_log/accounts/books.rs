@@ -4,14 +4,14 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use ratequeue_limiter::{
     Acquire, BlockEvent, BudgetEvent, Command, Corrections, Event, EventKind, Extend, GrantPath,
-    LeaseId, LeaseState, LimitName, Refusal, Release, ResourceName, State,
+    LeaseId, LeaseState, LimitName, Load, Refusal, Release, ResourceName, State,
 };
 use ratequeue_raft::Replayed;
 
 use super::balance::Balances;
 use super::bill::Bill;
 use super::charge::Charge;
-use super::daily::{Daily, Sums};
+use super::daily::{Change, Daily, Sums};
 use super::entry::Entry;
 use super::rejections;
 use super::request::Request;
@@ -66,6 +66,10 @@ impl Books {
     }
 
     pub fn finish(&mut self, entry: Entry<'_>, replayed: &Replayed) -> Vec<(ResourceName, String)> {
+        if replayed.commands.iter().any(|command| matches!(command, Command::RaiseLevel(_))) {
+            self.bills.values_mut().for_each(Bill::forget_usage);
+            self.daily.restart_if(true);
+        }
         self.apply_reports(entry, replayed);
         for lease in std::mem::take(&mut self.touched) {
             self.check_bill(entry, lease);
@@ -145,9 +149,10 @@ impl Books {
             charge.map(|charge| charge.correct(made)).is_some()
                 && !entry.was_deleted_after(budget, bill.index)
         } else {
-            // A lease that expired before the checkpoint can still be debited.
+            // A lease that expired before the checkpoint can still be corrected.
             let view = entry.state.lease(lease, entry.state.now());
-            made.refunded.is_empty() && view.is_none_or(|view| view.state() == LeaseState::Expired)
+            (made.refunded.is_empty() || entry.knows_endings())
+                && view.is_none_or(|view| view.state() == LeaseState::Expired)
         };
         let wrong = || format!("corrected {budget}, where it has no open charge");
         self.blame(budget, lease, (!is_charged).then(wrong));
@@ -188,23 +193,33 @@ impl Books {
                 && let Some(bill) = self.bills.get_mut(lease)
             {
                 let (used, outcome) = (used.as_ref(), feedback.outcome);
-                bill.report(entry, Report { used, outcome, billed: None, kind: Kind::Extend });
+                bill.report(
+                    entry,
+                    Report { used, outcome, kind: Kind::Extend, ..Report::default() },
+                );
                 self.touched.insert(*lease);
-            } else if let Command::Release(Release { lease, used, feedback, billed, .. }) = command
+            } else if let Command::Release(Release {
+                lease, used, feedback, billed, basis, ..
+            }) = command
             {
                 let (used, billed) = (used.as_ref(), billed.as_ref());
-                let report =
-                    Report { used, billed, outcome: feedback.outcome, kind: Kind::Release };
+                let report = Report {
+                    used,
+                    billed,
+                    outcome: feedback.outcome,
+                    basis: *basis,
+                    kind: Kind::Release,
+                };
                 if outcome.is_ok() {
                     releases.entry(*lease).or_insert(report);
                 } else if *outcome == Err(Refusal::LeaseExpired) {
-                    late.push((*lease, Report { kind: Kind::LateRelease, ..report }));
+                    late.push((*lease, report));
                 }
             }
         }
         replayed.applied.events.iter().for_each(|event| self.end(entry, event, &mut releases));
         // The remaining releases are retries, which add nothing.
-        releases.into_keys().for_each(|lease| self.count(entry, lease, Some(Sums::default())));
+        releases.into_keys().for_each(|lease| self.count(entry, lease, Some(Change::default())));
         for (lease, report) in late {
             let excess = self.bills.get_mut(&lease).and_then(|it| it.release_late(entry, report));
             self.touched.insert(lease);
@@ -230,18 +245,28 @@ impl Books {
         }
         let counts =
             matches!(state, LeaseState::Released | LeaseState::Expired) && !details.is_waived;
-        let more = if counts { Sums::of_lease(*load, *used, &details) } else { Sums::default() };
-        self.count(entry, *lease, Some(more));
+        let is_measured = match entry.knows_endings() {
+            false => Some(used.is_some()),
+            true if *state == LeaseState::Expired => Some(false),
+            true => self.bills.get(lease).and_then(Bill::is_measured),
+        };
+        let usage = details.dimensions.unwrap_or(Load::Scalar(used.unwrap_or(*load)));
+        let more = is_measured.map(|it| Sums::of_lease(&usage, details.spend, it).into());
+        self.count(entry, *lease, if counts { more } else { Some(Change::default()) });
     }
 
     /// Expects an addition to the daily usage of a lease's lane, if its resource keeps any.
-    fn count(&mut self, entry: Entry<'_>, lease: LeaseId, more: Option<Sums>) {
+    fn count(&mut self, entry: Entry<'_>, lease: LeaseId, more: Option<Change>) {
         let Some(view) = entry.state.lease(lease, entry.state.now()) else {
             // The entry has evicted the lease, so its row is unknown.
-            return self.daily.restart_if(more != Some(Sums::default()));
+            return self.daily.restart_if(more != Some(Change::default()));
         };
         let spec = entry.spec(&view.resource);
         if spec.as_ref().is_some_and(|spec| spec.usage_days == 0) {
+            // A late report still corrects a row from before that setting.
+            if view.state() == LeaseState::Expired && more.is_none() {
+                self.daily.add(&view.resource, view.lane.as_ref(), None);
+            }
             return;
         }
         if view.is_fast && !self.bills.contains_key(&lease) {

@@ -53,6 +53,8 @@ pub struct Progress {
     pub is_recounted: bool,
     /// True if it was released, or has lapsed.
     pub is_closed: bool,
+    /// True if that release came after its expiry, so that it corrects no later period.
+    pub is_amended: bool,
     /// True if it has lapsed, or was released free of charge.
     pub is_undone: bool,
 }
@@ -144,8 +146,15 @@ impl Charge {
                 let owed = last.map_or(0, |used| used.saturating_sub(counted));
                 let debit = if spec.true_up == TrueUp::None { 0 } else { excess.max(owed) };
                 let limit = balances.get(entry, budget).and_then(|it| it.limits.get_mut(name));
-                let least_debit =
-                    if limit.is_none_or(|it| it.may_drop_debt(entry)) { 0 } else { debit };
+                let may_be_reset = lease.is_amended
+                    && spec.calendar().is_some()
+                    && !line.still_counts(entry, lease.granted);
+                let least_debit = if may_be_reset || limit.is_none_or(|it| it.may_drop_debt(entry))
+                {
+                    0
+                } else {
+                    debit
+                };
                 let least_refund = if line.still_counts(entry, lease.granted) { refund } else { 0 };
                 (least_refund..=refund, least_debit..=debit)
             } else {

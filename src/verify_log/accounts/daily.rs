@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use ratequeue_limiter::{
-    Calendar, CalendarPeriod, EndDetails, LaneName, Load, LogTime, ResourceName, RowName, State,
-    UsageFilter, UsageKey, UsageRow, caps,
+    Calendar, CalendarPeriod, LaneName, Load, LogTime, ResourceName, RowName, State, UsageFilter,
+    UsageKey, UsageRow, caps,
 };
+
+use super::entry::Entry;
 
 const DAY_S: i64 = 24 * 60 * 60;
 
@@ -16,7 +18,22 @@ pub struct Sums {
     estimated: u64,
     used: u64,
     spend: Option<u64>,
+    /// `None` in a row that does not know it.
+    estimated_spend: Option<u64>,
     dimensions: BTreeMap<String, u64>,
+}
+
+/// The effect of one lease on a row.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Change {
+    pub less: Sums,
+    pub more: Sums,
+}
+
+impl From<Sums> for Change {
+    fn from(more: Sums) -> Self {
+        Self { less: Sums::default(), more }
+    }
 }
 
 /// The recount of one day.
@@ -32,7 +49,7 @@ pub struct Daily {
     /// The resources that may have other rows than those.
     incomplete: HashSet<ResourceName>,
     /// The additions of the present entry; `None` for one that is unknown.
-    additions: BTreeMap<(ResourceName, LaneName), Vec<Option<Sums>>>,
+    additions: BTreeMap<(ResourceName, LaneName), Vec<Option<Change>>>,
 }
 
 impl Daily {
@@ -60,7 +77,7 @@ impl Daily {
     }
 
     /// Expects an addition to a row, which may be empty or unknown.
-    pub fn add(&mut self, resource: &ResourceName, lane: Option<&LaneName>, more: Option<Sums>) {
+    pub fn add(&mut self, resource: &ResourceName, lane: Option<&LaneName>, more: Option<Change>) {
         let lane = lane.cloned().unwrap_or(LaneName::DEFAULT);
         self.additions.entry((resource.clone(), lane)).or_default().push(more);
     }
@@ -91,7 +108,10 @@ impl Daily {
             let before = lanes.insert(lane.to_string(), row.clone());
             let before = before.or((!self.incomplete.contains(&resource)).then(Sums::default));
             let due = before.and_then(|before| {
-                additions.into_iter().try_fold(before, |sums, more| Some(sums.plus(more?)))
+                additions.into_iter().try_fold(before, |sums, change| {
+                    let Change { less, more } = change?;
+                    Some(sums.combine(less, u64::saturating_sub).combine(more, u64::saturating_add))
+                })
             });
             if let Some(due) = due.filter(|_| !has_overflowed && state.now() < self.valid_until)
                 && let Some(difference) = row.difference(&due)
@@ -109,14 +129,14 @@ impl Daily {
 
 impl Sums {
     /// The addition for a lease that was released or has expired.
-    pub fn of_lease(load: u64, used: Option<u64>, details: &EndDetails) -> Self {
-        let dimensions = details.dimensions.iter().flat_map(Load::dimensions);
+    pub fn of_lease(usage: &Load, spend: Option<u64>, is_measured: bool) -> Self {
         Self {
             leases: 1,
-            estimated: used.is_none().into(),
-            used: used.unwrap_or(load),
-            spend: details.spend,
-            dimensions: dimensions.map(|(name, units)| (name.to_string(), units)).collect(),
+            estimated: (!is_measured).into(),
+            used: usage.total(),
+            spend,
+            estimated_spend: spend.filter(|_| !is_measured),
+            dimensions: usage.dimensions().map(|(name, units)| (name.to_string(), units)).collect(),
         }
     }
 
@@ -125,12 +145,13 @@ impl Sums {
         Self { used, spend, dimensions, ..Self::default() }
     }
 
-    fn plus(mut self, more: Self) -> Self {
-        let add = |sum: &mut u64, units| *sum = sum.saturating_add(units).min(caps::LOAD_MAX);
+    fn combine(mut self, more: Self, operation: fn(u64, u64) -> u64) -> Self {
+        let add = |sum: &mut u64, units| *sum = operation(*sum, units).min(caps::LOAD_MAX);
         add(&mut self.leases, more.leases);
         add(&mut self.estimated, more.estimated);
         add(&mut self.used, more.used);
         more.spend.into_iter().for_each(|spend| add(self.spend.get_or_insert(0), spend));
+        add(self.estimated_spend.get_or_insert(0), more.estimated_spend.unwrap_or(0));
         for (name, units) in more.dimensions {
             add(self.dimensions.entry(name).or_default(), units);
         }
@@ -144,6 +165,11 @@ impl Sums {
             ("estimated", self.estimated, due.estimated),
             ("used", self.used, due.used),
             ("spend", self.spend.unwrap_or(0), due.spend.unwrap_or(0)),
+            (
+                "estimated spend",
+                self.estimated_spend.unwrap_or(0),
+                self.estimated_spend.and(due.estimated_spend).unwrap_or(0),
+            ),
         ];
         // A full row takes no further dimension.
         let has_space = self.dimensions.len() < caps::DIMENSIONS_PER_LOAD_MAX;
@@ -156,9 +182,17 @@ impl Sums {
 }
 
 impl From<UsageRow> for Sums {
-    fn from(UsageRow { leases, estimated, used, spend, dimensions, .. }: UsageRow) -> Self {
-        Self { leases, estimated, used, spend, dimensions }
+    fn from(
+        UsageRow { leases, estimated, used, spend, estimated_spend, dimensions, .. }: UsageRow,
+    ) -> Self {
+        Self { leases, estimated, used, spend, estimated_spend, dimensions }
     }
+}
+
+/// The day on which an entry counts each lease in a row of its own, if that is certain.
+pub fn known_day(entry: Entry<'_>) -> Option<(i32, u64)> {
+    let is_certain = !entry.reports_period && entry.state.usage_overflow() == 0;
+    today(entry.state).filter(|_| is_certain).map(|(day, _)| day)
 }
 
 /// The current day with its generation, and its end.

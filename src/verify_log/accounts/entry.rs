@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use ratequeue_limiter::{
-    CurrentPeriod, Event, EventKind, LimitSpec, ResourceName, ResourceSpec, ResourceView, State,
+    CurrentPeriod, Event, EventKind, LEVEL_ENDINGS, LimitSpec, ResourceName, ResourceSpec,
+    ResourceView, State,
 };
 
 /// The log indexes of the changes that can have affected a name. Equal versions mean that no
@@ -48,6 +49,11 @@ pub struct Entry<'a> {
 impl Entry<'_> {
     fn view(&self, name: &ResourceName) -> Option<ResourceView> {
         self.state.resource(name).or_else(|| self.state.template_of(name))
+    }
+
+    /// Returns true if leases can be unused or estimated, and a late report sets the bill.
+    pub fn knows_endings(&self) -> bool {
+        self.state.feature_level() >= LEVEL_ENDINGS
     }
 
     pub fn version(&self, name: &ResourceName) -> Version {

@@ -106,8 +106,12 @@ pub fn price(prices: &Prices, usage: &Load) -> Option<u64> {
 
     let mut sum = u128::from(find("one").unwrap_or(0));
     for (name, units) in parts.filter(|(_, units)| *units > 0) {
-        let is_cached = matches!(name, "cache_read" | "cache_write");
-        let price = find(name).or_else(|| find("input").filter(|_| is_cached))?;
+        let defaults: &[&str] = match name {
+            "cache_write_1h" => &["cache_write", "input"],
+            "cache_read" | "cache_write" => &["input"],
+            _ => &[],
+        };
+        let price = find(name).or_else(|| defaults.iter().find_map(|name| find(name)))?;
         sum = sum.saturating_add(u128::from(price) * u128::from(units));
     }
     Some(u64::try_from(sum.div_ceil(1_000_000)).unwrap_or(u64::MAX))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ratequeue_limiter::{LimitName, Load, Prices, ResourceSpec, WorkOutcome, caps};
+use ratequeue_limiter::{Basis, LimitName, Load, Prices, ResourceSpec, WorkOutcome, caps};
 
 use super::request::{SPELLINGS, counts, dimension, price};
 
@@ -12,6 +12,7 @@ pub struct Report<'a> {
     pub used: Option<&'a Load>,
     pub billed: Option<&'a Load>,
     pub outcome: Option<WorkOutcome>,
+    pub basis: Basis,
     pub kind: Kind,
 }
 
@@ -19,10 +20,10 @@ pub struct Report<'a> {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Kind {
     Extend,
-    /// The release of a held lease, which alone can lower a charge.
+    /// A release, which alone can lower a charge.
     #[default]
     Release,
-    /// The release of an expired lease.
+    /// The release of a lease that expired below feature level 6.
     LateRelease,
 }
 
@@ -43,18 +44,39 @@ pub struct Usage {
     is_throttled: bool,
     /// True if the latest report leaves the lease free of charge.
     pub is_waived: bool,
+    pub is_extended: bool,
+    /// True if a release has reported the real usage.
+    pub is_measured: bool,
 }
 
 impl Usage {
     pub fn new(load: Load, prices: Prices) -> Self {
         let (floor, scalar, dimensions, total, is_throttled, is_waived) = Default::default();
         let spend = price(&prices, &load);
-        Self { load, prices, spend, floor, scalar, dimensions, total, is_throttled, is_waived }
+        Self {
+            load,
+            prices,
+            spend,
+            floor,
+            scalar,
+            dimensions,
+            total,
+            is_throttled,
+            is_waived,
+            is_extended: false,
+            is_measured: false,
+        }
     }
 
     /// Applies a report. Returns the complete usage, unless the report has none.
-    pub fn report(&mut self, report: Report<'_>, spec: &ResourceSpec) -> Option<Load> {
-        let usage = report.used.and_then(|used| self.complete(self.spell(used, spec)));
+    pub fn report(
+        &mut self,
+        report: Report<'_>,
+        spec: &ResourceSpec,
+        knows_endings: bool,
+    ) -> Option<Load> {
+        let shortens = knows_endings || spec.is_billed() || spec.usage_days > 0;
+        let usage = report.used.and_then(|used| self.complete(self.spell(used, spec, shortens)));
         let totals = [Load::Scalar(self.scalar), Load::Map(self.dimensions.clone().into())];
         self.is_throttled = match report.outcome {
             Some(WorkOutcome::Throttled) => true,
@@ -63,30 +85,42 @@ impl Usage {
         };
         let mut reports = totals.iter().chain(report.used).chain(report.billed);
         self.is_waived = self.is_throttled && !reports.any(|it| dimension(it, "output") > Some(0));
+        self.is_extended |= report.kind == Kind::Extend;
+        self.is_waived |= report.basis == Basis::Unused && !self.is_extended;
+        let may_measure = report.kind == Kind::Release
+            && matches!(report.basis, Basis::Unstated | Basis::Measured);
+        self.is_measured = may_measure && self.total.is_some();
 
+        let price = |usage: &Load| {
+            let has_price = knows_endings || self.prices.contains_key("cache_write_1h");
+            price(&self.prices, usage)
+                .filter(|_| has_price || dimension(usage, "cache_write_1h") <= Some(0))
+        };
         let Some(spend) = &mut self.spend else { return usage };
         if report.kind == Kind::Extend {
             // An extend without usage changes only the outcome.
             report.used?;
-            let spends = totals.iter().filter_map(|total| price(&self.prices, total));
+            let spends = totals.iter().filter_map(price);
             self.floor = spends.fold(self.floor, u64::max);
         }
         let least = if report.kind == Kind::Release { 0 } else { *spend };
-        let due = report.billed.or(usage.as_ref()).and_then(|usage| price(&self.prices, usage));
-        let due = if self.is_waived { 0 } else { due.unwrap_or(*spend).max(self.floor) };
+        let due = report.billed.or(usage.as_ref()).map(price);
+        self.is_measured = match due {
+            Some(due) => may_measure && due.is_some(),
+            None => self.is_measured && *spend <= self.floor,
+        };
+        let due = if self.is_waived { 0 } else { due.flatten().unwrap_or(*spend).max(self.floor) };
         *spend = due.max(least).min(caps::LOAD_MAX);
         usage
     }
 
-    /// Spells a report like the load and the limits. Only a resource with budgets, prices or daily
-    /// usage shortens a name.
-    fn spell(&self, used: &Load, spec: &ResourceSpec) -> Load {
+    /// Spells a report like the load and the limits.
+    fn spell(&self, used: &Load, spec: &ResourceSpec, shortens: bool) -> Load {
         let Load::Map(map) = used else { return used.clone() };
         let is_known = |name: &str| {
             counts(spec, name) || self.load.dimensions().any(|(own, _)| own.as_str() == name)
         };
         let mut map = BTreeMap::clone(map);
-        let shortens = spec.is_billed() || spec.usage_days > 0;
         for (short, long) in SPELLINGS {
             let (from, to) =
                 if shortens && is_known(short) { (long, short) } else { (short, long) };

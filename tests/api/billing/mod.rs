@@ -2,6 +2,7 @@
 
 mod budgets;
 mod daily;
+mod endings;
 mod keys;
 mod monitoring;
 mod prices;

@@ -91,7 +91,7 @@ impl State {
         let estimate = || {
             let (id, resource) = (self.find_named(&refusal.budget)?, self.current(resource)?);
             let prices = &resource.spec.prices;
-            let amounts = Amounts::of_request(load, prices.spend(load).ok(), prices);
+            let amounts = Amounts::of_request(load, prices.spend(load, self.level()).ok(), prices);
             let fits_us = |limit: Limit<'_>| {
                 let needed = Some(amounts.needed(&limit)).filter(|needed| *needed > 0)?;
                 limit.fits_in_us(needed.into(), 0, at)

@@ -78,7 +78,6 @@ impl State {
 
     /// Replaces the contribution of one lease in the rows that it was counted in. A row that this
     /// empties is removed.
-    #[allow(dead_code)]
     pub(crate) fn amend_usage(
         &mut self,
         pair: (RowName, RowName),

@@ -41,6 +41,8 @@ pub(crate) struct Indexes {
     pub left_over: BTreeSet<ResourceId>,
     /// Ended leases in eviction order.
     pub ended: EndedLeases,
+    /// The expired leases that are past that retention, and kept for a late report.
+    pub archived: EndedLeases,
     /// The approximate size of all retained records.
     pub retained_bytes: u64,
     /// The current reservations of templates, by prefix.
@@ -180,7 +182,7 @@ impl Indexes {
             .copies_packed()
             .for_each(|(id, record)| indexes.add_resource(id, &record));
 
-        let mut ended = Vec::new();
+        let (mut ended, mut archived) = (Vec::new(), Vec::new());
         for (seq, lease) in records.leases.iter() {
             for id in lease.places() {
                 link_lease(&mut records.resources, id, seq, lease)?;
@@ -191,11 +193,13 @@ impl Indexes {
             );
             lease.bill.iter().for_each(|bill| bill.list(&mut indexes.charged));
             if let LeaseStage::Ended(end) = &lease.stage {
-                ended.push((end.at, seq));
+                let list = if lease.is_archived() { &mut archived } else { &mut ended };
+                list.push((end.at, seq));
                 indexes.retained_bytes += lease.retained_bytes();
             }
         }
         indexes.ended = ended.into_iter().collect();
+        indexes.archived = archived.into_iter().collect();
         records.usage.iter().for_each(|(id, row)| indexes.usage.insert(id, row));
 
         for (id, change) in records.remembered.iter() {

@@ -51,7 +51,7 @@ impl State {
     /// Number of waiting and held leases.
     #[must_use]
     pub fn leases_live(&self) -> usize {
-        self.records.leases.len() - self.indexes.ended.len()
+        self.records.leases.len() - self.indexes.ended.len() - self.indexes.archived.len()
     }
 
     /// The number of leases and changes evicted early because there were too many.
@@ -199,6 +199,13 @@ impl State {
             seqs.filter_map(|seq| self.lease_view(*seq, self.records.leases.get(*seq)?, at))
                 .collect(),
         )
+    }
+
+    /// Returns true if a request id names a lease that is waiting or held.
+    #[must_use]
+    pub fn is_live_request(&self, request: &RequestId) -> bool {
+        let Some(Retained::Lease(seq)) = self.find_request(request) else { return false };
+        self.records.leases.get(seq).is_some_and(|lease| !lease.is_ended())
     }
 
     /// The call number of a lease's latest request, and whether the lease is claimed.

@@ -31,7 +31,7 @@ pub const KINDS: [&str; 12] = [
     "rejected by a budget after waiting",
     "billed",
     "usage counted",
-    "excess counted",
+    "row amended",
     "row expired",
 ];
 
@@ -140,6 +140,10 @@ impl Tenants {
                 self.model.extend_bill(number(lease.id), report);
             }
             ((Command::Release { report, .. }, _), Ok(Reply::Released(released))) => {
+                if released.state == LeaseState::Lapsed {
+                    let is_unused = self.model.bills[&number(released.id)].is_unused(report);
+                    return ensure(is_unused, || format!("{released:?} was in use"));
+                }
                 if self.held.remove(&released.id) {
                     self.model.release_bill(number(released.id), report);
                 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::daily::{Key, Row};
 use super::limit::Charged;
 use super::reports::actual;
 use crate::steps::{Acquire, Cost, Load, Report, Used};
@@ -19,7 +20,8 @@ fn price(prices: &Prices, parts: &[(&str, u64)]) -> Option<u64> {
     };
     let mut sum = u128::from(find("one").unwrap_or(0));
     for (name, units) in parts.iter().filter(|(_, units)| *units > 0) {
-        let price = find(name).or(find("input").filter(|_| name.starts_with("cache_")))?;
+        let usual = find(name.trim_end_matches("_1h"));
+        let price = find(name).or(usual).or(find("input").filter(|_| name.starts_with("cache_")))?;
         sum += u128::from(price) * u128::from(*units);
     }
     Some(u64::try_from(sum.div_ceil(1_000_000)).unwrap())
@@ -89,6 +91,13 @@ pub struct Bill {
     has_output: bool,
     pub is_unsettled: bool,
     pub has_ended: bool,
+    pub is_extended: bool,
+    /// True if its release has the real usage.
+    pub is_measured: bool,
+    /// True if it has expired, and its release will still count in full.
+    pub awaits_report: bool,
+    /// Its row and its part of that, with true for a daily row and for a monthly one.
+    pub posted: Option<(Key, Row, bool, bool)>,
 }
 
 impl Bill {
@@ -111,6 +120,10 @@ impl Bill {
             has_output: false,
             is_unsettled: false,
             has_ended: false,
+            is_extended: false,
+            is_measured: false,
+            awaits_report: false,
+            posted: None,
         }
     }
 
@@ -127,8 +140,12 @@ impl Bill {
         self.is_throttled && !self.has_output
     }
 
-    pub fn is_estimated(&self) -> bool {
-        self.reported.is_none()
+    pub fn is_unused(&self, report: &Report) -> bool {
+        report.is_unused && !self.is_extended
+    }
+
+    pub fn is_estimated(&self, level: u32) -> bool {
+        if level > 5 { !self.is_measured } else { self.reported.is_none() }
     }
 
     /// The reported usage, or else the load.
@@ -172,6 +189,12 @@ impl Bill {
                 price.max(if is_final { 0 } else { before }).max(self.floor).min(MAX)
             }
         });
+        let is_known = match self.spend {
+            None => self.reported.is_some(),
+            Some(_) if usage.is_some() || report.billed.is_some() => !self.is_unpriced,
+            Some(spend) => self.reported.is_some() && spend <= self.floor,
+        };
+        self.is_measured = is_final && is_known && !report.is_estimated && !report.is_unused;
         usage
     }
 

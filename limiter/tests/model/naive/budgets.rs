@@ -173,6 +173,7 @@ impl Model {
     }
 
     pub fn extend_bill(&mut self, lease: usize, report: &Report) {
+        self.bills.get_mut(&lease).unwrap().is_extended = true;
         self.report_bill(lease, report, false);
     }
 
@@ -185,19 +186,32 @@ impl Model {
     }
 
     pub fn expire_bill(&mut self, lease: usize) {
-        self.bills.get_mut(&lease).unwrap().expire();
+        let bill = self.bills.get_mut(&lease).unwrap();
+        bill.expire();
+        let is_counted = self.resources[bill.resource].spec.billing.usage_days > 0;
+        bill.awaits_report = self.level > 5 && (bill.heeds_throttling || is_counted);
+        bill.heeds_throttling |= bill.awaits_report;
         self.count_lease(lease);
     }
 
     /// Applies the first release of an expired lease.
     pub fn release_bill_late(&mut self, lease: usize, report: &Report) {
         let before = self.bills[&lease].usage();
-        if self.report_bill(lease, report, false) {
+        if self.bills[&lease].awaits_report {
+            let is_free =
+                self.bills[&lease].is_unused(report) || !self.report_bill(lease, report, true);
+            if is_free {
+                self.refund_budgets(lease, "budget waived");
+            }
+            self.recount(lease, is_free);
+        } else if self.report_bill(lease, report, false) {
             self.count_excess(lease, before);
         }
     }
 
     pub fn lapse_bill(&mut self, lease: usize) {
+        let bill = self.bills.get_mut(&lease).unwrap();
+        bill.spend = bill.spend.and(Some(0));
         self.refund_budgets(lease, "budget refunded by a lapse");
     }
 
@@ -227,6 +241,9 @@ impl Model {
                 self.seen.push("budget gone before its correction");
                 continue;
             };
+            if bill.awaits_report && limit.is_reset_since(charged) == Some(true) {
+                continue;
+            }
             let actual = match (limit.spec.cost, usage) {
                 (Cost::Spend, _) if bill.spend.is_some() => bill.spend.unwrap_or(0),
                 (Cost::One, _) => 1,

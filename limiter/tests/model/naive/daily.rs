@@ -48,10 +48,44 @@ impl Model {
     pub(super) fn count_lease(&mut self, lease: usize) {
         let bill = self.bills.get_mut(&lease).unwrap();
         bill.has_ended = true;
-        let (estimated, usage) = (u64::from(bill.is_estimated()), bill.usage());
-        let estimated_spend = estimated * usage.spend.unwrap_or(0);
-        let row = Row { leases: 1, estimated, estimated_spend, usage };
+        let row = self.row_of(lease);
         self.count(lease, row, if row.estimated > 0 { "load counted" } else { "usage counted" });
+    }
+
+    fn row_of(&self, lease: usize) -> Row {
+        let bill = &self.bills[&lease];
+        let (estimated, usage) = (u64::from(bill.is_estimated(self.level)), bill.usage());
+        Row { leases: 1, estimated, estimated_spend: estimated * usage.spend.unwrap_or(0), usage }
+    }
+
+    /// Replaces the part of an expired lease in its rows.
+    pub(super) fn recount(&mut self, lease: usize, is_free: bool) {
+        let new = if is_free { Row::default() } else { self.row_of(lease) };
+        let bill = self.bills.get_mut(&lease).unwrap();
+        bill.has_ended = !is_free;
+        let Some(((resource, lane, day), old, is_daily, is_monthly)) = bill.posted else { return };
+        let days = [day, day.or(self.periods.get(&DAYS).map(|today| today.number / 86_400))];
+        let amend = |rows: &mut Rows, days: [Option<i64>; 2]| {
+            let key = days
+                .map(|day| (resource, lane, day))
+                .into_iter()
+                .find(|it| rows.contains_key(it))?;
+            let row = &mut rows.get_mut(&key)?.0;
+            row.leases = row.leases.saturating_sub(old.leases);
+            row.estimated = row.estimated.saturating_sub(old.estimated);
+            row.estimated_spend = row.estimated_spend.saturating_sub(old.estimated_spend);
+            row.usage = row.usage.zip(old.usage, u64::saturating_sub);
+            row.add(new);
+            let spend = row.usage.spend;
+            if row.leases == 0 && row.usage.used == 0 && spend.unwrap_or(0) == 0 {
+                rows.remove(&key);
+            }
+            spend
+        };
+        if (is_daily && amend(&mut self.rows, days).is_some()) || is_monthly {
+            amend(&mut self.months, days.map(|day| day.map(|day| month(day).0)));
+        }
+        self.seen.push("row amended");
     }
 
     pub(super) fn count_excess(&mut self, lease: usize, before: Usage) {
@@ -81,6 +115,7 @@ impl Model {
             return;
         }
         let key = (resource.name, bill.lane, today.map(|today| today.number / 86_400));
+        let is_daily = billing.usage_days > 0;
         let for_month = match billing.usage_days {
             0 => more.usage.spend.and(Some(more)),
             days => self.add_to_day(key, more, self.expiry(days)).map(|mut unpriced| {
@@ -89,6 +124,8 @@ impl Model {
             }),
         };
         for_month.into_iter().for_each(|more| self.add_to_month(key, more));
+        self.bills.get_mut(&lease).unwrap().posted =
+            Some((key, more, is_daily, for_month.is_some()));
         self.seen.push(kind);
     }
 

@@ -143,6 +143,16 @@ impl Model {
         let life = match self.leases[lease].life {
             LeaseStage::Waiting => LeaseStage::Cancelled,
             LeaseStage::Held if self.is_malformed(id, report) => return Answer::Malformed,
+            LeaseStage::Held if self.bills[&lease].is_unused(report) => {
+                self.seen.push("released unused");
+                self.leases[lease].claim_until = Some(self.now);
+                self.lapse(lease);
+                self.turns(id);
+                return self.leases[lease].released.clone().unwrap();
+            }
+            LeaseStage::Lapsed if report.is_unused => {
+                return self.leases[lease].released.clone().unwrap();
+            }
             LeaseStage::Held => {
                 self.abort_deferral(lease);
                 self.count_success(lease, report);
@@ -156,8 +166,17 @@ impl Model {
                     if self.is_malformed(id, report) {
                         return Answer::Malformed;
                     }
-                    self.count_success(lease, report);
-                    self.report(lease, report, false);
+                    if self.leases[lease].progress.is_archived {
+                        self.seen.push("released after its retention");
+                        self.report(
+                            lease,
+                            &Report { throttled: None, observed: None, ..*report },
+                            false,
+                        );
+                    } else if !self.bills[&lease].is_unused(report) {
+                        self.count_success(lease, report);
+                        self.report(lease, report, false);
+                    }
                     self.release_bill_late(lease, report);
                     self.leases[lease].progress.released_late = true;
                     self.turns(id);

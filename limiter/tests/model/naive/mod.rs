@@ -252,19 +252,27 @@ impl Model {
             let old = |at: u64| at + 60_000_000 <= self.now;
             match (lease_at, memo_at) {
                 (Some(at), other) if other.is_none_or(|other| at <= other) && old(at) => {
-                    self.leases[lease.unwrap()].forgotten = true;
+                    let awaits = self.bills.get(&lease.unwrap()).is_some_and(|it| it.awaits_report);
+                    let lease = &mut self.leases[lease.unwrap()];
+                    lease.progress.is_archived = awaits && !lease.progress.released_late;
+                    (lease.forgotten, lease.is_unkeyed) = (!lease.progress.is_archived, true);
                 }
                 (other, Some(at)) if other.is_none_or(|other| at < other) && old(at) => {
                     _ = self.memos.remove(0)
                 }
-                _ => return,
+                _ => break,
             }
+        }
+        for lease in self.leases.iter_mut().filter(|lease| lease.progress.is_archived) {
+            lease.forgotten = lease.ended_at + 600_000_000 <= self.now;
         }
     }
 
     fn is_over(&self, id: usize) -> bool {
         let lease = &self.leases[id];
-        !lease.forgotten && !matches!(lease.life, LeaseStage::Waiting | LeaseStage::Held)
+        !lease.forgotten
+            && !lease.progress.is_archived
+            && !matches!(lease.life, LeaseStage::Waiting | LeaseStage::Held)
     }
 
     pub fn find(&self, name: &str) -> Option<usize> {
@@ -361,6 +369,13 @@ impl Model {
         if granted.presence != Presence::Attached {
             granted.presence = Presence::Attached;
             granted.claim_until = Some(self.now + self.resources[resource].spec.claim_ms * 1000);
+        } else if was_queued && self.level > 5 {
+            let Spec { limits, billing, .. } = &self.resources[resource].spec;
+            let outlasts =
+                |it: &Limit| it.kind != Kind::Concurrency && it.window_ms > granted.ttl_ms;
+            let lasts =
+                billing.is_billed() || billing.usage_days > 0 || limits.values().any(outlasts);
+            granted.claim_until = lasts.then_some(granted.deadline);
         }
         for (name, limit) in &mut self.resources[resource].limits {
             let units = cost(&limit.spec, &granted.acquire.load);
@@ -383,6 +398,12 @@ impl Model {
 
     pub fn decide(&mut self, command: &Command) -> Answer {
         let answer = self.answer(command);
+        // The response delivers a grant that the command itself has caused.
+        if let Command::Acquire(..) | Command::Reattach { .. } = command
+            && let Answer::Held(lease) | Answer::Attended(lease, LeaseStage::Held) = answer
+        {
+            self.leases[lease].claim_until = None;
+        }
         self.settle_touched();
         answer
     }

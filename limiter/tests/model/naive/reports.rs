@@ -14,6 +14,8 @@ pub struct Progress {
     pub charged_at: u64,
     pub is_delivered: bool,
     pub released_late: bool,
+    /// True if it is kept only for a late report.
+    pub is_archived: bool,
     recharges: usize,
     /// The TTL that was left, and the refunds by limit uid.
     pub deferral: Option<(u64, BTreeMap<u64, u64>)>,

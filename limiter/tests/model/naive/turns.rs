@@ -84,13 +84,17 @@ impl Model {
     /// Nobody has claimed it: what it was charged is given back as far as it counts.
     pub(super) fn lapse(&mut self, lease: usize) {
         let id = self.leases[lease].resource;
+        let mut refunded = Vec::new();
         for (name, limit) in &mut self.resources[id].limits {
             if let Some(charge) =
                 self.leases[lease].charges.get(name).filter(|charge| charge.uid == limit.uid)
             {
-                limit.refund(charge, charge.units, self.now);
+                let units = limit.refund(charge, charge.units, self.now);
+                refunded.extend((units > 0).then(|| ((*name).to_owned(), units)));
             }
         }
+        self.leases[lease].released =
+            Some(Answer::Released { life: LeaseStage::Lapsed, refunded, debited: Vec::new() });
         self.correct_lane(lease, |_| Some(Correction::Undelivered));
         self.lapse_bill(lease);
         self.end_lease(lease, LeaseStage::Lapsed, None);
@@ -144,7 +148,11 @@ impl Model {
                     self.touched.extend(self.leases[lease].pool.iter().flatten());
                 }
             }
-            LeaseStage::Held if detached.claim_until.is_none() => {
+            LeaseStage::Held
+                if detached
+                    .claim_until
+                    .is_none_or(|at| at == detached.deadline && self.level > 5) =>
+            {
                 detached.claim_until = Some(self.now + claim_ms * 1000);
                 if claim_ms == 0 {
                     self.lapse(lease);

@@ -165,7 +165,15 @@ impl Dice {
                     self.level >= ratequeue_limiter::LEVEL_COUNTED_WINDOW && request % 2 == 0;
                 let counted_window_ms =
                     has_window.then_some(if request % 4 == 0 { 1_000 } else { 60_000 });
-                let report = Report { billed, counted, counted_window_ms, ..usage };
+                let mut report = Report { billed, counted, counted_window_ms, ..usage };
+                if self.level >= ratequeue_limiter::LEVEL_ENDINGS {
+                    match request % 7 {
+                        0 => report = Report { is_unused: true, ..Report::default() },
+                        1 => report.is_estimated = true,
+                        2 => report.billed = Some(&[("cache_write_1h", 2)]),
+                        _ => {}
+                    }
+                }
                 Command::Release { request, report }
             }
         })

@@ -244,6 +244,8 @@ pub struct Report {
     pub counted: Option<Used>,
     /// The longest window to which `counted` applies.
     pub counted_window_ms: Option<u64>,
+    pub is_estimated: bool,
+    pub is_unused: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -369,6 +369,11 @@ pub fn command(
             billed: report.billed.map(|parts| map(parts.iter().copied())),
             counted: used(report.counted, names),
             counted_window_ms: report.counted_window_ms,
+            basis: match (report.is_unused, report.is_estimated) {
+                (true, _) => core::Basis::Unused,
+                (_, true) => core::Basis::Estimated,
+                _ => core::Basis::Unstated,
+            },
         }),
         Command::Extend { request, ttl_ms, report } => core::Command::Extend(core::Extend {
             lease: lease_of(*request),

@@ -72,12 +72,11 @@ class Request:
             return [_FREE] if self.is_rejected else [_FREE, expired]
         used: Units = self.report.get("used", self.load)
         released = self._ending(used, self.report.get("billed", used), is_estimated="used" not in self.report)
-        late = Ending(max(expired.cost, released.cost), expired.row | released.row)
         if self.report.get("outcome") == "throttled":
             released = _FREE
         if self.receipts:
-            return [released if self.receipts[0]["outcome"] == "ok" else late]
-        return [expired] if self.release_sent == math.inf else [expired, released, late]
+            return [released]
+        return [expired] if self.release_sent == math.inf else [expired, released]
 
     def charges_during(self, other: Request) -> list[int]:
         """Returns the charges that it can have had when another request was decided."""

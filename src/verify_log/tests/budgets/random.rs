@@ -1,7 +1,7 @@
 //! Random histories of the real limiter, in which the recount must find no breach.
 
 use rand::seq::IndexedRandom;
-use ratequeue_limiter::{Call, DeleteResource, Detach, LaneKey, LaneSpec, SetUsage};
+use ratequeue_limiter::{Basis, Call, DeleteResource, Detach, LaneKey, LaneSpec, SetUsage};
 
 use super::*;
 use crate::verify_log::tests::pace::assert_frequent;
@@ -68,6 +68,7 @@ impl History {
             2 | 3 => map(&[("input", a)]),
             4 => map(&[("input_tokens", a), ("cache_read", b)]),
             5 => map(&[("output", a), ("images", b % 2)]),
+            6 => map(&[("cache_write_1h", a)]),
             _ => tokens(a, b),
         }
     }
@@ -101,6 +102,16 @@ impl History {
             1 => Command::Recharge(Recharge { lease }),
             2..7 => Command::Extend(Extend { lease, ttl_ms: None, used, feedback }),
             n => {
+                let basis = self.pick(&[
+                    Basis::Unstated,
+                    Basis::Unstated,
+                    Basis::Measured,
+                    Basis::Estimated,
+                    Basis::Unused,
+                ]);
+                if basis == Basis::Unused {
+                    return Command::Release(Release { basis, ..Release::new(lease, None) });
+                }
                 let counted = (n < 9).then(|| self.load(most));
                 let counted_window_ms = (n == 8).then_some(1);
                 Command::Release(Release {
@@ -110,6 +121,7 @@ impl History {
                     billed,
                     counted,
                     counted_window_ms,
+                    basis,
                 })
             }
         }

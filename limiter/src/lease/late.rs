@@ -1,0 +1,73 @@
+//! Applies the first report on an expired lease: the longest requests use the most.
+//!
+//! The report sets the bill as a release in time would have. The limits of the lease's own resource
+//! are only debited, because the provider may have counted the reservation meanwhile.
+
+use crate::lease::billing::Statement;
+use crate::lease::usage::Report;
+use crate::model::command::Release;
+use crate::model::ids::ResourceId;
+use crate::model::lease_id::LeaseId;
+use crate::model::outcome::Refusal;
+use crate::state::violation::InvariantViolation;
+use crate::state::{Entry, State};
+
+impl State {
+    pub(crate) fn release_expired(
+        &mut self,
+        entry: &mut Entry,
+        id: ResourceId,
+        release: &Release,
+    ) -> Result<(), Refusal> {
+        let (Release { lease, feedback, .. }, statement) = (release, Statement::from(release));
+        let record = self.records.lease(lease.number())?;
+        if record.is_released_late() || !self.level().counts_all_usage() || !self.is_alive(id) {
+            return Ok(());
+        }
+
+        self.check_feedback(id, feedback)?;
+        // An old response says nothing about the provider's quota now.
+        if record.is_archived() || statement.is_unused(record) {
+            self.note_outcome(lease.number(), feedback.outcome)?;
+            self.report_late(entry, *lease, statement)?;
+        } else {
+            self.with_feedback(entry, *lease, feedback, Report::Final, |state, entry| {
+                state.report_late(entry, *lease, statement)
+            })?;
+        }
+        let record = self.records.edit_lease(lease.number())?;
+        record.bill.iter_mut().for_each(|bill| bill.close(&mut self.indexes.charged));
+        record.progress.insert(Box::default()).is_released = true;
+        Ok(())
+    }
+
+    fn report_late(
+        &mut self,
+        entry: &mut Entry,
+        lease: LeaseId,
+        statement: Statement<'_>,
+    ) -> Result<(), InvariantViolation> {
+        let (seq, record) = (lease.number(), self.records.lease(lease.number())?);
+        let (totals, spent, amends) =
+            (record.reported(), record.spend(), record.expiry().is_some());
+        let usage = match (statement.used, statement.counted) {
+            (Some(_), None) => self.debit_usage(entry, lease, statement)?,
+            (Some(used), Some(_)) => self.complete_usage(seq, used)?,
+            (None, _) => None,
+        };
+        if amends {
+            let is_free =
+                self.correct_bill(entry, seq, statement, usage.as_ref(), Report::Final)?;
+            let is_measured = statement.is_measured(self.records.lease(seq)?, usage.as_ref());
+            let report = (!is_free).then(|| (usage.or_else(|| totals.clone()), is_measured));
+            self.recount_lease(seq, totals.as_ref(), spent, report)?;
+        } else if !self.correct_bill(entry, seq, statement, usage.as_ref(), Report::Running)? {
+            self.count_excess(seq, (totals, spent), usage)?;
+        }
+        // This comes last, because it raises the running totals that the bill reads.
+        if statement.counted.is_some() {
+            self.debit_usage(entry, lease, statement)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,97 @@
+//! The bill of a lease that is unused, estimated, never delivered or reported late.
+
+use serde_json::{Value, json};
+
+use crate::harness::billing::{cap, stable_day};
+use crate::harness::{Client, NodeInside, concurrency, eventually};
+
+const ACQUIRE: &str = "/v1/resources/r/acquire";
+
+/// A node with one slot on `r`, where a request costs 1,000 and a unit of input costs 1.
+async fn priced() -> NodeInside {
+    stable_day().await;
+    let node = NodeInside::start().await;
+    node.client.create("money", cap(1_000_000, "spend")).await;
+    let prices = json!({"one": 1_000_000_000, "input": 1_000_000, "cache_write": 2_000_000});
+    let body =
+        json!({"limits": concurrency(1), "budgets": ["money"], "prices": prices, "usage_days": 1});
+    node.client.define("r", body).await;
+    node
+}
+
+fn request(ttl_ms: u64) -> Value {
+    json!({"load": {"input": 100}, "wait_ms": 60_000, "hold_ms": 0, "ttl_ms": ttl_ms})
+}
+
+/// The leases, the estimated ones, the spend and its estimated part, once no lease is held.
+async fn totals(client: &Client) -> [u64; 4] {
+    eventually("no lease is held", || async {
+        (client.stats("r").await["held"] == 0).then_some(())
+    })
+    .await;
+    let rows = client.daily_usage("").await;
+    let sum = |field: &str| rows.iter().map(|row| row[field].as_u64().unwrap()).sum::<u64>();
+    assert_eq!(client.cap_used("money").await, sum("spend"));
+    ["leases", "estimated", "spend", "estimated_spend"].map(sum)
+}
+
+#[tokio::test]
+async fn a_late_release_gives_the_same_bill_as_one_in_time() {
+    for (report, due) in [
+        (json!({}), [1, 1, 1_100, 1_100]),
+        (json!({"unused": true}), [0, 0, 0, 0]),
+        (json!({"outcome": "throttled"}), [0, 0, 0, 0]),
+        (json!({"used": {"input": 7}}), [1, 0, 1_007, 0]),
+        (json!({"used": {"input": 700}, "estimated": true}), [1, 1, 1_700, 1_700]),
+        (json!({"used": {"images": 1}}), [1, 1, 1_100, 1_100]),
+        (json!({"billed": {"cache_write_1h": 5}, "estimated": false}), [1, 0, 1_010, 0]),
+    ] {
+        let node = priced().await;
+        let client = &node.client;
+        let late = client.granted("r", request(200)).await;
+        assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
+        let timely = client.granted("r", request(60_000)).await;
+        for _ in 0..2 {
+            client.release_with(&late, report.clone()).await.problem(410, "lease-expired");
+            assert_eq!(
+                client.release_with(&timely, report.clone()).await.is(200).u64("spend"),
+                due[2]
+            );
+            assert_eq!(totals(client).await, due.map(|sum| 2 * sum), "{report}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn unused_excludes_a_report_and_does_not_undo_an_extend() {
+    let node = priced().await;
+    let client = &node.client;
+    let lease = client.granted("r", request(60_000)).await;
+    for (field, value) in [
+        ("used", json!(0)),
+        ("billed", json!({"input": 0})),
+        ("counted", json!(1)),
+        ("estimated", json!(true)),
+        ("outcome", json!("failed")),
+    ] {
+        let invalid = client.release_with(&lease, json!({"unused": true, field: value})).await;
+        invalid.problem(400, "bad-request").says(&["unused", field]);
+    }
+    client.extend(&lease.id(), json!({})).await.is(200);
+    assert_eq!(client.release_with(&lease, json!({"unused": true})).await.str("state"), "released");
+    assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
+}
+
+#[tokio::test]
+async fn a_grant_from_the_queue_is_charged_only_if_a_poll_delivered_it() {
+    let node = priced().await;
+    let client = &node.client;
+    let holder = client.granted("r", request(60_000)).await;
+    client.keyed(ACQUIRE, "gone", request(200)).await.is(202);
+    let waiter = client.keyed(ACQUIRE, "polls", request(2_000)).await;
+    let path = format!("/v1/leases/{}?wait_ms=30000", waiter.is(202).id());
+    let (polled, _) =
+        tokio::join!(client.get(&path), client.release_with(&holder, json!({"unused": true})));
+    assert_eq!(polled.str("state"), "held");
+    assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
+}
