@@ -235,6 +235,9 @@ extends! {
     ResourceSeriesDetail: ResourceSeries {
         /// Waiters that timed out in each bucket. `rejected` includes them.
         pub timed_out: (Vec<Option<u32>>),
+        /// Requests to other resources that this one rejected as their budget, in each bucket. They
+        /// count in `rejected` of the requested resource.
+        pub rejected_as_budget: (Vec<Option<u32>>),
         /// Provider 429s that clients reported in each bucket.
         pub throttled: (Vec<Option<u32>>),
         /// Requests in each bucket whose `load` or `used` map matched no limit.

@@ -28,6 +28,11 @@ test("the overview leads to a budget that rejects requests", async ({ page, work
   await row(page, model).getByRole("link").click();
   await page.getByTestId("blocks").getByRole("link", { name: text }).click();
   await expect(page.getByRole("heading", { level: 1 })).toHaveText(text);
+  const charted = page.getByRole("group", { name: "Throughput" }).getByText("rejected");
+  await expect(async () => {
+    await reject();
+    expect(await charted.textContent()).toMatch(/[1-9]/);
+  }).toPass({ timeout: 20_000 });
 });
 
 test("search finds an idle tenant by its id or its full name", async ({ page, worker, home }) => {

@@ -266,6 +266,7 @@ fn add(sum: &mut ResourceSeriesDetail, other: ResourceSeriesDetail) {
     merge(&mut sum.granted, &other.granted, u32::saturating_add);
     merge(&mut sum.released, &other.released, u32::saturating_add);
     merge(&mut sum.rejected, &other.rejected, u32::saturating_add);
+    merge(&mut sum.rejected_as_budget, &other.rejected_as_budget, u32::saturating_add);
     merge(&mut sum.expired, &other.expired, u32::saturating_add);
     merge(&mut sum.timed_out, &other.timed_out, u32::saturating_add);
     merge(&mut sum.throttled, &other.throttled, u32::saturating_add);

@@ -32,6 +32,7 @@ const COLUMNS = [
   "granted",
   "released",
   "rejected",
+  "rejected_as_budget",
   "expired",
   "wait_p50_ms",
   "wait_p99_ms",

@@ -32,6 +32,8 @@ pub struct Counts {
     pub rejected: u64,
     pub lapsed: u64,
     pub refused: u64,
+    /// Requests to other resources that this one rejected as their budget.
+    pub rejected_as_budget: u64,
     pub throttled: u64,
     pub usage_warnings: u64,
     pub load_reserved: u64,
@@ -84,6 +86,7 @@ impl Counts {
         self.rejected += other.rejected;
         self.lapsed += other.lapsed;
         self.refused += other.refused;
+        self.rejected_as_budget += other.rejected_as_budget;
         self.throttled += other.throttled;
         self.usage_warnings += other.usage_warnings;
         self.add_load(other.load_reserved, other.load_used);

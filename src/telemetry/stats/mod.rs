@@ -35,6 +35,7 @@ pub use activity::{Counts, Recent, Tally, ratio, shown};
 pub use corrected::Units;
 use lanes::GrantedIn;
 pub use lanes::Grants;
+use over_budget::Rejecting;
 pub use pinned::{Pinned, TooManyPinned};
 
 pub use ranges::{RangeQuery, SortBy};
@@ -229,7 +230,14 @@ impl Stats {
         // An event that arrives after its second was sampled counts in the next one.
         let second = self.second_of(batch.at).max(self.sampled.load(Ordering::Relaxed));
         let (specs, at_ms) = (specs_of_lanes(group, events), self.ms_of(batch.at));
+        let rejecting = over_budget::rejecting(group, events);
         self.of(group.name(), |activities| {
+            for Rejecting { budget, template, requests } in &rejecting {
+                let add = |counts: &mut Counts| counts.rejected_as_budget += requests;
+                activities.add(budget, template.as_ref(), second);
+                activities.count(budget, second, is_counted, add);
+                activities.busy(budget, second);
+            }
             for event in events.iter().filter(|event| !event.resource.is_template()) {
                 self.count(activities, event, second, is_counted);
                 activities.count_buckets(&event.resource, &event.buckets, at_ms);
@@ -380,7 +388,8 @@ impl Stats {
         self.of(group, |activities| activities.templates.clone())
     }
 
-    /// Returns the recently active instances, with their template's `match` and their activity score.
+    /// Returns the recently active instances in name order, with their template's `match` and their
+    /// activity score.
     pub fn busy_instances(&self, group: &str) -> Vec<(ResourceName, NamePattern, u64)> {
         let second = self.second();
         self.of(group, |activities| activities.busy_instances(second))

@@ -1,9 +1,47 @@
-//! Counts the requests that were over a budget, by its unexpanded entry.
+//! Counts the requests that were over a budget, by its unexpanded entry and by its name.
 
-use ratequeue_limiter::{BudgetEntry, caps};
+use std::collections::BTreeMap;
+
+use ratequeue_limiter::{
+    BudgetEntry, Event, EventKind, LeaseState, NamePattern, ResourceName, caps,
+};
+use ratequeue_raft::Group;
 
 /// Maximum number of entries that are kept apart. It leaves space for some that were removed.
 const ENTRIES_MAX: usize = 4 * caps::BUDGETS_MAX;
+
+/// A budget that rejected requests in one log entry.
+pub(super) struct Rejecting {
+    pub budget: ResourceName,
+    /// The `match` of its template, if it is an instance.
+    pub template: Option<NamePattern>,
+    pub requests: u64,
+}
+
+/// Returns the existing budgets that rejected a request, on its arrival or in the queue.
+pub(super) fn rejecting(group: &Group, events: &[Event]) -> Vec<Rejecting> {
+    let mut by_name = BTreeMap::<&str, u64>::new();
+    for name in events.iter().filter_map(|event| budget_at_fault(&event.kind)) {
+        *by_name.entry(name).or_default() += 1;
+    }
+    let existing = by_name.into_iter().filter_map(|(name, requests)| {
+        let budget = ResourceName::new(name).ok()?;
+        group.read(|state| {
+            let template =
+                if state.is_instance(&budget) { state.template_of(&budget)?.pattern } else { None };
+            state.has_resource(&budget).then_some(Rejecting { budget, template, requests })
+        })
+    });
+    existing.collect()
+}
+
+fn budget_at_fault(kind: &EventKind) -> Option<&str> {
+    if let EventKind::Refused { budget, .. } = kind {
+        return budget.as_deref();
+    }
+    let EventKind::Ended { state: LeaseState::Rejected, details, .. } = kind else { return None };
+    details.as_ref()?.budget.as_deref()
+}
 
 /// The counts of one list of budgets.
 #[derive(Debug, Default, Clone)]

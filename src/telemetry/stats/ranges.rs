@@ -144,6 +144,7 @@ fn render(query: &RangeQuery, series: &Series, end: u64) -> ResourceSeriesDetail
     detail.quota_utilization = rows(|fill| fill.of_quota).collect();
     detail.queue_duplicates = series.duplicates;
     detail.timed_out = column(|bucket| Some(bucket.timed_out));
+    detail.rejected_as_budget = column(|bucket| Some(bucket.rejected_as_budget));
     detail.throttled = column(|bucket| Some(bucket.throttled));
     detail.usage_warnings = column(|bucket| Some(bucket.usage_warnings));
     detail.load_reserved = widened(column(|bucket| Some(bucket.load_reserved)));

@@ -23,6 +23,7 @@ pub struct Bucket {
     pub granted: u32,
     pub released: u32,
     pub rejected: u32,
+    pub rejected_as_budget: u32,
     pub expired: u32,
     pub timed_out: u32,
     pub throttled: u32,
@@ -54,6 +55,7 @@ impl Bucket {
             granted: saturate(counts.granted),
             released: saturate(counts.released),
             rejected: saturate(counts.failed()),
+            rejected_as_budget: saturate(counts.rejected_as_budget),
             expired: saturate(counts.expired),
             timed_out: saturate(counts.timed_out),
             throttled: saturate(counts.throttled),
@@ -209,6 +211,6 @@ mod tests {
         assert!(series.fine.utilization.is_empty());
         assert_eq!(thousandths(1, 3), 334);
         assert_eq!(thousandths(u64::MAX, 1), u16::MAX);
-        assert_eq!(size_of::<Bucket>(), 52);
+        assert_eq!(size_of::<Bucket>(), 56);
     }
 }

@@ -117,3 +117,28 @@ async fn clients_cannot_add_series_without_bound() {
     let text = metrics_with(&node, r#"dimension="(other)"} 4"#).await;
     assert_eq!(samples(&text, "ratequeue_dimension_used_total").len(), 16 + 1);
 }
+
+#[tokio::test]
+async fn the_series_of_a_budget_count_its_rejections_separately() {
+    let node = priced().await;
+    let client = &node.client;
+    let first = client.granted("r", chat("other")).await;
+    let second = client.waiting("r", chat("acme")).await;
+    // The budget rejects one request in the queue, and one on its arrival.
+    client.waiting("r", chat("acme")).await;
+    for lease in [first, second] {
+        client.release_with(&lease, json!({})).await.is(200);
+    }
+    client.acquire("r", chat("acme")).await.is(429);
+
+    let sum = |row: &Value| row.as_array().into_iter().flatten().filter_map(Value::as_u64).sum();
+    let sums = |of: &Value| -> [u64; 2] { [sum(&of["rejected"]), sum(&of["rejected_as_budget"])] };
+    let series = eventually("the rejections are in the series", async || {
+        let series = client.get("/v1/stats?range=1m").await.body;
+        (sums(&series["total"]) == [2, 2]).then_some(series)
+    })
+    .await;
+    for (name, expected) in [("r", [2, 0]), ("tenant:acme", [0, 2]), ("tenant:other", [0, 0])] {
+        assert_eq!(sums(&series["resources"][name]), expected, "{name}");
+    }
+}

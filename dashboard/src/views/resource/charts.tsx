@@ -46,6 +46,9 @@ function figures(history: History): Figures {
   const folded = (column: Column, how: Fold) => bins(column.slice(-length), size, start, how);
   const line = (label: string, color: ColorName, values: Column): Line => ({ label, color, values });
 
+  const rejected = series.rejected.map((n, i) =>
+    n === null ? null : n + (series.rejected_as_budget?.[i] ?? 0),
+  );
   const limits = Object.entries(fullnessSeries(series)).sort(([a], [b]) => (a < b ? -1 : 1));
   return {
     times: binEnds(length, size, start, stepMs),
@@ -55,7 +58,7 @@ function figures(history: History): Figures {
     ],
     throughput: [
       { ...line("granted", "accent", folded(perSecond(series.granted, stepMs), "mean")), filled: true },
-      line("rejected", "red", folded(perSecond(series.rejected, stepMs), "mean")),
+      line("rejected", "red", folded(perSecond(rejected, stepMs), "mean")),
     ],
     wait: [
       { ...line("p99", "violet", folded(series.wait_p99_ms, "most")), sparse: true, wide: true },
