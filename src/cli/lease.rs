@@ -75,7 +75,7 @@ pub struct Release {
     /// Mark the usage as a guess, so that its spend is shown as estimated
     #[arg(long)]
     estimated: bool,
-    /// The work never started: refund the lease, and bill nothing
+    /// The work never started: refund the lease and bill nothing, unless it was extended
     #[arg(long, conflicts_with_all = ["used", "billed", "estimated"])]
     unused: bool,
     #[command(flatten)]

@@ -4,19 +4,20 @@
 //! lease with a known id, or a lease that only the idempotency key can find. Giving up cleans up
 //! exactly that.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use reqwest::Method;
 
 use super::attempt::{AttemptError, Cause, Request, Response, TimeShare};
 use super::batch::Item;
-use super::ending::Ending;
+use super::ending::{Ending, Unused};
 use super::error::Unavailable;
 use super::held::{Held, confirm};
 use super::nodes::{group_subject, subject_of};
 use super::resources::resource_path;
 use super::retry::{self, Retries};
-use super::{Client, ClientError, Report};
+use super::{Client, ClientError};
 use crate::acquire::{AcquireItemOptions, AcquireOptions, PoolRequest};
 use crate::detail::LeaseDetail;
 use crate::error::{ErrorCode, Problem};
@@ -60,8 +61,7 @@ struct Target {
     path: String,
     subject: Option<String>,
     key: String,
-    /// True if the caller chose the key, so that a duplicate may be using the same lease.
-    is_shared: bool,
+    unused: Arc<Unused>,
     request: AcquireOptions,
 }
 
@@ -90,6 +90,8 @@ impl Acquisition {
         key: Option<String>,
     ) -> Self {
         let (is_shared, key) = (key.is_some(), key.unwrap_or_else(Client::new_key));
+        let unused =
+            Arc::new(Unused { load: request.load.clone(), is_shared, is_extended: false.into() });
         // The members of a pool are in one group, so they have the same leader.
         let first = resources.first().map(|name| resource_path(name, "/acquire"));
         let subject = first.as_deref().and_then(subject_of);
@@ -102,7 +104,7 @@ impl Acquisition {
                 subject,
                 path,
                 key,
-                is_shared,
+                unused,
                 request,
             },
             pending: Pending::Nothing,
@@ -120,12 +122,11 @@ impl Acquisition {
     /// After an error, call [`Acquisition::give_up`].
     pub async fn hold(&mut self, on_wait: impl FnMut(&Lease)) -> Result<Held, ClientError> {
         let Granted { lease, sent } = self.grant(on_wait).await?;
-        let trusted_until =
-            confirm(&self.target.client, &self.target.request, &lease, sent).await?;
+        let Target { client, request, unused, .. } = &self.target;
+        let trusted_until = confirm(client, request, &lease, sent, unused).await?;
 
         self.pending = Pending::Nothing;
-        let Target { client, request, .. } = &self.target;
-        Ok(Held::start(client, request, lease, trusted_until, self.target.unused()))
+        Ok(Held::start(client, request, lease, trusted_until, Arc::clone(unused)))
     }
 
     /// Gives up the queue position or the unused lease, within 5 s. If that fails, it expires on
@@ -316,13 +317,6 @@ impl Target {
         }
     }
 
-    /// Returns the report for a lease whose work never starts.
-    fn unused(&self) -> Report {
-        let mut report = Report::unused(&self.request.load);
-        report.unused = !self.is_shared;
-        report
-    }
-
     async fn give_up(&self, pending: &Pending) -> Result<(), ClientError> {
         let deadline = Instant::now() + GIVE_UP_MAX;
         let lease = match pending {
@@ -342,7 +336,7 @@ impl Target {
         let Some(lease) = lease else { return Ok(()) };
 
         let left = deadline.saturating_duration_since(Instant::now());
-        match Ending::new(&self.client, &lease, self.unused(), left).send().await {
+        match Ending::new(&self.client, &lease, self.unused.report(), left).send().await {
             Err(error) if !error.is_end_of_lease() => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }

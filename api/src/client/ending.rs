@@ -4,6 +4,8 @@
 //! spend or budgets, the release continues in the background, because the server would otherwise
 //! bill the reservation. Such a report is either delivered or logged.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use serde_json::json;
@@ -11,13 +13,31 @@ use serde_json::json;
 use super::{Client, ClientError, Report};
 use crate::detail::{LeaseDetail, ReleasedDetail};
 use crate::error::ErrorCode;
-use crate::lease::LeaseState;
+use crate::lease::{LeaseState, Load};
 
 /// The server accepts a report for this long after its lease has expired.
 const RETRY_FOR: Duration = Duration::from_secs(600);
 /// The length of one round of attempts in the background, and the pause before it.
 const ROUND: Duration = Duration::from_secs(8);
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
+
+/// The source of the report for a lease whose work never starts.
+#[derive(Debug)]
+pub(super) struct Unused {
+    pub load: Load,
+    /// True if the caller chose the key, so that a duplicate may be using the same lease.
+    pub is_shared: bool,
+    /// True once an extend has been sent. After that, `unused` would keep the whole charge.
+    pub is_extended: AtomicBool,
+}
+
+impl Unused {
+    pub fn report(&self) -> Report {
+        let mut report = Report::zero(&self.load);
+        report.unused = !self.is_shared && !self.is_extended.load(Relaxed);
+        report
+    }
+}
 
 /// A release that has not been delivered yet.
 #[derive(Debug)]

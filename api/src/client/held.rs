@@ -1,11 +1,13 @@
 //! A held lease with automatic renewal.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::ending::Ending;
+use super::ending::{Ending, Unused};
 use super::error::Unavailable;
 use super::{Client, ClientError, Report};
 use crate::acquire::AcquireOptions;
@@ -35,8 +37,7 @@ const RELEASE_GRACE: Duration = Duration::from_secs(1);
 pub struct Held {
     client: Client,
     lease: LeaseDetail,
-    /// The report for a lease whose work never starts.
-    unused: Report,
+    unused: Arc<Unused>,
     /// The local deadline, or `None` once the lease is lost.
     trusted_until: watch::Receiver<Option<Instant>>,
     renewer: JoinHandle<()>,
@@ -56,6 +57,7 @@ pub(super) async fn confirm(
     request: &AcquireOptions,
     lease: &Lease,
     sent: Instant,
+    unused: &Unused,
 ) -> Result<Instant, ClientError> {
     let trusted_until = sent + trusted(lease);
     let left = trusted_until.saturating_duration_since(Instant::now());
@@ -63,6 +65,7 @@ pub(super) async fn confirm(
         return Ok(trusted_until);
     }
 
+    unused.is_extended.store(true, Relaxed);
     let extend = ExtendRequest { ttl_ms: request.ttl_ms };
     let timeout = (left / 2).max(CONFIRM_MAX);
     let error = match tokio::time::timeout(
@@ -80,6 +83,7 @@ pub(super) async fn confirm(
             ClientError::Unavailable(Unavailable::silent(false, why, client.nodes.all()))
         }
     };
+    unused.is_extended.store(!error.is_expiry(), Relaxed);
     if error.is_end_of_lease() || trusted_until <= Instant::now() {
         Err(error)
     } else {
@@ -93,12 +97,14 @@ async fn renew(
     request: ExtendRequest,
     mut trusted_until: Instant,
     trust: watch::Sender<Option<Instant>>,
+    unused: Arc<Unused>,
 ) {
     loop {
         let left = trusted_until.saturating_duration_since(Instant::now());
         tokio::time::sleep((left / EXTEND_AFTER).max(RENEW_INTERVAL_MIN).min(left)).await;
 
         let left = trusted_until.saturating_duration_since(Instant::now());
+        unused.is_extended.store(true, Relaxed);
         match tokio::time::timeout(left, client.extend_within(left, &id, &request)).await {
             // A lost lease stays lost, even if a late response says otherwise.
             Ok(Ok((lease, sent)))
@@ -124,12 +130,18 @@ impl Held {
         request: &AcquireOptions,
         lease: LeaseDetail,
         trusted_until: Instant,
-        unused: Report,
+        unused: Arc<Unused>,
     ) -> Self {
         let (trust, trusted) = watch::channel(Some(trusted_until));
         let extend = ExtendRequest { ttl_ms: request.ttl_ms };
-        let renewer =
-            tokio::spawn(renew(client.clone(), lease.id.clone(), extend, trusted_until, trust));
+        let renewer = tokio::spawn(renew(
+            client.clone(),
+            lease.id.clone(),
+            extend,
+            trusted_until,
+            trust,
+            Arc::clone(&unused),
+        ));
 
         Self {
             client: client.clone(),
@@ -172,6 +184,7 @@ impl Held {
         if report.is_empty() {
             return Ok(());
         }
+        self.unused.is_extended.store(true, Relaxed);
         self.client.report(&self.lease.id, report).await.map(drop)
     }
 
@@ -199,17 +212,17 @@ impl Held {
 
     /// Releases the lease with a usage of zero. It still counts as a request, unlike after
     /// [`Held::abandon`].
-    pub async fn release_unused(mut self) -> Result<Released, ClientError> {
-        self.unused.unused = false;
-        self.abandon().await
+    pub async fn release_unused(self) -> Result<Released, ClientError> {
+        let zero = Report::zero(&self.unused.load);
+        self.release_with(&zero).await
     }
 
     /// Ends a lease whose work never started, so that it costs nothing and counts as no request.
     ///
     /// With an idempotency key that the caller chose, a duplicate may be using the lease. It is then
-    /// released as by [`Held::release_unused`], and so it is on a server before 0.4.
+    /// released as by [`Held::release_unused`], as it is after a renewal or on a server before 0.4.
     pub async fn abandon(self) -> Result<Released, ClientError> {
-        let unused = self.unused.clone();
+        let unused = self.unused.report();
         self.release_with(&unused).await
     }
 

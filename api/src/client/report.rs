@@ -85,13 +85,13 @@ impl Serialize for Report {
 }
 
 impl Report {
-    /// Returns the report for a lease whose work never started.
-    pub(super) fn unused(load: &Load) -> Self {
+    /// Returns a report of zero usage, in the shape of the load.
+    pub(super) fn zero(load: &Load) -> Self {
         let used = match load {
             Load::One(_) => Load::One(0),
             Load::Map(loads) => Load::Map(loads.keys().map(|name| (name.clone(), 0)).collect()),
         };
-        Self { unused: true, ..Self::default().used(used) }
+        Self::default().used(used)
     }
 
     /// Returns the report without a field that an older server has rejected as unknown.
@@ -233,14 +233,16 @@ impl Client {
         self.release_within(self.timeout, lease, report).await
     }
 
-    /// Ends a lease whose work never started. See [`Held::abandon`](super::Held::abandon).
+    /// Ends a lease whose work never started, so that it costs nothing. An extended lease keeps its
+    /// charge.
     pub async fn abandon(&self, lease: &str) -> Result<ReleasedDetail, ClientError> {
         // An older server needs a zero for each dimension. Any error recurs in the release.
         let load = match self.lease(lease).await {
             Err(error @ ClientError::Unavailable(_)) => return Err(error),
             result => result.ok().and_then(|lease| lease.load),
         };
-        self.release_detailed(lease, &Report::unused(&load.unwrap_or(Load::One(0)))).await
+        let zero = Report::zero(&load.unwrap_or(Load::One(0)));
+        self.release_detailed(lease, &Report { unused: true, ..zero }).await
     }
 
     pub(super) async fn release_within(
