@@ -9,6 +9,7 @@ mod fake;
 mod fast;
 mod queueing;
 mod randomized;
+mod recovery;
 mod rules;
 mod scenarios;
 mod sharing;

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use super::batch::Item;
 use super::error::Unavailable;
-use super::nodes::{Nodes, subject_of};
+use super::nodes::subject_of;
 use super::tls::is_certificate_error;
 use super::{Client, ClientError};
 use crate::error::{ErrorCode, Problem};
@@ -17,6 +17,7 @@ use crate::header;
 
 /// A node that has not responded this long after the end of a long poll counts as hung.
 const HUNG_AFTER: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A request, identical in every attempt.
 #[derive(Debug)]
@@ -190,7 +191,7 @@ impl From<ClientError> for AttemptError {
 /// Marks a node as down when an overdue attempt is dropped, as by the caller's timeout, so that the
 /// next request avoids the node.
 struct HangDetector<'a> {
-    nodes: &'a Nodes,
+    client: &'a Client,
     url: &'a str,
     hung_at: Instant,
     is_over: bool,
@@ -199,7 +200,8 @@ struct HangDetector<'a> {
 impl Drop for HangDetector<'_> {
     fn drop(&mut self) {
         if !self.is_over && Instant::now() >= self.hung_at {
-            self.nodes.silent(self.url);
+            self.client.nodes.silent(self.url);
+            self.client.connector.reset();
         }
     }
 }
@@ -212,18 +214,37 @@ impl Client {
         url: &str,
         timeout: Duration,
     ) -> AttemptResult {
+        if self.nodes.take_failback(Instant::now()) {
+            tokio::spawn(self.clone().fail_back());
+        }
         let sent = Instant::now();
         let hung_at = sent + call.hold + HUNG_AFTER;
-        let mut detector = HangDetector { nodes: &self.nodes, url, hung_at, is_over: false };
+        let mut detector = HangDetector { client: self, url, hung_at, is_over: false };
         let outcome = match &call.item {
             Some(item) => self.exchange_batched(call, item, url, timeout, sent).await,
             None => self.exchange(call, url, timeout, sent).await,
         };
         detector.is_over = true;
-        if let Ok(response) = &outcome {
-            self.warnings.emit_from(&response.body);
+        match &outcome {
+            Ok(response) => self.warnings.emit_from(&response.body),
+            Err(AttemptError { cause: Cause::TimedOut | Cause::Disconnected, .. }) => {
+                self.connector.reset();
+            }
+            Err(_) => {}
         }
         outcome
+    }
+
+    /// Returns to the first node that is ready. A probe finds it, so that no request waits for a node
+    /// that still hangs.
+    async fn fail_back(self) {
+        for (at, url) in self.nodes.urls().iter().enumerate() {
+            let probe = self.connector.get().1.get(format!("{url}/readyz")).timeout(PROBE_TIMEOUT);
+            // A gateway may hide that path.
+            if probe.send().await.is_ok_and(|response| !response.status().is_server_error()) {
+                return self.nodes.fail_back(at);
+            }
+        }
     }
 
     /// Sends a request without batching.
@@ -256,7 +277,9 @@ impl Client {
         let body = response.bytes().await.map_err(lost)?.to_vec();
 
         self.nodes.mark_up(url);
-        if let (Some(leader), Some(subject)) = (leader, &call.subject) {
+        if let (Some(leader), Some(subject)) = (leader, &call.subject)
+            && !self.nodes.is_outdated(sent)
+        {
             self.nodes.prefer(subject, &leader);
         }
         outcome(url, status, body, sent)

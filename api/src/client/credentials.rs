@@ -3,13 +3,16 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ratequeue_input::file::{self, ReadError};
 
 use super::ClientError;
 use super::tls::Trust;
 use crate::secret::Secret;
+
+/// The shortest time between two resets of a pool, so that an overloaded node gets few handshakes.
+const RESET_INTERVAL: Duration = Duration::from_secs(10);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -77,12 +80,13 @@ fn check_key(key: &str) -> Result<Option<Secret>, InvalidKey> {
     }
 }
 
-/// The connection pool, which is rebuilt when the CA file changes.
+/// The connection pool, which is rebuilt when the CA file changes or a connection is dead.
 #[derive(Debug)]
 pub(super) struct Connector {
     pub ca_file: Option<PathBuf>,
     pub connect_timeout: Duration,
     current: Mutex<(Trust, reqwest::Client)>,
+    last_reset: Mutex<Option<Instant>>,
 }
 
 impl Connector {
@@ -92,11 +96,30 @@ impl Connector {
         connect_timeout: Duration,
     ) -> Result<Self, ClientError> {
         let http = trust.http_client(connect_timeout)?;
-        Ok(Self { ca_file, connect_timeout, current: Mutex::new((trust, http)) })
+        Ok(Self {
+            ca_file,
+            connect_timeout,
+            current: Mutex::new((trust, http)),
+            last_reset: Mutex::default(),
+        })
     }
 
     pub fn get(&self) -> (Trust, reqwest::Client) {
         lock(&self.current).clone()
+    }
+
+    /// Closes the idle connections after one has failed. A gateway may have dropped all of them while
+    /// the process was frozen, and each retry would then take the next dead one.
+    pub fn reset(&self) {
+        let mut last_reset = lock(&self.last_reset);
+        if last_reset.is_some_and(|at| at.elapsed() < RESET_INTERVAL) {
+            return;
+        }
+        *last_reset = Some(Instant::now());
+        let mut current = lock(&self.current);
+        if let Ok(http) = current.0.http_client(self.connect_timeout) {
+            current.1 = http;
+        }
     }
 
     /// Reads the CA file again. Returns true if it now differs from `rejected`.

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 const SUBJECTS_MAX: usize = 1_024;
 /// How long leader hints that name an unresponsive node are ignored.
 const SUSPECT_FOR: Duration = Duration::from_secs(2);
+/// After a failover, the earlier URLs are probed this often. They may be in a nearer region.
+const FAILBACK_AFTER: Duration = Duration::from_secs(20);
 
 /// The nodes of a cluster. A *subject* is a resource or the group of a lease. Subjects may have
 /// leaders in different regions, so each has its own hint. Without a hint a request goes to the
@@ -27,6 +29,10 @@ struct State {
     order: VecDeque<String>,
     /// Unresponsive nodes, and until when they are avoided.
     suspect: BTreeMap<usize, Instant>,
+    /// The time of the next probe, from a failover until the first URL works again.
+    failback_at: Option<Instant>,
+    /// The time of the last failback.
+    failed_back: Option<Instant>,
 }
 
 /// Returns the subject of a path: a resource name, a lease's group, or nothing.
@@ -104,6 +110,7 @@ impl Nodes {
         if state.at(subject) != at {
             return;
         }
+        state.failback_at.get_or_insert(Instant::now() + FAILBACK_AFTER);
         match subject {
             Some(subject) => state.keep(subject, next),
             None => state.default = next,
@@ -117,6 +124,7 @@ impl Nodes {
         let Some(at) = self.urls.iter().position(|other| other == url) else { return };
         let next = (at + 1) % self.urls.len().max(1);
         state.suspect.insert(at, Instant::now() + SUSPECT_FOR);
+        state.failback_at.get_or_insert(Instant::now() + FAILBACK_AFTER);
         state
             .leaders
             .values_mut()
@@ -124,6 +132,29 @@ impl Nodes {
             .for_each(|leader| *leader = next);
         if state.default == at {
             state.default = next;
+        }
+    }
+
+    /// Returns true if a request was sent before the last failback, which its hint would undo.
+    pub fn is_outdated(&self, sent: Instant) -> bool {
+        self.state.lock().is_ok_and(|state| state.failed_back > Some(sent))
+    }
+
+    /// Returns true if a probe is due, and then schedules the next one.
+    pub fn take_failback(&self, now: Instant) -> bool {
+        let Ok(mut state) = self.state.lock() else { return false };
+        let due = state.failback_at.as_mut().filter(|at| **at <= now && self.urls.len() > 1);
+        due.map(|at| *at = now + FAILBACK_AFTER).is_some()
+    }
+
+    /// Starts over from the node at this index. The hints go too, because a node in another region
+    /// names its own leader for fast grants.
+    pub fn fail_back(&self, at: usize) {
+        if let Ok(mut state) = self.state.lock() {
+            (state.default, state.failed_back) = (at, Some(Instant::now()));
+            state.leaders.clear();
+            state.order.clear();
+            state.failback_at.take_if(|_| at == 0);
         }
     }
 }

@@ -31,6 +31,8 @@ const LAST_TRY_MIN: Duration = Duration::from_millis(50);
 const ONE_NODE_MAX: Duration = Duration::from_secs(10);
 /// Round trips for a new TLS connection and a request that commits once in the global group.
 const REQUEST_ROUND_TRIPS: u32 = 6;
+/// Further round trips for a read. That of an unknown name asks the leaders three times.
+const READ_ROUND_TRIPS: u32 = 4;
 /// Further round trips for a change to a definition, which takes several commits.
 const DEFINITION_ROUND_TRIPS: u32 = 8;
 
@@ -151,10 +153,12 @@ impl Retries {
 
     /// Returns the timeout of the next attempt.
     pub fn timeout(&self, call: &Request<'_>) -> Duration {
-        let mut hold = call.hold;
-        if [Method::PUT, Method::PATCH, Method::DELETE].contains(&call.method) {
-            hold += self.round_trip * DEFINITION_ROUND_TRIPS;
-        }
+        let further = match call.method {
+            Method::GET => READ_ROUND_TRIPS,
+            Method::PUT | Method::PATCH | Method::DELETE => DEFINITION_ROUND_TRIPS,
+            _ => 0,
+        };
+        let hold = call.hold + self.round_trip * further;
         let left = self.until.saturating_duration_since(Instant::now());
         let timeout = try_timeout(call.share, hold, left);
         match self.failover {

@@ -21,6 +21,9 @@ use rustls::{
 
 use super::ClientError;
 
+/// Gateways drop idle connections without notice, so an older one is not reused.
+const IDLE_FOR: Duration = Duration::from_secs(60);
+
 /// The certificate authorities that a client trusts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Trust {
@@ -79,7 +82,7 @@ impl Trust {
                 })?)
             }
         };
-        let http = builder.connect_timeout(connect_timeout).build();
+        let http = builder.connect_timeout(connect_timeout).pool_idle_timeout(IDLE_FOR).build();
         match http {
             // A minimal image has no system store, and `with_ca` may follow. Otherwise requests
             // fail with the advice to pass a CA.

@@ -1,0 +1,84 @@
+//! The client after its connections have died, or after its first node has returned.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use ratequeue_api::client::Client;
+use serde_json::{Value, json};
+use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::sync::Barrier;
+use tokio::time::{sleep, timeout};
+
+use super::fake::{Request, listen, port, problem, serve};
+
+fn lease(resource: &str) -> Value {
+    json!({"id": "g.1", "resource": resource, "state": "held"})
+}
+
+async fn respond(stream: &mut BufReader<TcpStream>, leader: &str, body: Value) -> io::Result<()> {
+    let length = body.to_string().len();
+    let head = format!("HTTP/1.1 200 OK\r\nratequeue-leader: {leader}\r\ncontent-length: {length}");
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await
+}
+
+#[tokio::test]
+async fn dead_idle_connections_cost_one_attempt() {
+    const IDLE: usize = 32;
+    let (socket, url) = port();
+    let (accepted, reused) = (AtomicUsize::new(0), Arc::new(AtomicUsize::new(0)));
+    let (all_open, counter) = (Arc::new(Barrier::new(IDLE)), Arc::clone(&reused));
+    // Each connection serves one request, and is closed at the next.
+    listen(socket, move |stream| {
+        let is_early = accepted.fetch_add(1, SeqCst) < IDLE;
+        let (all_open, reused) = (Arc::clone(&all_open), Arc::clone(&counter));
+        async move {
+            let mut stream = BufReader::new(stream);
+            Request::read(&mut stream).await?;
+            if is_early {
+                all_open.wait().await;
+            }
+            respond(&mut stream, "none", lease("r")).await?;
+            let next = Request::read(&mut stream).await?;
+            reused.fetch_add(next.is_some().into(), SeqCst);
+            Ok(())
+        }
+    });
+    let client = Client::new(&url, None, Duration::from_secs(10)).unwrap();
+    try_join_all((0..IDLE).map(|_| client.lease("g.1"))).await.unwrap();
+    client.lease("g.1").await.unwrap();
+    assert_eq!(reused.load(SeqCst), 1);
+}
+
+#[tokio::test]
+async fn slow_returns_to_the_first_url_that_works() {
+    let has_restarted = AtomicBool::new(false);
+    let (near, _) = serve(move |_| {
+        if has_restarted.swap(true, SeqCst) {
+            (200, lease("near"))
+        } else {
+            problem(503, "no-leader")
+        }
+    });
+    let ((_closed, down), (socket, far)) = (port(), port());
+    let client =
+        Client::new(&format!("{down},{near},{far}"), None, Duration::from_secs(10)).unwrap();
+    // The distant node names itself as the leader, and its response arrives after the probe's.
+    listen(socket, move |stream| {
+        let (mut stream, far) = (BufReader::new(stream), far.clone());
+        async move {
+            while Request::read(&mut stream).await?.is_some() {
+                sleep(Duration::from_millis(500)).await;
+                respond(&mut stream, &far, lease("far")).await?;
+            }
+            Ok(())
+        }
+    });
+    let region = async || client.lease("g.1").await.unwrap().resource;
+    assert_eq!([region().await, region().await], ["far", "far"]);
+    timeout(Duration::from_secs(30), async { while region().await != "near" {} }).await.unwrap();
+}
