@@ -40,16 +40,19 @@ fn priority(args: &Args, headers: &HeaderMap) -> Result<u8, Rejection> {
     }
 }
 
+/// Reads a lane's id, however much of it is percent-encoded. A comma means joined headers.
 fn lane(args: &Args, headers: &HeaderMap) -> Result<Option<String>, Rejection> {
     let mut values = headers.get_all(LANE).iter().filter(|v| !v.is_empty());
-    match (values.next().map(HeaderValue::to_str), values.next()) {
-        (None, _) => Ok(args.lane.clone()),
-        (Some(Ok(lane)), None) if name::is_lane(lane) => Ok(Some(lane.to_owned())),
-        (Some(_), _) => Err(Rejection::bad_request(
-            "RateQueue-Lane must be one name of 1 to 128 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ], \
-             with other characters percent-encoded",
-        )),
-    }
+    let Some(value) = values.next() else { return Ok(args.lane.clone()) };
+    let text = value.to_str().ok().filter(|text| !text.contains(',') && values.next().is_none());
+    let lane =
+        text.and_then(|text| Some(name::part(&percent_decode_str(text).decode_utf8().ok()?)));
+    lane.filter(|lane| name::is_lane(lane)).map(Some).ok_or_else(|| {
+        Rejection::bad_request(
+            "RateQueue-Lane must be one id, with commas and non-ASCII text percent-encoded, \
+             of at most 128 characters when encoded",
+        )
+    })
 }
 
 /// Reads `KEY=VALUE` pairs. Commas separate them too, because `fetch` and gateways join repeated

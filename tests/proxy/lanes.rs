@@ -21,7 +21,7 @@ async fn the_header_overrides_the_flag_and_each_lane_has_its_ceiling() {
         rejected(in_lane(lane), 429, "limit-exceeded", false).await;
     }
     let repeated = in_lane("a").header("RateQueue-Lane", "b");
-    for request in [in_lane("a b"), in_lane(&"a".repeat(129)), repeated] {
+    for request in [in_lane("a, b"), in_lane("%FF"), in_lane(&"a".repeat(129)), repeated] {
         let error = rejected(request, 400, "bad-request", false).await;
         assert!(error.to_string().contains("RateQueue-Lane"), "{error}");
     }
@@ -41,7 +41,7 @@ async fn ignore_headers_keeps_the_configured_lane_and_priority() {
 }
 
 #[tokio::test]
-async fn the_flag_takes_an_id_and_the_header_its_name() {
+async fn the_header_names_the_same_lane_in_any_percent_encoding() {
     let setup = Setup::start(&["--lane", "auth0|1", "--wait", "0"]).await;
     let rpm = json!({"kind": "rate", "quota": 100, "window_ms": 3_600_000, "cost": "one"});
     let resource = json!({"limits": {"rpm": rpm}, "lanes": {"*": {"max": {"rpm": 1}}}});
@@ -53,6 +53,7 @@ async fn the_flag_takes_an_id_and_the_header_its_name() {
         setup.upstream.next().await.1.respond(200, "", USAGE).await;
         assert_eq!(response.await.unwrap().status(), 200);
     }
-    rejected(in_lane("auth0%7C1"), 429, "limit-exceeded", false).await;
-    rejected(in_lane("auth0%7c1"), 400, "bad-request", false).await;
+    for lane in ["auth0%7C1", "auth0%7c1", "auth0|1", "%61uth0%7C1"] {
+        rejected(in_lane(lane), 429, "limit-exceeded", false).await;
+    }
 }
