@@ -100,6 +100,14 @@ impl LongPoll<'_> {
                 self.service.watch_key(self.caller);
                 Ok(view)
             }
+            // The commit of a claim confirms the grant too, which saves a round trip.
+            Some(view)
+                if group
+                    .read(|state| state.caller(view.id))
+                    .is_some_and(|(_, claimed)| !claimed) =>
+            {
+                Ok(guard.reattach(view).await?.0)
+            }
             Some(_) | None => guard.confirm(waiting.id).await,
         }
     }
@@ -110,7 +118,7 @@ impl Service {
     ///
     /// # Errors
     /// The error in `result`, or `Unauthenticated` if the API key has become invalid. In that case
-    /// the lease is ended and refunded.
+    /// the lease is ended and refunded, unless only the secret was rotated and the client can retry.
     pub(super) fn finish<T>(
         &self,
         guard: DisconnectGuard,
@@ -118,7 +126,12 @@ impl Service {
         result: Result<T, ServiceError>,
     ) -> Result<T, ServiceError> {
         if !self.is_valid(caller) {
-            guard.abandon();
+            if caller.key().is_some_and(|key| self.is_key_valid(key.id)) {
+                // As after a disconnect, a retry with the new secret finds the lease.
+                self.watch_key(caller);
+            } else {
+                guard.abandon();
+            }
             return Err(Denied::Unauthenticated.into());
         }
         if result.is_ok() {

@@ -8,7 +8,7 @@ use ratequeue_api::client::{Client, Report};
 use ratequeue_api::{AcquireRequest, ErrorCode};
 use serde_json::json;
 
-use crate::harness::{NodeInside, Start, Tree, concurrency, run};
+use crate::harness::{NodeInside, Start, Tree, concurrency, eventually, run};
 
 #[tokio::test]
 async fn rereads_the_key_file_after_a_rotation_and_keeps_its_lease() {
@@ -29,6 +29,34 @@ async fn rereads_the_key_file_after_a_rotation_and_keeps_its_lease() {
     fs::write(&file, rotated.str("key")).unwrap();
     held.release_with(&Report::default()).await.unwrap();
     assert_eq!(node.client.stats("r").await["held"], 0);
+}
+
+#[tokio::test]
+async fn a_waiter_keeps_its_position_when_its_secret_expires() {
+    let (node, tree) = (NodeInside::with_keys().await, Tree::new());
+    node.client.create("r", concurrency(1)).await;
+    let holder = node.client.granted("r", json!({})).await.id();
+    let key =
+        node.client.post("/v1/keys", json!({"name": "w", "scopes": [{"action": "acquire"}]})).await;
+    let file = tree.file("key", &format!("{}\n", key.str("key")));
+    let client = Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
+    let client = client.with_api_key_file(&file).unwrap();
+
+    let rotation = async {
+        let queued = eventually("the request waits", || async {
+            node.client.leases("r", "waiting").await.first().cloned()
+        })
+        .await;
+        let path = format!("/v1/keys/{}/rotate", key.id());
+        let rotated = node.client.post(&path, json!({"overlap_ms": 1_000})).await;
+        fs::write(&file, rotated.str("key")).unwrap();
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        node.client.post(&format!("/v1/leases/{holder}/release"), json!({})).await.is(200);
+        queued
+    };
+    let (held, queued) =
+        tokio::join!(client.request("r").wait(Duration::from_secs(30)).hold(), rotation);
+    assert_eq!(queued["id"], held.unwrap().lease().id);
 }
 
 async fn certificates(tree: &Tree, name: &str) -> PathBuf {
