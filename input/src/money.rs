@@ -33,6 +33,13 @@ pub fn parse(text: &str) -> Result<u64, InvalidMoney> {
     millionths.filter(|n| *n <= MILLIONTHS_MAX).ok_or(InvalidMoney::TooLarge)
 }
 
+/// Returns the digits of an amount such as `1.000`, whose dot may have been meant to group thousands.
+#[must_use]
+pub fn without_grouping(text: &str) -> Option<String> {
+    let (whole, fraction) = text.trim().split_once('.')?;
+    (fraction.len() == 3 && parse(text).ok()? >= MILLION).then(|| format!("{whole}{fraction}"))
+}
+
 /// Formats millionths with six decimals.
 #[must_use]
 pub fn show_fixed(millionths: u64) -> String {

@@ -9,7 +9,7 @@ use ratequeue_api::{ErrorCode, ResourceConfig, TemplateConfig};
 
 use super::completions::template_names;
 use super::messages::failed_or_unsupported;
-use super::output::{Failures, json, print, table};
+use super::output::{Failures, json, print, table, warn};
 use super::resource::definition::Definition;
 use super::resource::fallback::Fallback;
 use super::resource::settings::Settings;
@@ -100,7 +100,8 @@ pub struct List {
 
 /// Delete templates and their instances
 ///
-/// Instances that a template with a shorter prefix matches return to it, and keep their usage.
+/// The instances lose their usage and pauses, so a tenant's budget starts again at 0. If a template
+/// with a shorter prefix matches them, they return to it instead, and keep their usage.
 #[derive(Debug, Args)]
 pub struct Delete {
     /// Template names
@@ -250,13 +251,32 @@ fn rows(templates: &[TemplateDetail]) -> String {
     table(&[&["TEMPLATE", "MATCH", "PLACEMENT", "INSTANCES"], &LIMIT_TITLES[..]].concat(), &rows)
 }
 
+/// Describes the instances that are deleted with a template, if it has any and they can be read.
+async fn loss_warning(client: &Client, name: &str) -> Option<String> {
+    let template = client.template(name).await.ok()?.filter(|it| it.instances > 0)?;
+    let inherits = |other: &TemplateDetail| {
+        other.name != name && template.pattern.starts_with(other.pattern.trim_end_matches('*'))
+    };
+    let has_heir = all(client).await.is_ok_and(|(templates, _)| templates.iter().any(inherits));
+    (!has_heir).then(|| {
+        format!(
+            "{name}: the usage and pauses of its instances ({}) were deleted too. `ratequeue usage --by lane` shows recorded spend, and `resource set-usage` restores it",
+            template.instances
+        )
+    })
+}
+
 impl Delete {
     async fn run(self) -> Result<Exit, Failed> {
         let client = self.server.client()?;
         let mut failures = Failures::default();
         for name in &self.names {
+            let warning = loss_warning(&client, name).await;
             match client.delete_template(name, self.force).await {
-                Ok(()) => print(&format!("{name}: deleted\n")),
+                Ok(()) => {
+                    print(&format!("{name}: deleted\n"));
+                    warning.iter().for_each(|text| warn(text));
+                }
                 Err(error) => failures.say(name, &failed(error)),
             }
         }

@@ -174,6 +174,7 @@ const WAITED: &str = "The wait timed out before the lease could be granted.";
 const LEASE_OF_BEFORE: &str = "This lease no longer exists. It ended, or it was acquired after the backup from \
     which the cluster was restored. Stop its work and acquire again.";
 const MOVED: &str = "The resource was deleted during the change. The request had no effect: retry.";
+const TEMPLATE_RESETS: &str = "Deleting a template resets the usage and pauses of its instances.";
 const TEMPLATE_IN_USE: &str = "Instances of the template have leases. Wait until they have ended, or \
     end them by deleting with force=true.";
 const DELETED: &str = "The resource was deleted while the lease waited.";
@@ -276,9 +277,10 @@ impl From<Refusal> for Failure {
                 Self::new(ErrorCode::QueueFull, text).retry_after(*retry_after_ms)
             }
             Refusal::ClaimConflict(other) => overlap(other),
-            Refusal::TemplateConflict(_) | Refusal::TooManyTemplates => {
-                Self::named(Problem::TEMPLATE_CONFLICT, text)
+            Refusal::TemplateConflict(_) => {
+                Self::named(Problem::TEMPLATE_CONFLICT, format!("{text} {TEMPLATE_RESETS}"))
             }
+            Refusal::TooManyTemplates => Self::named(Problem::TEMPLATE_CONFLICT, text),
             Refusal::TemplateInUse => Self::named(Problem::TEMPLATE_IN_USE, TEMPLATE_IN_USE),
             Refusal::TemplatesBusy => Self::busy(format!("{text} Retry shortly.")),
             // The service turns a patch of an instance into a put, unless it has just changed.

@@ -11,6 +11,7 @@ use ratequeue_input::{money, number};
 use ratequeue_limiter::SPEND;
 use serde_json::Value;
 
+use crate::cli::output::warn;
 use crate::document::relaxed::Mismatch;
 use crate::http::money::{NAME_PREFIX, is_money};
 
@@ -60,6 +61,13 @@ pub fn parse_spend(text: &str) -> Result<(String, LimitConfig), String> {
     limit.algorithm = Some(RateAlgorithm::FixedWindow);
     limit.period = Some(serde_json::from_value(period.as_str().into()).map_err(|_| expected)?);
     limit.cost = Some(SPEND.to_owned());
+    if let Some(meant) = money::without_grouping(amount) {
+        let shown = money::show(quota);
+        warn(&format!(
+            "spend: {} means {shown}. If the dot groups digits, write {meant}",
+            amount.trim()
+        ));
+    }
     Ok((format!("{NAME_PREFIX}{period}"), limit))
 }
 
