@@ -1,17 +1,20 @@
-//! Daily usage by resource and lane, as `GET /v1/usage` returns it.
+//! Daily and monthly usage by resource and lane, as `GET /v1/usage` returns it.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The usage of one lane of one resource on one day. A lease counts on the day that it ends.
+/// The usage of one lane of one resource on one day or in one month. A lease counts when it ends.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct DailyUsage {
-    /// The UTC day, as `YYYY-MM-DD`.
+    /// The UTC day, as `YYYY-MM-DD`. A monthly row has the first day of its month.
     #[schema(format = Date)]
     pub day: String,
+    /// The UTC month, as `YYYY-MM`. Only monthly rows have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub month: Option<String>,
     /// The resource name, or `(other)` for usage beyond the maximum number of rows.
     pub resource: String,
     /// The lane, which is `default` for leases without one, or `(other)`.
@@ -25,11 +28,33 @@ pub struct DailyUsage {
     /// The total spend in millionths. Absent if none of the leases had prices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spend: Option<u64>,
-    /// Leases that reported no usage.
+    /// Leases that reported no usage, or only an estimate.
     pub estimated: u64,
+    /// The part of `spend` that those leases make up. Absent without `spend`, and if it is unknown
+    /// because the row has spend from before version 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub estimated_spend: Option<u64>,
 }
 
-/// Selects rows of daily usage. The default is every row of the current month.
+/// One page of usage.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = List_DailyUsage)]
+#[non_exhaustive]
+pub struct UsageList {
+    /// The items of this page.
+    #[schema(inline)]
+    pub items: Vec<DailyUsage>,
+    /// The `cursor` for the next page, or `null` on the last page.
+    pub next_cursor: Option<String>,
+    /// Regions that did not respond, whose items are missing. Absent when all responded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<String>,
+    /// The reasons why these dates may lack usage, such as expired rows or a full table.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// Selects rows of usage. The default is every daily row of the current month.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UsageFilter {
@@ -41,4 +66,7 @@ pub struct UsageFilter {
     pub from: Option<String>,
     /// The last UTC day, inclusive.
     pub to: Option<String>,
+    /// `day`, `month`, or `auto` for whole months plus the daily rows that they do not include.
+    /// Needs version 0.4.0.
+    pub period: Option<String>,
 }

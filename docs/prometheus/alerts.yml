@@ -207,6 +207,16 @@ groups:
           summary: "Group {{ $labels.group }} evicts ended leases too early"
           description: "Retried requests may be counted twice."
 
+      - alert: RateQueueUsageTableFilling
+        expr: |
+          label_replace(ratequeue_usage_rows / 1000000, "table", "daily", "", "") >= 0.8
+            or label_replace(ratequeue_usage_monthly_rows / 1500000, "table", "monthly", "", "") >= 0.8
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.table }} usage table of group {{ $labels.group }} is {{ $value | humanizePercentage }} full"
+          description: "A full table counts new rows as (other). Use fewer lanes, or lower usage_days for the daily table."
+
       - alert: RateQueueDefect
         expr: ratequeue_defects_total > 0
         labels: { severity: critical }

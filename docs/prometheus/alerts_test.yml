@@ -256,3 +256,26 @@ tests:
             exp_annotations:
               summary: "The provider of openai/down keeps rejecting requests"
               description: "Over a quarter of the grants end in a 429. Check the provider's status, its quota, and who else uses it."
+
+  - name: both usage tables reach 80 %
+    interval: 1m
+    input_series:
+      - series: 'ratequeue_usage_rows{job="ratequeue", instance="a", group="eu"}'
+        values: "799999x20 800000x20"
+      - series: 'ratequeue_usage_monthly_rows{job="ratequeue", instance="a", group="eu"}'
+        values: "1199999x20 1200000x20"
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: RateQueueUsageTableFilling
+        exp_alerts: []
+      - eval_time: 40m
+        alertname: RateQueueUsageTableFilling
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ratequeue, instance: a, group: eu, table: daily }
+            exp_annotations:
+              summary: "The daily usage table of group eu is 80% full"
+              description: "A full table counts new rows as (other). Use fewer lanes, or lower usage_days for the daily table."
+          - exp_labels: { severity: warning, job: ratequeue, instance: a, group: eu, table: monthly }
+            exp_annotations:
+              summary: "The monthly usage table of group eu is 80% full"
+              description: "A full table counts new rows as (other). Use fewer lanes, or lower usage_days for the daily table."

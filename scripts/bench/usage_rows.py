@@ -122,7 +122,7 @@ def measure(cluster: servers.Cluster, leases: int, settle_s: int) -> None:
     time.sleep(settle_s)
     terms, leader = report(f"idle for {settle_s} s"), str(cluster.leader()[1])
     sums = read(leader)
-    # A filter that nothing passes examines every row in one request.
+    # A filter that nothing passes visits every resource in one request.
     read(leader, lane="absent")
     if report("read") != terms:
         sys.exit("a term changed during the read")

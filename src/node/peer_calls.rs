@@ -7,7 +7,7 @@
 //! A relayed API request is sent as the client's original bytes ([`ApiCall`]). If the client
 //! disconnects, the link cancels the request on the other node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use ratequeue_api::cluster::{ChangeAnswer, ChangeRequest, ClusterView, NodeRepor
 use ratequeue_api::event::EventType;
 use ratequeue_codec::{self as codec, CodecError, schema};
 use ratequeue_limiter::{
-    NamePattern, ResourceFilter, ResourceName, ResourceView, UsageFilter, UsageKey, UsageRow,
+    NamePattern, ResourceFilter, ResourceName, ResourceView, RowKind, UsageFilter, UsageGap,
+    UsageKey, UsagePeriod, UsageRow,
 };
 use ratequeue_raft::TransportError;
 use serde::{Deserialize, Serialize};
@@ -52,6 +53,8 @@ pub enum PeerCall {
     Templates(PageQuery),
     /// Lists the region's daily usage. Needs feature level 5.
     Usage(UsageQuery),
+    /// Lists the region's usage by day or month, with its gaps. Needs feature level 6.
+    UsageBy(UsagePeriod, UsageQuery),
 }
 
 /// A query for one page of a list in name order.
@@ -71,7 +74,7 @@ pub struct ResourceQuery {
     pub filter: ResourceFilter,
 }
 
-/// A query for one page of daily usage.
+/// A query for one page of usage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageQuery {
     pub filter: UsageFilter,
@@ -108,7 +111,32 @@ pub enum PeerAnswer {
     Events(EventsPage),
     Report(#[serde(with = "as_json")] NodeReport),
     Templates(RegionPage<TemplateView>),
-    Usage(RegionPage<UsageRow>),
+    Usage(RegionPage<Level5Row>),
+    UsageBy(GroupUsage),
+}
+
+/// A page of a group's usage, and the days for which it may be incomplete.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupUsage {
+    pub page: RegionPage<UsageRow>,
+    pub gaps: Vec<UsageGap>,
+}
+
+/// A row of daily usage, in the form that nodes exchange at feature level 5.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Level5Row(UsageKey, u64, u64, BTreeMap<String, u64>, Option<u64>, u64);
+
+impl From<UsageRow> for Level5Row {
+    fn from(UsageRow { key, leases, used, dimensions, spend, estimated, .. }: UsageRow) -> Self {
+        Self(key, leases, used, dimensions, spend, estimated)
+    }
+}
+
+impl From<Level5Row> for UsageRow {
+    fn from(Level5Row(key, leases, used, dimensions, spend, estimated): Level5Row) -> Self {
+        let (estimated_spend, kind) = (None, RowKind::Day);
+        Self { key, leases, used, dimensions, spend, estimated, estimated_spend, kind }
+    }
 }
 
 /// A template and its number of instances.
@@ -124,6 +152,13 @@ pub struct RegionPage<T = ResourceView> {
     pub items: Vec<T>,
     /// More pages follow.
     pub more: bool,
+}
+
+impl<T> RegionPage<T> {
+    /// Converts the items.
+    pub fn convert<U: From<T>>(self) -> RegionPage<U> {
+        RegionPage { items: self.items.into_iter().map(U::from).collect(), more: self.more }
+    }
 }
 
 /// The response to a relayed API request.
@@ -288,6 +323,7 @@ impl PeerAnswer {
             | Self::Resources(_)
             | Self::Templates(_)
             | Self::Usage(_)
+            | Self::UsageBy(_)
             | Self::Events(_)
             | Self::Report(_) => Ok(self),
         }

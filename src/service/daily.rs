@@ -1,4 +1,4 @@
-//! Lists the daily usage of all groups.
+//! Lists the daily and monthly usage of all groups.
 //!
 //! Rows outlive their resource, so a name that has moved can have a row for one lane and day in two
 //! groups. Each group also has its own overflow row. Rows with the same key are summed. Each group
@@ -6,14 +6,17 @@
 //!
 //! Usage is billed, so a replica is read only after it has caught up with its leader.
 
-use ratequeue_limiter::{LEVEL_BUDGETS, NamePattern, RowName, UsageKey, UsageRow, caps};
+use ratequeue_limiter::{
+    LEVEL_BUDGETS, LEVEL_MONTHS, NamePattern, RowKind, RowName, UsageFilter, UsageGap, UsageKey,
+    UsagePeriod, UsageRow, caps,
+};
 use ratequeue_raft::Group;
 
 use super::Service;
 use super::error::ServiceError;
-use super::lists::{Part, ask_other_regions, cut};
+use super::lists::{ask_other_regions, cut};
 pub use crate::node::peer_calls::UsageQuery;
-use crate::node::peer_calls::{PeerAnswer, PeerCall, RegionPage};
+use crate::node::peer_calls::{GroupUsage, PeerAnswer, PeerCall};
 use crate::node::slow_reads::PIECE;
 
 /// Rows of all groups, in the order of their keys.
@@ -24,15 +27,18 @@ pub struct UsagePage {
     pub more: bool,
     /// Placements that did not respond.
     pub unreachable: Vec<String>,
+    /// The days that may lack usage, as one range for each cause.
+    pub gaps: Vec<UsageGap>,
 }
 
 impl Service {
-    /// Lists daily usage. `render` builds the response on the thread that reads the page.
+    /// Lists usage. `render` builds the response on the thread that reads the page.
     ///
     /// # Errors
     /// This node's region is unavailable, or too many lists are queued.
     pub async fn list_usage<T: Send + 'static>(
         &self,
+        period: UsagePeriod,
         query: UsageQuery,
         render: impl FnOnce(UsagePage) -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
@@ -41,39 +47,77 @@ impl Service {
         let (of_region, of_global) = tokio::join!(region.read_barrier(), global.read_barrier());
         of_region?;
 
-        // Below that level no row exists, and other nodes may not know the request.
+        // Below these levels no such row exists, and other nodes may not know the request.
         let mut parts = Vec::new();
-        if global.level() >= LEVEL_BUDGETS {
-            let page =
-                |answer| if let PeerAnswer::Usage(page) = answer { Some(page) } else { None };
-            parts = ask_other_regions(member, &PeerCall::Usage(query.clone()), page).await;
+        if global.level() >= LEVEL_MONTHS {
+            let call = PeerCall::UsageBy(period, query.clone());
+            parts = ask_other_regions(member, &call, usage_in).await;
+        } else if global.level() >= LEVEL_BUDGETS && period != UsagePeriod::Month {
+            parts = ask_other_regions(member, &PeerCall::Usage(query.clone()), usage_in).await;
         }
         let read = move || {
             for (group, is_current) in [(region, true), (global, of_global.is_ok())] {
-                parts.push((is_current.then(|| rows_of(&group, &query)), group.name().to_owned()));
+                parts.push((
+                    is_current.then(|| usage_of(&group, period, &query)),
+                    group.name().to_owned(),
+                ));
             }
             render(merge(parts, query.max))
         };
         Ok(self.node.lists.run(read).await?)
     }
 
-    /// Lists the daily usage of this node's region.
+    /// Lists the usage of this node's region.
     ///
     /// # Errors
     /// As [`Service::list_usage`].
     pub async fn region_usage(
         &self,
+        period: UsagePeriod,
         query: UsageQuery,
-    ) -> Result<RegionPage<UsageRow>, ServiceError> {
+    ) -> Result<GroupUsage, ServiceError> {
         let region = self.node.joined_member()?.region.clone();
         region.read_barrier().await?;
-        Ok(self.node.lists.run(move || rows_of(&region, &query)).await?)
+        Ok(self.node.lists.run(move || usage_of(&region, period, &query)).await?)
     }
 }
 
-/// Reads a page in chunks. A filter that few rows pass takes up to one pass over all of them.
-fn rows_of(group: &Group, query: &UsageQuery) -> RegionPage<UsageRow> {
-    let UsageQuery { filter, after, max, readable } = query;
+fn usage_in(answer: PeerAnswer) -> Option<GroupUsage> {
+    if let PeerAnswer::Usage(page) = answer {
+        return Some(GroupUsage { page: page.convert(), gaps: Vec::new() });
+    }
+    if let PeerAnswer::UsageBy(usage) = answer { Some(usage) } else { None }
+}
+
+/// Reads a page from both tables of a group.
+fn usage_of(group: &Group, period: UsagePeriod, query: &UsageQuery) -> GroupUsage {
+    let (from, to) = group.read(|state| state.monthly_days(period, &query.filter));
+    let months = UsageFilter { from, to, ..query.filter.clone() };
+    let mut rows =
+        rows_of(query, |after| group.read(|state| state.monthly_usage(&months, after, PIECE)));
+
+    if period != UsagePeriod::Month {
+        // Without this bound, every page of months would scan all later daily rows.
+        let end = rows.get(query.max).map(|row| row.key.clone());
+        rows.extend(rows_of(query, |after| {
+            let (mut days, last) =
+                group.read(|state| state.daily_usage(&query.filter, after, PIECE));
+            days.retain(|row| row.kind == RowKind::Day || !(from..=to).contains(&row.key.day));
+            (days, last.filter(|last| end.as_ref().is_none_or(|end| last < end)))
+        }));
+    }
+    sum_by_key(&mut rows);
+    // The gaps are read last, so that they cover a row that has expired meanwhile.
+    let gaps = group.read(|state| state.usage_gaps(period, &query.filter));
+    GroupUsage { page: cut(rows, query.max), gaps }
+}
+
+/// Reads chunks of one table until it has more readable rows than fit a page.
+fn rows_of(
+    query: &UsageQuery,
+    read: impl Fn(Option<&UsageKey>) -> (Vec<UsageRow>, Option<UsageKey>),
+) -> Vec<UsageRow> {
+    let UsageQuery { after, max, readable, .. } = query;
     let is_readable = |row: &UsageRow| {
         let name = &row.key.resource;
         let covers = |own: &NamePattern| *name != RowName::OTHER && own.covers(name.as_str());
@@ -82,7 +126,7 @@ fn rows_of(group: &Group, query: &UsageQuery) -> RegionPage<UsageRow> {
 
     let (mut rows, mut after) = (Vec::new(), after.clone());
     while rows.len() <= *max {
-        let (chunk, last) = group.read(|state| state.daily_usage(filter, after.as_ref(), PIECE));
+        let (chunk, last) = read(after.as_ref());
         rows.extend(chunk.into_iter().filter(is_readable));
         after = match readable {
             Some(patterns) => last.and_then(|last| skip_uncovered(last, patterns)),
@@ -92,7 +136,7 @@ fn rows_of(group: &Group, query: &UsageQuery) -> RegionPage<UsageRow> {
             break;
         }
     }
-    cut(rows, *max)
+    rows
 }
 
 /// Moves a position past the rows that no pattern can match. Returns `None` if no others follow.
@@ -105,37 +149,56 @@ fn skip_uncovered(at: UsageKey, patterns: &[NamePattern]) -> Option<UsageKey> {
     Some(UsageKey { resource: RowName::new(next).ok()?, lane: RowName::new("").ok()?, day: 0 })
 }
 
-fn merge(parts: Vec<Part<UsageRow>>, max: usize) -> UsagePage {
+fn merge(parts: Vec<(Option<GroupUsage>, String)>, max: usize) -> UsagePage {
     let mut all = UsagePage::default();
     for (page, placement) in parts {
         match page {
-            Some(page) => {
+            Some(GroupUsage { page, gaps }) => {
+                all.gaps.extend(gaps);
                 all.more |= page.more;
                 all.rows.extend(page.items);
             }
             None => all.unreachable.push(placement),
         }
     }
-    all.rows.sort_by(|one, other| one.key.cmp(&other.key));
-    all.rows.dedup_by(|row, sum| {
+    all.gaps.sort_unstable();
+    all.gaps.dedup_by(|gap, first| {
+        let is_same = gap.cause == first.cause;
+        if is_same {
+            first.to = first.to.max(gap.to);
+        }
+        is_same
+    });
+    sum_by_key(&mut all.rows);
+    all.more |= all.rows.len() > max;
+    all.rows.truncate(max);
+    all
+}
+
+/// Sorts rows, and sums those with the same key. A month absorbs the daily row of its first day.
+fn sum_by_key(rows: &mut Vec<UsageRow>) {
+    rows.sort_by(|one, other| one.key.cmp(&other.key));
+    rows.dedup_by(|row, sum| {
         let is_same = row.key == sum.key;
         if is_same {
             add(sum, row);
         }
         is_same
     });
-    all.more |= all.rows.len() > max;
-    all.rows.truncate(max);
-    all
 }
 
-/// Adds a row of another group, within the bounds of one row.
+/// Adds a row with the same key, within the bounds of one row.
 fn add(sum: &mut UsageRow, row: &UsageRow) {
     let add = |sum: &mut u64, units| *sum = sum.saturating_add(units).min(caps::LOAD_MAX);
     add(&mut sum.leases, row.leases);
     add(&mut sum.estimated, row.estimated);
     add(&mut sum.used, row.used);
+    sum.kind = sum.kind.max(row.kind);
     if let Some(spend) = row.spend {
+        let before = if sum.spend.is_some() { sum.estimated_spend } else { Some(0) };
+        let both = before.zip(row.estimated_spend);
+        sum.estimated_spend =
+            both.map(|(one, other)| one.saturating_add(other).min(caps::LOAD_MAX));
         add(sum.spend.get_or_insert(0), spend);
     }
     for (name, units) in &row.dimensions {
@@ -151,6 +214,7 @@ mod tests {
     use ratequeue_api::caps::PAGE_ITEMS_MAX;
 
     use super::*;
+    use crate::node::peer_calls::RegionPage;
 
     /// A row with every number and every dimension at its maximum.
     fn full_row(name: &RowName, initial: char) -> UsageRow {
@@ -164,7 +228,7 @@ mod tests {
             spend: Some(max),
             estimated: max,
             estimated_spend: Some(max),
-            kind: ratequeue_limiter::RowKind::Day,
+            kind: RowKind::Day,
         }
     }
 
@@ -172,14 +236,19 @@ mod tests {
     fn the_largest_page_fits_a_peer_frame() {
         let name = RowName::new(&"n".repeat(caps::RESOURCE_NAME_LEN_MAX)).unwrap();
         let items = (0..PAGE_ITEMS_MAX).map(|_| full_row(&name, 'a')).collect();
-        let answer = PeerAnswer::Usage(RegionPage { items, more: true });
+        let answer = PeerAnswer::UsageBy(GroupUsage {
+            page: RegionPage { items, more: true },
+            gaps: Vec::new(),
+        });
         assert_eq!(PeerAnswer::decode(&answer.encode().unwrap()).unwrap(), answer);
     }
 
     #[test]
     fn the_overflow_rows_of_all_groups_become_one_bounded_row() {
-        let part =
-            |initial| (Some(cut(vec![full_row(&RowName::OTHER, initial)], 1)), String::new());
+        let part = |initial| {
+            let page = cut(vec![full_row(&RowName::OTHER, initial)], 1);
+            (Some(GroupUsage { page, gaps: Vec::new() }), String::new())
+        };
         let page = merge(vec![part('b'), part('a'), part('a')], 1);
         assert_eq!((page.rows, page.more), (vec![full_row(&RowName::OTHER, 'a')], false));
     }

@@ -116,8 +116,8 @@ impl Service {
 pub(super) async fn ask_other_regions<T>(
     member: &Member,
     call: &PeerCall,
-    page: fn(PeerAnswer) -> Option<RegionPage<T>>,
-) -> Vec<Part<T>> {
+    page: fn(PeerAnswer) -> Option<T>,
+) -> Vec<(Option<T>, String)> {
     let ask = async |region: String| {
         let answer = member.regions.call_region(&region, call, REPLY_TIMEOUT).await;
         (answer.ok().and_then(page), region)

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ratequeue_limiter::ResourceFilter;
+use ratequeue_limiter::{ResourceFilter, UsagePeriod};
 
 use super::Service;
 use super::error::ServiceError;
@@ -55,7 +55,13 @@ impl<A: ApiHandler> PeerHandler for Dispatcher<A> {
                 PeerCall::Matching(query) => {
                     service.region_resources(query).await.map(PeerAnswer::Resources)
                 }
-                PeerCall::Usage(query) => service.region_usage(query).await.map(PeerAnswer::Usage),
+                PeerCall::Usage(query) => {
+                    let usage = service.region_usage(UsagePeriod::Day, query).await;
+                    usage.map(|usage| PeerAnswer::Usage(usage.page.convert()))
+                }
+                PeerCall::UsageBy(period, query) => {
+                    service.region_usage(period, query).await.map(PeerAnswer::UsageBy)
+                }
                 PeerCall::Templates(query) => {
                     service.region_templates(query).await.map(PeerAnswer::Templates)
                 }

@@ -37,13 +37,13 @@ async fn usage_is_filtered_summed_and_exported() {
     );
     assert_eq!(
         usage(client, "--by lane,resource --csv").await,
-        "lane,resource,leases,estimated,used,spend,used_input,used_output\n\
-         '=1+1,b,1,0,400,,300,100\n\
-         M%C3%BCller,a,1,0,400,0.001750,300,100\n\
-         M%C3%BCller,b,1,0,400,,300,100\n"
+        "lane,resource,leases,estimated,used,spend,used_input,used_output,estimated_spend\n\
+         '=1+1,b,1,0,400,,300,100,\n\
+         M%C3%BCller,a,1,0,400,0.001750,300,100,0.000000\n\
+         M%C3%BCller,b,1,0,400,,300,100,\n"
     );
     let filtered = usage(client, "--prefix b* --lane Müller --by resource --csv").await;
-    assert_eq!(filtered.lines().skip(1).collect::<Vec<_>>(), ["b,1,0,400,,300,100"]);
+    assert_eq!(filtered.lines().skip(1).collect::<Vec<_>>(), ["b,1,0,400,,300,100,"]);
     assert_eq!(usage(client, "--to 2020-01-31 --json").await, "[]\n");
     said(&cli(client, "usage --from 01/02/2026").await, 1, &["from"]);
 }
@@ -64,6 +64,44 @@ async fn usage_reads_every_page() {
     .await;
     assert_eq!(
         usage(client, "--by resource --csv").await.lines().last(),
-        Some("r,1050,1050,1050,")
+        Some("r,1050,1050,1050,,")
     );
+}
+
+#[tokio::test]
+async fn a_total_needs_only_prices_and_shows_its_estimated_part() {
+    let node = Node::start().await;
+    let client = &node.client;
+    ended(&cli(client, "resource create r --rate 1M/h --price load=1000000").await, 0);
+    for report in [json!({"used": 2}), json!({})] {
+        let lease = client.granted("r", json!({"lane": "0042", "load": 5})).await;
+        client.release_with(&lease, report).await.is(200);
+    }
+    assert_eq!(
+        usage(client, "--by lane").await,
+        "LANE  LEASES  ESTIMATED  USED  SPEND  DIMENSIONS  ESTIMATED_SPEND\n\
+         0042  2       1          7     7.00   -           5.00\n"
+    );
+    let csv = cli(client, "usage --from 2020-01-01 --by lane --csv").await;
+    assert!(ended(&csv, 0).ends_with("\n0042,2,1,7,7.000000,5.000000\n"));
+    said(&csv, 0, &["the lane 0042 as a number"]);
+    said(&cli(client, "usage --from 2020-01-01").await, 0, &["warning", "only monthly rows"]);
+}
+
+#[tokio::test]
+async fn a_dot_between_thousands_and_the_loss_of_budgets_get_warnings() {
+    let node = Node::start().await;
+    let client = &node.client;
+    let create = async |flags: &str| cli(client, &format!("template create {flags}")).await;
+    said(&create("all --match t:* --spend 1.000/month").await, 0, &["means 1.00", "write 1000"]);
+    assert!(
+        create("pro --match t:pro:* --spend 0.125/day --spend 1.50/month").await.stderr.is_empty()
+    );
+    said(&create("new --match t:* --spend 9/month").await, 1, &["resets the usage and pauses"]);
+    for tenant in ["t:M%C3%BCller", "t:pro:acme"] {
+        ended(&cli(client, &format!("resource pause {tenant}")).await, 0);
+    }
+    assert!(ended(&cli(client, "stats --template all").await, 0).contains("t:Müller"));
+    assert!(cli(client, "template delete pro").await.stderr.is_empty());
+    said(&cli(client, "template delete all").await, 0, &["usage and pauses of its instances (2)"]);
 }

@@ -83,9 +83,10 @@ async fn usage_and_open_bills_survive_a_repeated_release_a_failover_and_a_restor
         assert_eq!(node.release_with(lease, json!({"used": 400})).await.is(200).u64("spend"), 800);
         let row = json!({
             "day": day, "resource": "r", "lane": "acme", "leases": ended, "used": 400 * ended,
-            "dimensions": {}, "spend": 800 * ended, "estimated": 0,
+            "dimensions": {}, "spend": 800 * ended, "estimated": 0, "estimated_spend": 0,
         });
         assert_eq!(node.daily_usage("").await, [row]);
+        assert_eq!(node.daily_usage("period=month").await[0]["spend"], 800 * ended);
         assert_eq!(node.cap_used("tenant:acme").await, 16_000 - 7_200 * ended);
     };
     release(&first, 1).await;

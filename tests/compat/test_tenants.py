@@ -3,11 +3,11 @@
 import time
 
 import pytest
-from features import USAGE_DAYS
+from features import USAGE_DAYS, wait_for_highest_level
 from test_data import assert_contains
 from test_features import assert_free
 
-from node import since
+from node import BINARY, ROOT, run, serve, since
 
 pytestmark = pytest.mark.parametrize("release", since("0.3.0"), indirect=True)
 
@@ -32,6 +32,24 @@ def test_daily_usage_remains_until_it_expires(release, copies):
         ]
         if rows or not may_have_expired:
             assert_contains(rows, [row])
+
+
+def test_a_month_includes_the_days_before_the_upgrade_and_survives_a_restore(release, tmp_path):
+    path, days = "/v1/usage?period=month&from=2020-01-01", release.facts["daily_usage"]
+    with serve(BINARY, release.directory / "data") as node:
+        wait_for_highest_level(node)
+        node.ok("PUT", "/v1/resources/next-entry", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
+        months = node.ok("GET", path)["items"]
+        backup = run(BINARY, "backup", "--url", node.url, "--to", tmp_path / "backup")
+        assert backup.returncode == 0, backup.stderr
+    # The estimated spend is unknown, and so absent.
+    assert months == [row | {"day": row["day"][:8] + "01", "month": row["day"][:7]} for row in days]
+
+    this_node = ("--cluster", ROOT / "cluster-configs/one-node.toml", "--id", "1")
+    restored = run(BINARY, "restore", "--from", tmp_path / "backup", "--data", tmp_path / "data", *this_node)
+    assert restored.returncode == 0, restored.stderr
+    with serve(BINARY, tmp_path / "data", "node", *this_node, "--peer", "127.0.0.1:0", "--auth=off") as node:
+        assert node.ok("GET", path)["items"] == months
 
 
 def test_corrected_usage_binds_and_a_hopeless_wait_is_rejected(copies):

@@ -4,7 +4,7 @@ use serde::de::DeserializeOwned;
 
 use super::resources::resource_path;
 use super::{Client, ClientError, param};
-use crate::daily::{DailyUsage, UsageFilter};
+use crate::daily::{DailyUsage, UsageFilter, UsageList};
 use crate::lease::{Lease, LeaseState};
 use crate::path;
 use crate::resource::List;
@@ -28,16 +28,29 @@ impl Client {
         self.get(&resource_path(resource, "/stats")).await
     }
 
-    /// Returns one page of daily usage, ordered by resource, lane and day. Only resources with
-    /// `usage_days` record it. A page that has a `next_cursor` may be short or empty.
+    /// Returns one page of usage, ordered by resource, lane and day. Daily rows need `usage_days`,
+    /// and monthly rows need prices. A page that has a `next_cursor` may be short or empty.
     pub async fn daily_usage(
         &self,
         filter: &UsageFilter,
         limit: u64,
         cursor: Option<&str>,
     ) -> Result<List<DailyUsage>, ClientError> {
-        let UsageFilter { prefix, lane, from, to } = filter;
-        let filters = [("prefix", prefix), ("lane", lane), ("from", from), ("to", to)];
+        let UsageList { items, next_cursor, unreachable, .. } =
+            self.usage_page(filter, limit, cursor).await?;
+        Ok(List { items, next_cursor, unreachable })
+    }
+
+    /// Like [`Client::daily_usage`], with the page's warnings about missing usage.
+    pub async fn usage_page(
+        &self,
+        filter: &UsageFilter,
+        limit: u64,
+        cursor: Option<&str>,
+    ) -> Result<UsageList, ClientError> {
+        let UsageFilter { prefix, lane, from, to, period } = filter;
+        let filters =
+            [("prefix", prefix), ("lane", lane), ("from", from), ("to", to), ("period", period)];
         let filters = filters.map(|(name, value)| param(name, value.as_deref())).concat();
         self.get(&format!("/v1/usage?limit={limit}{filters}{}", param("cursor", cursor))).await
     }

@@ -6,14 +6,19 @@ use futures::TryStreamExt;
 use futures::future::join_all;
 use futures::io::AsyncBufReadExt;
 use ratequeue_api::client::Client;
+use ratequeue_limiter::caps::{MONTHLY_ROWS_MAX, USAGE_ROWS_MAX};
 use tokio::time::timeout;
 
 use super::findings::Finding;
 use crate::cli::cluster::NodeReport;
-use crate::telemetry::metrics::table::{CHECKPOINT_READ_ERRORS, SETTLES_FAILING};
+use crate::telemetry::metrics::table::{
+    CHECKPOINT_READ_ERRORS, SETTLES_FAILING, USAGE_MONTHLY_ROWS, USAGE_ROWS,
+};
 
 /// Settles fail for a shorter time during an election.
 const SETTLES_FAILING_S: f64 = 5.0;
+/// A table of usage gets a warning when it is this full.
+const TABLE_FULL_PERCENT: usize = 80;
 /// Time limit for reading a node's metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -43,6 +48,15 @@ async fn scan(id: u64, client: &Client) -> Result<Vec<Finding>, String> {
 pub(super) fn fault(id: u64, line: &str) -> Option<Finding> {
     let (metric, rest) = line.split_once("{group=\"")?;
     let (group, value) = rest.split_once("\"} ")?;
+    if metric == USAGE_ROWS.name {
+        let advice = "lower usage_days, which applies to new rows. Monthly totals are not affected";
+        return full_table(&format!("{group}: the daily"), value, USAGE_ROWS_MAX, advice);
+    }
+    if metric == USAGE_MONTHLY_ROWS.name {
+        let advice =
+            "use fewer lanes on resources with prices. A full table counts new rows as (other)";
+        return full_table(&format!("{group}: the monthly"), value, MONTHLY_ROWS_MAX, advice);
+    }
     let value: f64 = value.parse().ok()?;
     if metric == CHECKPOINT_READ_ERRORS.name && value > 0.0 {
         let text = format!("{group}: node {id} could not read {value} of its checkpoints");
@@ -56,4 +70,9 @@ pub(super) fn fault(id: u64, line: &str) -> Option<Finding> {
     } else {
         None
     }
+}
+
+fn full_table(table: &str, rows: &str, max: usize, advice: &str) -> Option<Finding> {
+    let rows = rows.parse::<usize>().ok().filter(|rows| *rows >= max / 100 * TABLE_FULL_PERCENT)?;
+    Some(Finding::warning("usage", format!("{table} table has {rows} of {max} rows"), advice))
 }

@@ -163,3 +163,12 @@ fn a_fault_is_reported_from_its_threshold() {
         assert!(of(faulty).unwrap().found.starts_with("eu: node 2 "), "{metric}");
     }
 }
+
+#[test]
+fn a_table_of_usage_gets_a_warning_at_80_percent() {
+    for (metric, rows) in [("usage_rows", 800_000), ("usage_monthly_rows", 1_200_000)] {
+        let at = |rows| fault(1, &format!("ratequeue_{metric}{{group=\"eu\"}} {rows}"));
+        assert_eq!(at(rows - 1), None);
+        assert!(at(rows).unwrap().found.contains(&format!("table has {rows} of")));
+    }
+}

@@ -23,11 +23,14 @@ Examples:
   ratequeue usage --prefix openai/ --lane acme --by day
   ratequeue usage --from 2026-12-01 --to 2026-12-31 --by lane,resource --csv > december.csv";
 
-/// Show daily usage and spend by resource and lane
+/// Show usage and spend by resource, lane and day
 ///
-/// Only resources with usage_days record usage. A lease counts on the UTC day on which it ends.
-/// ESTIMATED is the number of leases that reported no usage, and count with their load. If a region
-/// is unreachable, the rest is printed and the command fails.
+/// A lease counts on the UTC day on which it ends. Days are kept for usage_days. If --by omits the
+/// day, whole months come from monthly rows, which resources with prices keep for 13 months.
+///
+/// ESTIMATED is the number of leases whose usage was not measured, and ESTIMATED_SPEND is their part
+/// of SPEND. Dates that may lack usage get a warning. If a region is unreachable, the rest is printed
+/// and the command fails.
 ///
 /// `resource usage` shows what remains of a limit or a budget.
 #[derive(Debug, Args)]
@@ -65,11 +68,18 @@ impl Usage {
         let mut filter = UsageFilter::default();
         filter.prefix = self.prefix.as_deref().and_then(prefix_of);
         (filter.lane, filter.from, filter.to) = (self.lane, self.from, self.to);
+        filter.period = (!self.by.contains(&Column::Day)).then(|| "auto".to_owned());
 
         let mut report = Report::new(self.by);
         let (mut cursor, mut unreachable) = (None, BTreeSet::new());
         loop {
             let page = client.daily_usage(&filter, PAGE_ITEMS_MAX, cursor.as_deref()).await;
+            if cursor.is_none()
+                && page.as_ref().is_err_and(lacks_months)
+                && filter.period.take().is_some()
+            {
+                continue;
+            }
             let page = page.map_err(failed_or_too_old)?;
             page.items.iter().for_each(|row| report.add(row));
             unreachable.extend(page.unreachable);
@@ -87,12 +97,17 @@ impl Usage {
             print(&report.table());
             if report.is_empty() && unreachable.is_empty() {
                 eprintln!(
-                    "ratequeue: no usage found. Resources record it only with usage_days, as in `ratequeue resource set NAME usage_days=35`. A budget has no rows of its own: for a tenant, use --lane"
+                    "ratequeue: no usage found. Resources record days only with usage_days, as in `ratequeue resource set NAME usage_days=35`. A budget has no rows of its own: for a tenant, use --lane"
                 );
             }
         }
         incomplete(unreachable).map_or(Ok(Exit::Done), Err)
     }
+}
+
+/// Returns true if the server is older than 0.4.0, and has only daily rows.
+fn lacks_months(error: &ClientError) -> bool {
+    error.code() == Some(ErrorCode::BadRequest) && error.to_string().contains("period")
 }
 
 fn failed_or_too_old(error: ClientError) -> Failed {

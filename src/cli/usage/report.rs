@@ -1,4 +1,4 @@
-//! Sums rows of daily usage, and formats them as a table, JSON or CSV.
+//! Sums rows of usage, and formats them as a table, JSON or CSV.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +14,7 @@ use crate::cli::output::{cell, json, pairs, printable, table, warn};
 /// Maximum number of dimensions with a column in the CSV. Clients choose their names.
 const DIMENSION_COLUMNS_MAX: usize = 64;
 const SUM_TITLES: [&str; 4] = ["leases", "estimated", "used", "spend"];
+const ESTIMATED_SPEND: &str = "estimated_spend";
 
 /// A column that identifies a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -49,6 +50,9 @@ struct Sum {
     #[serde(skip_serializing_if = "Option::is_none")]
     spend: Option<u64>,
     estimated: u64,
+    /// `None` without spend, or if it is unknown for any row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    estimated_spend: Option<u64>,
 }
 
 impl Sum {
@@ -58,11 +62,18 @@ impl Sum {
         add(&mut self.used, row.used);
         add(&mut self.estimated, row.estimated);
         if let Some(spend) = row.spend {
+            let before = if self.spend.is_some() { self.estimated_spend } else { Some(0) };
+            self.estimated_spend =
+                before.zip(row.estimated_spend).map(|(a, b)| a.saturating_add(b));
             add(self.spend.get_or_insert(0), spend);
         }
         for (name, units) in &row.dimensions {
             add(self.dimensions.entry(name.clone()).or_default(), *units);
         }
+    }
+
+    fn estimate(&self, show: fn(u64) -> String) -> Option<String> {
+        self.spend.map(|_| self.estimated_spend.map_or_else(|| "unknown".to_owned(), show))
     }
 
     fn counts(&self) -> [String; 3] {
@@ -101,10 +112,12 @@ impl Report {
 
     /// Formats a table, which ends with the total if it has several rows.
     pub fn table(&self) -> String {
+        let has_estimate = self.total.spend.is_some() && self.total.estimated_spend != Some(0);
         let row = |mut cells: Vec<String>, sum: &Sum, dimensions| {
             cells.resize(self.by.len(), String::new());
             cells.extend(sum.counts());
             cells.extend([cell(sum.spend.map(money::show)), dimensions]);
+            cells.extend(has_estimate.then(|| cell(sum.estimate(money::show))));
             cells
         };
         let mut rows = Vec::new();
@@ -116,6 +129,7 @@ impl Report {
             rows.push(row(vec!["(total)".to_owned()], &self.total, String::new()));
         }
         let titles = self.key_titles().chain(SUM_TITLES).chain(["dimensions"]);
+        let titles = titles.chain(has_estimate.then_some(ESTIMATED_SPEND));
         let titles: Vec<String> = titles.map(str::to_uppercase).collect();
         table(&titles.iter().map(String::as_str).collect::<Vec<_>>(), &rows)
     }
@@ -137,14 +151,29 @@ impl Report {
     pub fn csv(&self) -> String {
         let dimensions = self.largest_dimensions();
         let titles = self.key_titles().chain(SUM_TITLES).map(str::to_owned);
-        let mut text = csv_line(titles.chain(dimensions.iter().map(|name| format!("used_{name}"))));
+        let titles = titles.chain(dimensions.iter().map(|name| format!("used_{name}")));
+        let mut text = csv_line(titles.chain([ESTIMATED_SPEND.to_owned()]));
+        self.warn_of_numeric_names();
         for (key, sum) in &self.sums {
             let spend = sum.spend.map(money::show_fixed).unwrap_or_default();
             let units = dimensions.iter().map(|name| sum.dimensions.get(*name).unwrap_or(&0));
             let cells = key.iter().cloned().chain(sum.counts()).chain([spend]);
-            text += &csv_line(cells.chain(units.map(u64::to_string)));
+            let estimate = sum.estimate(money::show_fixed).unwrap_or_default();
+            text += &csv_line(cells.chain(units.map(u64::to_string)).chain([estimate]));
         }
         text
+    }
+
+    /// Warns of a name that a spreadsheet would change. Escaping it would change it for programs.
+    fn warn_of_numeric_names(&self) {
+        let cells = self.sums.keys().flat_map(|key| self.by.iter().zip(key));
+        let mut names = cells.filter(|(column, _)| **column != Column::Day);
+        if let Some((column, name)) = names.find(|(_, name)| is_misread(name)) {
+            warn(&format!(
+                "a spreadsheet may read the {} {name} as a number or a date. Import that column as text",
+                column.name()
+            ));
+        }
     }
 
     fn largest_dimensions(&self) -> BTreeSet<&String> {
@@ -157,6 +186,13 @@ impl Report {
         all.sort_by_key(|(_, units)| Reverse(**units));
         all.into_iter().take(DIMENSION_COLUMNS_MAX).map(|(name, _)| name).collect()
     }
+}
+
+/// Returns true for a name such as `0042`, `3/4` or `1e5`, but not for a short plain integer.
+fn is_misread(name: &str) -> bool {
+    let is_plain = name.parse::<u32>().is_ok_and(|n| n.to_string() == name);
+    let is_numeric = name.chars().all(|c| c.is_ascii_digit() || "./-:eE".contains(c));
+    name.starts_with(|c: char| c.is_ascii_digit()) && is_numeric && !is_plain
 }
 
 /// Joins cells. Names stay percent-encoded, so they contain no separator of any locale, and need no

@@ -51,6 +51,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_limiter_has_the_same_months() {
+        for day in -1_000..160_000 {
+            let date = Date::from_julian_day(day + EPOCH).unwrap();
+            assert_eq!(ratequeue_limiter::month_of(day), month_of(date), "{date}");
+        }
+    }
+
+    #[test]
     fn omitted_bounds_come_from_the_month() {
         for (from, to, expected) in [
             (None, None, ["2028-02-01", "2028-02-29"]),

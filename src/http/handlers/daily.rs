@@ -1,10 +1,11 @@
-//! The handler that lists daily usage.
+//! The handler that lists daily and monthly usage.
 
 use axum::extract::State;
 use axum::response::Response;
-use ratequeue_api::List;
-use ratequeue_api::daily::DailyUsage;
-use ratequeue_limiter::{RowName, UsageFilter, UsageKey, UsageRow};
+use ratequeue_api::daily::{DailyUsage, UsageList};
+use ratequeue_limiter::{
+    GapCause, RowKind, RowName, UsageFilter, UsageGap, UsageKey, UsagePeriod, UsageRow,
+};
 use serde::Deserialize;
 use time::{Date, OffsetDateTime};
 
@@ -36,16 +37,20 @@ pub struct ListParams {
     limit: Option<u64>,
     /// The `next_cursor` of the previous page.
     cursor: Option<String>,
+    /// `day`, the default; `month`, for every month that has one of the days; or `auto`, for whole
+    /// months plus the daily rows that they do not include.
+    period: Option<String>,
 }
 
 /// List daily usage
 ///
-/// Lists one row for each resource, lane and UTC day, in that order, from all regions. Only resources
-/// with `usage_days` have rows. A page includes every release that was acknowledged before it was
-/// requested, except those of the placements in `unreachable`. The row `(other)` needs `read` on `*`.
+/// Lists one row for each resource, lane and UTC day or month, in that order, from all regions. Daily
+/// rows need `usage_days`. Monthly rows need prices, and are kept for 13 months. A page includes every
+/// release that was acknowledged before it was requested, unless it has `unreachable` or `warnings`.
+/// The row `(other)` needs `read` on `*`.
 #[utoipa::path(
     get, path = "/v1/usage", tag = "monitoring", params(ListParams),
-    responses((status = 200, description = "One page of rows", body = List<DailyUsage>))
+    responses((status = 200, description = "One page of rows", body = UsageList))
 )]
 pub async fn list(
     State(service): State<Service>,
@@ -58,13 +63,19 @@ pub async fn list(
     let today = today.unwrap_or_else(|| OffsetDateTime::now_utc().date());
     let (from, to) = days::range(params.from.as_deref(), params.to.as_deref(), today)?;
     let (prefix, lane) = (name_prefix(params.prefix)?, lanes::named(params.lane.as_deref())?);
+    let period = match params.period.as_deref() {
+        None | Some("day") => UsagePeriod::Day,
+        Some("month") => UsagePeriod::Month,
+        Some("auto") => UsagePeriod::Auto,
+        Some(_) => return Err(Failure::bad_request("period must be day, month or auto.")),
+    };
     let query = UsageQuery {
         filter: UsageFilter { prefix, lane, from, to },
         after,
         max: page_items(params.limit)?,
         readable: request.caller().readable(),
     };
-    Ok(service.list_usage(query, move |page| page_response(page, today)).await?)
+    Ok(service.list_usage(period, query, move |page| page_response(page, today)).await?)
 }
 
 /// A cursor has the date of the first page, so that the default month cannot change between pages.
@@ -80,19 +91,40 @@ fn parse_cursor(text: &str) -> Option<(UsageKey, Date)> {
     Some((UsageKey { resource, lane, day: day.parse().ok()? }, days::parse(today)?))
 }
 
-fn page_response(UsagePage { rows, more, unreachable }: UsagePage, today: Date) -> Response {
-    let next_cursor = rows.last().filter(|_| more).map(|row| cursor_text(&row.key, today));
-    let items: Vec<_> = rows.into_iter().map(wire_row).collect();
-    json_response(&List { items, next_cursor, unreachable })
+fn page_response(UsagePage { rows, more, unreachable, gaps }: UsagePage, today: Date) -> Response {
+    let mut list = UsageList::default();
+    list.next_cursor = rows.last().filter(|_| more).map(|row| cursor_text(&row.key, today));
+    list.items = rows.into_iter().map(wire_row).collect();
+    (list.unreachable, list.warnings) = (unreachable, gaps.into_iter().map(warning).collect());
+    json_response(&list)
 }
 
-fn wire_row(
-    UsageRow { key, leases, used, dimensions, spend, estimated, .. }: UsageRow,
-) -> DailyUsage {
+fn wire_row(row: UsageRow) -> DailyUsage {
+    let UsageRow { key, leases, used, dimensions, spend, estimated, estimated_spend, kind } = row;
     let mut row = DailyUsage::default();
     row.day = days::format(key.day);
+    row.month = row.day.strip_suffix("-01").filter(|_| kind == RowKind::Month).map(str::to_owned);
     (row.resource, row.lane) = (key.resource.to_string(), key.lane.to_string());
-    (row.leases, row.estimated) = (leases, estimated);
+    (row.leases, row.estimated, row.estimated_spend) = (leases, estimated, estimated_spend);
     (row.used, row.dimensions, row.spend) = (used, dimensions, spend);
     row
+}
+
+fn warning(UsageGap { cause, from, to }: UsageGap) -> String {
+    let why = match cause {
+        GapCause::DaysExpired => {
+            "daily rows have expired after usage_days. Only whole months of resources with prices are kept for longer"
+        }
+        GapCause::DaysFull => "the daily table was full, so new rows went to (other)",
+        GapCause::DaysNotKept => {
+            "a resource with prices had no usage_days, so it has only monthly rows"
+        }
+        GapCause::MonthsExpired => "monthly rows have expired after 13 months",
+        GapCause::MonthsFull => "the monthly table was full, so new rows went to (other)",
+        GapCause::BeforeMonths => {
+            "months include usage from before the upgrade to 0.4.0 only if it still had daily rows"
+        }
+        GapCause::MonthsPending => "monthly rows are available shortly after all nodes run 0.4.0",
+    };
+    format!("usage from {} to {} may be incomplete: {why}", days::format(from), days::format(to))
 }

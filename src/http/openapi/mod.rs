@@ -33,7 +33,7 @@ use crate::service::Service;
         (name = "cluster", description = "Bootstrap and membership"),
         (name = "keys", description = "API keys and their scopes")
     ),
-    components(schemas(ratequeue_api::ErrorCode, leases::ListState))
+    components(schemas(ratequeue_api::ErrorCode, ratequeue_api::daily::DailyUsage, leases::ListState))
 )]
 struct Api;
 

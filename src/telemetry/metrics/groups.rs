@@ -70,6 +70,7 @@ fn expose_state(out: &mut Exposition, of: &[&str], group: &Group) {
     out.count(&table::FORGOTTEN_EARLY, of, forgotten);
     let (rows, overflow) = group.read(|state| (state.usage_rows() as u64, state.usage_overflow()));
     out.count(&table::USAGE_ROWS, of, rows);
+    out.count(&table::USAGE_MONTHLY_ROWS, of, group.read(|state| state.monthly_rows() as u64));
     out.count(&table::USAGE_OVERFLOW, of, overflow);
 }
 

@@ -152,6 +152,8 @@ table! {
         "Ended leases and changes that were evicted before their 60 s retention ended. Leader only.";
     USAGE_ROWS: Gauge "ratequeue_usage_rows", "rows", ["group"],
         "Rows of daily usage. From 1,000,000 on, usage without a row overflows. Leader only.";
+    USAGE_MONTHLY_ROWS: Gauge "ratequeue_usage_monthly_rows", "rows", ["group"],
+        "Rows of monthly usage. From 1,500,000 on, usage without a row overflows. Leader only.";
     USAGE_OVERFLOW: Counter "ratequeue_usage_overflow_total", "leases", ["group"],
         "Leases whose daily usage went to the row (other), since the group was created. Leader only.";
     DEFECTS: Counter "ratequeue_defects_total", "defects", ["group"],

@@ -38,6 +38,7 @@ async fn a_row_sums_released_and_expired_leases_and_outlives_its_resource() {
     let row = json!({
         "day": day, "resource": "r", "lane": "default", "leases": 2, "used": 410,
         "dimensions": {"input": 310, "output": 100}, "spend": 1_775, "estimated": 1,
+        "estimated_spend": 25,
     });
     assert_eq!(client.daily_usage("lane=default").await, [row]);
 }
@@ -61,6 +62,40 @@ async fn rows_are_filtered_and_paged_across_groups() {
         assert!(names(client, query).await.is_empty(), "{query}");
     }
     assert!(client.get("/v1/usage?limit=6").await.is(200).body["next_cursor"].is_null());
+}
+
+#[tokio::test]
+async fn months_and_the_days_that_they_do_not_include_count_each_lease_once() {
+    let (day, node) = (stable_day().await, NodeInside::start().await);
+    let (client, priced) = (&node.client, json!({"one": 1_000_000}));
+    for (name, placement, change) in [
+        ("a", "local", json!({"prices": priced})),
+        ("b", "local", json!({"usage_days": 1})),
+        ("c", "global", json!({"prices": priced})),
+        ("d", "local", json!({"prices": priced, "usage_days": 0})),
+    ] {
+        client.define(name, kept(placement)).await;
+        use_once(client, name, "x").await;
+        client.patch(&format!("/v1/resources/{name}"), change).await.is(200);
+        use_once(client, name, "x").await;
+        use_once(client, name, "y").await;
+    }
+    for limit in [1, 2, 100] {
+        let rows = client.daily_usage(&format!("period=auto&limit={limit}")).await;
+        assert_eq!(rows.iter().map(|row| row["leases"].as_u64().unwrap()).sum::<u64>(), 12);
+        let months = names(client, &format!("period=month&from={day}&limit={limit}")).await;
+        assert_eq!(months, ["a x", "a y", "c x", "c y", "d x", "d y"]);
+    }
+    let row = json!({
+        "day": format!("{}01", &day[..8]), "month": day[..7], "resource": "a", "lane": "x",
+        "leases": 2, "used": 2, "dimensions": {}, "spend": 1, "estimated": 2, "estimated_spend": 1,
+    });
+    assert_eq!(client.daily_usage("period=month&prefix=a&lane=x").await, [row]);
+
+    client.get("/v1/usage").await.warns(&["had no usage_days"]);
+    for query in ["period=month", "period=auto", "prefix=a", "to=2020-01-01"] {
+        client.get(&format!("/v1/usage?{query}")).await.warns(&[]);
+    }
 }
 
 #[tokio::test]
@@ -96,6 +131,7 @@ async fn a_bad_parameter_is_named() {
         "prefix=a*",
         "lane=a%20b",
         "day=1",
+        "period=week",
     ] {
         let (name, _) = query.split_once('=').unwrap();
         node.client
