@@ -361,6 +361,8 @@ def test_daily_usage_is_filtered_and_paged(priced, client, ratequeue_node, monke
     assert {(row["used"], row["spend"]) for row in rows} == {(400, 1750)}
     day = datetime.date.fromisoformat(rows[1]["day"])
     assert list(client.daily_usage(prefix=s.name, lane="auth0|1", start=day, end=day)) == [rows[1]]
+    [month] = client.daily_usage(prefix=s.name, lane="auth0|1", start=day, period="month")
+    assert (month["month"], month["spend"], month["estimated_spend"]) == (f"{day:%Y-%m}", 1750, 0)
     assert list(client.daily_usage(start="2020-01-01", end="2020-01-31")) == []
     for invalid in ("yesterday", 5, datetime.datetime.now()):
         with pytest.raises(ratequeue.ConfigurationError, match=r"from|start"):

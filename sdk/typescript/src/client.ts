@@ -146,11 +146,14 @@ export class RateQueue implements AsyncDisposable {
    * Iterates over the usage by resource, lane and UTC day, for resources with `usage_days`. `from` and
    * `to` are inclusive, such as `2026-12-01`, and default to the current month. Throws `Unavailable`
    * after the last row if a region's rows are missing.
+   *
+   * From RateQueue 0.4.0, `period: "month"` lists months, which resources with prices keep for 13 months,
+   * and `"auto"` whole months plus the days that they do not include. Dates that may lack usage log a warning.
    */
   dailyUsage(
-    filters: { prefix?: string; lane?: Id; from?: string; to?: string } = {},
+    filters: { prefix?: string; lane?: Id; from?: string; to?: string; period?: "day" | "month" | "auto" } = {},
   ): AsyncGenerator<DailyUsage> {
-    checkOptions(filters, ["prefix", "lane", "from", "to"]);
+    checkOptions(filters, ["prefix", "lane", "from", "to", "period"]);
     const lane = filters.lane === undefined ? undefined : checkLane(filters.lane);
     const path = listPath("/v1/usage", { ...filters, lane });
     return pages(this.#cluster, { method: "GET", path, subject: "list" }, { complete: true });

@@ -266,7 +266,10 @@ export interface Usage extends Pick<Stats, "limits" | "resets_in_ms"> {
 
 /** The leases of one resource and lane that ended on one UTC day. */
 export interface DailyUsage {
+  /** A monthly row has the first day of its month. */
   day: string;
+  /** Such as `2026-12`. Only monthly rows have it. */
+  month?: string;
   resource: string;
   /** The lane's name, as `namePart` returns it. */
   lane: string;

@@ -146,6 +146,8 @@ test("tenants spend their caps, and daily usage equals the provider's bill", asy
       rows.reduce((sum, row) => sum + (row.spend ?? 0), 0),
       cost,
     );
+    const [month] = await all(rq.dailyUsage({ prefix: "bill", lane: user, period: "month" }));
+    assert.deepEqual([month?.month, month?.spend], [rows[0]?.day.slice(0, 7), rows[0]?.spend]);
   }
   assert.deepEqual(await all(rq.dailyUsage({ from: "2020-01-01", to: "2020-01-31" })), []);
   await assert.rejects(all(rq.dailyUsage({ from: "yesterday" })), ConfigurationError);

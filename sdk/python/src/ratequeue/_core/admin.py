@@ -109,11 +109,12 @@ def daily_usage(
     lane: Optional[Id],
     start: Union[date, str, None],
     end: Union[date, str, None],
+    period: Optional[str],
     cursor: Optional[str],
 ) -> Request:
     days = {"from": _day("start", start), "to": _day("end", end)}
     lane_name = None if lane is None else check_lane(lane)
-    return Request("GET", "/v1/usage" + _page_query(cursor, prefix=prefix, lane=lane_name, **days))
+    return Request("GET", "/v1/usage" + _page_query(cursor, prefix=prefix, lane=lane_name, period=period, **days))
 
 
 def _day(argument: str, day: Union[date, str, None]) -> Optional[str]:

@@ -304,14 +304,19 @@ class Client:
         lane: Optional[Id] = None,
         start: Union[date, str, None] = None,
         end: Union[date, str, None] = None,
+        period: Optional[str] = None,
     ) -> Iterator[dict[str, Any]]:
         """Iterates over the usage by ``resource``, ``lane`` and UTC ``day``, in that order, fetching pages as needed.
 
         A row also has ``leases``, ``estimated``, ``used``, ``dimensions``, and with prices ``spend`` in millionths. ``prefix``
         selects resources. ``start`` and ``end`` are inclusive, and default to the current month. Needs RateQueue 0.3.0 and
         ``usage_days`` on the resource. Raises :class:`Unavailable` after the last row if a region's rows are missing.
+
+        From RateQueue 0.4.0, ``estimated_spend`` is the unmeasured part of ``spend``, and is absent if unknown. ``period="month"``
+        lists months, which resources with prices keep for 13 months, and ``"auto"`` whole months plus the days that they do not
+        include. Dates that may lack usage log a warning.
         """
-        return self._pages(functools.partial(admin.daily_usage, prefix, lane, start, end), complete=True)
+        return self._pages(functools.partial(admin.daily_usage, prefix, lane, start, end, period), complete=True)
 
     def close(self) -> None:
         """Waits briefly for pending releases, and closes the connections (with asyncio, those of the running loop).
