@@ -2,7 +2,7 @@ import { afterEach, expect, test, vi } from "vitest";
 import { readPages } from "../src/api/pages.ts";
 import type { DailyUsage } from "../src/api/types.ts";
 import { parseRoute, usageHref } from "../src/router.ts";
-import { chartDays, chartLayers, dimensionWords, groupRows, sumOf } from "../src/words/daily.ts";
+import { chartDays, chartLayers, dimensionWords, estimateWords, groupRows, sumOf } from "../src/words/daily.ts";
 import { commonRanges, completeRange } from "../src/words/days.ts";
 import { filterError, parseUsageQuery } from "../src/words/usage-query.ts";
 
@@ -25,6 +25,12 @@ test("sums are exact beyond 2^53, and unpriced usage differs from free usage", (
   expect(sumOf([row({ spend: 2 ** 53 }), row({ spend: 1 }), row({})]).spend).toBe(2n ** 53n + 1n);
   expect(sumOf([row({})]).spend).toBeNull();
   expect(sumOf([row({ spend: 0 })]).spend).toBe(0n);
+});
+
+test("the estimated spend of a sum is unknown if any row with spend lacks it", () => {
+  const known = row({ spend: 5_000_000, estimated_spend: 2_000_000 });
+  expect(estimateWords(sumOf([known, row({}), known]))).toBe("4.00");
+  expect(estimateWords(sumOf([known, row({ spend: 1 }), known]))).toBe("unknown");
 });
 
 test("groups are ordered by the measure, and days by date", () => {

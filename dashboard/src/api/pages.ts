@@ -12,6 +12,8 @@ export interface Listing<T> {
   truncated: boolean;
   /** The regions that were missing from any page. */
   unreachable: string[];
+  /** The distinct warnings of all pages. */
+  warnings: string[];
 }
 
 interface Options {
@@ -28,14 +30,16 @@ export async function readPages<T>(
 ): Promise<Listing<T>> {
   const items: T[] = [];
   const unreachable = new Set<string>();
+  const warnings = new Set<string>();
   let cursor: string | null = null;
   for (let pages = 0; pages < pagesMax; pages++) {
-    const page: Page<T> = await get(path + query({ ...parameters, limit: PAGE_SIZE, cursor }), signal);
+    const page: Page<T> & { warnings?: string[] } = await get(path + query({ ...parameters, limit: PAGE_SIZE, cursor }), signal);
     items.push(...page.items);
     for (const region of page.unreachable ?? []) unreachable.add(region);
+    for (const warning of page.warnings ?? []) warnings.add(warning);
     cursor = page.next_cursor;
     if (!cursor) break;
     onProgress?.(items.length);
   }
-  return { items, truncated: Boolean(cursor), unreachable: [...unreachable] };
+  return { items, truncated: Boolean(cursor), unreachable: [...unreachable], warnings: [...warnings] };
 }

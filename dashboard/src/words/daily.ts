@@ -3,6 +3,7 @@
 import type { DailyUsage } from "../api/types.ts";
 import { type DayRange, daysOf } from "./days.ts";
 import { count } from "./format.ts";
+import { roundedMoney } from "./money.ts";
 import { textOf } from "./names.ts";
 import type { Grouping, Measure } from "./usage-query.ts";
 
@@ -20,6 +21,8 @@ export interface Sum {
   used: bigint;
   /** Null if no row had prices. */
   spend: bigint | null;
+  /** Null if it is unknown for any row. */
+  estimatedSpend: bigint | null;
 }
 
 export interface Group extends Sum {
@@ -28,14 +31,22 @@ export interface Group extends Sum {
 }
 
 export function sumOf(rows: DailyUsage[]): Sum {
-  const sum: Sum = { leases: 0n, estimated: 0n, used: 0n, spend: null };
+  const sum: Sum = { leases: 0n, estimated: 0n, used: 0n, spend: null, estimatedSpend: 0n };
   for (const row of rows) {
     sum.leases += BigInt(row.leases);
     sum.estimated += BigInt(row.estimated);
     sum.used += BigInt(row.used);
-    if (row.spend != null) sum.spend = (sum.spend ?? 0n) + BigInt(row.spend);
+    if (row.spend == null) continue;
+    sum.spend = (sum.spend ?? 0n) + BigInt(row.spend);
+    if (row.estimated_spend == null) sum.estimatedSpend = null;
+    else if (sum.estimatedSpend !== null) sum.estimatedSpend += BigInt(row.estimated_spend);
   }
   return sum;
+}
+
+export function estimateWords({ spend, estimatedSpend }: Sum): string {
+  if (spend === null) return roundedMoney(null);
+  return estimatedSpend === null ? "unknown" : roundedMoney(estimatedSpend);
 }
 
 /** Returns the groups with the largest `measure` first, or days with the latest first. */

@@ -12,7 +12,7 @@ export function NoUsage({ filter, definitions }: { filter: UsageFilter; definiti
       <Empty title={`No usage found from ${from} to ${to}`}>
         <p>
           A lease counts on the UTC day that it is released or expires, if its resource or template has{" "}
-          <code>usage_days</code>. Spend also needs <code>prices</code>.
+          <code>usage_days</code>. With <code>prices</code>, it has a spend and also counts in its month.
         </p>
         {(prefix || lane) && (
           <p>

@@ -1,4 +1,4 @@
-// Reads the rows of daily usage, and shows their totals, chart and table.
+// Reads the rows of usage, and shows their totals, chart and table.
 
 import { useMemo, useState } from "preact/hooks";
 import { type Listing, readPages } from "../../api/pages.ts";
@@ -7,7 +7,7 @@ import type { Definitions } from "../../live/budgets.ts";
 import { useLoaded } from "../../live/loaded.ts";
 import { showUsage } from "../../router.ts";
 import { Problem, Segments } from "../../ui/parts.tsx";
-import { chartDays, chartLayers, type Sum, sumOf } from "../../words/daily.ts";
+import { chartDays, chartLayers, estimateWords, type Sum, sumOf } from "../../words/daily.ts";
 import { count, plural } from "../../words/format.ts";
 import { money, roundedMoney } from "../../words/money.ts";
 import { textOf } from "../../words/names.ts";
@@ -25,6 +25,12 @@ interface Props {
   filter: UsageFilter;
 }
 
+interface Usage {
+  /** Whole months, and the days that they do not include. */
+  totals: Listing<DailyUsage>;
+  daily: Listing<DailyUsage>;
+}
+
 function Totals({ total, measures, partial }: { total: Sum; measures: Measure[]; partial: boolean }) {
   return (
     <dl class="totals">
@@ -37,20 +43,28 @@ function Totals({ total, measures, partial }: { total: Sum; measures: Measure[];
           </dd>
         </div>
       ))}
+      {total.estimatedSpend !== 0n && (
+        <div>
+          <dt>Estimated spend</dt>
+          <dd data-total="estimated">{estimateWords(total)}</dd>
+        </div>
+      )}
     </dl>
   );
 }
 
-function Figures({ query, filter, listing }: Props & { listing: Listing<DailyUsage> }) {
-  const rows = listing.items;
+function Figures({ query, filter, totals, daily }: Props & Usage) {
+  const rows = totals.items;
   const total = useMemo(() => sumOf(rows), [rows]);
   const measures: [Measure, ...Measure[]] =
     total.spend === null ? ["used", "leases"] : ["spend", "used", "leases"];
   const measure = measures.find((each) => each === query.show) ?? measures[0];
   const hasOneLane = rows.every((row) => row.lane === rows[0]?.lane);
   const split = query.by === "resource" || hasOneLane ? "resource" : "lane";
-  const days = useMemo(() => chartDays(rows, filter), [rows]);
-  const layers = useMemo(() => chartLayers(rows, days, split, measure), [rows, split, measure]);
+  const days = useMemo(() => chartDays(daily.items, filter), [daily]);
+  const layers = useMemo(() => chartLayers(daily.items, days, split, measure), [daily, split, measure]);
+  const dailyGaps = daily.warnings.filter((warning) => !totals.warnings.includes(warning));
+  if (daily.truncated && !totals.truncated) dailyGaps.push(`only the first ${plural(daily.items.length, "row")} are shown`);
 
   return (
     <>
@@ -67,7 +81,7 @@ function Figures({ query, filter, listing }: Props & { listing: Listing<DailyUsa
           <Totals
             total={total}
             measures={measures}
-            partial={listing.truncated || listing.unreachable.length > 0}
+            partial={totals.truncated || totals.unreachable.length > 0 || totals.warnings.length > 0}
           />
         </div>
         <DayChart
@@ -76,8 +90,13 @@ function Figures({ query, filter, listing }: Props & { listing: Listing<DailyUsa
           layers={layers}
           isMoney={measure === "spend"}
         />
+        {dailyGaps.map((gap) => (
+          <p key={gap} class="why">
+            By day, {gap}.
+          </p>
+        ))}
       </section>
-      <UsageTable rows={rows} total={total} measure={measure} query={query} />
+      <UsageTable rows={query.by === "day" ? daily.items : rows} total={total} measure={measure} query={query} />
     </>
   );
 }
@@ -95,12 +114,18 @@ export function Report({
   definitions,
 }: Props & { refreshes: number; definitions: Definitions | null }) {
   const [progress, onProgress] = useState(0);
-  const read = (signal: AbortSignal) => {
+  const read = async (signal: AbortSignal): Promise<Usage> => {
     onProgress(0);
-    return readPages<DailyUsage>("/v1/usage", { ...filter }, { pagesMax: PAGES_MAX, signal, onProgress });
+    const options = { pagesMax: PAGES_MAX, signal };
+    const [totals, daily] = await Promise.all([
+      readPages<DailyUsage>("/v1/usage", { ...filter, period: "auto" }, options),
+      readPages<DailyUsage>("/v1/usage", { ...filter }, { ...options, onProgress }),
+    ]);
+    return { totals, daily };
   };
-  const { value: listing, error, loading } = useLoaded(read, [refreshes]);
-  const unreachable = listing?.unreachable ?? [];
+  const { value: usage, error, loading } = useLoaded(read, [refreshes]);
+  const listing = usage?.totals;
+  const unreachable = [...new Set(usage?.totals.unreachable.concat(usage.daily.unreachable))];
 
   return (
     <div aria-busy={loading}>
@@ -111,9 +136,10 @@ export function Report({
       {unreachable.length > 0 && (
         <Problem text={`The usage of ${unreachable.join(", ")} may be missing: the region is unreachable.`} />
       )}
+      {listing?.warnings.map((warning) => <Problem key={warning} text={`The ${warning}.`} />)}
       {listing?.truncated && <Problem text={truncationWords(listing.items)} />}
       {listing?.items.length === 0 && <NoUsage filter={filter} definitions={definitions} />}
-      {listing && listing.items.length > 0 && <Figures query={query} filter={filter} listing={listing} />}
+      {usage && usage.totals.items.length > 0 && <Figures query={query} filter={filter} {...usage} />}
     </div>
   );
 }

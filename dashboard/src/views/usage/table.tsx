@@ -5,7 +5,7 @@ import type { DailyUsage } from "../../api/types.ts";
 import { resourceHref, showUsage, usageHref } from "../../router.ts";
 import { Pager } from "../../ui/pager.tsx";
 import { type Choice, Figure, Meter, Segments } from "../../ui/parts.tsx";
-import { dimensionWords, type Group, groupRows, OVERFLOW, type Sum } from "../../words/daily.ts";
+import { dimensionWords, estimateWords, type Group, groupRows, OVERFLOW, type Sum } from "../../words/daily.ts";
 import { count } from "../../words/format.ts";
 import { money, roundedMoney } from "../../words/money.ts";
 import { textOf } from "../../words/names.ts";
@@ -63,6 +63,7 @@ function Row({ group, columns, total, measure, query }: Props & { group: Group; 
           {roundedMoney(group.spend)}
         </td>
       )}
+      {total.estimatedSpend !== 0n && <Figure label="Estimated spend" text={estimateWords(group)} />}
       <td class="bar">
         <Meter ratio={part !== null && whole ? Number(part) / Number(whole) : null} neutral />
       </td>
@@ -110,6 +111,7 @@ export function UsageTable({ rows, ...props }: Props & { rows: DailyUsage[] }) {
             <th class="right">Leases</th>
             {total.estimated > 0 && <th class="right">Estimated</th>}
             {total.spend !== null && <th class="right">Spend</th>}
+            {total.estimatedSpend !== 0n && <th class="right">Estimated spend</th>}
             <th class="bar">{SHARES[measure]}</th>
           </tr>
         </thead>
@@ -120,7 +122,7 @@ export function UsageTable({ rows, ...props }: Props & { rows: DailyUsage[] }) {
         </tbody>
       </table>
       {total.estimated > 0 && (
-        <p class="why">An estimated lease reported no usage, and counts with its load.</p>
+        <p class="why">An estimated lease has no measured usage, and counts with its client's estimate or its load.</p>
       )}
       {rows.some((row) => row.resource === OVERFLOW) && (
         <p class="why">{OVERFLOW} is usage that arrived while the server held its maximum number of rows.</p>
