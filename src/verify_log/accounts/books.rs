@@ -11,7 +11,7 @@ use ratequeue_raft::Replayed;
 use super::balance::Balances;
 use super::bill::Bill;
 use super::charge::Charge;
-use super::daily::{Change, Daily, Sums};
+use super::daily::{Change, Daily, Sums, Table};
 use super::entry::Entry;
 use super::rejections;
 use super::request::Request;
@@ -27,6 +27,7 @@ pub struct Books {
     /// The number of bills at which those of evicted leases are dropped.
     prune_at: usize,
     daily: Daily,
+    monthly: Daily,
     /// The rejected acquires of the present entry whose events have yet to come.
     pub rejected: VecDeque<Acquire>,
     /// The leases that the present entry concerns.
@@ -36,7 +37,8 @@ pub struct Books {
 
 impl Books {
     pub fn new(group: &str, state: &State) -> Self {
-        Self { group: group.to_owned(), daily: Daily::new(state), ..Self::default() }
+        let [daily, monthly] = [Table::Daily, Table::Monthly].map(|table| Daily::new(table, state));
+        Self { group: group.to_owned(), daily, monthly, ..Self::default() }
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others concern only the balances")]
@@ -57,6 +59,7 @@ impl Books {
             EventKind::Ended { lease, .. } => granted = held.get(lease).map(|held| held.granted),
             EventKind::Block(BlockEvent::SettledLate { .. }) => {
                 self.daily.add_to_unknown_lane(&event.resource);
+                self.monthly.add_to_unknown_lane(&event.resource);
             }
             _ => {}
         }
@@ -79,7 +82,10 @@ impl Books {
             self.prune_at = 2 * self.bills.len();
         }
         let breaches = std::mem::take(&mut self.breaches);
-        [breaches, self.balances.finish(entry), self.daily.finish(entry.state)].concat()
+        self.monthly.restart_if(self.daily.restarts());
+        let [daily, monthly] =
+            [&mut self.daily, &mut self.monthly].map(|it| it.finish(entry.state));
+        [breaches, self.balances.finish(entry), daily, monthly].concat()
     }
 
     fn blame(
@@ -255,13 +261,21 @@ impl Books {
         self.count(entry, *lease, if counts { more } else { Some(Change::default()) });
     }
 
-    /// Expects an addition to the daily usage of a lease's lane, if its resource keeps any.
+    /// Expects an addition to the usage rows of a lease's lane, if its resource keeps any.
     fn count(&mut self, entry: Entry<'_>, lease: LeaseId, more: Option<Change>) {
         let Some(view) = entry.state.lease(lease, entry.state.now()) else {
             // The entry has evicted the lease, so its row is unknown.
             return self.daily.restart_if(more != Some(Change::default()));
         };
         let spec = entry.spec(&view.resource);
+        let has_rows = spec.as_ref().map(|spec| spec.usage_days > 0 || !spec.prices.is_empty());
+        if has_rows != Some(false) || view.state() == LeaseState::Expired {
+            let lane = view.lane.as_ref();
+            let is_known =
+                has_rows == Some(true) && !self.daily.may_be_unpriced(&view.resource, lane);
+            let more = more.clone().filter(|more| is_known && !more.is_unpriced());
+            self.monthly.add(&view.resource, lane, more);
+        }
         if spec.as_ref().is_some_and(|spec| spec.usage_days == 0) {
             // A late report still corrects a row from before that setting.
             if view.state() == LeaseState::Expired && more.is_none() {
@@ -272,6 +286,7 @@ impl Books {
         if view.is_fast && !self.bills.contains_key(&lease) {
             // An adopted permit counts with the load and the lane of its settle.
             self.daily.add_to_unknown_lane(&view.resource);
+            self.monthly.add_to_unknown_lane(&view.resource);
         }
         self.daily.add(&view.resource, view.lane.as_ref(), more.filter(|_| spec.is_some()));
     }

@@ -1,10 +1,10 @@
-//! Compares today's rows of daily usage with the leases that have ended.
+//! Compares the usage rows of today and of this month with the leases that have ended.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use ratequeue_limiter::{
     Calendar, CalendarPeriod, LaneName, Load, LogTime, ResourceName, RowName, State, UsageFilter,
-    UsageKey, UsageRow, caps,
+    UsageKey, UsageRow, caps, month_of,
 };
 
 use super::entry::Entry;
@@ -24,10 +24,17 @@ pub struct Sums {
 }
 
 /// The effect of one lease on a row.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Change {
     pub less: Sums,
     pub more: Sums,
+}
+
+impl Change {
+    /// Returns true if it changes a row, but has no spend.
+    pub fn is_unpriced(&self) -> bool {
+        self.less.spend.or(self.more.spend).is_none() && *self != Self::default()
+    }
 }
 
 impl From<Sums> for Change {
@@ -36,9 +43,54 @@ impl From<Sums> for Change {
     }
 }
 
-/// The recount of one day.
+/// A table of usage.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Table {
+    #[default]
+    Daily,
+    Monthly,
+}
+
+impl Table {
+    /// The day in the key of the row that includes `day`.
+    fn key_day(self, day: i32) -> i32 {
+        if self == Self::Daily { day } else { month_of(day).0 }
+    }
+
+    fn rows(self, state: &State) -> usize {
+        if self == Self::Daily { state.usage_rows() } else { state.monthly_rows() }
+    }
+
+    fn page(
+        self,
+        state: &State,
+        after: Option<&UsageKey>,
+        max: usize,
+    ) -> (Vec<UsageRow>, Option<UsageKey>) {
+        let all = UsageFilter { prefix: String::new(), lane: None, from: i32::MIN, to: i32::MAX };
+        let read = if self == Self::Daily { State::daily_usage } else { State::monthly_usage };
+        read(state, &all, after, max)
+    }
+
+    fn read(
+        self,
+        state: &State,
+        resource: &ResourceName,
+        lane: &LaneName,
+        day: i32,
+    ) -> Option<Sums> {
+        let (resource, lane) =
+            (RowName::new(resource.as_str()).ok()?, RowName::new(lane.as_str()).ok()?);
+        let key = UsageKey { resource, lane, day: self.key_day(day) };
+        let after = UsageKey { day: key.day.checked_sub(1)?, ..key.clone() };
+        self.page(state, Some(&after), 1).0.pop().filter(|row| row.key == key).map(Sums::from)
+    }
+}
+
+/// The recount of one day's changes to a table.
 #[derive(Debug, Default)]
 pub struct Daily {
+    table: Table,
     /// The day, and the generation of its period; `None` while any usage has yet to be dated.
     day: Option<(i32, u64)>,
     /// A row can expire from this time on, if the day has still not ended.
@@ -54,14 +106,14 @@ pub struct Daily {
 
 impl Daily {
     /// Starts from the rows of a state. O(rows).
-    pub fn new(state: &State) -> Self {
-        let Some((day, ends_at)) = today(state) else { return Self::default() };
-        let (mut daily, mut dated, mut after) = (Self::default(), 0, None);
-        let all = UsageFilter { prefix: String::new(), lane: None, from: i32::MIN, to: i32::MAX };
+    pub fn new(table: Table, state: &State) -> Self {
+        let (mut daily, mut dated, mut after) = (Self { table, ..Self::default() }, 0, None);
+        let is_ready = table == Table::Daily || state.has_months();
+        let Some((day, ends_at)) = today(state).filter(|_| is_ready) else { return daily };
         loop {
-            let (rows, next) = state.daily_usage(&all, after.as_ref(), caps::WORK_PER_COMMAND_MAX);
+            let (rows, next) = table.page(state, after.as_ref(), caps::WORK_PER_COMMAND_MAX);
             dated += rows.len();
-            for row in rows.into_iter().filter(|row| row.key.day == day.0) {
+            for row in rows.into_iter().filter(|row| row.key.day == table.key_day(day.0)) {
                 let lanes = daily.rows.entry(row.key.resource.to_string()).or_default();
                 lanes.insert(row.key.lane.to_string(), row.into());
             }
@@ -69,7 +121,7 @@ impl Daily {
             after = Some(next);
         }
         Self {
-            day: (dated == state.usage_rows()).then_some(day),
+            day: (dated == table.rows(state)).then_some(day),
             valid_until: ends_at.min(state.now()).after_ms(CalendarPeriod::Day.length_ms()),
             overflow: state.usage_overflow(),
             ..daily
@@ -88,6 +140,20 @@ impl Daily {
         self.incomplete.insert(resource.clone());
     }
 
+    /// Returns true if all rows are read again after the entry.
+    pub fn restarts(&self) -> bool {
+        self.day.is_none()
+    }
+
+    /// Returns true if a row may have usage but no spend. Its first spend adds all of it to its month.
+    pub fn may_be_unpriced(&self, resource: &ResourceName, lane: Option<&LaneName>) -> bool {
+        let lane = lane.cloned().unwrap_or(LaneName::DEFAULT);
+        match self.rows.get(resource.as_str()).and_then(|lanes| lanes.get(lane.as_str())) {
+            Some(row) => row.spend.is_none() && *row != Sums::default(),
+            None => self.incomplete.contains(resource),
+        }
+    }
+
     /// Reads all rows again after the entry, if it has added to an unknown one.
     pub fn restart_if(&mut self, has_added: bool) {
         self.day.take_if(|_| has_added);
@@ -96,13 +162,17 @@ impl Daily {
     /// Ends an entry, and returns its wrong rows.
     pub fn finish(&mut self, state: &State) -> Vec<(ResourceName, String)> {
         let Some(((day, _), _)) = today(state).filter(|(day, _)| self.day == Some(*day)) else {
-            *self = Self::new(state);
+            *self = Self::new(self.table, state);
             return Vec::new();
+        };
+        let (table, is_full) = match self.table {
+            Table::Daily => ("daily", self.overflow < state.usage_overflow()),
+            Table::Monthly => ("monthly", state.monthly_rows() >= caps::MONTHLY_ROWS_MAX),
         };
         let mut found = Vec::new();
         for ((resource, lane), additions) in std::mem::take(&mut self.additions) {
-            let row = read(state, &resource, &lane, day);
-            let has_overflowed = row.is_none() && self.overflow < state.usage_overflow();
+            let row = self.table.read(state, &resource, &lane, day);
+            let has_overflowed = row.is_none() && is_full;
             let lanes = self.rows.entry(resource.to_string()).or_default();
             let row = row.unwrap_or_default();
             let before = lanes.insert(lane.to_string(), row.clone());
@@ -118,7 +188,7 @@ impl Daily {
             {
                 found.push((
                     resource,
-                    format!("the daily usage of the lane {lane} has {difference}"),
+                    format!("the {table} usage of the lane {lane} has {difference}"),
                 ));
             }
         }
@@ -200,14 +270,4 @@ fn today(state: &State) -> Option<((i32, u64), LogTime)> {
     let period = state.periods().get(&Calendar::UTC_DAYS)?;
     let day = i32::try_from(period.number?.div_euclid(DAY_S)).ok()?;
     Some(((day, period.generation), period.ends_at))
-}
-
-fn read(state: &State, resource: &ResourceName, lane: &LaneName, day: i32) -> Option<Sums> {
-    let filter =
-        UsageFilter { prefix: String::new(), lane: Some(lane.clone()), from: day, to: day };
-    let (resource, lane) =
-        (RowName::new(resource.as_str()).ok()?, RowName::new(lane.as_str()).ok()?);
-    let after = UsageKey { resource, lane, day: day.checked_sub(1)? };
-    let row = state.daily_usage(&filter, Some(&after), 1).0.pop()?;
-    (row.key.resource == after.resource).then(|| row.into())
 }

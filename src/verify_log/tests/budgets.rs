@@ -227,6 +227,8 @@ fn daily_usage_counts_each_ended_lease_once() {
         let mut group = Group::billed();
         group.doctor(group.release_first(100), |_, applied| edit(applied));
         group.assert_breach(breach);
+        group.assert_breach("the daily usage of the lane acme");
+        group.assert_breach("the monthly usage of the lane acme");
     }
 }
 
