@@ -46,6 +46,7 @@ pub struct Grant {
     limits: Limits,
     share: f64,
     load: Load,
+    at: Instant,
 }
 
 #[derive(Debug, PartialEq)]
@@ -87,10 +88,11 @@ impl LocalLimiter {
                 *self.held.entry(name.clone()).or_default() += cost(limit, load);
             }
         }
-        Decision::Granted(Grant { limits: limits.clone(), share, load: load.clone() })
+        Decision::Granted(Grant { limits: limits.clone(), share, load: load.clone(), at: now })
     }
 
-    /// Frees a grant's slots, and debits any usage above its load. Nothing is refunded.
+    /// Frees a grant's slots, and corrects its other charges to the usage, if that is known. Unused
+    /// units return to a window, but not to a bucket.
     pub fn release(&mut self, grant: &Grant, used: Option<&Load>, now: Instant) {
         for (name, limit) in &grant.limits {
             let charged = cost(limit, &grant.load);
@@ -99,6 +101,12 @@ impl LocalLimiter {
             } else if let Some(used) = used.filter(|_| limit.true_up != "none") {
                 let used = cost(limit, used);
                 self.charge_rate(name, limit, grant.share, used.saturating_sub(charged), now);
+                if let Some(window) = self.rates.get_mut(name)
+                    && limit.true_up != "debit_only"
+                {
+                    let unused = charged.saturating_sub(used);
+                    window.refund((leaves_at(limit, grant.at), charged), unused);
+                }
             }
         }
     }
@@ -147,11 +155,23 @@ impl Bucket {
     }
 }
 
+fn leaves_at(limit: &Limit, charged_at: Instant) -> Instant {
+    charged_at + Duration::from_millis(limit.window_ms())
+}
+
 impl Window {
     fn charge(&mut self, amount: u64, limit: &Limit, now: Instant) {
         if amount > 0 {
             self.used += amount;
-            self.charges.push_back((now + Duration::from_millis(limit.window_ms()), amount));
+            self.charges.push_back((leaves_at(limit, now), amount));
+        }
+    }
+
+    /// Lowers a charge, unless it has left the window.
+    fn refund(&mut self, charge: (Instant, u64), amount: u64) {
+        if let Some((_, charged)) = self.charges.iter_mut().rfind(|each| **each == charge) {
+            *charged -= amount;
+            self.used -= amount;
         }
     }
 
@@ -185,15 +205,13 @@ mod tests {
 
     use super::*;
 
-    fn cases(table: &str) -> Vec<Value> {
-        let file: Value =
-            serde_json::from_str(include_str!("../../sdk/conformance/local.json")).unwrap();
-        file[table].as_array().filter(|cases| !cases.is_empty()).unwrap().clone()
-    }
-
     #[test]
     fn decisions_match_the_shared_cases() {
-        for case in cases("cases") {
+        let file: Value =
+            serde_json::from_str(include_str!("../../sdk/conformance/local.json")).unwrap();
+        let cases = file["cases"].as_array().unwrap();
+        assert!(!cases.is_empty());
+        for case in cases {
             let mut limits: Limits = from_value(case["limits"].clone()).unwrap();
             // The server fills in the default cost.
             for limit in limits.values_mut().filter(|limit| limit.cost.is_empty()) {
@@ -246,18 +264,19 @@ mod tests {
     }
 
     #[test]
-    fn reports_match_the_shared_cases() {
-        for case in cases("reports") {
-            let limit =
-                json!({"kind": "rate", "cost": "load", "quota": case["quota"], "period": "hour"});
-            let (limits, now) = (from_value(json!({"t": limit})).unwrap(), Instant::now());
-            let [load, used] = ["load", "used"].map(|it| Load::One(case[it].as_u64().unwrap()));
-            let (mut limiter, mut grants) = (LocalLimiter::default(), 0);
-            while let Decision::Granted(grant) = limiter.acquire(&limits, 1.0, &load, now) {
-                limiter.release(&grant, Some(&used), now);
-                grants += 1;
-            }
-            assert_eq!(grants, case["grants"], "{case}");
+    fn corrects_a_charge_to_the_usage() {
+        let limits = r#"{"t": {"kind": "rate", "cost": "load", "quota": 100, "window_ms": 900}}"#;
+        let (limits, now) = (serde_json::from_str(limits).unwrap(), Instant::now());
+        for used in [10, 80] {
+            let mut limiter = LocalLimiter::default();
+            let Decision::Granted(grant) = limiter.acquire(&limits, 1.0, &Load::One(50), now)
+            else {
+                panic!("it fits")
+            };
+            limiter.release(&grant, Some(&Load::One(used)), now);
+            let mut acquire = |load| limiter.acquire(&limits, 1.0, &Load::One(load), now);
+            assert_eq!(acquire(101 - used), Decision::Wait(Duration::from_millis(900)));
+            assert!(matches!(acquire(100 - used), Decision::Granted(_)));
         }
     }
 }
