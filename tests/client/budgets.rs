@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use ratequeue_api::client::{Client, LeaseRequest, Report};
+use ratequeue_api::client::{Client, LeaseRequest, Outcome, Report};
 use ratequeue_api::daily::UsageFilter;
 use ratequeue_api::{ErrorCode, Load, ResourceDetail, ResourceUpdate};
 use serde_json::json;
@@ -103,4 +103,25 @@ async fn a_hopeless_request_fails_without_joining_the_queue() {
     let mut acquisition = client.request("r").wait(WAIT).start();
     let error = acquisition.hold(|_| panic!("the request waits")).await.unwrap_err();
     assert_eq!((error.code(), error.budget()), (Some(ErrorCode::LimitExceeded), None));
+}
+
+#[tokio::test]
+async fn an_abandoned_lease_counts_as_a_request_only_if_a_duplicate_may_use_it() {
+    let (_node, client) = start(1).await;
+    let used = async |budget| client.usage(budget, None).await.unwrap().limits["cap"].used;
+    request(&client, "acme").hold().await.unwrap().abandon().await.unwrap();
+    client.abandon(&request(&client, "acme").acquire().await.unwrap().id).await.unwrap();
+    assert_eq!([used("tenant:acme").await, used("user:ann").await], [0, 0]);
+
+    request(&client, "acme").key("job").hold().await.unwrap().abandon().await.unwrap();
+    assert_eq!([used("tenant:acme").await, used("user:ann").await], [0, 1]);
+}
+
+#[tokio::test]
+async fn an_abandoned_lease_refunds_its_load_after_an_extend() {
+    let (_node, client) = start(1).await;
+    let held = request(&client, "acme").hold().await.unwrap();
+    held.report(&Report::default().outcome(Outcome::Ok)).await.unwrap();
+    held.abandon().await.unwrap();
+    assert_eq!(client.usage("tenant:acme", None).await.unwrap().limits["cap"].used, 0);
 }

@@ -2,8 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::setup::{NOWHERE, ProxyProcess, RESOURCE, Setup, USAGE, Upstream, rejected, send};
-use crate::harness::Node;
+use super::setup::{
+    NOWHERE, ProxyProcess, RESOURCE, STREAM_HEAD, Setup, USAGE, Upstream, rejected, send,
+};
+use crate::harness::{Node, run};
 
 /// The price of the first estimate of a chat request: 10 tokens of input and 200 of output.
 const ESTIMATE: u64 = 2_025;
@@ -140,4 +142,88 @@ async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximu
         response.await.unwrap().text().await.unwrap();
     }
     assert_eq!((spent(&setup).await, warnings()), (json!(8_400), [1, 1]));
+}
+
+const TEXT: &str = "data: {\"choices\": [{\"delta\": {\"content\": \"42\"}}]}\n\n";
+
+async fn estimated_spend(setup: &Setup) -> u64 {
+    let usage = setup.node.client.get("/v1/usage?period=month").await.body;
+    usage["items"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter_map(|row| row["estimated_spend"].as_u64())
+        .sum()
+}
+
+#[tokio::test]
+async fn a_stopped_stream_is_billed_an_estimate_and_its_limits_keep_the_reservation() {
+    let setup = start(1_000_000, &["--provider", "azure"]).await;
+    let (mut response, mut peer) = setup.stream("").await;
+    peer.chunk(TEXT).await;
+    response.chunk().await.unwrap();
+    drop(response);
+    assert_eq!([spent(&setup).await, setup.tokens_used().await], [ESTIMATE, 510]);
+
+    setup.exchange(200, "", USAGE).await.text().await.unwrap();
+    assert_eq!(spent(&setup).await, ESTIMATE + 330);
+    assert_eq!(estimated_spend(&setup).await, ESTIMATE);
+}
+
+#[tokio::test]
+async fn a_request_that_is_cancelled_before_it_leaves_costs_nothing() {
+    let setup = start(1_000_000, &[]).await;
+    // The upstream never completes the TLS handshake.
+    let silent = Upstream::start().await;
+    let upstream = silent.url.replace("http:", "https:");
+    let certs = setup.node.tree().path().join("upstream");
+    run(&["cert", "ca", "--name", "dev", "--dir", certs.to_str().unwrap()], &[]).await;
+    let ca = format!("--upstream-ca={}/ca.crt", certs.display());
+    let proxy = ProxyProcess::start(&setup.node.url(), &upstream, "llm/m", &[&ca]).await;
+    let client = proxy.raw_chat().await;
+    proxy.has_metric("in_flight 1").await;
+    drop(client);
+    assert_eq!(spent(&setup).await, 0);
+    assert_eq!(setup.stats_at("/held", 0).await["limits"]["rpm"]["used"], 0);
+
+    let client = setup.proxy.raw_chat().await;
+    let _received = setup.upstream.next().await;
+    drop(client);
+    assert_eq!(spent(&setup).await, ESTIMATE);
+}
+
+#[tokio::test]
+async fn stream_usage_measures_a_stream_and_shows_its_usage_only_on_request() {
+    let setup = start(1_000_000, &["--stream-usage"]).await;
+    let usage = format!("data: {}\n\n", USAGE.replacen('{', r#"{"choices": [], "#, 1));
+    let asking = r#"{"model":"m","stream":true,"stream_options":{"include_usage":true}}"#;
+    for (body, shown) in [(r#"{"model":"m","stream":true}"#, ""), (asking, &usage)] {
+        let response = send(setup.proxy.chat().body(body));
+        let (seen, mut peer) = setup.upstream.next().await;
+        assert!(seen.ends_with(asking), "{seen}");
+        peer.write(format!("{STREAM_HEAD}connection: close\r\n\r\n")).await;
+        peer.chunk(TEXT).await;
+        let mut response = response.await.unwrap();
+        assert_eq!(response.chunk().await.unwrap().unwrap(), TEXT);
+        for chunk in [&usage[..9], &usage[9..], "data: [DONE]", ""] {
+            peer.chunk(chunk).await;
+        }
+        assert_eq!(response.text().await.unwrap(), format!("{shown}data: [DONE]"));
+    }
+    assert_eq!(spent(&setup).await, 660);
+    assert_eq!(estimated_spend(&setup).await, 0);
+}
+
+#[tokio::test]
+async fn slow_a_shutdown_during_an_outage_logs_the_lost_report() {
+    let mut setup = start(1_000_000, &["--lane", "acme"]).await;
+    let response = send(setup.proxy.chat());
+    let (_, peer) = setup.upstream.next().await;
+    setup.node.kill().await;
+    peer.respond(200, "", USAGE).await;
+    response.await.unwrap().text().await.unwrap();
+    setup.proxy.terminate();
+    setup.proxy.exits_cleanly().await;
+    let log = setup.proxy.log().replace('\\', "");
+    assert!(log.contains(r#"lane acme, {"billed":{"input":12,"output":30}"#), "{log}");
 }
