@@ -18,8 +18,28 @@ test("usage and budgets show what the leases spent", async ({ page, worker, home
   const rows = page.locator("[data-usage]");
   await expect(total(page)).toHaveText("10.50");
   await expect(rows.locator("td")).toHaveText([
-    ...["acme", `${prefix}a`, "input 2,000,000, output 200,000", "2,200,000", "2", "0", "7.00", "0.00", "67%"],
-    ...["<b>|1", `${prefix}b`, "input 1,000,000, output 100,000", "1,100,000", "1", "1", "3.50", "3.50", "33%"],
+    ...[
+      "acme",
+      `${prefix}a`,
+      "input 2,000,000, output 200,000",
+      "2,200,000",
+      "2",
+      "0",
+      "7.00",
+      "0.00",
+      "67%",
+    ],
+    ...[
+      "<b>|1",
+      `${prefix}b`,
+      "input 1,000,000, output 100,000",
+      "1,100,000",
+      "1",
+      "1",
+      "3.50",
+      "3.50",
+      "33%",
+    ],
   ]);
   await expect(page.locator(".legend li")).toHaveText(["All days", "acme 7.00", "<b>|1 3.50"]);
   await expect(budget(page, "tenant:acme")).toContainText(/2\.00 left.*10\.00 a month, resets in.*80%/);
@@ -83,7 +103,11 @@ test("an empty page explains how to record usage, which needs no prices", async 
   await expect(total(page)).toHaveCount(0);
 });
 
-test("a month has totals without daily rows, and the chart says what it lacks", async ({ page, worker, home }) => {
+test("a month has totals without daily rows, and the chart says what it lacks", async ({
+  page,
+  worker,
+  home,
+}) => {
   const prefix = await seedModels(worker, { usage_days: 0 });
   await spend(worker, `${prefix}a`, "acme");
   await worker.release((await worker.acquire(`${prefix}a`, { lane: "acme", load: LOAD })).id);

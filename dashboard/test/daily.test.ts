@@ -2,7 +2,14 @@ import { afterEach, expect, test, vi } from "vitest";
 import { readPages } from "../src/api/pages.ts";
 import type { DailyUsage } from "../src/api/types.ts";
 import { parseRoute, usageHref } from "../src/router.ts";
-import { chartDays, chartLayers, dimensionWords, estimateWords, groupRows, sumOf } from "../src/words/daily.ts";
+import {
+  chartDays,
+  chartLayers,
+  dimensionWords,
+  estimateWords,
+  groupRows,
+  sumOf,
+} from "../src/words/daily.ts";
 import { commonRanges, completeRange } from "../src/words/days.ts";
 import { filterError, parseUsageQuery } from "../src/words/usage-query.ts";
 
@@ -97,7 +104,7 @@ test.each([
 
 test("a list stops at its bound, and remembers a region that one page lacked", async () => {
   const pages = [
-    { items: [1], next_cursor: "1", unreachable: ["us"] },
+    { items: [1], next_cursor: "1", unreachable: ["us"], warnings: ["gap"] },
     { items: [], next_cursor: "2" },
     { items: [2], next_cursor: null },
   ];
@@ -106,6 +113,6 @@ test("a list stops at its bound, and remembers a region that one page lacked", a
   );
   const read = (pagesMax: number) =>
     readPages("/v1/usage", {}, { pagesMax, signal: new AbortController().signal });
-  expect(await read(2)).toEqual({ items: [1], truncated: true, unreachable: ["us"] });
-  expect(await read(3)).toEqual({ items: [1, 2], truncated: false, unreachable: ["us"] });
+  expect(await read(2)).toEqual({ items: [1], truncated: true, unreachable: ["us"], warnings: ["gap"] });
+  expect(await read(3)).toEqual({ items: [1, 2], truncated: false, unreachable: ["us"], warnings: ["gap"] });
 });

@@ -33,7 +33,10 @@ export async function readPages<T>(
   const warnings = new Set<string>();
   let cursor: string | null = null;
   for (let pages = 0; pages < pagesMax; pages++) {
-    const page: Page<T> & { warnings?: string[] } = await get(path + query({ ...parameters, limit: PAGE_SIZE, cursor }), signal);
+    const page: Page<T> & { warnings?: string[] } = await get(
+      path + query({ ...parameters, limit: PAGE_SIZE, cursor }),
+      signal,
+    );
     items.push(...page.items);
     for (const region of page.unreachable ?? []) unreachable.add(region);
     for (const warning of page.warnings ?? []) warnings.add(warning);

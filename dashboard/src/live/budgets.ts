@@ -12,7 +12,7 @@ const DEFINITION_PAGES_MAX = 10;
 /** Each row costs a request for its statistics. */
 const ROWS_PER_PAGE = 12;
 
-export interface Definitions extends Listing<Resource> {
+export interface Definitions extends Omit<Listing<Resource>, "warnings"> {
   /** The patterns that the API key may read, or null for everything. */
   scope: string[] | null;
 }

@@ -64,7 +64,8 @@ function Figures({ query, filter, totals, daily }: Props & Usage) {
   const days = useMemo(() => chartDays(daily.items, filter), [daily]);
   const layers = useMemo(() => chartLayers(daily.items, days, split, measure), [daily, split, measure]);
   const dailyGaps = daily.warnings.filter((warning) => !totals.warnings.includes(warning));
-  if (daily.truncated && !totals.truncated) dailyGaps.push(`only the first ${plural(daily.items.length, "row")} are shown`);
+  if (daily.truncated && !totals.truncated)
+    dailyGaps.push(`only the first ${plural(daily.items.length, "row")} are shown`);
 
   return (
     <>
@@ -96,7 +97,12 @@ function Figures({ query, filter, totals, daily }: Props & Usage) {
           </p>
         ))}
       </section>
-      <UsageTable rows={query.by === "day" ? daily.items : rows} total={total} measure={measure} query={query} />
+      <UsageTable
+        rows={query.by === "day" ? daily.items : rows}
+        total={total}
+        measure={measure}
+        query={query}
+      />
     </>
   );
 }
@@ -136,7 +142,9 @@ export function Report({
       {unreachable.length > 0 && (
         <Problem text={`The usage of ${unreachable.join(", ")} may be missing: the region is unreachable.`} />
       )}
-      {listing?.warnings.map((warning) => <Problem key={warning} text={`The ${warning}.`} />)}
+      {listing?.warnings.map((warning) => (
+        <Problem key={warning} text={`The ${warning}.`} />
+      ))}
       {listing?.truncated && <Problem text={truncationWords(listing.items)} />}
       {listing?.items.length === 0 && <NoUsage filter={filter} definitions={definitions} />}
       {usage && usage.totals.items.length > 0 && <Figures query={query} filter={filter} {...usage} />}

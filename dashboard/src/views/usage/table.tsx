@@ -5,7 +5,14 @@ import type { DailyUsage } from "../../api/types.ts";
 import { resourceHref, showUsage, usageHref } from "../../router.ts";
 import { Pager } from "../../ui/pager.tsx";
 import { type Choice, Figure, Meter, Segments } from "../../ui/parts.tsx";
-import { dimensionWords, estimateWords, type Group, groupRows, OVERFLOW, type Sum } from "../../words/daily.ts";
+import {
+  dimensionWords,
+  estimateWords,
+  type Group,
+  groupRows,
+  OVERFLOW,
+  type Sum,
+} from "../../words/daily.ts";
 import { count } from "../../words/format.ts";
 import { money, roundedMoney } from "../../words/money.ts";
 import { textOf } from "../../words/names.ts";
@@ -122,7 +129,9 @@ export function UsageTable({ rows, ...props }: Props & { rows: DailyUsage[] }) {
         </tbody>
       </table>
       {total.estimated > 0 && (
-        <p class="why">An estimated lease has no measured usage, and counts with its client's estimate or its load.</p>
+        <p class="why">
+          An estimated lease has no measured usage, and counts with its client's estimate or its load.
+        </p>
       )}
       {rows.some((row) => row.resource === OVERFLOW) && (
         <p class="why">{OVERFLOW} is usage that arrived while the server held its maximum number of rows.</p>
