@@ -142,6 +142,29 @@ test("streams, whole and byte by byte", () => {
   }
 });
 
+test("a long stream counts the text after its last report, wherever its chunks end", () => {
+  let seed = 1;
+  const below = (bound: number) => {
+    seed = (seed * 48_271) % 0x7fffffff;
+    return seed % bound;
+  };
+  for (const events of [...Array(50).fill(40), 30_000]) {
+    let [body, output, bytes] = ['\ufeffdata: {"usage":{"prompt_tokens":7}}\n\n', 0, 0];
+    for (let n = 0; n < events; n++) {
+      const content = ["é€😀", "usage", '"error"', "[DONE]", "abc"][below(9)] ?? "";
+      const usage = n < 40 && below(20) === 0 ? { completion_tokens: n } : null;
+      [output, bytes] = usage ? [n, 0] : [output, bytes + Buffer.byteLength(content)];
+      body += `data: ${JSON.stringify({ choices: [{ delta: { content } }], usage })}${below(2) ? "\n\n" : "\r\n\r\n"}`;
+    }
+    const chunks: Buffer[] = [];
+    for (let rest = Buffer.from(body); rest.length > 0; rest = rest.subarray(chunks.at(-1)?.length)) {
+      chunks.push(rest.subarray(0, 1 + below(400)));
+    }
+    const { used } = reportOf({ provider: "openai", headers: STREAM_TYPE }, chunks, "broken");
+    assert.deepEqual(used, { input: 7, output: output + Math.ceil(bytes / 4) });
+  }
+});
+
 test("responses", () => {
   for (const each of cases.responses) {
     const { outcome, retryAfterMs, observed } = reportOf(each, [Buffer.from(expanded(each.body))]);

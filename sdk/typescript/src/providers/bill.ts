@@ -13,7 +13,7 @@ import { BILLING, contains, counts as countsAt, firstSum, select, USAGE, withPar
 type Counts = Record<string, number>;
 
 export const NOTHING_BILLED: Billed = { input: 0 };
-const ROOTS = [...BILLING.roots, ...USAGE.roots, ...USAGE.input_only_roots];
+export const ROOTS = [...BILLING.roots, ...USAGE.roots, ...USAGE.input_only_roots];
 const CACHE = ["cache_read", "cache_write"] as const;
 const DIMENSION_WITH_INPUT = /^((input|prompt|total)(_tokens)?|tokens)$/;
 const TOKEN_DIMENSION =

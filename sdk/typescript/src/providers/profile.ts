@@ -69,6 +69,16 @@ export function select(root: unknown, ...paths: string[]): unknown[] {
   return found;
 }
 
+/** Returns a `select` for fixed paths, which is quick enough for each event of a stream. */
+export function selector(paths: string[]): (root: unknown) => unknown[] {
+  const parsed = paths.map((path) => path.split("."));
+  return (root) => {
+    const found: unknown[] = [];
+    for (const steps of parsed) collect(root, steps, 0, found);
+    return found;
+  };
+}
+
 function collect(value: unknown, steps: string[], depth: number, found: unknown[]): void {
   const step = steps[depth];
   if (step === undefined) {

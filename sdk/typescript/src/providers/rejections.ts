@@ -3,9 +3,11 @@
 import { PROVIDERS } from "../data.generated.js";
 import type { Feedback } from "../types.js";
 import { isObject } from "../validate.js";
-import { contains, counts, ERRORS, type Provider, select } from "./profile.js";
+import { contains, counts, ERRORS, type Provider, selector } from "./profile.js";
 import { errorDelay, type Head } from "./quotas.js";
 import { DAY_MS, httpDate, milliseconds, seconds } from "./times.js";
+
+const errorObjects = selector(ERRORS.roots);
 
 interface Rule {
   status: number[];
@@ -28,7 +30,7 @@ function rulesFor(provider: Provider, status: number): Rule[] {
 
 /** Returns the error object of a body, or of an event in a stream. */
 export function errorIn(event: Record<string, unknown>, status: number): object | undefined {
-  const nested = select(event, ...ERRORS.roots).find(isObject);
+  const nested = errorObjects(event).find(isObject);
   return nested ?? (status >= 400 || event.type === "error" ? event : undefined);
 }
 

@@ -1,11 +1,17 @@
-/** Reading of the usage, the text and the error in a response body as it passes through. */
+/**
+ * Reading of the usage, the text and the error in a response body as it passes through.
+ *
+ * Nearly all events of a stream have only text, which matters only if no usage follows. Their lines
+ * are therefore *deferred*: kept unparsed, and dropped when the stream reports its output.
+ */
 
 import { Buffer } from "node:buffer";
+import { StringDecoder } from "node:string_decoder";
 import { parseJson } from "../transport.js";
 import { isObject } from "../validate.js";
 import type { Frames } from "./bedrock.js";
-import type { Bill } from "./bill.js";
-import { firstSum, select, strings, tokens, USAGE, withParts } from "./profile.js";
+import { type Bill, ROOTS } from "./bill.js";
+import { ERRORS, firstSum, select, selector, tokens, USAGE, withParts } from "./profile.js";
 import { errorIn } from "./rejections.js";
 import type { Endpoint } from "./request.js";
 
@@ -17,6 +23,14 @@ const TAIL = 64 << 10;
 const USAGE_OBJECTS_MAX = 64;
 /** Keeps the sum of input and output within the largest load. */
 const COUNT_MAX = 2 ** 52;
+const usageObjects = selector(ROOTS);
+const KEYS = new Set([...ROOTS, ...ERRORS.roots].map((path) => path.split(".").at(-1)));
+/** Matches the lines that may have more than text. */
+const URGENT = new RegExp(`"(?:${[...KEYS].join("|")})"(?!: ?null)|\\[DONE]`);
+/** The deferred text of one stream and of the process, in UTF-16 units. */
+const DEFERRED_MAX = { stream: 1 << 20, process: 32 << 20 };
+
+let deferredInProcess = 0;
 
 /** Tokens by dimension. An unknown dimension keeps its charge. */
 export type Used = { input?: number | undefined; output?: number | undefined };
@@ -31,7 +45,9 @@ export class Meter {
   started = false;
   /** True after the end of the body, or `data: [DONE]`. */
   finished = false;
-  readonly #decoder = new TextDecoder();
+  readonly #textsOf: (event: unknown) => unknown[];
+  readonly #decoder = new StringDecoder();
+  #deferred = "";
   /** The body or the current line. */
   #buffer = "";
   /** True if the start of the buffer was dropped. */
@@ -48,9 +64,11 @@ export class Meter {
     private readonly frames?: Frames,
     /** Set if the lease has a spend. */
     readonly bill?: Bill,
-  ) {}
+  ) {
+    this.#textsOf = selector((isStream && endpoint.format?.stream_text) || []);
+  }
 
-  /** The tokens of text since the stream last reported its output. */
+  /** The tokens of text since the stream last reported its output. Known after `finish`. */
   get text(): number {
     return tokens(this.#textBytes);
   }
@@ -82,13 +100,18 @@ export class Meter {
       for (const event of this.frames.push(chunk)) this.#read(event);
       return;
     }
-    const text = this.#decoder.decode(chunk, { stream: true });
-    const [first = "", ...lines] = this.isStream ? text.split(/[\r\n]/) : [text];
-    this.#append(first);
-    for (const line of lines) {
+    let text = this.#decoder.write(Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength));
+    if (!this.started && !this.#buffer) text = text.replace(/^\ufeff/, "");
+    if (!this.isStream) return void this.#append(text);
+    text = text.replaceAll("\r", "\n");
+    const end = text.lastIndexOf("\n") + 1;
+    const start = this.#buffer ? text.indexOf("\n") + 1 : 0;
+    if (start > 0) {
+      this.#append(text.slice(0, start));
       this.#endLine();
-      this.#append(line);
     }
+    this.#takeLines(text.slice(start, end));
+    this.#append(text.slice(end));
   }
 
   /** Call once. `isComplete` is false if the body was closed early or broke off. */
@@ -96,6 +119,7 @@ export class Meter {
     if (this.isStream || this.#isClipped) this.#endLine();
     else for (const event of [parseJson(this.#buffer)].flat()) this.#read(event);
     this.#buffer = "";
+    this.#readDeferred();
     this.finished ||= isComplete;
   }
 
@@ -112,7 +136,41 @@ export class Meter {
     this.#buffer = "";
     this.#isClipped = false;
     if (isClipped) this.#read(lastUsage(line.slice(-TAIL)));
-    if (isClipped || !line.startsWith("data:")) return;
+    else this.#takeLines(line);
+  }
+
+  #takeLines(lines: string): void {
+    for (let rest = lines; rest; ) {
+      const found = this.started ? rest.search(URGENT) : 0;
+      if (found < 0) return void this.#defer(rest);
+      const start = found && rest.lastIndexOf("\n", found) + 1;
+      const end = rest.indexOf("\n", found) + 1 || rest.length;
+      this.#defer(rest.slice(0, start));
+      this.#readLine(rest.slice(start, end));
+      rest = rest.slice(end);
+    }
+  }
+
+  #defer(lines: string): void {
+    this.#deferred += lines;
+    deferredInProcess += lines.length;
+    if (this.#deferred.length > DEFERRED_MAX.stream || deferredInProcess > DEFERRED_MAX.process)
+      this.#readDeferred();
+  }
+
+  #takeDeferred(): string {
+    const lines = this.#deferred;
+    this.#deferred = "";
+    deferredInProcess -= lines.length;
+    return lines;
+  }
+
+  #readDeferred(): void {
+    for (const line of this.#takeDeferred().split("\n")) this.#readLine(line);
+  }
+
+  #readLine(line: string): void {
+    if (!line.startsWith("data:")) return;
     const data = line.slice("data:".length).trim();
     if (data === "[DONE]") this.finished = true;
     else if (data.startsWith("{")) this.#read(parseJson(data));
@@ -123,13 +181,15 @@ export class Meter {
     this.started = true;
     this.error ??= errorIn(event, this.status);
     if (this.status >= 400) return;
-    this.bill?.read(event);
-    const { input, output } = usageOf(this.endpoint, event);
+    const hasUsage = usageObjects(event).length > 0;
+    if (hasUsage) this.bill?.read(event);
+    const { input, output }: Used = hasUsage ? usageOf(this.endpoint, event) : {};
     this.reported.input = input ?? this.reported.input;
-    const texts = this.isStream ? strings(event, ...(this.endpoint.format?.stream_text ?? [])) : [];
-    const bytes = texts.reduce((sum, text) => sum + Buffer.byteLength(text), 0);
+    let bytes = 0;
+    for (const text of this.#textsOf(event)) if (typeof text === "string") bytes += Buffer.byteLength(text);
     if (output !== undefined) {
       this.reported.output = output;
+      this.#takeDeferred();
       this.#textBytes = 0;
       this.#isOutputFinal = select(event, ...USAGE.final).length > 0 || (output > 0 && bytes === 0);
     } else if (bytes > 0) {
