@@ -3,12 +3,13 @@
 import { randomUUID } from "node:crypto";
 import {
   ATTEMPT_MS,
+  type Attempt,
+  attemptMs,
   BACKOFF_MS,
   type Cluster,
   leaseCall,
   leaseSubject,
   PollInterrupted,
-  resourceCall,
 } from "./cluster.js";
 import { LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout } from "./errors.js";
 import { type LongPolls, PARK_MS, type Waiter } from "./polls.js";
@@ -16,7 +17,7 @@ import { Release } from "./release.js";
 import type { Releases } from "./releases.js";
 import { endsAcquire, foreign, leaseOf, NOT_ENABLED, OVERLOADED } from "./replies.js";
 import { now, type Signal, sleep } from "./time.js";
-import type { Call, Reply } from "./transport.js";
+import type { Call, NoReply, Reply } from "./transport.js";
 import type { AcquireOptions, LeaseView, Load, Target } from "./types.js";
 import * as validate from "./validate.js";
 
@@ -35,6 +36,8 @@ const SHORTEN_TO = 0.75;
 const OVERLOAD_MS = 30_000;
 /** A queue position that ends after this long without a poll has probably ended for that reason. */
 const SILENT_MS = 14_000;
+/** A grant is extended before use if less than this fraction of its time is certain to be left. */
+const CONFIRM_BELOW = 1 / 3;
 const REQUEUES_MAX = 3;
 const ACQUIRE_BATCH = "/v1/acquire:batch";
 /** The server's default. */
@@ -44,6 +47,8 @@ export interface Grant {
   view: LeaseView;
   /** The client's time until which the lease is certainly valid. */
   validUntil: number;
+  /** True if the client has confirmed the grant by an extend, after which it cannot be `unused`. */
+  mayBeExtended?: boolean;
   /** Set on a lease that `onUnavailable` granted. Frees its share of the local limits, and debits its usage. */
   releaseLocal?: (used: Load | undefined) => void;
 }
@@ -81,6 +86,9 @@ export class Acquisition {
   #failingSince = Infinity;
   /** The start of the last poll that found the acquire waiting. */
   #polledAt = Infinity;
+  /** The attempt with which `run` began, until the first poll continues it. */
+  #first: Attempt | undefined;
+  #mayBeExtended = false;
 
   constructor(
     private readonly cluster: Cluster,
@@ -101,7 +109,7 @@ export class Acquisition {
     this.#onWait = options.onWait;
     this.#priority = priority === undefined ? undefined : validate.checkInteger("priority", priority, 0, 9);
     const isPool = this.resources.length > 1;
-    const call = resourceCall("POST", this.resources[0], "/acquire", {
+    const body = {
       any_of: isPool ? this.resources : undefined,
       // Older servers reject the field, so the default is left out.
       lane: this.lane === "default" ? undefined : this.lane,
@@ -110,12 +118,15 @@ export class Acquisition {
       priority: this.#priority,
       ttl_ms: this.ttlMs,
       metadata: metadata === undefined ? undefined : validate.checkMetadata(metadata),
-    });
-    this.key = validate.checkIdempotencyKey(idempotencyKey ?? (call.headers?.["idempotency-key"] as string));
+    };
+    this.key = idempotencyKey == null ? randomUUID() : validate.checkIdempotencyKey(idempotencyKey);
     this.#hasGivenKey = idempotencyKey === this.key;
     this.#call = {
-      ...call,
-      path: isPool ? "/v1/acquire" : call.path,
+      method: "POST",
+      path: isPool ? "/v1/acquire" : `/v1/resources/${encodeURIComponent(this.name)}/acquire`,
+      // Acquires of a fast global resource stay in the client's region, and other requests do not.
+      subject: `resource ${this.resources[0]}`,
+      body,
       headers: { "idempotency-key": this.key },
       holdMs: 0,
       batch: { path: ACQUIRE_BATCH, fields: { resource: isPool ? undefined : this.name, key: this.key } },
@@ -124,6 +135,16 @@ export class Acquisition {
 
   /** Acquires, and waits in the queue across requests and nodes. Call `abandon` after a failure. */
   async run(patienceMs: number, holdMsUsual: number): Promise<Grant> {
+    this.signal.throwIfAborted();
+    const leftMs = Math.max(this.began + this.timeoutMs + GRACE_MS - now(), LAST_POLL_MS);
+    const first = this.cluster.start(this.#call, Math.min(attemptMs(patienceMs), leftMs), this.signal);
+    try {
+      const grant = this.#immediateGrant(await first.result);
+      if (grant) return grant;
+    } catch {
+      // The first poll gets the same error, and handles it.
+    }
+    this.#first = first;
     for (let requeues = 0; ; requeues++) {
       try {
         return await this.#queue(patienceMs, holdMsUsual);
@@ -132,6 +153,17 @@ export class Acquisition {
         this.#renew();
       }
     }
+  }
+
+  /** Returns the grant in a first response that needs nothing else, as most do. */
+  #immediateGrant(reply: Reply | NoReply): Grant | undefined {
+    if ("failure" in reply || reply.status !== 200 || this.signal.aborted) return undefined;
+    this.cluster.recordReply(this.#call, reply);
+    const view = this.#read(reply);
+    const until = validUntil(reply);
+    if (view.state !== "held" || until - now() <= (view.expires_in_ms ?? 0) * CONFIRM_BELOW) return undefined;
+    this.#recordServed();
+    return { view, validUntil: until };
   }
 
   /** Returns true if the server dropped the waiter because this process was silent, and it may queue again. */
@@ -222,8 +254,10 @@ export class Acquisition {
     deadline: number,
   ): Promise<Reply | PollInterrupted | undefined> {
     const { signal } = this;
-    signal.throwIfAborted();
-    const started = now();
+    const first = this.#first;
+    this.#first = undefined;
+    if (!first) signal.throwIfAborted();
+    const started = first?.sentAt ?? now();
     let requiredMs = 0;
     const onUncertain = () => {
       this.#uncertain = true;
@@ -234,7 +268,7 @@ export class Acquisition {
     // The process may have been busy until after the deadline, and the node still needs time to respond.
     const until = Math.max(deadline, started + LAST_POLL_MS);
     try {
-      const options = { budgetMs, until, signal, onUncertain, onOverloaded };
+      const options = { first, budgetMs, until, signal, onUncertain, onOverloaded };
       const reply = await this.cluster.call(holdMs ? { ...this.#call, holdMs } : this.#call, options);
       this.#recordServed();
       return reply;
@@ -303,20 +337,23 @@ export class Acquisition {
   /** Extends a lease of which little is certain to be left, as after a long poll. */
   async #confirm({ view, validUntil: until }: Grant): Promise<Grant> {
     const left = until - now();
-    if (left < (view.expires_in_ms ?? 0) / 3) {
+    if (left < (view.expires_in_ms ?? 0) * CONFIRM_BELOW) {
+      this.#mayBeExtended = true;
       const options = { budgetMs: left > 0 ? left / 2 : 1000, signal: this.signal };
       try {
         until = validUntil(
           await this.cluster.call(leaseCall(view.id, "extend", { ttl_ms: this.ttlMs }), options),
         );
       } catch (error) {
+        if (error instanceof LeaseLost || (error instanceof Unavailable && error.noEffect))
+          this.#mayBeExtended = false;
         if (!(error instanceof Unavailable)) throw error;
         if (left <= 0) throw new Unavailable(`${this.name}: cannot confirm the lease. ${error.message}`);
       }
     }
     if (until <= now()) throw new LeaseLost(`${this.name}: the lease expired before use. Raise ttlMs.`);
     this.signal.throwIfAborted();
-    return { view, validUntil: until };
+    return { view, validUntil: until, mayBeExtended: this.#mayBeExtended };
   }
 
   #forget(error?: RateQueueError): void {
@@ -335,8 +372,11 @@ export class Acquisition {
     try {
       // Repeating the acquire with its key is the only way to find a lease whose id never arrived.
       const view = this.#lease ?? this.#read(await this.cluster.call(this.#call, { detached: true }));
-      // Another acquire with the caller's key may be using the lease.
-      const report = { used: zero(this.load), unused: this.#hasGivenKey ? undefined : true };
+      // Another acquire with the caller's key may be using the lease, and an extended one counts as used.
+      const report = {
+        used: zero(this.load),
+        unused: this.#hasGivenKey || this.#mayBeExtended ? undefined : true,
+      };
       await this.releases.send(new Release(this.releases, view, report), Infinity, true);
     } catch (error) {
       // There was nothing to release, or it expires.

@@ -13,6 +13,7 @@ import {
   overridden,
   REQUEST_OPTIONS,
 } from "./fetch.js";
+import { bindSteps } from "./generators.js";
 import { Holder, holders } from "./holder.js";
 import { type Installation, install } from "./install.js";
 import { Lease } from "./lease.js";
@@ -26,7 +27,7 @@ import { ResourceCache } from "./resource-cache.js";
 import { Resources } from "./resources.js";
 import { retryTimeoutOf, Settings } from "./settings.js";
 import { Templates } from "./templates.js";
-import { Cancellation, onAbort, type Signal } from "./time.js";
+import { Cancellation, onAbort } from "./time.js";
 import type {
   AcquireOptions,
   ClientOptions,
@@ -69,7 +70,7 @@ export class RateQueue implements AsyncDisposable {
     this.#cache = new ResourceCache(this.#cluster);
     this.#fallback = new Fallback(this.#cluster, this.#cache);
     this.#estimator = new Estimator(this.#cache);
-    this.#releases = new Releases(this.#cluster);
+    this.#releases = new Releases(this.#cluster, this.#cache);
     this.resources = new Resources(this.#cluster, this.#cache);
     this.templates = new Templates(this.#cluster);
   }
@@ -134,12 +135,14 @@ export class RateQueue implements AsyncDisposable {
   /**
    * Runs `work`, and overrides the options of this client's `fetch` and `install` for the requests that
    * it starts. Calls nest, and concurrent ones do not affect each other. `metadata` is merged by key.
+   * If `work` returns a generator, the options also apply to its body.
    */
   options<T>(overrides: RequestOptions, work: () => T): T {
     checkOptions(overrides, REQUEST_OPTIONS);
     if (typeof work !== "function") throw invalid("work", work, "a function that sends the requests");
     const given = Object.entries(overrides).filter(([, value]) => value !== undefined);
-    return this.#overrides.run(overridden(this.#overrides.getStore(), Object.fromEntries(given)), work);
+    const options = overridden(this.#overrides.getStore(), Object.fromEntries(given));
+    return bindSteps(this.#overrides.run(options, work), (step) => this.#overrides.run(options, step));
   }
 
   /**
@@ -151,7 +154,13 @@ export class RateQueue implements AsyncDisposable {
    * and `"auto"` whole months plus the days that they do not include. Dates that may lack usage log a warning.
    */
   dailyUsage(
-    filters: { prefix?: string; lane?: Id; from?: string; to?: string; period?: "day" | "month" | "auto" } = {},
+    filters: {
+      prefix?: string;
+      lane?: Id;
+      from?: string;
+      to?: string;
+      period?: "day" | "month" | "auto";
+    } = {},
   ): AsyncGenerator<DailyUsage> {
     checkOptions(filters, ["prefix", "lane", "from", "to", "period"]);
     const lane = filters.lane === undefined ? undefined : checkLane(filters.lane);
@@ -194,38 +203,32 @@ export class RateQueue implements AsyncDisposable {
   async #open(resource: Target, options: AcquireOptions): Promise<Holder> {
     if (this.#closed) throw this.#closed;
     options.signal?.throwIfAborted();
-    const cancel = new Cancellation();
-    const unsubscribe = onAbort(options.signal, () => cancel.abort(options.signal?.reason));
-    const lease = this.#run(resource, options, cancel);
-    this.#pending.set(cancel, lease);
-    try {
-      return await lease;
-    } finally {
-      this.#pending.delete(cancel);
-      unsubscribe();
-    }
-  }
-
-  async #run(resource: Target, options: AcquireOptions, signal: Signal): Promise<Holder> {
     const { settings } = this.#cluster;
     const choice = checkOnUnavailable(options.onUnavailable ?? settings.onUnavailable);
     const patienceMs = retryTimeoutOf(options, settings.patienceMs);
+    const cancel = new Cancellation();
     const acquisition = new Acquisition(
       this.#cluster,
       this.#releases,
       this.#polls,
       resource,
       options,
-      signal,
+      cancel,
     );
-    try {
-      const grant = await (choice === "deny"
+    const unsubscribe = options.signal && onAbort(options.signal, () => cancel.abort(options.signal?.reason));
+    const grant =
+      choice === "deny"
         ? acquisition.run(patienceMs, HOLD_MS.max)
-        : this.#fallback.acquire(acquisition, choice, patienceMs, estimateBehind(options.load)));
-      return new Holder(this.#releases, grant, acquisition.ttlMs);
+        : this.#fallback.acquire(acquisition, choice, patienceMs, estimateBehind(options.load));
+    this.#pending.set(cancel, grant);
+    try {
+      return new Holder(this.#releases, await grant, acquisition.ttlMs);
     } catch (error) {
       acquisition.abandon();
       throw error;
+    } finally {
+      this.#pending.delete(cancel);
+      unsubscribe?.();
     }
   }
 }

@@ -31,10 +31,25 @@ const HUNG_MS = 500;
  * 60 s for which the server retains an idempotency key.
  */
 const DELAY_MS = { min: 100, max: 30_000 };
+const PROBE: Call = { method: "GET", path: "/readyz", subject: "", isDetached: true };
+const PROBE_MS = 2000;
 
 export const RELEASE_BATCH = "/v1/release:batch";
 
+/** A request on its way to one node. */
+export interface Attempt {
+  url: string;
+  sentAt: number;
+  timeoutMs: number;
+  key: string | undefined;
+  ca: string | undefined;
+  /** Rejects only with the signal's reason. */
+  result: Promise<Reply | NoReply>;
+}
+
 export interface RetryOptions {
+  /** The first attempt, if the caller has made it with `start`. */
+  first?: Attempt | undefined;
   /** Time for all attempts, not counting the long poll. Default: the client's retry timeout. */
   budgetMs?: number;
   /** A shorter budget that starts when a node responds with `feature-not-enabled`. */
@@ -80,11 +95,11 @@ export class Cluster {
 
   /** Returns the first successful response. Throws the server's error, `PollInterrupted` or `Unavailable`. */
   async call(call: Call, options: RetryOptions = {}): Promise<Reply> {
-    const { budgetMs = this.settings.patienceMs, share = 1 / 2 } = options;
-    let { until = Infinity } = options;
+    const { budgetMs = this.settings.patienceMs, share } = options;
+    let { until = Infinity, first } = options;
     const signal = options.signal ?? this.#closed;
     const failures = new Failures(this.nodes.urls);
-    let deadline = Math.min(now() + (call.holdMs ?? 0) + budgetMs, until);
+    let deadline = Math.min((first?.sentAt ?? now()) + (call.holdMs ?? 0) + budgetMs, until);
     let left = budgetMs;
     let delayLeft = DELAY_MS.max;
     const allowForDelay = (expectedEnd: number) => {
@@ -94,15 +109,15 @@ export class Cluster {
     };
 
     for (;;) {
-      const url = this.nodes.first(call.subject);
       const holdMs = call.holdMs ?? 0;
-      const allowed = Math.min(ATTEMPT_MS.max, Math.max(left * share, ATTEMPT_MS.fair), left);
+      const allowed = attemptMs(left, share);
       // A rushed last attempt could time out and turn a certain "no effect" into an unknown outcome.
       const isRushed = allowed <= ATTEMPT_MS.fair && failures.wereRejections;
       const limit = holdMs + (isRushed ? ATTEMPT_MS.last : allowed);
-      const timeoutMs = Math.max(Math.min(limit, until - now()), ATTEMPT_MS.min);
-      const sentAt = now();
-      const reply = await this.#attempt(url, call, timeoutMs, signal);
+      const attempt = first ?? this.start(call, Math.min(limit, until - now()), signal);
+      first = undefined;
+      const { url, sentAt, timeoutMs } = attempt;
+      const reply = await this.#complete(attempt, call, signal);
 
       let error: Unavailable;
       if ("failure" in reply) {
@@ -112,12 +127,8 @@ export class Cluster {
         // The lease may be granted by now, which the next node reports at once without a long poll.
         if (holdMs && !error.noEffect) call = { ...call, holdMs: 0 };
       } else {
-        this.nodes.responded(url);
-        this.nodes.prefer(call.subject, reply.leader);
-        if (reply.status < 300) {
-          this.logWarnings(reply.body);
-          return reply;
-        }
+        this.recordReply(call, reply);
+        if (reply.status < 300) return reply;
         const rejection = errorOf(reply);
         if (!(rejection instanceof Unavailable)) throw rejection;
         if (holdMs && rejection.code === undefined) throw new PollInterrupted(url, now() - sentAt);
@@ -146,20 +157,46 @@ export class Cluster {
     }
   }
 
-  /** Sends one attempt, and repeats it if a credential file was replaced in the meantime. */
-  async #attempt(url: string, call: Call, timeoutMs: number, signal: Signal): Promise<Reply | NoReply> {
+  /** Sends a request to its first node, without retries. */
+  start(call: Call, limitMs: number, signal: Signal): Attempt {
+    const url = this.nodes.first(call.subject);
+    const timeoutMs = Math.max(limitMs, ATTEMPT_MS.min);
     const { apiKey, ca } = this.settings;
-    const [sentAt, sentKey, sentCa] = [now(), apiKey.value, ca.value];
+    const result = this.#batcher.send(url, call, timeoutMs, signal);
+    return { url, sentAt: now(), timeoutMs, key: apiKey.value, ca: ca.value, result };
+  }
+
+  /** Waits for an attempt, and repeats it if a credential file was replaced in the meantime. */
+  async #complete(attempt: Attempt, call: Call, signal: Signal): Promise<Reply | NoReply> {
+    const { url, sentAt, timeoutMs } = attempt;
+    const { apiKey, ca } = this.settings;
     try {
-      const reply = await this.#batcher.send(url, call, timeoutMs, signal);
+      const reply = await attempt.result;
       if ("status" in reply && reply.status === 401) apiKey.reload();
       else if ("failure" in reply && reply.failure === "tls") ca.reload();
       else return reply;
-      if (apiKey.value === sentKey && ca.value === sentCa) return reply;
+      if (apiKey.value === attempt.key && ca.value === attempt.ca) return reply;
       return await this.#batcher.send(url, call, timeoutMs, signal);
     } catch (error) {
       if (now() - sentAt >= (call.holdMs ?? 0) + HUNG_MS) this.nodes.silent(url);
       throw error;
+    }
+  }
+
+  /** Learns the leader from a response, and logs its warnings. */
+  recordReply({ subject }: Call, reply: Reply): void {
+    this.nodes.responded(reply.url);
+    this.nodes.prefer(subject, reply.leader, reply.sentAt);
+    if (reply.status < 300) this.logWarnings(reply.body);
+    // Only the closing of the client rejects a probe.
+    if (this.nodes.claimProbe()) this.#failBack().catch(() => {});
+  }
+
+  /** Returns to the first URL whose node is ready. No request waits for that. */
+  async #failBack(): Promise<void> {
+    for (const url of this.nodes.urls) {
+      const reply = await this.#transport.send(url, PROBE, PROBE_MS, this.#closed);
+      if ("status" in reply && reply.status === 200) return this.nodes.failBack(url);
     }
   }
 
@@ -198,6 +235,11 @@ export class Cluster {
     this.#closed.abort(reason);
     this.#transport.close();
   }
+}
+
+/** Returns the timeout of an attempt, given the time that is left for all. */
+export function attemptMs(leftMs: number, share = 1 / 2): number {
+  return Math.min(ATTEMPT_MS.max, Math.max(leftMs * share, ATTEMPT_MS.fair), leftMs);
 }
 
 /** The failed attempts of one request. */
@@ -258,9 +300,7 @@ function connectionError(url: string, { failure, reason }: NoReply): Unavailable
 
 export function resourceCall(method: string, name: string, suffix = "", body?: object): Call {
   const path = `/v1/resources/${encodeURIComponent(checkResource(name))}${suffix}`;
-  // Acquires of a fast global resource stay in the client's region, and other requests do not.
-  const subject = `${suffix === "/acquire" ? "resource" : "definition"} ${name}`;
-  return { method, path, subject, body, headers: keyFor(method) };
+  return { method, path, subject: `definition ${name}`, body, headers: keyFor(method) };
 }
 
 export function templateCall(method: string, name: string, suffix = "", body?: object): Call {

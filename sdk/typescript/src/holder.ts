@@ -18,6 +18,8 @@ import { after, Cancellation, now, type Signal } from "./time.js";
 /** A lease is extended after this fraction of its remaining time. */
 const HEARTBEAT_AFTER = 1 / 3;
 const HEARTBEAT_MS_MIN = 10;
+/** Most leases end soon, so those that are valid for long get timers only at the next sweep. */
+const SWEEP = { ms: 250, validMsMin: 5000 };
 
 /** Unreleased leases of all clients. They are released when the event loop runs empty. */
 export const holders = new Set<Holder>();
@@ -44,8 +46,14 @@ export interface Work {
 
 /** It has no reference to the public `Lease`, so that a dropped `Lease` can be garbage collected. */
 export class Holder implements Owner {
+  /** The leases that wait for the next sweep. */
+  static readonly #unscheduled = new Set<Holder>();
+  static #sweepAt = -Infinity;
+
   readonly cluster: Cluster;
-  readonly lost = new AbortController();
+  #loss: LeaseLost | undefined;
+  #controller: AbortController | undefined;
+  readonly #heldAt = now();
   validUntil: number;
   /** The application's report, which is sent unless `work` is set. */
   readonly reported: Report = {};
@@ -65,8 +73,21 @@ export class Holder implements Owner {
     this.cluster = releases.cluster;
     this.validUntil = grant.validUntil;
     holders.add(this);
-    this.#schedule();
+    if (this.validUntil - this.#heldAt < SWEEP.validMsMin) this.#schedule();
+    else {
+      if (this.#heldAt >= Holder.#sweepAt) Holder.#planSweep();
+      Holder.#unscheduled.add(this);
+    }
     if (!hasExitHooks) installExitHooks();
+  }
+
+  static #planSweep(): void {
+    const sweep = () => {
+      Holder.#sweepAt = -Infinity;
+      for (const holder of Holder.#unscheduled) holder.#schedule(holder.#heldAt);
+    };
+    Holder.#sweepAt = now() + SWEEP.ms;
+    after(SWEEP.ms, sweep, true);
   }
 
   get name(): string {
@@ -74,7 +95,14 @@ export class Holder implements Owner {
   }
 
   get isLost(): boolean {
-    return this.lost.signal.aborted;
+    return this.#loss !== undefined;
+  }
+
+  /** Created on demand, because that is slow. */
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    if (this.#loss) this.#controller.abort(this.#loss);
+    return this.#controller.signal;
   }
 
   get #hasEnded(): boolean {
@@ -91,7 +119,7 @@ export class Holder implements Owner {
   check(): void {
     if (this.releasing) throw new LeaseLost(`The ${this.name} was released.`, { state: "released" });
     this.expireIfDue();
-    this.lost.signal.throwIfAborted();
+    if (this.#loss) throw this.#loss;
   }
 
   extend(ttlMs?: number): Promise<void> {
@@ -141,7 +169,7 @@ export class Holder implements Owner {
     }
   }
 
-  #schedule(): void {
+  #schedule(since = now()): void {
     this.#stopTimers();
     if (this.#hasEnded || this.grant.releaseLocal) return;
     const watch = () => {
@@ -156,25 +184,31 @@ export class Holder implements Owner {
       this.extend().catch(() => {});
     };
     const left = this.validUntil - now();
-    const delayMs = Math.max(left * HEARTBEAT_AFTER, HEARTBEAT_MS_MIN);
+    const delayMs = Math.max(left - (this.validUntil - since) * (1 - HEARTBEAT_AFTER), HEARTBEAT_MS_MIN);
     this.#timers = [delayMs < left ? after(delayMs, heartbeat, true) : after(left, watch, true)];
   }
 
   #stopTimers(): void {
+    Holder.#unscheduled.delete(this);
     for (const cancel of this.#timers.splice(0)) cancel();
   }
 
   lose(error: LeaseLost): void {
-    if (this.lost.signal.aborted) return;
+    if (this.#loss) return;
     this.#stopTimers();
     this.#extension?.abort(error);
     this.cluster.warn(`lost the ${this.name}: ${error.message}`);
-    this.lost.abort(error);
+    this.#signalLoss(error);
+  }
+
+  #signalLoss(error: LeaseLost): void {
+    this.#loss ??= error;
+    this.#controller?.abort(error);
   }
 
   /** Releases a lease whose work may still be running, and signals that to the work. */
   revoke(): void {
-    this.lost.abort(new LeaseLost(`The ${this.name} was released by close().`, { state: "released" }));
+    this.#signalLoss(new LeaseLost(`The ${this.name} was released by close().`, { state: "released" }));
     void this.end();
   }
 

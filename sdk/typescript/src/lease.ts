@@ -29,8 +29,15 @@ export class Lease implements AsyncDisposable {
    */
   readonly fast: boolean;
   /** Aborts with `LeaseLost` when the lease is lost. A normal release does not abort it. */
-  readonly signal: AbortSignal;
+  declare readonly signal: AbortSignal;
   readonly #holder: Holder;
+  /** An own property, so that `{ ...lease }` has it. */
+  static readonly #SIGNAL = {
+    enumerable: true,
+    get(this: Lease): AbortSignal {
+      return this.#holder.signal;
+    },
+  };
 
   /** @internal */
   constructor(holder: Holder) {
@@ -42,7 +49,7 @@ export class Lease implements AsyncDisposable {
     this.waitedMs = view.waited_ms ?? 0;
     this.degraded = releaseLocal !== undefined;
     this.fast = view.fast === true;
-    this.signal = holder.lost.signal;
+    Object.defineProperty(this, "signal", Lease.#SIGNAL);
     this.#holder = holder;
     dropped.register(this, holder, this);
   }
@@ -77,7 +84,7 @@ export class Lease implements AsyncDisposable {
 
   /** The time for which the lease is valid without another extension. */
   get expiresInMs(): number {
-    return this.released || this.signal.aborted ? 0 : Math.max(0, this.#holder.validUntil - now());
+    return this.released || this.#holder.isLost ? 0 : Math.max(0, this.#holder.validUntil - now());
   }
 
   get released(): boolean {

@@ -3,21 +3,25 @@
  *
  * A release is always committed, so waiting for it would cost the time that a fast grant saves. Fast
  * leases are therefore released in the background. Each Raft group has at most one such batch in
- * flight, and releases that arrive meanwhile form the next.
+ * flight, and releases that arrive meanwhile form the next. Batches are 20 ms apart, unless a release
+ * may free a slot.
  */
 
 import { encode, takeChunk } from "./batch.js";
 import { type Cluster, leaseSubject, RELEASE_BATCH } from "./cluster.js";
 import { hasBill, type Release } from "./release.js";
 import { Reports } from "./reports.js";
+import type { ResourceCache } from "./resource-cache.js";
 import { Retries } from "./retries.js";
-import { now } from "./time.js";
+import { after, now } from "./time.js";
+import type { LeaseView } from "./types.js";
 import { isObject } from "./validate.js";
 
 /** Unfinished background releases of a client. Beyond this, callers wait for their own releases. */
 export const PENDING_MAX = 512;
 /** Callers also wait while the group's batch has been in flight for longer than this. */
 const LAG_MS_MAX = 1000;
+const INTERVAL_MS = 20;
 /** Time that a release blocks its caller. After that it continues in the background. */
 const BUDGET_MS = 3000;
 /** Time for which a bill is retried. The server accepts it for that long after an expiry. */
@@ -35,6 +39,12 @@ interface Pending {
 interface Sender {
   queue: Set<Pending>;
   sentAt: number;
+  /** The resource of the latest release. */
+  resource: string;
+  /** True if the next batch must not wait for the interval. */
+  isUrgent: boolean;
+  /** Ends that wait. */
+  wake?: () => void;
 }
 
 export class Releases {
@@ -43,7 +53,10 @@ export class Releases {
   readonly #senders = new Map<string, Sender>();
   #pending = 0;
 
-  constructor(readonly cluster: Cluster) {
+  constructor(
+    readonly cluster: Cluster,
+    private readonly cache: ResourceCache,
+  ) {
     this.reports = new Reports(cluster);
     this.retries = new Retries(cluster);
   }
@@ -74,7 +87,7 @@ export class Releases {
     const { id, resource } = release.view;
     this.#pending++;
     try {
-      const result = await this.#enqueue(leaseSubject(id), { id, ...release.body });
+      const result = await this.#enqueue(release.view, { id, ...release.body });
       this.cluster.logWarnings(result);
       if (isObject(result) && result.status === 200) release.confirm(result);
       else await this.send(release, validUntil);
@@ -87,24 +100,39 @@ export class Releases {
     this.cluster.warnOnce(`${delayed}: ${release.cause}`, delayed);
   }
 
-  #enqueue(subject: string, item: object): Promise<unknown> {
+  #enqueue(view: LeaseView, item: object): Promise<unknown> {
+    const { id, resource } = view;
+    const subject = leaseSubject(id);
     const running = this.#senders.get(subject);
-    const sender = running ?? { queue: new Set(), sentAt: now() };
+    const sender: Sender = running ?? { queue: new Set(), sentAt: now(), resource, isUrgent: false };
     const result = new Promise((done) => sender.queue.add({ item, bytes: encode(item).bytes, done }));
     if (!running) {
       this.#senders.set(subject, sender);
       this.cluster.background(this.#drain(subject, sender));
+    } else if (this.#pending >= PENDING_MAX / 4 || this.#mayHaveSlot(view)) {
+      sender.isUrgent = true;
+      sender.wake?.();
+      // Only a resource with frequent releases is worth a read.
+      if (sender.resource === resource) void this.cache.refresh(resource);
     }
+    sender.resource = resource;
     return result;
+  }
+
+  #mayHaveSlot({ resource, charged = {} }: LeaseView): boolean {
+    const limits = this.cache.known(resource)?.limits;
+    return !limits || Object.keys(charged).some((name) => limits[name]?.kind !== "rate");
   }
 
   async #drain(subject: string, sender: Sender): Promise<void> {
     while (sender.queue.size > 0) {
       const batch = takeChunk(sender.queue);
       sender.sentAt = now();
+      sender.isUrgent = sender.queue.size > 0;
       const items = batch.map(({ item }) => item);
       const results = await this.#sendBatch(subject, items).catch(() => []);
       for (const [index, { done }] of batch.entries()) done(results[index]);
+      if (!sender.isUrgent) await interval(sender);
     }
     this.#senders.delete(subject);
   }
@@ -118,4 +146,15 @@ export class Releases {
       ? body.items
       : [];
   }
+}
+
+/** Waits until the next batch is due. The timer keeps the process alive for that batch. */
+function interval(sender: Sender): Promise<void> {
+  return new Promise((resolve) => {
+    const cancel = after(sender.sentAt + INTERVAL_MS - now(), resolve);
+    sender.wake = () => {
+      cancel();
+      resolve();
+    };
+  });
 }

@@ -33,6 +33,8 @@ export interface Call {
   holdMs?: number;
   /** True if the request ends a lease, or keeps a lease or a queue position alive. */
   isUrgent?: boolean | undefined;
+  /** True if the process may exit during the request. */
+  isDetached?: boolean;
   /** Set if the request can be an item of a batch. */
   batch?:
     | {
@@ -76,6 +78,7 @@ class Pool {
   readonly prefix: string;
   readonly waiting = new Set<() => void>();
   responses = 0;
+  usedAt = now();
 
   constructor(
     readonly url: string,
@@ -113,6 +116,10 @@ class Pool {
     });
   }
 
+  closeIdle(): void {
+    for (const socket of Object.values(this.agent.freeSockets).flat()) socket?.destroy();
+  }
+
   put(): void {
     const [next] = this.waiting;
     if (next) next();
@@ -141,12 +148,19 @@ export class Transport {
     return new Promise((resolve, reject) => {
       signal.throwIfAborted();
       const sentAt = now();
+      // The agent's own timeout does not run while the process is frozen or the machine sleeps.
+      if (sentAt - pool.usedAt > IDLE_MS) pool.closeIdle();
+      pool.usedAt = sentAt;
       const request = this.#start(pool, call);
+      if (call.isDetached) request.on("socket", (socket) => socket.unref());
       const finish = (result: Reply | NoReply) => {
         cancel();
         unsubscribe();
         resolve(result);
-        if ("failure" in result) request.destroy();
+        if (!("failure" in result) || signal.aborted) return;
+        request.destroy();
+        // The node's other connections are probably dead too, and each would cost an attempt.
+        for (const each of this.#pools.values()) if (each.url === pool.url) each.closeIdle();
       };
       const timer = pool.needsLookup && !request.reusedSocket ? watchLookup(request) : countdown;
       const cancel = timer(timeoutMs, () =>

@@ -96,6 +96,34 @@ test("a scope ends without waiting, and close sends the rest in a batch", async 
   assert.deepEqual(warnings, []);
 });
 
+for (const hasSlots of [true, false]) {
+  test(`a release ${hasSlots ? "that frees a slot does not wait" : "waits"} for the next batch`, async (t) => {
+    const name = `interval-${hasSlots}`;
+    const { rq, gate } = await stalled(t, name);
+    if (!hasSlots) await rq.resources.patch(name, { limits: { slots: null } });
+    const [first, second] = [await fastLease(rq, name), await fastLease(rq, name)];
+    await first[Symbol.asyncDispose]();
+    // Setting the client's clock back stretches the interval to 3 s.
+    for (const clock of [performance, Date]) {
+      const real = clock.now.bind(clock);
+      t.mock.method(clock, "now", () => real() - 3000);
+    }
+    const began = performance.now();
+    await second[Symbol.asyncDispose]();
+    gate.proceed();
+    await until(() => gate.batches.length === 2);
+    assert.equal(performance.now() - began > 2500, !hasSlots);
+  });
+}
+
+test("a lease that outlasts the sweep gets its heartbeats", async (t) => {
+  const lease = await (await stalled(t, "swept")).rq.acquire("swept", { ttlMs: 6000 });
+  const deadline = () => performance.now() + lease.expiresInMs;
+  const first = deadline();
+  await until(() => deadline() > first + 1000);
+  lease.check();
+});
+
 test("a callback returns before its release, but release() waits", async (t) => {
   const { rq, gate } = await stalled(t, "explicit");
   const explicit = await fastLease(rq, "explicit");

@@ -50,6 +50,14 @@ export async function until<T>(probe: () => T | Promise<T>): Promise<NonNullable
   }
 }
 
+/** Returns a function that advances the client's clock, as a suspend does. */
+export function skipper(t: TestContext): (ms: number) => void {
+  let skippedMs = 0;
+  const real = Date.now;
+  t.mock.method(Date, "now", () => real() + skippedMs);
+  return (ms) => (skippedMs += ms);
+}
+
 let turn: Promise<unknown> = Promise.resolve();
 
 /** Spaces out concurrent tests, whose setup would otherwise block each other's timers. */
