@@ -2,8 +2,10 @@
 # Checks the TypeScript client. Needs Node.js 20 or later, and python3 for the mock provider.
 #   lint   format, lint and types
 #   test   the quick tests
-#   slow   leader loss under load
+#   slow   leader loss under load, and one program with and without install
+#   versions  that program on the oldest SDKs, and beside OpenTelemetry and msw
 #   package  the packed tarball on Node.js, Deno and Bun
+#   prepare  install the dependencies and generate the provider data
 #   build  compile the tests and bench/ into build/
 #   bench  build, and install the libraries that the benchmark compares with
 # The server binary is RATEQUEUE_BIN, or target/debug/ratequeue of this repository.
@@ -60,16 +62,23 @@ slow)
   build
   node --test --test-reporter=spec --test-concurrency=1 --test-timeout=600000 build/test/slow/*.test.js
   ;;
+versions)
+  require_binary
+  build
+  install test/versions
+  node --test --test-reporter=spec --test-timeout=900000 build/test/versions/*.test.js
+  ;;
 package)
   require_binary
   build
   install test/runtimes
   node --test --test-reporter=spec --test-concurrency=1 --test-timeout=600000 build/test/package/*.test.js
   ;;
+prepare) prepare ;;
 build) build ;;
 bench)
   build
   install bench/peers
   ;;
-*) fail "usage: check.sh lint|test|slow|package|build|bench" 2 ;;
+*) fail "usage: check.sh lint|test|slow|versions|package|prepare|build|bench" 2 ;;
 esac

@@ -1,6 +1,5 @@
 /** The `RateQueue-*` request headers, which set the options of one request, as at the proxy. */
 
-import { decodeName } from "./names.js";
 import type { AcquireOptions } from "./types.js";
 import { invalid } from "./validate.js";
 
@@ -10,10 +9,19 @@ export const CONTROL_HEADERS = ["ratequeue-priority", "ratequeue-lane", "rateque
 export function applyControls(options: AcquireOptions, [priority, lane, metadata]: (string | null)[]): void {
   if (priority != null && !/^\d$/.test(priority)) throw invalid("RateQueue-Priority", priority, "0 to 9");
   if (priority) options.priority = Number(priority);
-  // A header cannot carry all text, so it has the lane's name.
-  if (lane) options.lane = decodeName(lane);
-  if (lane && !options.lane) throw invalid("RateQueue-Lane", lane, "a name, or the result of namePart");
+  if (lane) options.lane = parseLane(lane);
   if (metadata) options.metadata = { ...options.metadata, ...parseMetadata(metadata) };
+}
+
+/** Reads a lane in any percent-encoding. A comma would be from a repeated header. */
+function parseLane(header: string): string {
+  const lane = /[\s,]/.test(header) ? undefined : decode(header.replace(/%(?![\da-f]{2})/gi, "%25"));
+  if (lane) return lane;
+  throw invalid(
+    "RateQueue-Lane",
+    header,
+    "text with spaces, commas and non-ASCII characters percent-encoded",
+  );
 }
 
 /** Reads `KEY=VALUE` pairs. `Headers` joins repeated headers with commas. */

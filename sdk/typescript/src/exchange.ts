@@ -3,7 +3,7 @@
 import type { Cluster } from "./cluster.js";
 import { LeaseLost, messageOf } from "./errors.js";
 import type { Holder, Work } from "./holder.js";
-import { BODY, passThrough } from "./pass-through.js";
+import { passThrough } from "./pass-through.js";
 import { Attempt, type Ending, type Plan } from "./providers/attempt.js";
 import { inFormOfLoad, shortName } from "./providers/dimensions.js";
 import { hasBill } from "./release.js";
@@ -63,17 +63,18 @@ export class Exchange implements Work {
     this.#attempt.receive(response.status, response.headers);
     this.#reportEarly();
     const onChunk = (chunk: Uint8Array) => {
+      if (this.#ended) return;
       this.#attempt.meter?.push(chunk);
       this.#reportEarly();
     };
     const onEnd = (ending: Ending) => this.#end(ending === "broken" && signal?.aborted ? "closed" : ending);
-    const onIdle = () => {
+    const onIdle = (idleMs: number) => {
       if (this.#ended) return;
-      const unread = `a response for ${this.plan.resource} was not read for ${BODY.idleMs / 1000} s`;
+      const unread = `a response for ${this.plan.resource} was not read for ${idleMs / 1000} s`;
       this.context.cluster.warnOnce(`${unread}, so its lease was released. Cancel a stream that you leave.`);
       void this.#end("closed");
     };
-    const result = await passThrough(response, { onChunk, onEnd, onIdle });
+    const result = await passThrough(response, { onChunk, onEnd, onIdle }, signal);
     // The report of an error must precede the SDK's retry.
     if (response.status >= 400) await this.#waitForRelease();
     return result;
@@ -149,7 +150,7 @@ export class Exchange implements Work {
       counted,
       counted_window_ms: countedWindowMs,
       estimated: this.#attempt.isEstimated || undefined,
-      unused: this.#isSent ? undefined : true,
+      unused: this.#isSent || this.lease.grant.mayBeExtended ? undefined : true,
       ...this.lease.releases.reports.fields(feedback),
     };
   }

@@ -13,13 +13,15 @@ import {
   Rejected,
   Unavailable,
 } from "./errors.js";
+import { mayReachLayer, urlOf } from "./install.js";
 import { type Context, type Route, run } from "./job.js";
-import { marksOf, sendMarked } from "./marks.js";
+import { marksOf, sendMarked, track } from "./marks.js";
 import { Choice, runPool } from "./pool.js";
 import { modelIn } from "./providers/bedrock.js";
 import { NO_BODY, readBody, readForm } from "./providers/body.js";
 import { detect, errorBody, type Provider, providerNamed } from "./providers/profile.js";
 import { Endpoint } from "./providers/request.js";
+import { snapshot } from "./snapshot.js";
 import type { AcquireOptions, Load, RequestOptions } from "./types.js";
 import { checkOptions, checkResource, invalid, isObject, isResourceName } from "./validate.js";
 
@@ -79,22 +81,26 @@ export function limitedFetch(
 
   const leaseMarks = (resource: string) => context.cluster.settings.urls.map((node) => `${node} ${resource}`);
 
-  const layer: Layer = async (inner, input, maybeInit) => {
-    const given = maybeInit ?? {};
-    const outer = marksOf(given);
-    if (outer.includes(layer)) return inner(input, given);
-    const send = (to: Parameters<Fetch>[0], init: RequestInit, leased?: string) =>
-      sendMarked(customFetch ?? inner, to, init, [...outer, layer, ...(leased ? leaseMarks(leased) : [])]);
+  const layer: Layer = async (inner, address, maybeInit) => {
+    const url = new URL(urlOf(address));
+    const outer = marksOf(maybeInit ?? {}, isInstalled ? url.href : undefined);
+    if (outer.includes(layer)) return inner(address, maybeInit);
+    const send = (to: Parameters<Fetch>[0], init: RequestInit, leased?: string) => {
+      const next = customFetch ?? inner;
+      const marks = [...outer, layer, ...(leased ? leaseMarks(leased) : [])];
+      const start = () => sendMarked(next, to, init, marks);
+      return mayReachLayer(next, to) ? track(new URL(urlOf(to)).href, marks, start) : start();
+    };
+    const input = address instanceof URL ? url : address;
+    const init = snapshot(maybeInit ?? {});
     const request = typeof input === "object" && "url" in input ? input : undefined;
-    const url = new URL(request?.url ?? String(input));
     // The OpenAI and Anthropic SDKs fetch `data:,` to test for FormData support.
-    if (!url.protocol.startsWith("http")) return send(input, given);
+    if (!url.protocol.startsWith("http")) return send(input, init);
 
-    const method = (given.method ?? request?.method ?? "GET").toUpperCase();
-    const headers = new Headers(given.headers ?? request?.headers);
+    const method = (init.method ?? request?.method ?? "GET").toUpperCase();
+    const headers = new Headers(init.headers ?? request?.headers);
     const userAgent = headers.get("user-agent") ?? "";
     const controls = ignoreHeaders ? [] : CONTROL_HEADERS.map((header) => headers.get(header));
-    const init = { ...given };
     if (CONTROL_HEADERS.some((header) => headers.has(header))) {
       for (const header of CONTROL_HEADERS) headers.delete(header);
       init.headers = headers;
@@ -141,7 +147,7 @@ export function limitedFetch(
       hasSdkToken: headers.has("x-stainless-lang") && headers.has("authorization"),
     });
     const load = typeof customLoad === "function" ? customLoad({ method, url, body: body.json }) : customLoad;
-    const signal = given.signal ?? request?.signal;
+    const signal = init.signal ?? request?.signal;
     const options: AcquireOptions = {
       ...overridden(acquireOptions, context.overrides.getStore()),
       load,

@@ -17,6 +17,7 @@ export class Health {
   #failures = 0;
   #intervalMs = 0;
   #probeAt = 0;
+  #abortedAt = -Infinity;
 
   get isDown(): boolean {
     return this.#failures >= FAILURES_MAX;
@@ -31,6 +32,13 @@ export class Health {
 
   cancelProbe(): void {
     this.#probeAt = 0;
+  }
+
+  /** Returns true if an abort counts as a failure. Concurrent ones count once, because one cancellation ends many. */
+  claimAbort(sentAt: number, nowMs: number): boolean {
+    if (sentAt < this.#abortedAt) return false;
+    this.#abortedAt = nowMs;
+    return true;
   }
 
   recordSuccess(): void {

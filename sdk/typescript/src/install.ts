@@ -14,6 +14,22 @@ export interface Installation extends Disposable {
 const layers = new Map<string, Layer>();
 /** The function that each replacement has replaced. */
 const replaced = new WeakMap<Fetch, Fetch>();
+/** The number of replacements that are still in place, and the function below the first. */
+const stack: { depth: number; bottom?: Fetch } = { depth: 0 };
+
+/**
+ * Returns true if `send` is an unknown wrapper, which may pass the request to an installed layer.
+ * @internal
+ */
+export function mayReachLayer(send: Fetch, input: Parameters<Fetch>[0]): boolean {
+  const next = replaced.get(send) ?? send;
+  return next !== stack.bottom && find(input) !== undefined;
+}
+
+/** @internal */
+export function urlOf(input: Parameters<Fetch>[0]): string {
+  return isObject(input) && "url" in input ? String(input.url) : String(input);
+}
 
 /** @internal */
 export function install(
@@ -41,7 +57,9 @@ export function install(
     for (const [prefix, layer] of own) if (layers.get(prefix) === layer) layers.delete(prefix);
     // If another library has wrapped the replacement, that stays, and passes everything on.
     const original = layers.size === 0 && replaced.get(globalThis.fetch);
-    if (original) globalThis.fetch = original;
+    if (!original) return;
+    globalThis.fetch = original;
+    stack.depth--;
   };
   return { uninstall, [Symbol.dispose]: uninstall };
 }
@@ -56,11 +74,12 @@ function replaceFetch(): void {
     throw new ConfigurationError("install: cannot replace the global fetch. Pass rq.fetch to each client.");
   }
   replaced.set(limited, inner);
+  if (stack.depth++ === 0) stack.bottom = inner;
 }
 
 /** Returns the layer of the longest prefix of a request's URL. */
 function find(input: Parameters<Fetch>[0]): Layer | undefined {
-  const text = isObject(input) && "url" in input ? String(input.url) : String(input);
+  const text = urlOf(input);
   if (layers.size === 0 || !URL.canParse(text)) return undefined;
   const url = normalized(new URL(text));
   let longest = "";

@@ -1,95 +1,111 @@
 /** A copy of a response whose body is observed on its way to the application. */
 
 import { Readable } from "node:stream";
-import type { ReadableStream as NodeWebStream } from "node:stream/web";
-import type { Ending } from "./providers/attempt.js";
-import { after } from "./time.js";
+import { type Bounds, type Observer, ReadAhead, type Source } from "./read-ahead.js";
 
 export const BODY = {
-  /** Bytes read ahead, so that a body that the application ignores or leaves still ends. A stream may be long. */
+  /** Bytes read ahead. An event stream may be long, and has its usage at the end. */
   readAhead: { stream: 8 << 20, other: 64 << 10 },
   /** Time for which the application may leave that buffer full. */
   idleMs: 30_000,
+  /** That time for a download that it has begun to read. It is bounded because a collection may never come. */
+  downloadIdleMs: 600_000,
 };
 
-export interface Observer {
-  onChunk(chunk: Uint8Array): void;
-  /** The application sees the end only after this has settled. It may be called again. */
-  onEnd(ending: Ending): Promise<void>;
-  /** The application has stopped reading. It may still continue. */
-  onIdle(): void;
-}
+const dropped = new FinalizationRegistry<ReadAhead>((body) => body.drop());
 
-interface Source {
-  read(): Promise<{ done?: boolean | undefined; value?: Uint8Array | undefined }>;
-  cancel(reason: unknown): unknown;
-}
-
-export async function passThrough(response: Response, observer: Observer): Promise<Response> {
+/** `signal` is the request's own, which also ends the part of the body that has been read ahead. */
+export async function passThrough(
+  response: Response,
+  observer: Observer,
+  signal: AbortSignal | undefined,
+): Promise<Response> {
   const { status, statusText, headers, ok, url, redirected, type } = response;
   const original: unknown = response.body;
   const isEmpty = [101, 204, 205, 304].includes(status);
-  const isStream = /event-?stream/i.test(headers.get("content-type") ?? "");
-  const readAhead = BODY.readAhead[isStream ? "stream" : "other"];
-  // Covers a failure while the application is not reading.
-  const onFailure = () => void observer.onEnd("broken");
-
-  if (!isEmpty && original instanceof Readable) {
-    // The response is of node-fetch, whose users expect a Node.js stream.
-    const chunks = original.on("error", onFailure)[Symbol.asyncIterator]();
-    const source = { read: () => chunks.next(), cancel: () => original.destroy() };
-    const body = Readable.fromWeb(observed(source, observer, readAhead) as NodeWebStream);
-    const NodeResponse = response.constructor as new (body: Readable, init: object) => Response;
-    return new NodeResponse(body, { status, statusText, headers, url, counter: Number(redirected) });
-  }
-  if (isEmpty || typeof response.body?.getReader !== "function") {
+  if (isEmpty || !(original instanceof Readable || typeof response.body?.getReader === "function")) {
     await observer.onEnd("eof");
     return response;
   }
 
-  const reader = response.body.getReader();
-  reader.closed.catch(onFailure);
-  // The constructor rejects a status above 599 and cannot set the other properties.
-  const result = new Response(observed(reader, observer, readAhead), {
-    status: Math.min(status, 599),
-    headers,
-  });
-  for (const [name, value] of Object.entries({ status, statusText, ok, url, redirected, type })) {
-    Object.defineProperty(result, name, { value });
+  const body = new ReadAhead(
+    sourceOf(original as Readable | ReadableStream, observer),
+    observer,
+    boundsOf(headers),
+  );
+  // The users of node-fetch expect a Node.js stream.
+  const stream = original instanceof Readable ? nodeStream(body) : webStream(body, signal);
+  dropped.register(stream, body);
+  if (stream instanceof Readable) {
+    const NodeResponse = response.constructor as new (body: Readable, init: object) => Response;
+    return new NodeResponse(stream, { status, statusText, headers, url, counter: Number(redirected) });
   }
-  return result;
+  // The constructor rejects a status above 599 and cannot set the other properties.
+  const result = new Response(stream, { status: Math.min(status, 599), headers });
+  return withProperties(result, { status, statusText, ok, url, redirected, type });
 }
 
-function observed(
-  source: Source,
-  { onChunk, onEnd, onIdle }: Observer,
-  readAhead: number,
-): ReadableStream<Uint8Array> {
-  let stopTimer = () => {};
-  let isCancelled = false;
-  return new ReadableStream<Uint8Array>(
-    {
-      async pull(controller) {
-        stopTimer();
-        const { done, value } = await source.read().catch(async (error) => {
-          await onEnd("broken");
-          throw error;
-        });
-        if (done || !value) {
-          await onEnd("eof");
-          if (!isCancelled) controller.close();
-          return;
-        }
-        onChunk(value);
-        controller.enqueue(value);
-        if (Number(controller.desiredSize) <= 0) stopTimer = after(BODY.idleMs, onIdle, true);
-      },
-      async cancel(reason) {
-        isCancelled = true;
-        stopTimer();
-        await Promise.all([onEnd("closed"), source.cancel(reason)]);
-      },
+function boundsOf(headers: Headers): Bounds {
+  const { readAhead, idleMs, downloadIdleMs } = BODY;
+  return /event-?stream/i.test(headers.get("content-type") ?? "")
+    ? { bytes: readAhead.stream, unreadMs: idleMs, pausedMs: idleMs }
+    : { bytes: readAhead.other, unreadMs: idleMs, pausedMs: downloadIdleMs };
+}
+
+function sourceOf(original: Readable | ReadableStream, observer: Observer): Source {
+  // Covers a failure while the buffer is full.
+  const onFailure = () => void observer.onEnd("broken");
+  if (original instanceof Readable) {
+    const chunks = original.on("error", onFailure)[Symbol.asyncIterator]();
+    return { read: () => chunks.next(), cancel: () => original.destroy() };
+  }
+  const reader = original.getReader();
+  reader.closed.catch(onFailure);
+  return reader;
+}
+
+function nodeStream(body: ReadAhead): Readable {
+  return new Readable({
+    read() {
+      body.read().then(
+        (chunk) => this.push(chunk ?? null),
+        (error) => this.destroy(error),
+      );
     },
-    { highWaterMark: readAhead, size: (chunk) => chunk?.byteLength ?? 0 },
-  );
+    destroy(error, callback) {
+      void body.cancel(error).then(() => callback(error));
+    },
+  });
+}
+
+function webStream(body: ReadAhead, signal: AbortSignal | undefined): ReadableStream {
+  let isCancelled = false;
+  return new ReadableStream({
+    type: "bytes",
+    async pull(controller) {
+      const chunk = await body.read();
+      if (isCancelled) return;
+      if (chunk && signal?.aborted) {
+        await body.cancel(signal.reason);
+        throw signal.reason;
+      }
+      // A byte stream takes the chunk's buffer away, which its source may share with other data.
+      if (chunk) return controller.enqueue(new Uint8Array(chunk));
+      controller.close();
+      controller.byobRequest?.respond(0);
+    },
+    cancel(reason) {
+      isCancelled = true;
+      return body.cancel(reason);
+    },
+  });
+}
+
+/** Sets read-only properties on a response and on its clones. */
+function withProperties(response: Response, properties: object): Response {
+  const clone = () => withProperties(Response.prototype.clone.call(response), properties);
+  for (const [name, value] of Object.entries({ ...properties, clone })) {
+    Object.defineProperty(response, name, { value, configurable: true, writable: name === "clone" });
+  }
+  return response;
 }

@@ -117,6 +117,7 @@ async function send(
 ): Promise<Result> {
   const { route, health } = choice;
   const exchange = exchangeOf(context, route, granted, options);
+  const sentAt = now();
   const response = exchange.run(route.send, options.signal);
   const received = await response.catch(() => undefined);
   const status = received?.status;
@@ -129,8 +130,10 @@ async function send(
   // An abort counts as a failure, because that is how the SDK's timeout ends a hung request.
   const cause = status === undefined ? "no response" : `status ${status}`;
   const name = `deployment ${route.resource}`;
+  const isAbort = status === undefined && options.signal?.aborted;
+  const counts = !isAbort || choice.isProbe || health.claimAbort(sentAt, now());
   if (!hasFailed || isThrottled) health.recordSuccess();
-  else if (health.recordFailure(now(), choice.isProbe)) {
+  else if (counts && health.recordFailure(now(), choice.isProbe)) {
     context.cluster.warn(`${name} keeps failing (${cause}), so it comes last until a probe succeeds.`);
   } else if (!options.signal?.aborted) context.cluster.warnOnce(`${name} failed (${cause}).`);
   return { response, movesOn: hasFailed && !options.signal?.aborted, isRetryable, isThrottled };
