@@ -94,12 +94,12 @@ const TITLES: [&str; 13] = [
 
 /// Formats one row per limit.
 fn rows(all: &BTreeMap<&str, StatsDetail>) -> String {
-    let rows = all.iter().flat_map(|(name, stats)| {
-        stats.limits.iter().map(|limit| row(&text_of(name), stats, limit))
-    });
-    let all_notes = all.iter().flat_map(|(name, stats)| {
-        notes_of(stats).map(move |note| format!("{}: {note}", text_of(name)))
-    });
+    let rows = all
+        .iter()
+        .flat_map(|(name, stats)| stats.limits.iter().map(|limit| row(name, stats, limit)));
+    let all_notes = all
+        .iter()
+        .flat_map(|(name, stats)| notes_of(stats).map(move |note| format!("{name}: {note}")));
     table(&TITLES, &rows.collect::<Vec<_>>()) + &lanes(all) + &lane_limits(all) + &notes(all_notes)
 }
 
@@ -114,7 +114,7 @@ fn lanes(all: &BTreeMap<&str, StatsDetail>) -> String {
         for (lane, usage) in &stats.lanes {
             let LaneStats { weight, held, queue_depth, granted, granted_load, .. } = *usage;
             let share = (u128::from(granted_load) * 100 + total / 2).checked_div(total);
-            let mut row = vec![text_of(name), text_of(lane)];
+            let mut row = vec![(*name).to_owned(), text_of(lane)];
             row.extend([weight, held, queue_depth, granted, granted_load].map(|n| n.to_string()));
             row.push(cell(share.map(|percent| format!("{percent}%"))));
             rows.push(row);
@@ -128,7 +128,7 @@ fn lane_limits(all: &BTreeMap<&str, StatsDetail>) -> String {
     let mut rows = Vec::new();
     for (name, stats) in all {
         let parts = stats.lane_limits.iter().flat_map(|(lane, it)| usage::lane_rows(lane, it));
-        rows.extend(parts.map(|row| [vec![text_of(name)], row].concat()));
+        rows.extend(parts.map(|row| [vec![(*name).to_owned()], row].concat()));
     }
     let titles = [&["RESOURCE"][..], &usage::LANE_TITLES].concat();
     if rows.is_empty() { String::new() } else { format!("\n{}", table(&titles, &rows)) }

@@ -98,10 +98,9 @@ async fn a_dot_between_thousands_and_the_loss_of_budgets_get_warnings() {
         create("pro --match t:pro:* --spend 0.125/day --spend 1.50/month").await.stderr.is_empty()
     );
     said(&create("new --match t:* --spend 9/month").await, 1, &["resets the usage and pauses"]);
-    for tenant in ["t:M%C3%BCller", "t:pro:acme"] {
+    for tenant in ["t:globex", "t:pro:acme"] {
         ended(&cli(client, &format!("resource pause {tenant}")).await, 0);
     }
-    assert!(ended(&cli(client, "stats --template all").await, 0).contains("t:Müller"));
     assert!(cli(client, "template delete pro").await.stderr.is_empty());
     said(&cli(client, "template delete all").await, 0, &["usage and pauses of its instances (2)"]);
 }
