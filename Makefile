@@ -176,7 +176,7 @@ test-release: setup-system ## Test the packages, the npm tarball on Node.js, Den
 
 # Tier 4: long runs. .github/workflows/nightly.yml runs each of these targets as a job.
 
-NIGHTLY = test-release lint-docs test-install test-frameworks test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace sim fuzz members chaos-night mutants
+NIGHTLY = test-release lint-docs test-install test-frameworks test-differential test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -192,6 +192,9 @@ test-install:
 
 test-frameworks: debug-build ## Test install() with LangChain, LlamaIndex, LiteLLM and other frameworks
 	sdk/python/check.sh frameworks
+
+test-differential: debug-build ## Compare Python programs with and without install(), on old and new libraries
+	sdk/python/check.sh differential
 
 test-wan: debug-build ## Run the operator's commands with TLS and keys across distant regions (needs root)
 	sdk/python/install.sh

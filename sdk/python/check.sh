@@ -6,6 +6,7 @@
 #   check.sh slow    the tests marked slow; also needs redis-server, and Node.js for pyright
 #   check.sh timed   the tests marked timed; needs an otherwise idle machine
 #   check.sh frameworks    install() with the real frameworks, which it installs into .venv-frameworks
+#   check.sh differential  programs with and without install(), on the oldest and newest libraries and with OpenTelemetry
 #
 # Further arguments go to pytest. Needs CPython 3.11 or newer with venv, and PyPI when .venv is out of date.
 # The server binary is RATEQUEUE_BIN, else target/debug/ratequeue or target/release/ratequeue of this repository.
@@ -57,6 +58,17 @@ framework_tests() {
   .venv-frameworks/bin/python -m pytest -p no:cacheprovider tests/frameworks "$@"
 }
 
+differential_tests() {
+  local uv=(.venv/bin/uv --quiet) versions order
+  for versions in oldest newest; do
+    "${uv[@]}" venv --allow-existing --python .venv/bin/python ".venv-$versions"
+    "${uv[@]}" pip install --python ".venv-$versions" -r "tests/differential/$versions.txt" -e .
+    for order in "" before after; do
+      INSTRUMENT=$order ".venv-$versions/bin/python" -m pytest -p no:cacheprovider tests/differential "$@"
+    done
+  done
+}
+
 stage=${1:-all}
 [ $# -eq 0 ] || shift
 case $stage in
@@ -65,6 +77,7 @@ case $stage in
   slow) copy_server; ./install.sh; slow_tests "$@" ;;
   timed) copy_server; ./install.sh; timed_tests "$@" ;;
   frameworks) copy_server; ./install.sh; framework_tests "$@" ;;
+  differential) copy_server; ./install.sh; differential_tests "$@" ;;
   all) copy_server; ./install.sh; lint; quick_tests; slow_tests; timed_tests ;;
-  *) echo "usage: check.sh [lint | test | slow | timed | frameworks] [pytest arguments]" >&2; exit 2 ;;
+  *) echo "usage: check.sh [lint | test | slow | timed | frameworks | differential] [pytest arguments]" >&2; exit 2 ;;
 esac

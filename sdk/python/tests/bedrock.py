@@ -3,8 +3,10 @@
 import base64
 import json
 import os
+import re
 import struct
 import zlib
+from datetime import datetime, timezone
 
 ENVIRONMENT = {
     "AWS_CONFIG_FILE": os.devnull,
@@ -21,6 +23,24 @@ def boto3_client(url):
     import boto3
 
     return boto3.Session(KEY, SECRET, region_name=REGION).client("bedrock-runtime", endpoint_url=url)
+
+
+def signed_at(s):
+    """Verifies the signature of the last request, and returns its Unix time."""
+    from botocore.auth import SigV4Auth
+    from botocore.awsrequest import AWSRequest
+    from botocore.credentials import Credentials
+
+    last = s.account.counts()["last"]
+    headers = last["headers"]
+    names = re.search("SignedHeaders=([^,]+)", headers["authorization"])[1].split(";")
+    signed = {name: headers[name] for name in names}
+    request = AWSRequest("POST", f"http://{headers['host']}{last['target']}", signed, last["body"].encode())
+    request.context["timestamp"] = headers["x-amz-date"]
+    auth = SigV4Auth(Credentials(KEY, SECRET), "bedrock", REGION)
+    signature = auth.signature(auth.string_to_sign(request, auth.canonical_request(request)), request)
+    assert headers["authorization"].endswith(f"Signature={signature}")
+    return datetime.strptime(headers["x-amz-date"], "%Y%m%dT%H%M%SZ").replace(tzinfo=timezone.utc).timestamp()
 
 
 def frame(kind, payload):

@@ -2,19 +2,14 @@
 
 import asyncio
 import os
-import re
 import time
 from contextlib import closing, nullcontext
-from datetime import datetime, timezone
 
 import anthropic
 import bedrock
 import openai
 import pytest
 import requests
-from botocore.auth import SigV4Auth
-from botocore.awsrequest import AWSRequest
-from botocore.credentials import Credentials
 from test_wrap import CHAT, ONE_CALL, PATH, chat, close, done, drain
 
 import ratequeue
@@ -92,20 +87,6 @@ def test_a_pool_of_regions_fails_over(setup):
     assert west.charged() == ONE_CALL
 
 
-def signed_at(s):
-    """Verifies the signature of the last request, and returns its Unix time."""
-    last = s.account.counts()["last"]
-    headers = last["headers"]
-    names = re.search("SignedHeaders=([^,]+)", headers["authorization"])[1].split(";")
-    signed = {name: headers[name] for name in names}
-    request = AWSRequest("POST", f"http://{headers['host']}{last['target']}", signed, last["body"].encode())
-    request.context["timestamp"] = headers["x-amz-date"]
-    auth = SigV4Auth(Credentials(bedrock.KEY, bedrock.SECRET), "bedrock", bedrock.REGION)
-    signature = auth.signature(auth.string_to_sign(request, auth.canonical_request(request)), request)
-    assert headers["authorization"].endswith(f"Signature={signature}")
-    return datetime.strptime(headers["x-amz-date"], "%Y%m%dT%H%M%SZ").replace(tzinfo=timezone.utc).timestamp()
-
-
 @pytest.mark.parametrize(
     ("kind", "how"), [*((kind, how) for kind in KINDS for how in ("wrap", "install")), (None, "boto3")]
 )
@@ -123,7 +104,7 @@ def test_a_request_is_signed_after_its_wait(kind, how, setup, monkeypatch):
             bedrock.call(client, "invoke_model", "m")
     else:
         send(kind, how, s, lane=pause)
-    assert signed_at(s) > began[0]
+    assert bedrock.signed_at(s) > began[0]
     assert s.charged() == ONE_CALL
 
 

@@ -88,3 +88,14 @@ def test_a_blocking_stream_stays_readable_after_its_lease_has_ended(setup, monke
         assert time.monotonic() - began >= 0.2
         assert len(list(stream)) == 5
     assert s.charged() == {**ONE_CALL, "output": 100}
+
+
+def test_a_download_keeps_its_lease_for_longer_between_reads(setup, monkeypatch):
+    monkeypatch.setattr(idle, "IDLE_MAX", 0.2)
+    monkeypatch.setattr(idle, "DOWNLOAD_IDLE_MAX", 1.0)
+    s = setup(script=[{"status": 200, "chunks": [{"text": "first"}], "end": "hang"}])
+    with s.wrap(httpx.Client()) as http, http.stream("POST", s.url + PATH, json=CHAT) as response:
+        began, chunks = time.monotonic(), response.iter_raw()
+        next(chunks)
+        released(s)
+        assert time.monotonic() - began >= 1.0

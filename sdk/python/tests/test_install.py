@@ -1,6 +1,7 @@
 """``install`` with each HTTP library, a real node and the mock provider. ``frameworks/`` has the frameworks."""
 
 import asyncio
+import functools
 import json
 import subprocess
 import sys
@@ -371,3 +372,32 @@ def test_a_copy_of_a_wrapped_sdk_with_another_http_client_stays_limited(name, se
         sdk.call(copy, False)
         sdk.call(s.wrap(copy, lane="outer"), False)
     assert (s.charged()["requests"], "outer" in s.stats()["lanes"]) == (2, True)
+
+
+def test_sdks_are_not_imported_but_hooked_when_they_are(setup):
+    s = setup()
+    code = f"""
+import asyncio, sys, ratequeue
+ratequeue.install({{{s.url!r}: {s.name!r}}}, base_url={s.client._core.settings.urls})
+assert not {{"aiohttp", "anthropic", "botocore", "openai", "requests"}} & sys.modules.keys()
+import aiohttp, anthropic, botocore.session
+assert botocore.endpoint.Endpoint.create_request.__wrapped__ and anthropic.AnthropicBedrock._prepare_request.__wrapped__
+assert type(aiohttp.__loader__) is type(asyncio.__loader__)
+
+async def post():
+    async with aiohttp.request("POST", {s.url + PATH!r}, json={CHAT}) as response:
+        await response.read()
+asyncio.run(post())
+"""
+    subprocess.run([sys.executable, "-c", code], check=True)
+    assert s.charged()["requests"] == 1
+
+
+def test_a_hook_that_another_library_has_removed_is_applied_again(setup, monkeypatch):
+    s, send = setup(), aiohttp.ClientSession._request
+    with monkeypatch.context() as cassette:
+        cassette.setattr(aiohttp.ClientSession, "_request", functools.wraps(send)(functools.partial(send)))
+        s.install()
+    with s.install():
+        POSTS["aiohttp"](s.url + PATH, CHAT)
+    assert settled(s)["requests"] == 1

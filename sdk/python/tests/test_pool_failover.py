@@ -279,3 +279,21 @@ def test_a_member_has_its_own_model_unless_the_first_members_has_a_resource(exis
         assert all(chat(pool, False).usage for _ in range(2))
     plain.name = west + ("chat" if exists else "m")
     assert plain.charged()["requests"] == 2
+
+
+@pytest.mark.parametrize("rounds", [1, 2])
+def test_concurrent_cancellations_count_as_one_failure(rounds, setup, client):
+    east, west = setup(script=[{"status": 200, "chunks": [], "end": "hang"}] * 3 * rounds), setup()
+
+    async def run():
+        clients = {s.name: SDKS["openai-async"].make(s.url) for s in (east, west)}
+        async with ratequeue.wrap_pool(clients, client=client) as pool:
+            for sent in range(3, 3 * rounds + 1, 3):
+                calls = asyncio.gather(*(chat(pool, False) for _ in range(3)), return_exceptions=True)
+                await asyncio.to_thread(eventually, "they hang", lambda n=sent: east.account.counts()["requests"] == n)
+                calls.cancel()
+                await asyncio.gather(calls, return_exceptions=True)
+            await chat(pool, False)
+
+    asyncio.run(run())
+    assert west.account.counts()["requests"] == rounds - 1

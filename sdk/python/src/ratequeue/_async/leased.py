@@ -27,7 +27,7 @@ class _LeasedStream:
         self._attempt = attempt
         self._lease = lease
         self._unread = True
-        self._idle = IdleWatch(lease)
+        self._idle = IdleWatch(lease, tee.reader.has_events)
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         self._unread = False

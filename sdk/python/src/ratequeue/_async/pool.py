@@ -107,7 +107,7 @@ class AsyncRouter:
             return None, error
         except BaseException as error:
             # The application's own deadline may be shorter than the SDK's timeout.
-            candidate.record_failure(error)
+            candidate.record_cancellation(error)
             raise
         finally:
             context.handed.reset(token)

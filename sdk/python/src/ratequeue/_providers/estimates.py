@@ -87,7 +87,7 @@ class Estimates:
             inputs.add(permille)
             if lane is not None:
                 key = (lane, _class_of(request))
-                series = self._lanes[key] = self._lanes.pop(key, None) or _input_series(request)
+                series = self._lanes[key] = self._lanes.pop(key, _input_series(request))
                 series.add(permille)
                 if len(self._lanes) > data()["estimate"]["lane_series_max"]:
                     self._lanes.popitem(last=False)

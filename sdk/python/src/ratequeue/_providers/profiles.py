@@ -13,6 +13,7 @@ from ..errors import ConfigurationError
 
 Profile = Mapping[str, Any]
 COUNT_MAX = 2**53 - 1
+_decode = json.JSONDecoder().raw_decode
 
 
 @functools.cache
@@ -45,7 +46,33 @@ def is_within(host: Optional[str], domain: str) -> bool:
 def select(root: Any, *paths: str) -> Iterator[Any]:
     """Yields the values at dotted paths, in parsed JSON or in the attributes of an SDK's response object."""
     for path in paths:
-        yield from _descend(root, path.split("."))
+        if type(root) is not dict or path.partition(".")[0] in root:
+            yield from _descend(root, path.split("."))
+
+
+@functools.cache
+def tree(*paths: str) -> dict[str, Any]:
+    """Merges paths for :func:`gather`. The empty key marks the end of a path."""
+    root: dict[str, Any] = {}
+    for path in paths:
+        node = root
+        for key in (*path.split("."), ""):
+            node = node.setdefault(key, {})
+    return root
+
+
+def gather(value: Any, paths: dict[str, Any], found: list[Any]) -> list[Any]:
+    """Appends the values at a tree of paths in parsed JSON. It visits only members that exist, unlike :func:`select`."""
+    if "" in paths and value is not None:
+        found.append(value)
+    if type(value) is dict:
+        for key in value:
+            if key in paths:
+                gather(value[key], paths[key], found)
+    elif type(value) is list and "*" in paths:
+        for element in value:
+            gather(element, paths["*"], found)
+    return found
 
 
 def _descend(value: Any, keys: list[str]) -> Iterable[Any]:
@@ -75,6 +102,11 @@ def contains(root: Any, paths: Iterable[str], parts: Iterable[str]) -> bool:
 def parse(text: bytes) -> Any:
     """Returns the JSON value in ``text``, or None if it is invalid."""
     try:
+        # Most texts are an object in UTF-8, which needs none of the detection that ``json.loads`` does.
+        if text[:2] == b'{"':
+            decoded = text.decode("utf-8", "surrogatepass")
+            value, end = _decode(decoded)
+            return None if decoded[end:].strip(" \t\r\n") else value
         return json.loads(text)
     except (ValueError, RecursionError):
         return None

@@ -9,15 +9,17 @@ from typing import Any, Optional
 
 from .._billing import Bill
 from .._core.log import warn_once
-from .._usage import Tally, is_last, text_size
+from .._usage import Tally, is_last
 from . import bedrock, rejections
-from .profiles import parse, tokens
+from .profiles import data, gather, parse, tokens, tree, utf8_length
 from .request import ProviderRequest
 
 BUFFER_MAX = 16 << 20
 """Maximum size in bytes of a body, or of one line of a stream, that is parsed."""
 TAIL = 64 << 10
 """Bytes at the end of a larger one that are searched for its usage."""
+BATCH_BYTES = 32 << 10
+"""Bytes of a stream that are parsed together, which is several times as fast. Only the first event is needed at once."""
 _USAGE = re.compile(r'"(usage|usageMetadata)"\s*:\s*(?={)')
 
 
@@ -32,7 +34,7 @@ class ProviderResponse:
         self.headers = headers
         content_type = headers.get("content-type", "").lower()
         self._is_framed = bedrock.STREAM_TYPE in content_type
-        events = self._is_framed or "text/event-stream" in content_type
+        events = self.has_events = self._is_framed or "text/event-stream" in content_type
         readable = request.has_prompt or (request.may_have_usage and (events or "json" in content_type))
         has_usage = wants_usage and readable and 200 <= status < 300
         self.is_stream = has_usage and events
@@ -51,6 +53,9 @@ class ProviderResponse:
         self._is_clipped = False
         self._text_bytes = 0
         self._is_output_final = False
+        roots = (root for part in ("usage", "billing", "errors") for root in data()[part]["roots"])
+        self._roots = tree(*roots, *data()["usage"]["input_only_roots"])
+        self._texts = tree(*request.format["stream_text"]) if self.is_stream else {}
 
     @property
     def text(self) -> int:
@@ -75,24 +80,34 @@ class ProviderResponse:
         if not self.reading:
             return
         self._buffer += chunk
-        if self.is_stream and self._is_framed:
-            self._read_frames()
-        elif self.is_stream and b"\n" in chunk:
-            *lines, self._buffer = self._buffer.split(b"\n")
-            for line in lines:
-                self._read_line(line)
+        if self.started and len(self._buffer) < BATCH_BYTES:
+            return
+        if self._is_framed or b"\n" in chunk or len(self._buffer) > BUFFER_MAX:
+            self._read_events()
         if len(self._buffer) > BUFFER_MAX:
             del self._buffer[: -min(TAIL, BUFFER_MAX)]
             self._is_clipped = True
+
+    def _read_events(self) -> None:
+        """Takes the complete events of a stream out of the buffer."""
+        if self.is_stream and self._is_framed:
+            self._read_frames()
+        elif self.is_stream:
+            *lines, self._buffer = self._buffer.split(b"\n")
+            for line in lines:
+                if line or self._is_clipped:
+                    self._read_line(line)
 
     def _read_frames(self) -> None:
         try:
             for event in bedrock.take_events(self._buffer, BUFFER_MAX):
                 self._read_event(event)
         except ValueError:
+            self._buffer.clear()
             self.give_up("its event stream is corrupt")
 
     def give_up(self, reason: str) -> None:
+        self._read_events()
         warn_once(("response body", reason), "cannot read a response body, so its load stays charged: %s", reason)
         self.reading = False
         self._buffer.clear()
@@ -100,6 +115,7 @@ class ProviderResponse:
     def finish(self, eof: bool) -> None:
         """Reads what is buffered. ``eof`` is False if the body was not read to its end."""
         if self.is_stream:
+            self._read_events()
             self._read_line(self._buffer)
         elif self._is_clipped:
             self._read_tail(self._buffer)
@@ -134,18 +150,25 @@ class ProviderResponse:
         if not isinstance(event, dict):
             return
         self.started = True
-        if self.error is None:
-            self.error = rejections.error_in(event, self.status)
-        if self.status >= 400:
-            return
-        request, reports = self._request, self.usage.output_reports
-        self.usage.read(event, request.profile["counts_cached"], request.generates)
-        if self.bill is not None:
-            self.bill.read(event, request.generates)
-        size = text_size(event, request.format["stream_text"]) if self.is_stream else 0
-        if self.usage.output_reports > reports:
+        size = 0
+        for text in gather(event, self._texts, []):
+            size += utf8_length(text) if type(text) is str else 0
+        has_only_text = self.is_stream and not gather(event, self._roots, []) and event.get("type") != "error"
+        if not has_only_text and self._read_report(event):
             self._text_bytes = 0
             self._is_output_final = is_last(event) or bool(self.usage.output and not size)
         elif size:
             self._text_bytes += size
             self._is_output_final = False
+
+    def _read_report(self, event: dict[str, Any]) -> bool:
+        """Reads the error and the usage of an event. Returns True if it reports the output."""
+        if self.error is None:
+            self.error = rejections.error_in(event, self.status)
+        if self.status >= 400:
+            return False
+        request, reports = self._request, self.usage.output_reports
+        self.usage.read(event, request.profile["counts_cached"], request.generates)
+        if self.bill is not None:
+            self.bill.read(event, request.generates)
+        return self.usage.output_reports > reports

@@ -28,7 +28,7 @@ class _LeasedStream:
         self._attempt = attempt
         self._lease = lease
         self._unread = True
-        self._idle = IdleWatch(lease)
+        self._idle = IdleWatch(lease, tee.reader.has_events)
 
     def __iter__(self) -> Iterator[bytes]:
         self._unread = False

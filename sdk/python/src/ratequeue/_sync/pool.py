@@ -106,7 +106,7 @@ class Router:
             return None, error
         except BaseException as error:
             # The application's own deadline may be shorter than the SDK's timeout.
-            candidate.record_failure(error)
+            candidate.record_cancellation(error)
             raise
         finally:
             context.handed.reset(token)

@@ -19,7 +19,7 @@ from .._async.functions import shared
 from .._async.lease import Lease
 from .._core.feedback import Ending
 from .._providers.response import ProviderResponse
-from . import patches, routes
+from . import patches, routes, signing
 from .policy import Attempt, Policy, Request, content_of
 
 
@@ -48,6 +48,12 @@ def hook(send: Any) -> Any:
         lease = await attempts.acquire(client, attempt)
         if lease is None:
             return await send(session, method, str_or_url, **arguments)
+        if attempt.has_waited and (signer := signing.botocore_signer(arguments.get("headers"))):
+            try:
+                arguments["headers"] = signer.renewed(arguments["headers"], await signer.create())
+            except BaseException:
+                await lease._release("unused")
+                raise
         return await _exchange(client, attempt, lease, lambda: send(session, method, str_or_url, **arguments))
 
     return limited
@@ -59,7 +65,8 @@ def _attempt(policy: Policy, session: Any, method: str, url: str, arguments: dic
         # The session's serializer may accept more types. An estimate needs only their rough size.
         data = json.dumps(arguments["json"], default=str, skipkeys=True)
     headers = session._prepare_headers(arguments.get("headers"))
-    request = Request(method, url, headers, content_of(getattr(data, "_value", data)))
+    # aiohttp and aiobotocore each have a wrapper for a body.
+    request = Request(method, url, headers, content_of(getattr(data, "_value", getattr(data, "_stream", data))))
     return policy.attempt(request, method, url, request.content, _form_model(data))
 
 

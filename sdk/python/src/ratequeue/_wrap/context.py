@@ -9,6 +9,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Optional
 
 from .. import _limited
+from .._core.log import warn_once
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -17,6 +18,10 @@ current: ContextVar[Mapping[str, Any]] = ContextVar("ratequeue_options", default
 handed: ContextVar[Optional[list[Any]]] = ContextVar("ratequeue_handed", default=None)
 """The attempt and the lease that a pool has acquired for the next request. The transport takes them out of the list."""
 _passed: ContextVar[Sequence[object]] = ContextVar("ratequeue_passed", default=())
+_LEFT_CONTEXT = (
+    "a ratequeue.options block ended in another context, so its lane and other options did not apply after its first yield. "
+    "With FastAPI or Starlette, set them in an async def dependency"
+)
 
 
 @contextmanager
@@ -29,11 +34,23 @@ def options(**overrides: Unpack[_limited.Options]) -> Iterator[None]:
     Blocks nest, and also work in coroutines. Tasks started inside the block inherit the options; pool threads do not.
     ``metadata`` replaces that of the client or of an outer block as a whole, so repeat any key that selects a budget.
     """
-    token = current.set({**current.get(), **_limited.checked("options", overrides, shared=False)})
+    outer, is_closed = current.get(), False
+    own = {**outer, **_limited.checked("options", overrides, shared=False)}
+    token = current.set(own)
     try:
         yield
+    except GeneratorExit:
+        # The garbage collector may close a generator in the middle of another tenant's block.
+        is_closed = True
+        raise
     finally:
-        current.reset(token)
+        if current.get() is own:
+            current.set(outer)
+        elif not is_closed:
+            try:
+                current.reset(token)
+            except ValueError:
+                warn_once("options", _LEFT_CONTEXT)
 
 
 @contextmanager

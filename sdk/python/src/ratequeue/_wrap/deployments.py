@@ -57,6 +57,7 @@ class Candidate:
         self.member = member
         self.is_probe = False
         self._clock = core.clock
+        self._began = core.clock()
         self._by_first = plan.on(member.name, member.provider, url)
         self._by_own = plan.on(member.name, member.provider, url, own_model=True)
         self._memory = core.learned(f"{self._by_first.resource} {member.client.base_url}", _Memory)
@@ -70,6 +71,10 @@ class Candidate:
     def use_other_name(self) -> None:
         self._memory.uses_own_model = self.attempt is self._by_first
         self.attempt = self._by_own if self._memory.uses_own_model else self._by_first
+
+    def record_cancellation(self, error: BaseException) -> None:
+        if self.is_probe or self.health.counts_cancellation(self._began, self._clock()):
+            self.record_failure(error)
 
     def record_failure(self, error: BaseException) -> None:
         # The text of an error may quote a key.

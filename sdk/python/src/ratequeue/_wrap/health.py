@@ -20,6 +20,7 @@ class Health:
     def __init__(self) -> None:
         self._failures = 0
         self._interval = 0.0
+        self._cancelled_at = float("-inf")
         self._probe_at = 0.0
 
     @property
@@ -35,6 +36,13 @@ class Health:
 
     def cancel_probe(self) -> None:
         self._probe_at = 0.0
+
+    def counts_cancellation(self, began: float, now: float) -> bool:
+        """Returns False for a request that overlaps with the last one that counted. One deadline may cancel many."""
+        if began <= self._cancelled_at:
+            return False
+        self._cancelled_at = now
+        return True
 
     def record_success(self) -> None:
         self._failures = 0

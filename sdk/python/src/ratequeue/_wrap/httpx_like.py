@@ -115,19 +115,19 @@ class Tee:
     """Decodes a copy of a raw response body for a :class:`ProviderResponse`."""
 
     def __init__(self, response: Any, reader: ProviderResponse) -> None:
-        self._reader = reader
+        self.reader = reader
         self._headers = response.headers
         self._library = library(response)
         self._decoder: Any = None
 
     def feed(self, raw: bytes) -> None:
-        if not self._reader.reading:
+        if not self.reader.reading:
             return
         try:
             # The library's own decoder supports exactly the encodings that its requests accept.
             self._decoder = self._decoder or self._library.Response(200, headers=self._headers)._get_content_decoder()
             decoded = self._decoder.decode(raw)
             for part in (decoded,) if isinstance(decoded, bytes) else decoded:
-                self._reader.feed(part)
+                self.reader.feed(part)
         except Exception as error:  # The application's own read reports a corrupt body.
-            self._reader.give_up(type(error).__name__)
+            self.reader.give_up(type(error).__name__)

@@ -19,6 +19,8 @@ from .._lease import BaseLease
 
 IDLE_MAX = 30.0
 """Seconds without a read after which the lease is released."""
+DOWNLOAD_IDLE_MAX = 600.0
+"""That time for a body that is not an event stream, once its reading has begun. The application may be working on a part."""
 READ_AHEAD_AFTER = 1.0
 READ_AHEAD_MAX = 8 << 20
 """Bytes that are buffered for the application."""
@@ -27,7 +29,9 @@ READ_AHEAD_MAX = 8 << 20
 class IdleWatch:
     """Releases a lease after ``IDLE_MAX`` without a read. A read that waits for the provider is not idle time."""
 
-    def __init__(self, lease: BaseLease[Any]) -> None:
+    def __init__(self, lease: BaseLease[Any], has_events: bool) -> None:
+        self._idle_max = IDLE_MAX
+        self._pause_max = IDLE_MAX if has_events else DOWNLOAD_IDLE_MAX
         # Weak, so that dropping the response still releases the lease at once.
         self._lease = weakref.ref(lease)
         self._since: Optional[float] = time.monotonic()
@@ -38,7 +42,7 @@ class IdleWatch:
         self._since = None
 
     def read_ended(self) -> None:
-        self._since = time.monotonic()
+        self._idle_max, self._since = self._pause_max, time.monotonic()
 
     def cancel(self) -> None:
         self._timer.cancel()
@@ -47,12 +51,12 @@ class IdleWatch:
         lease, since = self._lease(), self._since
         if lease is None or lease.released:
             return
-        left = IDLE_MAX if since is None else since + IDLE_MAX - time.monotonic()
+        left = IDLE_MAX if since is None else since + self._idle_max - time.monotonic()
         if left > 0:
             self._timer = lease._state.runner.call_later(left, self._check)
             return
         message = "a response for %s was not read for %g s, so its lease was released. Close a stream that you leave"
-        warn_once(("idle", lease.resource), message, lease.resource, IDLE_MAX)
+        warn_once(("idle", lease.resource), message, lease.resource, self._idle_max)
         lease.release_soon()
 
 
@@ -67,17 +71,26 @@ class ReadAhead:
         self._error: Optional[Exception] = None
         self._task: Optional[asyncio.Task[None]] = None
         self._is_wanted = False
-        self._arm()
+        self._read_at = time.monotonic()
+        self._timer: Optional[asyncio.TimerHandle] = None
+        self._arm(READ_AHEAD_AFTER)
 
-    def _arm(self) -> None:
-        self._is_wanted = False
+    def _arm(self, seconds: float) -> None:
         # Weak, so that dropping the response still releases the lease at once.
-        self._timer = asyncio.get_running_loop().call_later(READ_AHEAD_AFTER, ReadAhead._start, weakref.ref(self))
+        self._timer = asyncio.get_running_loop().call_later(seconds, ReadAhead._start, weakref.ref(self))
 
     @staticmethod
     def _start(reference: weakref.ref[ReadAhead]) -> None:
         body = reference()
-        if body is not None and (body._task is None or body._task.done()):
+        if body is None:
+            return
+        # A read does not reset the timer, which would cost more than inspecting its chunk.
+        body._timer = None
+        if body._is_wanted:
+            return
+        if (left := body._read_at + READ_AHEAD_AFTER - time.monotonic()) > 0:
+            body._arm(left)
+        elif body._task is None or body._task.done():
             body._task = asyncio.ensure_future(body._fill())
 
     async def _fill(self) -> None:
@@ -89,7 +102,6 @@ class ReadAhead:
             self._error = self._error or error
 
     async def _next(self) -> bytes:
-        self._timer.cancel()
         self._is_wanted = True
         if self._task is not None and not self._buffer:
             await self._task
@@ -106,11 +118,14 @@ class ReadAhead:
                 part = await self._next()
             except StopAsyncIteration:
                 return
-            self._arm()
+            self._is_wanted, self._read_at = False, time.monotonic()
+            if self._timer is None:
+                self._arm(READ_AHEAD_AFTER)
             yield part
 
     async def aclose(self) -> None:
-        self._timer.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
         try:
             if self._task is not None and self._task.cancel():
                 await asyncio.wait([self._task])

@@ -3,14 +3,17 @@
     httpx, httpx2   Client._transport_for_url, which every request and redirect passes, whatever its transport
     aiohttp         ClientSession._request, before the session's timeout starts
     urllib3         HTTPConnectionPool.urlopen, which calls itself for each retry; requests and boto3 use it
-    botocore, anthropic   the methods that sign for AWS, so that a request can be signed again after its wait
+    botocore, aiobotocore, anthropic   the methods that sign for AWS, so that a request can be signed again after its wait
 
 The hooks are on the classes, so they also apply to clients that already exist. RateQueue's own requests use none of these.
+The large packages are hooked only once the application imports them.
 """
 
 from __future__ import annotations
 
+import contextlib
 import importlib
+import sys
 import threading
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Optional, Union
@@ -19,6 +22,7 @@ from .. import _limited
 from .._core.wire import Load
 from ..errors import ConfigurationError, RateQueueError
 from . import routes, signing
+from .imports import ImportWatch
 from .patches import Patch
 from .policy import Policy
 
@@ -28,8 +32,10 @@ if TYPE_CHECKING:
     from .._async.client import AsyncClient
     from .._sync.client import Client
 
+_EAGER = ("httpx", "httpx2", "urllib3")
+_LAZY = ("aiohttp", "requests.adapters", "botocore.endpoint", "aiobotocore.endpoint", "anthropic")
 _lock = threading.RLock()
-_patches: dict[str, Patch] = {}
+_patches: dict[object, Patch] = {}
 
 
 class Installation:
@@ -43,6 +49,7 @@ class Installation:
         with _lock:
             routes.table = {url: policy for url, policy in routes.table.items() if self._entries.get(url) is not policy}
             if not routes.table:
+                _watch.stop()
                 for patch in _patches.values():
                     patch.revert()
 
@@ -73,7 +80,8 @@ def install(
     It covers httpx, httpx2, aiohttp and urllib3 (requests, boto3), including clients that already exist. A request takes one
     lease per resource, also through a wrapped client, whose settings then apply.
 
-    Raises :class:`ConfigurationError` for an invalid argument, or a version of those libraries that it cannot hook.
+    Raises :class:`ConfigurationError` for an invalid argument, or a version of those libraries that it cannot hook. For a
+    library that is imported later, the import raises it.
     """
     if not isinstance(resources, Mapping) or not resources:
         raise ConfigurationError('install: expected a dict such as {"https://api.openai.com": "openai/{model}"}')
@@ -86,47 +94,63 @@ def install(
         entries[address].installed = True
 
     # All are checked before any is applied, so that a failure changes nothing.
-    checked = list(_hooks())
+    modules = [*_EAGER, *(name for name in _LAZY if name in sys.modules)]
+    checked = [patch for name in filter(_imports, modules) for patch in _hooks(name)]
     with _lock:
-        for patch in checked:
-            _patches.setdefault(patch.name, patch).apply()
+        _apply(checked)
         routes.table = {**routes.table, **entries}
+        _watch.start()
+    # Another thread may have imported one meanwhile.
+    for name in _LAZY:
+        if name not in modules and name in sys.modules and _imports(name):
+            _on_import(name)
     return Installation(entries)
 
 
-def _hooks() -> Iterator[Patch]:
-    for library in filter(_imports, ("httpx", "httpx2")):
-        from .._async import leased as asynchronous
-        from .._sync import leased as blocking
+def _apply(patches: list[Patch]) -> None:
+    for patch in patches:
+        _patches.setdefault(patch.key, patch).apply()
 
-        yield Patch(library, "Client._transport_for_url", ["url"], blocking.hook)
-        yield Patch(library, "AsyncClient._transport_for_url", ["url"], asynchronous.hook)
-    if _imports("aiohttp"):
+
+def _on_import(module: str) -> None:
+    # Outside the lock, because it imports.
+    checked = list(_hooks(module))
+    with _lock:
+        if routes.table:
+            _apply(checked)
+
+
+_watch = ImportWatch(_LAZY, _on_import)
+
+
+def _hooks(module: str) -> Iterator[Patch]:
+    from .._async import leased as asynchronous
+    from .._sync import leased as blocking
+
+    if module in ("httpx", "httpx2"):
+        yield Patch(module, "Client._transport_for_url", ["url"], blocking.hook)
+        yield Patch(module, "AsyncClient._transport_for_url", ["url"], asynchronous.hook)
+    elif module == "aiohttp":
         from . import aiohttp_like
 
         aiohttp_like.check_version()
-        yield Patch("aiohttp", "ClientSession._request", ["method", "str_or_url"], aiohttp_like.hook)
-    if _imports("urllib3"):
+        yield Patch(module, "ClientSession._request", ["method", "str_or_url"], aiohttp_like.hook)
+    elif module == "urllib3":
         from . import urllib3_like
 
-        parameters = ["method", "url", "body", "headers", "retries", "redirect"]
-        yield Patch("urllib3", "HTTPConnectionPool.urlopen", parameters, urllib3_like.hook)
-    if _imports("requests.adapters"):
-        yield Patch("requests.adapters", "HTTPAdapter.send", [], _raising_own_errors)
-    if _imports("botocore.endpoint"):
-        yield from _aws_hooks()
-
-
-def _aws_hooks() -> Iterator[Patch]:
-    yield Patch("botocore.endpoint", "Endpoint.create_request", [], signing.hook_create_request)
-    send = "URLLib3Session.send"
-    yield Patch("botocore.httpsession", send, ["request"], lambda each: _raising_own_errors(signing.hook_send(each)))
-    if _imports("anthropic"):
-        from .._async import leased as asynchronous
-        from .._sync import leased as blocking
-
-        yield Patch("anthropic", "AnthropicBedrock._prepare_request", ["request"], blocking.hook_signing)
-        yield Patch("anthropic", "AsyncAnthropicBedrock._prepare_request", ["request"], asynchronous.hook_signing)
+        yield Patch(module, "HTTPConnectionPool.urlopen", urllib3_like.PARAMETERS, urllib3_like.hook)
+    elif module == "requests.adapters":
+        yield Patch(module, "HTTPAdapter.send", [], _hook_requests)
+    elif module == "botocore.endpoint":
+        yield Patch(module, "Endpoint.create_request", [], signing.hook_create_request)
+        yield Patch("botocore.httpsession", "URLLib3Session.send", ["request"], _hook_botocore)
+    # The requests of these two are limited in any case, so a version without the classes is no error.
+    elif module == "aiobotocore.endpoint" and "aiobotocore.httpsession" in sys.modules:
+        yield Patch(module, "AioEndpoint.create_request", [], signing.hook_async_create_request)
+        yield Patch("aiobotocore.httpsession", "AIOHTTPSession.send", ["request"], _hook_aiobotocore)
+    elif module == "anthropic" and hasattr(sys.modules[module], "AnthropicBedrock"):
+        yield Patch(module, "AnthropicBedrock._prepare_request", ["request"], blocking.hook_signing)
+        yield Patch(module, "AsyncAnthropicBedrock._prepare_request", ["request"], asynchronous.hook_signing)
 
 
 def _imports(module: str) -> bool:
@@ -137,17 +161,34 @@ def _imports(module: str) -> bool:
     return True
 
 
-def _raising_own_errors(send: Any) -> Any:
+@contextlib.contextmanager
+def _own_errors() -> Iterator[None]:
     """Undoes a library's conversion of RateQueue's errors into connection errors, which its callers would retry."""
+    try:
+        yield
+    except Exception as error:
+        causes = (*error.args, getattr(error, "kwargs", {}).get("error"))
+        own = next((cause for cause in causes if isinstance(cause, RateQueueError)), None)
+        if own is None:
+            raise
+        raise own from None
 
-    def unwrapping(*args: Any, **kwargs: Any) -> Any:
-        try:
-            return send(*args, **kwargs)
-        except Exception as error:
-            causes = (*error.args, getattr(error, "kwargs", {}).get("error"))
-            own = next((cause for cause in causes if isinstance(cause, RateQueueError)), None)
-            if own is None:
-                raise
-            raise own from None
 
-    return unwrapping
+def _hook_requests(send: Any) -> Any:
+    return _own_errors()(send)
+
+
+def _hook_botocore(send: Any) -> Any:
+    def sending(session: Any, request: Any) -> Any:
+        with _own_errors(), signing.sending(request):
+            return send(session, request)
+
+    return sending
+
+
+def _hook_aiobotocore(send: Any) -> Any:
+    async def sending(session: Any, request: Any) -> Any:
+        with _own_errors(), signing.sending(request):
+            return await send(session, request)
+
+    return sending

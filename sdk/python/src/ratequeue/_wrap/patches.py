@@ -32,14 +32,16 @@ class Patch:
         method = getattr(self._owner, self._name, None)
         if not callable(method) or not _accepts(method, parameters):
             raise unsupported(module, f"{path}({', '.join(parameters)})")
-        self.name = f"{module}.{path}"
+        self.key = (self._owner, self._name)
         self._make = make
         self._original: Any = None
         self._replacement: Any = None
 
     def apply(self) -> None:
-        if self._replacement is None:
-            self._original = inspect.getattr_static(self._owner, self._name)
+        current = inspect.getattr_static(self._owner, self._name)
+        # A library that undoes an earlier patch of its own, as a cassette of vcrpy does, also removes this one.
+        if self._replacement is None or inspect.unwrap(self._original, stop=lambda each: each is current) is current:
+            self._original = current
             method = getattr(self._owner, self._name)
             self._replacement = functools.wraps(method)(self._make(method))
             setattr(self._owner, self._name, self._replacement)

@@ -26,6 +26,8 @@ from .clients import shallow_copy
 from .idle import IdleWatch
 from .policy import ERROR_BODY_MAX, Attempt, Request, content_of
 
+PARAMETERS = ("method", "url", "body", "headers", "retries", "redirect")
+"""The first parameters of ``urlopen``."""
 WRAPPERS_MAX = 5
 """Depth to which an exception is searched for its cause."""
 
@@ -44,8 +46,8 @@ class Held:
     def report_early(self) -> None:
         self._attempt.report_early(self._lease)
 
-    def watch_reads(self) -> IdleWatch:
-        return IdleWatch(self._lease)
+    def watch_reads(self, reader: ProviderResponse) -> IdleWatch:
+        return IdleWatch(self._lease, reader.has_events)
 
     def release(self, ending: Ending) -> None:
         self._lease._release(ending)
@@ -115,28 +117,25 @@ def _discarding(kind: type[Retry]) -> type[Retry]:
 def hook(urlopen: Any) -> Any:
     """Returns the replacement of ``HTTPConnectionPool.urlopen`` for ``install``."""
 
-    def limited(
-        pool: Any,
-        method: str,
-        url: str,
-        body: Any = None,
-        headers: Any = None,
-        retries: Any = None,
-        redirect: bool = True,
-        *args: Any,
-        **kwargs: Any,
-    ) -> Any:
-        held = _acquire(pool, method, url, body, pool.headers if headers is None else headers)
+    def limited(pool: Any, *args: Any, **kwargs: Any) -> Any:
+        given = {**dict(zip(PARAMETERS, args)), **kwargs}
+        headers, retries = given.get("headers"), given.get("retries")
+        sent = pool.headers if headers is None else headers
+        held = _acquire(pool, given.get("method", ""), given.get("url", ""), given.get("body"), sent)
         if held is None:
-            return urlopen(pool, method, url, body, headers, retries, redirect, *args, **kwargs)
+            return urlopen(pool, *args, **kwargs)
+        has_started = False
         try:
-            if held.has_waited:
-                headers = signing.fresh_headers(headers)
             if not isinstance(retries, Retry):
-                retries = Retry.from_int(retries, redirect=redirect, default=pool.retries)
-            retries = shallow_copy(retries, _discarding(type(retries)))  # type: ignore[arg-type]
-            retries.held = weakref.ref(held)
-            response = urlopen(pool, method, url, body, headers, retries, redirect, *args, **kwargs)
+                retries = Retry.from_int(retries, redirect=given.get("redirect", True), default=pool.retries)
+            changes = {"retries": shallow_copy(retries, _discarding(type(retries)))}  # type: ignore[arg-type]
+            changes["retries"].held = weakref.ref(held)
+            if held.has_waited and (signer := signing.botocore_signer(headers)):
+                changes["headers"] = signer.renewed(headers, signer.create())
+            # Each argument stays positional or named, because instrumentation below this hook may rely on that.
+            first = [changes.pop(name, value) for name, value in zip(PARAMETERS, args)]
+            has_started = True
+            response = urlopen(pool, *first, *args[len(first) :], **{**kwargs, **changes})
             if held.finished:  # The response is that of a later attempt.
                 return response
             reader = held.receive(response.status, response.headers)
@@ -145,7 +144,7 @@ def hook(urlopen: Any) -> Any:
                 return response
             reader.feed(response.data or b"")
         except BaseException as error:
-            held.release(ending(error))
+            held.release(ending(error) if has_started else "unused")
             raise
         held.release("eof")
         return response
@@ -161,16 +160,12 @@ def _acquire(pool: Any, method: str, url: str, body: Any, headers: Any) -> Optio
     policy = routes.find(url)
     if policy is None:
         return None
-    texts = {_text(name): _text(value) for name, value in headers.items()}
+    texts = {signing.text(name): signing.text(value) for name, value in headers.items()}
     request = Request(method.upper(), url, HTTPHeaderDict(texts), content_of(body))
     attempt = policy.attempt(request, request.method, url, request.content)
     client: Client = policy.client(Client, shared)
     lease = None if attempt is None else attempts.acquire(client, attempt)
     return None if attempt is None or lease is None else Held(client, attempt, lease)
-
-
-def _text(value: Any) -> str:
-    return value.decode("latin-1") if isinstance(value, bytes) else str(value)
 
 
 def release_with_body(raw: Any, reader: ProviderResponse, held: Held) -> None:
@@ -211,7 +206,7 @@ class _Body:
         self.overridden = {name: vars(raw).pop(name, None) for name in _HANDLERS if hasattr(type(raw), name)}
         self._reader = reader
         self._held = held
-        self._idle = held.watch_reads()
+        self._idle = held.watch_reads(reader)
         # The methods call each other, and urllib3 releases the connection before it returns the last chunk.
         self._inside = False
 
