@@ -295,3 +295,18 @@ def test_an_acquire_is_for_one_block(ratequeue_node: Node, make: Make) -> None:
             assert (await client.stats(name))["held"] == 0
 
     asyncio.run(run())
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_loops_that_are_dropped_unclosed_are_freed(ratequeue_node: Node, make: Make) -> None:
+    name, client = make(), rq.AsyncClient(ratequeue_node.url)
+
+    async def run() -> None:
+        async with client.acquire(name):
+            pass
+
+    before = len(os.listdir("/dev/fd"))
+    for _ in range(10):
+        asyncio.new_event_loop().run_until_complete(run())
+    gc.collect()
+    assert len(os.listdir("/dev/fd")) <= before

@@ -391,3 +391,13 @@ def test_spans(ratequeue_node: Node, make: Make) -> None:
         assert [span.status.is_ok for span in (refused, failed)] == [True, False]
         assert not refused.events
     provider.shutdown()
+
+
+def test_a_lease_that_outlives_the_sweep_is_renewed(
+    client: ratequeue.Client, make: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ratequeue._lease.SWEEP_INTERVAL", 0.1)
+    monkeypatch.setattr("ratequeue._runtime.runner.SWEEP_INTERVAL", 0.1)
+    with client.acquire(make(), ttl=2) as lease:
+        time.sleep(2.2)
+        lease.check()

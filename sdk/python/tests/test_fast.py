@@ -269,3 +269,27 @@ def test_a_global_resource_is_acquired_at_one_node_of_each_region(tmp_path: Path
                 assert {url for url, action in client.asked if action.startswith(("acquire", "release"))} == {home}
     finally:
         cluster.stop()
+
+
+@pytest.mark.usefixtures("no_lag_bound")
+@pytest.mark.parametrize("has_slots", [False, True])
+def test_only_a_release_without_a_slot_waits_for_a_batch(
+    ratequeue_node: Node, name: str, has_slots: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(releases, "BATCH_INTERVAL", 3600)
+    monkeypatch.setattr(releases, "BUSY_AFTER", 1)
+
+    async def main() -> list[str]:
+        client, ids = ratequeue.aio.AsyncClient(ratequeue_node.url), []
+        await client.resources.patch(name, {} if has_slots else {"limits": {"slots": None}})
+        for _ in attempts():
+            async with client.acquire(name) as lease:
+                ids += [lease.id] * lease.fast
+            if len(ids) == 5:
+                break
+        await asyncio.sleep(0.2)
+        expected = "released" if has_slots else "held"
+        await asyncio.to_thread(eventually, expected, lambda: state(ratequeue_node, ids[-1]) == expected)
+        return ids
+
+    assert {state(ratequeue_node, each) for each in asyncio.run(main())} == {"released"}

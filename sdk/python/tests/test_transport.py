@@ -23,7 +23,7 @@ import ratequeue
 from ratequeue._core.effects import Send
 from ratequeue._core.settings import settings
 from ratequeue._core.wire import release
-from ratequeue._runtime import http1
+from ratequeue._runtime import http1, pool
 from ratequeue.aio import AsyncClient
 
 SLOTS = {"limits": {"slots": {"kind": "concurrency", "quota": 8}}}
@@ -313,3 +313,48 @@ def test_ctrl_c_inside_the_parser_is_not_a_protocol_error():
 
     with pytest.raises(KeyboardInterrupt):
         Interrupted().feed(WHOLE)
+
+
+@pytest.mark.parametrize(
+    "sent",
+    [
+        WHOLE.replace(OK, OK + b"Via: a,\r\n b\r\n"),
+        WHOLE.replace(b"\r\n", b"\n"),
+        WHOLE.replace(OK, OK + b"Content-Length: 10\r\n"),
+    ],
+    ids=["folded header", "bare line feeds", "repeated length"],
+)
+def test_reads_what_only_httpx_accepts(stats, sent):
+    with responding(sent) as (url, _):
+        assert stats(url, "r", nothing) == [{"held": 1}] * 2
+
+
+@pytest.mark.parametrize("header", [b"date: x", b"ratequeue-leader: http://a", b"connection: close"])
+def test_the_shortcut_for_a_plain_head_agrees_with_the_parser(header):
+    sent, results = OK + header + b"\r\ncontent-length: 10\r\n\r\n" + BODY, []
+    for parts in ([sent], [sent[:-1], sent[-1:]]):
+        reader = http1.ResponseReader()
+        assert [reader.feed(part) for part in parts] == [False, True][-len(parts) :]
+        response = reader.response("url", 0)
+        results.append((response.status, response.leader, response.content, reader.is_reusable))
+    assert results[0] == results[1]
+
+
+def test_a_connection_that_was_idle_for_too_long_is_not_used(stats, monkeypatch):
+    with responding(WHOLE) as (url, connections):
+        stats(url, "r", nothing, lambda: monkeypatch.setattr(pool, "IDLE_FOR", 0))
+        assert list(map(len, connections)) == [2, 1]
+
+
+def test_one_silent_connection_discards_the_idle_ones():
+    async def run(url):
+        async with AsyncClient(url, retry_timeout=2) as client:
+            await asyncio.gather(*(client.stats("r") for _ in range(8)))
+            response.clear()
+            asyncio.get_running_loop().call_later(0.5, response.extend, WHOLE)
+            await client.stats("r")
+
+    response = bytearray(WHOLE)
+    with responding(response) as (url, connections):
+        asyncio.run(run(url))
+        assert sorted(map(len, connections)) == [1] * 8 + [2]

@@ -19,7 +19,7 @@ import warnings
 import weakref
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any, Callable, Generic, Optional, Protocol, TypeVar
+from typing import Any, Callable, Generic, Optional, Protocol, TypeVar, cast
 from urllib.parse import unquote
 
 from . import _usage
@@ -34,7 +34,7 @@ from ._core.outbox import OUTBOX
 from ._core.wire import AcquireRequest, Load
 from ._runtime import resender  # noqa: F401  # It serves the outbox.
 from ._runtime.collector import is_collecting
-from ._runtime.runner import Runner, Timer
+from ._runtime.runner import SWEEP_INTERVAL, Runner, Timer
 from .errors import LeaseLost, RateQueueError
 
 RENEW_AFTER = 1 / 3
@@ -58,12 +58,12 @@ E = TypeVar("E", bound=Event)
 class LeaseState(Generic[E]):
     """The state that a lease's handle and its renewer share."""
 
-    def __init__(self, runner: Runner, request: AcquireRequest, grant: Grant, lost: E) -> None:
+    def __init__(self, runner: Runner, request: AcquireRequest, grant: Grant, lost: Optional[E]) -> None:
         self.runner = runner
         self.core: Core = runner.core
         self.request = request
         self.grant = grant
-        self.lost = lost
+        self._events: list[Any] = [] if lost is None else [lost]
         self.ttl_ms: Optional[int] = request.fields.get("ttl_ms")
         self.valid_until = grant.valid_until
         self.released = False
@@ -93,6 +93,17 @@ class LeaseState(Generic[E]):
     @property
     def id(self) -> str:
         return self.grant.view.id
+
+    @property
+    def lost(self) -> E:
+        if not self._events:
+            # If two threads get here, both use the first event.
+            self._events.append(threading.Event())
+        return cast(E, self._events[0])
+
+    @property
+    def is_lost(self) -> bool:
+        return bool(self._events) and self.lost.is_set()
 
     @property
     def inherited(self) -> bool:
@@ -148,7 +159,7 @@ class LeaseState(Generic[E]):
         release = self.end()
         # A rejection by the provider must take effect before the caller acquires again.
         is_urgent = release.feedback.outcome != "ok" or self._has_recovered or self._deferred.observed
-        if wait or is_urgent or not self.grant.view.fast or self.lost.is_set():
+        if wait or is_urgent or not self.grant.view.fast or self.is_lost:
             return self.grant.degraded
         return self.runner.release_in_background(release)
 
@@ -162,7 +173,7 @@ class LeaseState(Generic[E]):
         if self._has_recovered and (earlier := self._unsent()).outcome != "ok":
             # The release has the outcome ok, so the earlier one goes first. Otherwise its pause would be lost.
             yield from self.core.report(release.lease, Feedback(None, earlier.outcome, earlier.retry_after_ms))
-        if not (yield from self.core.release(release.lease, release.feedback, self.valid_until, self.lost.is_set())):
+        if not (yield from self.core.release(release.lease, release.feedback, self.valid_until, self.is_lost)):
             with contextlib.suppress(RuntimeError):  # The event's loop has ended.
                 self.lost.set()
 
@@ -277,7 +288,7 @@ class LeaseState(Generic[E]):
 class BaseLease(Generic[E]):
     """The methods of a lease that never block."""
 
-    def __init__(self, runner: Runner, request: AcquireRequest, grant: Grant, lost: E) -> None:
+    def __init__(self, runner: Runner, request: AcquireRequest, grant: Grant, lost: Optional[E]) -> None:
         self._state = LeaseState(runner, request, grant, lost)
         self._renewer = LeaseRenewer(self._state)
         self._tally: Optional[_usage.Tally] = None
@@ -357,7 +368,7 @@ class BaseLease(Generic[E]):
         """Seconds until the lease expires unless it is extended: 0.0 when lost or released, 31 days when degraded."""
         state = self._state
         left = min(state.valid_until - state.core.clock(), wire.DURATION_MS_MAX / 1000)
-        return 0.0 if self.lost.is_set() or self.released or state.inherited else max(0.0, left)
+        return 0.0 if self._state.is_lost or self.released or state.inherited else max(0.0, left)
 
     @property
     def fencing_token(self) -> int:
@@ -386,9 +397,9 @@ class BaseLease(Generic[E]):
                 state="released",
             )
         # A forked child does not see the parent's renewals, so its copy of the deadline is out of date.
-        if not self.lost.is_set() and state.core.clock() >= state.valid_until and not state.inherited:
+        if not self._state.is_lost and state.core.clock() >= state.valid_until and not state.inherited:
             self.lost.set()
-        if self.lost.is_set():
+        if self._state.is_lost:
             raise LeaseLost(
                 f"lease {self.id} of {self.resource} is lost: {state.lost_reason}. Stop the work and acquire again; "
                 "use a longer ttl for work that blocks the process."
@@ -476,7 +487,7 @@ class BaseLease(Generic[E]):
         flags = {
             "released": self.released,
             "inherited": self._state.inherited,
-            "lost": self.lost.is_set(),
+            "lost": self._state.is_lost,
             "degraded": self.degraded,
         }
         status = next((name for name, is_set in flags.items() if is_set), "held")
@@ -512,9 +523,21 @@ class LeaseRenewer(Generic[E]):
     def __init__(self, state: LeaseState[E]) -> None:
         self._state = state
         self._timers: list[Timer] = []
+        self._first_ttl = 0.0
         self._stopped = state.grant.degraded
 
-    def start(self, delay_min: float = 0.0) -> None:
+    def watch(self) -> None:
+        """Starts the renewal of a new lease. One with a long TTL gets its timers only if it outlives the runner's sweep."""
+        self._first_ttl = self._left()
+        if self._stopped or self._first_ttl < 10 * SWEEP_INTERVAL:
+            self.start()
+        else:
+            self._state.runner.watch(self, self._start_late)
+
+    def _start_late(self) -> None:
+        self.start(elapsed=self._first_ttl - self._left())
+
+    def start(self, delay_min: float = 0.0, elapsed: float = 0.0) -> None:
         """Schedules the next renewal, no sooner than ``delay_min``, and the expiry at the current deadline."""
         self._cancel()
         if self._stopped:
@@ -522,7 +545,7 @@ class LeaseRenewer(Generic[E]):
         left = self._left()
         self._timers = [self._state.runner.call_later(max(left, EXPIRY_DELAY_MIN), self._on_expiry)]
         if left > 0:
-            delay = max(left * RENEW_AFTER, RENEW_DELAY_MIN, delay_min)
+            delay = max((left + elapsed) * RENEW_AFTER - elapsed, RENEW_DELAY_MIN, delay_min)
             self._timers.append(self._state.runner.call_later(delay, self._on_renewal_due))
 
     def stop(self) -> None:
@@ -549,6 +572,7 @@ class LeaseRenewer(Generic[E]):
         return self._state.valid_until - self._state.core.clock()
 
     def _cancel(self) -> None:
+        self._state.runner.young.pop(self, None)
         timers, self._timers = self._timers, []
         for timer in timers:
             timer.cancel()

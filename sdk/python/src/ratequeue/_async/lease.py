@@ -8,9 +8,10 @@ from typing import Optional, TypeVar
 
 from .. import otel
 from .._acquire import BaseAcquire, start_attempt
+from .._core import retry
 from .._core.durations import Duration
 from .._core.feedback import Ending
-from .._core.flows import Grant
+from .._core.flows import Attempt, Grant
 from .._core.wire import AcquireRequest
 from .._lease import BaseLease
 from .._runtime.loops import AsyncioRunner, AsyncRunners
@@ -27,7 +28,7 @@ class Lease(BaseLease[asyncio.Event]):
     """
 
     def __init__(self, runner: AsyncioRunner, request: AcquireRequest, grant: Grant) -> None:
-        super().__init__(runner, request, grant, asyncio.Event())
+        super().__init__(runner, request, grant, runner.new_event())
         self._runner = runner
 
     async def release(self) -> None:
@@ -79,7 +80,9 @@ class Acquire(BaseAcquire[AsyncRunners, L]):
 
         try:
             with otel.acquiring(core.settings.tracer, request) as granted:
-                grant = await runner.run(core.open(request, attempt, self._on_unavailable), self._on_wait)
+                grant = await self._ask_once(runner, request, attempt)
+                if grant is None:
+                    grant = await runner.run(core.open(request, attempt, self._on_unavailable), self._on_wait)
                 granted(grant.view, grant.degraded)
             if runner.cleanups.pop(attempt, None) is None:
                 # A cleanup has taken the attempt, and may have released this grant as unused.
@@ -87,7 +90,7 @@ class Acquire(BaseAcquire[AsyncRunners, L]):
                     f"{request.name}: the acquire was abandoned, because the process or event loop is ending."
                 )
             lease = Lease(runner, request, grant)
-            lease._renewer.start()
+            lease._renewer.watch()
         except BaseException as error:
             # After Ctrl-C, a cancellation, an error in on_wait or a renewer that cannot start, the queue position or the
             # lease is abandoned. A rejection by the server has already cleared the attempt.
@@ -104,6 +107,24 @@ class Acquire(BaseAcquire[AsyncRunners, L]):
             runner.cleanups.pop(attempt, None)
 
         return lease  # type: ignore[return-value]
+
+    async def _ask_once(self, runner: AsyncioRunner, request: AcquireRequest, attempt: Attempt) -> Optional[Grant]:
+        """The straight path: returns an immediate grant, or leaves the reply in ``attempt`` for the flow."""
+        core = runner.core
+        sent, key = core.clock(), core.settings.api_key.value
+        send = core.first_send(request, self._on_unavailable, sent)
+        if send is None:
+            return None
+        attempt.sent = True
+        try:
+            reply = await runner.send(send)
+        except BaseException:
+            retry.note_cancelled(core.nodes, send, sent, core.clock())
+            raise
+        grant = core.immediate_grant(request, attempt, reply)
+        if grant is None:
+            attempt.first = retry.FirstAttempt(send, sent, reply, key)
+        return grant
 
     async def __aenter__(self) -> L:
         return self._enter(await self.open())

@@ -66,7 +66,7 @@ class Feedback:
 
     def fields(self) -> dict[str, Any]:
         """Returns the fields of the request body. Defaults are omitted, because older servers reject unknown fields."""
-        if not self:
+        if self is NO_FEEDBACK or not self:
             return {}
         if self.unused:
             return {"unused": True}

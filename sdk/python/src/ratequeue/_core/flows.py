@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import json
 import logging
 import random
 import threading
@@ -15,7 +14,7 @@ from ..errors import AuthError, LeaseLost, NotFound, RateQueueError, Rejected, U
 from . import admin, polls, responses, retry, wire
 from .backlog import Backlog, Member
 from .clock import now
-from .effects import Background, Flow, Park, Progress, Sleep
+from .effects import Background, Flow, Park, Progress, Reply, Send, Sleep
 from .feedback import Feedback, unused
 from .limits import FRESH_FOR, RESOURCES_MAX, RETRY_AFTER, LimitsCache, View
 from .local import Local, LocalLimiter, enforced
@@ -88,11 +87,13 @@ class Release:
 
     lease: LeaseView
     feedback: Feedback
+    _item: str = ""
 
-    @functools.cached_property
+    @property
     def item(self) -> str:
         """The release as an item of a batch."""
-        return json.dumps({"id": self.lease.id, **self.feedback.fields()})
+        self._item = self._item or wire.release_item(self.lease.id, self.feedback.fields())
+        return self._item
 
 
 @dataclass(eq=False)
@@ -107,6 +108,8 @@ class Attempt:
     slots_max: int = polls.PER_QUEUE_MAX
     """The most long polls of its queue."""
     was_extended: bool = False
+    first: Optional[retry.FirstAttempt] = None
+    """The result of the straight path, with which the flow continues."""
 
     @property
     def needs_cleanup(self) -> bool:
@@ -158,12 +161,13 @@ class Core:
         until: float = float("inf"),
         attempts: int = 2,
         began: Optional[float] = None,
+        first: Optional[retry.FirstAttempt] = None,
     ) -> Flow[Response]:
         """Sends a request with retries, and once more if it was denied and the API key file has changed."""
         budget = self.settings.retry_timeout if budget is None else budget
-        key = self.settings.api_key.value
+        key = self.settings.api_key.value if first is None else first.api_key
         try:
-            response = yield from retry.send(self.nodes, request, budget, self.clock, until, attempts, began)
+            response = yield from retry.send(self.nodes, request, budget, self.clock, until, attempts, began, first)
         except RateQueueError as denied:
             if denied.status not in (401, 403) or not self.settings.api_key.replaced(key):
                 raise
@@ -182,11 +186,48 @@ class Core:
 
     # Acquire
 
+    def first_send(self, request: AcquireRequest, choice: Optional[OnUnavailable], now: float) -> Optional[Send]:
+        """Starts the *straight path*, which takes an immediate grant without a flow. Returns None if the flow is needed.
+
+        The result is the request that :meth:`open` would send first. Its reply goes to :meth:`immediate_grant`.
+        """
+        choice = self.settings.on_unavailable if choice is None else choice
+        budget = self.settings.retry_timeout if request.retry_timeout is None else request.retry_timeout
+        if choice != "deny":
+            if isinstance(choice, Local) or now < self._down(request.name):
+                return None
+            budget = min(budget, FALLBACK_AFTER)
+        if now >= self.nodes.probe_at:
+            return None
+        http = request.http(0)
+        return Send(
+            self.nodes.first(http.subject), http, max(retry.attempt_timeout(budget, 0), retry.ATTEMPT_TIMEOUT_MIN)
+        )
+
+    def immediate_grant(self, request: AcquireRequest, attempt: Attempt, reply: Reply) -> Optional[Grant]:
+        """Returns the grant in a reply that needs no further step. Any other reply is left to :meth:`open`."""
+        if type(reply) is not Response or reply.status != 200 or b'"warnings"' in reply.content:
+            return None
+        try:
+            lease = responses.lease(reply)
+        except RateQueueError:
+            return None
+        now, until = self.clock(), reply.sent + lease.expires_in - margin(lease.expires_in)
+        if lease.state != "held" or lease.resource not in request.resources or until - now <= lease.expires_in / 3:
+            return None
+        attempt.lease_id = lease.id
+        if len(self.nodes.urls) > 1 and reply.sent >= self.nodes.failed_back_at:
+            self.nodes.granted(request.subject, wire.lease_subject(lease.id), reply.url, reply.leader, now)
+        self._record_served(request)
+        return Grant(lease, until)
+
     def open(self, request: AcquireRequest, attempt: Attempt, choice: Optional[OnUnavailable]) -> Flow[Grant]:
         """Acquires a lease, and applies ``on_unavailable`` if the cluster is unavailable."""
         choice = self.settings.on_unavailable if choice is None else choice
         budget = self.settings.retry_timeout if request.retry_timeout is None else request.retry_timeout
-        began = self.clock()
+        began = self.clock() if attempt.first is None else attempt.first.sent
+        if self.nodes.claim_probe(began):
+            yield Background(functools.partial(retry.fail_back, self.nodes, self.clock))
         try:
             if choice == "deny":
                 return (yield from self._acquire(request, attempt, began, budget, wire.HOLD_MS_MAX))
@@ -201,7 +242,7 @@ class Core:
         cause: Optional[Unavailable] = None
         is_first = False
         while True:
-            if self.clock() >= self._down(request.name):
+            if attempt.first is not None or self.clock() >= self._down(request.name):
                 try:
                     grant = yield from self._acquire(request, attempt, began, budget, wire.HOLD_MS_FALLBACK)
                 except Unavailable as unavailable:
@@ -238,7 +279,7 @@ class Core:
         deadline = began + request.wait + GRACE
         try:
             while True:
-                started = self.clock()
+                started = self.clock() if attempt.first is None else began
                 try:
                     lease, response = yield from self._poll(request, attempt, hold_ms, budget, deadline)
                     if lease.state == "held":
@@ -346,10 +387,11 @@ class Core:
         """Sends the acquire once, with retries, and records in ``attempt`` what it may have created."""
         attempt.sent = True
         try:
-            now = self.clock()
+            first, attempt.first = attempt.first, None
+            now = self.clock() if first is None else first.sent
             # The process may have been busy until after the deadline, and the node still needs time to respond.
             until = min(max(deadline, now + LAST_POLL), now + hold_ms / 1000 + budget)
-            response = yield from self.send(request.http(hold_ms), budget, until, began=now)
+            response = yield from self.send(request.http(hold_ms), budget, until, began=now, first=first)
         except Unavailable as error:
             attempt.outcome_unknown = attempt.outcome_unknown or not error.no_effect
             # A queue position is an effect, even if the last attempts had none.
@@ -569,6 +611,13 @@ class Core:
                 is_missing = True
         return is_missing
 
+    def read_quietly(self, resource: str) -> Flow[None]:
+        """Refreshes a resource that only an optimization needs, so that a failure is not worth a warning."""
+        try:
+            self.known.store(responses.view((yield from self.send(admin.RESOURCES.get(resource), 1.0))))
+        except RateQueueError as error:
+            log.debug("cannot read the limits of %s: %s", resource, error)
+
     def limits(self, resource: str) -> Flow[Optional[Mapping[str, Any]]]:
         view = yield from self.resource(resource)
         return None if view is None else view["limits"]
@@ -665,18 +714,16 @@ class Core:
         subject = wire.lease_subject(releases[0].lease.id)
         request = wire.batch(wire.RELEASE_BATCH, subject, [release.item for release in releases])
         try:
-            items = responses.batch_items((yield from self.send(request, seconds)), len(releases))
+            response = yield from self.send(request, seconds)
         except RateQueueError as error:
             if isinstance(error, Unavailable) and error.status != 501:
                 raise
             return releases
-        if items is None:
-            return releases
         left = []
-        for release, item in zip(releases, items):
-            for warning in responses.warnings(item):
+        for release, item in zip(releases, responses.batch_objects(response, len(releases))):
+            for warning in responses.warnings_in(item):
                 warn_once((subject, warning), "server warning (%s): %s", subject, warning)
-            if item.status == 200 and responses.release_state(item) == "released":
+            if item.get("status") == 200 and item.get("state") == "released":
                 OUTBOX.remove(release.lease.id)
             else:
                 left.append(release)

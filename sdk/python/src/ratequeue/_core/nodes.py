@@ -10,6 +10,8 @@ from .lru import LruMap
 
 SUSPECT_FOR = 2.0
 """Seconds for which an unresponsive node is not accepted as a leader."""
+FAIL_BACK_AFTER = 20.0
+"""Seconds between the probes of the first URLs after a failover. Those may be in a nearer region."""
 SUBJECTS_MAX = 1024
 """Number of cached leaders. An eviction costs only one forwarded request."""
 
@@ -31,11 +33,14 @@ class Nodes:
         self._default = self.urls[0]
         self._leaders: LruMap[str] = LruMap(SUBJECTS_MAX)
         self._suspect_until: dict[str, float] = {}
+        self.probe_at = float("inf")
+        """The time of the next probe, from a failover until the first URL works again."""
+        self.failed_back_at = float("-inf")
+        """The leader hints of earlier requests must be ignored."""
 
     def first(self, subject: Optional[str]) -> str:
         """Returns the node to try first."""
-        with self._lock:
-            return self._default if subject is None else self._leaders.get(subject, self._default)
+        return self._default if subject is None else self._leaders.get(subject, self._default)
 
     def prefer(self, subject: Optional[str], leader: Optional[str], now: float) -> None:
         """Records a leader hint, unless that node is unknown or was recently unresponsive.
@@ -50,11 +55,38 @@ class Nodes:
                 self._leaders.store(subject, url)
 
     def responded(self, url: str) -> None:
+        self._suspect_until.pop(url, None)
+
+    def granted(self, resource: str, group: str, url: str, leader: Optional[str], now: float) -> None:
+        """Records the response to an acquire, and routes the lease's group like its resource."""
+        self.responded(url)
+        if not self._leaders.get(group) == self._leaders.get(resource, self._default) == (leader or url):
+            self.prefer(resource, leader, now)
+            self.prefer(group, self.first(resource), now)
+
+    def schedule_probe(self, now: float) -> None:
+        if len(self.urls) > 1:
+            self.probe_at = min(self.probe_at, now + FAIL_BACK_AFTER)
+
+    def claim_probe(self, now: float) -> bool:
+        """Returns True to one caller when a probe is due."""
         with self._lock:
-            self._suspect_until.pop(url, None)
+            if now < self.probe_at:
+                return False
+            self.probe_at = now + FAIL_BACK_AFTER
+            return True
+
+    def fail_back(self, url: str, now: float) -> None:
+        """Starts over from a node. The leaders go too, because another region names its own nodes for fast grants."""
+        with self._lock:
+            self._default, self.failed_back_at = url, now
+            self._leaders.clear()
+            if url == self.urls[0]:
+                self.probe_at = float("inf")
 
     def unresponsive(self, url: str, now: float) -> None:
         """Moves all subjects of a node to the next one, so that only one request waits for its timeout."""
+        self.schedule_probe(now)
         with self._lock:
             self._suspect_until[url] = now + SUSPECT_FOR
             for subject, leader in self._leaders.items():

@@ -120,6 +120,13 @@ def batch_items(response: Response, count: int) -> Optional[list[Response]]:
     return [Response(response.url, status, response.headers, content, response.sent) for status, content in items]
 
 
+def batch_objects(response: Response, count: int) -> list[dict[str, Any]]:
+    """Returns the ``count`` items in the response to a batch. For any other response, they are empty."""
+    items = _object(response).get("items")
+    is_batch = response.status == 200 and isinstance(items, list) and len(items) == count
+    return [item if isinstance(item, dict) else {} for item in items or ()] if is_batch else [{}] * count
+
+
 def still_waiting(response: Response) -> Optional[set[str]]:
     """Returns the ids of the waiting leases in the response to a batch of acquires, or None for any other response."""
     try:
@@ -131,7 +138,11 @@ def still_waiting(response: Response) -> Optional[set[str]]:
 def warnings(response: Response) -> list[str]:
     """Returns the warnings in a successful response."""
     # Most responses have none, and need not be parsed twice.
-    found = _object(response).get("warnings") if b'"warnings"' in response.content else None
+    return warnings_in(_object(response)) if b'"warnings"' in response.content else []
+
+
+def warnings_in(body: Mapping[str, Any]) -> list[str]:
+    found = body.get("warnings")
     return [text for text in found if isinstance(text, str)] if isinstance(found, list) else []
 
 

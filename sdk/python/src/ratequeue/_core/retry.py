@@ -12,11 +12,11 @@ from __future__ import annotations
 
 import random
 from collections.abc import Generator
-from typing import Callable, Optional
+from typing import Callable, NamedTuple, Optional
 
 from ..errors import RateQueueError, Unavailable
 from . import responses
-from .effects import Flow, Send, Sleep
+from .effects import Flow, Reply, Send, Sleep
 from .nodes import Nodes
 from .wire import NoResponse, Request, Response
 
@@ -29,6 +29,7 @@ RESPONSE_TIME_MIN = 0.2
 """Shortest timeout of an attempt, unless less time is left. Such a short timeout says nothing about the node."""
 HUNG_AFTER = 0.5
 """Seconds beyond its long poll after which a cancelled attempt marks its node as unresponsive."""
+PROBE_TIMEOUT = 1.0
 DELAY_MIN = 0.1
 DELAY_MAX = 30.0
 """Range of the client's own delays that extend a request's deadline. The maximum keeps its retries within the 60 s for which
@@ -45,6 +46,29 @@ class PollInterrupted(Exception):
         super().__init__(f"the long poll to {url} was interrupted after {lived:.3g} s")
         self.url = url
         self.lived = lived
+
+
+class FirstAttempt(NamedTuple):
+    """An attempt that was made outside a flow, and was not simply a success."""
+
+    send: Send
+    sent: float
+    reply: Reply
+    api_key: Optional[str]
+
+
+def note_cancelled(nodes: Nodes, send: Send, sent: float, now: float) -> None:
+    if now - sent >= send.request.hold + HUNG_AFTER:
+        nodes.unresponsive(send.url, now)
+
+
+def fail_back(nodes: Nodes, clock: Callable[[], float]) -> Flow[None]:
+    """Returns to the first URL whose node is ready."""
+    for url in nodes.urls:
+        reply = yield Send(url, Request("GET", "/readyz"), PROBE_TIMEOUT)
+        if isinstance(reply, Response) and reply.status == 200:
+            nodes.fail_back(url, clock())
+            return
 
 
 def backoff(jitter: Callable[[float, float], float] = random.uniform) -> Generator[float, None, None]:
@@ -68,12 +92,13 @@ def send(
     until: float = float("inf"),
     attempts: int = 2,
     began: Optional[float] = None,
+    first: Optional[FirstAttempt] = None,
 ) -> Flow[Response]:
     """Sends a request to one node after another, until one completes it.
 
     ``budget`` is in seconds and excludes the long poll. ``until`` is an absolute deadline, and ``began`` the time at which
     the caller computed it. Raises the error in the response, :class:`PollInterrupted`, or :class:`Unavailable` when time runs
-    out.
+    out. ``first`` takes the place of the first attempt.
     """
     began = due = clock() if began is None else began
     deadline = min(began + request.hold + budget, until)
@@ -97,20 +122,24 @@ def send(
         return now
 
     while True:
-        url = nodes.first(request.subject)
+        if first is not None:
+            (attempt, sent, reply, _), first = first, None
+        else:
+            sent = allow_for_delay(due)
+            timeout = min(attempt_timeout(left, request.hold, attempts), until - sent)
+            attempt = Send(nodes.first(request.subject), request, max(timeout, ATTEMPT_TIMEOUT_MIN))
+            try:
+                reply = yield attempt
+            except GeneratorExit:
+                note_cancelled(nodes, attempt, sent, clock())
+                raise
+        url, timeout = attempt.url, attempt.timeout
         untried.discard(url)
-        sent = allow_for_delay(due)
-        timeout = min(attempt_timeout(left, request.hold, attempts), until - sent)
-        try:
-            reply = yield Send(url, request, max(timeout, ATTEMPT_TIMEOUT_MIN))
-        except GeneratorExit:
-            if clock() - sent >= request.hold + HUNG_AFTER:
-                nodes.unresponsive(url, clock())
-            raise
 
         if isinstance(reply, Response):
             nodes.responded(url)
-            nodes.prefer(request.subject, reply.leader, clock())
+            if sent >= nodes.failed_back_at:
+                nodes.prefer(request.subject, reply.leader, clock())
             if reply.status < 300:
                 return reply
             failure = reported = responses.error(reply)
@@ -121,6 +150,7 @@ def send(
                 raise PollInterrupted(url, clock() - sent)
             connected = True
             nodes.move_on(request.subject, url)
+            nodes.schedule_probe(clock())
         else:
             assert isinstance(reply, NoResponse)
             if request.hold and not reply.unsent and not reply.timed_out:
@@ -139,7 +169,7 @@ def send(
         if last is None or not too_short:
             last = failure
 
-        ended = allow_for_delay(sent + max(timeout, ATTEMPT_TIMEOUT_MIN))
+        ended = allow_for_delay(sent + timeout)
         # The budget runs from the first failure, and long polls do not count against it.
         deadline = min(deadline, ended + left)
         left = deadline - ended

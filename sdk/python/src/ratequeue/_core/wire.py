@@ -372,9 +372,13 @@ def release(lease_id: str, body: Mapping[str, Any]) -> Request:
         f"/v1/leases/{lease_id}/release",
         f"{{{_members(body)}}}".encode(),
         subject=lease_subject(lease_id),
-        item=BatchItem(RELEASE_BATCH, lambda: json.dumps({"id": lease_id, **body})),
+        item=BatchItem(RELEASE_BATCH, lambda: release_item(lease_id, body)),
         final_codes=(FEATURE_NOT_ENABLED,) if body else (),
     )
+
+
+def release_item(lease_id: str, body: Mapping[str, Any]) -> str:
+    return f"{{{_members({'id': lease_id, **body})}}}"
 
 
 def batch(path: str, subject: Optional[str], items: Sequence[str]) -> Request:

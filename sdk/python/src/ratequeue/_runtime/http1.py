@@ -7,6 +7,7 @@ HTTP library takes several times as long per request as a node takes for a fast 
 from __future__ import annotations
 
 import re
+import time
 from typing import Optional
 from urllib.parse import quote
 
@@ -25,10 +26,20 @@ _HEADERS = {
 }
 """The response headers that the client reads. Others are not decoded."""
 _UNSAFE_IN_PATH = re.compile(r"[^!-~]")
+_PLAIN_HEAD = re.compile(
+    rb"HTTP/1\.1 200 OK\r\n(?:(?:content-length: ([0-9]{1,9})|ratequeue-leader: ([!-~]+)"
+    rb"|(?!connection|content-length|content-encoding|transfer-encoding)[a-z-]+: [ -~]*)\r\n)+\r\n"
+)
+"""The head of a success as a node sends it, which needs no callback for each header."""
+LENIENT_FOR = 600.0
 
 
 class ProtocolError(Exception):
     """The peer sent no complete and valid response."""
+
+
+class UnusualResponse(ProtocolError):
+    """The peer speaks HTTP, but the parser has rejected its response."""
 
 
 class Endpoint:
@@ -44,6 +55,16 @@ class Endpoint:
         self._base = parsed.path.rstrip("/")
         self._common: tuple[Optional[str], str] = (None, "")
         """The API key, and the header lines that were built with it."""
+        self._lenient_until = float("-inf")
+
+    @property
+    def needs_httpx(self) -> bool:
+        """True after a response that only httpx may accept, such as one with folded headers or bare line feeds."""
+        return time.monotonic() < self._lenient_until
+
+    def note_failure(self, error: Exception) -> None:
+        if isinstance(error, UnusualResponse):
+            self._lenient_until = time.monotonic() + LENIENT_FOR
 
     def encode(self, send: Send) -> bytes:
         """Returns a request as it is sent. Raises :class:`ConfigurationError` for an invalid header value."""
@@ -77,6 +98,7 @@ class ResponseReader:
 
         self._httptools = httptools
         self._parser = httptools.HttpResponseParser(self)
+        self._is_http = False
         self.expect()
 
     def expect(self) -> None:
@@ -92,6 +114,14 @@ class ResponseReader:
         """Parses received bytes, of which none mean the end of the stream. Returns True once the response is complete."""
         if not data:
             return self._finish()
+        if not self._size:
+            head = _PLAIN_HEAD.match(data)
+            if head and head[1] and head.end() + int(head[1]) == len(data):
+                self._status, self._body = 200, [bytes(data[head.end() :])]
+                self._headers = {"ratequeue-leader": head[2].decode()} if head[2] else {}
+                self.is_reusable = True
+                return True
+            self._is_http = data[:7] == b"HTTP/1."
         self._size += len(data)
         try:
             self._parser.feed_data(data)
@@ -101,7 +131,8 @@ class ResponseReader:
         except (self._httptools.HttpParserError, self._httptools.HttpParserUpgrade) as error:
             self.is_reusable = False
             if not self._is_complete:
-                raise ProtocolError(f"the response is not valid HTTP ({error})") from None
+                kind = UnusualResponse if self._is_http else ProtocolError
+                raise kind(f"the response is not valid HTTP ({error})") from None
         if not self._is_complete and self._size > (RESPONSE_BYTES_MAX if self._status else HEAD_BYTES_MAX):
             raise ProtocolError("the response is too large")
         return self._is_complete

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import functools
 import inspect
+import sys
 import threading
 import time
 import weakref
@@ -46,10 +47,16 @@ class AsyncioRunner(Runner):
         self._connections = ConnectionPool(make, core.clock, self._connections_max)
         self._permits = {url: _Permits(self._connections_max) for url in core.settings.urls}
         self._tasks: set[asyncio.Task[Any]] = set()
-        self._batcher = Batcher(self._send, core.batch_disabled_until)
+        self.send = Batcher(self._send, core.batch_disabled_until).send
         self._cancelled: list[MakeFlow] = []
         self.closed = False
         self._until_shutdown = self._open_until_shutdown()
+
+    def __del__(self) -> None:
+        # Its loop was dropped with releases still in the background.
+        if self.cleanups and not sys.is_finalizing():
+            with contextlib.suppress(RuntimeError):
+                in_thread(functools.partial(self.clean_up, time.monotonic() + CLEANUP_TIMEOUT))
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop:
@@ -68,6 +75,9 @@ class AsyncioRunner(Runner):
                 loop.call_soon_threadsafe(callback)
                 return
         in_thread(callback)
+
+    def new_event(self) -> asyncio.Event:
+        return asyncio.Event()
 
     async def open(self) -> None:
         await self._until_shutdown.__anext__()
@@ -164,7 +174,7 @@ class AsyncioRunner(Runner):
                 return result
             reply = None
             if isinstance(effect, Send):
-                reply = await self._batcher.send(effect)
+                reply = await self.send(effect)
             elif isinstance(effect, Sleep):
                 await asyncio.sleep(effect.seconds)
             elif isinstance(effect, Park):
@@ -195,6 +205,9 @@ class AsyncioRunner(Runner):
             if isinstance(reply, Response):
                 self._responses[send.url] += 1
                 to_close = self._connections.put(send.url, connection)
+            elif not send.request.hold:
+                # The idle connections are probably dead too, and each would cost an attempt.
+                to_close += self._connections.discard(send.url)
             return reply
         finally:
             # Not in a separate task, which an ending loop would never run.
@@ -205,7 +218,7 @@ class AsyncioRunner(Runner):
 def _connection(
     settings: Settings, endpoints: dict[str, Endpoint], resolvers: dict[str, Resolver], url: str
 ) -> transport.AsyncConnection:
-    if transport.is_direct(settings):
+    if transport.is_direct(settings) and not endpoints[url].needs_httpx:
         return StreamConnection(endpoints[url], resolvers[url])
     return AsyncProxiedConnection(settings)
 
@@ -284,45 +297,56 @@ async def _park(park: Park) -> None:
         timer.cancel()
 
 
+_Reference = Callable[[], Optional[AsyncioRunner]]
+
+
 class AsyncRunners:
     """The runners of an asyncio client, one for each event loop that uses it.
 
-    A runner is closed by :meth:`aclose`, or when its loop shuts down async generators, as ``asyncio.run`` does.
+    A runner is closed by :meth:`aclose`, or when its loop shuts down async generators, as ``asyncio.run`` does. Its
+    connections refer to the loop, so the loop owns the runner: otherwise a loop that is dropped unclosed would never be freed.
     """
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        self._runners: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, AsyncioRunner] = weakref.WeakKeyDictionary()
+        self._runners: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _Reference] = weakref.WeakKeyDictionary()
         self._lock = threading.Lock()
         after_fork(self)
 
     async def current(self) -> AsyncioRunner:
         """Returns the runner of the running loop."""
         loop = _running_loop()
-        with self._lock:
-            runner = self._runners.get(loop)
-            if runner is not None and not runner.closed:
-                return runner
+        reference = self._runners.get(loop)
+        if reference is not None and (runner := reference()) is not None and not runner.closed:
+            return runner
 
-            # A runner's connections reference their loop, so a loop that was closed without a shutdown is removed here.
+        with self._lock:
             for other in list(self._runners):
                 if other.is_closed():
                     self._runners.pop(other, None)
-            runner = self._runners[loop] = AsyncioRunner(self._core, loop)
+            runner = AsyncioRunner(self._core, loop)
+            self._runners[loop] = self._attach(loop, runner)
 
         await runner.open()
         return runner
 
+    def _attach(self, loop: asyncio.AbstractEventLoop, runner: AsyncioRunner) -> _Reference:
+        """Keeps a runner for as long as both its loop and its client exist."""
+        if not hasattr(loop, "__dict__"):
+            return lambda: runner
+        vars(loop).setdefault("_ratequeue_runners", weakref.WeakKeyDictionary())[self] = runner
+        return weakref.ref(runner)
+
     async def aclose(self) -> None:
         with self._lock:
-            runner = self._runners.pop(_running_loop(), None)
-        if runner is not None:
+            reference = self._runners.pop(_running_loop(), None)
+        if reference is not None and (runner := reference()) is not None:
             await runner.aclose()
 
     def _after_fork(self) -> None:
         # The parent still uses these connections. Keep them from being finalized, which could write to them.
-        _inherited.append(self._runners)
-        for runner in list(self._runners.values()):
+        for runner in filter(None, [reference() for reference in self._runners.values()]):
+            _inherited.append(runner)
             runner.disown()
 
         self._core.after_fork()

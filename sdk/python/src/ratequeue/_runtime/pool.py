@@ -18,12 +18,22 @@ class ConnectionPool(Generic[C]):
         self._clock = clock
         self._idle_max = idle_max
         self._idle: dict[str, deque[tuple[C, float]]] = defaultdict(deque)
+        self._stale: list[C] = []
         self._closed = False
 
     def take(self, url: str) -> C:
         """Returns the most recently used connection to a node, or a new one."""
         idle = self._idle.get(url)
+        if idle and idle[-1][1] < self._clock() - IDLE_FOR:
+            # A process that was frozen has not seen these connections end.
+            self._stale = self.discard(url)
+            return self._make(url)
         return idle.pop()[0] if idle else self._make(url)
+
+    def discard(self, url: str) -> list[C]:
+        """Removes the idle connections to a node, and returns the connections that the caller must close."""
+        stale, self._stale = self._stale, []
+        return stale + [connection for connection, _ in self._idle.pop(url, ())]
 
     def put(self, url: str, connection: C) -> list[C]:
         """Stores a connection after a complete response, and returns the connections that the caller must close."""
@@ -32,7 +42,7 @@ class ConnectionPool(Generic[C]):
 
         now = self._clock()
         self._idle[url].append((connection, now))
-        evicted = []
+        evicted, self._stale = self._stale, []
         for idle in self._idle.values():
             while idle and (len(idle) > self._idle_max or idle[0][1] < now - IDLE_FOR):
                 evicted.append(idle.popleft()[0])
@@ -42,4 +52,4 @@ class ConnectionPool(Generic[C]):
         """Stops pooling, and returns the idle connections, which the caller must close."""
         self._closed = True
         idle, self._idle = self._idle, {}
-        return [connection for kept in idle.values() for connection, _ in kept]
+        return self._stale + [connection for kept in idle.values() for connection, _ in kept]

@@ -2,18 +2,25 @@
 
 A release is always committed, so waiting for it would cost the time that a fast grant saves. Each Raft group has at most one
 sender, which starts with the first release. Releases that arrive while its request is in flight form its next batch.
+
+A release that frees no slot and has no observed limits delays nobody. On a busy resource it goes to a second sender of its group,
+which sends a batch every ``BATCH_INTERVAL``.
 """
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import threading
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Optional
 
 from .._core import wire
-from .._core.effects import Flow
+from .._core.effects import Flow, Sleep
 from .._core.flows import Release
+from .._core.limits import FRESH_FOR, RESOURCES_MAX
 from .._core.log import log
+from .._core.lru import LruMap
 from .._core.outbox import OUTBOX
 
 if TYPE_CHECKING:
@@ -25,11 +32,38 @@ LAG_MAX = 1.0
 """Age in seconds of a group's oldest unfinished release, beyond which callers also wait."""
 SENDERS_MAX = 8
 """Number of concurrent senders. Each takes a connection, and in the blocking client a thread."""
+BATCH_INTERVAL = 0.02
+BUSY_AFTER = 16
+"""Releases of a resource within a second, after which its limits are read to see whether it has slots."""
+
+
+class _Traffic:
+    """The recent releases of one resource."""
+
+    def __init__(self) -> None:
+        self._count = 0
+        self._since = self._read_at = float("-inf")
+        self._rates: set[str] = set()
+
+    def may_wait(self, runner: Runner, release: Release, now: float) -> bool:
+        """Counts a release. Returns True if it is known to free no slot."""
+        lease, self._count = release.lease, self._count + 1
+        if self._count == BUSY_AFTER:
+            is_busy, self._count, self._since = now - self._since < 1, 0, now
+            if is_busy and now - self._read_at > FRESH_FOR:
+                self._read_at = now
+                with contextlib.suppress(RuntimeError):
+                    runner.in_background(functools.partial(runner.core.read_quietly, lease.resource))
+            limits = (runner.core.known.get(lease.resource) or {}).get("limits", {}) if is_busy else {}
+            self._rates = {name for name, limit in limits.items() if limit.get("kind") == "rate"}
+        is_known = bool(self._rates) and now - self._since < 1
+        return is_known and lease.charged.keys() <= self._rates and not (lease.budgets or release.feedback.observed)
 
 
 class _Sender:
-    def __init__(self, subject: str) -> None:
+    def __init__(self, subject: tuple[str, bool]) -> None:
         self.subject = subject
+        """The Raft group, and whether the releases wait for a batch."""
         self.pending: dict[Release, float] = {}
         """The time at which each release was added. It stays here while in flight, so that an interrupted flow can restart."""
 
@@ -40,19 +74,19 @@ class BackgroundReleases:
     def __init__(self) -> None:
         self._lock = threading.RLock()
         self._senders: set[_Sender] = set()
-        self._by_subject: dict[str, _Sender] = {}
-
-    def __len__(self) -> int:
-        with self._lock:
-            return sum(len(sender.pending) for sender in self._senders)
+        self._by_subject: dict[tuple[str, bool], _Sender] = {}
+        self._traffic: LruMap[_Traffic] = LruMap(RESOURCES_MAX)
 
     def add(self, runner: Runner, release: Release) -> bool:
         """Takes over a release. Returns False if the caller must send it, because too many are unfinished."""
-        subject, now = wire.lease_subject(release.lease.id), runner.core.clock()
+        lease, now = release.lease, runner.core.clock()
         with self._lock:
+            if (traffic := self._traffic.get(lease.resource)) is None:
+                self._traffic.store(lease.resource, traffic := _Traffic())
+            subject = (wire.lease_subject(lease.id), traffic.may_wait(runner, release, now))
             running = self._by_subject.get(subject)
             oldest = next(iter(running.pending.values()), now) if running else now
-            if len(self) >= PENDING_MAX or now - oldest > LAG_MAX:
+            if sum([len(sender.pending) for sender in self._senders]) >= PENDING_MAX or now - oldest > LAG_MAX:
                 return False
             # Observed limits get stale, so they do not wait for the request in flight.
             if running is not None and not release.feedback.observed:
@@ -89,7 +123,12 @@ class BackgroundReleases:
 
     def _send(self, runner: Runner, sender: _Sender) -> Flow[None]:
         try:
-            while batch := self._next_batch(runner, sender):
+            while True:
+                is_collecting = sender.subject[1] and self._by_subject.get(sender.subject) is sender
+                if is_collecting and len(sender.pending) < wire.BATCH_ITEMS_MAX // 2:
+                    yield Sleep(BATCH_INTERVAL)
+                if not (batch := self._next_batch(runner, sender)):
+                    return
                 try:
                     yield from runner.core.release_all(batch)
                 except Exception:

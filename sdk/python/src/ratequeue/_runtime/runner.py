@@ -23,6 +23,8 @@ from .http1 import Endpoint
 from .releases import BackgroundReleases
 from .timers import new_thread
 
+SWEEP_INTERVAL = 1.0
+
 
 class Timer(Protocol):
     def cancel(self) -> Any: ...
@@ -43,7 +45,21 @@ class Runner:
         """The number of responses from each node. While it grows, a request keeps waiting for a connection to that node."""
         self._releases = BackgroundReleases()
         self._threads: set[threading.Thread] = set()
+        self.young: dict[object, Callable[[], None]] = {}
+        """The leases without timers of their own, and the functions that start those. Most end before the next sweep."""
+        self._will_sweep = False
         _runners.add(self)
+
+    def watch(self, owner: object, start_timers: Callable[[], None]) -> None:
+        """Calls a function within ``SWEEP_INTERVAL``, unless its owner has left :attr:`young` by then."""
+        self.young[owner] = start_timers
+        if not self._will_sweep:
+            try:
+                self._will_sweep = True
+                self.call_later(SWEEP_INTERVAL, functools.partial(_sweep, weakref.ref(self)))
+            except BaseException:
+                self._will_sweep = False
+                raise
 
     def call_later(self, seconds: float, callback: Callable[[], object]) -> Timer:
         raise NotImplementedError
@@ -104,6 +120,14 @@ class Runner:
         for thread in list(self._threads):
             if thread.is_alive() and thread is not threading.current_thread():
                 thread.join(max(0.0, until - time.monotonic()))
+
+
+def _sweep(reference: weakref.ref[Runner]) -> None:
+    if (runner := reference()) is not None:
+        runner._will_sweep = False
+        for owner in runner.young.copy():
+            if (start_timers := runner.young.pop(owner, None)) is not None:
+                start_timers()
 
 
 _runners: weakref.WeakSet[Runner] = weakref.WeakSet()

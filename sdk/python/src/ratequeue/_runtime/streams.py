@@ -38,11 +38,24 @@ class Countdown:
     def cancel(self) -> None:
         self._timer.cancel()
 
+    def pause(self) -> None:
+        """Stops the countdown. Its timer runs once more, so that the next request may use it."""
+        self._steps = min(self._steps, 0)
+
+    def restart(self, seconds: float) -> bool:
+        """Reuses the timer of a paused countdown, which adds at most one step. Returns False if that is not possible."""
+        if self._steps or self._step > STEP_MAX or not 0 < STEPS_MIN * self._step <= seconds:
+            self.cancel()
+            return False
+        self._steps = int(seconds / self._step) + 1
+        return True
+
     def _on_step(self) -> None:
         self._steps -= 1
-        if self._steps:
+        if self._steps > 0:
             self._timer = asyncio.get_running_loop().call_later(self._step, self._on_step)
-        else:
+        elif self._steps == 0:
+            self._steps = -1
             self._on_expiry()
 
 
@@ -52,6 +65,7 @@ class _Stream(asyncio.BufferedProtocol):
     def __init__(self) -> None:
         self.reader = ResponseReader()
         self.is_open = True
+        self.countdown: Optional[Countdown] = None
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._buffer = memoryview(bytearray(READ_BYTES))
         self._result: Optional[asyncio.Future[Optional[Exception]]] = None
@@ -131,12 +145,16 @@ class StreamConnection:
                 stream = await self._connect(min(transport.CONNECT_TIMEOUT, send.timeout))
             unsent = False
             result = stream.start(self._endpoint.encode(send))
-            countdown = Countdown(send.timeout, send.request.hold, stream.time_out)
+            countdown, hold = stream.countdown, send.request.hold
+            if hold or countdown is None or not countdown.restart(send.timeout):
+                countdown = Countdown(send.timeout, hold, stream.time_out)
+                stream.countdown = None if hold else countdown
             try:
                 failure = await result
             finally:
-                countdown.cancel()
+                (countdown.cancel if hold else countdown.pause)()
             if failure is not None:
+                self._endpoint.note_failure(failure)
                 return transport.failure(send, failure, unsent=False, timed_out=isinstance(failure, TimeoutError))
             return stream.reader.response(send.url, sent)
         except (OSError, ProtocolError, UnicodeError) as error:

@@ -72,6 +72,14 @@ class ThreadRunner(Runner):
         finally:
             flow.close()
 
+    def new_event(self) -> Optional[threading.Event]:
+        """Leaves a lease's event to its first use, because a ``threading.Event`` is slow to create."""
+        return None
+
+    def send(self, send: Send) -> Reply:
+        """Sends one request outside a flow."""
+        return self._send(send)
+
     def in_background(self, make: MakeFlow) -> threading.Thread:
         """Runs a flow in a new thread. Raises RuntimeError if no thread can be started."""
         return self._in_thread(functools.partial(self._run_logged, make))
@@ -96,6 +104,7 @@ class ThreadRunner(Runner):
         with self._lock:
             idle = self._connections.clear()
             self._timers = Timers()
+            self.young, self._will_sweep = {}, False
         for connection in idle:
             connection.close()
 
@@ -210,6 +219,12 @@ class ThreadRunner(Runner):
         Only the first ``requests_max`` threads in line wake up to check that. The others sleep until their turn, which comes
         when the requests in flight time out at the latest.
         """
+        if not line.waiting:
+            try:
+                line.permits.get_nowait()
+                return True
+            except queue.Empty:
+                pass
         permits, token = line.permits, object()
         is_asleep = len(line.waiting) >= self.requests_max
         try:
@@ -240,6 +255,10 @@ class ThreadRunner(Runner):
                     self._responses[send.url] += 1
                     self._responded_at[send.url] = self.core.clock()
                     to_close = self._connections.put(send.url, connection)
+            elif not send.request.hold:
+                # The idle connections are probably dead too, and each would cost an attempt.
+                with self._lock:
+                    to_close += self._connections.discard(send.url)
             return reply
         finally:
             for old in to_close:
@@ -247,7 +266,9 @@ class ThreadRunner(Runner):
 
 
 def _connection(settings: Settings, endpoints: dict[str, Endpoint], url: str) -> transport.Connection:
-    return SocketConnection(endpoints[url]) if transport.is_direct(settings) else ProxiedConnection(settings)
+    if transport.is_direct(settings) and not endpoints[url].needs_httpx:
+        return SocketConnection(endpoints[url])
+    return ProxiedConnection(settings)
 
 
 def _permits(count: int) -> queue.SimpleQueue[None]:

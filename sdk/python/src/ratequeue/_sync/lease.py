@@ -9,9 +9,10 @@ from typing import Optional, TypeVar
 
 from .. import otel
 from .._acquire import BaseAcquire, start_attempt
+from .._core import retry
 from .._core.durations import Duration
 from .._core.feedback import Ending
-from .._core.flows import Grant
+from .._core.flows import Attempt, Grant
 from .._core.wire import AcquireRequest
 from .._lease import BaseLease
 from .._runtime.threads import SyncRunners, ThreadRunner
@@ -28,7 +29,7 @@ class Lease(BaseLease[threading.Event]):
     """
 
     def __init__(self, runner: ThreadRunner, request: AcquireRequest, grant: Grant) -> None:
-        super().__init__(runner, request, grant, threading.Event())
+        super().__init__(runner, request, grant, runner.new_event())
         self._runner = runner
 
     def release(self) -> None:
@@ -80,7 +81,9 @@ class Acquire(BaseAcquire[SyncRunners, L]):
 
         try:
             with otel.acquiring(core.settings.tracer, request) as granted:
-                grant = runner.run(core.open(request, attempt, self._on_unavailable), self._on_wait)
+                grant = self._ask_once(runner, request, attempt)
+                if grant is None:
+                    grant = runner.run(core.open(request, attempt, self._on_unavailable), self._on_wait)
                 granted(grant.view, grant.degraded)
             if runner.cleanups.pop(attempt, None) is None:
                 # A cleanup has taken the attempt, and may have released this grant as unused.
@@ -88,7 +91,7 @@ class Acquire(BaseAcquire[SyncRunners, L]):
                     f"{request.name}: the acquire was abandoned, because the process or event loop is ending."
                 )
             lease = Lease(runner, request, grant)
-            lease._renewer.start()
+            lease._renewer.watch()
         except BaseException as error:
             # After Ctrl-C, a cancellation, an error in on_wait or a renewer that cannot start, the queue position or the
             # lease is abandoned. A rejection by the server has already cleared the attempt.
@@ -105,6 +108,24 @@ class Acquire(BaseAcquire[SyncRunners, L]):
             runner.cleanups.pop(attempt, None)
 
         return lease  # type: ignore[return-value]
+
+    def _ask_once(self, runner: ThreadRunner, request: AcquireRequest, attempt: Attempt) -> Optional[Grant]:
+        """The straight path: returns an immediate grant, or leaves the reply in ``attempt`` for the flow."""
+        core = runner.core
+        sent, key = core.clock(), core.settings.api_key.value
+        send = core.first_send(request, self._on_unavailable, sent)
+        if send is None:
+            return None
+        attempt.sent = True
+        try:
+            reply = runner.send(send)
+        except BaseException:
+            retry.note_cancelled(core.nodes, send, sent, core.clock())
+            raise
+        grant = core.immediate_grant(request, attempt, reply)
+        if grant is None:
+            attempt.first = retry.FirstAttempt(send, sent, reply, key)
+        return grant
 
     def __enter__(self) -> L:
         return self._enter(self.open())
