@@ -1,9 +1,11 @@
 #!/usr/bin/env python3
 """Measures the clients in the caller's process, beside bare sockets and libraries on Redis, and checks their targets.
 
-latency: the time to enter a lease's block, with three nodes and one call every 5 ms. The callers take
-turns. A figure is the median of its rounds, and a ratio is the median of the ratios within each round.
+latency: the time to enter a lease's block, on the OpenAI preset with three nodes and one call every 5 ms.
+The callers take turns. A figure is the median of its rounds, and a ratio is the median of the ratios within each round.
 The CPU time includes the release, and the caller's sleep between calls.
+
+stream: the CPU time for a stream of 2,000 chunks through the OpenAI SDK, with and without install and prices.
 
 share: the fast grants of the OpenAI preset at half its quota.
 
@@ -14,7 +16,8 @@ A missed target is reported, and does not change the exit code.
 
 # Each caller is a worker process with the arguments KIND URL RESOURCE. It reads a number per line, and
 # responds with a line of JSON. A latency worker makes that many calls. A backlog worker starts that
-# many waiters at the first line, and reports its totals at every line.
+# many waiters at the first line, and reports its totals at every line. A stream worker reads that
+# many streams from PROVIDER_URL.
 
 from __future__ import annotations
 
@@ -44,17 +47,22 @@ import servers
 import systems
 from targets import Target, print_table, print_targets
 
-PYTHON_SDK, TYPESCRIPT_SDK = servers.ROOT / "sdk" / "python", servers.ROOT / "sdk" / "typescript"
+PYTHON_SDK, TYPESCRIPT_SDK = (
+    servers.ROOT / "sdk" / "python",
+    servers.ROOT / "sdk" / "typescript",
+)
 # Loaded by its path, because tests/testnet has a module of the same name.
 Relay = runpy.run_path(str(PYTHON_SDK / "tests" / "relay.py"))["Relay"]
+provider = runpy.run_path(str(PYTHON_SDK / "examples" / "provider.py"))
 PYTHON = (PYTHON_SDK / ".venv" / "bin" / "python", PYTHON_SDK / "bench" / "caller.py")
 NODE = ("node", TYPESCRIPT_SDK / "build" / "bench" / "caller.js")
 # Thousands of threads start several times as fast on one core, and cannot starve the machine.
 ONE_CORE = ("nice", "taskset", "--cpu-list", max(os.sched_getaffinity(0)))
-PARTS = ("latency", "share", "backlog")
+PARTS = ("latency", "stream", "share", "backlog")
 CALLS = 200
 # Enough for a node to reserve a block again.
 WARM_UP_CALLS = 40
+CHUNKS, STREAMS = 2000, 5
 WAITERS = 10_000
 ROUND_TRIP_S = 0.08
 QUOTA_PER_S = 20
@@ -89,11 +97,25 @@ NODE_HTTP = Caller("Bare `node:http`, acquire only", (*NODE, "bare"))
 LIMITS_ASYNCIO = Caller("`limits`, asyncio", (*PYTHON, "limits-asyncio"), ("redis",))
 LIMITS_BLOCKING = Caller("`limits`, blocking", (*PYTHON, "limits-blocking"), ("redis",))
 FLEXIBLE = Caller("`rate-limiter-flexible`", (*NODE, "flexible"), ("redis",))
-CALLERS = (ASYNCIO, BLOCKING, TYPESCRIPT, SOCKET, NODE_HTTP, LIMITS_ASYNCIO, LIMITS_BLOCKING, FLEXIBLE)
+CALLERS = (
+    ASYNCIO,
+    BLOCKING,
+    TYPESCRIPT,
+    SOCKET,
+    NODE_HTTP,
+    LIMITS_ASYNCIO,
+    LIMITS_BLOCKING,
+    FLEXIBLE,
+)
 BACKLOGS = (
     Caller(ASYNCIO.name, (*PYTHON, "backlog-asyncio")),
     Caller(TYPESCRIPT.name, (*NODE, "backlog")),
     Caller(BLOCKING.name, (*ONE_CORE, *PYTHON, "backlog-blocking")),
+)
+STREAM_CALLERS = (
+    Caller(ASYNCIO.name, (*PYTHON, "stream-{}-asyncio")),
+    Caller(BLOCKING.name, (*PYTHON, "stream-{}-blocking")),
+    Caller(TYPESCRIPT.name, (*NODE, "stream-{}")),
 )
 
 Samples = dict[tuple[Caller, str], list[Sample]]
@@ -102,23 +124,40 @@ Samples = dict[tuple[Caller, str], list[Sample]]
 def install() -> None:
     """Builds the clients, and installs the libraries that they are compared with."""
     subprocess.run([PYTHON_SDK / "install.sh"], check=True, stdout=sys.stderr)
-    subprocess.run([TYPESCRIPT_SDK / "check.sh", "bench"], check=True, stdout=sys.stderr)
+    subprocess.run(
+        [TYPESCRIPT_SDK / "check.sh", "bench"], check=True, stdout=sys.stderr
+    )
 
 
 @contextlib.contextmanager
-def worker(caller: Caller, url: str, resource: str) -> Iterator[Ask]:
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("RATEQUEUE_")}
+def worker(caller: Caller, url: str, resource: str, **variables: str) -> Iterator[Ask]:
+    environment = {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith("RATEQUEUE_")
+    }
     command = [*map(str, caller.command), url, resource]
     with subprocess.Popen(
-        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment
+        command,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        env=environment | variables,
     ) as process:
 
         def ask(number: int) -> dict[str, Any]:
             assert process.stdin and process.stdout
             print(number, file=process.stdin, flush=True)
             if not select.select([process.stdout], [], [], RESPONSE_S_MAX)[0]:
-                raise TimeoutError(f"{caller.name}: no response from the worker within {RESPONSE_S_MAX} s")
-            return dict(json.loads(process.stdout.readline() or sys.exit(f"the worker of {caller.name} failed")))
+                raise TimeoutError(
+                    f"{caller.name}: no response from the worker within {RESPONSE_S_MAX} s"
+                )
+            return dict(
+                json.loads(
+                    process.stdout.readline()
+                    or sys.exit(f"the worker of {caller.name} failed")
+                )
+            )
 
         try:
             yield ask
@@ -126,29 +165,65 @@ def worker(caller: Caller, url: str, resource: str) -> Iterator[Ask]:
             process.kill()
 
 
+def create_preset(binary: Path, url: str, name: str, *flags: str) -> None:
+    # This waits for the feature level, without which the preset would take an older form.
+    limits = {"rpm": {"kind": "rate", "quota": 1, "window_ms": 60_000}}
+    systems.put_resource(
+        url, f"{name}-ready", {"limits": limits, "feedback": {"adaptive": True}}
+    )
+    command = [
+        str(binary),
+        "resource",
+        "create",
+        name,
+        "--url",
+        url,
+        "--preset",
+        "openai",
+        *flags,
+    ]
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+
+
 def measure_latency(binary: Path, rounds: int) -> Samples:
     samples: Samples = defaultdict(list)
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(servers.cluster(binary))
         urls = [f"http://{place}" for place in cluster.places]
-        limits = {"tpm": {"kind": "rate", "quota": 10**12, "window_ms": 60_000}}
         for grants in ("committed", "fast"):
-            systems.put_resource(urls[0], grants, {"limits": limits, "grants": grants})
-        leader, redis = str(cluster.leader()[1]), str(stack.enter_context(peers.redis()).leader()[1])
+            create_preset(binary, urls[0], grants, "--grants", grants)
+        leader, redis = (
+            str(cluster.leader()[1]),
+            str(stack.enter_context(peers.redis()).leader()[1]),
+        )
         workers = {}
         for caller in CALLERS:
             for mode in caller.modes:
-                url = redis if mode == "redis" else leader if caller in (SOCKET, NODE_HTTP) else ",".join(urls)
+                url = (
+                    redis
+                    if mode == "redis"
+                    else leader
+                    if caller in (SOCKET, NODE_HTTP)
+                    else ",".join(urls)
+                )
                 workers[caller, mode] = stack.enter_context(worker(caller, url, mode))
         # The first round lets the runtimes load and compile their code.
         for number in range(rounds + 1):
-            print(f"round {number} of {rounds}" if number else "warming up", file=sys.stderr)
+            print(
+                f"round {number} of {rounds}" if number else "warming up",
+                file=sys.stderr,
+            )
             for row, ask in workers.items():
                 ask(WARM_UP_CALLS)
                 turn = ask(CALLS)
-                p50_ms, cpu_ms = 1000 * statistics.median(turn["latencies"]), 1000 * turn["cpu"] / CALLS
+                p50_ms, cpu_ms = (
+                    1000 * statistics.median(turn["latencies"]),
+                    1000 * turn["cpu"] / CALLS,
+                )
                 if number:
-                    samples[row].append(Sample(p50_ms, cpu_ms, 100 * turn["fast"] / CALLS))
+                    samples[row].append(
+                        Sample(p50_ms, cpu_ms, 100 * turn["fast"] / CALLS)
+                    )
     return samples
 
 
@@ -161,45 +236,134 @@ def print_latency(samples: Samples) -> None:
             "One Redis, no disk" if mode == "redis" else mode.capitalize(),
             f"{statistics.median(latencies):.2f} ({min(latencies):.2f} to {max(latencies):.2f})",
             f"{statistics.median(each.cpu_ms for each in rounds):.2f}",
-            f"{statistics.mean(each.fast_percent for each in rounds):.0f} %" if mode == "fast" else "",
+            f"{statistics.mean(each.fast_percent for each in rounds):.0f} %"
+            if mode == "fast"
+            else "",
         ]
 
-    header = ["Caller", "Grants", "Median, ms", "Client CPU per lease, ms", "Fast grants"]
+    header = [
+        "Caller",
+        "Grants",
+        "Median, ms",
+        "Client CPU per lease, ms",
+        "Fast grants",
+    ]
     print_table(header, [cells(*row) for row in samples])
 
 
 def latency_targets(samples: Samples) -> Iterator[Target]:
-    def ratio(figure: str, own: tuple[Caller, str], other: tuple[Caller, str], most: float) -> Target:
+    def ratio(
+        figure: str, own: tuple[Caller, str], other: tuple[Caller, str], most: float
+    ) -> Target:
         pairs = zip(samples[own], samples[other], strict=True)
-        value = statistics.median(getattr(a, figure) / getattr(b, figure) for a, b in pairs)
+        value = statistics.median(
+            getattr(a, figure) / getattr(b, figure) for a, b in pairs
+        )
         name = f"{own[0].name}, {own[1]}: {'median' if figure == 'p50_ms' else 'CPU'} relative to {other[0].name}"
         return Target(name, f"<= {most}", f"{value:.2f}", value <= most)
 
     for caller, peer in ((ASYNCIO, LIMITS_ASYNCIO), (BLOCKING, LIMITS_BLOCKING)):
         yield ratio("p50_ms", (caller, "fast"), (peer, "redis"), 1)
-        yield ratio("cpu_ms", (caller, "fast"), (peer, "redis"), 2)
+        yield ratio("cpu_ms", (caller, "fast"), (peer, "redis"), 1)
         yield ratio("p50_ms", (caller, "committed"), (SOCKET, "committed"), 1.25)
-    yield ratio("p50_ms", (TYPESCRIPT, "fast"), (NODE_HTTP, "fast"), 1.25)
+    yield ratio("p50_ms", (TYPESCRIPT, "fast"), (NODE_HTTP, "fast"), 1.15)
+
+
+def stream_reply() -> dict[str, object]:
+    def event(**fields: object) -> str:
+        chunk = {
+            "id": "chatcmpl-1",
+            "object": "chat.completion.chunk",
+            "created": 1,
+            "model": "m",
+            **fields,
+        }
+        return f"data: {json.dumps(chunk)}\n\n"
+
+    text = event(
+        choices=[{"index": 0, "delta": {"content": "abc "}, "finish_reason": None}],
+        usage=None,
+    )
+    usage = event(choices=[], usage={"prompt_tokens": 1, "completion_tokens": CHUNKS})
+    chunks = [{"text": each} for each in [*[text] * CHUNKS, usage, "data: [DONE]\n\n"]]
+    return {
+        "status": 200,
+        "headers": {"content-type": "text/event-stream"},
+        "chunks": chunks,
+    }
+
+
+def stream_targets(binary: Path, rounds: int) -> Iterator[Target]:
+    with servers.cluster(binary) as cluster, provider["serving"]() as mock:
+        url, account = f"http://{cluster.places[0]}", provider["Account"](mock)
+        create_preset(binary, url, "priced", "--price", "input=2.50,output=10")
+
+        def start(caller: Caller, mode: str) -> contextlib.AbstractContextManager[Ask]:
+            command = (*caller.command[:-1], str(caller.command[-1]).format(mode))
+            return worker(
+                Caller(caller.name, command),
+                url,
+                "priced",
+                PROVIDER_URL=f"{account.url}/v1",
+            )
+
+        def cpu_ms(ask: Ask) -> float:
+            account.reset(script=[stream_reply()] * STREAMS)
+            return float(1000 * ask(STREAMS)["cpu"] / STREAMS)
+
+        for caller in STREAM_CALLERS:
+            with start(caller, "plain") as plain, start(caller, "install") as installed:
+                pairs = [(cpu_ms(plain), cpu_ms(installed)) for _ in range(rounds + 1)][
+                    1:
+                ]
+            value = statistics.median(limited / alone for alone, limited in pairs)
+            figure = f"{value:.2f} of {statistics.median(alone for alone, _ in pairs):.0f} ms"
+            yield Target(
+                f"{caller.name}: CPU of a stream with install, relative to without",
+                "<= 1.25",
+                figure,
+                value <= 1.25,
+            )
 
 
 def is_filled(url: str, waiters: int, totals: dict[str, Any]) -> bool:
     """Returns True once every waiter is queued or has ended, except for a few in transit."""
-    with urllib.request.urlopen(f"{url}/v1/resources/backlog/stats", timeout=FILL_S_MAX) as response:
+    with urllib.request.urlopen(
+        f"{url}/v1/resources/backlog/stats", timeout=FILL_S_MAX
+    ) as response:
         queued = json.load(response)["queue_depth"]
-    return bool(queued + totals["granted"] + totals["degraded"] + totals["errors"] >= waiters - QUOTA_PER_S)
+    return bool(
+        queued + totals["granted"] + totals["degraded"] + totals["errors"]
+        >= waiters - QUOTA_PER_S
+    )
 
 
 def backlog_targets(binary: Path, caller: Caller, waiters: int) -> Iterator[Target]:
     print(f"backlog: {caller.name}", file=sys.stderr)
     with servers.cluster(binary) as cluster:
         # A sliding window would grant a whole second at once, which is 5 % of the measurement.
-        rate = {"kind": "rate", "algorithm": "token_bucket", "quota": QUOTA_PER_S, "window_ms": 1000, "cost": "one"}
-        definition: dict[str, object] = {"limits": {"rate": rate}, "queue": {"max_wait_ms": 3_600_000}}
+        rate = {
+            "kind": "rate",
+            "algorithm": "token_bucket",
+            "quota": QUOTA_PER_S,
+            "window_ms": 1000,
+            "cost": "one",
+        }
+        definition: dict[str, object] = {
+            "limits": {"rate": rate},
+            "queue": {"max_wait_ms": 3_600_000},
+        }
         systems.put_resource(f"http://{cluster.places[0]}", "backlog", definition)
         leader = str(cluster.leader()[1])
-        with Relay(leader, delay=ROUND_TRIP_S) as relay, worker(caller, relay.url, "backlog") as ask:
+        with (
+            Relay(leader, delay=ROUND_TRIP_S) as relay,
+            worker(caller, relay.url, "backlog") as ask,
+        ):
             began = time.monotonic()
-            while not is_filled(leader, waiters, ask(waiters)) and time.monotonic() < began + FILL_S_MAX:
+            while (
+                not is_filled(leader, waiters, ask(waiters))
+                and time.monotonic() < began + FILL_S_MAX
+            ):
                 time.sleep(0.5)
             fill_s, first = time.monotonic() - began, ask(0)
             time.sleep(BACKLOG_S)
@@ -208,22 +372,31 @@ def backlog_targets(binary: Path, caller: Caller, waiters: int) -> Iterator[Targ
     seconds = last["time"] - first["time"]
     used = 100 * (last["granted"] - first["granted"]) / (QUOTA_PER_S * seconds)
     core = 100 * (last["cpu"] - first["cpu"]) / seconds
-    name, failures = f"{waiters:,} waiters, {caller.name}", f"{last['degraded']}, {last['errors']}"
+    name, failures = (
+        f"{waiters:,} waiters, {caller.name}",
+        f"{last['degraded']}, {last['errors']}",
+    )
     yield Target(f"{name}: fallbacks, errors", "0, 0", failures, failures == "0, 0")
     yield Target(f"{name}: quota used", ">= 95 %", f"{used:.1f} %", used >= 95)
     start = f"after {first['cpu']:.1f} s of CPU to queue them in {fill_s:.0f} s"
-    yield Target(f"{name}: share of a core", "< 20 %", f"{core:.0f} %, {start}", core < 20)
+    yield Target(
+        f"{name}: share of a core", "< 20 %", f"{core:.0f} %, {start}", core < 20
+    )
 
 
 def arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--binary", type=Path, required=True, help="a release build")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--waiters", type=int, default=WAITERS)
     parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS)
     args = parser.parse_args()
     if args.rounds < 1 or not 1000 <= args.waiters <= WAITERS:
-        parser.error(f"--rounds must be at least 1, and --waiters between 1000 and {WAITERS}")
+        parser.error(
+            f"--rounds must be at least 1, and --waiters between 1000 and {WAITERS}"
+        )
     if not os.access(args.binary, os.X_OK):
         parser.error(f"{args.binary} is not executable: run `cargo build --release`")
     if "latency" in args.only and not shutil.which("redis-server"):
@@ -243,6 +416,8 @@ def main() -> None:
         samples = measure_latency(binary, args.rounds)
         print_latency(samples)
         targets += latency_targets(samples)
+    if "stream" in args.only:
+        targets += stream_targets(binary, args.rounds)
     if "share" in args.only:
         targets += fast_share.targets(binary)
     if "backlog" in args.only:
@@ -250,7 +425,14 @@ def main() -> None:
             try:
                 targets += backlog_targets(binary, caller, args.waiters)
             except (TimeoutError, urllib.error.URLError) as error:
-                targets.append(Target(f"{args.waiters:,} waiters, {caller.name}", "Completes", str(error), False))
+                targets.append(
+                    Target(
+                        f"{args.waiters:,} waiters, {caller.name}",
+                        "Completes",
+                        str(error),
+                        False,
+                    )
+                )
     print_targets(targets)
 
 
