@@ -22,7 +22,7 @@ const NODES_PER_REGION_MAX: usize = 16;
 const NODES_MAX: usize = ratequeue_raft::caps::MEMBERS_MAX;
 /// Maximum number of a region's voters in the global group.
 const VOTERS_PER_REGION_MAX: u32 = 3;
-const ROUND_TRIP_MS_MAX: u64 = 500;
+pub const ROUND_TRIP_MS_MAX: u64 = 500;
 /// Default round-trip time between regions, which is enough for most pairs.
 const ROUND_TRIP_MS_DEFAULT: u64 = 150;
 

@@ -44,14 +44,15 @@ use self::connection::Access;
 use self::messages::failed;
 use self::names::resource_name;
 use self::output::print;
+use crate::config::ROUND_TRIP_MS_MAX;
 use crate::exit::{Exit, Failed};
 
 /// Time limit for a request with its retries, excluding time in the queue.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after which a command gives up on a node.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same over TLS. A global write on a new connection takes five round trips or more.
-const TLS_FAILOVER_TIMEOUT: Duration = Duration::from_secs(4);
+/// The longest round trip that a cluster file allows. Commands allow for it over TLS.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(ROUND_TRIP_MS_MAX);
 /// The lane of a lease that names none.
 const DEFAULT_LANE: &str = "default";
 
@@ -120,8 +121,8 @@ impl Server {
     fn client(&self) -> Result<Client, Failed> {
         let client = self.access.client(self.url(), REQUEST_TIMEOUT)?;
         let uses_tls = client.urls().iter().any(|url| url.starts_with("https:"));
-        let timeout = if uses_tls { TLS_FAILOVER_TIMEOUT } else { FAILOVER_TIMEOUT };
-        client.with_failover_timeout(timeout).map_err(failed)
+        let client = client.with_failover_timeout(FAILOVER_TIMEOUT).map_err(failed)?;
+        if uses_tls { client.with_round_trip(ROUND_TRIP_MAX).map_err(failed) } else { Ok(client) }
     }
 
     fn url(&self) -> &str {

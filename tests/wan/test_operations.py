@@ -58,9 +58,12 @@ def test_bootstrap_keys_backup_and_restore(cluster):
         assert "API key" in cluster.cli(f"key list --api-key {foreign_key} --url {cluster.url(node)}", status=1)
     placements = ("eu", "ap", "global")
     for placement in placements:
-        # From the office, a global resource can need more than the client's 4 s for one attempt.
-        cluster.cli(f"resource create in-{placement} --rate 1/1h --placement {placement}", site="eu")
+        cluster.cli(f"resource create in-{placement} --rate 1/1h --placement {placement}")
         cluster.cli(f"acquire in-{placement} -- true")
+    # An override in another region takes the most round trips.
+    for placement in ("ap", "global"):
+        cluster.cli(f"template create {placement} --match {placement}:* --spend 100/month --placement {placement}")
+        cluster.cli(f"resource set {placement}:acme --spend 500/month")
 
     back_up_and_restore(cluster)
     cluster.cli("cluster transfer-leader --group global --to 4")
@@ -105,6 +108,7 @@ def test_membership_changes_can_be_run_again(cluster):
     change("add-node --id 7")
     assert "--shrink" in cluster.cli("cluster remove-node --id 3", status=1)
     change("remove-node --id 3 --shrink")
+    assert "removed already" in cluster.cli("cluster remove-node --id 3 --shrink")
     cluster.kill(3)
     del cluster.regions[3]
     assert "[2, 4, 5]" in cluster.cli("cluster rebalance")

@@ -31,9 +31,8 @@ const LAST_TRY_MIN: Duration = Duration::from_millis(50);
 const ONE_NODE_MAX: Duration = Duration::from_secs(10);
 /// Round trips for a new TLS connection and a request that commits once in the global group.
 const REQUEST_ROUND_TRIPS: u32 = 6;
-/// Further round trips for a read. That of an unknown name asks the leaders three times.
-const READ_ROUND_TRIPS: u32 = 4;
-/// Further round trips for a change to a definition, which takes several commits.
+/// Further round trips for any request but a POST. A change to a definition takes several commits,
+/// and the read of an unknown name asks the leaders several times.
 const DEFINITION_ROUND_TRIPS: u32 = 8;
 
 /// The node for the next attempt.
@@ -153,11 +152,7 @@ impl Retries {
 
     /// Returns the timeout of the next attempt.
     pub fn timeout(&self, call: &Request<'_>) -> Duration {
-        let further = match call.method {
-            Method::GET => READ_ROUND_TRIPS,
-            Method::PUT | Method::PATCH | Method::DELETE => DEFINITION_ROUND_TRIPS,
-            _ => 0,
-        };
+        let further = if call.method == Method::POST { 0 } else { DEFINITION_ROUND_TRIPS };
         let hold = call.hold + self.round_trip * further;
         let left = self.until.saturating_duration_since(Instant::now());
         let timeout = try_timeout(call.share, hold, left);
