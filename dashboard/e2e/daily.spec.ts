@@ -143,7 +143,7 @@ test("a report that reaches the page bound says that it is incomplete", async ({
   const prefix = await seedModels(worker);
   await spend(worker, `${prefix}a`, ...Array.from({ length: 101 }, (_, i) => `c${100 + i}`));
   // Pages of one row reach the bound without 100,000 leases.
-  await page.route("**/v1/usage?*", (route) =>
+  await page.route(/v1\/usage.*period=auto/, (route) =>
     route.continue({ url: route.request().url().replace("limit=1000", "limit=1") }),
   );
   await page.goto(`${home}/#/usage?prefix=${prefix}`);

@@ -35,7 +35,9 @@ def test_daily_usage_remains_until_it_expires(release, copies):
 
 
 def test_a_month_includes_the_days_before_the_upgrade_and_survives_a_restore(release, tmp_path):
-    path, days = "/v1/usage?period=month&from=2020-01-01", release.facts["daily_usage"]
+    path = "/v1/usage?period=month&from=2020-01-01"
+    days = [row for row in release.facts["daily_usage"] if "spend" in row]
+    assert days
     with serve(BINARY, release.directory / "data") as node:
         wait_for_highest_level(node)
         node.ok("PUT", "/v1/resources/next-entry", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
