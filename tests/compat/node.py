@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import re
+import ssl
 import subprocess
 import time
 import urllib.error
@@ -34,10 +35,17 @@ def run(binary: Path, *args: str | Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run([binary, *args], env=ENVIRONMENT, capture_output=True, text=True, timeout=TIMEOUT_S)
 
 
+def trusting(ca: Path) -> urllib.request.OpenerDirector:
+    """Returns an opener for nodes with a certificate from this CA."""
+    https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=ca))
+    return urllib.request.build_opener(urllib.request.ProxyHandler({}), https)
+
+
 @dataclass
 class Node:
     url: str
     api_key: str | None = None
+    opener: urllib.request.OpenerDirector = _DIRECT
 
     def request(self, method: str, path: str, body: Any = None, key: str | None = None) -> tuple[int, Any]:
         """Returns the status and the body, parsed if it is JSON. `key` is an idempotency key."""
@@ -49,7 +57,7 @@ class Node:
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url + path, data, headers, method=method)
         try:
-            response = _DIRECT.open(request, timeout=TIMEOUT_S)
+            response = self.opener.open(request, timeout=TIMEOUT_S)
         except urllib.error.HTTPError as error:
             response = error
         with response:

@@ -1,4 +1,4 @@
-"""Three nodes on loopback, and a Prometheus that evaluates the shipped alerts against them."""
+"""Three nodes with TLS and API keys, and a Prometheus that evaluates the shipped alerts against them."""
 
 import json
 import re
@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from node import BINARY, ENVIRONMENT, ROOT, Node
+from node import BINARY, ENVIRONMENT, ROOT, Node, trusting
 
 SPEEDUP = 20
 """The divisor of the rules' ranges and `for` clauses. alerts_test.yml tests the real durations."""
@@ -40,13 +40,16 @@ class Monitored:
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.web, *addresses = free_addresses(7)
         self.http = dict(zip("123", addresses[:3], strict=True))
-        self.client, self.prometheus = Node(f"http://{self.http['1']}"), Node(f"http://{self.web}")
+        self.prometheus = Node(f"http://{self.web}")
         lines = ['name = "monitored"']
         for (node, http), peer in zip(self.http.items(), addresses[3:], strict=True):
             lines += ["[[regions.eu.nodes]]", f"id = {node}", f'http = "{http}"', f'peer = "{peer}"']
         (directory / "cluster.toml").write_text("\n".join(lines))
         (directory / "ratequeue").symlink_to(BINARY.resolve())
-        self.env = {**ENVIRONMENT, "PATH": f"{directory}:{ENVIRONMENT['PATH']}", "RATEQUEUE_URL": self.client.url}
+        self.env = {**ENVIRONMENT, "PATH": f"{directory}:{ENVIRONMENT['PATH']}"}
+        self.shell("ratequeue cert ca --cluster cluster.toml; ratequeue cert node --cluster cluster.toml")
+        self.client = Node(f"https://{self.http['1']}", opener=trusting(directory / "certs/ca.crt"))
+        self.env |= {"RATEQUEUE_URL": self.client.url, "RATEQUEUE_CA": "certs/ca.crt"}
 
     def spawn(self, name: str, line: str) -> None:
         with (self.directory / f"{name}.log").open("ab") as log:
@@ -58,24 +61,42 @@ class Monitored:
             self.processes[name].kill()
             self.processes.pop(name).wait()
 
-    def shell(self, script: str) -> None:
-        subprocess.run(["bash", "-ec", script], cwd=self.directory, env=self.env, check=True, timeout=TIMEOUT_S)
+    def shell(self, script: str) -> str:
+        command = ["bash", "-ec", script]
+        return subprocess.check_output(command, cwd=self.directory, env=self.env, text=True, timeout=TIMEOUT_S)
+
+    def create_key(self, name: str, scope: str) -> Any:
+        return json.loads(self.shell(f"ratequeue key create {name} --scope {scope} --json"))
 
     def start_node(self, node: str) -> None:
-        self.spawn(node, f"ratequeue node --cluster cluster.toml --id {node} --data data-{node} --form")
+        flags = f"--id {node} --data data-{node} --form --certs certs --auth=on"
+        self.spawn(node, f"ratequeue node --cluster cluster.toml {flags}")
 
     def start(self) -> None:
         for node in self.http:
             self.start_node(node)
-        nodes = [Node(f"http://{http}") for http in self.http.values()]
+        nodes = [Node(f"https://{http}", opener=self.client.opener) for http in self.http.values()]
         wait_until(lambda: all(node.request("GET", "/readyz")[0] == 200 for node in nodes))
+        admin_key = self.directory / "data-1/admin-key"
+        wait_until(admin_key.read_text)
+        self.env["RATEQUEUE_API_KEY"] = f"@{admin_key}"
+        self.client.api_key = self.create_key("workers", "acquire")["key"]
+        (self.directory / "prometheus.key").write_text(self.create_key("prometheus", "read")["key"])
+        assert nodes[0].request("GET", "/metrics")[0] == 401
 
         rules = (ROOT / "docs/prometheus/alerts.yml").read_text()
         rules = re.sub(r"\b(\d+)m\b", lambda minutes: f"{int(minutes[1]) * 60 // SPEEDUP}s", rules)
         (self.directory / "alerts.yml").write_text(rules)
+        job = {
+            "job_name": "ratequeue",
+            "scheme": "https",
+            "tls_config": {"ca_file": "certs/ca.crt"},
+            "authorization": {"credentials_file": "prometheus.key"},
+            "static_configs": [{"targets": [*self.http.values()]}],
+        }
         config = {
             "global": {"scrape_interval": "2s", "evaluation_interval": "1s"},
-            "scrape_configs": [{"job_name": "ratequeue", "static_configs": [{"targets": [*self.http.values()]}]}],
+            "scrape_configs": [job],
             "rule_files": ["alerts.yml"],
         }
         (self.directory / "prometheus.yml").write_text(json.dumps(config))

@@ -3,13 +3,14 @@
 import re
 import shutil
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from urllib.parse import quote
 from uuid import uuid4
 
 import pytest
-from monitored import SPEEDUP, Monitored, wait_until
+from monitored import SPEEDUP, TIMEOUT_S, Monitored, wait_until
 
 from node import ROOT
 
@@ -31,12 +32,23 @@ def cluster(tmp_path):
         cluster.kill(*cluster.processes)
 
 
+def post(cluster, path, body, key):
+    """Retries a 503 as the clients do, because a busy machine can cause an election."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while True:
+        status, result = cluster.client.request("POST", path, body, key)
+        if status < 300:
+            return result
+        assert status == 503 and time.monotonic() < deadline, result
+        time.sleep(0.2)
+
+
 def request(cluster, resource, report, lane="acme"):
     path, key = f"/v1/resources/{quote(resource, safe='')}/acquire", uuid4().hex
     body = {"load": LOAD, "lane": lane, "wait_ms": 120_000}
-    while (lease := cluster.client.ok("POST", path, body, key))["state"] == "waiting":
+    while (lease := post(cluster, path, body, key))["state"] == "waiting":
         pass
-    cluster.client.ok("POST", f"/v1/leases/{lease['id']}/release", report)
+    post(cluster, f"/v1/leases/{lease['id']}/release", report, uuid4().hex)
 
 
 @contextmanager
