@@ -66,13 +66,14 @@ export class Releases {
     const began = now();
     const usefulMs = Math.min(this.cluster.settings.patienceMs, Math.max(validUntil - began, 0) + 1000);
     if (hasBill(release.view)) billsInFlight.add(release);
-    const isDone = await release.send(Math.min(usefulMs, BUDGET_MS), detached);
+    const budgetMs = detached ? usefulMs : Math.min(usefulMs, BUDGET_MS);
+    const isDone = await release.send(budgetMs, detached);
     billsInFlight.delete(release);
     if (isDone) return;
     // A waiter may have been granted, and charged, since its last poll.
     const mayHaveBill = hasBill(release.view) || release.view.state === "waiting";
     if (mayHaveBill) this.retries.add(release, began + BILL_MS);
-    else if (usefulMs > BUDGET_MS) this.retries.add(release, began + usefulMs);
+    else if (usefulMs > budgetMs) this.retries.add(release, began + usefulMs);
     else release.giveUp();
   }
 
