@@ -193,8 +193,9 @@ test-install:
 test-frameworks: debug-build ## Test install() with LangChain, LlamaIndex, LiteLLM and other frameworks
 	sdk/python/check.sh frameworks
 
-test-differential: debug-build ## Compare Python programs with and without install(), on old and new libraries
+test-differential: debug-build ## Compare programs with and without install(), on old and new libraries
 	sdk/python/check.sh differential
+	sdk/typescript/check.sh versions
 
 test-wan: debug-build ## Run the operator's commands with TLS and keys across distant regions (needs root)
 	sdk/python/install.sh
