@@ -9,6 +9,7 @@ import threading
 import time
 
 import httpx
+import httpx2
 import pytest
 import requests
 from gateway import gateway, problem
@@ -165,20 +166,32 @@ def test_a_cancelled_backlog_costs_only_what_started(priced, ratequeue_node):
     assert (bill(s)[0], s.charged()["requests"]) == (2 * FEE, 2)
 
 
-def test_a_request_that_is_cancelled_before_it_has_a_connection_costs_nothing(priced):
-    s = priced()
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+@pytest.mark.parametrize("library", [httpx, httpx2])
+def test_a_cancelled_request_is_billed_only_if_the_provider_has_it(library, priced):
+    s, steps = priced(), 24
+    s.account.reset(latency_s=60)
+
+    async def cancel(http, after):
+        """Cancels a request this many iterations of the loop after its grant."""
+        task = asyncio.create_task(http.post(s.url + PATH, json={**CHAT, "max_tokens": 1}))
+        runner = await s.client._as_async()._runners.current()
+        while not task.done():
+            after -= bool(runner.young)
+            if after < 0:
+                task.cancel()
+                await asyncio.wait([task], timeout=0.1)
+            await asyncio.sleep(0)
 
     async def run():
-        plain = httpx.AsyncClient(limits=httpx.Limits(max_connections=1), timeout=60)
-        async with s.wrap(plain) as http, plain.stream("POST", s.url + PATH, json=CHAT):
-            task = asyncio.create_task(http.post(s.url + PATH, json=CHAT))
-            await asyncio.to_thread(eventually, "it has its lease", lambda: s.stats()["held"] == 1)
-            await asyncio.sleep(0.1)
-            task.cancel()
-            await asyncio.wait([task])
+        async with s.wrap(library.AsyncClient()) as http:
+            for after in range(steps):
+                await cancel(http, after)
 
     asyncio.run(run())
-    assert (bill(s), s.charged()["requests"]) == ((0, 0), 0)
+    spend, leases = bill(s)
+    assert 0 < leases == s.account.counts()["requests"] < steps
+    assert spend == leases * (FEE + 20)
 
 
 def test_a_grant_that_the_exit_has_abandoned_is_not_entered(priced, gate):
@@ -213,13 +226,15 @@ def test_a_report_outlives_an_outage_and_its_event_loop_or_is_logged(bound, pric
             client.acquire(s.name, LOAD, lane="acme", retry_timeout=20) as lease,
         ):
             lease.report(USED)
+            lease.feedback(observed={"requests": 0}, defer=True)
 
     asyncio.run(run())
     gate.intercept = lambda seen: None
     if bound:
-        eventually("the loss is logged", lambda: f"lane acme, spend 6500, report {{'used': {USED}}}" in caplog.text)
+        eventually("the loss is logged", lambda: f"lane acme, spend 6500, report {{'used': {USED}" in caplog.text)
     else:
         assert (bill(s), caplog.text) == (MEASURED, "")
+        assert gate.bodies("release")[-1] == {"used": USED}
 
 
 def test_an_exit_during_an_outage_logs_every_report(priced, gate):

@@ -7,7 +7,7 @@ import logging
 import random
 import threading
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Callable, Optional, TypeVar
 
 from ..errors import AuthError, LeaseLost, NotFound, RateQueueError, Rejected, Unavailable, WaitTimeout
@@ -87,7 +87,7 @@ class Release:
 
     lease: LeaseView
     feedback: Feedback
-    _item: str = ""
+    _item: str = field(default="", init=False)
 
     @property
     def item(self) -> str:

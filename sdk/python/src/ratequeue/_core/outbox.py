@@ -7,7 +7,7 @@ and :mod:`.._runtime.resender` repeats it. Only atomic dict operations are used,
 from __future__ import annotations
 
 import logging
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Callable
 
 from .log import log
@@ -27,6 +27,12 @@ class Entry:
     lane: str
     until: float
     not_before: float = 0.0
+
+    def current(self) -> Release:
+        """Returns the release without what has gone stale: observed limits, and the part of a delay that has passed."""
+        feedback, age_ms = self.release.feedback, int(1000 * (self.core.clock() + RETRY_FOR - self.until))
+        delay_ms = feedback.retry_after_ms and max(1, feedback.retry_after_ms - age_ms)
+        return replace(self.release, feedback=replace(feedback, observed={}, retry_after_ms=delay_ms))
 
 
 class Outbox:

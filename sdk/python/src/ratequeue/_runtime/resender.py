@@ -68,7 +68,7 @@ def _send(entries: dict[str, Entry], until: float) -> None:
         if entry.core.clock() > entry.until:
             OUTBOX.lose(lease_id, f"no node has responded for {RETRY_FOR:g} s")
         elif entry.core.clock() >= entry.not_before:
-            groups.setdefault((entry.core, wire.lease_subject(lease_id)), []).append(entry.release)
+            groups.setdefault((entry.core, wire.lease_subject(lease_id)), []).append(entry.current())
 
     failed = set()
     for (core, subject), releases in groups.items():

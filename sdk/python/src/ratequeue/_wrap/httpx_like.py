@@ -82,8 +82,11 @@ class Departure:
             self._request.extensions = self._extensions
 
     async def _trace(self, event: str, _: object) -> None:
-        # HTTP/2 shares its buffer, so another request may write what a cancelled one has left there.
-        self._was_written |= event.startswith(("http11.receive_response", "http2.send_request"))
+        # A provider cannot serve a request without its body. A cancelled write may have completed, so its start counts.
+        if event.endswith("send_request_headers.started"):
+            self._was_written |= self._request.headers.get("content-length", "0") == "0"
+        elif event.endswith("send_request_body.started"):
+            self._was_written = True
 
     def ending(self, error: BaseException) -> Ending:
         """Returns how an exception ends the exchange."""
