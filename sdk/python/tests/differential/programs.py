@@ -87,7 +87,9 @@ def with_botocore(library, url, body, timeout):
 
 async def with_aiobotocore(library, url, body, timeout):
     async with aws_client(library, url, timeout) as client:
-        return await (await client.invoke_model(modelId="m", body=body))["body"].read()
+        stream = (await client.invoke_model(modelId="m", body=body))["body"]
+        async with stream:
+            return await stream.read()
 
 
 PROGRAMS = {

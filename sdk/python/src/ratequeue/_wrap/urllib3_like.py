@@ -28,6 +28,17 @@ from .policy import ERROR_BODY_MAX, Attempt, Request, content_of
 
 PARAMETERS = ("method", "url", "body", "headers", "retries", "redirect")
 """The first parameters of ``urlopen``."""
+_POSITIONAL = (
+    *PARAMETERS,
+    "assert_same_host",
+    "timeout",
+    "pool_timeout",
+    "release_conn",
+    "chunked",
+    "body_pos",
+    "preload_content",
+)
+"""Instrumentation above the hook may pass all of these by position."""
 WRAPPERS_MAX = 5
 """Depth to which an exception is searched for its cause."""
 
@@ -118,7 +129,7 @@ def hook(urlopen: Any) -> Any:
     """Returns the replacement of ``HTTPConnectionPool.urlopen`` for ``install``."""
 
     def limited(pool: Any, *args: Any, **kwargs: Any) -> Any:
-        given = {**dict(zip(PARAMETERS, args)), **kwargs}
+        given = {**dict(zip(_POSITIONAL, args)), **kwargs}
         headers, retries = given.get("headers"), given.get("retries")
         sent = pool.headers if headers is None else headers
         held = _acquire(pool, given.get("method", ""), given.get("url", ""), given.get("body"), sent)
@@ -139,7 +150,7 @@ def hook(urlopen: Any) -> Any:
             if held.finished:  # The response is that of a later attempt.
                 return response
             reader = held.receive(response.status, response.headers)
-            if not kwargs.get("preload_content", True) and response.length_remaining != 0:
+            if not given.get("preload_content", True) and response.length_remaining != 0:
                 release_with_body(response, reader, held)
                 return response
             reader.feed(response.data or b"")
