@@ -9,6 +9,7 @@ CONFIG ?= cluster-configs/one-region.toml
 
 PYTEST = target/tools/python/bin/python -B -m pytest -q -p no:cacheprovider
 PYTEST_DOCS = RATEQUEUE_BIN=$${RATEQUEUE_BIN:-target/debug/ratequeue} sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider tests/docs
+PYTEST_BILLING = RATEQUEUE_BIN=$${RATEQUEUE_BIN:-target/debug/ratequeue} sdk/python/.venv/bin/python -B -m pytest -q -rP -p no:cacheprovider tests/billing
 
 .PHONY: $(shell sed -nE 's/^([a-z-]+):.*/\1/p' Makefile)
 
@@ -108,6 +109,7 @@ test-system: setup-system ## Run the slow tests and those that need root: cluste
 	$(MAKE) test-rust-slow
 	$(MAKE) --jobs 2 --output-sync test-chaos test-full-disk test-readme test-sim lint-extra lint-dependencies
 	$(MAKE) --jobs 2 --output-sync test-python-slow test-typescript-slow
+	$(MAKE) test-billing
 	$(MAKE) --jobs 2 --output-sync test-browser test-packages test-empty-cache
 
 test-rust-timed:
@@ -151,6 +153,11 @@ test-python-slow:
 test-typescript-slow:
 	sdk/typescript/check.sh slow
 
+test-billing:
+	sdk/python/install.sh
+	sdk/typescript/check.sh prepare
+	$(PYTEST_BILLING) -k short
+
 test-browser:
 	dashboard/e2e.sh
 
@@ -176,7 +183,7 @@ test-release: setup-system ## Test the packages, the npm tarball on Node.js, Den
 
 # Tier 4: long runs. .github/workflows/nightly.yml runs each of these targets as a job.
 
-NIGHTLY = test-release lint-docs test-install test-frameworks test-differential test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace sim fuzz members chaos-night mutants
+NIGHTLY = test-release lint-docs test-install test-frameworks test-differential test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace billing sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -222,6 +229,11 @@ test-released-clients: debug-build
 
 test-pace: setup-test ## Run the pace beside no limiter, against SEEDS=500 simulated providers and workloads
 	RATEQUEUE_PACE_SEED=$(or $(SEED),10000) RATEQUEUE_PACE_SEEDS=$(or $(SEEDS),500) $(CARGO) test --workspace --locked --test pace sweep -- --show-output
+
+billing: debug-build ## Compare the bill with a provider's ledger, under every ending and fault: SEEDS=20
+	sdk/python/install.sh
+	sdk/typescript/check.sh prepare
+	RATEQUEUE_BILLING_SEED=$(or $(SEED),1) RATEQUEUE_BILLING_SEEDS=$(or $(SEEDS),20) $(PYTEST_BILLING) -k long --numprocesses 3
 
 mutants: setup-system ## Check that the tests catch each deliberate bug
 	scripts/chaos/mutants --all
