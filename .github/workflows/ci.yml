@@ -21,4 +21,7 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
+      - uses: Swatinem/rust-cache@v2
       - run: sudo --preserve-env env "PATH=$PATH" .ci/run
+      - name: Let the cache read what root has built
+        run: sudo chown --recursive "$USER" target ~/.cargo

@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use criterion::{Criterion, Throughput};
 use ratequeue_limiter::{
     Acquire, Algorithm, BeginPeriod, BudgetEntry, Calendar, CalendarPeriod, CheckpointGeneration,
     Command, Condition, Cost, DeleteResource, EventKind, Extent, Kind, LEVEL_MAX, LaneName,
@@ -360,31 +359,6 @@ fn template_change() {
     );
 }
 
-fn benches(c: &mut Criterion) {
-    let mut group = c.benchmark_group("decision");
-    group
-        .throughput(Throughput::Elements(DECISIONS))
-        .sample_size(20)
-        .measurement_time(Duration::from_secs(4));
-
-    let mut bench = |name: &str, make: &dyn Fn() -> Group| {
-        let mut load = None;
-        group.bench_function(name, |b| {
-            b.iter_custom(|rounds| load.get_or_insert_with(make).rounds(rounds))
-        });
-    };
-
-    bench("one resource, 6000 remembered", &uncontended_slow);
-    bench("one resource, 600000 remembered", &|| uncontended(1));
-    bench("one resource, three limits", &three_limits);
-    bench("100 resources", &|| uncontended(100));
-    bench("1000000 resources", &|| uncontended(1_000_000));
-    bench("100 waiting", &|| waiting(100));
-
-    bench("100000 waiting", &|| waiting(100_000));
-    group.finish();
-}
-
 /// Compares two sizes in turn; prints medians and minima, and their ratios.
 fn ratio(what: &str, mut small: Group, mut large: Group) {
     const TURNS: usize = 21;
@@ -536,17 +510,11 @@ fn main() {
         return;
     }
 
-    let filtered = std::env::args().skip(1).any(|arg| !arg.starts_with('-'));
-    if !filtered {
-        // Memory first: later a free list would hide the growth.
-        memory();
-        longest_apply();
-        ratio("6000 and 600000 remembered", uncontended_slow(), uncontended(1));
-        ratio("100 and 1000000 resources", uncontended(100), uncontended(1_000_000));
-        ratio("100 and 100000 waiting", waiting(100), waiting(100_000));
-        ratio("one limit and three limits", uncontended(1), three_limits());
-    }
-    let mut c = Criterion::default().configure_from_args();
-    benches(&mut c);
-    c.final_summary();
+    // Memory first: later a free list would hide the growth.
+    memory();
+    longest_apply();
+    ratio("6000 and 600000 remembered", uncontended_slow(), uncontended(1));
+    ratio("100 and 1000000 resources", uncontended(100), uncontended(1_000_000));
+    ratio("100 and 100000 waiting", waiting(100), waiting(100_000));
+    ratio("one limit and three limits", uncontended(1), three_limits());
 }
