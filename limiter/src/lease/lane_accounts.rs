@@ -97,7 +97,7 @@ impl EditLane<'_> {
                 is_ceiling,
             );
             if part.banks() {
-                part.settle_bank(spec.rule, surplus, self.now);
+                part.correct_bank(spec.rule, surplus, self.now);
             }
         }
     }
@@ -224,7 +224,7 @@ impl State {
         let is_reserved = self.reserved_fit(resource.with_id(id), lane, request, now).is_by(now);
         let (turn, is_next) = Self::turn_of(resource, lane, request);
         let (head, weight) =
-            (resource.priced(lane, request), resource.spec.lane(&lane.name).weight);
+            (resource.head_stride(lane, request), resource.spec.lane(&lane.name).weight);
 
         let mut lane = self.edit_lane(id, seq).ok_or_else(missing)?;
         lane.queue.remove(lane.lease.priority, seq);
@@ -250,7 +250,7 @@ impl State {
             let is_ahead = turn.finish > clock.times.get(turn.priority);
             clock.times.raise(turn.priority, turn.finish);
             if let (true, Some(fairness), Some(head)) = (is_ahead, &mut clock.fairness, head) {
-                fairness.last_turn = head.ratio.of(head.price) / u128::from(weight.max(1));
+                fairness.last_turn = head.ratio.of(head.stride) / u128::from(weight.max(1));
             }
         }
         self.recount_lane(id, seq);

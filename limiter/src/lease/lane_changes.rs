@@ -60,7 +60,7 @@ impl State {
             if let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut() {
                 clock.follow(level);
             }
-            // The new epoch prices the waiters again.
+            // The new epoch computes the strides of the waiters again.
             if upgrades || measures_holds {
                 self.begin_lane_epoch(id, upgrades)?;
                 self.finish_lanes(self.now(), id)?;
@@ -84,11 +84,11 @@ impl State {
         let Some(order) = resource.live.lanes.as_ref().filter(|_| resource.shares_load()) else {
             return Ok(());
         };
-        let has_old_prices = order.all.len() > 1 || resource.live.has_waiting();
+        let has_old_strides = order.all.len() > 1 || resource.live.has_waiting();
         if let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut() {
             clock.has_dimensions = true;
         }
-        if has_old_prices {
+        if has_old_strides {
             self.begin_lane_epoch(id, false)?;
             self.lane_id(id, lane).map(|lane| self.catch_up_lane(lane, None));
         }
@@ -194,11 +194,11 @@ impl State {
         };
         // The unit of virtual time may have changed, so the lane stays within reach of the clock.
         let head = lane.queue.head().and_then(|(_, seq)| self.records.leases.get(seq));
-        let price = resource.price_of(
+        let stride = resource.stride_of(
             &head.map_or(Load::Scalar(1), |head| head.load_in(&resource.spec).into_owned()),
         );
         let weight = u128::from(resource.spec.lane(&lane.name).weight.max(1));
-        let (lag, lead) = (price / weight, resource.debt_max(price) / weight);
+        let (lag, lead) = (stride / weight, resource.debt_max(stride) / weight);
 
         let is_blocked = lane.is_blocked;
         let lane = self.records.lanes.get_mut(id)?;

@@ -8,7 +8,7 @@ use crate::model::spec::Cost;
 use crate::state::State;
 use crate::state::lanes::binding::Binding;
 use crate::state::lanes::parts::PartSizes;
-use crate::state::lanes::standing::{Averages, Measure, PricedHead, UsageRatio};
+use crate::state::lanes::standing::{Averages, HeadStride, Measure, UsageRatio};
 use crate::state::lease::ReportedUsage;
 use crate::state::resource::ResourceRecord;
 
@@ -27,26 +27,26 @@ impl EditLane<'_> {
     }
 
     /// Advances the lane by the turn of its lease.
-    pub fn take_turn(&mut self, turn: Turn, head: PricedHead, entitlement: Entitlement) {
+    pub fn take_turn(&mut self, turn: Turn, head: HeadStride, entitlement: Entitlement) {
         let (weight, clock) = (self.weight(), self.clock.times.get(turn.priority));
         let Some(standing) = &mut self.record.standing else { return };
         // No lane has been put at a disadvantage by a turn without rivals.
         if !self.has_rival {
             standing.credit = 0;
         }
-        let price = head.ratio.of(head.price);
-        let mut time = turn.finish.saturating_sub(standing.spend_credit(price / 2) / weight);
+        let stride = head.ratio.of(head.stride);
+        let mut time = turn.finish.saturating_sub(standing.spend_credit(stride / 2) / weight);
         if entitlement == Entitlement::Reserve {
             // A lane whose reserve exceeds its share owes nothing for the difference.
             let sizes = PartSizes::new(self.resource, &standing.parts);
-            let lead = sizes.reserved_of(self.resource.debt_max(price)) / weight;
-            let start = turn.finish.saturating_sub(price / weight);
+            let lead = sizes.reserved_of(self.resource.debt_max(stride)) / weight;
+            let start = turn.finish.saturating_sub(stride / weight);
             time = time.min(clock.saturating_add(lead).max(start));
         }
         self.record.times.set(turn.priority, time);
     }
 
-    /// Corrects the price that the lane has paid for its lease, whose load has the price `estimated`.
+    /// Corrects the stride that the lane has paid for its lease, whose load has the stride `estimated`.
     fn settle(&mut self, paid: u128, due: u128, estimated: u128) {
         let (priority, weight) = (self.lease.priority, self.weight());
         let (clock, most) = (self.clock.times.get(priority), self.resource.debt_max(estimated));
@@ -84,7 +84,7 @@ impl State {
 
     /// Settles the turn of a lease with a report, given the usage known before and after it. Only a
     /// final one refunds, and counts what it does not name as the load.
-    pub(crate) fn settle_turn(
+    pub(crate) fn correct_turn(
         &mut self,
         id: ResourceId,
         seq: LeaseSeq,
@@ -95,14 +95,14 @@ impl State {
         let now = self.now();
         let mut lane = self.edit_lane(id, seq)?;
         let (lease, resource) = (lane.lease, lane.resource);
-        let price = |usage: &ReportedUsage, or_load: bool| {
-            resource.price(|cost| {
+        let stride = |usage: &ReportedUsage, or_load: bool| {
+            resource.stride(|cost| {
                 let load = lease.load.cost(cost);
                 let units = usage.of(cost).unwrap_or(if or_load { load } else { 0 });
                 if resource.keeps_unused(cost) { units.max(load) } else { units }
             })
         };
-        let (estimated, used) = (resource.price_of(&lease.load), price(after, is_final));
+        let (estimated, used) = (resource.stride_of(&lease.load), stride(after, is_final));
         let hold = (is_final && lease.is_held() && resource.measures_holds())
             .then(|| UsageRatio::of_hold(now.since_us(lease.origin().at)));
         let paid = lease.share.as_ref().and_then(|share| share.paid);
@@ -111,13 +111,13 @@ impl State {
         let (measure, paid) = (resource.measure(), ratio.of(estimated));
         match (paid_in, measure, hold) {
             (Measure::Report, Measure::Report, _) => {
-                let paid = paid.max(before.total.map_or(0, |_| price(before, false)));
+                let paid = paid.max(before.total.map_or(0, |_| stride(before, false)));
                 lane.settle(paid, if is_final { used } else { used.max(paid) }, estimated);
             }
             (Measure::Hold, Measure::Hold, Some(hold)) => {
                 lane.settle(paid, hold.of(estimated), estimated);
             }
-            // A price in one measure cannot be corrected in the other.
+            // A stride in one measure cannot be corrected in the other.
             (Measure::Report | Measure::Hold, ..) => {}
         }
         if !is_final {
@@ -162,7 +162,7 @@ impl State {
 
     /// Settles the turn of a held lease that ends without a final report. It has used its load, or
     /// more if it has said so.
-    pub(crate) fn settle_unreported(&mut self, id: ResourceId, seq: LeaseSeq) -> Option<()> {
+    pub(crate) fn correct_unreported(&mut self, id: ResourceId, seq: LeaseSeq) -> Option<()> {
         self.records.resources.get(id)?.fairness()?;
         let lease = self.records.leases.get(seq).filter(|lease| lease.is_held())?;
         let before = lease.progress.as_ref().map(|it| it.usage.clone()).unwrap_or_default();
@@ -171,7 +171,7 @@ impl State {
         for (name, units) in lease.load.dimensions() {
             after.dimensions.entry(name.clone()).and_modify(|used| *used = units.max(*used));
         }
-        self.settle_turn(id, seq, (&before, &after), true)
+        self.correct_turn(id, seq, (&before, &after), true)
     }
 }
 

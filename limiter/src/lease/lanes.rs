@@ -12,7 +12,7 @@ use crate::model::outcome::Refusal;
 use crate::model::spec::Cost;
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::lanes::standing::{PricedHead, Standing};
+use crate::state::lanes::standing::{HeadStride, Standing};
 use crate::state::lanes::{LaneClock, LaneRecord, VirtualTimes, parts};
 use crate::state::lease::DEFAULT_LANE;
 use crate::state::resource::Resource;
@@ -227,17 +227,17 @@ impl State {
         let is_empty = is_idle && part::empty_fit(&resource.parts(lane, now)).is_by(now);
         let head = lane.queue.head().and_then(|(_, seq)| {
             let lease = self.records.leases.get(seq)?;
-            let head =
-                resource.priced(lane, lease.request_with(seq, &lease.load_in(&resource.spec)))?;
+            let head = resource
+                .head_stride(lane, lease.request_with(seq, &lease.load_in(&resource.spec)))?;
             let ratio = lane.standing.as_ref()?.ratio(head.measure, resource.fairness()?);
-            Some(PricedHead { ratio, ..head })
+            Some(HeadStride { ratio, ..head })
         });
 
         let Some(lane) = self.records.lanes.get_mut(id) else { return Ok(()) };
         let record = self.records.changes.edit(id.key(), &mut lane.record);
         if record.is_blocked && !is_blocked {
             // The time at a ceiling earns no more credit than it takes to keep the lane's place.
-            let lag = head.map_or(0, |head| resource.lag_max(&record.name, head.price));
+            let lag = head.map_or(0, |head| resource.lag_max(&record.name, head.stride));
             for (priority, time) in &clock.times.0 {
                 record.times.raise(*priority, time.saturating_sub(lag));
             }

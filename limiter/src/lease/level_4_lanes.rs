@@ -11,7 +11,7 @@ use crate::model::spec::{Cost, LimitSpec, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::lanes::LaneRecord;
-use crate::state::lanes::price::virtual_cost;
+use crate::state::lanes::stride::virtual_cost;
 use crate::state::resource::ResourceRecord;
 use crate::state::violation::InvariantViolation;
 

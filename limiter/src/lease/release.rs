@@ -28,7 +28,7 @@ impl State {
                 (ending.corrections, ending.used) =
                     self.true_up(entry, seq, statement, Report::Final)?;
                 // An empty report confirms the running totals.
-                ending.is_settled =
+                ending.is_turn_corrected =
                     ending.used.is_some() || self.records.lease(seq)?.reported().is_some();
             }
             if statement.counted.is_some() {

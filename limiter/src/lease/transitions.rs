@@ -61,8 +61,8 @@ pub(crate) struct Ending {
     pub corrections: Corrections,
     /// The usage reported by the release.
     pub used: Option<Load>,
-    /// True if a report has settled the share of the lease's lane.
-    pub is_settled: bool,
+    /// True if a report has corrected the share of the lease's lane.
+    pub is_turn_corrected: bool,
     /// True if the provider throttled the lease, so that it does not count.
     pub is_waived: bool,
     /// True if the release has the real usage.
@@ -77,7 +77,7 @@ impl Ending {
             refusal: None,
             corrections: Corrections::default(),
             used: None,
-            is_settled: false,
+            is_turn_corrected: false,
             is_waived: false,
             is_measured: false,
         }
@@ -390,8 +390,8 @@ impl State {
         if lease.pool().is_some() {
             self.leave_pool(entry, seq, id)?;
         }
-        if !ending.is_settled && state != LeaseState::Lapsed {
-            self.settle_unreported(id, seq);
+        if !ending.is_turn_corrected && state != LeaseState::Lapsed {
+            self.correct_unreported(id, seq);
         }
         self.leave_lane(id, seq);
         let level = self.level();

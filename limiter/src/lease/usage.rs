@@ -204,7 +204,7 @@ impl State {
         self.correct_lane(entry.now, id, seq, of);
         let Some(total) = after.total else { return Ok(()) };
         if self.level().isolates_lanes() {
-            self.settle_turn(id, seq, (before, after), report == Report::Final);
+            self.correct_turn(id, seq, (before, after), report == Report::Final);
         } else {
             let total = if report == Report::Final { total } else { total.max(load) };
             self.correct_virtual_time(id, seq, before.total.unwrap_or(0).max(load), total);

@@ -132,7 +132,7 @@ impl Part {
     }
 
     /// Banks a refund that exceeded the backlog, and refills the bucket from the bank.
-    pub fn settle_bank(&mut self, rule: Rule, surplus: u64, now: LogTime) {
+    pub fn correct_bank(&mut self, rule: Rule, surplus: u64, now: LogTime) {
         let rates = bucket_rates(rule);
         self.bank(rule, numbers::scale(surplus, rates.window_us, rates.quota));
         if let (Usage::Bucket(bucket), 1..) = (&mut self.counter.usage, self.banked_us) {

@@ -12,8 +12,8 @@ use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::admission::Request;
 use crate::state::lanes::Lane;
-use crate::state::lanes::price::virtual_cost;
-use crate::state::lanes::standing::PricedHead;
+use crate::state::lanes::standing::HeadStride;
+use crate::state::lanes::stride::virtual_cost;
 use crate::state::resource::{Resource, ResourceRef};
 
 impl Resource {
@@ -27,13 +27,13 @@ impl Resource {
         }
     }
 
-    /// The price of a request that is, or would be, the first of its lane; `None` below level 5.
-    pub(crate) fn priced(&self, lane: &Lane, request: Request<'_>) -> Option<PricedHead> {
+    /// The stride of a request that is, or would be, the first of its lane; `None` below level 5.
+    pub(crate) fn head_stride(&self, lane: &Lane, request: Request<'_>) -> Option<HeadStride> {
         let (standing, fairness) = (lane.standing.as_ref()?, self.fairness()?);
         let seq = request.seq;
         let new = || {
-            let (price, measure) = (self.price_of(request.load), self.measure());
-            PricedHead { seq, price, measure, ratio: standing.ratio(measure, fairness) }
+            let (stride, measure) = (self.stride_of(request.load), self.measure());
+            HeadStride { seq, stride, measure, ratio: standing.ratio(measure, fairness) }
         };
         Some(standing.head.filter(|head| head.seq == seq).unwrap_or_else(new))
     }
@@ -45,8 +45,8 @@ impl State {
         let Request { priority, seq, .. } = request;
         let start = resource.lane_clock().map_or(0, |clock| lane.start(clock, priority));
         let weight = resource.spec.lane(&lane.name).weight;
-        let cost = match resource.priced(lane, request) {
-            Some(PricedHead { price, ratio, .. }) => ratio.of(price) / u128::from(weight.max(1)),
+        let cost = match resource.head_stride(lane, request) {
+            Some(HeadStride { stride, ratio, .. }) => ratio.of(stride) / u128::from(weight.max(1)),
             None => virtual_cost(request.load.total(), weight),
         };
         let turn = Turn { priority, finish: start.saturating_add(cost), seq };

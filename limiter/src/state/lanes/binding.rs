@@ -135,7 +135,7 @@ fn time_us(limit: &Limit<'_>, units: u64) -> u64 {
     scale(us(horizon_ms(limit)), units.min(limit.pace()), limit.pace())
 }
 
-/// The time in which a limit is assumed to admit its quota. It is at most a minute, so that a price
+/// The time in which a limit is assumed to admit its quota. It is at most a minute, so that a stride
 /// under a daily limit is no large debt once another limit binds.
 pub(crate) fn horizon_ms(limit: &Limit<'_>) -> u64 {
     let window_ms = limit.spec.rule.window_ms().unwrap_or(caps::LANE_SLOT_MS);

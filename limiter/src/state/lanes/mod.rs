@@ -1,16 +1,16 @@
 //! Lanes, which share a resource by self-clocked fair queuing (S. Golestani, 1994).
 //!
-//! A lane's virtual time advances by price / weight with each grant, and the waiter with the lowest
-//! result goes next. For example, with prices of 100, `chat` at weight 2 finishes its turns at 50, 100
+//! A lane's virtual time advances by stride / weight with each grant, and the waiter with the lowest
+//! result goes next. For example, with strides of 100, `chat` at weight 2 finishes its turns at 50, 100
 //! and 150, and `batch` at weight 1 at 100 and 200. So `chat` gets two grants for each of `batch`.
 //!
 //! | Module | Subject |
 //! |---|---|
-//! | [`binding`], [`price`] | The limit that binds, and what a request costs in it |
+//! | [`binding`], [`stride`] | The limit that binds, and what a request costs in it |
 //! | [`standing`] | Predicted usage and credit |
 //! | [`parts`], [`reserves`] | The ceilings and reserves of one lane; their sums over all lanes |
 //! | [`index`] | Finding a lane, and its place in the order |
-//! | [`level_4`] | The lanes of old logs, whose price is the load |
+//! | [`level_4`] | The lanes of old logs, whose stride is the load |
 //!
 //! # Invariants
 //!
@@ -26,9 +26,9 @@ pub(crate) mod check;
 pub(crate) mod index;
 pub(crate) mod level_4;
 pub(crate) mod parts;
-pub(crate) mod price;
 pub(crate) mod reserves;
 pub(crate) mod standing;
+pub(crate) mod stride;
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -91,7 +91,7 @@ pub(crate) struct LaneClock {
     pub epoch: u32,
     /// `None` below level 5.
     pub fairness: Option<Box<Fairness>>,
-    /// A copy of [`Level::learns_holds`], so that a price depends only on its resource.
+    /// A copy of [`Level::learns_holds`], so that a stride depends only on its resource.
     pub learns_holds: bool,
     /// True once a load with dimensions has arrived while the resource had nothing but slots.
     pub has_dimensions: bool,

@@ -18,7 +18,7 @@ use crate::model::ids::{LaneId, LeaseSeq};
 use crate::model::time::{LogTime, us};
 use crate::state::lanes::binding::Binding;
 
-/// The price of a usage, as a multiple of the price that was estimated.
+/// The stride of a usage, as a multiple of the stride that was estimated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UsageRatio(u32);
 
@@ -34,7 +34,7 @@ impl UsageRatio {
         Self(u32::try_from(ratio).unwrap_or(u32::MAX).max(1))
     }
 
-    /// The ratio of a report, given the prices of the usage and of the load.
+    /// The ratio of a report, given the strides of the usage and of the load.
     pub fn of_report(used: u128, estimated: u128) -> Self {
         Self(Self::new(used, estimated).0.clamp(Self::LEAST.0, Self::FULL.0))
     }
@@ -44,9 +44,9 @@ impl UsageRatio {
         Self::new(held_us.into(), us(caps::LANE_SLOT_MS).into())
     }
 
-    /// The predicted price for an estimated one.
-    pub fn of(self, price: u128) -> u128 {
-        price * u128::from(self.0) / u128::from(Self::FULL.0)
+    /// The predicted stride for an estimated one.
+    pub fn of(self, stride: u128) -> u128 {
+        stride * u128::from(self.0) / u128::from(Self::FULL.0)
     }
 
     /// This moving average after one more lease.
@@ -56,7 +56,7 @@ impl UsageRatio {
     }
 }
 
-/// What the price of a turn predicts.
+/// What the stride of a turn predicts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Measure {
     /// The reported usage.
@@ -124,12 +124,12 @@ pub(crate) struct LaneSweep {
     pub upgrades: bool,
 }
 
-/// The first waiter of a lane. It keeps its price when another limit starts to bind.
+/// The first waiter of a lane. It keeps its stride when another limit starts to bind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(Rust, packed(8))]
-pub(crate) struct PricedHead {
+pub(crate) struct HeadStride {
     pub seq: LeaseSeq,
-    pub price: u128,
+    pub stride: u128,
     pub measure: Measure,
     pub ratio: UsageRatio,
 }
@@ -140,9 +140,9 @@ pub(crate) struct Standing {
     /// The epoch of the resource's clock that the lane has caught up with.
     pub epoch: u32,
     pub listing: Listing,
-    pub head: Option<PricedHead>,
+    pub head: Option<HeadStride>,
     pub averages: Averages,
-    /// The price that the lane has paid for and not used.
+    /// The stride that the lane has paid for and not used.
     pub credit: u128,
     pub parts: Vec<Part>,
     /// The time up to which the parts have banked their refill.

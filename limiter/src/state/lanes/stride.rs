@@ -1,11 +1,11 @@
-//! The price of a request: the virtual time that it takes at weight 1.
+//! The stride of a request: the virtual time that it takes at weight 1.
 //!
-//! Lanes share the limit that binds, so the price is the time that this limit needs for the request.
+//! Lanes share the limit that binds, so the stride is the time that this limit needs for the request.
 //! With 500 requests and 90,000 tokens a minute, a load of 3,000 costs 0.12 s while `rpm` binds, and
-//! 2 s while `tpm` does. Until a limit has held a waiter back, the highest of these prices applies, as
+//! 2 s while `tpm` does. Until a limit has held a waiter back, the highest of these strides applies, as
 //! in dominant resource fairness (A. Ghodsi et al., 2011).
 //!
-//! Slots have no price until a hold is measured, so they take no part in that comparison. Instead they
+//! Slots have no stride until a hold is measured, so they take no part in that comparison. Instead they
 //! count as binding if all are taken, or if the resource has no other limit.
 
 use crate::caps;
@@ -78,33 +78,33 @@ impl Resource {
         rates.map(|limit| limit.true_up != TrueUp::Both).min().unwrap_or(false)
     }
 
-    pub(crate) fn price_of(&self, load: &Load) -> u128 {
-        self.price(|cost| load.cost(cost))
+    pub(crate) fn stride_of(&self, load: &Load) -> u128 {
+        self.stride(|cost| load.cost(cost))
     }
 
-    /// The price of a usage, given its units under each cost. At most that of a whole quota.
-    pub(crate) fn price(&self, units: impl Fn(&Cost) -> u64) -> u128 {
+    /// The stride of a usage, given its units under each cost. At most that of a whole quota.
+    pub(crate) fn stride(&self, units: impl Fn(&Cost) -> u64) -> u128 {
         if self.shares_load() {
             return virtual_cost(units(&Cost::Load), 1);
         }
-        let price = |limit: Limit<'_>| {
+        let stride = |limit: Limit<'_>| {
             let pace = limit.pace();
             let per_unit = (horizon_ms(&limit) * UNITS_PER_MS / pace).max(1);
             virtual_cost(units(&limit.spec.cost).min(pace), 1) * u128::from(per_unit)
         };
         if let Some(limit) = self.binding_limit() {
-            return price(limit);
+            return stride(limit);
         }
         let slots_bind = self.slots_bind();
         let may_bind =
             |limit: &Limit<'_>| counts_leases(limit.spec) == slots_bind || !self.learns_holds();
-        self.limits().filter(may_bind).map(price).max().unwrap_or(0)
+        self.limits().filter(may_bind).map(stride).max().unwrap_or(0)
     }
 
     /// The most that a lane may stay behind the clock while a ceiling blocks it: a part of its smallest
     /// ceiling, and the last turn, by which a lane with a lower weight may have moved the clock.
     pub(crate) fn lag_max(&self, lane: &LaneName, request: u128) -> u128 {
-        let (settings, whole) = (self.spec.lane(lane), self.price(|_| u64::MAX));
+        let (settings, whole) = (self.spec.lane(lane), self.stride(|_| u64::MAX));
         let ceilings = self.limits().filter_map(|limit| {
             let ceiling = limit.pace().min(*settings.max.get(limit.name)?);
             Some(whole / u128::from(limit.pace()) * u128::from(ceiling))
@@ -115,12 +115,12 @@ impl Resource {
         (slack / u128::from(settings.weight.max(1))).saturating_add(last_turn)
     }
 
-    /// The most that a lane can owe: the price of a whole quota. Without one, it is a multiple of the
-    /// price of a request.
+    /// The most that a lane can owe: the stride of a whole quota. Without one, it is a multiple of the
+    /// stride of a request.
     pub(crate) fn debt_max(&self, request: u128) -> u128 {
         match self.shares_load() {
             true => request.saturating_mul(caps::LANE_DEBT_REQUESTS.into()),
-            false => self.price(|_| u64::MAX),
+            false => self.stride(|_| u64::MAX),
         }
     }
 }
