@@ -228,7 +228,7 @@ test-released-clients: debug-build
 	sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider -o pythonpath=$(CURDIR)/sdk/python/tests tests/compat/released_budgets.py
 
 test-pace: setup-test ## Run the pace beside no limiter, against SEEDS=500 simulated providers and workloads
-	RATEQUEUE_PACE_SEED=$(or $(SEED),10000) RATEQUEUE_PACE_SEEDS=$(or $(SEEDS),500) $(CARGO) test --workspace --locked --test pace sweep -- --show-output
+	RATEQUEUE_PACE_SEED=$(or $(SEED),10000) RATEQUEUE_PACE_SEEDS=$(or $(SEEDS),500) $(CARGO) test --workspace --locked --test simulations pace::sweep -- --show-output
 
 billing: debug-build ## Compare the bill with a provider's ledger, under every ending and fault: SEEDS=20
 	sdk/python/install.sh
@@ -288,7 +288,7 @@ fix: ## Format the code and regenerate the OpenAPI document and the command, Pyt
 	UPDATE_GOLDENFILES=1 $(CARGO) test --quiet --lib telemetry::metrics
 
 golden: ## Rewrite the expected output of the golden scripts
-	UPDATE_GOLDENFILES=1 $(CARGO) test -p ratequeue-limiter --test golden
+	UPDATE_GOLDENFILES=1 $(CARGO) test -p ratequeue-limiter --test rules golden::
 
 bench: release-build ## Compare with Redis and a null server, time the clients, and check the targets (about twelve minutes)
 	scripts/setup.sh bench

@@ -8,8 +8,6 @@
     missing_docs
 )]
 
-mod sharing;
-
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{

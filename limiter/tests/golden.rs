@@ -10,23 +10,21 @@
     missing_docs
 )]
 
-mod language;
-mod twins;
-
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
 use goldenscript::ArgumentConsumer;
-use language::fast::{self, Holders, Reporting};
-use language::{Result, print};
 use ratequeue_limiter::{
     Acquire, Adopt, Applied, Call, Cancel, Command, Detach, End, Extend, Keepalive, LEVEL_MAX,
     LaneUsage, LeaseId, LogTime, Outcome, Phase, Reattach, Recharge, Refusal, Release, Reply,
     RequestId, ResourceName, ResourceView, SyncBlocks,
 };
-use twins::Twins;
+
+use crate::language::fast::{self, Holders, Reporting};
+use crate::language::{self, Result, print};
+use crate::twins::Twins;
 
 /// Outcomes of one entry that are listed; more are counted.
 const OUTCOMES_LISTED_MAX: usize = 12;

@@ -8,8 +8,8 @@ use ratequeue_limiter::{
     ResourceName, Resume,
 };
 
-use crate::setup::{MS, SECOND, pick};
-use crate::world::{Action, World};
+use super::setup::{MS, SECOND, pick};
+use super::world::{Action, World};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {

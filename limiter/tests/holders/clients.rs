@@ -6,9 +6,9 @@ use ratequeue_limiter::{
     Phase, Priority, Refusal, Release, Reply, TtlMs, WaitMs, caps,
 };
 
-use crate::nodes::Shot;
-use crate::setup::{LOAD_MAX, MS, SECOND, pick};
-use crate::world::{Action, World};
+use super::nodes::Shot;
+use super::setup::{LOAD_MAX, MS, SECOND, pick};
+use super::world::{Action, World};
 
 /// The TTL of a rare request that outlasts most blocks.
 pub const LONG_TTL_MS: u64 = 12_000;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use ratequeue_limiter::caps;
 
-use crate::changes::Version;
-use crate::clients::{Grant, LONG_TTL_MS};
-use crate::setup::{Limit, MS, Rule, SECOND};
-use crate::world::World;
+use super::changes::Version;
+use super::clients::{Grant, LONG_TTL_MS};
+use super::setup::{Limit, MS, Rule, SECOND};
+use super::world::World;
 
 /// No lease is used for longer than this.
 const USE_US_MAX: u64 = LONG_TTL_MS * MS + SECOND;

@@ -6,9 +6,9 @@ use ratequeue_limiter::{
     Command, Holder, HolderId, LEVEL_MAX, LogTime, Report, State, SyncBlocks, caps,
 };
 
-use crate::changes::Change;
-use crate::setup::{MS, SECOND, Setup, pick};
-use crate::world::{Action, Entry, World};
+use super::changes::Change;
+use super::setup::{MS, SECOND, Setup, pick};
+use super::world::{Action, Entry, World};
 
 const MILLION: u64 = 1_000_000;
 /// A report without a response is sent again after this time.

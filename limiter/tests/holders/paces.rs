@@ -4,9 +4,9 @@ use ratequeue_limiter::{
     Command, Feedback, LeaseView, LimitName, Phase, ProviderQuota, Release, Reply,
 };
 
-use crate::nodes::Shot;
-use crate::setup::{MS, Rule, pick};
-use crate::world::{Action, World};
+use super::nodes::Shot;
+use super::setup::{MS, Rule, pick};
+use super::world::{Action, World};
 
 impl World {
     /// Reports a limit through a committed lease, and calls every holder soon after a cut.

@@ -11,7 +11,7 @@ use ratequeue_limiter::{
     TrueUp, WaitMs,
 };
 
-use crate::setup::{MS, SECOND};
+use super::setup::{MS, SECOND};
 
 const ID: HolderId = HolderId { node: 1, process: 1 };
 const MINUTE: u64 = 60 * SECOND;

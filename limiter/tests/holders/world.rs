@@ -9,10 +9,10 @@ use ratequeue_limiter::{
     RequestId, State, SyncBlocks,
 };
 
-use crate::changes::{Change, Changes};
-use crate::clients::Grant;
-use crate::nodes::{Node, Shot};
-use crate::setup::{MS, PERIOD_US, SECOND, Setup, pick};
+use super::changes::{Change, Changes};
+use super::clients::Grant;
+use super::nodes::{Node, Shot};
+use super::setup::{MS, PERIOD_US, SECOND, Setup, pick};
 
 const NODES: usize = 3;
 /// Clients and faults stop at this time.

@@ -10,8 +10,8 @@ use ratequeue_limiter::{
     ResourceSpec, WorkOutcome, caps,
 };
 
-use crate::group::{Group, LIMITS, name, preset};
-use crate::provider::{MINUTE, Provider, Response};
+use super::group::{Group, LIMITS, name, preset};
+use super::provider::{MINUTE, Provider, Response};
 
 /// The retries of the providers' SDKs.
 const RETRIES: u32 = 2;

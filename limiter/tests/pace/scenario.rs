@@ -6,10 +6,10 @@ use std::ops::Range;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::group::{preset, setting};
-use crate::provider::Algorithm::{Bucket, Fixed, Sliding};
-use crate::provider::{Delay, MINUTE, Provider, Reset};
-use crate::run::{History, Workload, run_with};
+use super::group::{preset, setting};
+use super::provider::Algorithm::{Bucket, Fixed, Sliding};
+use super::provider::{Delay, MINUTE, Provider, Reset};
+use super::run::{History, Workload, run_with};
 
 /// The length of a run in minutes.
 pub const MINUTES: u32 = 10;

@@ -11,12 +11,12 @@ use std::ops::Range;
 
 use ratequeue_limiter::Priority;
 
-use crate::group::setting;
-use crate::provider::Algorithm::Bucket;
-use crate::provider::{MINUTE, Reset};
-use crate::run::{Arrival, History};
-use crate::scenario::Shape::{Batch, Bursts, Steady, Workers};
-use crate::scenario::{Dice, MINUTES, Scenario, TOKENS};
+use super::group::setting;
+use super::provider::Algorithm::Bucket;
+use super::provider::{MINUTE, Reset};
+use super::run::{Arrival, History};
+use super::scenario::Shape::{Batch, Bursts, Steady, Workers};
+use super::scenario::{Dice, MINUTES, Scenario, TOKENS};
 
 const ALL: Range<u32> = 0..MINUTES;
 /// The headroom of a preset.

@@ -5,7 +5,7 @@ mod workload;
 
 use ratequeue_limiter::{LEVEL_FAIRNESS, LEVEL_MAX, Load};
 
-use crate::TOLERANCE;
+use crate::fairness::TOLERANCE;
 use run::Run;
 use workload::{Tenant, Workload, tokens};
 
@@ -33,7 +33,7 @@ fn cold_error(workload: &Workload, level: u32) -> f64 {
 
 /// Random workloads in which every tenant always has waiters.
 fn workloads() -> impl Iterator<Item = Workload> {
-    (1..=crate::seeds()).map(Workload::random).map(|mut workload| {
+    (1..=crate::fairness::seeds()).map(Workload::random).map(|mut workload| {
         // Equal holds free all slots in one instant, before any of their workers acquires again.
         if workload.spread == 0.0 {
             workload.tenants.iter_mut().for_each(|tenant| tenant.workers += workload.slots);

@@ -8,7 +8,7 @@ use ratequeue_limiter::{
     Cost, Kind, LaneKey, LaneSpec, LeaseSpec, LimitDraft, Load, QueueSpec, ResourceSpec, caps,
 };
 
-use crate::scenario::{Scenario, Shape, name, pick};
+use crate::fairness::scenario::{Scenario, Shape, name, pick};
 
 #[derive(Debug, Clone)]
 pub struct Tenant {

@@ -7,13 +7,11 @@
     clippy::indexing_slicing
 )]
 
-mod common;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::common::{append, entries, entry, id, indexes, small, vote};
 use bytes::Bytes;
-use common::{append, entries, entry, id, indexes, small, vote};
 use ratequeue_storage::{Entry, LogError, LogOptions, LogState, LogStore};
 
 /// The chunk files of the log, oldest first.

@@ -7,17 +7,15 @@
     clippy::indexing_slicing
 )]
 
-mod sink;
-
 use std::fs;
 use std::time::Duration;
 
+use crate::sink::{Sink, fill, fill_in, group, header, open, value};
 use ratequeue_storage::keys::{KIND_LEASE, KIND_META, KIND_RESOURCE, RECORD_KEY_BYTES};
 use ratequeue_storage::{
     GroupName, Header, Layout, LogId, Slot, SlotError, SpaceProbe, StateError, StateOptions,
     StateStore,
 };
-use sink::{Sink, fill, fill_in, group, header, open, value};
 
 #[test]
 fn slots_take_turns_and_survive_restarts() {

@@ -7,14 +7,12 @@
     clippy::indexing_slicing
 )]
 
-mod sink;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::sink::{Sink, fill_in, group, open};
 use ratequeue_storage::{Layout, Slot};
-use sink::{Sink, fill_in, group, open};
 
 /// A state after some checkpoints, and what each of them held.
 struct Template {

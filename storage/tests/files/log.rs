@@ -7,16 +7,14 @@
     clippy::indexing_slicing
 )]
 
-mod common;
-
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::channel;
 use std::thread;
 
+use crate::common::{append, entries, entry, id, indexes, small, vote};
 use bytes::Bytes;
-use common::{append, entries, entry, id, indexes, small, vote};
 use ratequeue_storage::{Entry, LogError, LogOptions, LogState, LogStore, ReadLimit};
 
 type Step = Box<dyn Fn(&LogStore)>;
@@ -235,7 +233,7 @@ fn readers_see_a_whole_log_while_it_is_written_truncated_and_purged() {
                         assert_eq!(entry.id.index, held[0].id.index + at as u64);
                         assert_eq!(
                             entry.payload,
-                            common::entry(entry.id.term, entry.id.index).payload
+                            crate::common::entry(entry.id.term, entry.id.index).payload
                         );
                     }
                     reads.fetch_add(1, Ordering::Relaxed);

@@ -79,7 +79,7 @@ fn holders_keep_the_limits_in_true_time() {
         let Ok(tally) = std::panic::catch_unwind(|| World::new(seed).run()) else {
             panic!(
                 "again: RATEQUEUE_HOLDERS_SEED={seed} RATEQUEUE_HOLDERS_RUNS=1 \
-                 cargo test -p ratequeue-limiter --test holders"
+                 cargo test -p ratequeue-limiter --test simulations holders::"
             );
         };
         tally.into_iter().for_each(|(situation, n)| *total.entry(situation).or_default() += n);

@@ -1,0 +1,13 @@
+//! The files of a node. Tests that start processes have their own binaries, because a child briefly
+//! inherits the file locks of other tests.
+
+#[path = "../common/mod.rs"]
+mod common;
+#[path = "../sink/mod.rs"]
+mod sink;
+
+mod identity;
+mod log;
+mod log_corruption;
+mod state;
+mod state_corruption;
