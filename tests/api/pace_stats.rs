@@ -127,3 +127,21 @@ async fn a_paced_event_reports_each_change() {
         assert_eq!(names, [Some("r"), Some("tpm"), cause]);
     }
 }
+
+#[tokio::test]
+async fn a_pace_that_rises_without_feedback_has_a_warning() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    let open = |cost| json!({"kind": "rate", "algorithm": "token_bucket", "quota": OPEN_QUOTA, "window_ms": 60_000, "cost": cost});
+    let limits = json!({"rpm": open("one"), "tpm": open("load")});
+    client.define("r", json!({"limits": limits, "feedback": {"adaptive": true}})).await;
+    let warning = async || client.stats("r").await["limits"]["rpm"]["warning"].take();
+    assert!(warning().await.is_null());
+
+    for _ in 0..3 {
+        client.release(&client.granted("r", json!({"wait_ms": 10_000})).await.id()).await.is(200);
+    }
+    assert!(warning().await.as_str().unwrap().contains("keeps rising"));
+    observe(client, "r", 1, 29_999, 30_000).await;
+    assert!(warning().await.is_null());
+}

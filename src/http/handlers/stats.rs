@@ -27,6 +27,9 @@ use crate::telemetry::stats::{RangeQuery, SortBy, ratio};
 const BUCKETS_MAX: usize = 250_000;
 /// A quota may differ from the provider's limit by a tenth of it without a warning.
 const QUOTA_TOLERANCE_DIVISOR: u64 = 10;
+const NO_FEEDBACK: &str = "The pace keeps rising, because the resource has no numbers and no client has \
+    reported a quota or a 429. If your workers call `acquire` themselves, nothing limits them: set \
+    quotas, or use `install`, `wrap`, `rq.fetch` or the proxy.";
 
 /// Get the statistics of a resource
 ///
@@ -86,8 +89,21 @@ pub(super) fn wire_limits(
     limits: &[core::LimitUsage],
     spec: &core::ResourceSpec,
 ) -> BTreeMap<String, LimitStatsDetail> {
-    let limits = limits.iter();
-    limits.map(|limit| (limit.name.to_string(), wire_limit(resource, limit, spec))).collect()
+    let has_feedback = limits.iter().any(|limit| {
+        limit.provider_limit.is_some()
+            || limit.debited > 0
+            || limit.pace_cause == Some(core::PaceCause::Throttled)
+    });
+    let is_unguided =
+        !has_feedback && limits.iter().all(|limit| limit.quota >= core::caps::OPEN_QUOTA);
+    let wire = |limit: &core::LimitUsage| {
+        let mut stats = wire_limit(resource, limit, spec);
+        if is_unguided && limit.pace > Some(2 * core::caps::START_PACE) {
+            stats.warning = Some(NO_FEEDBACK.to_owned());
+        }
+        (limit.name.to_string(), stats)
+    };
+    limits.iter().map(wire).collect()
 }
 
 fn wire_limit(
