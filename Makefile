@@ -300,7 +300,10 @@ bench-providers: release-build ## Run provider workloads with and without RateQu
 	set -f; RATEQUEUE_BIN=target/release/ratequeue sdk/python/bench/providers/run.sh $(ROWS)
 
 bench-etcd: release-build ## Compare with etcd, and measure failover and idle cost (about six minutes)
-	scripts/bench/run.sh --binary target/release/ratequeue --only batch null 'three nodes' etcd --connections 1 64 --rounds 6 --seconds 2
+	scripts/setup.sh bench
+	scripts/bench/compare.py --binary target/release/ratequeue --only speed --etcd
+	python3 scripts/bench/promises.py --binary target/release/ratequeue
 
-bench-full: ## Compare the binary of `make dist` with Redis and etcd at 1 to 256 connections (over half an hour)
-	program=$$(scripts/dist/program.sh) && scripts/bench/run.sh --binary "$$program"
+bench-full: ## Compare the binary of `make dist` with Redis and etcd (over half an hour)
+	scripts/setup.sh bench
+	program=$$(scripts/dist/program.sh) && scripts/bench/compare.py --binary "$$program" --etcd --rounds 5

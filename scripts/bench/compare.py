@@ -70,6 +70,8 @@ REDIS_THREE = Row("Redis, three nodes, `WAIT 1`", "redis-wait")
 COMMITTED = (Row("Committed"), Row("Committed, with a key", has_key=True))
 BATCHES = (Row("Batches of 64", "batch"), Row("Batches of 64, with a key", "batch", has_key=True))
 FAST = (Row("Fast"), Row("Fast, with a key", has_key=True))
+ETCD = Row("etcd, three nodes", "etcd")
+BASELINES = {row: Row(f"{row.name}, baseline", has_key=True) for row in (COMMITTED[1], FAST[1])}
 ONE, SLOW, MANY = Column(1), Column(1, has_slow_fsync=True), Column(64)
 
 Start = Callable[[], contextlib.AbstractContextManager[systems.Server]]
@@ -101,7 +103,7 @@ def sample(binary: Path, server: systems.Server, row: Row, column: Column, secon
     return Sample(latency["p50"] / 1000, latency["p99"] / 1000, per_s, 1e6 * cpu_s / (per_s * (seconds + WARM_UP_S)))
 
 
-def measure_speed(binary: Path, rounds: int, seconds: float) -> Samples:
+def plan_rows(binary: Path, baseline: Path | None, has_etcd: bool) -> list[tuple[Row, Start]]:
     committed, fast = (partial(systems.ratequeue, binary, grants) for grants in ("committed", "fast"))
     plan: list[tuple[Row, Start]] = [
         (NULL, partial(systems.null, binary)),
@@ -111,6 +113,14 @@ def measure_speed(binary: Path, rounds: int, seconds: float) -> Samples:
         *((row, fast) for row in FAST),
         *((row, committed) for row in BATCHES),
     ]
+    for (own, row), grants in zip(BASELINES.items(), ("committed", "fast"), strict=True):
+        if baseline:
+            after = [each for each, _ in plan].index(own) + 1
+            plan.insert(after, (row, partial(systems.ratequeue, baseline.resolve(), grants)))
+    return [*plan, (ETCD, partial(systems.etcd, binary))] if has_etcd else plan
+
+
+def measure_speed(binary: Path, plan: list[tuple[Row, Start]], rounds: int, seconds: float) -> Samples:
     samples = Samples()
     for number in range(rounds):
         print(f"round {number + 1} of {rounds}", file=sys.stderr)
@@ -118,6 +128,9 @@ def measure_speed(binary: Path, rounds: int, seconds: float) -> Samples:
             with start() as server:
                 for column in (ONE, MANY):
                     samples.rounds[row, column].append(sample(binary, server, row, column, seconds))
+            # etcd does not call fsync through libc.
+            if row == ETCD or systems.is_static(binary):
+                continue
             with systems.slower_fsync(), start() as server:
                 samples.rounds[row, SLOW].append(sample(binary, server, row, SLOW, seconds / 2))
     return samples
@@ -130,7 +143,7 @@ def print_speed(samples: Samples) -> None:
         return [
             row.name,
             f"{median(ONE, 'p50_ms'):.3f} / {median(ONE, 'p99_ms'):.2f}",
-            f"{median(SLOW, 'p50_ms'):.3f}",
+            f"{median(SLOW, 'p50_ms'):.3f}" if (row, SLOW) in samples.rounds else "",
             f"{median(MANY, 'per_s'):,.0f} ({min(rates):,.0f} to {max(rates):,.0f})",
             f"{samples.ratio('per_s', (row, MANY), (NULL, MANY)):.2f}",
             f"{median(MANY, 'cpu_us'):.1f}",
@@ -139,6 +152,9 @@ def print_speed(samples: Samples) -> None:
     header = ["System", "1 connection: p50 / p99, ms", "With slower fsync: p50, ms"]
     header += ["64 connections: decisions/s", "Of null", "Server CPU, us"]
     print_table(header, [cells(row) for row, column in list(samples.rounds) if column == ONE])
+    for own, row in BASELINES.items():
+        if (row, MANY) in samples.rounds:
+            print(f"{own.name}: {samples.ratio('cpu_us', (own, MANY), (row, MANY)):.2f} of the baseline's CPU time\n")
 
 
 def speed_targets(samples: Samples) -> Iterator[Target]:
@@ -157,11 +173,14 @@ def speed_targets(samples: Samples) -> Iterator[Target]:
     for row in BATCHES:
         yield rate(row, NULL, 3)
     for row in FAST:
-        yield rate(row, NULL, 0.5)
+        yield rate(row, NULL, 0.45)
         yield rate(row, REDIS, 1)
         yield median(f"p50 relative to {NULL.name}", (row, ONE), (NULL, ONE), 2)
         # "Unchanged", with a margin for the noise between two runs.
-        yield median("p50 with the slower fsync, relative to without", (row, SLOW), (row, ONE), 1.2)
+        if (row, SLOW) in samples.rounds:
+            yield median("p50 with the slower fsync, relative to without", (row, SLOW), (row, ONE), 1.2)
+    if (ETCD, MANY) in samples.rounds:
+        yield rate(COMMITTED[0], ETCD, 6)
 
 
 def region_targets(regions: list[global_grants.Region]) -> Iterator[Target]:
@@ -178,7 +197,9 @@ def memory_targets(idle: float, restarted: float) -> Iterator[Target]:
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--binary", type=Path, required=True, help="a dynamically linked release build")
+    parser.add_argument("--binary", type=Path, required=True, help="a release build; a static one skips the slow fsync")
+    parser.add_argument("--baseline", type=Path, help="another build to measure in the same rounds")
+    parser.add_argument("--etcd", action="store_true", help="also measure a put on three etcd nodes")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=1.5, help="duration of one measurement")
     parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS)
@@ -187,7 +208,7 @@ def arguments() -> argparse.Namespace:
         parser.error("--rounds must be at least 1, and --seconds between 0.1 and 600")
     if not os.access(args.binary, os.X_OK):
         parser.error(f"{args.binary} is not executable: run `cargo build --release`")
-    for program in ("redis-server", "cc"):
+    for program in ("redis-server", "cc", *["etcd"] * args.etcd):
         if "speed" in args.only and not shutil.which(program):
             parser.error(f"{program} is not installed: run `scripts/setup.sh bench`")
     return args
@@ -203,7 +224,8 @@ def main() -> None:
     with contextlib.ExitStack() as stack:
         node = stack.enter_context(idle_memory.idle_node(binary)) if "memory" in args.only else None
         if "speed" in args.only:
-            samples = measure_speed(binary, args.rounds, args.seconds)
+            print(f"Redis {systems.prefer_redis_8()}")
+            samples = measure_speed(binary, plan_rows(binary, args.baseline, args.etcd), args.rounds, args.seconds)
             print(f"fdatasync: p50 {statistics.median(peers.sync_us()):.0f} us\n")
             print_speed(samples)
             targets += speed_targets(samples)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -67,9 +68,9 @@ def null(binary: Path) -> Iterator[Server]:
 
 @contextlib.contextmanager
 def ratequeue(binary: Path, grants: str) -> Iterator[Server]:
-    """Runs three nodes with the resource `bench`, whose limit is never reached. Yields the leader."""
+    """Runs three nodes with the resource `bench`, whose rate limit is never reached. Yields the leader."""
     with servers.cluster(binary) as cluster:
-        limits = {"slots": {"kind": "concurrency", "quota": 1_000_000_000}}
+        limits = {"rate": {"kind": "rate", "algorithm": "token_bucket", "quota": 10**9, "window_ms": 1_000}}
         put_resource(f"http://{cluster.places[0]}", "bench", {"limits": limits, "grants": grants})
         yield Server(str(cluster.leader()[1]), [cluster.pid])
 
@@ -86,6 +87,28 @@ def redis(replicas: int) -> Iterator[Server]:
         for replica in others:
             _wait_for_replica(int(str(replica.leader()[1]).rpartition(":")[2]))
         yield Server(url, [pid for server in (primary, *others) for pid in server.pids])
+
+
+@contextlib.contextmanager
+def etcd(binary: Path) -> Iterator[Server]:
+    with peers.etcd(binary) as server:
+        yield Server(str(server.leader()[1]), server.pids)
+
+
+def prefer_redis_8() -> str:
+    """Puts Redis 8 from conda-forge on the PATH, if micromamba can install it. Returns the version in use."""
+    prefix = servers.ROOT / "target/tools/redis"
+    if not (prefix / "bin/redis-server").exists() and shutil.which("micromamba"):
+        channel = ["--override-channels", "--channel", "conda-forge"]
+        command = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix), *channel, "redis-server=8"]
+        subprocess.run(command, stdout=sys.stderr, check=False)
+    os.environ["PATH"] = f"{prefix / 'bin'}{os.pathsep}{os.environ['PATH']}"
+    return subprocess.check_output(["redis-server", "--version"], text=True).split()[2].removeprefix("v=")
+
+
+def is_static(binary: Path) -> bool:
+    """Returns true for a binary that `slower_fsync` cannot affect."""
+    return "libc.so" not in subprocess.run(["ldd", binary], capture_output=True, text=True, check=False).stdout
 
 
 def _wait_for_replica(port: int) -> None:
