@@ -39,7 +39,7 @@ impl State {
             permits: block.permits,
             first_token: block.first_token,
             ttl_ms: block.ttl_ms,
-            units: block.units.clone(),
+            units: if block.is_written_off { Units::new() } else { block.units.clone() },
             settled: block.settled,
             adopted: block.adopted.clone(),
         });
