@@ -149,7 +149,8 @@ extends! {
         #[serde(skip_serializing_if = "is_default")]
         pub debited: (u64),
         /// Present if `provider_limit` differs from the quota by more than 10 %. It includes the
-        /// command that corrects the quota. Also present if the limit is too small for fast grants.
+        /// command that corrects the quota. Also present if the limit is too small for fast grants,
+        /// or if its pace keeps rising without any feedback.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub warning: (Option<String>),
     }
