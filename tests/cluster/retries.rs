@@ -3,7 +3,6 @@
 use serde_json::json;
 
 use crate::cluster::{Cluster, done, failed};
-use crate::harness::run;
 use crate::turn::Turn;
 
 #[tokio::test]
@@ -49,10 +48,4 @@ async fn a_rejected_replacement_can_be_retried_and_opens_nothing() {
         cluster.at(id).get("/v1/cluster").await.problem(401, "unauthenticated");
     }
     stranger.get("/v1/cluster").await.problem(401, "unauthenticated");
-
-    let url = admin.url();
-    let again =
-        run(&["cluster", "remove-node", "--id", "3", "--url", &url, "--api-key", &key], &[]).await;
-    assert_eq!(done(&again).trim(), "node 3 is not a member of the cluster");
-    assert!(String::from_utf8_lossy(&again.stderr).contains("its nodes are [1, 2, 4]"));
 }

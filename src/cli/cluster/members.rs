@@ -11,7 +11,6 @@ use clap::Args;
 use ratequeue_api::cluster::{AdoptRequest, ChangeRequest, NodeView};
 
 use super::{ClusterArgs, Nodes, Target, check_authenticated, is_formed};
-use crate::cli::output::warn;
 use crate::cli::{failed, print};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
@@ -75,17 +74,10 @@ impl AddNode {
 impl RemoveNode {
     pub async fn run(self) -> Result<Exit, Failed> {
         let nodes = self.target.nodes().await?;
-        let unlisted = match nodes.region_of(self.id) {
-            Err(unlisted) if nodes.is_from_file() => return Err(unlisted),
-            // The cluster no longer lists a node whose removal finished after an interrupted run.
-            listed => listed.err(),
-        };
+        nodes.region_of(self.id)?;
         let exit =
             change(&nodes, &ChangeRequest::Remove { node: self.id, shrink: self.shrink }).await?;
-        match unlisted {
-            Some(unlisted) => warn(&unlisted.text),
-            None => print("Stop the node and remove it from the cluster file.\n"),
-        }
+        print("Stop the node and remove it from the cluster file.\n");
         Ok(exit)
     }
 }

@@ -147,11 +147,6 @@ impl Nodes {
         self.nodes.iter().map(|node| node.region.as_str()).collect()
     }
 
-    /// Returns true if the list comes from a cluster file.
-    pub fn is_from_file(&self) -> bool {
-        self.source == FILE
-    }
-
     /// Polls all nodes concurrently, waiting at most [`NODE_TIMEOUT`] for a hung one.
     pub async fn poll(&self) -> Result<Vec<NodeReport>, Failed> {
         Ok(join_all(self.polls()?).await)
@@ -229,7 +224,7 @@ impl Nodes {
         let node = self.nodes.iter().find(|node| node.id == id);
         node.map(|node| node.region.as_str()).ok_or_else(|| {
             let ids: Vec<u64> = self.nodes.iter().map(|node| node.id).collect();
-            let add = if self.is_from_file() {
+            let add = if self.source == FILE {
                 ". Add it there first"
             } else {
                 ". It may have been removed already"
