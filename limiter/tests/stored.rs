@@ -557,3 +557,32 @@ fn budgets_prices_and_daily_usage_keep_their_bytes() {
     assert_eq!(window.level(), ratequeue_limiter::LEVEL_COUNTED_WINDOW);
     assert_eq!(hex(&window), "0401ebe28cf20dffffffffffffffffff0104013c0000");
 }
+
+#[test]
+fn endings_months_and_clock_jumps_keep_their_bytes() {
+    use ratequeue_limiter::{Basis, LEVEL_ENDINGS, PriceKey};
+
+    let Command::PutResource(mut priced) = put("api") else { panic!("not a put") };
+    priced.spec.prices = BTreeMap::from([(PriceKey::new("load").unwrap(), 1_000_000)]).into();
+    let day = |day: i64| {
+        let (calendar, number) = (Calendar::UTC_DAYS, day * 86_400);
+        Command::BeginPeriod(BeginPeriod { calendar, number, remaining_ms: 80_000_000 })
+    };
+    let mut state = State::at_level(LEVEL_ENDINGS);
+    state.apply(1, LogTime(0), vec![Command::PutResource(priced), day(1), day(300), day(1)]);
+    let outcomes = state.apply(2, LogTime(1), vec![acquire("a", Load::Scalar(4))]).outcomes;
+    let Ok(Reply::Acquired(lease)) = &outcomes[0] else { panic!("{outcomes:?}") };
+    state.apply(3, LogTime(2), vec![Command::Extend(Extend::new(lease.id, None))]);
+    // The lease expires, and then outlives the usual retention.
+    state.apply(4, LogTime(100_000_000), vec![Command::Tick]);
+    state.apply(5, LogTime(200_000_000), vec![Command::Tick]);
+
+    let releases = [Basis::Measured, Basis::Estimated, Basis::Unused]
+        .map(|basis| Command::Release(Release { basis, ..Release::new(lease.id, None) }));
+    assert!(releases.iter().all(|release| release.level() == LEVEL_ENDINGS));
+    let mut lines = format!("commands: {}\n", hex(&releases));
+    for (key, record) in state.to_records() {
+        lines += &format!("{key:?}: {}\n", hex(&(key, &record)));
+    }
+    assert_eq!(lines, include_str!("stored/endings.hex"), "\nthe format changed:\n{lines}");
+}

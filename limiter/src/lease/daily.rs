@@ -17,6 +17,8 @@ impl State {
         reported: Option<Load>,
         is_measured: bool,
     ) -> Result<(), InvariantViolation> {
+        let is_measured =
+            if self.level().marks_estimates() { is_measured } else { reported.is_some() };
         let lease = self.records.lease(seq)?;
         let Some((load, lane)) = terms(lease) else {
             return self.await_settle(

@@ -3,14 +3,41 @@
 //! The report sets the bill as a release in time would have. The limits of the lease's own resource
 //! are only debited, because the provider may have counted the reservation meanwhile.
 
+use crate::caps;
 use crate::lease::billing::Statement;
 use crate::lease::usage::Report;
 use crate::model::command::Release;
 use crate::model::ids::ResourceId;
 use crate::model::lease_id::LeaseId;
+use crate::model::level::Level;
 use crate::model::outcome::Refusal;
+use crate::model::time::LogTime;
+use crate::state::bill::Expiry;
+use crate::state::lease::{LeaseRecord, LeaseStage};
+use crate::state::resource::ResourceRecord;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
+
+/// Keeps what a lease that is about to expire needs for a report, including its instance.
+pub(super) fn await_report(
+    lease: &mut LeaseRecord,
+    resource: &mut ResourceRecord,
+    now: LogTime,
+    level: Level,
+) {
+    let amends =
+        level.amends_expired_bills() && (lease.bill.is_some() || resource.spec.usage_days > 0);
+    if let Some(instance) = resource.instance_mut() {
+        instance.keep_until = match amends {
+            true => instance.keep_until.max(now.after_us(caps::LATE_REPORT_US)),
+            false => now.after_us(caps::REMEMBERED_US_MIN),
+        };
+    }
+    if let (true, LeaseStage::Held(holding)) = (amends, &lease.stage) {
+        let expiry = Expiry { granted: holding.granted, posting: None, is_archived: false };
+        lease.bill.get_or_insert_default().expiry = Some(Box::new(expiry));
+    }
+}
 
 impl State {
     pub(crate) fn release_expired(

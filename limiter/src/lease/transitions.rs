@@ -19,6 +19,7 @@
 use crate::caps;
 use crate::collections::index;
 use crate::lease::budgets::Quote;
+use crate::lease::late::await_report;
 use crate::model::block::GrantPath;
 use crate::model::command::Acquire;
 use crate::model::event::{Corrections, EndDetails, EventKind, Rejection, UsageChange};
@@ -28,7 +29,6 @@ use crate::model::numbers::TtlMs;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::time::LogTime;
 use crate::state::admission::terms::Terms;
-use crate::state::bill::Expiry;
 use crate::state::lease::{Client, Ended, Holding, LeaseRecord, LeaseStage, Pool, Presence, Share};
 use crate::state::store::indexes::Retained;
 use crate::state::store::records::{EditLease, RecordKey};
@@ -381,10 +381,7 @@ impl State {
         mut ending: Ending,
     ) -> Result<(), InvariantViolation> {
         let state = ending.state;
-        debug_assert!(
-            !matches!(state, LeaseState::Waiting | LeaseState::Held),
-            "{state:?} is not an end state"
-        );
+        debug_assert!(!matches!(state, LeaseState::Waiting | LeaseState::Held), "it must end");
         let lease = self.records.lease(seq)?;
         let id = lease.resource;
         if lease.pool().is_some() {
@@ -397,9 +394,6 @@ impl State {
         let level = self.level();
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let timer = lease.timer();
-        let awaits_report = state == LeaseState::Expired
-            && level.amends_expired_bills()
-            && (lease.bill.is_some() || resource.spec.usage_days > 0);
         let fencing_token = match &lease.stage {
             LeaseStage::Waiting { .. } => {
                 let existed = resource.live.queue.remove(lease.priority, seq);
@@ -413,13 +407,6 @@ impl State {
                 resource.live.deferred.remove(&seq);
                 let record = changes.edit(id.key(), &mut resource.record);
                 record.limits_mut().for_each(|mut limit| limit.free(&lease.load));
-                // An expired lease can still report usage, which needs its instance.
-                if let (LeaseState::Expired, Some(instance)) = (state, record.instance_mut()) {
-                    instance.keep_until = match awaits_report {
-                        true => instance.keep_until.max(entry.now.after_us(caps::LATE_REPORT_US)),
-                        false => entry.now.after_us(caps::REMEMBERED_US_MIN),
-                    };
-                }
                 Some(holding.fencing_token)
             }
             LeaseStage::Ended(_) => return Err(InvariantViolation::new("a lease ends twice")),
@@ -432,12 +419,10 @@ impl State {
         ending.used = ending.used.or_else(|| lease.reported());
         let is_counted = resource.spec.keeps_usage(level) && ending.is_used() && !ending.is_waived;
         let (details, corrections) = (ending.details(lease), ending.corrections.boxed());
-        if let Some(bill) = lease.bill.as_mut().filter(|_| state != LeaseState::Expired) {
+        if state == LeaseState::Expired {
+            await_report(lease, changes.edit(id.key(), &mut resource.record), entry.now, level);
+        } else if let Some(bill) = &mut lease.bill {
             bill.close(&mut self.indexes.charged);
-        }
-        if let (true, LeaseStage::Held(Holding { granted, .. })) = (awaits_report, &lease.stage) {
-            let expiry = Expiry { granted: *granted, posting: None, is_archived: false };
-            lease.bill.get_or_insert_default().expiry = Some(Box::new(expiry));
         }
         lease.finish(Ended {
             state,
@@ -462,9 +447,7 @@ impl State {
             details,
         };
         entry.emit_in(resource, lease.named_lane(), ended);
-        let is_measured =
-            if level.marks_estimates() { ending.is_measured } else { ending.used.is_some() };
-        if is_counted { self.count_lease(seq, ending.used, is_measured) } else { Ok(()) }
+        if is_counted { self.count_lease(seq, ending.used, ending.is_measured) } else { Ok(()) }
     }
 
     /// Evicts an ended lease, which frees its request id. The caller updates the eviction order.
