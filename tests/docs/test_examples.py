@@ -19,6 +19,7 @@ PAGES = {
     "docs/concepts.md": 0,
     "docs/sharing.md": 0,
     "docs/budgets.md": 2,
+    "docs/costs.md": 0,
     "docs/pace.md": 0,
     "docs/fast-grants.md": 0,
     "docs/recipes.md": 10,
