@@ -1,0 +1,137 @@
+"""Compares usage rows and budgets with the provider's ledger. Amounts are in millionths.
+
+The rules are those of docs/costs.md, and nothing here depends on what a client reported to the server. An attempt
+usually has one correct charge. It has several if the ledger cannot show what the client knew: for example, a dropped
+stream is measured if the client had read ahead to its usage, and estimated otherwise.
+"""
+
+import itertools
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from decimal import Decimal
+
+from endings import FEE, POOL, PRICES, USUAL_OUTPUT, Attempt, Json, Request
+from ledger import STORED_FACTOR
+
+COLUMNS = ("leases", "estimated", "spend", "estimated_spend")
+Rows = dict[str, dict[str, Counter[str]]]
+"""The totals of COLUMNS, by lane and resource."""
+
+
+@dataclass(frozen=True)
+class Charge:
+    low: int
+    high: int
+    estimated: bool = True
+
+    def __repr__(self) -> str:
+        return f"estimated {self.low}..{self.high}" if self.estimated else f"measured {self.low}"
+
+
+def totals(rows: Iterable[Json]) -> Rows:
+    found: Rows = defaultdict(lambda: defaultdict(Counter))
+    for row in rows:
+        if amounts := {column: row[column] for column in COLUMNS if row.get(column)}:
+            found[row["lane"]][row["resource"]].update(amounts)
+    return found
+
+
+def estimate(request: Request, resource: str, output: tuple[int, int], stored: int = 0) -> Charge:
+    """Prices the prompt and a range of output. A client may not know which part of a prompt was cached."""
+    prices = {part: Decimal(price) for part, price in PRICES[resource].items()}
+    per_output = prices.pop("output")
+    per_input = list(prices.values()) if request.cached else [prices["input"]]
+    low, high = (min(tokens, request.max_tokens) * per_output for tokens in output)
+    return Charge(
+        FEE + math.ceil(request.prompt * min(per_input) + low),
+        FEE + math.ceil((request.prompt + stored) * max(per_input) + high),
+    )
+
+
+def reservation(request: Request, resource: str) -> Charge:
+    stored = STORED_FACTOR * request.prompt * ("previous_response_id" in request.call.body)
+    return estimate(request, resource, (USUAL_OUTPUT[0], request.max_tokens), stored)
+
+
+def unfinished(request: Request, attempt: Attempt, text_read: int) -> Charge:
+    """The client has seen at least the text that the worker read, and at most the text that the provider sent."""
+    low, high = max(text_read, USUAL_OUTPUT[0]), max(attempt.text_sent, USUAL_OUTPUT[1])
+    if request.call.api == "messages" and attempt.text_sent:
+        # The first event reports the input and one output token. From then on, the usual output does not apply.
+        low, high = text_read, (attempt.text_sent if text_read else high) + 1
+    return estimate(request, attempt.resource, (low, high))
+
+
+def allowed_charges(request: Request, attempt: Attempt) -> Iterator[Charge | None]:
+    """Yields each correct charge of an attempt. None means that its lease does not count."""
+    last = attempt is request.attempts[-1]
+    if attempt.status == 429:
+        yield None
+    elif attempt.status in (400, 500) or (attempt.finished and attempt.has_usage):
+        cost = FEE + math.ceil(attempt.cost)
+        yield Charge(cost, cost, estimated=request.ending == "priority tier")
+    elif attempt.finished:
+        yield estimate(request, attempt.resource, (attempt.text_sent, attempt.text_sent))
+
+    if attempt.status in (None, 200):
+        received = last and request.outcome == "read"
+    else:
+        received = not last or request.outcome != "died"
+    if not received:
+        yield unfinished(request, attempt, request.text_read if last else 0)
+    if request.may_lose_report:
+        yield reservation(request, attempt.resource)
+
+
+def explains(charges: list[Charge], row: Counter[str]) -> bool:
+    estimates = [charge for charge in charges if charge.estimated]
+    return (
+        (row["leases"], row["estimated"]) == (len(charges), len(estimates))
+        and row["spend"] - row["estimated_spend"] == sum(charge.low for charge in charges if not charge.estimated)
+        and sum(each.low for each in estimates) <= row["estimated_spend"] <= sum(each.high for each in estimates)
+    )
+
+
+def diagnose(bills: list[list[Charge]], row: Counter[str], seen: bool) -> str:
+    if not seen:
+        return "billed but never sent"
+    if row["spend"] > max(sum(charge.high for charge in bill) for bill in bills):
+        return "billed too much"
+    if row["spend"] < min(sum(charge.low for charge in bill) for bill in bills):
+        return "billed too little" if row["spend"] else "served for free"
+    return "wrongly marked or counted"
+
+
+def check_request(request: Request, rows: dict[str, Counter[str]]) -> Iterator[str]:
+    requested = POOL if request.call.pooled else (request.call.body["model"],)
+    for resource in sorted({*requested, *rows}):
+        attempts = [attempt for attempt in request.attempts if attempt.resource == resource]
+        choices = [list(allowed_charges(request, attempt)) for attempt in attempts]
+        if request.may_lose_grant and resource in requested:
+            choices.append([None, reservation(request, resource)])
+        bills = [[charge for charge in bill if charge] for bill in itertools.product(*choices)]
+        row = rows.get(resource, Counter())
+        if not any(explains(bill, row) for bill in bills):
+            yield (
+                f"{diagnose(bills, row, bool(attempts))} ({request.worker}, {request.ending}, fault {request.fault}): "
+                f"{resource} has {dict(row)}, expected {choices}; {describe(request)}"
+            )
+
+
+def check_budget(tenant: str, limits: Json, requests: Iterable[Request], rows: Rows) -> Iterator[str]:
+    own = [row for each in requests if each.call.tenant == tenant for row in rows.get(each.call.lane, {}).values()]
+    for column in ("spend", "leases"):
+        used, total = limits[column]["used"], sum(row[column] for row in own)
+        if used != total:
+            yield f"a budget differs from its rows: {tenant} has {column} of {used}, and its rows have {total}"
+
+
+def describe(request: Request) -> str:
+    call = request.call
+    return (
+        f"lane {call.lane}, {call.api}, stream {call.body['stream']}, prompt {request.prompt}, "
+        f"cached {request.cached}, max_tokens {request.max_tokens}, parked {request.parked}, "
+        f"read {request.text_read}, outcome {request.outcome!r}, {request.attempts}"
+    )

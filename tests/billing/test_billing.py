@@ -1,0 +1,109 @@
+"""A seeded run that compares RateQueue's bill with the mock provider's ledger, however the requests end.
+
+Four workers use the real SDKs: blocking Python, asyncio, TypeScript, and a program behind the proxy. Each request has
+its own lane and names its tenant in the metadata. The usage rows therefore show what every request cost, and a
+request that is billed too much cannot hide another that is billed too little.
+
+    endings.py    the resources, and the endings that a request can draw
+    ledger.py     the mock provider, which plays each ending and records what it served
+    workers.py    the worker processes: python_worker.py and sdk/typescript/test/billing-worker.ts
+    rounds.py     one round of requests for each fault
+    charges.py    the charges that docs/costs.md allows for the ledger's entries
+
+A seed fixes the requests and the faults, but not their timing. `make billing SEED=7 SEEDS=1` repeats one.
+"""
+
+import asyncio
+import os
+import random
+import subprocess
+from collections import Counter
+
+import pytest
+from endings import ENDINGS, WORKERS, Workload
+from ledger import Provider
+from ratequeue.testing import find_binary
+from rounds import DEATHS, FAULTS, Run
+from workers import Setup, build_typescript
+
+from cluster import Cluster
+
+FIRST_SEED = int(os.environ.get("RATEQUEUE_BILLING_SEED", 1))
+SEEDS = int(os.environ.get("RATEQUEUE_BILLING_SEEDS", 20))
+
+
+@pytest.fixture(scope="session")
+def script(tmp_path_factory):
+    return build_typescript(tmp_path_factory.mktemp("typescript"))
+
+
+def test_short(script, tmp_path):
+    check(0, ["leader", "SIGTERM", "outage", "SIGKILL"], script, tmp_path)
+
+
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + SEEDS))
+def test_long(seed, script, tmp_path):
+    # A run ends with a signal, which saves one start of the workers.
+    last = DEATHS[seed % 2]
+    others = [fault for fault in random.Random(seed).sample(FAULTS, len(FAULTS)) if fault != last]
+    check(seed, [*others, last], script, tmp_path)
+
+
+def check(seed, faults, script, directory):
+    workload, cluster = Workload(seed), Cluster(directory)
+
+    async def play():
+        provider = Provider(workload.requests)
+        server = await asyncio.start_server(provider.serve, "127.0.0.1", 0, backlog=1024)
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        run = Run(seed, cluster, workload, provider, Setup(directory, script, url, cluster.url))
+        try:
+            await run.play(faults)
+        finally:
+            server.close()
+            print_violations(run.violations, directory)
+        return run
+
+    try:
+        cluster.start()
+        run = asyncio.run(play())
+    finally:
+        cluster.stop()
+    print(f"seed {seed}: {figures(workload.requests.values(), run.rows)}")
+    if run.violations:
+        pytest.fail(f"seed {seed} has {len(run.violations)} violations; the logs are in {directory}", pytrace=False)
+    check_coverage(workload.requests.values())
+    subprocess.run([find_binary(), "verify-log", "--data", directory / "data-1"], check=True, stdout=subprocess.DEVNULL)
+
+
+def check_coverage(requests):
+    """Fails if a worker passed only because it did not play an ending."""
+    played = {(each.worker, each.ending) for each in requests if len(each.attempts) == len(each.replies)}
+    assert played >= {(worker, ending) for worker in WORKERS for ending in ENDINGS} - {("proxy", "failed over")}
+    for outcome in ("cancelled", "died"):
+        for sent in (True, False):
+            found = {each.worker for each in requests if each.outcome == outcome and bool(each.attempts) == sent}
+            assert found == set(WORKERS), (outcome, sent)
+
+
+def print_violations(violations, directory):
+    """Prints one example of each kind, and writes all of them to a file."""
+    (directory / "violations.txt").write_text("\n".join(violations))
+    kinds = {}
+    for violation in sorted(violations):
+        kinds.setdefault(violation.partition(":")[0], []).append(violation)
+    for examples in kinds.values():
+        print(f"{len(examples)} x {examples[0]}")
+
+
+def figures(requests, rows):
+    total = sum((row for lane in rows.values() for row in lane.values()), Counter())
+    unsent = [each for each in requests if not each.attempts]
+    return {
+        "requests": len(requests),
+        "attempts": sum(len(each.attempts) for each in requests),
+        "unsent": len(unsent),
+        "unsent_but_billed": sum(each.call.lane in rows for each in unsent),
+        "logged_as_lost": sum(each.parked and each.fault == "SIGTERM" and each.may_lose_report for each in requests),
+        **total,
+    }

@@ -1,0 +1,120 @@
+"""The worker processes.
+
+A worker reads lines of JSON: {"start": [Call, ...]} and {"cancel": [lane, ...]}. It writes {"ready": true} once,
+{"lane", "text": tokens} for each chunk of text that it reads, and {"lane", "outcome"} at the end of a call.
+"""
+
+import asyncio
+import json
+import os
+import re
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from endings import Request
+from ratequeue.testing import find_binary
+
+TYPESCRIPT = Path(__file__).resolve().parents[2] / "sdk/typescript"
+DEADLINE_S = 240
+EXIT_WAIT_S = 2
+ENVIRONMENT = {name: os.environ[name] for name in ("PATH", "PYTHONPATH") if name in os.environ}
+"""The SDKs must find no credentials, proxies or base URLs."""
+
+
+def build_typescript(directory: Path) -> Path:
+    """Compiles the worker outside the package, whose build directory other suites replace."""
+    subprocess.run(
+        [TYPESCRIPT / "node_modules/.bin/tsc", "-p", TYPESCRIPT, "--noCheck", "--outDir", directory], check=True
+    )
+    (directory / "node_modules").symlink_to(TYPESCRIPT / "node_modules")
+    (directory / "package.json").write_text('{"type": "module"}')
+    return directory / "test/billing-worker.js"
+
+
+@dataclass
+class Setup:
+    directory: Path
+    script: Path
+    provider_url: str
+    node_urls: str
+
+
+class Worker:
+    def __init__(self, kind: str, setup: Setup, requests: dict[str, Request]) -> None:
+        self.kind = kind
+        self.log = setup.directory / f"{kind}.log"
+        self.processes: list[asyncio.subprocess.Process] = []
+        """The first holds the leases, and the last runs the SDKs. They differ only with the proxy."""
+        self._setup = setup
+        self._requests = requests
+
+    async def start(self, stream_usage: bool) -> None:
+        setup = self._setup
+        urls = (
+            [await self._start_proxy(stream_usage)] if self.kind == "proxy" else [setup.provider_url, setup.node_urls]
+        )
+        if self.kind in ("typescript", "proxy"):
+            output = await self._spawn("node", "--expose-gc", setup.script, *urls)
+        else:
+            output = await self._spawn(sys.executable, Path(__file__).with_name("python_worker.py"), self.kind, *urls)
+        assert await asyncio.wait_for(output.readline(), DEADLINE_S), self.log.read_text()
+        self._reader = asyncio.create_task(self._read_events(output))
+
+    async def _start_proxy(self, stream_usage: bool) -> str:
+        flags = ["--upstream", self._setup.provider_url, "--url", self._setup.node_urls, "--resource", "{model}"]
+        flags += ["--listen", "127.0.0.1:0", "--drain", "1s", *["--stream-usage"] * stream_usage]
+        output = await self._spawn(find_binary(), "proxy", *flags)
+        url = re.search(r"http://[\d.:]+\d", (await asyncio.wait_for(output.readline(), DEADLINE_S)).decode())
+        assert url, self.log.read_text()
+        return url[0]
+
+    async def _spawn(self, *args: str | Path) -> asyncio.StreamReader:
+        env = {**ENVIRONMENT, "HOME": str(self._setup.directory)}
+        with self.log.open("ab") as log:
+            process = await asyncio.create_subprocess_exec(
+                *args, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, env=env
+            )
+        self.processes.append(process)
+        assert process.stdout
+        return process.stdout
+
+    async def _read_events(self, output: asyncio.StreamReader) -> None:
+        async for line in output:
+            event = json.loads(line)
+            request = self._requests[event["lane"]]
+            request.text_read += event.get("text", 0)
+            request.outcome = event.get("outcome")
+
+    def send(self, **command: Any) -> None:
+        assert self.processes[-1].stdin
+        self.processes[-1].stdin.write(json.dumps(command).encode() + b"\n")
+
+    async def end(self, signal: int) -> set[str]:
+        """Signals the process that holds the leases, and waits for its exit and its last events.
+
+        Returns the lanes whose reports it logged as lost. That is allowed only after it has waited for them.
+        """
+        holder, began, logged = self.processes[0], time.monotonic(), len(self.log.read_text())
+        assert holder.returncode is None, f"{self.kind} has crashed: {self.log.read_text()}"
+        while holder.returncode is None:
+            assert time.monotonic() < began + DEADLINE_S, f"{self.kind} hangs at its exit"
+            # Python discards a SystemExit that is raised in a finalizer, so the signal may need repeating.
+            holder.send_signal(signal)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(holder.wait(), DEADLINE_S / 2)
+        waited = time.monotonic() - began >= EXIT_WAIT_S
+        await self.kill()
+        await self._reader
+        return set(re.findall(r"lane (r\d+)", self.log.read_text()[logged:])) if waited else set()
+
+    async def kill(self) -> None:
+        while self.processes:
+            process = self.processes.pop()
+            with suppress(ProcessLookupError):
+                process.kill()
+            await process.wait()
