@@ -31,7 +31,7 @@ const OUTCOMES_LISTED_MAX: usize = 12;
 /// Reports that `sync` applies before it fails.
 const REPORTS_MAX: usize = 5;
 /// So many scripts there are: one that is lost is missed.
-const SCRIPTS: usize = 353;
+const SCRIPTS: usize = 354;
 
 struct Script {
     twins: Twins,

@@ -14,8 +14,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ratequeue_limiter::{
-    Acquire, Call, Command, Detach, Keepalive, LEVEL_CALLERS, LeaseId, LeaseView, NO_CALL, Phase,
-    Reattach, Recharge, Reply,
+    Acquire, Call, Command, Detach, Keepalive, LEVEL_CALLERS, LEVEL_ENDINGS, LeaseId, LeaseView,
+    NO_CALL, Phase, Reattach, Recharge, Reply,
 };
 use ratequeue_raft::{Applied, Group, LeaseRead};
 
@@ -132,6 +132,15 @@ impl DisconnectGuard {
     /// As [`DisconnectGuard::reattach`].
     pub async fn recharge(&mut self, lease: LeaseId) -> Result<(LeaseView, u64), ServiceError> {
         self.update(Command::Recharge(Recharge { lease })).await
+    }
+
+    /// Withdraws this request's claim to a grant that it will not deliver, so that the grant lapses.
+    pub async fn withhold(&mut self, lease: LeaseId) {
+        if self.call != NO_CALL && self.group.level() >= LEVEL_ENDINGS {
+            let detach = Detach { calls: vec![(lease, self.call)], for_good: false };
+            // After a failure the lease expires instead, and counts as estimated.
+            let _ = self.group.submit(Command::Detach(detach)).await;
+        }
     }
 
     async fn update(&mut self, command: Command) -> Result<(LeaseView, u64), ServiceError> {

@@ -147,7 +147,7 @@ impl Service {
         router.by_lease(group, lease, &read).await
     }
 
-    /// Polls another client's lease, without claiming it or keeping it alive.
+    /// Polls another client's lease, without keeping it alive or claiming it for a client that has left.
     async fn observe(
         &self,
         group: &Group,
@@ -156,10 +156,17 @@ impl Service {
         until: Instant,
     ) -> Result<LeaseView, ServiceError> {
         loop {
-            let view =
-                group.read_lease(lease).await?.view.ok_or_else(ServiceError::lease_not_found)?;
+            let read = group.read_lease(lease).await?;
+            let view = read.view.ok_or_else(ServiceError::lease_not_found)?;
             if !self.is_valid(caller) {
                 return Err(Denied::Unauthenticated.into());
+            }
+            // A client that may release the lease may also use it, so the grant must not be refunded.
+            if !read.claimed && caller.check(Action::Resources, &view.resource).is_ok() {
+                group.read_barrier().await?;
+                if group.read(|state| state.awaits_poll(lease)) {
+                    return Ok(DisconnectGuard::passive(group).reattach(view).await?.0);
+                }
             }
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() || !matches!(view.phase, Phase::Waiting(_)) {

@@ -54,7 +54,9 @@ impl LongPoll<'_> {
                 Phase::Held(grant)
                     if Duration::from_millis(grant.expires_in_ms) < self.min_time_left =>
                 {
-                    sleep(Duration::from_millis(grant.expires_in_ms + 1)).await;
+                    let expired = Instant::now() + Duration::from_millis(grant.expires_in_ms + 1);
+                    Box::pin(guard.withhold(view.id)).await;
+                    sleep_until(expired).await;
                     view = Box::pin(guard.confirm(view.id)).await?;
                 }
                 // The limiter recharges a lease at most twice, so this cannot repeat forever.

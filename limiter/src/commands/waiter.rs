@@ -90,6 +90,6 @@ impl State {
     pub(crate) fn recharge(&mut self, entry: &mut Entry, recharge: Recharge) -> Outcome {
         let lease = recharge.lease;
         self.with_lease(entry, lease, |state, entry, _| Ok(state.defer_if_late(entry, lease)?))?;
-        self.lease_reply(lease.number(), entry.now).map(Reply::Attended)
+        self.deliver(lease.number(), entry.now).map(Reply::Attended)
     }
 }

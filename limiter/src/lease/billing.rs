@@ -41,13 +41,22 @@ impl Statement<'_> {
         let has_totals = lease.progress.as_ref().is_some_and(|it| it.usage.total.is_some());
         let is_known = match lease.bill.as_deref() {
             Some(Bill { unpriced: Some(_), .. }) => false,
+            Some(Bill { spend: Some(_), .. }) if self.billed.is_some() => true,
+            Some(Bill { spend: Some(_), .. }) if usage.is_some() => !self.keeps_reservation(lease),
             // Running totals alone do not replace a higher reservation.
-            Some(Bill { spend: Some(spend), floor, .. }) => {
-                self.billed.or(usage).is_some() || (has_totals && spend <= floor)
-            }
+            Some(Bill { spend: Some(spend), floor, .. }) => has_totals && spend <= floor,
             Some(_) | None => usage.is_some() || has_totals,
         };
         is_known && matches!(self.basis, Basis::Unstated | Basis::Measured)
+    }
+
+    /// Returns true if `used` omits a dimension, whose load then stands for its usage.
+    fn keeps_reservation(self, lease: &LeaseRecord) -> bool {
+        let Some(used @ Load::Map(_)) = self.used else { return false };
+        lease.load.dimensions().any(|(name, units)| {
+            let total = lease.progress.as_ref().and_then(|it| it.usage.dimensions.get(name));
+            used.dimension(name.as_str()).is_none() && units > total.copied().unwrap_or(0)
+        })
     }
 }
 

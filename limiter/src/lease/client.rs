@@ -67,7 +67,9 @@ impl State {
 
     /// The lease as its client is about to receive it. That claims a grant of the same command.
     pub(crate) fn deliver(&mut self, seq: LeaseSeq, now: LogTime) -> Result<LeaseView, Refusal> {
-        let is_due = |lease: &LeaseRecord| lease.is_unclaimed() && !lease.is_overdue(now);
+        let is_due = |lease: &LeaseRecord| {
+            lease.awaits_poll() && !lease.is_deferred() && !lease.is_overdue(now)
+        };
         if self.level().claims_queued_grants()
             && self.records.leases.get(seq).is_some_and(|it| is_due(it))
         {
@@ -112,10 +114,9 @@ impl State {
                 self.edit_live(seq, |lease| lease.client.presence = Presence::Detached)
             }
             // The lease was granted, but its client never received it.
-            LeaseStage::Held(holding)
-                if client.claim_until.is_none_or(|at| {
-                    at == holding.deadline && self.level().claims_queued_grants()
-                }) =>
+            LeaseStage::Held(_)
+                if client.claim_until.is_none()
+                    || (lease.awaits_poll() && self.level().claims_queued_grants()) =>
             {
                 let claim_until = Some(entry.now.after_ms(claim_ms));
                 self.edit_live(seq, |lease| lease.client.claim_until = claim_until)?;

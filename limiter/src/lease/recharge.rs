@@ -88,6 +88,8 @@ impl State {
     }
 
     fn charge_again(&mut self, entry: &mut Entry, seq: LeaseSeq) -> Result<(), InvariantViolation> {
+        let needs_claim =
+            self.level().claims_queued_grants() && self.records.lease(seq)?.is_undelivered();
         self.take_deferral(entry, seq)?;
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let lease = changes.edit(seq.key(), lease);
@@ -103,6 +105,10 @@ impl State {
             }
         });
         holding.charges = charges.collect();
+        // Its client may be between two polls, like that of a grant from the queue.
+        if needs_claim && record.spec.charges_outlast(lease.ttl_ms) {
+            lease.client.claim_until.get_or_insert(holding.deadline);
+        }
         lease.progress.get_or_insert_default().recharged_at = Some(entry.now);
         entry.emit(resource, EventKind::Recharged { lease: lease.id(seq) });
         Ok(())

@@ -310,6 +310,12 @@ impl LeaseRecord {
         self.client.claim_until.is_some()
     }
 
+    /// Returns true for an unclaimed grant whose client is not known to have left.
+    pub(crate) fn awaits_poll(&self) -> bool {
+        let LeaseStage::Held(holding) = &self.stage else { return false };
+        self.client.claim_until == Some(holding.deadline)
+    }
+
     pub(crate) fn is_ended(&self) -> bool {
         matches!(self.stage, LeaseStage::Ended(_))
     }

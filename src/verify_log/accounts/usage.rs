@@ -105,8 +105,15 @@ impl Usage {
         }
         let least = if report.kind == Kind::Release { 0 } else { *spend };
         let due = report.billed.or(usage.as_ref()).map(price);
+        let map =
+            report.used.filter(|used| matches!(used, Load::Map(_)) && report.billed.is_none());
+        let is_partial = map.is_some_and(|used| {
+            let mut omitted =
+                self.load.dimensions().filter(|it| dimension(used, it.0.as_str()).is_none());
+            omitted.any(|(name, units)| units > self.dimensions.get(name).copied().unwrap_or(0))
+        });
         self.is_measured = match due {
-            Some(due) => may_measure && due.is_some(),
+            Some(due) => may_measure && due.is_some() && !is_partial,
             None => self.is_measured && *spend <= self.floor,
         };
         let due = if self.is_waived { 0 } else { due.flatten().unwrap_or(*spend).max(self.floor) };

@@ -10,7 +10,7 @@ const ACQUIRE: &str = "/v1/resources/r/acquire";
 /// A node with one slot on `r`, where a request costs 1,000 and a unit of input costs 1.
 async fn priced() -> NodeInside {
     stable_day().await;
-    let node = NodeInside::start().await;
+    let node = NodeInside::with_keys().await;
     node.client.create("money", cap(1_000_000, "spend")).await;
     let prices = json!({"one": 1_000_000_000, "input": 1_000_000, "cache_write": 2_000_000});
     let body =
@@ -43,6 +43,7 @@ async fn a_late_release_gives_the_same_bill_as_one_in_time() {
         (json!({"outcome": "throttled"}), [0, 0, 0, 0]),
         (json!({"used": {"input": 7}}), [1, 0, 1_007, 0]),
         (json!({"used": {"input": 700}, "estimated": true}), [1, 1, 1_700, 1_700]),
+        (json!({"used": {"cache_write": 1}}), [1, 1, 1_102, 1_102]),
         (json!({"used": {"images": 1}}), [1, 1, 1_100, 1_100]),
         (json!({"billed": {"cache_write_1h": 5}, "estimated": false}), [1, 0, 1_010, 0]),
     ] {
@@ -94,4 +95,15 @@ async fn a_grant_from_the_queue_is_charged_only_if_a_poll_delivered_it() {
         tokio::join!(client.get(&path), client.release_with(&holder, json!({"unused": true})));
     assert_eq!(polled.str("state"), "held");
     assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
+}
+
+#[tokio::test]
+async fn a_grant_that_another_key_may_have_used_is_charged() {
+    let node = priced().await;
+    let (admin, owner) = (&node.client, node.client.scoped("acquire", &["*"]).await);
+    let holder = admin.granted("r", request(60_000)).await;
+    let waiter = owner.keyed(ACQUIRE, "k", request(2_000)).await;
+    admin.release_with(&holder, json!({"unused": true})).await.is(200);
+    assert_eq!(admin.get(&format!("/v1/leases/{}", waiter.id())).await.str("state"), "held");
+    assert_eq!(totals(admin).await, [1, 1, 1_100, 1_100]);
 }

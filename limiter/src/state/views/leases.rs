@@ -201,6 +201,13 @@ impl State {
         )
     }
 
+    /// Returns true for a grant that lapses at its deadline unless it is claimed.
+    #[must_use]
+    pub fn awaits_poll(&self, id: LeaseId) -> bool {
+        self.level().claims_queued_grants()
+            && self.lease_record(id).is_some_and(|lease| lease.awaits_poll())
+    }
+
     /// Returns true if a request id names a lease that is waiting or held.
     #[must_use]
     pub fn is_live_request(&self, request: &RequestId) -> bool {

@@ -189,7 +189,10 @@ impl Bill {
                 price.max(if is_final { 0 } else { before }).max(self.floor).min(MAX)
             }
         });
+        let is_reserved = |i: usize| dimensions(&self.load)[i] > self.highest()[i].unwrap_or(0);
+        let is_partial = matches!(used, Some(Used::Map(units)) if (0..2).any(|i| units[i].is_none() && is_reserved(i)));
         let is_known = match self.spend {
+            Some(_) if is_partial && report.billed.is_none() => false,
             None => self.reported.is_some(),
             Some(_) if usage.is_some() || report.billed.is_some() => !self.is_unpriced,
             Some(spend) => self.reported.is_some() && spend <= self.floor,

@@ -169,6 +169,15 @@ pub struct Resource {
     changed_in: u64,
 }
 
+impl Resource {
+    /// Returns true if something still counts a lease at its expiry.
+    fn outlasts(&self, lease: &Lease) -> bool {
+        let Spec { limits, billing, .. } = &self.spec;
+        let is_longer = |it: &Limit| it.kind != Kind::Concurrency && it.window_ms > lease.ttl_ms;
+        billing.is_billed() || billing.usage_days > 0 || limits.values().any(is_longer)
+    }
+}
+
 #[derive(Debug)]
 struct RememberedRequest {
     request: u64,
@@ -369,13 +378,8 @@ impl Model {
         if granted.presence != Presence::Attached {
             granted.presence = Presence::Attached;
             granted.claim_until = Some(self.now + self.resources[resource].spec.claim_ms * 1000);
-        } else if was_queued && self.level > 5 {
-            let Spec { limits, billing, .. } = &self.resources[resource].spec;
-            let outlasts =
-                |it: &Limit| it.kind != Kind::Concurrency && it.window_ms > granted.ttl_ms;
-            let lasts =
-                billing.is_billed() || billing.usage_days > 0 || limits.values().any(outlasts);
-            granted.claim_until = lasts.then_some(granted.deadline);
+        } else if was_queued && self.level > 5 && self.resources[resource].outlasts(granted) {
+            granted.claim_until = Some(granted.deadline);
         }
         for (name, limit) in &mut self.resources[resource].limits {
             let units = cost(&limit.spec, &granted.acquire.load);
@@ -399,10 +403,11 @@ impl Model {
     pub fn decide(&mut self, command: &Command) -> Answer {
         let answer = self.answer(command);
         // The response delivers a grant that the command itself has caused.
-        if let Command::Acquire(..) | Command::Reattach { .. } = command
+        if self.level > 5
             && let Answer::Held(lease) | Answer::Attended(lease, LeaseStage::Held) = answer
         {
-            self.leases[lease].claim_until = None;
+            let lease = &mut self.leases[lease];
+            lease.claim_until.take_if(|at| *at == lease.deadline);
         }
         self.settle_touched();
         answer

@@ -281,6 +281,9 @@ impl Model {
             self.end_deferral(id);
             let lease = &mut self.leases[id];
             lease.progress.charged_at = self.now;
+            if self.level > 5 && lease.call != 0 && self.resources[resource].outlasts(lease) {
+                lease.claim_until.get_or_insert(lease.deadline);
+            }
             for (name, limit) in &mut self.resources[resource].limits {
                 if limit.spec.kind != Kind::Concurrency {
                     let owner = id + 1_000_000 * lease.progress.recharges;
