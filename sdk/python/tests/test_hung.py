@@ -126,6 +126,6 @@ def test_what_a_hung_node_grants_after_all_is_given_back(own_node: Node) -> None
 
             def is_given_back() -> bool:
                 stats = client.stats("r")
-                return bool(stats["throughput"]["released_per_s"] > 0 and stats["held"] == 0)
+                return bool(stats["throughput"]["granted_per_s"] > 0 and stats["held"] == 0)
 
             eventually("it was granted and released", is_given_back, 20)
