@@ -13,6 +13,9 @@ import { now, sleep } from "./time.js";
 export const RETRIES_MAX = 20_000;
 const CONCURRENT_MAX = 256;
 const ROUND_MS = 6000;
+/** The rounds of several clients end together once per cycle. Otherwise a socket would always prevent the exit. */
+const CYCLE_MS = 7000;
+const ROUND_MS_MIN = 1000;
 const PAUSE_MS = 100;
 const LAST_TRY_MS = 1000;
 
@@ -51,7 +54,7 @@ export class Retries {
     try {
       for (let groups = this.#due(); groups.length > 0; groups = this.#due()) {
         const drained = await Promise.all(groups.map((group) => this.#drain(group)));
-        if (drained.includes(false)) await sleep(PAUSE_MS, undefined, true);
+        if (drained.includes(false)) await sleep(pauseMs(), undefined, true);
       }
     } finally {
       retrying.delete(this);
@@ -85,6 +88,15 @@ export class Retries {
     // It moves to the end, so that a release that always fails does not block its group.
     this.#queue.delete(release);
     this.#queue.set(release, entry);
-    return release.send(Math.min(ROUND_MS, entry.until - now()), true);
+    return release.send(Math.min(Math.max(roundLeftMs(), ROUND_MS_MIN), entry.until - now()), true);
   }
+}
+
+function roundLeftMs(): number {
+  return retrying.size > 1 ? ROUND_MS - (now() % CYCLE_MS) : ROUND_MS;
+}
+
+function pauseMs(): number {
+  const leftMs = roundLeftMs();
+  return PAUSE_MS + (leftMs < ROUND_MS_MIN ? leftMs + CYCLE_MS - ROUND_MS : 0);
 }
