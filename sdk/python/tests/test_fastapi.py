@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 import httpx
+import pytest
 
 import ratequeue
 from ratequeue._core import log
@@ -55,3 +56,35 @@ def test_closing_an_abandoned_generator_keeps_the_current_tenant():
             return context.current.get()
 
     assert contextvars.copy_context().run(run) == {"lane": "globex"}
+
+
+def interleaved():
+    for generator in [steps(), steps()] * 2:
+        next(generator, None)
+
+
+def closed_in_a_later_block():
+    next(generator := steps())
+    with ratequeue.options(lane="globex"):
+        generator.close()
+
+
+def finished_after_its_outer_block():
+    with ratequeue.options(lane="globex"):
+        next(generator := steps())
+    next(generator, None)
+
+
+def closed_by_another_task():
+    with ratequeue.options(lane="globex"):
+        next(generator := steps())
+        contextvars.copy_context().run(generator.close)
+
+
+@pytest.mark.parametrize(
+    "run", [interleaved, closed_in_a_later_block, finished_after_its_outer_block, closed_by_another_task]
+)
+def test_no_tenant_outlasts_its_block(run):
+    with ratequeue.options(lane="initech"):
+        run()
+        assert context.current.get() == {"lane": "initech"}

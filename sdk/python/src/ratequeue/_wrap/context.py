@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from contextvars import ContextVar
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar, Token
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Optional
 
@@ -24,6 +24,33 @@ _LEFT_CONTEXT = (
 )
 
 
+class _Block(dict[str, Any]):
+    """The options inside one block. Blocks in generators can end in any order, and in another context."""
+
+    def __init__(self, outer: Mapping[str, Any], overrides: Mapping[str, Any]) -> None:
+        super().__init__(outer, **overrides)
+        self.outer = outer
+
+    def leave(self, token: Token[Mapping[str, Any]], is_closed: bool) -> None:
+        """Restores the outer options. ``is_closed`` means that the block's generator was closed before its end."""
+        inner, found = None, current.get()
+        while found is not self and isinstance(found, _Block):
+            inner, found = found, found.outer
+        if found is not self:
+            if not is_closed:
+                warn_once("options", _LEFT_CONTEXT)
+        elif is_closed and inner is not None:
+            # The garbage collector may close a generator in the middle of another tenant's block.
+            inner.outer = self.outer
+        else:
+            outer = self.outer
+            # The block's own context may still need the link. Otherwise it goes, so that a succession of tasks forms no chain.
+            with suppress(ValueError):
+                current.reset(token)
+                self.outer = {}
+            current.set(outer)
+
+
 @contextmanager
 def options(**overrides: Unpack[_limited.Options]) -> Iterator[None]:
     """Overrides the acquire options of ``install``, wrapped clients and adapters, for the requests sent inside the block.
@@ -34,23 +61,15 @@ def options(**overrides: Unpack[_limited.Options]) -> Iterator[None]:
     Blocks nest, and also work in coroutines. Tasks started inside the block inherit the options; pool threads do not.
     ``metadata`` replaces that of the client or of an outer block as a whole, so repeat any key that selects a budget.
     """
-    outer, is_closed = current.get(), False
-    own = {**outer, **_limited.checked("options", overrides, shared=False)}
-    token = current.set(own)
+    block, is_closed = _Block(current.get(), _limited.checked("options", overrides, shared=False)), False
+    token = current.set(block)
     try:
         yield
     except GeneratorExit:
-        # The garbage collector may close a generator in the middle of another tenant's block.
         is_closed = True
         raise
     finally:
-        if current.get() is own:
-            current.set(outer)
-        elif not is_closed:
-            try:
-                current.reset(token)
-            except ValueError:
-                warn_once("options", _LEFT_CONTEXT)
+        block.leave(token, is_closed)
 
 
 @contextmanager
