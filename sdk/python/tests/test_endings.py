@@ -8,6 +8,7 @@ import sys
 import threading
 import time
 
+import aiohttp
 import httpx
 import httpx2
 import pytest
@@ -17,7 +18,7 @@ from waiting import eventually
 
 import ratequeue
 from ratequeue._core import outbox
-from ratequeue._runtime import collector, resender
+from ratequeue._runtime import collector, loops, resender
 from ratequeue.aio import AsyncClient
 
 PRICES = {"input": 10**6, "output": 10**7, "one": 10**9}
@@ -194,6 +195,25 @@ def test_a_cancelled_request_is_billed_only_if_the_provider_has_it(library, pric
     assert spend == leases * (FEE + 20)
 
 
+def test_aiohttp_bills_no_request_that_was_waiting_for_a_connection(priced):
+    s = priced()
+    s.account.reset(latency_s=60)
+
+    async def run():
+        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=1)) as http:
+            jobs = asyncio.gather(*(http.post(s.url + PATH, json=CHAT) for _ in range(4)), return_exceptions=True)
+            await asyncio.to_thread(eventually, "one is sent", lambda: s.account.counts()["requests"])
+            with pytest.raises(asyncio.TimeoutError):
+                await http.post(s.url + PATH, json=CHAT, timeout=aiohttp.ClientTimeout(0.05))
+            jobs.cancel()
+            await asyncio.gather(jobs, return_exceptions=True)
+
+    with s.install():
+        asyncio.run(run())
+    # The timeout is a failed connection, which costs only the fee.
+    assert bill(s) == (GUESSED[0] + FEE, 1)
+
+
 def test_a_grant_that_the_exit_has_abandoned_is_not_entered(priced, gate):
     s = priced()
     with ratequeue.Client(gate.url) as client:
@@ -235,6 +255,40 @@ def test_a_report_outlives_an_outage_and_its_event_loop_or_is_logged(bound, pric
     else:
         assert (bill(s), caplog.text) == (MEASURED, "")
         assert gate.bodies("release")[-1] == {"used": USED}
+
+
+def test_a_waiter_that_is_cancelled_in_an_outage_is_released_after_its_event_loop(priced, gate, monkeypatch):
+    monkeypatch.setattr(loops, "CLEANUP_TIMEOUT", 0.05)
+    s, gate.intercept = priced(), fail_releases
+    s.client.resources.pause(s.name)
+
+    async def run():
+        async with AsyncClient(gate.url) as client:
+            await client.acquire(s.name, LOAD, on_wait=lambda *_: asyncio.current_task().cancel()).open()
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(run())
+    s.client.resources.resume(s.name)
+    gate.intercept = lambda seen: None
+    assert bill(s) == (0, 0)
+
+
+def test_an_exit_has_time_for_all_its_leases_and_waiters(priced, gate):
+    s, count = priced(), 8
+    s.client.resources.patch(s.name, {"limits": {"slots": {"kind": "concurrency", "quota": count}}})
+    gate.intercept = lambda seen: time.sleep(0.4) if seen.action == "release" else None
+    code = f"""
+import threading, time
+held = [client.acquire(name, {LOAD}, retry_timeout=20).open() for _ in range({count})]
+for lease in held:
+    lease.report({USED})
+    waits = threading.Event()
+    acquire = client.acquire(name, {LOAD}, retry_timeout=20, on_wait=lambda *_: waits.set() or time.sleep(60))
+    threading.Thread(target=acquire.open, daemon=True).start()
+    waits.wait()
+"""
+    assert run_program(s, gate.url, code) == ""
+    assert bill(s) == (count * MEASURED[0], 0)
 
 
 def test_an_exit_during_an_outage_logs_every_report(priced, gate):

@@ -102,6 +102,10 @@ class LeaseState(Generic[E]):
         return cast(E, self._events[0])
 
     @property
+    def is_billed(self) -> bool:
+        return self.grant.view.is_billed
+
+    @property
     def is_lost(self) -> bool:
         return bool(self._events) and self.lost.is_set()
 

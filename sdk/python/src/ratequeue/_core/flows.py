@@ -471,26 +471,35 @@ class Core:
         return Grant(lease, until, was_extended=attempt.was_extended)
 
     def abandon(self, request: AcquireRequest, attempt: Attempt, budget: float) -> Flow[None]:
-        """Releases the queue position or the unused lease that an acquire may have created."""
+        """Releases the queue position or the unused lease that an acquire may have created.
+
+        A known lease enters the outbox at once, because the flow may never finish, and a waiter that is granted later is billed.
+        """
+        if (lease_id := attempt.lease_id) is None:
+            return self._abandon_by_key(request, attempt, budget)
+        lease = LeaseView(lease_id, request.name, "waiting", 0, {}, 0.0, 0.0, 0, 0.0)
+        release = Release(lease, unused(request, attempt.was_extended))
+        # A key that the caller chose may be in use again by the time of a retry.
+        if not request.has_given_key:
+            OUTBOX.add(self, release, request.lane)
+        return self._release_abandoned(release, attempt, budget)
+
+    def _abandon_by_key(self, request: AcquireRequest, attempt: Attempt, budget: float) -> Flow[None]:
+        """Abandons an acquire without a response. The same idempotency key returns the lease, if there is one."""
         if not attempt.sent:
             return
-        lease_id, feedback = attempt.lease_id, unused(request, attempt.was_extended)
         try:
-            if lease_id is None:
-                # No response has arrived yet. The same idempotency key returns the lease, if there is one.
-                response = yield from self.send(request.http(0), budget)
-                lease_id = attempt.lease_id = self._lease(request, response).id
+            attempt.lease_id = self._lease(request, (yield from self.send(request.http(0), budget))).id
         except RateQueueError as error:
             log.debug("nothing to abandon for %s: %s", request.name, error)
             return
-        lease = LeaseView(lease_id, request.name, "waiting", 0, {}, 0.0, 0.0, 0, 0.0)
+        yield from self.abandon(request, attempt, budget)
+
+    def _release_abandoned(self, release: Release, attempt: Attempt, budget: float) -> Flow[None]:
         try:
-            yield from self._release(lease, feedback, budget, quiet=True)
+            yield from self._release(release.lease, release.feedback, budget, quiet=True)
         except Unavailable:
-            # The waiter may still be granted, and would then be billed. A key that the caller chose may be in use again.
-            if not request.has_given_key:
-                OUTBOX.add(self, Release(lease, feedback), request.lane)
-                OUTBOX.retry(lease.id)
+            OUTBOX.retry(release.lease.id)
         attempt.clear()
 
     def _abandon_in_background(self, request: AcquireRequest, attempt: Attempt) -> Flow[None]:
@@ -723,7 +732,9 @@ class Core:
         for release, item in zip(releases, responses.batch_objects(response, len(releases))):
             for warning in responses.warnings_in(item):
                 warn_once((subject, warning), "server warning (%s): %s", subject, warning)
-            if item.get("status") == 200 and item.get("state") == "released":
+            if item.get("status") == 200 and (
+                item.get("state") in ("released", "cancelled") or release.feedback.unused
+            ):
                 OUTBOX.remove(release.lease.id)
             else:
                 left.append(release)

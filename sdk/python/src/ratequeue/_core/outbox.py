@@ -74,7 +74,7 @@ class Outbox:
             return False
         lease, report = entry.release.lease, entry.release.feedback.fields()
         message = (
-            "lease %s could not be released, so its report is lost (resource %s, lane %s, spend %s, report %s): %s"
+            "lease %s could not be released, so its report may be lost (resource %s, lane %s, spend %s, report %s): %s"
         )
         level = logging.WARNING if lease.is_billed else logging.DEBUG
         log.log(level, message, lease_id, lease.resource, entry.lane, lease.spend, report, reason)

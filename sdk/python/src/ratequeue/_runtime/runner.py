@@ -19,6 +19,7 @@ from .._core import descriptors, polls
 from .._core.backlog import Backlog
 from .._core.effects import MakeFlow
 from .._core.flows import CLEANUP_TIMEOUT, Core, Release
+from .._core.outbox import OUTBOX
 from .http1 import Endpoint
 from .releases import BackgroundReleases
 from .timers import new_thread
@@ -132,15 +133,18 @@ def _sweep(reference: weakref.ref[Runner]) -> None:
 
 _runners: weakref.WeakSet[Runner] = weakref.WeakSet()
 last_cleanups: list[Callable[[float], None]] = []
-"""Functions that run after the cleanups of all runners, with the same deadline."""
+"""Functions that run after the cleanups of all runners, with the deadline of the exit."""
 
 
 @atexit.register
 def clean_up_all(seconds: float = CLEANUP_TIMEOUT) -> None:
     """Runs the cleanups of all runners, within ``seconds`` in total."""
     until = time.monotonic() + seconds
-    for runner in list(_runners):
-        runner.clean_up(until)
+    runners = list(_runners)
+    # A runner sends one release at a time. If bills are at stake, it leaves half of the time to the outbox, which sends batches.
+    has_bills = any(getattr(owner, "is_billed", False) for runner in runners for owner in runner.cleanups.copy())
+    for runner in runners:
+        runner.clean_up(until - seconds / 2 if has_bills or OUTBOX.entries else until)
     for clean_up in last_cleanups:
         clean_up(until)
 

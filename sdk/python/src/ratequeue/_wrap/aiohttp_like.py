@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import traceback
 from collections import deque
 from typing import Any, Callable, Optional
 
@@ -122,7 +123,18 @@ class _InspectedBuffer(deque[bytes]):
         self._on_chunk()
 
 
+def _was_connecting(error: BaseException) -> bool:
+    """Returns True if a cancellation arrived before the request had its first connection."""
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    is_redirected = any(frame.f_code.co_name == "_request" and frame.f_locals.get("history") for frame in frames)
+    return not is_redirected and any(frame.f_globals.get("__name__") == "aiohttp.connector" for frame in frames)
+
+
 def _ending(error: BaseException) -> Ending:
+    # aiohttp's total timeout cancels the request, and replaces the exception.
+    cause = error.__context__ if isinstance(error, asyncio.TimeoutError) else error
+    if isinstance(cause, asyncio.CancelledError) and _was_connecting(cause):
+        return "unused" if cause is error else "unsent"
     unsent = (aiohttp.ClientConnectorError, aiohttp.InvalidURL, getattr(aiohttp, "ConnectionTimeoutError", ()))
     return "unsent" if isinstance(error, unsent) else "broken" if isinstance(error, Exception) else "closed"
 
