@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use ratequeue_api::client::{Client, ClientError, Held, Report};
+use ratequeue_api::feedback::RequestOutcome;
 use serde_json::{Value, json};
 
 use super::fake::{problem, serve};
@@ -81,6 +82,17 @@ async fn only_a_billed_release_outlasts_an_outage() {
     eventually("the other release fails", || async { setup.state.lock().warnings.pop() }).await;
     setup.state.lock().error = None;
     setup.accepts_only(json!({"used": 2})).await;
+}
+
+#[tokio::test]
+async fn a_retried_release_has_no_outdated_feedback() {
+    let setup = Setup::start(Some(problem(503, "no-leader")));
+    let mut report = used(2).outcome(RequestOutcome::Throttled);
+    report.retry_after_ms = Some(400);
+    report.observed.insert("tokens".into(), 0);
+    setup.hold("priced").await.release_with(&report).await.unwrap_err();
+    setup.state.lock().error = None;
+    setup.accepts_only(json!({"used": 2, "outcome": "throttled", "retry_after_ms": 1})).await;
 }
 
 #[tokio::test]

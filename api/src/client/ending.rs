@@ -6,7 +6,7 @@
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
@@ -45,6 +45,7 @@ pub(super) struct Ending {
     client: Client,
     id: String,
     report: Report,
+    began: Instant,
     /// Time limit for the first round of attempts.
     timeout: Duration,
     /// True if the release outlasts an outage.
@@ -77,6 +78,7 @@ impl Ending {
             // A waiter does not show whether its grant would be billed.
             is_retried: is_billed || report.unused && lease.state == LeaseState::Waiting,
             report,
+            began: Instant::now(),
             timeout,
             payer: is_billed.then(|| (lease.resource.clone(), lease.lane.clone())),
             cause: "the client has stopped",
@@ -135,7 +137,8 @@ impl Ending {
             loop {
                 tokio::time::sleep(ROUND_PAUSE).await;
                 let _turn = client.background.turns.acquire().await;
-                let result = client.release_within(ROUND, &self.id, &self.report).await;
+                let report = self.report.aged(self.began.elapsed());
+                let result = client.release_within(ROUND, &self.id, &report).await;
                 if self.settle(&result) {
                     break;
                 }

@@ -94,6 +94,13 @@ impl Report {
         Self::default().used(used)
     }
 
+    /// Returns the report without its observations, and without the part of its delay that has passed.
+    pub(super) fn aged(&self, age: Duration) -> Self {
+        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        let retry_after_ms = self.retry_after_ms.map(|ms| ms.saturating_sub(age_ms).max(1));
+        Self { retry_after_ms, observed: BTreeMap::new(), details: BTreeMap::new(), ..self.clone() }
+    }
+
     /// Returns the report without a field that an older server has rejected as unknown.
     fn downgraded(&self, detail: &str) -> Option<Self> {
         let (field, _) = detail.split_once("unknown field `")?.1.split_once('`')?;
