@@ -124,18 +124,12 @@ Samples = dict[tuple[Caller, str], list[Sample]]
 def install() -> None:
     """Builds the clients, and installs the libraries that they are compared with."""
     subprocess.run([PYTHON_SDK / "install.sh"], check=True, stdout=sys.stderr)
-    subprocess.run(
-        [TYPESCRIPT_SDK / "check.sh", "bench"], check=True, stdout=sys.stderr
-    )
+    subprocess.run([TYPESCRIPT_SDK / "check.sh", "bench"], check=True, stdout=sys.stderr)
 
 
 @contextlib.contextmanager
 def worker(caller: Caller, url: str, resource: str, **variables: str) -> Iterator[Ask]:
-    environment = {
-        name: value
-        for name, value in os.environ.items()
-        if not name.startswith("RATEQUEUE_")
-    }
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("RATEQUEUE_")}
     command = [*map(str, caller.command), url, resource]
     with subprocess.Popen(
         command,
@@ -149,15 +143,8 @@ def worker(caller: Caller, url: str, resource: str, **variables: str) -> Iterato
             assert process.stdin and process.stdout
             print(number, file=process.stdin, flush=True)
             if not select.select([process.stdout], [], [], RESPONSE_S_MAX)[0]:
-                raise TimeoutError(
-                    f"{caller.name}: no response from the worker within {RESPONSE_S_MAX} s"
-                )
-            return dict(
-                json.loads(
-                    process.stdout.readline()
-                    or sys.exit(f"the worker of {caller.name} failed")
-                )
-            )
+                raise TimeoutError(f"{caller.name}: no response from the worker within {RESPONSE_S_MAX} s")
+            return dict(json.loads(process.stdout.readline() or sys.exit(f"the worker of {caller.name} failed")))
 
         try:
             yield ask
@@ -168,9 +155,7 @@ def worker(caller: Caller, url: str, resource: str, **variables: str) -> Iterato
 def create_preset(binary: Path, url: str, name: str, *flags: str) -> None:
     # This waits for the feature level, without which the preset would take an older form.
     limits = {"rpm": {"kind": "rate", "quota": 1, "window_ms": 60_000}}
-    systems.put_resource(
-        url, f"{name}-ready", {"limits": limits, "feedback": {"adaptive": True}}
-    )
+    systems.put_resource(url, f"{name}-ready", {"limits": limits, "feedback": {"adaptive": True}})
     command = [
         str(binary),
         "resource",
@@ -199,13 +184,7 @@ def measure_latency(binary: Path, rounds: int) -> Samples:
         workers = {}
         for caller in CALLERS:
             for mode in caller.modes:
-                url = (
-                    redis
-                    if mode == "redis"
-                    else leader
-                    if caller in (SOCKET, NODE_HTTP)
-                    else ",".join(urls)
-                )
+                url = redis if mode == "redis" else leader if caller in (SOCKET, NODE_HTTP) else ",".join(urls)
                 workers[caller, mode] = stack.enter_context(worker(caller, url, mode))
         # The first round lets the runtimes load and compile their code.
         for number in range(rounds + 1):
@@ -221,9 +200,7 @@ def measure_latency(binary: Path, rounds: int) -> Samples:
                     1000 * turn["cpu"] / CALLS,
                 )
                 if number:
-                    samples[row].append(
-                        Sample(p50_ms, cpu_ms, 100 * turn["fast"] / CALLS)
-                    )
+                    samples[row].append(Sample(p50_ms, cpu_ms, 100 * turn["fast"] / CALLS))
     return samples
 
 
@@ -236,9 +213,7 @@ def print_latency(samples: Samples) -> None:
             "One Redis, no disk" if mode == "redis" else mode.capitalize(),
             f"{statistics.median(latencies):.2f} ({min(latencies):.2f} to {max(latencies):.2f})",
             f"{statistics.median(each.cpu_ms for each in rounds):.2f}",
-            f"{statistics.mean(each.fast_percent for each in rounds):.0f} %"
-            if mode == "fast"
-            else "",
+            f"{statistics.mean(each.fast_percent for each in rounds):.0f} %" if mode == "fast" else "",
         ]
 
     header = [
@@ -252,13 +227,9 @@ def print_latency(samples: Samples) -> None:
 
 
 def latency_targets(samples: Samples) -> Iterator[Target]:
-    def ratio(
-        figure: str, own: tuple[Caller, str], other: tuple[Caller, str], most: float
-    ) -> Target:
+    def ratio(figure: str, own: tuple[Caller, str], other: tuple[Caller, str], most: float) -> Target:
         pairs = zip(samples[own], samples[other], strict=True)
-        value = statistics.median(
-            getattr(a, figure) / getattr(b, figure) for a, b in pairs
-        )
+        value = statistics.median(getattr(a, figure) / getattr(b, figure) for a, b in pairs)
         name = f"{own[0].name}, {own[1]}: {'median' if figure == 'p50_ms' else 'CPU'} relative to {other[0].name}"
         return Target(name, f"<= {most}", f"{value:.2f}", value <= most)
 
@@ -313,9 +284,7 @@ def stream_targets(binary: Path, rounds: int) -> Iterator[Target]:
 
         for caller in STREAM_CALLERS:
             with start(caller, "plain") as plain, start(caller, "install") as installed:
-                pairs = [(cpu_ms(plain), cpu_ms(installed)) for _ in range(rounds + 1)][
-                    1:
-                ]
+                pairs = [(cpu_ms(plain), cpu_ms(installed)) for _ in range(rounds + 1)][1:]
             value = statistics.median(limited / alone for alone, limited in pairs)
             figure = f"{value:.2f} of {statistics.median(alone for alone, _ in pairs):.0f} ms"
             yield Target(
@@ -328,14 +297,9 @@ def stream_targets(binary: Path, rounds: int) -> Iterator[Target]:
 
 def is_filled(url: str, waiters: int, totals: dict[str, Any]) -> bool:
     """Returns True once every waiter is queued or has ended, except for a few in transit."""
-    with urllib.request.urlopen(
-        f"{url}/v1/resources/backlog/stats", timeout=FILL_S_MAX
-    ) as response:
+    with urllib.request.urlopen(f"{url}/v1/resources/backlog/stats", timeout=FILL_S_MAX) as response:
         queued = json.load(response)["queue_depth"]
-    return bool(
-        queued + totals["granted"] + totals["degraded"] + totals["errors"]
-        >= waiters - QUOTA_PER_S
-    )
+    return bool(queued + totals["granted"] + totals["degraded"] + totals["errors"] >= waiters - QUOTA_PER_S)
 
 
 def backlog_targets(binary: Path, caller: Caller, waiters: int) -> Iterator[Target]:
@@ -360,10 +324,7 @@ def backlog_targets(binary: Path, caller: Caller, waiters: int) -> Iterator[Targ
             worker(caller, relay.url, "backlog") as ask,
         ):
             began = time.monotonic()
-            while (
-                not is_filled(leader, waiters, ask(waiters))
-                and time.monotonic() < began + FILL_S_MAX
-            ):
+            while not is_filled(leader, waiters, ask(waiters)) and time.monotonic() < began + FILL_S_MAX:
                 time.sleep(0.5)
             fill_s, first = time.monotonic() - began, ask(0)
             time.sleep(BACKLOG_S)
@@ -379,24 +340,18 @@ def backlog_targets(binary: Path, caller: Caller, waiters: int) -> Iterator[Targ
     yield Target(f"{name}: fallbacks, errors", "0, 0", failures, failures == "0, 0")
     yield Target(f"{name}: quota used", ">= 95 %", f"{used:.1f} %", used >= 95)
     start = f"after {first['cpu']:.1f} s of CPU to queue them in {fill_s:.0f} s"
-    yield Target(
-        f"{name}: share of a core", "< 20 %", f"{core:.0f} %, {start}", core < 20
-    )
+    yield Target(f"{name}: share of a core", "< 20 %", f"{core:.0f} %, {start}", core < 20)
 
 
 def arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", type=Path, required=True, help="a release build")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--waiters", type=int, default=WAITERS)
     parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS)
     args = parser.parse_args()
     if args.rounds < 1 or not 1000 <= args.waiters <= WAITERS:
-        parser.error(
-            f"--rounds must be at least 1, and --waiters between 1000 and {WAITERS}"
-        )
+        parser.error(f"--rounds must be at least 1, and --waiters between 1000 and {WAITERS}")
     if not os.access(args.binary, os.X_OK):
         parser.error(f"{args.binary} is not executable: run `cargo build --release`")
     if "latency" in args.only and not shutil.which("redis-server"):
