@@ -9,7 +9,7 @@ import itertools
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from decimal import Decimal
 
 from endings import FEE, POOL, PRICES, USUAL_OUTPUT, Attempt, Json, Request
@@ -52,7 +52,10 @@ def estimate(request: Request, resource: str, output: tuple[int, int], stored: i
 
 def reservation(request: Request, resource: str) -> Charge:
     stored = STORED_FACTOR * request.prompt * ("previous_response_id" in request.call.body)
-    return estimate(request, resource, (USUAL_OUTPUT[0], request.max_tokens), stored)
+    output = (USUAL_OUTPUT[0], request.max_tokens)
+    # A load omits the expected cache reads of Anthropic, whose limits do not count them.
+    least = replace(request, prompt=0) if request.cached and request.call.api == "messages" else request
+    return Charge(estimate(least, resource, output).low, estimate(request, resource, output, stored).high)
 
 
 def unfinished(request: Request, attempt: Attempt, text_read: int) -> Charge:

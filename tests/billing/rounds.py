@@ -191,10 +191,12 @@ class Run:
             worker.processes[0].send_signal(signal.SIGCONT)
 
     async def _end_workers(self, fault: str, requests: list[Request], unfinished: list[Request]) -> None:
+        # An exit reports what has been read when it begins. A stream may continue while it waits for that release.
+        read = {each.call.lane: each.text_read for each in unfinished}
         lost = set().union(*await asyncio.gather(*(worker.end(signal.Signals[fault]) for worker in self._workers)))
         waiting = await self._leases(["busy"], state="waiting")
         for each in unfinished:
-            each.outcome = "read" if each.outcome == "read" and not each.parked else "died"
+            each.outcome, each.text_read = "died", read[each.call.lane]
             each.may_lose_grant &= each.call.lane not in waiting
         for each in requests:
             each.may_lose_report = fault == "SIGKILL" or not each.parked or each.call.lane in lost
