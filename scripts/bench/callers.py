@@ -62,7 +62,7 @@ PARTS = ("latency", "stream", "share", "backlog")
 CALLS = 200
 # Enough for a node to reserve a block again.
 WARM_UP_CALLS = 40
-CHUNKS, STREAMS = 2000, 5
+CHUNKS, STREAMS = 2000, 12
 WAITERS = 10_000
 ROUND_TRIP_S = 0.08
 QUOTA_PER_S = 20
