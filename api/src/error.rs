@@ -123,6 +123,8 @@ error_codes! {
 /// Marks the entry of [`Problem::violated`] that names a budget. On the wire it is the field
 /// `budget`, which the frozen struct cannot gain.
 const BUDGET_PREFIX: &str = "budget:";
+/// The same for the field `lease`. No error has both.
+const LEASE_PREFIX: &str = "lease:";
 
 /// The body of an error: `application/problem+json`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -145,7 +147,8 @@ pub struct Problem {
     /// The exhausted limits, or `queue` if only earlier waiters block it. The ceiling of a
     /// lane appears as `lane:` followed by the name of the limit, a pause as `pause:` followed by its
     /// cause, and a deferred lease that goes first as `queue:deferred`. If a [budget](Self::budget)
-    /// caused the error, the last entry is `budget:` followed by its name.
+    /// caused the error, the last entry is `budget:` followed by its name. An expired
+    /// [lease](Self::lease) appears as `lease:` followed by its id.
     pub violated: Option<Vec<String>>,
     /// The estimated delay before a retry can succeed, in milliseconds.
     pub retry_after_ms: Option<u64>,
@@ -188,6 +191,9 @@ struct WireProblem {
     /// The budget that caused the error. `violated` and `retry_after_ms` then describe the budget.
     #[serde(default)]
     budget: Option<String>,
+    /// The id of the lease, if an acquire fails because its lease has expired.
+    #[serde(default)]
+    lease: Option<String>,
 }
 
 impl From<WireProblem> for Problem {
@@ -206,6 +212,8 @@ impl From<WireProblem> for Problem {
         };
         if let Some(budget) = wire.budget {
             problem.set_budget(&budget);
+        } else if let Some(lease) = wire.lease {
+            problem.set_lease(&lease);
         }
         problem
     }
@@ -279,10 +287,22 @@ impl Problem {
         violated.push(format!("{BUDGET_PREFIX}{budget}"));
     }
 
+    /// Returns the id of the lease, if an acquire failed because its lease has expired.
+    #[must_use]
+    pub fn lease(&self) -> Option<&str> {
+        self.violated.as_ref()?.last()?.strip_prefix(LEASE_PREFIX)
+    }
+
+    /// Names the expired lease of an acquire.
+    pub fn set_lease(&mut self, id: &str) {
+        self.violated = Some(vec![format!("{LEASE_PREFIX}{id}")]);
+    }
+
     /// Returns `violated` as it is on the wire.
-    fn violated_without_budget(&self) -> Option<&[String]> {
+    fn wire_violated(&self) -> Option<&[String]> {
         match self.violated.as_deref()? {
             [rest @ .., _] if self.budget().is_some() => Some(rest).filter(|it| !it.is_empty()),
+            [_] if self.lease().is_some() => None,
             all => Some(all),
         }
     }
@@ -328,7 +348,7 @@ impl Serialize for Problem {
         map.serialize_entry("code", self.code_name())?;
         map.serialize_entry("detail", &self.detail)?;
         let Self { resource, request_id, retry_after_ms, state, .. } = self;
-        let (violated, budget) = (self.violated_without_budget(), self.budget());
+        let (violated, budget, lease) = (self.wire_violated(), self.budget(), self.lease());
         macro_rules! optional {
             ($($field:ident),*) => {$(
                 if let Some(value) = $field {
@@ -336,7 +356,7 @@ impl Serialize for Problem {
                 }
             )*};
         }
-        optional!(resource, request_id, violated, retry_after_ms, state, budget);
+        optional!(resource, request_id, violated, retry_after_ms, state, budget, lease);
         map.end()
     }
 }

@@ -103,6 +103,10 @@ macro_rules! with_feedback {
                 /// unless it was extended. This excludes usage and feedback.
                 #[serde(default, skip_serializing_if = "Option::is_none")]
                 pub unused: Option<bool>,
+                /// Only with `unused`: the sender made the extends itself, before the work. The lease
+                /// is then unused unless an extend reported usage.
+                #[serde(default, skip_serializing_if = "Option::is_none")]
+                pub extended: Option<bool>,
                 /// True if the usage is a guess. The lease's spend then counts as `estimated_spend`.
                 #[serde(default, skip_serializing_if = "Option::is_none")]
                 pub estimated: Option<bool>,
@@ -183,6 +187,7 @@ impl ReleaseItemOptions {
             counted,
             counted_window_ms,
             unused,
+            extended,
             estimated,
             used,
             outcome,
@@ -195,6 +200,7 @@ impl ReleaseItemOptions {
             counted,
             counted_window_ms,
             unused,
+            extended,
             estimated,
             used,
             outcome,
@@ -212,6 +218,7 @@ impl ReleaseItemOptions {
             counted,
             counted_window_ms,
             unused,
+            extended,
             estimated,
             used,
             outcome,
@@ -225,6 +232,7 @@ impl ReleaseItemOptions {
                 counted,
                 counted_window_ms,
                 unused,
+                extended,
                 estimated,
                 used,
                 outcome,

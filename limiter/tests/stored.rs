@@ -577,7 +577,7 @@ fn endings_months_and_clock_jumps_keep_their_bytes() {
     state.apply(4, LogTime(100_000_000), vec![Command::Tick]);
     state.apply(5, LogTime(200_000_000), vec![Command::Tick]);
 
-    let releases = [Basis::Measured, Basis::Estimated, Basis::Unused]
+    let releases = [Basis::Measured, Basis::Estimated, Basis::Unused, Basis::UnusedExtended]
         .map(|basis| Command::Release(Release { basis, ..Release::new(lease.id, None) }));
     assert!(releases.iter().all(|release| release.level() == LEVEL_ENDINGS));
     let mut lines = format!("commands: {}\n", hex(&releases));

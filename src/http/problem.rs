@@ -390,6 +390,13 @@ fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) 
             Failure::paused(PAUSED_TOO_LONG, retry_after_ms)
         }
         Cause::Refused(refusal) | Cause::Hopeless(refusal) => refusal.into(),
+        Cause::GrantExpired(lease) => {
+            let mut failure = Failure::from(Refusal::LeaseEnded(LeaseState::Expired));
+            if let Some(group) = group {
+                failure.problem.set_lease(&format!("{}.{lease}", group.name()));
+            }
+            failure
+        }
         Cause::Unavailable(error) => error.into(),
         Cause::NotRead(not_read) => not_read.into(),
         Cause::LeaseBeforeRestore => Failure::new(ErrorCode::LeaseNotFound, LEASE_OF_BEFORE),

@@ -1,7 +1,7 @@
 //! The errors of the service. `http::problem` turns them into responses.
 
 use ratequeue_api::cluster::NodeView;
-use ratequeue_limiter::{BadName, Refusal, ResourceName};
+use ratequeue_limiter::{BadName, LeaseId, Refusal, ResourceName};
 use ratequeue_raft::{BackupError, ChangeError, CheckpointSkipped, Group, SubmitError};
 
 use crate::auth::Denied;
@@ -31,6 +31,9 @@ pub enum Cause {
     /// An acquire was rejected on arrival, because it could not be granted within its wait.
     #[error("{0}")]
     Hopeless(Refusal),
+    /// The lease of an acquire has expired. Its client may never have learned this id.
+    #[error("the lease of this request has expired")]
+    GrantExpired(LeaseId),
     /// The group could not decide. [`SubmitError`] tells whether the command may have taken effect.
     #[error("{0}")]
     Unavailable(SubmitError),
@@ -167,6 +170,7 @@ impl ServiceError {
             ) => false,
             Cause::Refused(_) | Cause::Unavailable(SubmitError::Overloaded) => true,
             Cause::Hopeless(_)
+            | Cause::GrantExpired(_)
             | Cause::LivesElsewhere { .. }
             | Cause::BeingCreated { .. }
             | Cause::PlacementMismatch { .. }

@@ -43,7 +43,7 @@ pub fn adapt(command: &mut Command, group: &Group) {
 
 /// Turns a release into what a client of 0.3.0 would have sent.
 fn remove_basis(release: &mut Release, group: &Group) {
-    if std::mem::take(&mut release.basis) == Basis::Unused {
+    if std::mem::take(&mut release.basis).is_unused() {
         let lease = group.read_now(|state, now| state.lease(release.lease, now));
         let mut zero = lease.map_or(Load::Scalar(0), |lease| lease.load);
         match &mut zero {

@@ -149,6 +149,7 @@ fn failed(error: &ClientError) -> Value {
         (ErrorCode::QueueFull, "queue-full"),
         (ErrorCode::LoadExceedsCapacity, "load-too-large"),
         (ErrorCode::LeaseEnded, "lease-lost"),
+        (ErrorCode::LeaseExpired, "lease-lost"),
         (ErrorCode::Unauthenticated, "auth"),
         (ErrorCode::ResourceNotFound, "configuration"),
     ];
@@ -183,7 +184,13 @@ async fn acquire(client: &Client, call: &Value) -> (Value, Option<Held>) {
             seen["outcome"] = json!(if held.is_lost() { "lost" } else { "granted" });
             (seen, Some(held))
         }
-        Ok(Err(error)) => (failed(&error), None),
+        Ok(Err(error)) => {
+            let seen = failed(&error);
+            if seen["outcome"] == "lease-lost" {
+                acquisition.give_up().await.unwrap();
+            }
+            (seen, None)
+        }
         Err(_) => {
             // The steps tell whether it was given up.
             let _ = acquisition.give_up().await;

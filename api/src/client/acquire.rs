@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use reqwest::Method;
+use serde_json::json;
 
 use super::attempt::{AttemptError, Cause, Request, Response, TimeShare};
 use super::batch::Item;
@@ -71,7 +72,7 @@ enum Pending {
     Nothing,
     /// A request was sent and its outcome is unknown. The idempotency key can find the lease.
     Unknown,
-    /// A queued or held lease.
+    /// A queued, held or expired lease.
     Lease(Box<LeaseDetail>),
 }
 
@@ -248,7 +249,8 @@ impl Acquisition {
                 // A queue position is an effect, whatever the latest attempts returned.
                 unavailable.no_effect &= self.pending == Pending::Nothing;
             } else if error.is_end_of_acquire() && !(self.is_queued() && error.is_expiry()) {
-                self.pending = Pending::Nothing;
+                let expired = self.target.expired(&error).map(Box::new);
+                self.pending = expired.map_or(Pending::Nothing, Pending::Lease);
             }
             error
         })
@@ -310,6 +312,15 @@ impl Target {
         Ok(Request { hold, is_queued, item: item.transpose()?, ..call })
     }
 
+    /// Returns the expired lease that an error names, unless a duplicate may have used it. It stays
+    /// billed until it is released as unused.
+    fn expired(&self, error: &ClientError) -> Option<LeaseDetail> {
+        let ClientError::Problem(problem) = error else { return None };
+        let id = problem.lease().filter(|_| !self.unused.is_shared)?;
+        let lease = json!({"id": id, "resource": self.resources.first(), "state": "expired"});
+        serde_json::from_str(&lease.to_string()).ok()
+    }
+
     fn prefer_group_of(&self, lease: &Lease) {
         let nodes = &self.client.nodes;
         if let Some((group, _)) = lease.id.rsplit_once('.') {
@@ -348,7 +359,7 @@ impl Target {
         let response =
             match self.client.retry(&call, Retries::new(Instant::now() + GIVE_UP_MAX)).await {
                 Ok(response) => response,
-                Err(error) if error.is_end_of_acquire() => return Ok(None),
+                Err(error) if error.is_end_of_acquire() => return Ok(self.expired(&error)),
                 Err(error) => return Err(error),
             };
 

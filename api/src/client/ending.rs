@@ -27,14 +27,15 @@ pub(super) struct Unused {
     pub load: Load,
     /// True if the caller chose the key, so that a duplicate may be using the same lease.
     pub is_shared: bool,
-    /// True once an extend has been sent. After that, `unused` would keep the whole charge.
+    /// True once an extend has been sent. After that, `unused` alone would keep the whole charge.
     pub is_extended: AtomicBool,
 }
 
 impl Unused {
     pub fn report(&self) -> Report {
         let mut report = Report::zero(&self.load);
-        report.unused = !self.is_shared && !self.is_extended.load(Relaxed);
+        report.unused = !self.is_shared;
+        report.extended = self.is_extended.load(Relaxed);
         report
     }
 }
@@ -75,8 +76,8 @@ impl Ending {
         Self {
             client: client.clone(),
             id: lease.id.clone(),
-            // A waiter does not show whether its grant would be billed.
-            is_retried: is_billed || report.unused && lease.state == LeaseState::Waiting,
+            // Only a grant that has arrived shows whether it is billed.
+            is_retried: is_billed || report.unused && lease.state != LeaseState::Held,
             report,
             began: Instant::now(),
             timeout,

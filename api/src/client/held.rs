@@ -83,7 +83,6 @@ pub(super) async fn confirm(
             ClientError::Unavailable(Unavailable::silent(false, why, client.nodes.all()))
         }
     };
-    unused.is_extended.store(!error.is_expiry(), Relaxed);
     if error.is_end_of_lease() || trusted_until <= Instant::now() {
         Err(error)
     } else {
@@ -220,7 +219,7 @@ impl Held {
     /// Ends a lease whose work never started, so that it costs nothing and counts as no request.
     ///
     /// With an idempotency key that the caller chose, a duplicate may be using the lease. It is then
-    /// released as by [`Held::release_unused`], as it is after a renewal or on a server before 0.4.
+    /// released as by [`Held::release_unused`], as it is on a server before 0.4.
     pub async fn abandon(self) -> Result<Released, ClientError> {
         let unused = self.unused.report();
         self.release_with(&unused).await

@@ -46,6 +46,8 @@ pub struct Report {
     pub estimated: Option<bool>,
     /// True if the work never started. `used` is then zero, and only for a server before 0.4.
     pub(super) unused: bool,
+    /// With `unused`: this client may have extended the lease.
+    pub(super) extended: bool,
     /// The result of the work.
     pub outcome: Option<Outcome>,
     /// The delay that a throttling provider asked for, in milliseconds.
@@ -78,6 +80,7 @@ impl Serialize for Report {
             retry_after_ms: self.retry_after_ms,
             observed: self.observed.iter().map(observe).collect(),
             unused: self.unused.then_some(true),
+            extended: (self.unused && self.extended).then_some(true),
             estimated: self.estimated,
         };
         options.serialize(serializer)
@@ -110,7 +113,7 @@ impl Report {
                 report.counted_window_ms.take()?;
                 report.counted = None;
             }
-            "unused" if self.unused => report.unused = false,
+            "unused" | "extended" if self.unused => report.unused = false,
             "estimated" => {
                 report.estimated.take()?;
                 if let Some(billed) = &mut report.billed

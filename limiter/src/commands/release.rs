@@ -51,7 +51,7 @@ impl State {
             return Err(InvariantViolation::new("a released lease has not ended").into());
         };
         match end.state {
-            LeaseState::Lapsed if basis != Basis::Unused => Err(Refusal::LeaseEnded(end.state)),
+            LeaseState::Lapsed if !basis.is_unused() => Err(Refusal::LeaseEnded(end.state)),
             state @ (LeaseState::Released | LeaseState::Cancelled | LeaseState::Lapsed) => {
                 let corrections = end.corrections.as_deref().cloned().unwrap_or_default();
                 let (refunded, debited) = (corrections.refunded, corrections.debited);

@@ -30,15 +30,20 @@ pub(crate) struct Statement<'a> {
 }
 
 impl Statement<'_> {
-    /// Returns true if the work of a lease never started. An extend proves that it did.
+    /// Returns true if the work of a lease never started. An extend proves that it did, unless the
+    /// sender made it and reported no usage.
     pub fn is_unused(self, lease: &LeaseRecord) -> bool {
-        self.basis == Basis::Unused && !lease.is_extended()
+        match self.basis {
+            Basis::Unused => !lease.is_extended(),
+            Basis::UnusedExtended => !lease.has_totals(),
+            Basis::Unstated | Basis::Measured | Basis::Estimated => false,
+        }
     }
 
     /// Returns true if the bill of a lease, which this release has corrected, is its real usage.
     /// `usage` is as for [`State::correct_bill`].
     pub fn is_measured(self, lease: &LeaseRecord, usage: Option<&Load>) -> bool {
-        let has_totals = lease.progress.as_ref().is_some_and(|it| it.usage.total.is_some());
+        let has_totals = lease.has_totals();
         let is_known = match lease.bill.as_deref() {
             Some(Bill { unpriced: Some(_), .. }) => false,
             Some(Bill { spend: Some(_), .. }) if self.billed.is_some() => true,

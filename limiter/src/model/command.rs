@@ -434,6 +434,16 @@ pub enum Basis {
     Estimated,
     /// The work never started.
     Unused,
+    /// The work never started, and the sender made any extends itself.
+    UnusedExtended,
+}
+
+impl Basis {
+    /// Returns true if the holder states that the work never started.
+    #[must_use]
+    pub fn is_unused(self) -> bool {
+        matches!(self, Self::Unused | Self::UnusedExtended)
+    }
 }
 
 impl Release {
@@ -457,7 +467,7 @@ impl Release {
     /// [`OutOfBounds`] for the first invalid field.
     pub fn validate(&self) -> Result<(), OutOfBounds> {
         let Self { used, feedback, billed, counted, .. } = self;
-        if self.basis == Basis::Unused {
+        if self.basis.is_unused() {
             let reports = [
                 ("used", used.is_some()),
                 ("billed", billed.is_some()),

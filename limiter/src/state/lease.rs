@@ -291,6 +291,11 @@ impl LeaseRecord {
         self.progress.as_ref().is_some_and(|it| it.is_extended || it.usage.total.is_some())
     }
 
+    /// Returns true if the holder has reported any usage.
+    pub(crate) fn has_totals(&self) -> bool {
+        self.progress.as_ref().is_some_and(|it| it.usage.total.is_some())
+    }
+
     pub(crate) fn recharges(&self) -> u64 {
         self.progress.as_ref().map_or(0, |progress| progress.recharges)
     }

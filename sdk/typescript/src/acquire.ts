@@ -47,7 +47,7 @@ export interface Grant {
   view: LeaseView;
   /** The client's time until which the lease is certainly valid. */
   validUntil: number;
-  /** True if the client has confirmed the grant by an extend, after which it cannot be `unused`. */
+  /** True if the client has sent an extend, after which `unused` needs `extended`. */
   mayBeExtended?: boolean;
   /** Set on a lease that `onUnavailable` granted. Frees its share of the local limits, and debits its usage. */
   releaseLocal?: (used: Load | undefined) => void;
@@ -345,8 +345,6 @@ export class Acquisition {
           await this.cluster.call(leaseCall(view.id, "extend", { ttl_ms: this.ttlMs }), options),
         );
       } catch (error) {
-        if (error instanceof LeaseLost || (error instanceof Unavailable && error.noEffect))
-          this.#mayBeExtended = false;
         if (!(error instanceof Unavailable)) throw error;
         if (left <= 0) throw new Unavailable(`${this.name}: cannot confirm the lease. ${error.message}`);
       }
@@ -360,6 +358,7 @@ export class Acquisition {
     // A grant that expired on its way here stays billed until it is released as unused.
     const hasExpired = error instanceof LeaseLost && error.state === "expired";
     if (!hasExpired || this.#hasGivenKey) this.#lease = undefined;
+    else if (error.leaseId) this.#lease ??= { id: error.leaseId, resource: this.name, state: "expired" };
     this.#uncertain = false;
   }
 
@@ -368,15 +367,23 @@ export class Acquisition {
     if (this.#lease !== undefined || this.#uncertain) this.cluster.background(this.#release());
   }
 
+  /** Repeats the acquire with its key, which is the only way to find a lease whose id never arrived. */
+  async #find(): Promise<LeaseView> {
+    try {
+      return this.#read(await this.cluster.call(this.#call, { detached: true }));
+    } catch (error) {
+      if (error instanceof LeaseLost) this.#forget(error);
+      if (this.#lease === undefined) throw error;
+      return this.#lease;
+    }
+  }
+
   async #release(): Promise<void> {
     try {
-      // Repeating the acquire with its key is the only way to find a lease whose id never arrived.
-      const view = this.#lease ?? this.#read(await this.cluster.call(this.#call, { detached: true }));
-      // Another acquire with the caller's key may be using the lease, and an extended one counts as used.
-      const report = {
-        used: zero(this.load),
-        unused: this.#hasGivenKey || this.#mayBeExtended ? undefined : true,
-      };
+      const view = this.#lease ?? (await this.#find());
+      // Another acquire with the caller's key may be using the lease.
+      const marks = this.#hasGivenKey ? {} : { unused: true, extended: this.#mayBeExtended };
+      const report = { used: zero(this.load), ...marks };
       await this.releases.send(new Release(this.releases, view, report), Infinity, true);
     } catch (error) {
       // There was nothing to release, or it expires.

@@ -7,6 +7,7 @@ export interface ErrorDetails {
   retryAfterMs?: number | undefined;
   violated?: readonly string[] | undefined;
   state?: string | undefined;
+  leaseId?: string | undefined;
   noEffect?: boolean | undefined;
 }
 
@@ -71,10 +72,13 @@ export class LeaseLost extends RateQueueError {
   override name = "LeaseLost";
   /** The final state, if known: `released`, `expired`, `cancelled`, `lapsed` and others. */
   readonly state: string | undefined;
+  /** The id of the lease, if an acquire failed because its lease has expired. */
+  readonly leaseId: string | undefined;
 
   constructor(message: string, details: ErrorDetails = {}) {
     super(message, details);
     this.state = details.state;
+    this.leaseId = details.leaseId;
   }
 }
 

@@ -150,7 +150,8 @@ export class Exchange implements Work {
       counted,
       counted_window_ms: countedWindowMs,
       estimated: this.#attempt.isEstimated || undefined,
-      unused: this.#isSent || this.lease.grant.mayBeExtended ? undefined : true,
+      unused: this.#isSent ? undefined : true,
+      extended: this.#isSent ? undefined : this.lease.grant.mayBeExtended,
       ...this.lease.releases.reports.fields(feedback),
     };
   }

@@ -159,6 +159,7 @@ export class Holder implements Owner {
     // Each attempt gets a third of the time, so that two of three nodes may hang.
     const budgetMs = Math.min(this.validUntil - now(), this.cluster.settings.patienceMs);
     const options = { budgetMs, share: 1 / 3, signal };
+    this.grant.mayBeExtended = true;
     try {
       const reply = await this.releases.reports.send(this.grant.view.id, "extend", fields, options);
       validUntil(reply);

@@ -9,7 +9,7 @@ import type { LeaseView } from "./types.js";
 import { isObject } from "./validate.js";
 
 /** The fields that servers before 0.4.0 reject. */
-const NEWER_FIELDS = ["unused", "estimated", "counted_window_ms"];
+const NEWER_FIELDS = ["unused", "extended", "estimated", "counted_window_ms"] as const;
 /** After this long, a response no longer describes the provider's rate limits. */
 const FEEDBACK_MS = 20_000;
 
@@ -47,7 +47,7 @@ export class Release {
 
   get body(): Report {
     const { report } = this;
-    if (report.unused) return { unused: true };
+    if (report.unused) return { unused: true, extended: report.extended || undefined };
     const ageMs = Math.floor(now() - this.began);
     if (ageMs < FEEDBACK_MS) return report;
     const { observed: _, ...rest } = report;
@@ -136,7 +136,8 @@ export function nameOf({ id, resource }: LeaseView): string {
 
 /** Returns a report as a server before 0.4.0 accepts it. */
 function olderForm(report: Report): Report {
-  const older = { ...report, unused: undefined, estimated: undefined, counted_window_ms: undefined };
+  const older = { ...report };
+  for (const field of NEWER_FIELDS) older[field] = undefined;
   // Such a server takes one number for all limits. The usage keeps the long windows right.
   if (report.counted_window_ms !== undefined) older.counted = undefined;
   const { cache_write_1h: hourly, ...billed } = report.billed ?? {};

@@ -71,7 +71,7 @@ export class Releases {
     billsInFlight.delete(release);
     if (isDone) return;
     // A waiter may have been granted, and charged, since its last poll.
-    const mayHaveBill = hasBill(release.view) || release.view.state === "waiting";
+    const mayHaveBill = hasBill(release.view) || release.view.state !== "held";
     if (mayHaveBill) this.retries.add(release, began + BILL_MS);
     else if (usefulMs > budgetMs) this.retries.add(release, began + usefulMs);
     else release.giveUp();

@@ -68,6 +68,7 @@ export function errorOf(reply: Reply): errors.RateQueueError {
     retryAfterMs: retryAfterOf(reply),
     violated: Array.isArray(body.violated) ? body.violated.map(String) : [],
     state: code === "lease-expired" ? "expired" : text(body.state),
+    leaseId: text(body.lease),
     noEffect: NO_EFFECT.has(code),
   });
 }

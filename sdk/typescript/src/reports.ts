@@ -32,6 +32,7 @@ export interface Report {
   counted_window_ms?: number | undefined;
   estimated?: boolean | undefined;
   unused?: boolean | undefined;
+  extended?: boolean | undefined;
   outcome?: string;
   retry_after_ms?: number;
   observed?: Record<string, Observation>;

@@ -95,7 +95,11 @@ pub fn release_item(
         (Some(true), Some(true)) => {
             return Err(Failure::bad_request("unused cannot be combined with estimated."));
         }
+        (Some(true), _) if body.extended == Some(true) => Basis::UnusedExtended,
         (Some(true), _) => Basis::Unused,
+        _ if body.extended == Some(true) => {
+            return Err(Failure::bad_request("extended is valid only together with unused."));
+        }
         (_, Some(true)) => Basis::Estimated,
         (_, Some(false)) => Basis::Measured,
         (_, None) => Basis::Unstated,
@@ -104,7 +108,7 @@ pub fn release_item(
     let release =
         Release { lease: lease.id, used, feedback, billed, counted, counted_window_ms, basis };
     // An older group never sees the basis, so it cannot check this.
-    if basis == Basis::Unused {
+    if basis.is_unused() {
         release.validate()?;
     }
     Ok(ReleaseItem { group: lease.group, release, context })

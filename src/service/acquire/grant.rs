@@ -18,6 +18,9 @@ use crate::service::router::{Attempt, Handled, RequestKind, Router, decided};
 use crate::service::wait::LongPoll;
 use crate::service::{Routed, Service};
 
+/// Time for which a follower waits to apply the expiry of a lease, in order to name it.
+const EXPIRY_WAIT: Duration = Duration::from_millis(250);
+
 impl Service {
     /// Routes an item and waits for its grant. `started` has a command that is submitted already.
     pub(super) async fn await_grant(
@@ -122,6 +125,7 @@ impl Service {
         let (view, index) = match result {
             Ok(decided) => decided,
             Err(error) => {
+                let error = name_expired(error, &guard.group, &item.acquire).await;
                 // The rejection of a pool concerns none of its resources in particular.
                 let Acquire { resource, alternatives, wait_ms, .. } = &item.acquire;
                 let is_about_first = alternatives.is_empty() || error.is_not_found();
@@ -137,6 +141,20 @@ impl Service {
         }
         Ok((pending, Some(index)))
     }
+}
+
+/// Adds the id to the error for an expired lease, so that a client that never received the grant can
+/// release it as unused.
+async fn name_expired(mut error: ServiceError, group: &Group, acquire: &Acquire) -> ServiceError {
+    if matches!(*error.cause, Cause::Refused(Refusal::LeaseEnded(LeaseState::Expired)))
+        && let Some(index) = error.index
+    {
+        let _ = timeout(EXPIRY_WAIT, group.wait_applied(index)).await;
+        if let Some(lease) = group.read(|state| state.ended_lease_for(&acquire.request, index)) {
+            *error.cause = Cause::GrantExpired(lease);
+        }
+    }
+    error
 }
 
 /// Returns a live lease with the log index to report: that of the grant, or `index` while it waits.

@@ -121,7 +121,8 @@ impl Bill {
             day: known_day(entry),
             is_amendable: entry.knows_endings(),
         });
-        if state == LeaseState::Lapsed && self.usage.as_ref().is_some_and(|it| it.is_extended) {
+        let has_started = self.usage.as_ref().is_some_and(|it| it.has_started(release.basis));
+        if state == LeaseState::Lapsed && has_started {
             return Some("lapsed although it was extended".to_owned());
         }
 

@@ -44,7 +44,7 @@ pub struct Usage {
     is_throttled: bool,
     /// True if the latest report leaves the lease free of charge.
     pub is_waived: bool,
-    pub is_extended: bool,
+    is_extended: bool,
     /// True if a release has reported the real usage.
     pub is_measured: bool,
 }
@@ -68,6 +68,11 @@ impl Usage {
         }
     }
 
+    /// Returns true if the extends prove that the work has started, given the basis of the release.
+    pub fn has_started(&self, basis: Basis) -> bool {
+        if basis == Basis::UnusedExtended { self.total.is_some() } else { self.is_extended }
+    }
+
     /// Applies a report. Returns the complete usage, unless the report has none.
     pub fn report(
         &mut self,
@@ -86,7 +91,7 @@ impl Usage {
         let mut reports = totals.iter().chain(report.used).chain(report.billed);
         self.is_waived = self.is_throttled && !reports.any(|it| dimension(it, "output") > Some(0));
         self.is_extended |= report.kind == Kind::Extend;
-        self.is_waived |= report.basis == Basis::Unused && !self.is_extended;
+        self.is_waived |= report.basis.is_unused() && !self.has_started(report.basis);
         let may_measure = report.kind == Kind::Release
             && matches!(report.basis, Basis::Unstated | Basis::Measured);
         self.is_measured = may_measure && self.total.is_some();

@@ -107,3 +107,45 @@ async fn a_grant_that_another_key_may_have_used_is_charged() {
     assert_eq!(admin.get(&format!("/v1/leases/{}", waiter.id())).await.str("state"), "held");
     assert_eq!(totals(admin).await, [1, 1, 1_100, 1_100]);
 }
+
+#[tokio::test]
+async fn the_senders_own_extend_keeps_the_charge_only_if_it_reported_usage() {
+    let node = priced().await;
+    let client = &node.client;
+    let unused = json!({"unused": true, "extended": true});
+    for (used, due) in [(Value::Null, [0; 4]), (json!({"input": 7}), [2, 2, 2_200, 2_200])] {
+        let late = client.granted("r", request(60_000)).await;
+        client.extend(&late.id(), json!({"ttl_ms": 200, "used": used})).await.is(200);
+        assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
+        let timely = client.granted("r", request(60_000)).await;
+        client.extend(&timely.id(), json!({"used": used})).await.is(200);
+        for (body, field) in [
+            (json!({"extended": true}), "extended"),
+            (json!({"extended": true, "unused": false}), "extended"),
+            (json!({"extended": true, "unused": true, "counted": 0}), "counted"),
+        ] {
+            client.release_with(&timely, body).await.problem(400, "bad-request").says(&[field]);
+        }
+        for _ in 0..2 {
+            client.release_with(&late, unused.clone()).await.problem(410, "lease-expired");
+            client.release_with(&timely, unused.clone()).await.is(200);
+            assert_eq!(totals(client).await, due, "{used}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_acquire_names_its_expired_lease() {
+    let node = priced().await;
+    let client = &node.client;
+    let mut body = json!({"load": {"input": 100}, "ttl_ms": 1_000});
+    let lost = client.keyed(ACQUIRE, "k", body.clone()).await;
+    assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
+
+    let again = client.keyed(ACQUIRE, "k", body.clone()).await;
+    assert_eq!(again.problem(410, "lease-ended").str("lease"), lost.id());
+    assert_eq!(again.body.get("violated"), None);
+    (body["resource"], body["key"]) = (json!("r"), json!("k"));
+    let batch = client.keyed("/v1/acquire:batch", "b", json!({"items": [body]})).await;
+    assert_eq!(batch.body["items"][0]["lease"], lost.id());
+}

@@ -58,6 +58,7 @@ async fn a_batch_does_not_return_a_lease_that_expired_while_another_region_stall
             (&json!("lease-ended"), &json!("expired")),
             "{item}"
         );
+        assert!(item["lease"].is_string(), "{item}");
     }
 }
 

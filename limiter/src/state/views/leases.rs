@@ -119,6 +119,15 @@ impl State {
         matches!(self.find_request(request), Some(Retained::Lease(_)))
     }
 
+    /// The lease of a request, if it had ended by log index `index`. A later lease may reuse the key.
+    #[must_use]
+    pub fn ended_lease_for(&self, request: &RequestId, index: u64) -> Option<LeaseId> {
+        let Some(Retained::Lease(seq)) = self.find_request(request) else { return None };
+        let lease = self.records.leases.get(seq)?;
+        let LeaseStage::Ended(end) = &lease.stage else { return None };
+        (end.log_index <= index).then(|| lease.id(seq))
+    }
+
     /// Returns true if the lease is waiting and its client has disconnected. O(log n).
     #[must_use]
     pub fn is_detached(&self, id: LeaseId) -> bool {

@@ -142,7 +142,8 @@ impl Tenants {
             ((Command::Release { report, .. }, _), Ok(Reply::Released(released))) => {
                 if released.state == LeaseState::Lapsed {
                     let is_unused = self.model.bills[&number(released.id)].is_unused(report);
-                    return ensure(is_unused, || format!("{released:?} was in use"));
+                    let is_retry = report.is_unused && !self.held.contains(&released.id);
+                    return ensure(is_unused || is_retry, || format!("{released:?} was in use"));
                 }
                 if self.held.remove(&released.id) {
                     self.model.release_bill(number(released.id), report);

@@ -141,7 +141,7 @@ impl Bill {
     }
 
     pub fn is_unused(&self, report: &Report) -> bool {
-        report.is_unused && !self.is_extended
+        report.is_unused && (!self.is_extended || report.is_extended && self.reports.is_empty())
     }
 
     pub fn is_estimated(&self, level: u32) -> bool {

@@ -168,7 +168,10 @@ impl Dice {
                 let mut report = Report { billed, counted, counted_window_ms, ..usage };
                 if self.level >= ratequeue_limiter::LEVEL_ENDINGS {
                     match request % 7 {
-                        0 => report = Report { is_unused: true, ..Report::default() },
+                        0 => {
+                            let is_extended = request % 2 == 1;
+                            report = Report { is_unused: true, is_extended, ..Report::default() };
+                        }
                         1 => report.is_estimated = true,
                         2 => report.billed = Some(&[("cache_write_1h", 2)]),
                         _ => {}

@@ -246,6 +246,8 @@ pub struct Report {
     pub counted_window_ms: Option<u64>,
     pub is_estimated: bool,
     pub is_unused: bool,
+    /// With `is_unused`: the sender made the extends itself.
+    pub is_extended: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -370,6 +370,7 @@ pub fn command(
             counted: used(report.counted, names),
             counted_window_ms: report.counted_window_ms,
             basis: match (report.is_unused, report.is_estimated) {
+                (true, _) if report.is_extended => core::Basis::UnusedExtended,
                 (true, _) => core::Basis::Unused,
                 (_, true) => core::Basis::Estimated,
                 _ => core::Basis::Unstated,

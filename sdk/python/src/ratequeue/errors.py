@@ -30,6 +30,8 @@ class RateQueueError(Exception):
         self.request_id = request_id
         # True if an earlier attempt of the same request may have taken effect.
         self._outcome_unknown = False
+        # The id of the lease, if an acquire failed because its lease has expired.
+        self._expired_lease: Optional[str] = None
 
 
 class _Blocked(RateQueueError):

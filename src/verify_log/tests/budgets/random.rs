@@ -108,8 +108,9 @@ impl History {
                     Basis::Measured,
                     Basis::Estimated,
                     Basis::Unused,
+                    Basis::UnusedExtended,
                 ]);
-                if basis == Basis::Unused {
+                if basis.is_unused() {
                     return Command::Release(Release { basis, ..Release::new(lease, None) });
                 }
                 let counted = (n < 9).then(|| self.load(most));

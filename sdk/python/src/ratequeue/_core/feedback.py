@@ -55,6 +55,8 @@ class Feedback:
     """Only for a release: the usage is a guess, or prices cannot express it."""
     unused: bool = False
     """Only for a release: the work never started. The other fields are then only for servers older than 0.4.0."""
+    extended: bool = False
+    """With ``unused``: this client may have extended the lease."""
 
     def __bool__(self) -> bool:
         return (
@@ -69,7 +71,7 @@ class Feedback:
         if self is NO_FEEDBACK or not self:
             return {}
         if self.unused:
-            return {"unused": True}
+            return {"unused": True, "extended": True} if self.extended else {"unused": True}
         fields = {
             "used": self.used,
             "outcome": None if self.outcome == "ok" and not self.recovered else self.outcome,
@@ -104,6 +106,7 @@ class Feedback:
             counted_window_ms=charge.counted_window_ms,
             estimated=self.estimated or newer.estimated,
             unused=newer.unused,
+            extended=newer.extended,
         )
 
     def unmarked(self) -> Feedback:
@@ -145,10 +148,9 @@ NO_FEEDBACK = Feedback()
 def unused(request: wire.AcquireRequest, was_extended: bool, outcome: Outcome = "ok") -> Feedback:
     """Returns the report for work that never started.
 
-    It is only a usage of zero if the server would ignore ``unused``, as after an extend, or if the caller chose the key: a
-    duplicate may then be using the lease.
+    It is only a usage of zero if the caller chose the key: a duplicate may then be using the lease.
     """
-    return Feedback(request.nothing_used, outcome, unused=not (was_extended or request.has_given_key))
+    return Feedback(request.nothing_used, outcome, unused=not request.has_given_key, extended=was_extended)
 
 
 def checked(

@@ -116,8 +116,10 @@ class Attempt:
         """True if the server may hold a queue position or a lease for this acquire."""
         return self.lease_id is not None or self.outcome_unknown
 
-    def end(self, error: RateQueueError) -> None:
+    def end(self, request: AcquireRequest, error: RateQueueError) -> None:
         """Records that the server has no lease for the acquire. A grant that has expired stays billed until it is abandoned."""
+        if not request.has_given_key:
+            self.lease_id = self.lease_id or error._expired_lease
         if not (self.lease_id and isinstance(error, LeaseLost) and error.state == "expired"):
             self.clear()
 
@@ -414,13 +416,13 @@ class Core:
             if has_ended:
                 self._record_served(request)
             if has_ended or not attempt.needs_cleanup:
-                attempt.end(error)
+                attempt.end(request, error)
             raise
 
         try:
             lease = self._lease(request, response)
         except LeaseLost as error:
-            attempt.end(error)
+            attempt.end(request, error)
             raise
         except RateQueueError:
             # The response is unusable, but the node may have granted the lease.
@@ -459,11 +461,7 @@ class Core:
             attempt.was_extended = True
             try:
                 until = _valid_until((yield from self.send(extend, left / 2 if left > 0 else 1.0)))
-            except LeaseLost:
-                attempt.was_extended = False
-                raise
-            except Unavailable as error:
-                attempt.was_extended = not error.no_effect
+            except Unavailable:
                 if left <= 0:
                     raise
         if until <= self.clock():
@@ -491,8 +489,10 @@ class Core:
         try:
             attempt.lease_id = self._lease(request, (yield from self.send(request.http(0), budget))).id
         except RateQueueError as error:
-            log.debug("nothing to abandon for %s: %s", request.name, error)
-            return
+            if request.has_given_key or error._expired_lease is None:
+                log.debug("nothing to abandon for %s: %s", request.name, error)
+                return
+            attempt.lease_id = error._expired_lease
         yield from self.abandon(request, attempt, budget)
 
     def _release_abandoned(self, release: Release, attempt: Attempt, budget: float) -> Flow[None]:
@@ -795,7 +795,7 @@ class Core:
             self._older_server_until = self.clock() + OLDER_SERVER_FOR
             log.debug("the server is older than 0.3.0, so observed has only remaining: %s", error)
             return rest
-        if wire.rejects_field(error, "unused", "estimated") and (rest := feedback.unmarked()) != feedback:
+        if wire.rejects_field(error, "unused", "extended", "estimated") and (rest := feedback.unmarked()) != feedback:
             self._unmarked_until = self.clock() + UNMARKED_FOR
             log.debug("the server is older than 0.4.0, so releases are not marked: %s", error)
             return rest

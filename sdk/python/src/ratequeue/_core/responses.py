@@ -229,6 +229,7 @@ def error(response: Response) -> RateQueueError:
     budget = _text(problem.get("budget"))
     failure = _from_problem(response, problem, budget)
     failure.budget = budget
+    failure._expired_lease = _text(problem.get("lease"))
     return failure
 
 
