@@ -1,6 +1,8 @@
 //! The files of a node. Tests that start processes have their own binaries, because a child briefly
 //! inherits the file locks of other tests.
 
+#![allow(clippy::unwrap_used)]
+
 #[path = "../common/mod.rs"]
 mod common;
 #[path = "../sink/mod.rs"]
