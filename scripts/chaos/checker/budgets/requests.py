@@ -74,9 +74,11 @@ class Request:
         released = self._ending(used, self.report.get("billed", used), is_estimated="used" not in self.report)
         if self.report.get("outcome") == "throttled":
             released = _FREE
+        # A late report sets budgets and rows, but refunds nothing to the resource's own limit.
+        late = released if self.prices else Ending(max(expired.cost, released.cost), released.row)
         if self.receipts:
-            return [released]
-        return [expired] if self.release_sent == math.inf else [expired, released]
+            return [released if self.receipts[0]["outcome"] == "ok" else late]
+        return [expired] if self.release_sent == math.inf else [expired, released, late]
 
     def charges_during(self, other: Request) -> list[int]:
         """Returns the charges that it can have had when another request was decided."""
