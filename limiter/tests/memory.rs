@@ -237,7 +237,8 @@ fn a_usage_row_takes_at_most_300_bytes_and_its_names() {
             let lane = LaneName::new(&format!("{nth:08}")).ok();
             Command::Acquire(Acquire { lane, load: load.clone(), ..acquire })
         });
-        for minutes in 1..=2 {
+        // The leases expire, and are then kept for a late report.
+        for minutes in [1, 11] {
             bytes +=
                 bytes_each(&mut state, LogTime(0).after_ms(minutes * 61_000), |_| Command::Tick);
         }

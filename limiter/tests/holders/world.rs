@@ -6,7 +6,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{
     BeginPeriod, BlockEvent, Command, EventKind, GrantPath, LEVEL_MAX, LeaseId, LogTime, Outcome,
-    RequestId, State, SyncBlocks,
+    Reattach, RequestId, State, SyncBlocks,
 };
 
 use super::changes::{Change, Changes};
@@ -30,6 +30,8 @@ pub enum Action {
     Wait,
     /// The client of a grant releases or extends it.
     Use(usize),
+    /// A node claims the grant from the queue that it delivers.
+    Claim(LeaseId),
     /// A node follows its replica and reports.
     Report(usize),
     /// A report reaches the leader.
@@ -139,6 +141,9 @@ impl World {
             Action::Saturate => self.saturate(),
             Action::Wait => self.wait(),
             Action::Use(grant) => self.use_lease(grant),
+            Action::Claim(lease) => {
+                _ = self.commit(vec![Command::Reattach(Reattach { lease, call: 1 })])
+            }
             Action::Arrive(node, number, sync) => self.arrive(node, number, sync),
             Action::Change(change) => self.change(change, Vec::new()),
             Action::Pace => self.report_limit(),
@@ -233,7 +238,9 @@ impl World {
                 EventKind::Queued { lease, .. } => _ = self.waiters.insert(lease, self.now),
                 EventKind::Ended { lease, .. } => _ = self.waiters.remove(&lease),
                 EventKind::Granted { lease, path: GrantPath::Committed, .. } => {
-                    self.waiters.remove(&lease);
+                    if self.waiters.remove(&lease).is_some() {
+                        self.at(self.now, Action::Claim(lease));
+                    }
                     self.receive(&self.leader.lease(lease, stamp).unwrap(), None);
                 }
                 EventKind::Granted { path: GrantPath::Adopted, .. } => self.note("adoption"),
