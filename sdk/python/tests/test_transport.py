@@ -72,7 +72,7 @@ def responding(*parts, then_close=False):
             while request := connection.recv(65536):
                 requests.append(request)
                 for part in parts:
-                    connection.sendall(part)
+                    connection.sendall(bytes(part))
                     time.sleep(0.002)
                 if then_close:
                     return
