@@ -108,7 +108,7 @@ def test_membership_changes_can_be_run_again(cluster):
     change("add-node --id 7")
     assert "--shrink" in cluster.cli("cluster remove-node --id 3", status=1)
     change("remove-node --id 3 --shrink")
-    assert "removed already" in cluster.cli("cluster remove-node --id 3 --shrink")
+    assert "removed already" in cluster.cli("cluster remove-node --id 3 --shrink", status=2)
     cluster.kill(3)
     del cluster.regions[3]
     assert "[2, 4, 5]" in cluster.cli("cluster rebalance")
