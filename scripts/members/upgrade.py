@@ -187,7 +187,7 @@ class Run:
 
     def _is_refused(self, node: int) -> None:
         """A node that goes back too late says so, and changes nothing."""
-        self._cluster.stop(node)
+        self._cluster.kill(node)
         self._cluster.versions[node] = self._old
         try:
             self._cluster.start(node)

@@ -422,6 +422,7 @@ impl Node {
         if let Some(peers) = member.regions.peers() {
             peers.shutdown().await;
         }
+        self.raise_format(member.level()).await;
         region.and(global)
     }
 }

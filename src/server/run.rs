@@ -114,6 +114,7 @@ impl Listening {
             tokio::spawn(async move {
                 tokio::join!(
                     node.count(),
+                    node.follow_level(),
                     node.sync_blocks(),
                     node.answer(relay),
                     node.watch_regions(),

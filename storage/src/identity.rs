@@ -13,14 +13,16 @@ use crate::file::{FILE_MODE, create_dir_durable, sync_parent, write_atomic};
 use crate::group::GroupName;
 use crate::keys;
 
-/// The data directory format that this version writes.
+/// The format of a new data directory, which every version opens.
 pub const FORMAT: u32 = 1;
+/// The newest format that this version opens. See [`DataDir::raise_format`].
+pub const FORMAT_MAX: u32 = 2;
 
-/// A node's identity. Written once, when the node is assigned to a cluster.
+/// A node's identity. Written when the node is assigned to a cluster. Only the format changes later.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
-    /// The data directory format, [`FORMAT`] in this version.
+    /// The data directory format, from [`FORMAT`] to [`FORMAT_MAX`].
     pub format: u32,
     /// The cluster's unique id.
     pub cluster_id: String,
@@ -100,7 +102,7 @@ pub enum OpenError {
         holder: Option<u32>,
     },
     /// A newer version wrote the directory.
-    #[error("{path} has format {found}, this version of RateQueue reads up to {FORMAT}. Start the newer version", path = path.display())]
+    #[error("{path} has format {found}, this version of RateQueue reads up to {FORMAT_MAX}. Start the newer version", path = path.display())]
     NewerFormat {
         /// The directory.
         path: PathBuf,
@@ -183,11 +185,28 @@ impl DataDir {
         if let Some(current) = current.as_ref() {
             return compare(&self.path, current, identity);
         }
-        let path = self.path.join(keys::FILE_IDENTITY);
-        let text = identity_text(identity).map_err(|error| io_error(&path, error.into()))?;
-        write_atomic(&path, &text).map_err(|source| io_error(&path, source))?;
+        self.store(identity)?;
         *current = Some(identity.clone());
         Ok(())
+    }
+
+    /// Durably raises the format, so that older versions reject the directory and leave it unchanged.
+    /// Does nothing if the format is already that high, or the directory has no owner.
+    ///
+    /// # Errors
+    /// [`OpenError::Io`].
+    pub fn raise_format(&self, format: u32) -> Result<(), OpenError> {
+        if let Some(current) = self.identity.lock().as_mut().filter(|it| it.format < format) {
+            self.store(&Identity { format, ..current.clone() })?;
+            current.format = format;
+        }
+        Ok(())
+    }
+
+    fn store(&self, identity: &Identity) -> Result<(), OpenError> {
+        let path = self.path.join(keys::FILE_IDENTITY);
+        let text = identity_text(identity).map_err(|error| io_error(&path, error.into()))?;
+        write_atomic(&path, &text).map_err(|source| io_error(&path, source))
     }
 
     /// Checks that the directory belongs to `expected`.
@@ -352,7 +371,7 @@ fn read_identity(dir: &Path) -> Result<Option<Identity>, OpenError> {
         |error: serde_json::Error| damaged(&path, &format!("it cannot be read ({error})"));
     let probe: FormatProbe = serde_json::from_slice(&bytes).map_err(unreadable)?;
 
-    if probe.identity.format > FORMAT {
+    if probe.identity.format > FORMAT_MAX {
         return Err(OpenError::NewerFormat {
             path: dir.to_path_buf(),
             found: probe.identity.format,
@@ -393,7 +412,6 @@ fn compare(path: &Path, found: &Identity, expected: &Identity) -> Result<(), Ope
         ("node id", found.node.to_string(), expected.node.to_string()),
         ("region", found.region.clone(), expected.region.clone()),
         ("incarnation", found.incarnation.to_string(), expected.incarnation.to_string()),
-        ("format", found.format.to_string(), expected.format.to_string()),
     ];
     match fields.into_iter().find(|(_, found, expected)| found != expected) {
         None => Ok(()),

@@ -37,7 +37,7 @@ pub use copy::{DataCopy, OnBadSector, is_bad_sector};
 pub use descriptors::is_out_of_descriptors;
 pub use file::{AtomicFile, write_atomic_with_mode};
 pub use group::{GroupName, InvalidGroupName};
-pub use identity::{DataDir, FORMAT, Identity, OpenError};
+pub use identity::{DataDir, FORMAT, FORMAT_MAX, Identity, OpenError};
 pub use log::{
     Entry, Fsyncs, LogError, LogId, LogOptions, LogState, LogStore, OnDurable, ReadLimit, Vote,
     salvage,

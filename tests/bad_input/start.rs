@@ -68,7 +68,7 @@ async fn rejects_a_corrupt_identity_file() {
         (good[..good.len() / 2].to_owned(), &["identity.json", "cannot be read", advice]),
         (String::new(), &["identity.json", "cannot be read", advice]),
         ("[]".to_owned(), &["identity.json", "cannot be read", advice]),
-        (good.replace("\"format\": 1", "\"format\": 99"), &["format 99", "newer version"]),
+        (good.replace("\"format\": 2", "\"format\": 99"), &["format 99", "newer version"]),
     ] {
         assert_ne!(damage, good, "the test changes something");
         fs::write(&path, damage).unwrap();

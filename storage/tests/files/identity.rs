@@ -10,7 +10,7 @@
 use std::fs;
 use std::path::Path;
 
-use ratequeue_storage::{DataDir, FORMAT, GroupName, Identity, OpenError};
+use ratequeue_storage::{DataDir, FORMAT, FORMAT_MAX, GroupName, Identity, OpenError};
 
 fn identity() -> Identity {
     Identity {
@@ -159,10 +159,25 @@ fn a_missing_identity_beside_a_log_is_damage() {
 #[test]
 fn a_newer_format_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let text = r#"{"identity": {"format": 2, "colour": "red"}, "crc32c": "?"}"#;
+    let text = r#"{"identity": {"format": 3, "colour": "red"}, "crc32c": "?"}"#;
     fs::write(dir.path().join("identity.json"), text).unwrap();
     let error = DataDir::open(dir.path()).unwrap_err();
-    assert!(matches!(error, OpenError::NewerFormat { found: 2, .. }), "{error}");
+    assert!(matches!(error, OpenError::NewerFormat { found: 3, .. }), "{error}");
+}
+
+#[test]
+fn a_raised_format_lasts_and_keeps_the_owner() {
+    let dir = tempfile::tempdir().unwrap();
+    owned(dir.path());
+    let data = DataDir::open(dir.path()).unwrap();
+    let before = data.identity().unwrap();
+    data.raise_format(FORMAT_MAX).unwrap();
+    data.raise_format(FORMAT).unwrap();
+    drop(data);
+
+    let data = DataDir::open(dir.path()).unwrap();
+    data.write_identity(&before).unwrap();
+    assert_eq!(data.identity(), Some(Identity { format: FORMAT_MAX, ..before }));
 }
 
 #[test]
