@@ -147,7 +147,7 @@ pub(crate) struct Gate {
     /// True while the mirror spaces the grants evenly, which keeps the headroom free.
     pub(super) is_spaced: bool,
     pub(super) charged_at: LogTime,
-    lowered_at: Option<LogTime>,
+    pub(super) lowered_at: Option<LogTime>,
     /// The last time at which the provider reported this quota as nearly used up.
     pub(super) low_at: Option<LogTime>,
     pub consumers: Consumers,

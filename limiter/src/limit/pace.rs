@@ -44,6 +44,8 @@ const SHORT_ROUND: u64 = 20;
 const SHORT_ROUND_PERCENT: u64 = 60;
 /// The estimate after any other round, in percent of the rate, unless more was accepted.
 const ROUND_PERCENT: u64 = 93;
+/// Under noise, a cut starts from at most this percentage of the accepted rate.
+const NOISY_RATE_PERCENT: u64 = 110;
 /// No round lowers the estimate below this percentage of what the last window accepted.
 const FULL_WINDOW_PERCENT: u64 = 97;
 /// A round with more accepted requests than this for each rejection may be chance.
@@ -200,12 +202,25 @@ impl Gate {
     }
 
     /// The state before a round that the rejection of a request of this cost begins.
-    pub fn baseline(&self, cost: u64, now: LogTime) -> Baseline {
-        Baseline {
-            estimate: self.estimate.clone(),
-            rate: self.admitting_rule().quota(),
-            was_binding: self.is_binding(cost, now),
+    ///
+    /// Under noise each round costs many rejections, so a pace far above the accepted rate must not take
+    /// several rounds to come down.
+    pub fn baseline(&self, cost: u64, is_noisy: bool, now: LogTime) -> Baseline {
+        let (mut rate, was_binding) = (self.admitting_rule().quota(), self.is_binding(cost, now));
+        let mut estimate = self.estimate.clone();
+        if let Some(accepted) = self.accepted(now).filter(|_| is_noisy && was_binding) {
+            let measured = scale(accepted, self.window_us(), self.busy_us(now).max(1));
+            let most = scale(measured, NOISY_RATE_PERCENT, 100);
+            rate = rate.min(most.max(cost.saturating_mul(caps::START_PACE)));
+            // A pace that climbs back to its ceiling forgets its cut. This round must still confirm that
+            // cut, or the same short plateau would repeat forever.
+            let cut_at = self.lowered_at.filter(|at| now < at.after_us(self.window_us() / 2));
+            if let (None, Some(at)) = (&estimate, cut_at) {
+                let cut = Some(Cut::of(rate, at, self.window_us() / PLATEAU_MIN_DIVISOR));
+                estimate = Some(Estimate { pace: self.ceiling(), fraction: 0, cut });
+            }
         }
+        Baseline { estimate, rate, was_binding }
     }
 
     /// Sets the pace that follows from a round. `cost` is that of a rejected request.

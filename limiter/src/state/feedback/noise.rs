@@ -205,10 +205,9 @@ impl Noise {
         self.spans.clear();
     }
 
-    /// Accepts the result of a trial. That rests on few rejections, so the noise may prove half as high
-    /// again.
+    /// Accepts the result of a trial.
     pub fn prove(&mut self, count: Count) {
-        (self.recent, self.proven) = (count, (count.share_at_most() * 3 / 2).min(WHOLE / 2));
+        (self.recent, self.proven) = (count, count.share_at_most());
         self.spans.clear();
     }
 }

@@ -161,6 +161,10 @@ impl Pacer {
         Verdict::React
     }
 
+    pub fn has_proven_noise(&self) -> bool {
+        self.noise.as_ref().is_some_and(Noise::is_proven)
+    }
+
     pub fn is_on_trial(&self) -> bool {
         self.trial.is_some()
     }

@@ -146,8 +146,10 @@ impl ResourceRecord {
             let suspects =
                 metered.iter().filter(|(id, gate, ..)| *id != busiest.0 && gate.is_suspect(&round));
             let cuts = std::iter::once(busiest).chain(suspects).filter(|_| !is_explained);
+            let is_noisy = pacer.has_proven_noise();
+            let cuts = cuts.map(|(id, gate, _, cost)| (*id, gate.baseline(*cost, is_noisy, now)));
             pacer.last = Some(Reaction {
-                cuts: cuts.map(|(id, gate, _, cost)| (*id, gate.baseline(*cost, now))).collect(),
+                cuts: cuts.collect(),
                 round,
                 began: pacer.last.as_ref().map_or(LogTime(0), |last| last.round.at),
                 mix: metered.iter().map(|(id, _, accepted, _)| (*id, *accepted)).collect(),

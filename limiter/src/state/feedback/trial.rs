@@ -5,7 +5,8 @@
 //! it goes on rejecting single requests there, they are *unexplained*. After a few of those the trial
 //! undoes its cuts, and its share of rejections becomes the [noise](super::noise).
 //!
-//! Consecutive rejections count once, because a full window and an outage also reject at any rate.
+//! A rejection counts only after two accepted requests. A full window and an outage also reject at any
+//! rate, and an empty bucket accepts one request now and then.
 
 use serde::{Deserialize, Serialize};
 
@@ -69,7 +70,7 @@ impl Trial {
 
         let sent = accepted.saturating_sub(self.counted);
         self.counted += sent;
-        if sent > 0 && rate < scale(self.best, SLOWER_PERCENT, 100) {
+        if sent > 1 && rate < scale(self.best, SLOWER_PERCENT, 100) {
             self.unexplained = self.unexplained.plus(Count { sent, rejected: 1 });
         }
     }
@@ -83,6 +84,6 @@ impl Trial {
     }
 
     pub fn shows_noise(&self) -> bool {
-        self.unexplained.rejected >= UNEXPLAINED_MAX && !self.unexplained.is_mostly_rejected()
+        self.unexplained.rejected >= UNEXPLAINED_MAX
     }
 }
