@@ -4,14 +4,13 @@
 //! and call the same authorization and the same handlers. A request that is unusual in any way goes
 //! through the router, which reports the error.
 
-use axum::extract::{FromRequest, FromRequestParts, Request, State};
+use axum::extract::{FromRequestParts, Request, State};
 use axum::http::Method;
 use axum::response::{IntoResponse, Response};
-use percent_encoding::percent_decode_str;
 use ratequeue_limiter::Action;
 
 use super::auth::{self, Needs};
-use super::extract::{BufferedRequest, LeasePath, PathParam, RequestKey, ResourcePath};
+use super::extract::{self, BufferedRequest, LeasePath, RequestKey, ResourcePath};
 use super::handlers::{acquire, leases};
 use super::problem::Failure;
 use crate::service::Service;
@@ -45,7 +44,6 @@ impl Route {
 #[derive(Debug)]
 pub struct Direct {
     route: Route,
-    param: PathParam,
     key: RequestKey,
 }
 
@@ -55,37 +53,35 @@ impl Direct {
         let is_plain = request.method() == Method::POST
             && request.uri().query().is_none()
             && service.options().web.cors_origins.is_empty();
-        let (route, param) = Route::of(request.uri().path()).filter(|_| is_plain)?;
-        let param = PathParam(percent_decode_str(param).decode_utf8().ok()?.into_owned());
-        Some(Self { route, param, key: RequestKey::of(request.headers()).ok()? })
+        let (route, _) = Route::of(request.uri().path()).filter(|_| is_plain)?;
+        Some(Self { route, key: RequestKey::of(request.headers()).ok()? })
     }
 
     /// Handles the request.
-    pub async fn respond(self, service: &Service, mut request: Request) -> Response {
-        let Self { route, param, key } = self;
-        request.extensions_mut().insert(param);
-        request.extensions_mut().insert(key.clone());
-        let response = handle(service, route, request).await;
-        super::finish(service, response.unwrap_or_else(Failure::into_response), key.0.as_str())
+    pub async fn respond(self, service: &Service, request: Request) -> Response {
+        let response = self.handle(service, request).await.unwrap_or_else(Failure::into_response);
+        super::finish(service, response, self.key.0.as_str())
     }
-}
 
-async fn handle(service: &Service, route: Route, request: Request) -> Result<Response, Failure> {
-    let (mut parts, body) = request.into_parts();
-    let _key_slot = auth::authorize(service, route.needs(), &mut parts, &mut None).await?;
-    match route {
-        Route::Acquire => {
-            let resource = ResourcePath::from_request_parts(&mut parts, service).await?;
-            let key = RequestKey::from_request_parts(&mut parts, service).await?;
-            let request = Request::from_parts(parts, body);
-            let request = BufferedRequest::from_request(request, service).await?;
-            acquire::acquire(State(service.clone()), resource, key, request).await
-        }
-        Route::Release => {
-            let lease = LeasePath::from_request_parts(&mut parts, service).await?;
-            let request = Request::from_parts(parts, body);
-            let request = BufferedRequest::from_request(request, service).await?;
-            leases::release(State(service.clone()), lease, request).await
+    async fn handle(&self, service: &Service, request: Request) -> Result<Response, Failure> {
+        let (mut parts, body) = request.into_parts();
+        parts.extensions.insert(self.key.clone());
+        let _key_slot = auth::authorize(service, self.route.needs(), &mut parts, &mut None).await?;
+        match self.route {
+            Route::Acquire => {
+                let ResourcePath(name) = ResourcePath::from_request_parts(&mut parts, &()).await?;
+                let RequestKey(key) = RequestKey::from_request_parts(&mut parts, &()).await?;
+                let body = extract::read(service, &parts, body).await?;
+                let mut item = acquire::item_of(key, name, BufferedRequest { parts, body })?;
+                acquire::acquire_one(service, &mut item).await
+            }
+            Route::Release => {
+                let lease = LeasePath::from_request_parts(&mut parts, &()).await?;
+                let body = extract::read(service, &parts, body).await?;
+                let request = BufferedRequest { parts, body };
+                // Boxed, because its future is larger than that of an acquire.
+                Box::pin(leases::release(State(service.clone()), lease, request)).await
+            }
         }
     }
 }

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
-use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
+use axum::extract::{FromRequest, FromRequestParts, MatchedPath, Path, Query, Request};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, header};
+use axum::http::{HeaderMap, HeaderName, Method, header};
 use futures::future::poll_immediate;
 use http_body_util::BodyExt;
+use percent_encoding::percent_decode_str;
 use ratequeue_api::caps::BODY_BYTES_MAX;
 use ratequeue_api::{ErrorCode, header as names};
 use ratequeue_limiter::{Condition, LeaseId, RequestId, ResourceName};
@@ -28,6 +29,7 @@ use crate::service::{Caller, Denied, RequestContext, Service};
 
 /// Timeout for receiving a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static(names::IDEMPOTENCY_KEY);
 
 /// The request id: the client's `Idempotency-Key`, or a generated one. Handlers receive it scoped
 /// to the client's API key.
@@ -40,17 +42,17 @@ impl RequestKey {
     /// # Errors
     /// The header is repeated or malformed.
     pub fn of(headers: &HeaderMap) -> Result<Self, Failure> {
-        let mut given = headers.get_all(names::IDEMPOTENCY_KEY).iter();
+        let mut given = headers.get_all(IDEMPOTENCY_KEY).iter();
         let text = match (given.next(), given.next()) {
-            (None, _) => Self::random_text(),
-            (Some(value), None) => unquote(value.to_str().unwrap_or_default()).to_owned(),
+            (None, _) => &Self::random_text(),
+            (Some(value), None) => unquote(value.to_str().unwrap_or_default()),
             (Some(_), Some(_)) => {
                 return Err(Failure::bad_request("Idempotency-Key must be sent only once."));
             }
         };
 
         let bad = |bad| Failure::bad_request(format!("Idempotency-Key: {bad}."));
-        RequestId::new(&text).map(Self).map_err(bad)
+        RequestId::new(text).map(Self).map_err(bad)
     }
 
     /// Generates a unique key.
@@ -80,14 +82,11 @@ pub fn unquote(key: &str) -> &str {
     inner.filter(|inner| !inner.is_empty() && !inner.contains(['"', '\\'])).unwrap_or(key)
 }
 
-/// The decoded path parameter of a request that did not go through the router.
-#[derive(Debug, Clone)]
-pub struct PathParam(pub String);
-
 /// Returns the only parameter of the path, or `None` if it is not valid UTF-8.
 async fn path_param(parts: &mut Parts) -> Option<Cow<'_, str>> {
-    if parts.extensions.get::<PathParam>().is_some() {
-        return parts.extensions.get().map(|PathParam(text)| text.into());
+    if parts.extensions.get::<MatchedPath>().is_none() {
+        // The routes that skip the router have the form `/v1/{collection}/{parameter}/{action}`.
+        return percent_decode_str(parts.uri.path().split('/').nth(3)?).decode_utf8().ok();
     }
     Path::<String>::from_request_parts(parts, &()).await.ok().map(|Path(text)| text.into())
 }
@@ -170,7 +169,8 @@ impl<T: DeserializeOwned> Json<T> {
 
 /// Checks that a body is declared as JSON. An empty body has no content type.
 fn check_content_type(headers: &HeaderMap, body: &[u8]) -> Result<(), Failure> {
-    let Some(value) = headers.get(header::CONTENT_TYPE).filter(|_| !body.is_empty()) else {
+    let declared = headers.get(header::CONTENT_TYPE).filter(|_| !body.is_empty());
+    let Some(value) = declared.filter(|value| *value != "application/json") else {
         return Ok(());
     };
     let text = value.to_str().unwrap_or_default();
@@ -190,8 +190,8 @@ fn check_content_type(headers: &HeaderMap, body: &[u8]) -> Result<(), Failure> {
 /// A buffered request, which can be handled or relayed more than once.
 #[derive(Debug, Clone)]
 pub struct BufferedRequest {
-    parts: Parts,
-    body: Bytes,
+    pub(super) parts: Parts,
+    pub(super) body: Bytes,
 }
 
 impl FromRequest<Service> for BufferedRequest {
@@ -226,7 +226,7 @@ impl BufferedRequest {
 
     pub fn into_context(self) -> RequestContext {
         RequestContext {
-            can_retry: self.parts.headers.contains_key(names::IDEMPOTENCY_KEY),
+            can_retry: self.parts.headers.contains_key(IDEMPOTENCY_KEY),
             is_relayed: self.parts.extensions.get::<Relayed>().is_some(),
             caller: self.caller(),
             to_bytes: Arc::new(move || self.to_call()),
@@ -246,7 +246,7 @@ impl BufferedRequest {
         let to_call =
             move || batch.call_as(&key, &path(), &serde_json::to_vec(&body).unwrap_or_default());
         RequestContext {
-            can_retry: is_own || self.parts.headers.contains_key(names::IDEMPOTENCY_KEY),
+            can_retry: is_own || self.parts.headers.contains_key(IDEMPOTENCY_KEY),
             is_relayed: self.parts.extensions.get::<Relayed>().is_some(),
             caller: self.caller(),
             to_bytes: Arc::new(to_call),
@@ -271,7 +271,7 @@ impl BufferedRequest {
     /// Serializes a request with this one's method and credentials.
     fn call_as(&self, key: &str, path: &str, body: &[u8]) -> ApiCall {
         let mut headers = self.parts.headers.clone();
-        key.parse().ok().map(|key| headers.insert(names::IDEMPOTENCY_KEY, key));
+        key.parse().ok().map(|key| headers.insert(IDEMPOTENCY_KEY, key));
         // A client must not be able to set this header.
         headers.remove(relayed::CALLER_KEY);
         if let Some(id) = self.caller().key_id()
@@ -293,7 +293,7 @@ fn caller(parts: &Parts) -> Caller {
 ///
 /// # Errors
 /// The body is too large or times out, or the API key became invalid while it was arriving.
-async fn read(service: &Service, parts: &Parts, body: Body) -> Result<Bytes, Failure> {
+pub async fn read(service: &Service, parts: &Parts, body: Body) -> Result<Bytes, Failure> {
     let too_large = || {
         Failure::new(ErrorCode::BodyTooLarge, format!("The body is over {BODY_BYTES_MAX} bytes."))
     };

@@ -14,6 +14,7 @@ mod direct;
 mod extract;
 #[cfg(fuzzing)]
 pub mod fuzz;
+mod grant;
 mod handlers;
 pub mod money;
 mod openapi;
@@ -27,10 +28,10 @@ pub mod validate;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use axum::http::HeaderMap;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use ratequeue_api::{ErrorCode, header as names};
+use ratequeue_api::ErrorCode;
 use ratequeue_raft::NodeId;
 
 pub use openapi::document;
@@ -39,7 +40,7 @@ pub use relayed::Routes;
 use crate::service::Service;
 use extract::RequestKey;
 use problem::Failure;
-use response::{DecidedBy, NamedLeader};
+use response::{DecidedBy, NamedLeader, SERVED_BY, name_nodes};
 
 /// The response body of a successful health check.
 const ALIVE: &str = "alive\n";
@@ -80,8 +81,8 @@ async fn annotate(State(service): State<Service>, mut request: Request, next: Ne
 fn finish(service: &Service, mut response: Response, request_id: &str) -> Response {
     problem::render(&mut response, request_id);
 
-    if response.headers().contains_key(names::SERVED_BY) {
-        // The response was relayed from another node, which set the headers.
+    if response.headers().contains_key(SERVED_BY) {
+        // The response is from the acquire handler or from another node, and is complete.
         return response;
     }
 
@@ -92,11 +93,7 @@ fn finish(service: &Service, mut response: Response, request_id: &str) -> Respon
         response::leader(service, response.status().as_u16(), decided_by)
     };
 
-    let headers = response.headers_mut();
-    headers.insert(HeaderName::from_static(names::SERVED_BY), HeaderValue::from(service.node_id()));
-    if let Some(leader) = leader.and_then(|url| HeaderValue::try_from(url).ok()) {
-        headers.insert(HeaderName::from_static(names::LEADER), leader);
-    }
+    name_nodes(response.headers_mut(), service.node_id(), leader);
     response
 }
 
@@ -108,9 +105,7 @@ fn refusal(node: NodeId, headers: &HeaderMap, failure: Failure) -> Response {
     };
     let mut response = failure.into_response();
     problem::render(&mut response, &request_id);
-    response
-        .headers_mut()
-        .insert(HeaderName::from_static(names::SERVED_BY), HeaderValue::from(node));
+    name_nodes(response.headers_mut(), node, None);
     response
 }
 

@@ -3,13 +3,18 @@
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ratequeue_api::header as names;
-use ratequeue_raft::Group;
+use ratequeue_raft::{Group, NodeId};
 use serde::Serialize;
 
 use crate::service::{Attempt, Service, ServiceError};
 
 /// Initial capacity of a body, enough for a lease.
 const USUAL_BYTES: usize = 512;
+
+pub const JSON: HeaderValue = HeaderValue::from_static("application/json");
+pub const SERVED_BY: HeaderName = HeaderName::from_static(names::SERVED_BY);
+const LEADER: HeaderName = HeaderName::from_static(names::LEADER);
+const LOG_INDEX: HeaderName = HeaderName::from_static(names::LOG_INDEX);
 
 /// Marks a response with the group that decided it, whose leader the response then names.
 #[derive(Debug, Clone)]
@@ -37,10 +42,18 @@ pub fn json_response(body: &impl Serialize) -> Response {
     let mut text = Vec::with_capacity(USUAL_BYTES);
     // Wire types consist of strings and numbers, so serialization cannot fail.
     let _ = serde_json::to_writer(&mut text, body);
-    ([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))], text).into_response()
+    ([(header::CONTENT_TYPE, JSON)], text).into_response()
 }
 
 /// Adds the log index of the decision.
 pub fn log_index(headers: &mut HeaderMap, index: u64) {
-    headers.insert(HeaderName::from_static(names::LOG_INDEX), HeaderValue::from(index));
+    headers.insert(LOG_INDEX, HeaderValue::from(index));
+}
+
+/// Adds the id of this node and the URL of the leader.
+pub fn name_nodes(headers: &mut HeaderMap, node: NodeId, leader: Option<String>) {
+    headers.insert(SERVED_BY, HeaderValue::from(node));
+    if let Some(leader) = leader.and_then(|url| HeaderValue::try_from(url).ok()) {
+        headers.insert(LEADER, leader);
+    }
 }

@@ -13,11 +13,12 @@ use axum::response::Response;
 use http_body_util::BodyExt;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use ratequeue_api::{ErrorCode, header as names};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 
+use super::head_timer::HeadTimer;
 use super::idle::InFlight;
 use super::server::Session;
 use super::tls::ClientStream;
@@ -44,7 +45,7 @@ pub async fn serve(stream: ClientStream, session: Session, shutdown: impl Future
         Ok::<_, Infallible>(busy_while_streaming(response, in_flight))
     });
     let mut builder = Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
+    builder.timer(HeadTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     builder.keep_alive(!session.is_single_use());
     builder.max_buf_size(HEAD_BYTES_MAX).max_headers(HEADERS_MAX);
 

@@ -1,7 +1,11 @@
 //! Tracks idle connections, so that the one idle longest can be evicted for a new client.
+//!
+//! A request updates only its connection, and takes no shared lock. The list may therefore be out of
+//! date, and an eviction corrects the entries that it meets.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,37 +15,44 @@ use tokio::time::{Instant, sleep_until};
 /// The minimum idle time before eviction, so that a new connection can send its first request.
 const IDLE_MIN: Duration = Duration::from_millis(50);
 
-/// The idle connections, oldest first.
+/// The connections that may be idle.
 #[derive(Debug, Default)]
 pub struct Idle {
-    list: Mutex<IdleList>,
-}
-
-#[derive(Debug, Default)]
-struct IdleList {
-    last: u64,
-    connections: BTreeMap<u64, IdleEntry>,
-}
-
-#[derive(Debug)]
-struct IdleEntry {
-    since: Instant,
-    close: Arc<Notify>,
+    /// By [`Activity::listed_at`] and id. Lock it after a connection's activity.
+    list: Mutex<BTreeMap<(Instant, u64), Weak<Connection>>>,
+    next_id: AtomicU64,
 }
 
 impl Idle {
     /// Asks the connection that has been idle longest to close, and returns false if there is none.
     /// Waits at most [`IDLE_MIN`].
     pub async fn evict(&self) -> bool {
-        let oldest = self.list.lock().connections.first_key_value().map(|(_, oldest)| oldest.since);
-        let Some(since) = oldest else { return false };
+        let Some(since) = self.with_oldest(|_, activity| activity.idle_since) else { return false };
         sleep_until(since + IDLE_MIN).await;
-        let mut list = self.list.lock();
-        let evicted = list
-            .connections
-            .first_entry()
-            .filter(|oldest| oldest.get().since.elapsed() >= IDLE_MIN);
-        evicted.map(|oldest| oldest.remove().close.notify_one()).is_some()
+        let evicted = self.with_oldest(|connection, activity| {
+            let is_due = activity.idle_since.elapsed() >= IDLE_MIN;
+            if is_due {
+                connection.list_at(activity, None);
+                connection.close.notify_one();
+            }
+            is_due
+        });
+        evicted == Some(true)
+    }
+
+    /// Runs `act` on the connection that has been idle longest.
+    fn with_oldest<T>(&self, act: impl FnOnce(&Connection, &mut Activity) -> T) -> Option<T> {
+        let began = Instant::now();
+        loop {
+            let connection = self.list.lock().values().find_map(Weak::upgrade)?;
+            let mut activity = connection.activity.lock();
+            let idle_since = (activity.count == 0).then_some(activity.idle_since);
+            // Requests keep arriving, so an entry that is newer than this search counts as correct.
+            if idle_since.is_some_and(|since| activity.listed_at >= Some(since.min(began))) {
+                return Some(act(&connection, &mut activity));
+            }
+            connection.list_at(&mut activity, idle_since);
+        }
     }
 }
 
@@ -49,44 +60,51 @@ impl Idle {
 #[derive(Debug)]
 pub struct Connection {
     idle: Arc<Idle>,
-    close: Arc<Notify>,
+    id: u64,
+    itself: Weak<Self>,
+    close: Notify,
     activity: Mutex<Activity>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Activity {
-    /// Session in flight. HTTP/2 allows several.
+    /// Requests in flight. HTTP/2 allows several.
     count: u32,
-    /// The connection's key in the idle list, while it is idle.
-    number: u64,
+    /// The end of the last request.
+    idle_since: Instant,
+    /// The time of the connection's entry in the list, which is never after `idle_since`.
+    listed_at: Option<Instant>,
 }
 
 impl Connection {
     /// Registers a new connection, which is idle until its first request.
     pub fn new(idle: &Arc<Idle>) -> Arc<Self> {
-        let activity = Mutex::default();
-        let connection = Self { idle: Arc::clone(idle), close: Arc::default(), activity };
-        connection.mark_idle(&mut connection.activity.lock());
-        Arc::new(connection)
+        let now = Instant::now();
+        let connection = Arc::new_cyclic(|itself| Self {
+            idle: Arc::clone(idle),
+            id: idle.next_id.fetch_add(1, Ordering::Relaxed),
+            itself: Weak::clone(itself),
+            close: Notify::new(),
+            activity: Mutex::new(Activity { count: 0, idle_since: now, listed_at: None }),
+        });
+        connection.list_at(&mut connection.activity.lock(), Some(now));
+        connection
     }
 
     /// Marks the connection busy until the guard is dropped.
     pub fn begin_request(self: &Arc<Self>) -> InFlight {
         let mut activity = self.activity.lock();
-        if activity.count == 0 {
-            self.idle.list.lock().connections.remove(&activity.number);
-        }
         activity.count += 1;
         InFlight { connection: Arc::clone(self), is_first: activity.count == 1 }
     }
 
-    /// Adds the connection to the idle list.
-    fn mark_idle(&self, activity: &mut Activity) {
+    /// Moves the connection's entry to another time, or removes it.
+    fn list_at(&self, activity: &mut Activity, at: Option<Instant>) {
         let mut list = self.idle.list.lock();
-        list.last += 1;
-        activity.number = list.last;
-        let entry = IdleEntry { since: Instant::now(), close: Arc::clone(&self.close) };
-        list.connections.insert(activity.number, entry);
+        if let Some(before) = std::mem::replace(&mut activity.listed_at, at) {
+            list.remove(&(before, self.id));
+        }
+        list.extend(at.map(|at| ((at, self.id), Weak::clone(&self.itself))));
     }
 
     /// Resolves when the connection is evicted.
@@ -97,8 +115,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let number = self.activity.get_mut().number;
-        self.idle.list.lock().connections.remove(&number);
+        self.list_at(&mut self.activity.lock(), None);
     }
 }
 
@@ -113,9 +130,11 @@ pub struct InFlight {
 impl Drop for InFlight {
     fn drop(&mut self) {
         let mut activity = self.connection.activity.lock();
+        let now = Instant::now();
         activity.count -= 1;
-        if activity.count == 0 {
-            self.connection.mark_idle(&mut activity);
+        activity.idle_since = now;
+        if activity.count == 0 && activity.listed_at.is_none() {
+            self.connection.list_at(&mut activity, Some(now));
         }
     }
 }
@@ -150,7 +169,9 @@ mod tests {
         let new = Connection::new(&idle);
         let mut evicting = Box::pin(idle.evict());
         assert_eq!(evicting.as_mut().now_or_never(), None, "it waits");
-        let _call = new.begin_request();
+        let call = new.begin_request();
         assert!(!evicting.await);
+        drop(call);
+        assert!(idle.evict().await, "it is idle again");
     }
 }

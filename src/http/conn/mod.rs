@@ -2,6 +2,7 @@
 
 pub mod accept;
 pub mod base_path;
+mod head_timer;
 mod http1;
 mod http2;
 mod idle;

@@ -1,31 +1,21 @@
 //! The acquire handlers, for one resource and for a pool.
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use ratequeue_api::acquire::PoolRequest;
-use ratequeue_api::{AcquireOptions, LeaseDetail, header as names};
+use ratequeue_api::{AcquireOptions, LeaseDetail};
 use ratequeue_limiter::{
-    Acquire, Action, Bounds, Cost, LimitUsage, Metadata, Phase, Priority, RequestId, ResourceName,
-    TtlMs, WaitMs,
+    Acquire, Action, Bounds, Metadata, Priority, RequestId, ResourceName, TtlMs, WaitMs,
 };
 use tokio::time::Instant;
 
-use super::respond;
-use crate::http::convert;
-use crate::http::convert::lanes::CEILING;
 use crate::http::extract::{BufferedRequest, RequestKey, ResourcePath};
 use crate::http::problem::Failure;
-use crate::http::response::json_response;
-use crate::service::{AcquireItem, Acquired, RequestContext, Service};
-
-/// Initial capacity of a `RateLimit` header for each limit.
-const BYTES_PER_LIMIT: usize = 64;
-/// The largest integer in a structured header field (RFC 9651).
-const HEADER_INTEGER_MAX: u64 = 999_999_999_999_999;
+use crate::http::response::{log_index, name_nodes};
+use crate::http::{convert, grant, relayed};
+use crate::service::{AcquireItem, Decided, RequestContext, Routed, Service};
 
 /// Acquire a lease
 ///
@@ -53,9 +43,16 @@ pub async fn acquire(
     RequestKey(key): RequestKey,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let body: AcquireOptions = request.json()?;
-    let item = item(key, (resource, Vec::new()), body, request.into_context())?;
-    acquire_one(&service, item).await
+    acquire_one(&service, &mut item_of(key, resource, request)?).await
+}
+
+/// Parses an acquire of one resource.
+pub fn item_of(
+    key: RequestId,
+    resource: ResourceName,
+    request: BufferedRequest,
+) -> Result<AcquireItem, Failure> {
+    item(key, (resource, Vec::new()), request.json()?, request.into_context())
 }
 
 /// Acquire a lease from a pool
@@ -83,12 +80,23 @@ pub async fn acquire_any(
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
     let (any_of, body) = request.json::<PoolRequest>()?.into_parts();
-    acquire_one(&service, item(key, pool(&any_of)?, body, request.into_context())?).await
+    acquire_one(&service, &mut item(key, pool(&any_of)?, body, request.into_context())?).await
 }
 
-async fn acquire_one(service: &Service, item: AcquireItem) -> Result<Response, Failure> {
-    let item = AcquireItem { with_limits: true, ..item };
-    Ok(respond(service.acquire(&item).await?, acquire_response))
+pub async fn acquire_one(service: &Service, item: &mut AcquireItem) -> Result<Response, Failure> {
+    item.with_limits = true;
+    match service.acquire(item).await? {
+        Routed::Local(Decided { ref value, ref group, index, ref contact }) => {
+            let mut response = grant::response(value, group.name());
+            if let Some(index) = index {
+                log_index(response.headers_mut(), index);
+            }
+            let leader = service.leader_url(contact.as_ref().or(Some(group)));
+            name_nodes(response.headers_mut(), service.node_id(), leader);
+            Ok(response)
+        }
+        Routed::Relayed(reply) => Ok(relayed::response(reply)),
+    }
 }
 
 /// The resource of an acquire, and the further resources of a pool.
@@ -134,62 +142,4 @@ pub fn item(
     };
     let hold_until = Instant::now() + Duration::from_millis(body.hold_ms);
     Ok(AcquireItem { acquire, context, hold_until, with_limits: false, _key_slot: None })
-}
-
-/// Returns the status and the body for an acquire: 200 if it is held, 202 if it is waiting.
-pub fn status_and_body(acquired: Acquired, group: &str) -> (StatusCode, LeaseDetail) {
-    let status = match acquired.lease.phase {
-        Phase::Waiting(_) => StatusCode::ACCEPTED,
-        Phase::Held(_) | Phase::Ended(_) => StatusCode::OK,
-    };
-    let mut lease = convert::lease(&acquired.lease, group, false);
-    lease.warnings = acquired.warnings;
-    (status, lease)
-}
-
-fn acquire_response(mut acquired: Acquired, group: &str) -> Response {
-    let limits = acquired.limits.take();
-    let (status, lease) = status_and_body(acquired, group);
-    let mut response = (status, json_response(&lease)).into_response();
-
-    let headers = response.headers_mut();
-    if status == StatusCode::ACCEPTED {
-        let location = HeaderValue::try_from(format!("/v1/leases/{}", lease.id));
-        headers.extend(location.ok().map(|location| (header::LOCATION, location)));
-    } else if let Some((limits, lane)) = &limits {
-        rate_limit_headers(headers, limits, &lane.ceilings);
-    }
-    response
-}
-
-/// Adds the IETF `RateLimit-Policy` and `RateLimit` headers. Each ceiling of the lane is a policy of its
-/// own, and also bounds what remains of its limit.
-fn rate_limit_headers(headers: &mut HeaderMap, limits: &[LimitUsage], ceilings: &[LimitUsage]) {
-    let capacity = BYTES_PER_LIMIT * (limits.len() + ceilings.len());
-    let (mut policy, mut left) = (String::with_capacity(capacity), String::with_capacity(capacity));
-    let all = limits.iter().map(|it| ("", it)).chain(ceilings.iter().map(|it| (CEILING, it)));
-    for (nth, (kind, limit)) in all.enumerate() {
-        let (comma, name) = (if nth == 0 { "" } else { ", " }, &limit.name);
-        let ceiling = ceilings.iter().find(|it| it.name == *name && it.remaining < limit.remaining);
-        let LimitUsage { remaining, next_in_ms, .. } = *ceiling.unwrap_or(limit);
-        // Writing to a string cannot fail.
-        let _ = write!(policy, "{comma}\"{kind}{name}\";q={}", limit.quota.min(HEADER_INTEGER_MAX));
-        let _ = write!(left, "{comma}\"{kind}{name}\";r={}", remaining.min(HEADER_INTEGER_MAX));
-        let _ = match limit.window_ms {
-            Some(ms) => write!(policy, ";w={}", ms.div_ceil(1000)),
-            None => write!(policy, ";qu=\"concurrent-requests\""),
-        };
-        // The draft's `qu` takes only registered units, so others go into a vendor parameter.
-        if limit.cost != Cost::One {
-            let _ = write!(policy, ";ratequeue-unit=\"{}\"", convert::cost_name(&limit.cost));
-        }
-        if let Some(ms) = next_in_ms {
-            let _ = write!(left, ";t={}", ms.div_ceil(1000).min(HEADER_INTEGER_MAX));
-        }
-    }
-    for (name, text) in [(names::RATE_LIMIT_POLICY, policy), (names::RATE_LIMIT, left)] {
-        if let Ok(value) = HeaderValue::try_from(text) {
-            headers.insert(HeaderName::from_static(name), value);
-        }
-    }
 }

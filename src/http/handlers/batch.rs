@@ -22,6 +22,7 @@ use serde_json::{Map, Value};
 use super::{acquire, leases};
 use crate::auth::Traffic;
 use crate::http::extract::{BufferedRequest, Json, LeasePath, unquote};
+use crate::http::grant::status_and_body;
 use crate::http::problem::Failure;
 use crate::http::response::{self, NamedLeader, json_response};
 use crate::http::{convert, relayed};
@@ -47,7 +48,7 @@ pub async fn acquire(
     count_first_item(&service, &batch)?;
     let (slots, items) = parse(&batch, |slot, body| acquire_item(&service, &batch, slot, body))?;
     let results = service.acquire_all(items.into()).await;
-    Ok(batch_response(&service, slots, results, acquire::status_and_body))
+    Ok(batch_response(&service, slots, results, |it, group| status_and_body(&it, group)))
 }
 
 /// Counts a batch against its API key's rate, unless its first item polls a live lease.
