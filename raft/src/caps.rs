@@ -24,6 +24,12 @@ pub const ENTRY_INTERVAL: Duration = Duration::from_millis(5);
 /// Entries in flight, whatever the round-trip time.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 64;
 
+/// The proposer waits for a thread's further commands if the last two entries together had this many.
+pub const GATHER_COMMANDS_MIN: usize = 8;
+
+/// The longest such wait.
+pub const GATHER_TIMEOUT: Duration = Duration::from_millis(1);
+
 /// Election timeouts without a leader after which requests fail immediately instead of waiting.
 pub const LEADERLESS_ELECTIONS: u32 = 3;
 

@@ -112,6 +112,7 @@ impl Group {
     }
 
     fn enqueue(&self, submitted: Submitted) {
+        self.inner.gather.begin();
         match self.inner.queue.try_send(submitted) {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(submitted)) => {

@@ -14,6 +14,7 @@ use crate::consensus::state_machine::Raft;
 use crate::consensus::transfer::NewestLeader;
 use crate::group::options::LevelCeiling;
 use crate::health::Health;
+use crate::propose::gather::Gather;
 use crate::propose::proposal::Submitted;
 use crate::propose::space::Space;
 use crate::replica::Replica;
@@ -27,6 +28,7 @@ pub(crate) struct Inner {
     pub slots: Arc<Slots>,
     pub space: Arc<Space>,
     pub queue: mpsc::Sender<Submitted>,
+    pub gather: Arc<Gather>,
     pub health: watch::Sender<Health>,
     pub stop: watch::Sender<bool>,
     /// Set when the proposer has exited.

@@ -63,6 +63,7 @@ impl Inner {
             raft: self.raft.clone(),
             replica: Arc::clone(&self.replica),
             queue: commands,
+            gather: Arc::clone(&self.gather),
             stop: self.stop.subscribe(),
             health: self.health.subscribe(),
             space: Arc::clone(&self.space),

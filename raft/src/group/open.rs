@@ -194,6 +194,7 @@ impl Group {
             space,
             slots,
             queue,
+            gather: Arc::default(),
             health,
             stop: watch::Sender::new(false),
             drained: watch::Sender::new(false),

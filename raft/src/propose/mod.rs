@@ -1,5 +1,6 @@
 //! Batches commands into log entries, and returns their outcomes.
 
+pub(crate) mod gather;
 pub(crate) mod level;
 pub(crate) mod proposal;
 pub(crate) mod proposer;

@@ -5,8 +5,8 @@
 //!                                  |                                |
 //!                                  +-- timeout: NoQuorum            +-- timeout: UnknownOutcome
 //! ```
-//! There is no batching delay: the commands that arrive while entries are in flight form the next
-//! batch.
+//! There is no fixed batching delay: the commands that arrive while entries are in flight form the
+//! next batch, together with those that a thread is [about to submit](super::gather).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use crate::error::SubmitError;
 use crate::format::batch;
 use crate::format::types::{Data, LeaderId};
 use crate::health::Health;
+use crate::propose::gather::Gather;
 use crate::propose::level;
 use crate::propose::proposal::{self, EntryResponders, Submitted};
 use crate::propose::space::{DiskPressure, Space};
@@ -33,6 +34,7 @@ pub(crate) struct Proposer {
     pub raft: Raft,
     pub replica: Arc<Replica>,
     pub queue: mpsc::Receiver<Submitted>,
+    pub gather: Arc<Gather>,
     pub stop: watch::Receiver<bool>,
     pub health: watch::Receiver<Health>,
     pub space: Arc<Space>,
@@ -52,6 +54,8 @@ struct Running {
     waiting: VecDeque<Submitted>,
     /// Proposed, oldest first.
     proposed: VecDeque<EntryResponders>,
+    /// The number of commands in the last entry.
+    last_len: usize,
 }
 
 impl Proposer {
@@ -62,6 +66,7 @@ impl Proposer {
             proposer: self,
             waiting: VecDeque::new(),
             proposed: VecDeque::new(),
+            last_len: 0,
         };
         running.run().await;
         running.finish().await;
@@ -75,6 +80,7 @@ impl Running {
 
         loop {
             let room = caps::ENTRY_COMMANDS_MAX.saturating_sub(self.waiting.len());
+            let permits = Arc::clone(&self.in_flight).acquire_many_owned(self.permits_needed());
             tokio::select! {
                 biased;
                 _ = self.proposer.stop.changed() => return,
@@ -82,8 +88,9 @@ impl Running {
                     self.give_up();
                     alarm.as_mut().reset(self.next_check().into());
                 }
-                permit = Arc::clone(&self.in_flight).acquire_owned(), if !self.waiting.is_empty() => {
-                    let Ok(permit) = permit else { return };
+                permits = permits, if !self.waiting.is_empty() => {
+                    let Some(permit) = permits.ok().and_then(|mut all| all.split(1)) else { return };
+                    self.proposer.gather.wait().await;
                     self.take_waiting();
                     self.propose(permit).await;
                 }
@@ -100,6 +107,12 @@ impl Running {
                 }
             }
         }
+    }
+
+    /// Returns the free permits that the next entry waits for. The last permit goes only to an entry
+    /// that is as large as the previous one. Otherwise 64 clients form entries of 1 and 63 commands.
+    fn permits_needed(&self) -> u32 {
+        if self.waiting.len() < self.last_len { 2 } else { 1 }
     }
 
     /// Returns the start time of the oldest pending command or entry.
@@ -232,6 +245,7 @@ impl Running {
             Ok(bytes) => {
                 let commands = u64::try_from(count).unwrap_or(u64::MAX);
                 self.proposer.replica.measures.entry_commands.record(commands);
+                self.proposer.gather.record(count + std::mem::replace(&mut self.last_len, count));
                 Some((bytes, callers))
             }
             Err(error) => {
