@@ -12,7 +12,8 @@ use tokio::time::timeout;
 use super::router::{Attempt, Handled};
 use super::{Routed, Service};
 use crate::auth::Caller;
-use crate::node::holders::BLOCK_VALID;
+use crate::node::Node;
+use crate::node::holders::{BLOCK_VALID, Holders};
 
 /// The time that a request waits for the settle of its permit before it adopts the permit.
 const SETTLE_WAIT: Duration = Duration::from_millis(500);
@@ -56,6 +57,7 @@ impl Permit {
     /// Those of `request`, or the group is unavailable.
     pub async fn run<T, F>(
         self,
+        node: &Node,
         group: &Group,
         access: (&Caller, Action),
         request: impl Fn() -> F,
@@ -65,6 +67,7 @@ impl Permit {
     {
         // The rare steps are boxed to keep the common future small.
         if self.is_unsettled(group) {
+            node.member().iter().flat_map(|member| &member.holders).for_each(Holders::expedite);
             Box::pin(self.make_lease(group)).await?;
         }
         match request().await {

@@ -135,7 +135,7 @@ impl Service {
         };
         let permit = Permit { lease, owner: caller.key_id() };
         let read = async |group: Group| {
-            permit.run(&group, (caller, Action::Read), || read_once(&group)).await
+            permit.run(&self.node, &group, (caller, Action::Read), || read_once(&group)).await
         };
 
         for _ in 0..REFRESHES_MAX {
@@ -230,7 +230,9 @@ impl Service {
         };
         let permit = Permit { lease: release.lease, owner: context.caller.key_id() };
         let access = (&context.caller, Action::Resources);
-        let handle = async |group: Group| permit.run(&group, access, || release_once(&group)).await;
+        let handle = async |group: Group| {
+            permit.run(&self.node, &group, access, || release_once(&group)).await
+        };
         self.keep_lease_in_region(permit.lease, router.by_lease(group, permit.lease, handle).await)
     }
 
@@ -258,7 +260,9 @@ impl Service {
         };
         let permit = Permit { lease: extend.lease, owner: context.caller.key_id() };
         let access = (&context.caller, Action::Resources);
-        let handle = async |group: Group| permit.run(&group, access, || extend_once(&group)).await;
+        let handle = async |group: Group| {
+            permit.run(&self.node, &group, access, || extend_once(&group)).await
+        };
         self.keep_lease_in_region(permit.lease, router.by_lease(group, permit.lease, handle).await)
     }
 

@@ -84,6 +84,12 @@ impl Report {
         Self { bytes_max: caps::SYNC_BYTES_MAX >> failures.min(4), ..Self::new(holder) }
     }
 
+    /// Returns true if a report of twice this size would not fit.
+    #[must_use]
+    pub fn is_half_full(&self) -> bool {
+        2 * self.sync.items() > caps::SYNC_ITEMS_MAX || 2 * self.bytes > self.bytes_max
+    }
+
     /// Takes the space for one more item, if there is any.
     fn take_space(&mut self, bytes: usize) -> bool {
         let fits = self.sync.items() < caps::SYNC_ITEMS_MAX && self.bytes + bytes <= self.bytes_max;

@@ -57,6 +57,8 @@ pub struct Holders {
     counters: FastCounters,
     /// Signals a request, after which there may be something to report.
     requested: Notify,
+    /// Signals that a request needs the next report.
+    needed: Notify,
     /// Signals that the holders have caught up with the replica.
     followed: Notify,
     is_closing: AtomicBool,
@@ -73,6 +75,7 @@ impl Holders {
             crowded_out: AtomicUsize::new(0),
             counters: counters.clone(),
             requested: Notify::new(),
+            needed: Notify::new(),
             followed: Notify::new(),
             is_closing: AtomicBool::new(false),
             failures: Mutex::default(),
@@ -113,8 +116,16 @@ impl Holders {
             holder.grant(state, request, (now_us(), log_now))
         };
         slot.counter.record(granted.as_ref().err().copied());
+        if granted.as_ref().is_err_and(|miss| *miss != Miss::Ineligible) {
+            self.expedite();
+        }
         self.requested.notify_one();
         granted
+    }
+
+    /// Sends the next reports as soon as possible, because a request needs a settle or a block.
+    pub fn expedite(&self) {
+        self.needed.notify_one();
     }
 
     fn slot(&self, resource: &ResourceName) -> Option<Arc<Slot>> {

@@ -6,27 +6,36 @@ use std::time::Duration;
 
 use ratequeue_limiter::{Command, Report, SyncBlocks};
 use ratequeue_raft::SubmitError;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{Holders, Slot, now_us};
 
 /// The shortest time between two reports.
 const INTERVAL_MIN: Duration = Duration::from_millis(5);
+/// The time between the reports of a busy node, while no request needs one. An entry costs as much CPU
+/// time as dozens of settles.
+const INTERVAL_BUSY: Duration = Duration::from_millis(20);
+/// A node is busy if a report has this many settles.
+const BUSY_SETTLES: usize = 16;
+/// Reports stay frequent for this long after a request has needed one.
+const EXPEDITED_FOR: Duration = Duration::from_millis(100);
 /// The longest time between two checks for blocks that have aged.
 const INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 impl Holders {
     /// Sends one report at a time. Runs forever.
     pub async fn sync(&self) {
+        let mut expedited_until = Instant::now();
         for round in 0_usize.. {
             let (started, applied) = (Instant::now(), self.group.applied_index());
             let failures = self.failures.lock().count();
             let report = self.report(round, failures);
             self.followed.notify_waiters();
-            if report.items() == 0 {
+            let is_busy = report.sync.settles.len() >= BUSY_SETTLES && !report.is_half_full();
+            if report.sync.items() == 0 {
                 self.failures.lock().reset();
                 self.wait_for_news(applied).await;
-            } else if let Err(error) = self.submit(report).await {
+            } else if let Err(error) = self.submit(report.sync).await {
                 // The holders keep their permits until the replica shows them, so the next report
                 // repeats the start of this one.
                 let warning = self.failures.lock().record(Instant::now());
@@ -38,13 +47,19 @@ impl Holders {
             } else {
                 self.failures.lock().reset();
             }
+            if is_busy
+                && expedited_until <= started
+                && timeout_at(started + INTERVAL_BUSY, self.needed.notified()).await.is_ok()
+            {
+                expedited_until = Instant::now() + EXPEDITED_FOR;
+            }
             if started.elapsed() < INTERVAL_MIN {
                 sleep_until(started + INTERVAL_MIN).await;
             }
         }
     }
 
-    fn report(&self, round: usize, failures: u32) -> SyncBlocks {
+    fn report(&self, round: usize, failures: u32) -> Report {
         let mut slots: Vec<_> = self.slots.read().values().map(Arc::clone).collect();
         retire_idle(&slots, self.crowded_out.swap(0, Ordering::Relaxed));
         // A report is bounded, so the holders take turns to go first.
@@ -65,7 +80,7 @@ impl Holders {
             let is_done = is_closing && !holder.has_blocks();
             !(is_done || (holder.is_finished(now_us()) && report.sync.opens.is_empty()))
         });
-        report.sync
+        report
     }
 
     /// Returns false once this node has learned of its removal, possibly before that is committed.
