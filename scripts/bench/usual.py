@@ -6,6 +6,7 @@ import pathlib
 
 import peers
 import servers
+import systems
 
 LOAD = ("--connections", 32, "--time", "2s")
 
@@ -20,6 +21,12 @@ def main():
         with servers.cluster(binary, is_protected=is_protected) as cluster:
             for call in ("acquire", "release", "wait", "batch"):
                 servers.load(binary, "--call", call, *LOAD, *cluster.leader())
+
+    # The bundled clients send idempotency keys, and most resources have rate limits.
+    for grants in ("committed", "fast"):
+        with systems.ratequeue(binary, grants) as server:
+            for call in ("acquire", "release"):
+                servers.load(binary, "--call", call, *LOAD, "--idempotency-keys", "--url", server.url, "--resource", "bench")
 
     # What others are compared with is to be as fast as it can.
     with peers.null(binary) as null:

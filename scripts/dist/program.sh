@@ -36,7 +36,8 @@ target=$(uname -m)-unknown-linux-gnu
 # build FOLDER FLAGS [FLAGS OF THE PROGRAM...]: flags for all libraries, which have a folder of their own for that.
 build() {
   # With --target build scripts are compiled without the flags.
-  RUSTFLAGS=$2 CARGO_TARGET_DIR=$dist/$1 ${CARGO:-cargo} rustc --release "${program[@]}" --target "$target" -- "${@:3}" >&2
+  CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 RUSTFLAGS=$2 CARGO_TARGET_DIR=$dist/$1 \
+    ${CARGO:-cargo} rustc --release "${program[@]}" --target "$target" -- "${@:3}" >&2
 }
 
 build watched "-C profile-generate=$dist/seen"
