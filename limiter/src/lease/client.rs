@@ -23,7 +23,7 @@ use crate::model::ids::LeaseSeq;
 use crate::model::outcome::{LeaseView, Refusal};
 use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
-use crate::state::lease::{Client, LeaseRecord, LeaseStage, Presence};
+use crate::state::lease::{Client, LeaseStage, Presence};
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -67,14 +67,12 @@ impl State {
 
     /// The lease as its client is about to receive it. That claims a grant of the same command.
     pub(crate) fn deliver(&mut self, seq: LeaseSeq, now: LogTime) -> Result<LeaseView, Refusal> {
-        let is_due = |lease: &LeaseRecord| {
-            lease.awaits_poll() && !lease.is_deferred() && !lease.is_overdue(now)
-        };
-        if self.level().claims_queued_grants()
-            && self.records.leases.get(seq).is_some_and(|it| is_due(it))
-        {
-            self.edit_live(seq, |lease| lease.client.claim_until = None)?;
+        let lease = self.records.leases.get(seq).ok_or(Refusal::LeaseNotFound)?;
+        let is_due = lease.awaits_poll() && !lease.is_deferred() && !lease.is_overdue(now);
+        if !(is_due && self.level().claims_queued_grants()) {
+            return self.client_view(seq, lease, now).ok_or(Refusal::LeaseNotFound);
         }
+        self.edit_live(seq, |lease| lease.client.claim_until = None)?;
         self.lease_reply(seq, now)
     }
 

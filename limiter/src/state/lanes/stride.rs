@@ -52,7 +52,7 @@ impl Resource {
         self.spec.limits.values().any(counts_leases) && !self.shares_load()
     }
 
-    /// What the lanes share in the limit that binds.
+    /// The quantity that the lanes share in the limit that binds.
     pub(crate) fn measure(&self) -> Measure {
         if self.measures_holds() && self.slots_bind() { Measure::Hold } else { Measure::Report }
     }
@@ -95,10 +95,21 @@ impl Resource {
         if let Some(limit) = self.binding_limit() {
             return stride(limit);
         }
-        let slots_bind = self.slots_bind();
-        let may_bind =
-            |limit: &Limit<'_>| counts_leases(limit.spec) == slots_bind || !self.learns_holds();
-        self.limits().filter(may_bind).map(stride).max().unwrap_or(0)
+        // This decides like `slots_bind`, in one pass over the limits.
+        let (mut of_slots, mut of_others, mut is_full) = (0, None, false);
+        for limit in self.limits() {
+            if counts_leases(limit.spec) {
+                is_full |= limit.fit(1) == Fit::OnRelease;
+                of_slots = of_slots.max(stride(limit));
+            } else {
+                of_others = of_others.max(Some(stride(limit)));
+            }
+        }
+        match of_others {
+            Some(of_others) if !self.learns_holds() => of_others.max(of_slots),
+            Some(of_others) if !is_full => of_others,
+            Some(_) | None => of_slots,
+        }
     }
 
     /// The most that a lane may stay behind the clock while a ceiling blocks it: a part of its smallest

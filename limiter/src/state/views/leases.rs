@@ -269,7 +269,12 @@ impl State {
     }
 
     /// The lease as its client sees it: a deferred lease is waiting, although it holds its slots.
-    fn client_view(&self, seq: LeaseSeq, lease: &LeaseRecord, at: LogTime) -> Option<LeaseView> {
+    pub(crate) fn client_view(
+        &self,
+        seq: LeaseSeq,
+        lease: &LeaseRecord,
+        at: LogTime,
+    ) -> Option<LeaseView> {
         let mut view = self.lease_view(seq, lease, at)?;
         if let (true, Phase::Held(grant)) = (lease.is_deferred(), &view.phase) {
             let recharge_at = self.recharge_at(seq, at.max(self.now()));
