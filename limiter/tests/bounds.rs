@@ -1,13 +1,5 @@
 //! The bounds that take a crowd to reach.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    missing_docs
-)]
-
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{

@@ -2,14 +2,6 @@
 //! interleaved, repeated or broken off, a name never exists in two groups, and can be created
 //! again.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    missing_docs
-)]
-
 use std::collections::BTreeMap;
 
 use rand::rngs::StdRng;

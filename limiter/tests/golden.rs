@@ -2,14 +2,6 @@
 //! described in `language/mod.rs`; `UPDATE_GOLDENFILES=1` writes what the core answers into the
 //! files, to be read in the diff.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    missing_docs
-)]
-
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::ops::Bound;

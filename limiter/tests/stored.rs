@@ -2,14 +2,6 @@
 //! not change: replicas of different versions must have the same digest at the same entry, and a
 //! key that is repeated after an upgrade is no conflict.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    missing_docs
-)]
-
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{

@@ -411,7 +411,7 @@ pub struct Release {
     pub counted: Option<Load>,
     /// The longest window to which `counted` applies. Limits with a longer one follow `used`.
     pub counted_window_ms: Option<u64>,
-    /// What the holder knows about the usage.
+    /// The holder's knowledge of the usage.
     pub basis: Basis,
 }
 stored!(Release: [lease] used [] {

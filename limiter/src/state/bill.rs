@@ -53,7 +53,7 @@ stored!(Bill: [prices, budgets, over_budget] spend [floor, unpriced, is_throttle
     1: expiry since LEVEL_ENDINGS
 });
 
-/// What a late report needs in order to amend the bill of an expired lease.
+/// The data that a late report needs to amend the bill of an expired lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Expiry {
     pub granted: LogTime,

@@ -288,7 +288,7 @@ impl LeaseRecord {
 
     /// Returns true if its holder has extended it. Below level 6, only a report left a trace.
     pub(crate) fn is_extended(&self) -> bool {
-        self.progress.as_ref().is_some_and(|it| it.is_extended || it.usage.total.is_some())
+        self.progress.as_ref().is_some_and(|it| it.is_extended) || self.has_totals()
     }
 
     /// Returns true if the holder has reported any usage.

@@ -56,7 +56,7 @@ impl UsageRatio {
     }
 }
 
-/// What the stride of a turn predicts.
+/// The quantity that the stride of a turn predicts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Measure {
     /// The reported usage.

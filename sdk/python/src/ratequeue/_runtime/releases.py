@@ -3,7 +3,7 @@
 A release is always committed, so waiting for it would cost the time that a fast grant saves. Each Raft group has at most one
 sender, which starts with the first release. Releases that arrive while its request is in flight form its next batch.
 
-A release that frees no slot and has no observed limits delays nobody. On a busy resource it goes to a second sender of its group,
+A release that frees no slot and has no observed limits delays no request. On a busy resource it goes to a second sender of its group,
 which sends a batch every ``BATCH_INTERVAL``.
 """
 
@@ -124,8 +124,8 @@ class BackgroundReleases:
     def _send(self, runner: Runner, sender: _Sender) -> Flow[None]:
         try:
             while True:
-                is_collecting = sender.subject[1] and self._by_subject.get(sender.subject) is sender
-                if is_collecting and len(sender.pending) < wire.BATCH_ITEMS_MAX // 2:
+                is_batching = sender.subject[1] and self._by_subject.get(sender.subject) is sender
+                if is_batching and len(sender.pending) < wire.BATCH_ITEMS_MAX // 2:
                     yield Sleep(BATCH_INTERVAL)
                 if not (batch := self._next_batch(runner, sender)):
                     return

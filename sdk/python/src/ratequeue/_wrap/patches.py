@@ -39,7 +39,7 @@ class Patch:
 
     def apply(self) -> None:
         current = inspect.getattr_static(self._owner, self._name)
-        # A library that undoes an earlier patch of its own, as a cassette of vcrpy does, also removes this one.
+        # A library that undoes its earlier patch, as a cassette of vcrpy does, also removes this one.
         if self._replacement is None or inspect.unwrap(self._original, stop=lambda each: each is current) is current:
             self._original = current
             method = getattr(self._owner, self._name)

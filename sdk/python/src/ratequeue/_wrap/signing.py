@@ -116,6 +116,6 @@ def sending(request: Any) -> Iterator[None]:
 
 
 def botocore_signer(headers: Any) -> Optional[Signer]:
-    """Returns the signer of outgoing headers. A function for load or lane may send a request of its own meanwhile."""
+    """Returns the signer of outgoing headers. A function for load or lane may send another request meanwhile."""
     signer: Optional[Signer] = getattr(_botocore.get(), _SIGN, None)
     return signer if signer is not None and hasattr(headers, "get") and signer.has_signed(headers) else None
