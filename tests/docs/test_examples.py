@@ -22,7 +22,7 @@ PAGES = {
     "docs/costs.md": 0,
     "docs/pace.md": 0,
     "docs/fast-grants.md": 0,
-    "docs/recipes.md": 10,
+    "docs/recipes.md": 12,
     "docs/troubleshooting.md": 0,
     "docs/guarantees.md": 0,
     "docs/reference/input.md": 0,
