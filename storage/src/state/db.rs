@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 use ratequeue_codec::{self as codec, schema};
 
@@ -138,9 +139,22 @@ impl Drop for Db {
     }
 }
 
+/// Opens sled. The first batch of a process makes sled switch to a global lock, and spin until no other
+/// thread is inside it, even through that thread's disk writes. So the first open, which runs alone,
+/// causes the switch: it takes the checksum of the default tree, which is empty.
+fn open_sled(config: &sled::Config) -> Result<sled::Db, StateError> {
+    static FIRST: Once = Once::new();
+    let mut first = None;
+    FIRST.call_once(|| {
+        let switch = |sled: &sled::Db| drop(guarded(|| sled::Tree::checksum(sled)));
+        first = Some(open_unlocked(config).inspect(switch));
+    });
+    first.unwrap_or_else(|| open_unlocked(config))
+}
+
 /// Opens sled, retrying while it is locked. We hold the data directory's lock, so the holder can
 /// only be a background thread of a dropped instance.
-fn open_sled(config: &sled::Config) -> Result<sled::Db, StateError> {
+fn open_unlocked(config: &sled::Config) -> Result<sled::Db, StateError> {
     let mut attempt = 0;
     loop {
         attempt += 1;
