@@ -3,8 +3,8 @@
 A release is always committed, so waiting for it would cost the time that a fast grant saves. Each Raft group has at most one
 sender, which starts with the first release. Releases that arrive while its request is in flight form its next batch.
 
-A release that frees no slot and has no observed limits delays no request. On a busy resource it goes to a second sender of its group,
-which sends a batch every ``BATCH_INTERVAL``.
+A release that frees no slot and has no observed limits delays no request. On a busy resource it goes to a second sender
+of its group, which sends a batch every ``BATCH_INTERVAL``.
 """
 
 from __future__ import annotations
