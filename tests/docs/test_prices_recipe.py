@@ -2,6 +2,7 @@
 
 import math
 
+import pytest
 import ratequeue
 import readme
 from genai_prices import Usage, calc_price
@@ -10,7 +11,7 @@ from manual import ROOT
 BILLED = {
     "gpt-4o": {"input": 1_201, "cache_read": 4_096, "output": 333},
     "text-embedding-3-small": {"input": 7_777, "output": 0},
-    "claude-sonnet-4-5": {"input": 57, "cache_read": 9_001, "cache_write": 2_003, "output": 411},
+    "claude-sonnet-4-5": {"input": 57, "cache_read": 9_001, "cache_write": 2_003, "cache_write_1h": 5_003, "output": 411},
 }
 
 
@@ -18,6 +19,8 @@ def catalog_spend(model, billed):
     tokens = {f"{part}_tokens": count for part, count in billed.items()}
     # The catalog counts cached tokens as a part of the input.
     tokens["input_tokens"] = sum(billed.values()) - billed["output"]
+    # It also counts one-hour writes as a part of all writes.
+    tokens["cache_write_tokens"] = billed.get("cache_write", 0) + billed.get("cache_write_1h", 0)
     provider = "anthropic" if model.startswith("claude") else "openai"
     return math.ceil(calc_price(Usage(**tokens), model, provider_id=provider).total_price * 1_000_000)
 
@@ -35,3 +38,7 @@ def test_a_tenant_is_charged_the_catalogs_price_and_keeps_its_spend_after_an_upd
                 lease.report(load, billed=billed)
             expected += catalog_spend(model, billed)
             assert client.stats("tenant:acme")["limits"]["spend_per_month"]["used"] == expected
+        # Not `NotFound`, which the clients let pass for a model that a form names.
+        with pytest.raises(ratequeue.ConfigurationError, match="price") as raised, client.acquire("priced/whisper-1"):
+            pass
+        assert not isinstance(raised.value, ratequeue.NotFound)

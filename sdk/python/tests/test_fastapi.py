@@ -7,6 +7,8 @@ from pathlib import Path
 
 import httpx
 import pytest
+from fastapi.responses import StreamingResponse
+from openai import OpenAI
 
 import ratequeue
 from ratequeue._core import log
@@ -15,25 +17,55 @@ from ratequeue._wrap import context
 MANUAL = Path(__file__).parents[3] / "docs" / "clients" / "frameworks.md"
 
 
-def test_the_recipe_charges_each_tenant_for_its_own_streams(setup, monkeypatch, caplog):
+@pytest.fixture
+def recipe(setup, monkeypatch):
+    """Yields the setup, and a function that calls the manual's app as several tenants."""
     s, names = setup(), {}
-    s.client.resources.patch(s.name, {"usage_days": 2})
     monkeypatch.setenv("OPENAI_BASE_URL", s.url)
     monkeypatch.setenv("OPENAI_API_KEY", "mock")
-    exec(re.search(r"## Tenants under FastAPI.*?```python\n(.*?)```", MANUAL.read_text(), re.DOTALL)[1], names)
+    code = re.search(r"## Tenants under FastAPI.*?```python\n(.*?)```", MANUAL.read_text(), re.DOTALL)[1]
+    exec(re.sub(r"ratequeue\.install.*", "", code), names)
 
-    async def run():
-        async with httpx.AsyncClient(transport=httpx.ASGITransport(names["app"]), base_url="http://127.0.0.1") as http:
-            calls = (http.get("/answer?question=Hi", headers={"x-tenant": each}) for each in ("a", "b", "a"))
-            return [response.text for response in await asyncio.gather(*calls)]
+    @names["app"].get("/blocking")
+    def blocking(question: str):
+        def parts():
+            request = {"model": "gpt-4o", "messages": [{"role": "user", "content": question}], "stream": True}
+            with OpenAI() as openai:
+                for chunk in openai.chat.completions.create(**request, stream_options={"include_usage": True}):
+                    yield "".join(choice.delta.content or "" for choice in chunk.choices)
 
-    with ratequeue.install({s.url: s.name}, client=s.client), names["openai"]:
-        assert asyncio.run(run()) == ["abc " * 20] * 3
+        return StreamingResponse(parts())
+
+    async def call(*tenants, path="answer"):
+        transport = httpx.ASGITransport(names["app"])
+        async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1") as http, names["openai"]:
+            return await asyncio.gather(
+                *(http.get(f"/{path}?question=Hi", headers={"x-tenant": each}) for each in tenants)
+            )
+
+    with ratequeue.install({s.url: s.name}, client=s.client):
+        yield s, call
+
+
+@pytest.mark.parametrize("path", ["answer", "blocking"])
+def test_the_recipe_charges_each_tenant_for_its_own_streams(recipe, path, caplog):
+    s, call = recipe
+    s.client.resources.patch(s.name, {"usage_days": 2})
+    assert [response.text for response in asyncio.run(call("a", "b", "a", path=path))] == ["abc " * 20] * 3
     rows = s.client.daily_usage(prefix=s.name)
     assert ({row["lane"]: (row["leases"], row["estimated"]) for row in rows}, caplog.text) == (
         {"a": (2, 0), "b": (1, 0)},
         "",
     )
+
+
+def test_the_recipe_responds_with_429_to_an_exhausted_budget(recipe):
+    s, call = recipe
+    s.client.resources.put(
+        f"{s.name}-budget", {"limits": {"cap": {"kind": "rate", "quota": 1, "window_ms": 3_600_000, "cost": "one"}}}
+    )
+    s.client.resources.patch(s.name, {"budgets": [f"{s.name}-budget"]})
+    assert sorted(response.status_code for response in asyncio.run(call("a", "a"))) == [200, 429]
 
 
 def steps():
