@@ -31,8 +31,12 @@ def committed(placement: str, prefix: str, rate: float) -> list[Resource]:
     numbers = {"tpm": _bucket(tokens, "load"), HOURLY: hourly}
     unknown = {"rpm": _bucket(_OPEN_QUOTA, "one"), "tpm": _bucket(_OPEN_QUOTA, "load")}
     common: dict[str, Any] = {"load": (1, 3), "wait_ms": (500, 4_000), "hold_ms": (5, 100), "is_corrected": True}
+    # The quota has a floor, so at low rates it takes a larger share of the callers to reach it.
+    weight = min(2.0, tokens / (rate / 10))
     return [
-        Resource(f"{prefix}paced", placement, numbers, provider_limit=(tokens // 2, tokens + 2), **common),
+        Resource(
+            f"{prefix}paced", placement, numbers, weight=weight, provider_limit=(tokens // 2, tokens + 2), **common
+        ),
         Resource(f"{prefix}open", placement, unknown, provider_limit=(requests // 2, requests), **common),
     ]
 
@@ -61,6 +65,8 @@ def report(random: Random, resource: Resource, asked: int) -> dict[str, Any]:
     exhausted = {HOURLY: {"remaining": random.randint(0, 1), "reset_ms": random.randint(*_RESET_MS)}}
     # A rejection pauses the resource, which recalls its blocks.
     rejections = 1 if resource.is_fast else 5
+    # An open resource has no quota to reach until a response has headers.
+    is_open = any(each["quota"] == _OPEN_QUOTA for each in resource.limits.values())
     reports: list[tuple[float, dict[str, Any]]] = [
         (55, {}),
         (5, {"used": asked + random.randint(1, 2)}),
@@ -68,7 +74,7 @@ def report(random: Random, resource: Resource, asked: int) -> dict[str, Any]:
         (rejections, {"outcome": "throttled"}),
         (rejections, {"outcome": "throttled", "retry_after_ms": random.randint(20, 200)}),
         (rejections / 2, {"outcome": "throttled", "observed": observed}),
-        (15, {"observed": observed}),
+        (45 if is_open else 15, {"observed": observed}),
         (10 * (HOURLY in resource.limits), {"observed": exhausted}),
     ]
     return random.choices([body for _, body in reports], [weight for weight, _ in reports])[0]

@@ -59,6 +59,7 @@ class Client:
         self.caller = Caller(self.load.places, History(folder / f"history-{number}.jsonl"))
         self.is_ending = asyncio.Event()
         self._born = 0
+        self._has_burst = False
         self._alive: set[asyncio.Task[None]] = set()
 
     async def live(self, dead: list[int]) -> None:
@@ -93,6 +94,7 @@ class Client:
             for _ in range(callers):
                 self._start_caller(resource, {self.hold: 4, self.poll: 1})
                 await asyncio.sleep(_BURST_S / callers)
+            self._has_burst = True
 
     async def _continues_after(self, seconds: float) -> bool:
         with contextlib.suppress(asyncio.TimeoutError):
@@ -275,7 +277,8 @@ class Client:
     def feedback(self, resource: Resource, asked: int) -> dict[str, Any]:
         """Draws a release's report: usage by dimension, a debt, a provider's 429, or the provider's remaining quota."""
         if resource.is_adaptive:
-            return adaptive_workload.report(self.random, resource, asked)
+            # Feedback can keep a burst below the quota, so it starts once the first burst has arrived.
+            return adaptive_workload.report(self.random, resource, asked) if self._has_burst or not resource.is_fast else {}
         dimensions = self.random.sample(("input", "output"), self.random.randint(0, 2))
         reports: list[dict[str, Any]] = [
             {},
