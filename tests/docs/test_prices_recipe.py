@@ -11,7 +11,7 @@ from manual import ROOT
 BILLED = {
     "gpt-4o": {"input": 1_201, "cache_read": 4_096, "output": 333},
     "text-embedding-3-small": {"input": 7_777, "output": 0},
-    "claude-sonnet-4-5": {"input": 57, "cache_read": 9_001, "cache_write": 2_003, "cache_write_1h": 5_003, "output": 411},
+    "claude-sonnet-4-5": {"input": 57, "cache_read": 901, "cache_write": 203, "cache_write_1h": 503, "output": 411},
 }
 
 
