@@ -1,6 +1,7 @@
 //! Validates membership change requests on the global leader, and records them in the address book.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use ratequeue_api::cluster::{ChangeAnswer, ChangeRequest, ClusterView, NodeView};
 use ratequeue_raft::NodeId;
@@ -8,9 +9,12 @@ use ratequeue_raft::NodeId;
 use super::book::{AddressBook, Change, Entry, moved};
 use super::survey::{RegionReport, ask, ask_all};
 use super::votes::update_voters;
-use super::{Refused, checks, global_voters};
+use super::{Refused, STEP_PAUSE, checks, global_voters};
 use crate::config::GLOBAL;
 use crate::node::{Member, Node};
+
+/// The longest wait for a region's election: several rounds, but less than a client's timeout.
+const ELECTION_WAIT: Duration = Duration::from_secs(2);
 
 /// Validates and records a request, and returns its progress. Idempotent, so clients poll by
 /// repeating it.
@@ -61,7 +65,7 @@ impl Admission<'_> {
             if let Some(waits) = self.other_change(new.id) {
                 return Ok(waits);
             }
-            self.check_new(new).await?;
+            self.check_new(new, &self.survey(&new.region).await).await?;
             return self.record(new.clone(), change).await;
         };
         self.refuse_other_region(new, &entry.node.region)?;
@@ -72,7 +76,7 @@ impl Admission<'_> {
             return Ok(waits);
         }
 
-        let report = RegionReport::of(self.node, &self.book, &new.region).await;
+        let report = self.survey(&new.region).await;
         let votes = report.group().is_some_and(|group| group.voters.contains(&new.id));
         if entry.change.is_some() || (report.group().is_some() && !votes) {
             self.check_reach(new).await?;
@@ -100,13 +104,13 @@ impl Admission<'_> {
             return Ok(waits);
         }
 
-        let report = RegionReport::of(self.node, &self.book, &region).await;
+        let report = self.survey(&region).await;
         if checks::check_replacement(&self.book, &report, old, new.id)? {
             return Ok(done(format!("node {} has replaced node {old} in group {region}", new.id)));
         }
         match self.book.get(new.id) {
             Some(entry) => self.refuse_other_region(new, &entry.node.region)?,
-            None => self.check_new(new).await?,
+            None => self.check_new(new, &report).await?,
         }
         self.record(new.clone(), Change::Joining { replaces: Some(old) }).await
     }
@@ -122,7 +126,7 @@ impl Admission<'_> {
             return Ok(waits);
         }
 
-        let report = RegionReport::of(self.node, &self.book, &entry.node.region).await;
+        let report = self.survey(&entry.node.region).await;
         let has_names = self.member.has_names(&entry.node.region);
         let gone = checks::leaves_region(&self.book, entry, &report, has_names, shrink)?;
         self.check_leaves_global(id, shrink).await?;
@@ -184,10 +188,22 @@ impl Admission<'_> {
         Ok(in_progress("the change is recorded"))
     }
 
+    /// Queries a region's nodes, and waits briefly if they are electing a leader. An election must
+    /// not fail a request, because clients poll with it, and replacing the leader causes one.
+    async fn survey(&self, region: &str) -> RegionReport {
+        let deadline = Instant::now() + ELECTION_WAIT;
+        loop {
+            let report = RegionReport::of(self.node, &self.book, region).await;
+            if !report.is_electing() || Instant::now() >= deadline {
+                return report;
+            }
+            tokio::time::sleep(STEP_PAUSE).await;
+        }
+    }
+
     /// Checks that a new node can join.
-    async fn check_new(&self, new: &NodeView) -> Result<(), Refused> {
-        let report = RegionReport::of(self.node, &self.book, &new.region).await;
-        checks::joins_region(&self.book, new, &report, self.member.has_names(&new.region))?;
+    async fn check_new(&self, new: &NodeView, report: &RegionReport) -> Result<(), Refused> {
+        checks::joins_region(&self.book, new, report, self.member.has_names(&new.region))?;
 
         self.check_reach(new).await?;
         let view = ask(self.node, new).await.map_err(|why| unreached(new, why.to_string()))?;

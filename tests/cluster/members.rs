@@ -118,6 +118,27 @@ async fn a_lost_node_is_replaced_by_one_with_a_new_id() {
 }
 
 #[tokio::test]
+async fn a_change_requested_during_a_regional_election_succeeds() {
+    let _turn = Turn::shared();
+    let replace: &[&str] = &["replace-node", "--id", "1", "--with", "4"];
+    for (command, voters) in [
+        (replace, vec![2, 3, 4]),
+        (&["add-node", "--id", "4"], vec![1, 2, 3, 4]),
+        (&["remove-node", "--id", "1", "--shrink"], vec![2, 3]),
+    ] {
+        let mut cluster = Cluster::formed(3).await;
+        cluster.describe(4).start().await;
+        // The global leader survives, so it receives the request before the election ends.
+        done(&cluster.cli(&["transfer-leader", "--group", GLOBAL, "--to", "2"]).await);
+        done(&cluster.cli(&["transfer-leader", "--group", REGION, "--to", "1"]).await);
+        cluster.node_mut(1).kill().await;
+
+        done(&cluster.cli(command).await);
+        voters_are(&cluster, &[2, 3], &voters).await;
+    }
+}
+
+#[tokio::test]
 async fn a_change_that_would_cost_the_majority_is_refused() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
