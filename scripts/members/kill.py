@@ -154,7 +154,7 @@ def repeat(cluster: Cluster, words: tuple[str, ...]) -> int:
         named = re.search(r"`ratequeue cluster ([^`]+)`", text.partition("If they are lost")[0])
         if named and "status" not in named[1]:
             words = tuple(word for word in named[1].split(" ") if word)
-        elif not re.search(r"repeat|try again|goes on by itself", text, re.IGNORECASE):
+        elif not re.search(r"repeat|retry|try again|goes on by itself", text, re.IGNORECASE):
             raise Breach("a dead end, for no command is named: " + " / ".join(said))
         time.sleep(0.5)
     raise Breach("a dead end: " + " / ".join(said))

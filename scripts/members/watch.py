@@ -3,8 +3,8 @@ from __future__ import annotations
 
 import threading
 import time
-from collections import Counter
 from collections.abc import Callable
+from itertools import combinations
 
 from nodes import GLOBAL, Caller, Cluster, Command, View, leader_of
 from procedures import Views
@@ -55,15 +55,18 @@ class Watch:
                 self.acted.set()
 
     def _look_for_two(self) -> None:
-        """Never two clusters, and never two leaders of a group in one term."""
+        """Never two clusters, and never two rival leaders of a group in one term."""
         ids = {view["cluster_id"] for view in self._views.values()} - {None}
         if len(ids) > 1:
             self.breach = f"the nodes are part of {len(ids)} clusters"
-        leading = Counter((name, group["term"]) for view in self._views.values()
-                          for name, group in view["groups"].items() if group["role"] == "leader")
-        for (name, term), count in leading.items():
-            if count > 1:
-                self.breach = f"group {name} has {count} leaders in term {term}"
+        leading = sorted((name, group["term"], node, group) for node, view in self._views.items()
+                         for name, group in view["groups"].items() if group["role"] == "leader")
+        # Leaders are ordered by term and node id, so a member with a higher id can take over within a term.
+        # It must then have every entry that the first leader committed.
+        for (name, term, first, old), (*same, second, new) in combinations(leading, 2):
+            takes_over = second in old["voters"] + old["learners"] and new["last_log_index"] >= old["applied_index"]
+            if same == [name, term] and not takes_over:
+                self.breach = f"nodes {first} and {second} are rival leaders of group {name} in term {term}: {old}, {new}"
 
 
 class Strike:
