@@ -62,7 +62,7 @@ class Watch:
         leading = sorted((name, group["term"], node, group) for node, view in self._views.items()
                          for name, group in view["groups"].items() if group["role"] == "leader")
         # Leaders are ordered by term and node id, so a member with a higher id can take over within a term.
-        # It must then have every entry that the first leader committed.
+        # Its log must then reach as far as the first leader has applied.
         for (name, term, first, old), (*same, second, new) in combinations(leading, 2):
             takes_over = second in old["voters"] + old["learners"] and new["last_log_index"] >= old["applied_index"]
             if same == [name, term] and not takes_over:

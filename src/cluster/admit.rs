@@ -13,15 +13,44 @@ use super::{Refused, STEP_PAUSE, checks, global_voters};
 use crate::config::GLOBAL;
 use crate::node::{Member, Node};
 
-/// The longest wait for a region's election: several rounds, but less than a client's timeout.
+/// Time for several rounds of a regional election, but well below a client's timeout.
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
 
 /// Validates and records a request, and returns its progress. Idempotent, so clients poll by
-/// repeating it.
+/// repeating it. Waits for a regional election, such as the one that replacing the leader causes.
 ///
 /// # Errors
 /// [`Refused`], with [`Refused::Submit`] unless this node leads the global group.
 pub async fn admit(
+    node: &Node,
+    member: &Member,
+    request: &ChangeRequest,
+) -> Result<ChangeAnswer, Refused> {
+    let deadline = Instant::now() + ELECTION_WAIT;
+    loop {
+        // Checked first: an attempt that waits for a silent node judges reports from its start.
+        let is_last = Instant::now() >= deadline;
+        match attempt(node, member, request).await {
+            Err(refused) if !is_last && may_be_electing(&refused) => {
+                tokio::time::sleep(STEP_PAUSE).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Returns true if an election in a region can cause this rejection.
+fn may_be_electing(refused: &Refused) -> bool {
+    match refused {
+        Refused::NoLeader { .. } => true,
+        // A voter counts as healthy only once it knows the new leader.
+        Refused::NoMajority { group, .. } => group != GLOBAL,
+        _ => false,
+    }
+}
+
+/// Validates and records a request against the current address book.
+async fn attempt(
     node: &Node,
     member: &Member,
     request: &ChangeRequest,
@@ -65,7 +94,7 @@ impl Admission<'_> {
             if let Some(waits) = self.other_change(new.id) {
                 return Ok(waits);
             }
-            self.check_new(new, &self.survey(&new.region).await).await?;
+            self.check_new(new).await?;
             return self.record(new.clone(), change).await;
         };
         self.refuse_other_region(new, &entry.node.region)?;
@@ -76,7 +105,7 @@ impl Admission<'_> {
             return Ok(waits);
         }
 
-        let report = self.survey(&new.region).await;
+        let report = RegionReport::of(self.node, &self.book, &new.region).await;
         let votes = report.group().is_some_and(|group| group.voters.contains(&new.id));
         if entry.change.is_some() || (report.group().is_some() && !votes) {
             self.check_reach(new).await?;
@@ -104,13 +133,13 @@ impl Admission<'_> {
             return Ok(waits);
         }
 
-        let report = self.survey(&region).await;
+        let report = RegionReport::of(self.node, &self.book, &region).await;
         if checks::check_replacement(&self.book, &report, old, new.id)? {
             return Ok(done(format!("node {} has replaced node {old} in group {region}", new.id)));
         }
         match self.book.get(new.id) {
             Some(entry) => self.refuse_other_region(new, &entry.node.region)?,
-            None => self.check_new(new, &report).await?,
+            None => self.check_new(new).await?,
         }
         self.record(new.clone(), Change::Joining { replaces: Some(old) }).await
     }
@@ -126,7 +155,7 @@ impl Admission<'_> {
             return Ok(waits);
         }
 
-        let report = self.survey(&entry.node.region).await;
+        let report = RegionReport::of(self.node, &self.book, &entry.node.region).await;
         let has_names = self.member.has_names(&entry.node.region);
         let gone = checks::leaves_region(&self.book, entry, &report, has_names, shrink)?;
         self.check_leaves_global(id, shrink).await?;
@@ -188,22 +217,10 @@ impl Admission<'_> {
         Ok(in_progress("the change is recorded"))
     }
 
-    /// Queries a region's nodes, and waits briefly if they are electing a leader. An election must
-    /// not fail a request, because clients poll with it, and replacing the leader causes one.
-    async fn survey(&self, region: &str) -> RegionReport {
-        let deadline = Instant::now() + ELECTION_WAIT;
-        loop {
-            let report = RegionReport::of(self.node, &self.book, region).await;
-            if !report.is_electing() || Instant::now() >= deadline {
-                return report;
-            }
-            tokio::time::sleep(STEP_PAUSE).await;
-        }
-    }
-
     /// Checks that a new node can join.
-    async fn check_new(&self, new: &NodeView, report: &RegionReport) -> Result<(), Refused> {
-        checks::joins_region(&self.book, new, report, self.member.has_names(&new.region))?;
+    async fn check_new(&self, new: &NodeView) -> Result<(), Refused> {
+        let report = RegionReport::of(self.node, &self.book, &new.region).await;
+        checks::joins_region(&self.book, new, &report, self.member.has_names(&new.region))?;
 
         self.check_reach(new).await?;
         let view = ask(self.node, new).await.map_err(|why| unreached(new, why.to_string()))?;

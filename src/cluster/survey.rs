@@ -74,14 +74,6 @@ impl RegionReport {
         views.filter_map(|view| view.groups.get(&self.region)).all(|group| group.voters.is_empty())
     }
 
-    /// Returns true if the group has no leader, or a responding voter does not know it yet.
-    pub fn is_electing(&self) -> bool {
-        let Some(group) = self.group() else { return !self.is_unformed() };
-        let responding = self.nodes.iter().filter(|(_, view)| view.is_ok());
-        let mut voters = responding.map(|(node, _)| node.id).filter(|id| group.voters.contains(id));
-        voters.any(|voter| self.healthy(&self.region).all(|id| id != voter))
-    }
-
     /// Returns what the region's leader reports that a change is waiting for.
     pub fn progress(&self) -> Option<String> {
         let leads = |view: &&ClusterView| {

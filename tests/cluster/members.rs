@@ -117,6 +117,25 @@ async fn a_lost_node_is_replaced_by_one_with_a_new_id() {
     busy.ends_well(&rest).await;
 }
 
+/// Starts a cluster where node 2 leads the global group, so it still takes requests when node 1, the
+/// region's leader, fails.
+async fn with_separate_leaders() -> Cluster {
+    let cluster = Cluster::formed(3).await;
+    done(&cluster.cli(&["transfer-leader", "--group", GLOBAL, "--to", "2"]).await);
+    done(&cluster.cli(&["transfer-leader", "--group", REGION, "--to", "1"]).await);
+    cluster
+}
+
+#[tokio::test]
+async fn a_regional_leader_that_just_froze_can_be_removed() {
+    let _turn = Turn::shared();
+    let cluster = with_separate_leaders().await;
+    cluster.node(1).signal(Signal::STOP);
+    done(&cluster.cli(&["remove-node", "--id", "1", "--shrink"]).await);
+    cluster.node(1).signal(Signal::CONT);
+    voters_are(&cluster, &[2, 3], &[2, 3]).await;
+}
+
 #[tokio::test]
 async fn a_change_requested_during_a_regional_election_succeeds() {
     let _turn = Turn::shared();
@@ -126,11 +145,8 @@ async fn a_change_requested_during_a_regional_election_succeeds() {
         (&["add-node", "--id", "4"], vec![1, 2, 3, 4]),
         (&["remove-node", "--id", "1", "--shrink"], vec![2, 3]),
     ] {
-        let mut cluster = Cluster::formed(3).await;
+        let mut cluster = with_separate_leaders().await;
         cluster.describe(4).start().await;
-        // The global leader survives, so it receives the request before the election ends.
-        done(&cluster.cli(&["transfer-leader", "--group", GLOBAL, "--to", "2"]).await);
-        done(&cluster.cli(&["transfer-leader", "--group", REGION, "--to", "1"]).await);
         cluster.node_mut(1).kill().await;
 
         done(&cluster.cli(command).await);
