@@ -41,12 +41,9 @@ pub async fn admit(
 
 /// Returns true if an election in a region can cause this rejection.
 fn may_be_electing(refused: &Refused) -> bool {
-    match refused {
-        Refused::NoLeader { .. } => true,
-        // A voter counts as healthy only once it knows the new leader.
-        Refused::NoMajority { group, .. } => group != GLOBAL,
-        _ => false,
-    }
+    // A voter counts as healthy only once it knows the new leader.
+    matches!(refused, Refused::NoMajority { group, .. } if group != GLOBAL)
+        || matches!(refused, Refused::NoLeader { .. })
 }
 
 /// Validates and records a request against the current address book.
