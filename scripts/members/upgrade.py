@@ -33,6 +33,8 @@ NODES = (1, 2, 3)
 _RISE_MAX_S = 60.0
 _TRAFFIC_LEVEL = 5
 _TRAFFIC_S = 15
+# An older CLI cannot list the traffic's resources, which have `overdraft`. The changelog of 0.2.0 says so.
+_OVERDRAFT_LEVEL = 4
 # What a process ends with when its folder is not for it.
 _DATA = 78
 # Short, so that every version writes checkpoints and purges its log under load.
@@ -99,7 +101,7 @@ class Run:
         known = self._known()
         eventually(f"the feature levels rise to {known}", lambda: set(self._levels().values()) == {known}, _RISE_MAX_S)
         self.load.goes_on(REGION, GLOBAL)
-        self._compare_replicas()
+        self._compare_replicas(has_traffic=levels[REGION] >= _OVERDRAFT_LEVEL)
         if set(levels.values()) != {known}:
             self._is_refused(3)
         self._restart_all()
@@ -110,9 +112,9 @@ class Run:
         self._check_usage()
         self._run_old_cli()
 
-    def _compare_replicas(self) -> None:
+    def _compare_replicas(self, has_traffic: bool = True) -> None:
         """Nodes 1 and 3 have the same state, after traffic with paces, lanes and budgets if the level allows it."""
-        if self._levels()[REGION] >= _TRAFFIC_LEVEL:
+        if has_traffic and self._levels()[REGION] >= _TRAFFIC_LEVEL:
             url = f"http://{self._cluster.place(1)}"
             if subprocess.run([sys.executable, "-B", ROOT / "tests/compat/traffic.py", url, str(_TRAFFIC_S)]).returncode:
                 raise Breach("the traffic of tests/compat failed")
