@@ -22,7 +22,7 @@ impl Pinned {
     /// Pins these resources, which need not exist yet. Duplicates count once.
     ///
     /// # Errors
-    /// There are more than [`PINNED_MAX`].
+    /// There are more than `PINNED_MAX`.
     pub fn new(names: Vec<ResourceName>) -> Result<Self, TooManyPinned> {
         let names: BTreeSet<ResourceName> = names.into_iter().collect();
         if names.len() > PINNED_MAX {

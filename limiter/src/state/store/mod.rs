@@ -1,6 +1,6 @@
 //! Keeps the records of a group, finds them, and hands them to checkpoints.
 //!
-//! The state is a set of keyed [records](records). A grant, for example, creates `Lease(7)` and edits
+//! The state is a set of keyed [records]. A grant, for example, creates `Lease(7)` and edits
 //! `Resource(1)` and `Meta`. [`changes`] notes those three keys, so the next checkpoint copies three
 //! records however large the state is. After a restart, [`load`] reads the records back and rebuilds
 //! the [`indexes`].
