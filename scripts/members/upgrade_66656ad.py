@@ -114,7 +114,7 @@ class Upgrade:
         highest = nodes["items"][0]["report"]["feature_level_max"]
         eventually("the level rises", lambda: self.levels() == {highest}, TIMEOUT_S)
         self.cluster.stop(3)
-        self.fails_to_start(3, self.old, 1, "cannot be")
+        self.fails_to_start(3, self.old, 78, "has format 2")
         self.resume(3, self.new, *COMPATIBLE)
         self.load.stop()
         expect(not self.load.breaches, f"no breach under load: {self.load.breaches[:3]}")
