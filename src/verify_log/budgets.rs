@@ -57,7 +57,7 @@ impl Ledger {
         let mut broken = Vec::new();
         for (name, &units) in units {
             let Some(count) = self.limits.get_mut(name) else { continue };
-            if let Check::Breach(detail) = count.charge(units, (id, units), index, at, is_checked) {
+            if let Check::Breach(detail) = count.charge(units, id, units, index, at, is_checked) {
                 broken.push((name.clone(), detail));
             }
         }

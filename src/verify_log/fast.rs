@@ -56,7 +56,9 @@ impl Verifier {
     pub(super) fn take_permit(
         &mut self,
         decision: &Decision,
-        (id, token, path): (LeaseId, u64, GrantPath),
+        id: LeaseId,
+        token: u64,
+        path: GrantPath,
         load: &Load,
         is_checked: bool,
     ) {

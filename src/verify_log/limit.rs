@@ -194,7 +194,8 @@ impl Count {
     pub fn charge(
         &mut self,
         overdraft: u64,
-        (lease, units): (LeaseId, u64),
+        lease: LeaseId,
+        units: u64,
         index: u64,
         at: LogTime,
         is_checked: bool,

@@ -296,7 +296,7 @@ impl Verifier {
             DecisionKind::Block(step) => self.take_block(decision, step, is_checked),
             DecisionKind::Granted { id, fencing_token, load, path, .. } if path.is_fast() => {
                 let Some(load) = load else { return };
-                self.take_permit(decision, (*id, *fencing_token, *path), load, is_checked);
+                self.take_permit(decision, *id, *fencing_token, *path, load, is_checked);
             }
             DecisionKind::Granted { id, fencing_token, load, .. } => {
                 self.take_tokens(decision, *fencing_token, 1);
@@ -516,8 +516,7 @@ impl Ledger {
             let is_reserved = lane.is_some_and(|lane| lane.reserve.contains_key(name));
             let overdraft =
                 if is_reserved { u64::MAX } else { lanes::overdraft(&self.spec, name, cost) };
-            if let Check::Breach(detail) =
-                count.charge(overdraft, (id, cost), index, at, is_checked)
+            if let Check::Breach(detail) = count.charge(overdraft, id, cost, index, at, is_checked)
             {
                 broken.push((name.to_string(), detail));
             }
@@ -606,8 +605,7 @@ impl Ledger {
             let Some(count) = self.limits.get_mut(name.as_str()) else { continue };
             let cost = held.load.cost(&limit.cost);
             let overdraft = lanes::overdraft(&self.spec, name, cost);
-            if let Check::Breach(detail) =
-                count.charge(overdraft, (id, cost), index, at, is_checked)
+            if let Check::Breach(detail) = count.charge(overdraft, id, cost, index, at, is_checked)
             {
                 broken.push((name.to_string(), detail));
             }

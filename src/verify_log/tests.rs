@@ -341,7 +341,7 @@ fn a_fencing_token_that_does_not_grow_is_a_breach() {
 fn refunding_drained_units_is_a_breach() {
     let mut count = Count::new(&limit(rules(QUOTA, 1_000)[2]));
     let lease = LeaseId { seq: 1, tag: 0 };
-    assert_eq!(count.charge(0, (lease, QUOTA), 1, LogTime(1), true), Check::Ok);
+    assert_eq!(count.charge(0, lease, QUOTA, 1, LogTime(1), true), Check::Ok);
     // Half of it has drained after half of the window.
     assert_eq!(count.refund(lease, LogTime(1), QUOTA / 2, LogTime(500_001)), Check::Ok);
     let over = count.refund(lease, LogTime(1), 1, LogTime(500_001));
@@ -350,7 +350,7 @@ fn refunding_drained_units_is_a_breach() {
     // Whoever counts from a checkpoint on does not know what was charged before it.
     let mut count = Count::new(&limit(rules(QUOTA, 1_000)[2]));
     count.resume();
-    assert_eq!(count.charge(0, (lease, QUOTA), 1, LogTime(1), true), Check::Ok);
+    assert_eq!(count.charge(0, lease, QUOTA, 1, LogTime(1), true), Check::Ok);
     assert_eq!(count.refund(lease, LogTime(1), QUOTA, LogTime(900_001)), Check::Ok);
 }
 
@@ -358,10 +358,10 @@ fn refunding_drained_units_is_a_breach() {
 fn a_window_counts_to_the_microsecond() {
     let mut count = Count::new(&limit(rules(QUOTA, 1_000)[1]));
     let [first, second] = [1, 2].map(|seq| LeaseId { seq, tag: 0 });
-    assert_eq!(count.charge(0, (first, QUOTA), 1, LogTime(5), true), Check::Ok);
-    let early = count.charge(0, (second, 1), 2, LogTime(1_000_004), true);
+    assert_eq!(count.charge(0, first, QUOTA, 1, LogTime(5), true), Check::Ok);
+    let early = count.charge(0, second, 1, 2, LogTime(1_000_004), true);
     assert!(matches!(early, Check::Breach(_)), "{early:?}");
     let mut count = Count::new(&limit(rules(QUOTA, 1_000)[1]));
-    assert_eq!(count.charge(0, (first, QUOTA), 1, LogTime(5), true), Check::Ok);
-    assert_eq!(count.charge(0, (second, QUOTA), 2, LogTime(1_000_005), true), Check::Ok);
+    assert_eq!(count.charge(0, first, QUOTA, 1, LogTime(5), true), Check::Ok);
+    assert_eq!(count.charge(0, second, QUOTA, 2, LogTime(1_000_005), true), Check::Ok);
 }

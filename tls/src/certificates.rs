@@ -265,7 +265,7 @@ impl Loaded {
         let provider = Arc::new(cryptography());
         let chain = pem::certificates(&contents.cert, &files.cert)?;
         let key = pem::private_key(&contents.key, &files.key)?;
-        pem::check_pair((&chain, &files.cert), (&key, &files.key), &provider)?;
+        pem::check_pair(&chain, &files.cert, &key, &files.key, &provider)?;
         check_owner(&chain, &files.cert, owner)?;
 
         let (mut authorities, mut roots, mut misuse) = (Vec::new(), None, None);

@@ -65,8 +65,10 @@ pub(crate) fn private_key(
 
 /// Checks that a key is supported and belongs to the first certificate of a chain.
 pub(crate) fn check_pair(
-    (chain, chain_path): (&[CertificateDer<'static>], &Path),
-    (key, key_path): (&PrivateKeyDer<'static>, &Path),
+    chain: &[CertificateDer<'static>],
+    chain_path: &Path,
+    key: &PrivateKeyDer<'static>,
+    key_path: &Path,
     provider: &CryptoProvider,
 ) -> Result<(), CertificateError> {
     let signer = provider.key_provider.load_private_key(key.clone_key()).map_err(|_| {

@@ -65,7 +65,7 @@ impl State {
         let mut wait_ms = 0;
         for &id in ids {
             let terms = self.records.resource(id)?.spec.terms(acquire, self.level());
-            let refusal = match self.admission(entry, (id, ids), acquire, &terms) {
+            let refusal = match self.admission(entry, id, ids, acquire, &terms) {
                 Ok(Admission::Granted(quote)) => {
                     let seq = self.create_lease(entry, id, submission, terms, None)?;
                     self.grant(entry, id, seq, quote)?;
@@ -151,7 +151,8 @@ impl State {
     fn admission(
         &mut self,
         entry: &mut Entry,
-        (id, members): (ResourceId, &[ResourceId]),
+        id: ResourceId,
+        members: &[ResourceId],
         acquire: &Acquire,
         terms: &Terms,
     ) -> Result<Admission, Refusal> {
@@ -162,7 +163,7 @@ impl State {
         }
         let mut quote = None;
         if resource.spec.is_billed() {
-            let mut result = self.quote(entry, id, load, (lane, &acquire.metadata));
+            let mut result = self.quote(entry, id, load, lane, &acquire.metadata);
             if let Err(Refusal::Budget(refusal)) = &mut result {
                 self.estimate_budget(refusal, id, load, now);
             }

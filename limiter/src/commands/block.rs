@@ -250,7 +250,7 @@ impl State {
             let permits_max = caps::BLOCK_PERMITS_MAX.min(state.lease_space());
             let own = own.into_iter().map(|(_, block)| block).filter(|block| block.resource == id);
             let own: Option<Vec<_>> = state.level().caps_blocks().then(|| own.collect());
-            let units = trim(resource, (&open.units, permits_max), own.as_deref(), entry.now);
+            let units = trim(resource, &open.units, permits_max, own.as_deref(), entry.now);
             let Some(units) = units.filter(|_| may_open) else { return Ok(()) };
 
             let meta = &state.records.meta;

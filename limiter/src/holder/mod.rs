@@ -180,7 +180,7 @@ impl Holder {
             return Err(Miss::Ineligible);
         }
 
-        let usable = self.check_block(state, (&load, ttl_ms), now_us);
+        let usable = self.check_block(state, &load, ttl_ms, now_us);
         // A request that no block could hold is no reason to reserve one.
         if usable.is_err()
             && state.level().caps_blocks()
@@ -203,7 +203,7 @@ impl Holder {
         Ok(LeaseView {
             id: lease,
             resource: acquire.resource.clone(),
-            phase: Phase::Held(grant_view(spec, &load, (token, block.log_index), ttl_ms, log_now)),
+            phase: Phase::Held(grant_view(spec, &load, token, block.log_index, ttl_ms, log_now)),
             load,
             priority: acquire.priority.get(),
             metadata: acquire.metadata.clone(),
@@ -223,7 +223,8 @@ impl Holder {
     fn check_block<'a>(
         &self,
         state: &'a State,
-        (load, ttl_ms): (&Load, u64),
+        load: &Load,
+        ttl_ms: u64,
         now_us: u64,
     ) -> Result<&'a Block, Miss> {
         let Some((held, block)) = self.granting(state) else {
@@ -371,7 +372,8 @@ fn bytes_of(settle: &Settle) -> usize {
 fn grant_view(
     spec: &ResourceSpec,
     load: &Load,
-    (fencing_token, log_index): (u64, u64),
+    fencing_token: u64,
+    log_index: u64,
     ttl_ms: u64,
     now: LogTime,
 ) -> Grant {

@@ -36,7 +36,8 @@ impl State {
         entry: &mut Entry,
         id: ResourceId,
         load: &Load,
-        (lane, metadata): (&LaneName, &Metadata),
+        lane: &LaneName,
+        metadata: &Metadata,
     ) -> Result<Box<Quote>, Refusal> {
         let spec = self.records.resource(id)?.spec.clone();
         let spend = price(&spec.prices, load, self.level())?;
@@ -79,7 +80,7 @@ impl State {
         let lease = self.records.lease(seq)?;
         let (load, lane, metadata) =
             (lease.load.clone(), lease.lane().clone(), lease.metadata.clone());
-        self.quote(entry, id, &load, (&lane, &metadata))
+        self.quote(entry, id, &load, &lane, &metadata)
     }
 
     /// Finds or instantiates a budget of a resource, and checks that it is eligible.

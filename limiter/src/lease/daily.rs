@@ -75,7 +75,8 @@ impl State {
     pub(crate) fn count_excess(
         &mut self,
         seq: LeaseSeq,
-        (earlier, spent): (Option<Load>, Option<u64>),
+        earlier: Option<Load>,
+        spent: Option<u64>,
         reported: Option<Load>,
     ) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;

@@ -150,7 +150,7 @@ impl State {
             else {
                 continue;
             };
-            limit.follow(quota, (remaining, limit.cost(&lease.load)), settings, now);
+            limit.follow(quota, remaining, limit.cost(&lease.load), settings, now);
             if let Some(reset_us) = stated.reset_ms.filter(|_| follows_buckets).map(us) {
                 limit.learn_refill(Reading { limit: quota, remaining, reset_us, age_us });
             }

@@ -88,7 +88,8 @@ impl State {
         &mut self,
         id: ResourceId,
         seq: LeaseSeq,
-        (before, after): (&ReportedUsage, &ReportedUsage),
+        before: &ReportedUsage,
+        after: &ReportedUsage,
         is_final: bool,
     ) -> Option<()> {
         self.records.resources.get(id)?.fairness()?;
@@ -171,7 +172,7 @@ impl State {
         for (name, units) in lease.load.dimensions() {
             after.dimensions.entry(name.clone()).and_modify(|used| *used = units.max(*used));
         }
-        self.correct_turn(id, seq, (&before, &after), true)
+        self.correct_turn(id, seq, &before, &after, true)
     }
 }
 

@@ -89,7 +89,7 @@ impl State {
             let report = (!is_free).then(|| (usage.or_else(|| totals.clone()), is_measured));
             self.recount_lease(seq, totals.as_ref(), spent, report)?;
         } else if !self.correct_bill(entry, seq, statement, usage.as_ref(), Report::Running)? {
-            self.count_excess(seq, (totals, spent), usage)?;
+            self.count_excess(seq, totals, spent, usage)?;
         }
         // This comes last, because it raises the running totals that the bill reads.
         if statement.counted.is_some() {

@@ -179,7 +179,7 @@ impl State {
             changes.edit(seq.key(), lease).progress.get_or_insert_default().usage =
                 main.usage.clone();
         }
-        self.true_up_lane(entry, seq, report, (&before, &main.usage), &of_lane)?;
+        self.true_up_lane(entry, seq, report, &before, &main.usage, &of_lane)?;
         Ok((corrections, complete))
     }
 
@@ -189,7 +189,8 @@ impl State {
         entry: &Entry,
         seq: LeaseSeq,
         report: Report,
-        (before, after): (&ReportedUsage, &ReportedUsage),
+        before: &ReportedUsage,
+        after: &ReportedUsage,
         corrections: &LaneCorrections,
     ) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
@@ -204,7 +205,7 @@ impl State {
         self.correct_lane(entry.now, id, seq, of);
         let Some(total) = after.total else { return Ok(()) };
         if self.level().isolates_lanes() {
-            self.correct_turn(id, seq, (before, after), report == Report::Final);
+            self.correct_turn(id, seq, before, after, report == Report::Final);
         } else {
             let total = if report == Report::Final { total } else { total.max(load) };
             self.correct_virtual_time(id, seq, before.total.unwrap_or(0).max(load), total);

@@ -73,7 +73,7 @@ impl Tally {
     }
 
     /// Refunds units that were charged at `charged_at` to a window. A bucket is refilled.
-    fn refund(&mut self, amount: u64, (mark, charged_at): (u128, LogTime), now: LogTime) -> u64 {
+    fn refund(&mut self, amount: u64, mark: u128, charged_at: LogTime, now: LogTime) -> u64 {
         match &mut self.usage {
             Usage::Window(window) => {
                 let rates = window_rates(self.rule);
@@ -504,18 +504,19 @@ impl Gate {
     /// Refunds `unused` units of a charge to the meters, and `refunded` to the mirror.
     pub(super) fn refund(
         &mut self,
-        (unused, refunded): (u64, u64),
+        unused: u64,
+        refunded: u64,
         mark: u128,
         origin: Origin,
         now: LogTime,
     ) {
         self.end_debit(now);
         if let Some(Meters { admitted, accepted }) = &mut self.meters {
-            admitted.refund(unused, (mark, origin.at), now);
-            accepted.refund(if origin.is_rejected { 0 } else { unused }, (mark, origin.at), now);
+            admitted.refund(unused, mark, origin.at, now);
+            accepted.refund(if origin.is_rejected { 0 } else { unused }, mark, origin.at, now);
         }
         if let (true, Some(mirror)) = (self.takes_back(origin), &mut self.mirror) {
-            mirror.refund(refunded, (mark, origin.at), now);
+            mirror.refund(refunded, mark, origin.at, now);
         }
     }
 
@@ -551,7 +552,7 @@ impl Gate {
     /// Takes the charge of a rejected request out of the accepted meter.
     pub fn reject(&mut self, amount: u64, charged_at: LogTime, now: LogTime) {
         if let Some(meters) = &mut self.meters {
-            meters.accepted.refund(amount, (0, charged_at), now);
+            meters.accepted.refund(amount, 0, charged_at, now);
         }
     }
 

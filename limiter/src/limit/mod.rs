@@ -363,7 +363,7 @@ impl Limit<'_, &mut Counter> {
             Usage::Concurrency(_) => 0,
         };
         if let Some(gate) = &mut self.counter.gate {
-            gate.refund((amount, refunded), charge.mark, origin, now);
+            gate.refund(amount, refunded, charge.mark, origin, now);
         }
         refunded
     }
@@ -381,7 +381,7 @@ impl Limit<'_, &mut Counter> {
             (0, 0)
         } else if self.spec.overdraft {
             if let Some(gate) = &mut self.counter.gate {
-                gate.refund((unused, 0), charge.mark, origin, now);
+                gate.refund(unused, 0, charge.mark, origin, now);
                 if !gate.takes_back(origin) {
                     return (self.counter.usage.refill(self.spec.rule, unused, now), 0);
                 }

@@ -31,7 +31,8 @@ impl Limit<'_, &mut Counter> {
     pub fn follow(
         &mut self,
         limit: u64,
-        (remaining, cost): (u64, u64),
+        remaining: u64,
+        cost: u64,
         settings: FeedbackSpec,
         now: LogTime,
     ) {

@@ -285,7 +285,7 @@ impl Gate {
             replaced,
             confirmed_since: confirmed_since.unwrap_or(round.at),
             plateau_from: round.resumes_at,
-            plateau_us: self.plateau_us(round, confirmed_since, (quota, accepted), cost),
+            plateau_us: self.plateau_us(round, confirmed_since, quota, accepted, cost),
         }
     }
 
@@ -317,7 +317,8 @@ impl Gate {
         &self,
         round: &Round,
         confirmed_since: Option<LogTime>,
-        (quota, accepted): (u64, u64),
+        quota: u64,
+        accepted: u64,
         cost: u64,
     ) -> u64 {
         let window_us = self.window_us();

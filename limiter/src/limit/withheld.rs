@@ -82,7 +82,8 @@ impl Withheld {
         &self,
         whole: &Whole<'_>,
         own: Option<usize>,
-        (needed, blocks): (u64, u64),
+        needed: u64,
+        blocks: u64,
         from: LogTime,
     ) -> Fit {
         let own_reserve = own.and_then(|own| self.lanes.get(own));

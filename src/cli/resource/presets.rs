@@ -141,7 +141,8 @@ pub fn rescaled_burst(
     name: &str,
     limit: &LimitDetail,
     quota: u64,
-    (was_adaptive, adaptive): (bool, bool),
+    was_adaptive: bool,
+    adaptive: bool,
 ) -> Option<u64> {
     PRESETS.values().find_map(|preset| {
         preset.limits.get(name).filter(|shape| shape.window_ms == limit.window_ms)?;

@@ -322,7 +322,7 @@ fn rescale_bursts(update: &mut ResourceUpdate, resource: &ResourceDetail) {
             && change.algorithm.is_none()
             && change.kind.is_none();
         let quota = change.quota.flatten().unwrap_or(limit.quota);
-        let burst = presets::rescaled_burst(name, limit, quota, (was_adaptive, adaptive));
+        let burst = presets::rescaled_burst(name, limit, quota, was_adaptive, adaptive);
         if keeps_shape && burst.is_some() && burst != limit.burst {
             change.burst = Some(burst);
             update.limits.insert(name.clone(), Some(change));

@@ -105,7 +105,8 @@ impl Activities {
         name: &ResourceName,
         second: u64,
         is_counted: bool,
-        (lane, load): (GrantedIn<'_>, u64),
+        lane: GrantedIn<'_>,
+        load: u64,
     ) {
         let Some(activity) = self.by_resource.get_mut(name) else { return };
         activity.granted(second, lane, load);

@@ -245,7 +245,7 @@ impl Stats {
                     |lane| GrantedIn::Named(lane, specs.get(&event.resource).map(Arc::as_ref));
                 let lane = event.lane.as_ref().map_or(GrantedIn::Default, named);
                 if let EventKind::Granted { load, .. } = event.kind {
-                    activities.granted(&event.resource, second, is_counted, (lane, load));
+                    activities.granted(&event.resource, second, is_counted, lane, load);
                 } else if is_counted && let Some((total, details)) = usage_of(&event.kind) {
                     activities.used(&event.resource, lane).add_lease(total, details);
                     if let Some(spend) = details.and_then(|details| details.spend) {

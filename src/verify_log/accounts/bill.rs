@@ -108,7 +108,9 @@ impl Bill {
         &mut self,
         entry: Entry<'_>,
         release: Report<'_>,
-        (state, used, details): (LeaseState, Option<u64>, &EndDetails),
+        state: LeaseState,
+        used: Option<u64>,
+        details: &EndDetails,
     ) -> Option<String> {
         let is_released = state == LeaseState::Released;
         let reported = is_released.then(|| self.report(entry, release));

@@ -49,7 +49,7 @@ impl Books {
                 self.grant(entry, &event.resource, *lease, path.is_fast());
             }
             EventKind::Budget(BudgetEvent::Charged { lease, charged, is_over }) => {
-                let wrong = self.charge(entry, event, (*lease, charged, *is_over));
+                let wrong = self.charge(entry, event, *lease, charged, *is_over);
                 self.blame(&event.resource, *lease, wrong);
             }
             EventKind::Budget(BudgetEvent::Corrected { lease, corrections }) => {
@@ -114,7 +114,9 @@ impl Books {
         &mut self,
         entry: Entry<'_>,
         Event { resource: budget, standing, .. }: &Event,
-        (lease, charged, is_over): (LeaseId, &[(LimitName, u64)], bool),
+        lease: LeaseId,
+        charged: &[(LimitName, u64)],
+        is_over: bool,
     ) -> Option<String> {
         let foreign = || Some(format!("was charged to {budget}, which its grant does not name"));
         let bill = self.bills.get_mut(&lease).filter(|bill| bill.index == entry.index);
@@ -245,7 +247,7 @@ impl Books {
         let details = details.as_deref().cloned().unwrap_or_default();
         let release = releases.remove(lease).unwrap_or_default();
         if let Some(bill) = self.bills.get_mut(lease) {
-            let wrong = bill.end(entry, release, (*state, *used, &details));
+            let wrong = bill.end(entry, release, *state, *used, &details);
             self.blame(&event.resource, *lease, wrong);
             self.touched.insert(*lease);
         }

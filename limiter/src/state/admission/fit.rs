@@ -92,8 +92,7 @@ impl State {
             return limit.fit(needed);
         }
         limit.fit_beside(needed, limit.reserve_base(|| sums.quota), |whole| {
-            let fit =
-                |withheld: &Withheld| withheld.fit(whole, own, (needed, limit.reserved), from);
+            let fit = |withheld: &Withheld| withheld.fit(whole, own, needed, limit.reserved, from);
             let known =
                 sums.withheld.iter().find(|sum| (sum.rule, sum.base) == (whole.rule, whole.base));
             // The sums follow a new pace only when the resource is advanced.

@@ -54,7 +54,8 @@ impl Limit<'_> {
 /// `None` if that leaves nothing of one amount.
 pub(crate) fn trim(
     resource: &Resource,
-    (wanted, permits_max): (&Units, u64),
+    wanted: &Units,
+    permits_max: u64,
     own: Option<&[&Block]>,
     now: LogTime,
 ) -> Option<Units> {
