@@ -85,3 +85,22 @@ def test_a_ceiling_and_a_spending_cap_survive_a_restart_of_every_program(node, a
                 client.acquire("openai/gpt-4o", load={"input": too_many}, lane=lane).open()
             assert rejection.value.budget == budget
             client.acquire("openai/gpt-4o", load={"input": too_many - 1}, lane=lane).open().release()
+
+
+@pytest.mark.parametrize(("signal", "timeout"), [("KILL", 30), ("TERM", 0)])
+def test_a_stopped_worker_frees_the_self_hosted_model(signal, timeout, example, node, account, shell):
+    account.reset(limits={"requests": 500}, latency_s=60)
+    shell.run(example(RECIPES, "resource create local-model"))
+    (shell.scratch / "worker.py").write_text(example(RECIPES, '"local-model"').text)
+    sh(shell, "python3 worker.py & first=$!; python3 worker.py & second=$!")
+    deadline = time.monotonic() + 60
+    while account.counts()["requests"] < 2:
+        assert time.monotonic() < deadline, "the workers sent no requests"
+        time.sleep(0.1)
+
+    with ratequeue.Client(node.url) as client:
+        with client.try_acquire("local-model") as third:
+            assert third is None
+        sh(shell, f"kill -{signal} $first $second; wait $first $second || true")
+        with client.acquire("local-model", timeout=timeout), client.acquire("local-model", timeout=timeout):
+            pass
