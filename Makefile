@@ -13,8 +13,10 @@ PYTEST_BILLING = RATEQUEUE_BIN=$${RATEQUEUE_BIN:-target/debug/ratequeue} sdk/pyt
 
 .PHONY: $(shell sed -nE 's/^([a-z-]+):.*/\1/p' Makefile)
 
+##@ Build and run
+
 help: ## List the targets
-	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 17
+	@sed -nE -e 's/^([a-z-]+):.*## /  \1\t/p' -e 's/^##@ /\n/p' $(MAKEFILE_LIST) | expand -t 25
 
 setup: ## Check the prerequisites of a build
 	@scripts/setup.sh build
@@ -28,34 +30,35 @@ setup-lint: ## Check the prerequisites of lint
 setup-system: ## Install the prerequisites of test-system (needs root)
 	@scripts/setup.sh system
 
+# Another name for setup-test.
 setup-sdk: setup-test
 
 run: setup ## Build and start one node: HTTP=127.0.0.1:7600 DATA=ratequeue-data
-	@$(CARGO) build --profile quick --locked
+	@scripts/build.sh
 	@exec target/quick/ratequeue dev --http $(HTTP) --data $(DATA)
 
 demo: setup ## Build and start a temporary node with simulated tenants: HTTP=127.0.0.1:7600
-	@$(CARGO) build --profile quick --locked
+	@scripts/build.sh
 	@exec target/quick/ratequeue dev --demo --http $(HTTP)
 
 cluster: setup ## Build and start three local nodes: CONFIG=cluster-configs/one-region.toml
 	@scripts/local-cluster.sh $(CONFIG)
 
-debug-build: setup-test
+debug-build: setup-test ## Build the server that the tests use, as target/debug/ratequeue
 	$(CARGO) build --workspace --locked
 
-test-build: debug-build
+test-build: debug-build ## Compile the Rust tests without running them
 	scripts/test.sh build
 
-release-build: setup
+release-build: setup ## Build target/release/ratequeue, for production and for measurements
 	$(CARGO) build --release --locked
 
-# Tier 1: no privileges, no long waits.
+##@ Tier 1: no privileges and no long waits. The parts of `test` need `debug-build` first
 
 lint: lint-sources lint-clippy ## Run the formatters, linters and type checkers, and check imports, links and mutants
 
 # Compiles nothing, so CI runs it beside the build.
-lint-sources: setup-lint
+lint-sources: setup-lint ## Run the linters that compile nothing
 	$(CARGO) fmt --all --check
 	scripts/check/layering.sh
 	scripts/check/modules.sh
@@ -69,38 +72,41 @@ lint-sources: setup-lint
 	sdk/typescript/check.sh lint
 	dashboard/check.sh lint
 
-lint-clippy: setup
+lint-clippy: setup ## Run clippy
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
 test: debug-build ## Run the quick Rust, Python, TypeScript and compatibility tests
-	scripts/test.sh quick
-	$(CARGO) test --workspace --locked --doc --quiet
+	$(MAKE) test-rust
 	$(MAKE) test-python
 	$(MAKE) --jobs 2 --output-sync test-typescript test-compat test-dashboard test-docs
 	$(MAKE) test-ci
 
-test-python:
+test-rust: ## Run the quick Rust tests and the doctests
+	scripts/test.sh quick
+	$(CARGO) test --workspace --locked --doc --quiet
+
+test-python: ## Run the Python client's quick tests
 	sdk/python/check.sh test
 
-test-typescript:
+test-typescript: ## Run the TypeScript client's quick tests
 	sdk/typescript/check.sh test
 
-test-compat:
+test-compat: ## Open the data of each release, and compare its APIs with the current ones
 	scripts/venv.sh
 	$(PYTEST) tests/compat
 
-test-dashboard:
+test-dashboard: ## Run the dashboard's unit tests
 	dashboard/check.sh test
 
-test-docs:
+test-docs: ## Run the manual's quick examples
 	sdk/python/install.sh
 	$(PYTEST_DOCS) -m 'not slow'
 
-test-ci:
+test-ci: ## Test the CI schedules, the build scripts and this list
 	scripts/venv.sh
 	$(PYTEST) tests/ci
 
-# Tier 2: slow tests, and those that need root or system packages. .ci/run schedules the same targets.
+##@ Tier 2: slow tests, and those that need root. The parts of `test-system` need `setup-system debug-build` first
 
 test-system: setup-system ## Run the slow tests and those that need root: clusters, disks, browser, chaos, packages
 	$(MAKE) debug-build
@@ -112,67 +118,71 @@ test-system: setup-system ## Run the slow tests and those that need root: cluste
 	$(MAKE) test-billing
 	$(MAKE) --jobs 2 --output-sync test-browser test-packages test-empty-cache
 
-test-rust-timed:
+test-core: setup ## Run the limiter's tests, with its model and simulations, and the log verifier's; needs no root
+	$(CARGO) test --locked --package ratequeue-limiter
+	$(CARGO) test --locked --package ratequeue --lib verify_log
+
+test-rust-timed: ## Run the Rust tests that need an idle machine
 	scripts/test.sh timed
 
-test-rust-slow:
+test-rust-slow: ## Run the slow Rust tests: clusters, crashes, the limiter's model and simulations
 	scripts/test.sh system
 
-test-chaos:
+test-chaos: ## Run each short chaos scenario once
 	scripts/chaos/run --short --seed 1 --seconds 12 --binary target/debug/ratequeue
 
-test-full-disk:
+test-full-disk: ## Fill the disks of running nodes
 	scripts/full-disk.sh
 
-test-readme:
+test-readme: ## Run the README, the quickstart and the manual's slow examples
 	scripts/readme.py
 	sdk/python/install.sh
 	$(PYTEST_DOCS) -m slow --numprocesses 6
 
-test-sim:
+test-sim: ## Test the chaos checker, and run a few simulations
 	scripts/chaos/checker/selftest.py
 	cd scripts/chaos && python3 -m unittest checker.sharing.test_checks checker.budgets.test_checks
 	scripts/sim/selftest.py
 	scripts/sim/run --binary target/debug/ratequeue
 	scripts/sim/run --scenario steps --seeds 1 --twice --binary target/debug/ratequeue
 
-lint-dependencies:
+lint-dependencies: ## Check the licenses and sources of the dependencies
 	scripts/check/deny.sh
 
-lint-extra:
+lint-extra: ## Check the alert rules, manifests and workflows
 	scripts/check/prometheus.py
 	scripts/check/deploy.py
 	scripts/check/workflows.sh
 
-test-python-timed:
+test-python-timed: ## Run the Python tests that need an idle machine
 	sdk/python/check.sh timed
 
-test-python-slow:
+test-python-slow: ## Run the Python client's slow tests
 	sdk/python/check.sh slow
 
-test-typescript-slow:
+test-typescript-slow: ## Run the TypeScript client's slow tests
 	sdk/typescript/check.sh slow
 
-test-billing:
+test-billing: ## Compare the bill with a provider's ledger, in one short run
 	sdk/python/install.sh
 	sdk/typescript/check.sh prepare
 	$(PYTEST_BILLING) -k short
 
-test-browser:
+test-browser: ## Test the dashboard in Chromium
 	dashboard/e2e.sh
 
-test-packages:
+test-packages: ## Build and test the tarball, image, Debian package and wheels
 	scripts/dist/build.sh --quick
 	scripts/dist/check.sh
 	scripts/dist/check-wheels.sh
 
-test-empty-cache:
+test-empty-cache: ## Assemble the image with an empty Cargo cache
 	scripts/dist/check-empty-cache.sh
 
 check: ## Run what CI runs: lint, test and test-system, overlapped (needs root)
 	.ci/run
 
-# Tier 3: before a release, and after a change to packaging.
+##@ Tier 3: before a release, and after a change to packaging
 
 test-release: setup-system ## Test the packages, the npm tarball on Node.js, Deno and Bun, and region outages
 	$(MAKE) debug-build
@@ -181,21 +191,28 @@ test-release: setup-system ## Test the packages, the npm tarball on Node.js, Den
 	$(MAKE) test-packages
 	RATEQUEUE_BINARY=$(CURDIR)/target/dist/image/ratequeue dashboard/e2e.sh
 
-# Tier 4: long runs. .github/workflows/nightly.yml runs each of these targets as a job.
+##@ Tier 4: long runs
 
-NIGHTLY = test-release lint-docs test-install test-frameworks test-differential test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace billing sim fuzz members chaos-night mutants
+# .github/workflows/nightly.yml runs each of these targets as a job.
+NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace billing sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
 
+# For nightly.yml.
 nightly-targets:
 	@echo $(NIGHTLY)
 
-lint-docs:
+lint-docs: ## Check the links in the Rust documentation
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --locked --no-deps --document-private-items
 
-test-install:
+test-install: ## Install the server and the Python client from git
 	scripts/dist/check-git-install.sh
+
+test-order: debug-build ## Run the Python and TypeScript tests in reverse, and shuffled by a new seed or by SEED=n
+	seed=$(or $(SEED),$$(date +%s)); for order in reverse $$seed; do for client in python typescript; do \
+	  sdk/$$client/check.sh order $$order || { echo "To repeat: sdk/$$client/check.sh order $$order"; exit 1; }; \
+	done; done
 
 test-frameworks: debug-build ## Test install() with LangChain, LlamaIndex, LiteLLM and other frameworks
 	sdk/python/check.sh frameworks
@@ -208,7 +225,8 @@ test-wan: debug-build ## Run the operator's commands with TLS and keys across di
 	sdk/python/install.sh
 	sdk/python/.venv/bin/python -B -m pytest -q -rP -p no:cacheprovider tests/wan
 
-test-upgrade: debug-build
+test-upgrade: debug-build ## Upgrade a cluster of each release under load, and roll it back
+	scripts/members/upgrade.py --from 61151e66
 	scripts/members/upgrade.py --from 1a4e3413
 	scripts/members/upgrade.py --from 794779a
 	scripts/members/upgrade.py --from 082aae7
@@ -223,7 +241,7 @@ test-monitoring: debug-build ## Test the alerts and panels with Prometheus, and 
 	sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider tests/monitoring
 	PYTHONPATH=tests/compat:scripts/members python3 -B tests/monitoring/scrape_cost.py
 
-test-released-clients: debug-build
+test-released-clients: debug-build ## Run each release's client tests against the current clients and server
 	tests/compat/released_suites.py
 	sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider -o pythonpath=$(CURDIR)/sdk/python/tests tests/compat/released_budgets.py
 
@@ -258,7 +276,7 @@ sim: setup-test release-build ## Run SEEDS=200 deterministic simulations of whol
 sim-night: setup-test release-build ## Simulate new seeds for MINUTES=480
 	scripts/sim/run --steer --minutes $(or $(MINUTES),480) --seed $(or $(SEED),1)
 
-# Single components and generated files.
+##@ Single components, generated files and benchmarks
 
 sdk: debug-build ## Lint and test the Python package against real nodes
 	sdk/python/check.sh

@@ -5,5 +5,5 @@ cd "$(dirname "$0")/.."
 file=${1:-cluster-configs/one-region.toml}
 # One directory per cluster file, since a node rejects the data of another cluster.
 data=${2:-ratequeue-cluster/$(basename "$file" .toml)}
-"${CARGO:-cargo}" build --profile quick --locked
+scripts/build.sh
 exec target/quick/ratequeue cluster up --cluster "$file" --data "$data"

@@ -234,7 +234,7 @@ def copy(binary: Path, where: Path) -> None:
         if (ROOT / name).exists():
             (where / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(ROOT / name, where / name, follow_symlinks=False)
-    program = where / "target" / "quick" / "ratequeue"
+    program = where / "target" / "debug" / "ratequeue"
     program.parent.mkdir(parents=True)
     shutil.copy2(binary, program)
 

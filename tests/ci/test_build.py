@@ -1,0 +1,70 @@
+"""The compiler wrapper, the link that `make run` starts, and `make help`."""
+
+import re
+import shutil
+
+import pytest
+from test_stages import ROOT, run
+
+MANIFEST = """
+[package]
+name = "ratequeue"
+version = "0.0.0"
+edition = "2024"
+
+[workspace]
+
+[profile.dev]
+opt-level = 1
+"""
+
+
+@pytest.fixture
+def package(tmp_path):
+    """A tiny package that is built with this repository's scripts and Cargo settings."""
+    for name in (".cargo/config.toml", "rust-toolchain.toml", "scripts/rustc.sh", "scripts/build.sh"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        shutil.copy(ROOT / name, tmp_path / name)
+    files = {"Cargo.toml": MANIFEST, "src/main.rs": 'fn main() { println!("first"); }'}
+    for name, text in (files | {"tests/short.rs": "", "tests/model.rs": ""}).items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert run("cargo", "generate-lockfile", "--offline", cwd=tmp_path).returncode == 0
+    return tmp_path
+
+
+def levels(package, *flags):
+    """Builds the tests, and returns the optimization level that the compiler got last for each binary."""
+    compiler = package / "compiler"
+    compiler.write_text(f'#!/bin/sh\necho "$*" >>"{package}/calls"\nexec rustc "$@"\n')
+    compiler.chmod(0o755)
+    built = run("cargo", "test", "--no-run", *flags, cwd=package, RUSTC=compiler, CARGO_TARGET_DIR="target")
+    assert built.returncode == 0, built.stderr
+    calls = [call for call in (package / "calls").read_text().splitlines() if "opt-level" in call]
+    return {(call.split()[1], " --test " in call): re.findall(r"opt-level=(\d)", call)[-1] for call in calls}
+
+
+def test_only_short_tests_are_compiled_without_optimization(package):
+    expected = {("ratequeue", False): "1", ("ratequeue", True): "0", ("short", True): "0", ("model", True): "1"}
+    assert levels(package) == expected
+
+
+def test_a_release_build_optimizes_its_tests(package):
+    assert set(levels(package, "--release").values()) == {"3"}
+
+
+def test_the_quick_path_has_the_latest_build_after_either_command(package):
+    commands = [["scripts/build.sh"], ["cargo", "build", "--profile", "quick"], ["scripts/build.sh"]]
+    with (package / "Cargo.toml").open("a") as manifest:
+        manifest.write('[profile.quick]\ninherits = "release"\n')
+    for number, command in enumerate(commands):
+        (package / "src/main.rs").write_text(f'fn main() {{ println!("{number}"); }}')
+        built = run(*command, cwd=package, CARGO_TARGET_DIR="target")
+        assert built.returncode == 0, built.stderr
+        assert run(package / "target/quick/ratequeue").stdout == f"{number}\n"
+
+
+def test_help_lists_every_target_that_a_person_runs():
+    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
+    listed = set(re.findall(r"^  ([a-z-]+) +\S", run("make", "help").stdout, re.M))
+    assert targets - listed == {"setup-sdk", "nightly-targets"}
