@@ -1,4 +1,5 @@
-# Runs .ci/run for every push and pull request, and before a release.
+# Runs the checks of .ci/run as parallel jobs, for every push and pull request, and before a release.
+# `make test-ci` fails if the jobs together run more or less than .ci/run does.
 name: ci
 
 on:
@@ -12,8 +13,25 @@ permissions:
 
 jobs:
   check:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: lint
+            targets: lint lint-extra lint-dependencies test-ci
+          - name: rust
+            targets: debug-build test-rust test-rust-timed test-rust-slow
+          - name: clients
+            targets: >-
+              debug-build test-python test-python-timed test-python-slow test-typescript test-typescript-slow
+              test-compat test-docs test-readme test-billing
+          - name: system
+            targets: >-
+              debug-build test-chaos test-sim test-full-disk test-dashboard test-browser test-packages
+              test-empty-cache
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4
         with:
@@ -22,6 +40,14 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/setup
       - uses: Swatinem/rust-cache@v2
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
+        with:
+          # Clippy checks the libraries. The other jobs build the same ones, and share a cache.
+          shared-key: ${{ matrix.name == 'lint' && 'lint' || 'build' }}
+          save-if: ${{ matrix.name == 'lint' || matrix.name == 'rust' }}
+      - env:
+          TARGETS: ${{ matrix.targets }}
+        run: |
+          read -ra targets <<< "$TARGETS"
+          sudo --preserve-env env "PATH=$PATH" make --keep-going setup-system "${targets[@]}"
       - name: Let the cache read what root has built
         run: sudo chown --recursive "$USER" target ~/.cargo

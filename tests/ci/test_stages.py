@@ -105,3 +105,11 @@ def test_ci_runs_exactly_the_commands_of_the_first_three_tiers():
     assert (tiers.returncode, ci.returncode) == (0, 0), tiers.stderr + ci.stdout
     scheduled = commands(re.findall(r"^\[[a-z-]+\] (.*)$", ci.stdout, re.M))
     assert scheduled == commands(tiers.stdout.splitlines()) | {"scripts/test.sh build"}
+
+
+def test_the_hosted_jobs_together_run_exactly_the_first_three_tiers():
+    jobs = re.findall(r"^ {12}targets:(?: >-)?(.*(?:\n {14}.*)*)", (ROOT / ".github/workflows/ci.yml").read_text(), re.M)
+    hosted = run("make", "--dry-run", "setup-system", *" ".join(jobs).split())
+    tiers = run("make", "--dry-run", "lint", "test", "test-system")
+    assert (len(jobs), hosted.returncode) == (4, 0), hosted.stderr
+    assert commands(hosted.stdout.splitlines()) == commands(tiers.stdout.splitlines())
