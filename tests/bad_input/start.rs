@@ -63,12 +63,13 @@ async fn rejects_a_corrupt_identity_file() {
     let good = fs::read_to_string(&path).unwrap();
     let advice = "replace-node";
 
+    let format = format!("\"format\": {}", ratequeue_storage::FORMAT_MAX);
     for (damage, words) in [
         (good.replace("\"node\": 1", "\"node\": 2"), &["identity.json", "checksum", advice][..]),
         (good[..good.len() / 2].to_owned(), &["identity.json", "cannot be read", advice]),
         (String::new(), &["identity.json", "cannot be read", advice]),
         ("[]".to_owned(), &["identity.json", "cannot be read", advice]),
-        (good.replace("\"format\": 2", "\"format\": 99"), &["format 99", "newer version"]),
+        (good.replace(&format, "\"format\": 99"), &["format 99", "newer version"]),
     ] {
         assert_ne!(damage, good, "the test changes something");
         fs::write(&path, damage).unwrap();

@@ -6,8 +6,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-# Release 0.3.0.
-previous=1a4e3413
+# Release 0.4.0.
+previous=61151e66
 packages=(kubernetes-server=1.34 kubernetes-client=1.34 "kubernetes-helm=${HELM_VERSION:-3.19}" etcd)
 tools=$PWD/target/tools/kubernetes
 

@@ -110,8 +110,8 @@ fn report(error: &str, steps: Vec<Step>, check: Check<'_>, seed: u64, commands: 
 /// Runs the steps of some seeds, and checks that each of `kinds` has occurred.
 fn sequences(
     seeds: impl Iterator<Item = u64>,
-    steps_of: fn(u64, usize) -> Vec<Step>,
-    check: fn(&[Step], u64) -> Result<Tally, String>,
+    steps_of: impl Fn(u64, usize) -> Vec<Step>,
+    check: impl Fn(&[Step], u64) -> Result<Tally, String>,
     kinds: &[&str],
 ) {
     let commands = usize::try_from(setting("RATEQUEUE_MODEL_COMMANDS", 80)).unwrap();
@@ -206,12 +206,20 @@ fn lanes_in_use_follow_the_group_to_level_5() {
     sequences(seeds(20), steps::upgrade_steps, check, &["deferred", "withdrawn"]);
 }
 
+fn follow_the_group_from(level: u32) {
+    let check = |steps: &[Step], seed| adaptive::run_from(level, steps, with_twins(seed));
+    let steps = |seed, commands| steps::released_steps(level, seed, commands);
+    sequences(seeds(20), steps, check, &["deferred", "withdrawn"]);
+}
+
 #[test]
-fn resources_in_use_follow_the_group_to_level_6() {
-    let check = |steps: &[Step], seed| {
-        adaptive::run_from(ratequeue_limiter::LEVEL_PACE, steps, with_twins(seed))
-    };
-    sequences(seeds(20), steps::level_5_steps, check, &["deferred", "withdrawn"]);
+fn resources_in_use_follow_the_group_from_level_5() {
+    follow_the_group_from(ratequeue_limiter::LEVEL_PACE);
+}
+
+#[test]
+fn resources_in_use_follow_the_group_from_level_6() {
+    follow_the_group_from(ratequeue_limiter::LEVEL_NOISE);
 }
 
 /// The sums were computed by the limiter of commit 082aae7, and that of level 4 by release 0.2.0.
@@ -232,11 +240,20 @@ fn earlier_levels_replay_as_they_did_in_the_last_release() {
     );
 }
 
+fn sum_of_digests(level: u32) -> u64 {
+    let digests = (1..=640)
+        .map(|seed| adaptive::digests(level, &steps::released_steps(level, seed, 80)).unwrap());
+    digests.fold(0, u64::wrapping_add)
+}
+
 /// The sum was computed by the rules of release 0.3.0.
 #[test]
 fn level_5_replays_as_it_did_in_its_release() {
-    let digests = (1..=640).map(|seed| {
-        adaptive::digests(ratequeue_limiter::LEVEL_PACE, &steps::level_5_steps(seed, 80)).unwrap()
-    });
-    assert_eq!(digests.fold(0, u64::wrapping_add), 15_612_752_784_212_427_988);
+    assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_PACE), 15_612_752_784_212_427_988);
+}
+
+/// The sum was computed by the rules of release 0.4.0.
+#[test]
+fn level_6_replays_as_it_did_in_its_release() {
+    assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_NOISE), 0);
 }

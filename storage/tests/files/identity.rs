@@ -159,10 +159,10 @@ fn a_missing_identity_beside_a_log_is_damage() {
 #[test]
 fn a_newer_format_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let text = r#"{"identity": {"format": 3, "colour": "red"}, "crc32c": "?"}"#;
+    let text = r#"{"identity": {"format": 99, "colour": "red"}, "crc32c": "?"}"#;
     fs::write(dir.path().join("identity.json"), text).unwrap();
     let error = DataDir::open(dir.path()).unwrap_err();
-    assert!(matches!(error, OpenError::NewerFormat { found: 3, .. }), "{error}");
+    assert!(matches!(error, OpenError::NewerFormat { found: 99, .. }), "{error}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! with feedback.
 
 use rand::RngExt;
-use ratequeue_limiter::{LEVEL_MAX, LEVEL_PACE, LEVEL_SHARING, caps};
+use ratequeue_limiter::{LEVEL_MAX, LEVEL_SHARING, caps};
 
 use super::dice::{Dice, steps_with};
 use super::sharing::Features;
@@ -31,12 +31,11 @@ pub fn upgrade_steps(seed: u64, commands: usize) -> Vec<Step> {
     steps_with(features, LEVEL_SHARING, seed, commands)
 }
 
-/// Steps with every feature of level 5. They must not change: their digests are pinned.
-pub fn level_5_steps(seed: u64, commands: usize) -> Vec<Step> {
+/// Steps with every feature of level 5 or 6. They must not change: their digests are pinned.
+pub fn released_steps(level: u32, seed: u64, commands: usize) -> Vec<Step> {
     let [lanes, adaptive, billing, fail_fast] = [1, 2, 4, 8].map(|bit| seed & bit != 0);
-    let features =
-        Features { lanes, adaptive, billing, fail_fast, ..Features::of(LEVEL_PACE, seed) };
-    steps_with(features, LEVEL_PACE, seed, if adaptive { 3 * commands } else { commands })
+    let features = Features { lanes, adaptive, billing, fail_fast, ..Features::of(level, seed) };
+    steps_with(features, level, seed, if adaptive { 3 * commands } else { commands })
 }
 
 fn bucket(quota: u64, window_ms: u64, cost: Cost) -> Limit {

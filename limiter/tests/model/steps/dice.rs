@@ -45,7 +45,7 @@ pub fn steps(seed: u64, commands: usize) -> Vec<Step> {
     steps_at(level(seed), seed, commands)
 }
 
-/// The steps at a given level. Those of levels 1 to 5 must not change: their digests are pinned.
+/// The steps at a given level. Those of levels 1 to 6 must not change: their digests are pinned.
 pub fn steps_at(level: u32, seed: u64, commands: usize) -> Vec<Step> {
     steps_with(Features::of(level, seed), level, seed, commands)
 }

@@ -14,7 +14,7 @@ pub mod translate;
 
 use std::collections::BTreeMap;
 
-pub use adaptive::{adaptive_steps, lane_steps, level_5_steps, upgrade_steps};
+pub use adaptive::{adaptive_steps, lane_steps, released_steps, upgrade_steps};
 pub use billing::{billing_steps, fail_fast_steps, tenant_steps};
 pub use dice::{level, steps, steps_at};
 
