@@ -1,9 +1,9 @@
-//! Addresses that nobody else uses, now and when a node comes back to them.
+//! Listen addresses that no other test uses, so they are still free when a node restarts.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// Of the cluster file: where a node listens.
+/// A node's listen addresses, as written in the cluster file.
 #[derive(Debug, Clone, Copy)]
 pub struct Place {
     pub http: SocketAddr,
@@ -11,9 +11,8 @@ pub struct Place {
 }
 
 impl Place {
-    /// Where a node listens in a cluster that has this address for itself. Its ports are fixed:
-    /// below those that the system gives to connections, so they are free whenever the node
-    /// comes back.
+    /// Returns the addresses of node `id` in a cluster that has `ip` to itself. The ports are fixed
+    /// and below the ephemeral range, so they are still free when the node restarts.
     pub fn of(id: u64, ip: IpAddr) -> Self {
         let at = |base: u64| {
             SocketAddr::new(ip, u16::try_from(base + id).expect("an id of a few digits"))
@@ -22,7 +21,7 @@ impl Place {
     }
 }
 
-/// A loopback address for one cluster.
+/// Allocates a dedicated loopback address for one cluster.
 pub fn loopback() -> IpAddr {
     static NEXT: AtomicU8 = AtomicU8::new(1);
     let nth = NEXT.fetch_add(1, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! What nodes tell of where they are, and that the others hear of it: by flags, and over IPv6.
+//! Nodes advertise their addresses to each other: set by flags, as IPv6 addresses or as host names.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -11,13 +11,13 @@ use crate::cluster::{Cluster, REGION, done};
 use crate::harness::{concurrency, eventually};
 use crate::turn::Turn;
 
-/// The first of six ports of this process, for tests that share an address with those of other
-/// processes.
+/// Returns the first of this process's six port offsets, for tests that share an IP address with
+/// other test processes.
 fn first_port() -> u64 {
     u64::from(process_id() % 1_500) * 6
 }
 
-/// What a node says of where another one is: HTTP and peer.
+/// Returns the HTTP and peer addresses that node `by` reports for node `of`.
 async fn told(cluster: &Cluster, by: u64, of: u64) -> Option<[String; 2]> {
     let view = cluster.node(by).try_get("/v1/cluster").await?.body;
     let nodes = view["regions"][REGION]["nodes"].as_array()?.clone();
@@ -26,8 +26,8 @@ async fn told(cluster: &Cluster, by: u64, of: u64) -> Option<[String; 2]> {
     Some([text(&node["http"])?, text(&node["peer"])?])
 }
 
-/// A node is started with other addresses than the file has, and each node hears of it from the
-/// node itself. A change of members that is under way with it goes on.
+/// A node restarts with addresses that differ from the cluster file, and every node learns them
+/// from that node itself.
 #[tokio::test]
 async fn a_node_tells_the_others_where_it_is() {
     let _turn = Turn::shared();
@@ -46,14 +46,14 @@ async fn a_node_tells_the_others_where_it_is() {
         eventually(&format!("node {by} has heard of it"), is_told).await;
     }
 
-    // The file says otherwise, and changes nothing: neither a repeated init nor the others speak
-    // for the node.
+    // The cluster file still has the old addresses, but has no effect: neither a repeated `init`
+    // nor another node may overwrite what the node has advertised.
     done(&cluster.cli(&["init"]).await);
     for by in 1..=3 {
         assert_eq!(told(&cluster, by, moved).await.unwrap(), expected);
     }
 
-    // Without the flags the file counts again.
+    // Without the flags, the cluster file applies again.
     cluster.node_mut(moved).stop().await;
     cluster.node_mut(moved).args.clear();
     cluster.node_mut(moved).start().await;
@@ -64,7 +64,7 @@ async fn a_node_tells_the_others_where_it_is() {
     }
 }
 
-/// A peer address at which it does not answer is not written down, and the node says so.
+/// A peer address at which the node is unreachable is not recorded, and the node logs why.
 #[tokio::test]
 async fn an_unreachable_address_is_not_advertised() {
     let _turn = Turn::shared();
@@ -87,7 +87,7 @@ async fn an_unreachable_address_is_not_advertised() {
     cluster.node(moved).ready().await;
 }
 
-/// Three nodes on the loopback of IPv6, which is one address for all.
+/// Runs three nodes on `::1`. IPv6 has only this loopback address, so all tests share it.
 #[tokio::test]
 async fn a_cluster_over_ipv6_goes_on_without_its_leader() {
     let _turn = Turn::shared();
@@ -120,7 +120,8 @@ async fn a_cluster_over_ipv6_goes_on_without_its_leader() {
     cluster.agree(&[1, 2, 3]).await;
 }
 
-/// A call goes from one region to the other by name, and the answer names the leader there.
+/// A request is relayed to the other region by host name, and the response names that region's
+/// leader.
 #[tokio::test]
 async fn regions_reach_each_other_by_name() {
     let _turn = Turn::shared();

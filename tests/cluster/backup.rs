@@ -1,4 +1,4 @@
-//! A backup under load, the loss of everything, and a new cluster that begins with it.
+//! Takes a backup under load, destroys every node, and restores a new cluster from the backup.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,12 +15,12 @@ use crate::turn::Turn;
 
 const US: &str = "us";
 const EU: &str = "eu";
-/// Where each resource lives.
+/// The name and placement of each resource.
 const PLACES: [(&str, &str); 3] = [("here", EU), ("there", US), ("everywhere", GLOBAL)];
-/// Leases that are held across the backup, of each resource.
+/// The number of leases per resource that are held across the backup.
 const HELD: usize = 5;
 
-/// The command line, with the API key.
+/// Runs a command with the cluster file and an API key.
 async fn cli(cluster: &Cluster, key: &str, args: &[&str]) -> Output {
     let file = cluster.file.to_str().unwrap();
     run(&[args, &["--cluster", file]].concat(), &[("RATEQUEUE_API_KEY", key)]).await
@@ -42,7 +42,8 @@ async fn hold(admin: &Client) -> Vec<Answer> {
     held
 }
 
-/// Callers that acquire and release for as long as they are let.
+/// Starts workers that acquire and release until the flag is cleared. Each worker returns its
+/// highest fencing token.
 fn callers(admin: &Client) -> (Arc<AtomicBool>, JoinSet<u64>) {
     let (on, mut callers) = (Arc::new(AtomicBool::new(true)), JoinSet::new());
     for _ in 0..8 {
@@ -60,7 +61,7 @@ fn callers(admin: &Client) -> (Arc<AtomicBool>, JoinSet<u64>) {
     (on, callers)
 }
 
-/// What the user has said of each resource.
+/// Returns the configured limits of each resource.
 async fn limits(admin: &Client) -> BTreeMap<String, Value> {
     let mut limits = BTreeMap::new();
     for (name, _) in PLACES {
@@ -70,18 +71,19 @@ async fn limits(admin: &Client) -> BTreeMap<String, Value> {
     limits
 }
 
-/// What was given out before all was lost.
+/// The leases and fencing tokens that were issued before the cluster was destroyed.
 struct Given {
-    /// The leases that the backup has.
+    /// The leases that are in the backup.
     held: Vec<Answer>,
-    /// Those that it has not.
+    /// The leases that were granted after the backup.
     late: Vec<Answer>,
     /// The highest fencing token.
     highest: u64,
 }
 
 impl Given {
-    /// A cluster that begins with the backup has what is in it, and gives nothing out again.
+    /// Asserts that a restored cluster has exactly the backup's leases, and reuses no fencing token
+    /// or log index.
     async fn goes_on(&mut self, admin: &Client) {
         for lease in &self.held {
             let now = admin.lease(&lease.id()).await;
@@ -112,7 +114,8 @@ pub async fn lose_everything(cluster: &mut Cluster) {
     }
 }
 
-/// Makes a new cluster of a backup; one that not all nodes begin with is refused.
+/// Bootstraps a new cluster from a backup. First checks that `init` fails unless every node was
+/// restored from it.
 async fn found_from(cluster: &mut Cluster, key: &str, file: &str) {
     let ids: Vec<u64> = cluster.members.keys().copied().collect();
     let (last, others) = ids.split_last().unwrap();
@@ -129,11 +132,11 @@ async fn found_from(cluster: &mut Cluster, key: &str, file: &str) {
     cluster.node_mut(*last).kill().await;
     done(&restore(cluster, *last, file).await);
     cluster.node_mut(*last).start().await;
-    // Without a key: those of the backup count once the cluster is formed.
+    // No API key is needed: the backup's keys take effect only after the bootstrap.
     done(&cluster.cli(&["init"]).await);
 }
 
-/// A start finds what the restore has left.
+/// Kills and restarts every node, to check that the restored data is intact on disk.
 async fn start_again(cluster: &mut Cluster) {
     for member in cluster.members.values_mut() {
         member.kill().await;
@@ -178,7 +181,8 @@ async fn a_cluster_that_lost_everything_goes_on_from_its_backup() {
     let highest = tokens.fold(highest, u64::max);
 
     let mut given = Given { held, late, highest };
-    // The second time as after a drill: what the first cluster gave out counts too.
+    // The second round is like a real restore after a drill: it must not reuse the tokens that the
+    // first restored cluster issued either.
     for _ in 0..2 {
         lose_everything(&mut cluster).await;
         found_from(&mut cluster, &key, file).await;
@@ -188,7 +192,7 @@ async fn a_cluster_that_lost_everything_goes_on_from_its_backup() {
         given.goes_on(&admin).await;
     }
 
-    // Who comes later has neither the backup nor a log that begins with it.
+    // A node that joins later has neither the backup nor a log that starts from it.
     cluster.describe_in(EU, 5).start().await;
     done(&cli(&cluster, &key, &["cluster", "add-node", "--id", "5"]).await);
     let digest = |node: u64| {

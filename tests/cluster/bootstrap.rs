@@ -1,5 +1,5 @@
-//! Forming a cluster: once, of the nodes it was described with, and never of a node that lost its
-//! memory.
+//! Cluster bootstrap: it happens once, with the nodes of the cluster file, and never with a node
+//! that has lost its data.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use crate::load::Load;
 use crate::member::Member;
 use crate::turn::Turn;
 
-/// The ids of the clusters that the nodes say they are part of.
+/// Returns the cluster id that each running node reports.
 pub async fn cluster_ids(cluster: &Cluster) -> Vec<Value> {
     let mut ids = Vec::new();
     for member in cluster.running() {
@@ -25,7 +25,7 @@ pub async fn cluster_ids(cluster: &Cluster) -> Vec<Value> {
     ids
 }
 
-/// All nodes are part of one cluster; which.
+/// Asserts that all running nodes belong to the same cluster, and returns its id.
 pub async fn is_one_cluster(cluster: &Cluster) -> Value {
     let ids = cluster_ids(cluster).await;
     assert!(
@@ -59,7 +59,7 @@ async fn a_node_that_is_in_no_cluster_says_so() {
     let status = cluster.cli(&["status"]).await;
     assert_eq!(status.status.code(), Some(1));
 
-    // In the group of their region, and in the global one.
+    // Each node appears twice: in its regional group and in the global group.
     assert_eq!(stdout(&status).matches("no cluster").count(), 6, "{}", stdout(&status));
 }
 
@@ -83,7 +83,7 @@ async fn forming_a_cluster_by_several_at_once_forms_one() {
     for _ in 0..2 {
         let cluster = Cluster::started(3).await;
         let all = futures::future::join_all((0..4).map(|_| cluster.cli(&["init"]))).await;
-        // One may find the others half way; what counts is that nobody makes a second cluster.
+        // An `init` may fail because another is in progress, but none may create a second cluster.
         assert!(all.iter().any(|output| output.status.success()), "{all:?}");
         done(&cluster.cli(&["init"]).await);
         is_one_cluster(&cluster).await;
@@ -104,7 +104,7 @@ async fn a_cluster_is_formed_only_when_all_its_nodes_run() {
     is_one_cluster(&cluster).await;
 }
 
-/// No node is in a group that has members.
+/// Asserts that no running node knows a voter of any group.
 pub async fn is_not_formed(cluster: &Cluster) {
     for member in cluster.running() {
         let view = member.client.get("/v1/cluster").await;
@@ -113,7 +113,7 @@ pub async fn is_not_formed(cluster: &Cluster) {
     }
 }
 
-/// The cluster's file with other peer addresses: each first one is replaced by the second.
+/// Writes a copy of the cluster file in which each `(old, new)` pair replaces a peer address.
 fn file_with(cluster: &Cluster, name: &str, peers: &[(SocketAddr, SocketAddr)]) -> PathBuf {
     let mut text = fs::read_to_string(&cluster.file).unwrap();
     for (nth, (old, _)) in peers.iter().enumerate() {
@@ -125,7 +125,7 @@ fn file_with(cluster: &Cluster, name: &str, peers: &[(SocketAddr, SocketAddr)]) 
     cluster.tree().file(name, &text)
 }
 
-/// An address of a node at which nobody listens.
+/// Returns an unused port on a node's IP address.
 fn unused(cluster: &Cluster, id: u64) -> SocketAddr {
     let mut address = cluster.node(id).place.peer;
     address.set_port(address.port() + 5_000);
@@ -149,7 +149,7 @@ async fn a_cluster_is_not_formed_with_a_peer_address_that_a_node_does_not_have()
     );
     is_not_formed(&cluster).await;
 
-    // Somebody answers there, but it is not the node that is meant.
+    // Each address is reachable, but belongs to the wrong node.
     let swapped = file_with(&cluster, "swapped.toml", &[(peer(2), peer(3)), (peer(3), peer(2))]);
     failed(&init(&swapped).await, 1, &["node 2", &peer(3).to_string(), "nothing was changed"]);
     is_not_formed(&cluster).await;
@@ -178,7 +178,8 @@ async fn a_cluster_is_not_formed_while_a_node_listens_elsewhere_than_the_file_sa
     failed(&cluster.cli(&["init"]).await, 1, &words);
     is_not_formed(&cluster).await;
 
-    // Started with the right file it founds the cluster that the others were made part of.
+    // With the correct file, node 3 completes the bootstrap that the other nodes have already
+    // joined.
     let id = cluster_ids(&cluster).await[0].clone();
     cluster.node_mut(3).stop().await;
     cluster.members.insert(3, Member::new(3, place, &right, &dir, None));
@@ -195,7 +196,7 @@ async fn a_node_of_another_cluster_is_refused() {
     let mut cluster = Cluster::started(3).await;
     let theirs = is_one_cluster(&other).await;
 
-    // Node 2 comes with the folder of node 2 of the other cluster.
+    // Node 2 starts with the data directory of the other cluster's node 2.
     for member in other.members.values_mut() {
         member.kill().await;
     }
@@ -236,7 +237,7 @@ async fn a_node_that_lost_its_data_does_not_come_back_under_its_id() {
     );
     assert!(cluster.node(wiped).client.get("/v1/cluster").await.body["cluster_id"].is_null());
 
-    // Its vote would make a majority with the one that is left. It does not vote.
+    // The wiped node and the remaining node would be a majority, but the wiped node must not vote.
     let (leader, rest) = (cluster.leader().await, cluster.followers().await);
     let left = *rest.iter().find(|id| **id != wiped).unwrap();
     cluster.node_mut(leader).kill().await;
@@ -248,7 +249,8 @@ async fn a_node_that_lost_its_data_does_not_come_back_under_its_id() {
     }
     cluster.node_mut(leader).start().await;
     cluster.node(left).ready().await;
-    // Its region is; names are claimed in the other group.
+    // Readiness covers only the regional group. A creation also reserves a name in the global
+    // group.
     cluster.leader_of(GLOBAL).await;
     cluster.at(left).create("goes-on", concurrency(1)).await;
 }
@@ -277,7 +279,7 @@ async fn a_directory_of_another_node_or_cluster_is_rejected() {
     let output = run(&["node", "--cluster", &file, "--id", "9", "--data", &one], &[]).await;
     failed(&output, 2, &["has no node 9", "[1, 2, 3]"]);
 
-    // Nothing of that has harmed the folder.
+    // The rejected starts have not corrupted the data directories.
     cluster.start().await;
     cluster.leader().await;
 }
@@ -329,7 +331,8 @@ async fn all_nodes_may_move_at_once() {
         cluster.node(id).ready().await;
     }
 
-    // They find each other by the file, and each writes its own new address into the book.
+    // The nodes find each other through the cluster file, and each records its new address in the
+    // address book.
     let leader = cluster.leader().await;
     eventually("the new address of the leader is told", || async {
         let answer = cluster.at(3).lease(&lease).await;

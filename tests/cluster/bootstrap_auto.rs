@@ -1,4 +1,4 @@
-//! Nodes that form their cluster by themselves.
+//! Bootstrap by the nodes themselves, with `--form` or `cluster init --url`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, done};
 use crate::harness::{concurrency, eventually, key_in, run};
 use crate::turn::Turn;
 
-/// The first API key, and the file that has it.
+/// Waits for the first API key, and returns its file and the key.
 async fn first_key(cluster: &Cluster) -> (PathBuf, String) {
     let file = cluster.node(1).data.join("admin-key");
     let key = eventually("there is a key", || async { fs::read_to_string(&file).ok() }).await;
@@ -41,7 +41,7 @@ async fn nodes_form_their_cluster_once_all_are_there() {
     admin.create("work", concurrency(1)).await;
     let before = admin.get("/v1/cluster").await.is(200).body["cluster_id"].clone();
 
-    // What is formed is left as it is, also when everything starts again.
+    // Restarting every node with `--form` does not bootstrap the cluster again.
     for id in 1..=3 {
         cluster.node_mut(id).kill().await;
     }
@@ -84,7 +84,7 @@ async fn one_node_that_is_asked_forms_the_cluster() {
         member.args.push("--auth=on".to_owned());
     }
     cluster.start().await;
-    // Whoever it is, and whoever else is out of reach.
+    // Any node can run the bootstrap, so the command does not need to reach the others.
     let url = cluster.node(2).url();
     let said = done(&run(&["cluster", "init", "--url", &url], &[]).await);
     assert!(said.contains("is formed: 3 nodes"), "{said}");

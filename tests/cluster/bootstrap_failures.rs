@@ -1,4 +1,4 @@
-//! Founding a cluster: what its nodes have to agree on, and a founding that breaks off.
+//! Bootstraps that are interrupted, or whose nodes disagree about the cluster.
 
 use std::fs;
 
@@ -11,10 +11,10 @@ use crate::harness::{Answer, concurrency, eventually, run};
 use crate::member::Member;
 use crate::turn::Turn;
 
-/// How often a moment that lasts for an election is tried for.
+/// The number of attempts to hit a time window that lasts only for one election.
 const FOUNDINGS_MAX: usize = 5;
 
-/// Adopts a node over HTTP, as the commands do.
+/// Adopts a node over HTTP, as `cluster init` and `cluster add-node` do.
 async fn adopt(cluster: &Cluster, id: u64, cluster_id: &str, founding: Option<Value>) -> Answer {
     let mut body = json!({"name": cluster.name, "cluster_id": cluster_id, "node": id, "region": cluster.region_of(id)});
     if let Some(founding) = founding {
@@ -49,7 +49,7 @@ async fn nodes_that_were_adopted_to_join_never_found_a_cluster() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(2).await;
     let id = is_one_cluster(&cluster).await;
-    // Nodes of a new region, with a file that has only that region.
+    // Start the nodes of a new region with a cluster file that lists only that region.
     for node in [3, 4] {
         cluster.describe_in("us", node);
     }
@@ -61,11 +61,11 @@ async fn nodes_that_were_adopted_to_join_never_found_a_cluster() {
         let place = cluster.node(node).place;
         cluster.members.insert(node, Member::new(node, place, &partial, &dir, None));
         cluster.node_mut(node).start().await;
-        // An `add-node` that broke off after its first step.
+        // Simulate an `add-node` that was interrupted after its first step.
         adopt(&cluster, node, id.as_str().unwrap(), None).await.is(200);
     }
 
-    // They would make a second global group under the same id.
+    // A bootstrap would create a second global group with the same cluster id.
     let output = run(&["cluster", "init", "--cluster", partial.to_str().unwrap()], &[]).await;
     failed(&output, 1, &["adopted to join a cluster", "empty data directory"]);
     for node in [3, 4] {
@@ -74,7 +74,7 @@ async fn nodes_that_were_adopted_to_join_never_found_a_cluster() {
     }
 }
 
-/// The command, and then a node, are lost between the steps of a founding.
+/// The `init` command dies between the steps of a bootstrap, and then a node loses its data.
 #[tokio::test]
 async fn a_founding_that_broke_off_goes_on_where_it_stopped() {
     let _turn = Turn::shared();
@@ -90,7 +90,7 @@ async fn a_founding_that_broke_off_goes_on_where_it_stopped() {
     for node in [1, 2] {
         adopt(&cluster, node, id, Some(founding.clone())).await.is(200);
     }
-    // One of those that were adopted loses its folder, which is still without meaning.
+    // An adopted node loses its data directory, which holds nothing of value yet.
     cluster.node_mut(2).kill().await;
     fs::remove_dir_all(&cluster.node(2).data).unwrap();
     cluster.node_mut(2).start().await;
@@ -101,7 +101,7 @@ async fn a_founding_that_broke_off_goes_on_where_it_stopped() {
     cluster.at(3).create("works", concurrency(1)).await;
 }
 
-/// Nobody has to watch: the nodes form the cluster once all of them know of it.
+/// Once every node is adopted, the nodes finish the bootstrap without the `init` command.
 #[tokio::test]
 async fn nodes_that_all_agree_form_the_cluster_by_themselves() {
     let _turn = Turn::shared();
@@ -131,13 +131,14 @@ async fn nodes_that_all_agree_form_the_cluster_by_themselves() {
     cluster.at(2).create("works", concurrency(1)).await;
 }
 
-/// Whether a node knows voters of a group.
+/// Returns true if node `at` knows any voter of the group.
 async fn is_formed(cluster: &Cluster, at: u64, group: &str) -> bool {
     let view = cluster.at(at).get("/v1/cluster").await.is(200).body.clone();
     view["groups"][group]["voters"].as_array().is_some_and(|voters| !voters.is_empty())
 }
 
-/// A region has a group and the cluster none yet when a node of another region loses its folder.
+/// A node loses its data directory after another region has its group, but before the global group
+/// exists.
 #[tokio::test]
 async fn a_node_that_loses_its_directory_before_the_global_group_exists_bootstraps_again() {
     let _turn = Turn::shared();

@@ -1,4 +1,4 @@
-//! A cluster: its file, its nodes, and what they agree on.
+//! A test cluster: its cluster file, its nodes, and checks that the nodes agree.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Write;
@@ -16,43 +16,43 @@ use crate::harness::{Client, Tree, eventually, run};
 use crate::load::Story;
 use crate::member::Member;
 
-/// The region of the clusters of one region.
+/// The region of single-region clusters.
 pub const REGION: &str = "eu";
 
 /// The group that spans the regions.
 pub const GLOBAL: &str = "global";
 
-/// A node of a cluster file: its id, region and addresses, and the network namespace it lives in,
-/// if not in ours.
+/// A node in the cluster file: its id, region, addresses and optional network namespace.
 pub type Described = (u64, String, Place, Option<String>);
 
-/// How long a client tries before it gives a call up.
+/// The time for which a client retries a request.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A cluster of processes. When the test fails, how it stands and the nodes' logs are shown.
+/// A cluster of node processes. If the test fails, it prints the cluster status and the nodes'
+/// logs.
 #[derive(Debug)]
 pub struct Cluster {
     pub name: String,
     pub file: PathBuf,
     pub members: BTreeMap<u64, Member>,
-    /// Every node of the file, also those that never ran: its region, and where it is.
+    /// The region and addresses of every node in the cluster file, including nodes that never ran.
     places: BTreeMap<u64, (String, Place)>,
-    /// What the file says of the global group.
+    /// The `[global]` section of the cluster file.
     pub global: String,
-    /// The CA of its certificates, once it has some.
+    /// The CA certificate, if the cluster uses TLS.
     ca: Option<PathBuf>,
     ip: IpAddr,
     tree: Tree,
 }
 
 impl Cluster {
-    /// A file of so many nodes in one region, of which none runs.
+    /// Writes a cluster file with `nodes` nodes in one region, without starting them.
     pub fn described(nodes: usize) -> Self {
         Self::described_in(&[(REGION, nodes)])
     }
 
-    /// A file of so many nodes in each of these regions, of which none runs. Ids count from 1,
-    /// region by region.
+    /// Writes a cluster file with the given number of nodes per region, without starting them. Ids
+    /// count from 1, region by region.
     pub fn described_in(regions: &[(&str, usize)]) -> Self {
         let ip = loopback();
         let named = regions.iter().flat_map(|(region, nodes)| std::iter::repeat_n(*region, *nodes));
@@ -61,7 +61,7 @@ impl Cluster {
         Self::of("test", ip, nodes.collect())
     }
 
-    /// A cluster of these nodes.
+    /// Writes a cluster file with exactly these nodes, without starting them.
     pub fn of(name: &str, ip: IpAddr, nodes: Vec<Described>) -> Self {
         let tree = Tree::new();
         let file = tree.path().join("cluster.toml");
@@ -76,8 +76,8 @@ impl Cluster {
         cluster
     }
 
-    /// Makes certificates for all nodes; gives their folder. From now on the cluster is called over
-    /// TLS by the command line and by [`Cluster::client`].
+    /// Creates certificates for all nodes and returns their directory. Afterwards, [`Cluster::cli`]
+    /// and [`Cluster::client`] connect over TLS.
     pub async fn certify(&mut self) -> PathBuf {
         let (file, certs) = (self.file.to_str().unwrap(), self.tree.path().join("certs"));
         for what in ["ca", "node"] {
@@ -88,14 +88,14 @@ impl Cluster {
         certs
     }
 
-    /// So many nodes that run, and are no cluster yet.
+    /// Starts `nodes` nodes without bootstrapping the cluster.
     pub async fn started(nodes: usize) -> Self {
         let mut cluster = Self::described(nodes);
         cluster.start().await;
         cluster
     }
 
-    /// A cluster of so many nodes, formed and ready.
+    /// Starts and bootstraps a cluster of `nodes` nodes, and waits until it is ready.
     pub async fn formed(nodes: usize) -> Self {
         let cluster = Self::started(nodes).await;
         cluster.init().await;
@@ -110,7 +110,7 @@ impl Cluster {
         }
     }
 
-    /// Has all nodes ask for API keys, starts and forms them; gives the key that it prints.
+    /// Starts all nodes with authentication, bootstraps the cluster, and returns the first API key.
     pub async fn start_with_keys(&mut self) -> String {
         self.members.values_mut().for_each(|member| member.args.push("--auth=on".to_owned()));
         self.start().await;
@@ -120,7 +120,7 @@ impl Cluster {
         key.unwrap_or_else(|| panic!("no key in {said}")).to_owned()
     }
 
-    /// Forms the cluster, and waits until all are ready.
+    /// Bootstraps the cluster and waits until every node is ready.
     pub async fn init(&self) {
         done(&self.cli(&["init"]).await);
         let one_version = self.members.values().all(Member::is_current);
@@ -133,7 +133,7 @@ impl Cluster {
         }
     }
 
-    /// Writes the file.
+    /// Writes the cluster file.
     pub fn write(&self) {
         let mut text = format!("name = {:?}\n", self.name);
         let regions: BTreeSet<&str> =
@@ -154,12 +154,12 @@ impl Cluster {
         fs::write(&self.file, text + &self.global).unwrap();
     }
 
-    /// Puts another node into the file, in the only region. It does not run yet.
+    /// Adds a node in [`REGION`] to the cluster file, without starting it.
     pub fn describe(&mut self, id: u64) -> &mut Member {
         self.describe_in(REGION, id)
     }
 
-    /// Puts another node into the file. It does not run yet.
+    /// Adds a node to the cluster file, without starting it.
     pub fn describe_in(&mut self, region: &str, id: u64) -> &mut Member {
         let place = Place::of(id, self.ip);
         self.places.insert(id, (region.to_owned(), place));
@@ -168,7 +168,7 @@ impl Cluster {
         self.members.entry(id).or_insert(member)
     }
 
-    /// Gives a node that does not run other addresses, in the file too.
+    /// Assigns new addresses to a stopped node, and updates the cluster file.
     pub fn relocate(&mut self, id: u64) {
         let place = Place::of(id + 1_000, self.ip);
         let region = self.region_of(id).to_owned();
@@ -178,7 +178,7 @@ impl Cluster {
         self.members.insert(id, member);
     }
 
-    /// Takes a node out of the file.
+    /// Removes a node from the cluster file.
     pub fn forget(&mut self, id: u64) {
         self.places.remove(&id);
         self.write();
@@ -200,8 +200,8 @@ impl Cluster {
         run(&args, ca.as_slice()).await
     }
 
-    /// Kills every node, and reads their logs: every bound held, and every grant that a caller was
-    /// told of is there as he was told.
+    /// Kills every node and verifies its log: no limit was exceeded, and every grant that a client
+    /// received is logged with the same fencing token and log index.
     pub async fn verify(mut self, resource: &str, story: &Story) {
         for member in self.members.values_mut().filter(|member| member.runs()) {
             member.kill().await;
@@ -239,7 +239,7 @@ impl Cluster {
         self.members.get_mut(&id).unwrap()
     }
 
-    /// Speaks to one node.
+    /// Returns the HTTP client of one node.
     pub fn at(&self, id: u64) -> &Client {
         &self.members[&id].client
     }
@@ -248,12 +248,12 @@ impl Cluster {
         self.members.values().filter(|member| member.runs())
     }
 
-    /// The URLs of these nodes, as a client is given them.
+    /// Returns the URLs of these nodes as the comma-separated list that clients accept.
     pub fn urls(&self, ids: impl IntoIterator<Item = u64>) -> String {
         ids.into_iter().map(|id| self.node(id).url()).collect::<Vec<_>>().join(",")
     }
 
-    /// A client that knows all nodes.
+    /// Returns a Rust client with the URLs of all nodes.
     pub fn client(&self) -> client::Client {
         let urls = self.urls(self.members.keys().copied());
         let client = client::Client::new(&urls, None, PATIENCE).unwrap();
@@ -273,13 +273,12 @@ impl Cluster {
         &self.places[&id].0
     }
 
-    /// The group of the only region as each running node sees it; nothing of a node that does not
-    /// answer.
+    /// Like [`Cluster::groups_of`], for the group of [`REGION`].
     pub async fn groups(&self) -> BTreeMap<u64, Value> {
         self.groups_of(REGION).await
     }
 
-    /// A group as each running node sees it that is in it; nothing of a node that does not answer.
+    /// Returns each running member's view of a group. Nodes that do not respond are omitted.
     pub async fn groups_of(&self, name: &str) -> BTreeMap<u64, Value> {
         let mut groups = BTreeMap::new();
         for member in self.running() {
@@ -290,17 +289,17 @@ impl Cluster {
         groups
     }
 
-    /// The leader of the only region.
+    /// Like [`Cluster::leader_of`], for the group of [`REGION`].
     pub async fn leader(&self) -> u64 {
         self.leader_of(REGION).await
     }
 
-    /// The leader of a group on which as many nodes agree as are a majority of its voters, the
-    /// leader among them; waited for.
+    /// Waits until a group has a leader, and returns its id. As many nodes as make a majority of
+    /// the voters must agree on it, including the leader itself.
     pub async fn leader_of(&self, group: &str) -> u64 {
         eventually(&format!("a majority of {group} agrees on a leader"), || async {
             let groups = self.groups_of(group).await;
-            // One that is cut off may still believe that it leads.
+            // A partitioned node may still consider itself the leader.
             let of = |id: u64| groups.values().filter(move |group| group["leader"] == id);
             let is_agreed = |(id, group): &(&u64, &Value)| {
                 let voters = group["voters"].as_array().map_or(0, Vec::len);
@@ -312,18 +311,18 @@ impl Cluster {
         .await
     }
 
-    /// The lowest id that does not lead, and runs.
+    /// Returns the running follower with the lowest id.
     pub async fn follower(&self) -> u64 {
         self.followers().await[0]
     }
 
-    /// Those that run and do not lead.
+    /// Returns the ids of all running nodes except the leader.
     pub async fn followers(&self) -> Vec<u64> {
         let leader = self.leader().await;
         self.running().map(|member| member.id).filter(|id| *id != leader).collect()
     }
 
-    /// Waits until a node has applied what the leader has now.
+    /// Waits until a node has reached the leader's current applied index.
     pub async fn caught_up(&self, id: u64) {
         let leader = self.leader().await;
         let target = self.at(leader).applied_index().await;
@@ -334,14 +333,13 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until these nodes of the only region have applied the same log, and checks that it
-    /// came to the same.
+    /// Like [`Cluster::agree_on`], for the group of [`REGION`].
     pub async fn agree(&self, ids: &[u64]) {
         self.agree_on(REGION, ids).await;
     }
 
-    /// Waits until these nodes have applied the same log of a group, and checks that it came to the
-    /// same.
+    /// Waits until these nodes have the same applied index in a group, and asserts that their state
+    /// digests match.
     pub async fn agree_on(&self, group: &str, ids: &[u64]) {
         eventually(&format!("nodes {ids:?} have applied the same entries of {group}"), || async {
             let groups = self.groups_of(group).await;
@@ -377,7 +375,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Token and log index of each lease that was granted, of a dump in JSON.
+/// Parses a JSON log dump into the fencing token and log index of each granted lease.
 fn granted_in(dump: &str) -> HashMap<String, (u64, u64)> {
     let decisions = dump.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let granted = decisions.filter(|decision| decision["decision"] == "granted");
@@ -389,14 +387,14 @@ fn granted_in(dump: &str) -> HashMap<String, (u64, u64)> {
     granted.map(pair).collect()
 }
 
-/// The command did what it was told to; what it printed.
+/// Asserts that a command succeeded, and returns its stdout.
 #[track_caller]
 pub fn done(output: &Output) -> String {
     assert!(output.status.success(), "{}\n{}\n{}", output.status, stdout(output), stderr(output));
     stdout(output)
 }
 
-/// The command ended with this code and said these words; what it said.
+/// Asserts a command's exit code and that its stderr contains each of `words`. Returns the stderr.
 #[track_caller]
 pub fn failed(output: &Output, code: i32, words: &[&str]) -> String {
     let said = stderr(output);

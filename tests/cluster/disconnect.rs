@@ -1,4 +1,4 @@
-//! Callers that die in the queue at a node that does not lead: nobody holds a slot for them.
+//! Clients that disconnect from a follower during an acquire do not keep a slot.
 
 use std::time::{Duration, Instant};
 
@@ -15,8 +15,8 @@ use crate::turn::Turn;
 const CLAIM: Duration = Duration::from_millis(1_500);
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// A call that waits at `node`, as the last one in line. The leader is asked whether it is: another
-/// node may be behind.
+/// Starts an acquire at `node` and waits until it is last in the queue. The queue is read from the
+/// leader, because another node may lag.
 async fn in_queue(
     leads: &Client,
     node: &Client,
@@ -74,8 +74,8 @@ async fn a_caller_that_dies_at_a_follower_costs_the_next_one_little() {
     cluster.agree(&[1, 2, 3]).await;
 }
 
-/// A batch is answered when its slowest call is decided. What the others have come to by then is
-/// nobody's if the caller has gone.
+/// The response to a batch waits for its slowest item. If the client disconnects before then, the
+/// leases already granted to the other items must end.
 #[tokio::test]
 async fn a_client_that_dies_before_its_batch_response_holds_nothing() {
     let _turn = Turn::shared();
@@ -99,14 +99,14 @@ async fn a_client_that_dies_before_its_batch_response_holds_nothing() {
         .await;
     };
     held(1, EU, 1).await;
-    // Nobody can see the calls leave for the others, who stand still.
+    // The test cannot observe the requests to the suspended nodes, so allow time to send them.
     until(Instant::now() + Duration::from_millis(200)).await;
-    // The answer of the other region is on its way when he dies.
+    // The client disconnects while the other region's response is in flight.
     cluster.node(1).suspend();
     cluster.node(2).signal(Signal::CONT);
     held(2, US, 1).await;
     batch.abort();
-    // His connection is closed before the node wakes up.
+    // Close the client's connection before the node resumes.
     drop(batch.await);
     cluster.node(1).signal(Signal::CONT);
     held(1, EU, 0).await;

@@ -49,7 +49,7 @@ async fn encoded_names_need_level_5_wherever_they_appear() {
         node.patch("/v1/resources/r", patch.clone()).await.problem(503, "feature-not-enabled");
         node.post("/v1/keys", key.clone()).await.problem(503, "feature-not-enabled");
         for (path, body) in &acquires {
-            // The node has a block, from which it must not grant what it could never settle.
+            // The node holds a block, but must not make a fast grant that it could never settle.
             node.granted_fast("fast", json!({})).await;
             node.post(path, body.clone()).await.problem(400, "bad-request").says(&["level 5"]);
         }

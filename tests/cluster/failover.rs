@@ -1,5 +1,5 @@
-//! The leader is killed again and again while the cluster works: nothing that was acknowledged is
-//! lost, no limit is exceeded, and the queue keeps its order.
+//! Kills the leader repeatedly under load. No acknowledged lease is lost, no limit is exceeded, and
+//! the queue keeps its order.
 
 use std::time::{Duration, Instant};
 
@@ -17,16 +17,15 @@ const KILLS: usize = 20;
 const CALLERS: usize = 24;
 const LIMITS: Limits = Limits { slots: 10, rate: 50, window: Duration::from_millis(50) };
 const WAITERS: usize = 8;
-/// A lease that outlives the test.
+/// A TTL that outlasts the test.
 const LONG_MS: u64 = 600_000;
 
-/// The design promises 600 ms, and the printed figure tells; what is asserted leaves room for a
-/// machine that is busy.
+/// The design target is 600 ms, and the test prints the measured median. This bound allows for a
+/// busy machine.
 const MEDIAN_MAX: Duration = Duration::from_millis(900);
 const GAP_MAX: Duration = Duration::from_millis(2_500);
 
-/// A kill: when, when the service was seen to go on, and when the node was started again and had
-/// caught up.
+/// The times at which the leader was killed, grants resumed, and the restarted node had caught up.
 struct Kill {
     at: Instant,
     went_on: Instant,
@@ -76,7 +75,7 @@ async fn timed_leader_crashes_lose_no_lease_and_exceed_no_limit() {
     cluster.verify("work", &story).await;
 }
 
-/// A lease that somebody keeps for long.
+/// Acquires a lease that outlasts the test.
 async fn long_lease(client: &Client) -> String {
     let request = AcquireRequest { ttl_ms: Some(LONG_MS), ..AcquireRequest::default() };
     let lease = client.acquire("long", &request, &Client::new_key(), |_| {}).await.unwrap();
@@ -84,7 +83,7 @@ async fn long_lease(client: &Client) -> String {
     lease.id
 }
 
-/// One lease that is held, and those that wait for it, in order.
+/// Creates a resource with one slot and a queue. Returns the held lease, and the waiters in order.
 async fn form_a_line(cluster: &Cluster) -> (String, Vec<String>) {
     let queue = json!({"limits": concurrency(1), "queue": {"max_wait_ms": LONG_MS}});
     cluster.at(1).put("/v1/resources/queue", queue).await.is(201);
@@ -101,8 +100,8 @@ fn ids(leases: &[Value]) -> Vec<&str> {
     leases.iter().filter_map(|lease| lease["id"].as_str()).collect()
 }
 
-/// After the loss of a leader: the leases that were acknowledged before are held, and one of them
-/// can be released; the queue is as it was. The looks at the queue keep its places.
+/// Asserts after a failover that the acknowledged leases are still held, that one can be released,
+/// and that the queue is unchanged. Polling the waiters also keeps them alive.
 async fn is_still_there(cluster: &Cluster, queue: &[String], kept: &[String]) {
     let survivor = cluster.at(cluster.follower().await);
     for lease in kept {
@@ -123,7 +122,7 @@ async fn is_still_there(cluster: &Cluster, queue: &[String], kept: &[String]) {
     assert_eq!(ids(&waiting), queue, "the order of the queue");
 }
 
-/// The queue moves on as it stood before the kills.
+/// Asserts that the waiters are granted in the order that they had before the failovers.
 async fn is_granted_in_order(cluster: &Cluster, holder: String, queue: &[String]) {
     let mut holds = holder;
     for next in queue {

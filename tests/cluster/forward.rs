@@ -1,5 +1,5 @@
-//! Any node answers any call: what it cannot decide it passes on, and a call that waits at it
-//! outlives the leader.
+//! Any node serves any request, and forwards it to the leader if necessary. A long poll at a
+//! follower survives the loss of the leader.
 
 use std::time::{Duration, Instant};
 
@@ -11,17 +11,17 @@ use crate::cluster::Cluster;
 use crate::harness::{Answer, Client, concurrency, eventually, until};
 use crate::turn::Turn;
 
-/// Longer than a place is kept for a caller that is gone: 15 s, and 28 s after a leader was elected.
+/// Longer than an abandoned waiter stays queued: 15 s, or 28 s after a leader election.
 const LONG_WAIT: Duration = Duration::from_secs(29);
 
-/// A call that waits at a node.
+/// A queued acquire that is long-polling at a node.
 struct Waiting {
     key: &'static str,
     id: String,
     call: JoinHandle<Result<Answer, reqwest::Error>>,
 }
 
-/// Acquires with this key at this node, and stays until it is granted.
+/// Spawns an acquire with an idempotency key, which long-polls at `node` until it is granted.
 fn acquire_and_wait(
     node: &Client,
     key: &'static str,
@@ -39,9 +39,9 @@ fn acquire_and_wait(
     })
 }
 
-/// A call that is seen to wait, as the last one in the queue.
+/// Spawns an acquire and waits until it is last in the queue.
 async fn wait_at(node: &Client, key: &'static str) -> Waiting {
-    // Its list may lack the last one that came, until a linearizable read has it catch up.
+    // The node's list may lack the latest waiter until a linearizable read makes the node catch up.
     node.get("/v1/resources/queue").await.is(200);
     let before = node.leases("queue", "waiting").await.len();
     let call = acquire_and_wait(node, key);
@@ -54,7 +54,7 @@ async fn wait_at(node: &Client, key: &'static str) -> Waiting {
 }
 
 impl Waiting {
-    /// The same HTTP call was granted the same lease.
+    /// Asserts that the original HTTP request is granted the queued lease, and returns its id.
     async fn granted(self) -> String {
         let answer =
             tokio::time::timeout(Duration::from_secs(20), self.call).await.expect("the call ends");
@@ -70,7 +70,7 @@ impl Waiting {
     }
 }
 
-/// A cluster with a queue, and the lease that all others wait for.
+/// Starts a cluster with a one-slot resource, and returns it with the lease that holds the slot.
 async fn queue() -> (Cluster, String) {
     let cluster = Cluster::formed(3).await;
     cluster.at(1).create("queue", concurrency(1)).await;

@@ -8,10 +8,10 @@ use crate::cluster::{Cluster, GLOBAL, REGION};
 use crate::harness::{concurrency, eventually, until};
 use crate::turn::Turn;
 
-/// Longer than any period of a leader: that of the signs of life is 5 s.
+/// Longer than any of the leader's periodic timers, such as its 5 s tick.
 const MEASURED: Duration = Duration::from_secs(6);
 
-/// What each node says of a field of each group.
+/// Returns one field from every node's view of both groups.
 async fn all(cluster: &Cluster, field: &str) -> Vec<Value> {
     let groups = [cluster.groups_of(REGION).await, cluster.groups_of(GLOBAL).await];
     groups.iter().flat_map(|views| views.values()).map(|view| view[field].clone()).collect()

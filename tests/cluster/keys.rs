@@ -1,5 +1,5 @@
-//! API keys on several nodes: a new one counts everywhere at once, a revoked one wherever that is
-//! known.
+//! API keys in a cluster. A new key is valid on every node at once, and a revoked key is rejected
+//! by every node that has learned of the revocation.
 
 use serde_json::json;
 
@@ -16,7 +16,7 @@ async fn create(admin: &Client) -> Answer {
     made
 }
 
-/// Waits until a node has applied all changes of keys that were answered: it lists none before.
+/// Waits until a node has applied every acknowledged key change. It does not list keys before that.
 pub async fn catch_up(admin: &Client) {
     let is_listed = || async { (admin.get("/v1/keys").await.status == 200).then_some(()) };
     eventually("the keys are listed", is_listed).await;
@@ -50,7 +50,7 @@ async fn timed_a_revoked_key_stays_valid_only_on_a_partitioned_node() {
     let reader = |id| cluster.at(id).with_key(made.str("key"));
     network.cut(3, Cut::Link);
     eventually("the key is revoked", || async {
-        // The second try of one whose answer was lost finds nothing to revoke.
+        // If a response was lost, the retry gets 404 because the key is already revoked.
         let revoked = admin(1).delete(&format!("/v1/keys/{}", made.str("id"))).await;
         [204, 404].contains(&revoked.status).then_some(())
     })

@@ -1,4 +1,4 @@
-//! Clusters of two versions: the rules are those that all members can follow.
+//! Mixed-version clusters, which run at the highest feature level that all members support.
 
 use std::time::{Duration, Instant};
 
@@ -8,10 +8,10 @@ use crate::cluster::{Cluster, GLOBAL, REGION, done, failed};
 use crate::harness::{Answer, LEVEL, concurrency, eventually, until};
 use crate::turn::Turn;
 
-/// The node that follows level 1 only, as an older version does.
+/// The node that simulates an older version by supporting only level 1.
 const OLD: u64 = 3;
 
-/// Something that only level 2 has.
+/// Returns a resource definition that requires level 2.
 fn claimed() -> Value {
     json!({"limits": concurrency(1), "queue": {"claim_ms": 1_000}})
 }
@@ -21,7 +21,8 @@ async fn level_at(cluster: &Cluster, id: u64) -> u64 {
     view.is(200).body["groups"][REGION]["feature_level"].as_u64().unwrap()
 }
 
-/// A caller without a key that waits, and hangs up. Node 1 leads.
+/// Queues an acquire without an idempotency key at node `id`, then disconnects. Node 1 must be the
+/// leader.
 async fn hangs_up(cluster: &Cluster, id: u64) {
     let client = cluster.at(id).clone();
     let before = cluster.at(1).leases("r", "waiting").await.len();
@@ -51,7 +52,7 @@ async fn it_rises_once_the_last_member_can_follow() {
             put_claimed(&cluster, id).await.problem(503, "feature-not-enabled");
         }
     }
-    // Named by a leader of the newer version, who knows more than it may do.
+    // The leader has the newer version, so it knows the feature and names the node that blocks it.
     put_claimed(&cluster, 1).await.problem(503, "feature-not-enabled").says(&["Node 3"]);
 
     let named = json!({"limits": concurrency(1)});
@@ -60,7 +61,7 @@ async fn it_rises_once_the_last_member_can_follow() {
         answer.problem(503, "feature-not-enabled");
     }
 
-    // All that calls do at level 1, a caller that hangs up among it.
+    // All level 1 operations work, including the handling of a client that disconnects.
     cluster.at(1).create("r", concurrency(1)).await;
     let held = cluster.at(2).granted("r", json!({"load": 0})).await.id();
     hangs_up(&cluster, 1).await;
@@ -71,7 +72,7 @@ async fn it_rises_once_the_last_member_can_follow() {
     }
     cluster.agree(&[1, 2, OLD]).await;
 
-    // Nothing is said to the newer version: it runs, and that is all.
+    // Starting the newer version is enough to raise the level. No command is needed.
     cluster.node_mut(OLD).stop().await;
     cluster.node_mut(OLD).level_max = None;
     cluster.node_mut(OLD).start().await;
@@ -82,7 +83,7 @@ async fn it_rises_once_the_last_member_can_follow() {
         .await;
     }
     put_claimed(&cluster, OLD).await.is(201);
-    // The global group, which has the name, may rise a moment later.
+    // The global group, which holds the catalog, may raise its level a moment later.
     eventually("names of level 2 are known", || async {
         let answer = cluster.at(OLD).put("/v1/resources/azure%2Fgpt-4.1", named.clone()).await;
         (answer.status == 201).then_some(())
@@ -90,8 +91,8 @@ async fn it_rises_once_the_last_member_can_follow() {
     .await;
     cluster.agree(&[1, 2, OLD]).await;
 
-    // There is no way back: the older version sees that it cannot follow, and says so before it
-    // does anything.
+    // A rollback is now impossible: the older version reports the unsupported level and exits
+    // before it does anything.
     cluster.node_mut(OLD).stop().await;
     cluster.node_mut(OLD).level_max = Some(1);
     cluster.node_mut(OLD).spawn();
@@ -123,7 +124,7 @@ async fn a_member_that_cannot_follow_stops() {
     let view = cluster.at(1).get("/v1/cluster").await.is(200).body.clone();
     assert_eq!((&view["changes"], &view["groups"]["global"]["learners"]), (&json!([]), &json!([])));
 
-    // A member that is put back to the older version stops before it applies anything.
+    // A member that is rolled back to the older version exits before it applies anything.
     cluster.node_mut(OLD).stop().await;
     cluster.node_mut(OLD).level_max = Some(1);
     cluster.node_mut(OLD).spawn();

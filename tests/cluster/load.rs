@@ -1,7 +1,7 @@
-//! Callers that acquire, hold and release as fast as they may, and what they saw.
+//! Workers that acquire, hold and release as fast as the limits allow, and record their history.
 //!
-//! Time is the callers' own: a lease is held from the moment its answer has come to the moment its
-//! release is sent, so that nothing the servers believe can hide an excess.
+//! All times come from the clients' clock. A lease counts as held from when its response arrives
+//! until its release is sent, so a wrong view on the servers cannot hide an exceeded limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,11 +18,11 @@ use tokio::task::JoinSet;
 use crate::cluster::PATIENCE;
 use crate::harness::eventually;
 
-/// How long a caller waits in the queue.
+/// The longest time that a worker waits in the queue.
 const WAIT_MS: u64 = 60_000;
-/// Pause between two looks at what was granted.
+/// The interval between checks of the number of grants.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Callers that share one client, as the threads of one process would.
+/// The number of workers that share one client, like the threads of one process.
 const CALLERS_A_CLIENT: usize = 8;
 
 /// The limits of the resource under load.
@@ -49,7 +49,8 @@ pub struct Grant {
     pub lease: String,
     pub token: u64,
     pub log_index: u64,
-    /// Between these two it was granted.
+    /// The lease was granted between sending the request (`sent`) and receiving the response
+    /// (`came`).
     pub sent: Instant,
     pub came: Instant,
 }
@@ -62,7 +63,7 @@ struct Seen {
     held_max: AtomicU64,
 }
 
-/// Callers at work.
+/// A set of running workers.
 #[derive(Debug, Default)]
 pub struct Load {
     seen: Arc<Seen>,
@@ -70,7 +71,7 @@ pub struct Load {
     callers: JoinSet<()>,
 }
 
-/// What the callers saw, in the order in which the answers came.
+/// The clients' history, in response order.
 #[derive(Debug)]
 pub struct Story {
     pub grants: Vec<Grant>,
@@ -79,19 +80,19 @@ pub struct Story {
 }
 
 impl Load {
-    /// So many callers of this resource, whose clients know these URLs.
+    /// Starts `callers` workers on a resource, with clients that use `urls`.
     pub fn start(urls: &str, resource: &str, callers: usize) -> Self {
         let mut load = Self::default();
         load.more(urls, resource, callers);
         load
     }
 
-    /// More callers, which may know other URLs.
+    /// Adds workers, which may use other URLs.
     pub fn more(&mut self, urls: &str, resource: &str, callers: usize) {
         self.more_within(PATIENCE, urls, resource, callers);
     }
 
-    /// More callers, whose calls take at most so long.
+    /// Adds workers whose requests time out after `patience`.
     pub fn more_within(&mut self, patience: Duration, urls: &str, resource: &str, callers: usize) {
         for nth in 0..callers.div_ceil(CALLERS_A_CLIENT) {
             let client = Arc::new(Client::new(urls, None, patience).unwrap());
@@ -102,7 +103,7 @@ impl Load {
         }
     }
 
-    /// Waits until so many more leases were granted to calls that are made from now on.
+    /// Waits until `count` requests that were sent after this call have been granted.
     pub async fn goes_on(&self, count: usize) {
         let since = Instant::now();
         eventually("calls are granted", || async {
@@ -113,8 +114,8 @@ impl Load {
         .await;
     }
 
-    /// Waits until so many leases were granted to calls that were made since then. As long as it
-    /// goes on, it may take its time.
+    /// Waits until `count` grants have arrived after `since`. It has no overall deadline, and fails
+    /// only if the grants stop.
     pub async fn has_granted(&self, since: Instant, count: usize) {
         let granted =
             || self.seen.grants.lock().iter().rev().take_while(|grant| grant.came > since).count();
@@ -128,7 +129,7 @@ impl Load {
         }
     }
 
-    /// Ends the load: every call that is under way is answered first.
+    /// Stops the workers once their requests in flight have finished, and returns the history.
     pub async fn stop(mut self) -> Story {
         self.stop.store(true, Ordering::SeqCst);
         while let Some(ended) = self.callers.join_next().await {
@@ -195,7 +196,7 @@ impl Seen {
 }
 
 impl Story {
-    /// No call failed.
+    /// Asserts that no request failed.
     pub fn nothing_failed(&self) {
         let (some, all) = (self.failures.iter().take(5).collect::<Vec<_>>(), self.failures.len());
         assert!(
@@ -205,15 +206,17 @@ impl Story {
         );
     }
 
-    /// The grants of both, of one resource. How much the two held at once together is not known.
+    /// Merges the grants of two histories of one resource. Their combined peak concurrency is
+    /// unknown, so the higher of the two peaks is kept.
     pub fn and(mut self, other: Self) -> Self {
         self.grants.extend(other.grants);
         self.held_max = self.held_max.max(other.held_max);
         self
     }
 
-    /// No limit was exceeded, by the callers' clocks, and fencing tokens rise. These clocks show a
-    /// gross excess only: the exact check is [`Cluster::verify`](crate::cluster::Cluster::verify).
+    /// Asserts that no limit was exceeded by the clients' clock, and that fencing tokens rise. That
+    /// clock reveals only a large excess: [`Cluster::verify`](crate::cluster::Cluster::verify) is
+    /// the exact check.
     pub fn kept(&self, limits: Limits) {
         assert!(self.held_max <= limits.slots, "{} leases were held at once", self.held_max);
         let most = self.most_within(limits.window);
@@ -225,7 +228,7 @@ impl Story {
         self.tokens_rise();
     }
 
-    /// Fencing tokens rise in the order of the log.
+    /// Asserts that fencing tokens rise in log order.
     pub fn tokens_rise(&self) {
         let mut order: Vec<_> =
             self.grants.iter().map(|grant| (grant.log_index, grant.token)).collect();
@@ -235,8 +238,8 @@ impl Story {
         }
     }
 
-    /// The most leases that were granted for certain in a window of this length: asked for and
-    /// answered within it.
+    /// Returns the most leases that were certainly granted within any window of this length, which
+    /// means that both the request and the response fall inside it.
     fn most_within(&self, window: Duration) -> usize {
         let mut by_sent: Vec<_> =
             self.grants.iter().map(|grant| (grant.sent, grant.came)).collect();
@@ -248,7 +251,7 @@ impl Story {
         by_sent.iter().enumerate().map(within).max().unwrap_or_default()
     }
 
-    /// The longest time without a grant that reaches into this interval.
+    /// Returns the longest gap between two grants that overlaps this interval.
     pub fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
         let pairs = self.grants.windows(2).map(|pair| (pair[0].came, pair[1].came));
         let reaching = pairs.filter(|(begin, end)| *end > from && *begin < to);
@@ -256,7 +259,7 @@ impl Story {
     }
 }
 
-/// The middle of some durations.
+/// Returns the median duration.
 pub fn median(durations: &[Duration]) -> Duration {
     let mut sorted = durations.to_vec();
     sorted.sort_unstable();

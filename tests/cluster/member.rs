@@ -12,43 +12,43 @@ use tokio::process::{Child, Command};
 use crate::addresses::Place;
 use crate::harness::{Answer, Client, eventually, has_no_key};
 
-/// The program as it is.
+/// The path of the binary under test.
 pub const CURRENT: &str = env!("CARGO_BIN_EXE_ratequeue");
 
-/// What a shell does before it becomes a program that is to find other names: `$0` and `$1` are the
-/// files.
+/// A shell script that mounts the files `$0` and `$1` over `/etc/hosts` and `/etc/resolv.conf`,
+/// then executes its remaining arguments.
 const WITH_NAMES: &str =
     r#"mount --bind "$0" /etc/hosts && mount --bind "$1" /etc/resolv.conf && shift && exec "$@""#;
 
-/// What a shell does before it becomes a program on a machine of another name, `$0`.
+/// A shell script that sets the host name to `$0`, then executes its remaining arguments.
 const AS_HOST: &str = r#"hostname "$0" && exec "$@""#;
 
-/// How long a process may take to end.
+/// The time that a process may take to exit.
 const END_WITHIN: Duration = Duration::from_secs(30);
-/// What is shown of a log when a test fails.
+/// The length of the log tail that is printed when a test fails.
 const SHOWN_BYTES: usize = 8 * 1024;
 
-/// A node. Dropping it kills it.
+/// A node of a test cluster. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Member {
     pub id: u64,
     pub place: Place,
-    /// Speaks to this node only.
+    /// An HTTP client for this node only.
     pub client: Client,
     pub data: PathBuf,
     file: PathBuf,
     log: PathBuf,
-    /// The network namespace it lives in, if not in ours.
+    /// The node's network namespace, if it has its own.
     within: Option<String>,
-    /// What it finds as `/etc/hosts` and as `/etc/resolv.conf`, when it lives in a namespace.
+    /// The files that replace `/etc/hosts` and `/etc/resolv.conf`, if the node runs in a namespace.
     pub names: Option<[PathBuf; 2]>,
-    /// The name of its machine, by which it finds out which node it is.
+    /// The host name from which the node derives its id, in place of `--id`.
     pub host: Option<String>,
-    /// Further arguments of its next starts.
+    /// Additional arguments, used from the next start.
     pub args: Vec<String>,
-    /// Further variables of its next starts.
+    /// Additional environment variables, used from the next start.
     pub env: Vec<(&'static str, String)>,
-    /// The highest feature level that it follows from its next start on, as an older version does.
+    /// Caps the supported feature level from the next start, to simulate an older version.
     pub level_max: Option<u32>,
     child: Option<Child>,
 }
@@ -62,7 +62,7 @@ impl Drop for Member {
 }
 
 impl Member {
-    /// A node that does not run yet. Everything it writes is in `dir`.
+    /// Creates a node without starting it. All of its files are in `dir`.
     pub fn new(id: u64, place: Place, file: &Path, dir: &Path, within: Option<String>) -> Self {
         Self {
             id,
@@ -85,14 +85,15 @@ impl Member {
         self.client.url()
     }
 
-    /// The program where this node lives, with nothing of this process's own settings.
+    /// Returns a command that runs the binary in this node's namespace, without this process's
+    /// `RATEQUEUE_*` variables.
     pub fn program(&self) -> Command {
         let mut command = match &self.within {
             None => Command::new(CURRENT),
             Some(namespace) => {
                 let mut command = Command::new("ip");
-                // `ip` becomes the node: the process id is the node's. It gives it mounts of its
-                // own.
+                // `ip` executes the node in place, so the process id is the node's. It also gives
+                // the node a private mount namespace.
                 command.args(["netns", "exec", namespace]);
                 if let Some(host) = &self.host {
                     command.args(["unshare", "--uts", "sh", "-c", AS_HOST, host]);
@@ -112,10 +113,10 @@ impl Member {
         }
 
         if self.within.is_some() {
-            // Its network is of this machine alone.
+            // The namespace is reachable only from this machine.
             command.env("RATEQUEUE_INSECURE", "true").env("RATEQUEUE_AUTH", "off");
         }
-        // A variable, which programs that do not know it ignore.
+        // The drain time is set by a variable because versions without it would reject a flag.
         command
             .env_remove("RUST_BACKTRACE")
             .env("RATEQUEUE_DRAIN", "0")
@@ -139,35 +140,36 @@ impl Member {
         command
     }
 
-    /// Gives it certificates from its next start on, and has its client believe their CA.
+    /// Enables TLS from the next start, and makes the node's client trust the CA in `certs`.
     pub fn secure(&mut self, certs: &Path) {
         self.args = vec!["--certs".to_owned(), certs.to_str().unwrap().to_owned()];
         self.client =
             Client::trusting(format!("https://{}", self.place.http), &certs.join("ca.crt"));
     }
 
-    /// Starts the process, without waiting for anything.
+    /// Spawns the process without waiting for it to start up.
     pub fn spawn(&mut self) {
         assert!(self.child.is_none(), "node {} runs already", self.id);
         self.child = Some(self.command().spawn().unwrap());
     }
 
-    /// Starts it, and waits until it answers.
+    /// Starts the node and waits until it serves requests.
     pub async fn start(&mut self) {
         self.spawn();
         self.answers().await;
     }
 
-    /// Waits until it answers calls.
+    /// Waits until the node serves requests.
     pub async fn answers(&self) {
         eventually(&format!("node {} answers", self.id), || async {
-            // One that is opening its folder answers 503; one that does not know the path, 404.
+            // A node returns 503 while it opens its data directory. A version without this path
+            // returns 404.
             self.try_get("/startupz").await.filter(|answer| answer.status != 503)
         })
         .await;
     }
 
-    /// Waits until it is in touch with a quorum.
+    /// Waits until the node is in contact with a quorum.
     pub async fn ready(&self) {
         eventually(&format!("node {} is ready", self.id), || async {
             self.try_get("/readyz").await.filter(|answer| answer.status == 200)
@@ -175,13 +177,13 @@ impl Member {
         .await;
     }
 
-    /// An answer, if there is one.
+    /// Sends a GET request. Returns `None` if the node is unreachable or does not respond in time.
     pub async fn try_get(&self, path: &str) -> Option<Answer> {
         let answer = self.client.try_call(Method::GET, path, &[], None);
         tokio::time::timeout(Duration::from_secs(10), answer).await.ok()?.ok()
     }
 
-    /// Whether it follows all that the program knows.
+    /// Returns true if the node's feature level is not capped.
     pub fn is_current(&self) -> bool {
         self.level_max.is_none()
     }
@@ -199,21 +201,21 @@ impl Member {
         Pid::from_raw(i32::try_from(pid).unwrap()).unwrap()
     }
 
-    /// Makes it stand still with its connections open, as a node that hangs. Returns when it does:
-    /// until its first thread gets to run and sees the signal, the others go on.
+    /// Suspends the process with its connections open, like a node that hangs. Waits until it has
+    /// stopped, because its other threads keep running until the first one handles the signal.
     pub fn suspend(&self) {
         self.signal(Signal::STOP);
         let stopped = waitpid(Some(self.pid()), WaitOptions::UNTRACED).unwrap();
         assert!(stopped.is_some_and(|(_, status)| status.stopped()), "node {} runs", self.id);
     }
 
-    /// Kills it, and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub async fn kill(&mut self) {
         self.signal(Signal::KILL);
         self.ended().await;
     }
 
-    /// Stops it, and checks that it ended well.
+    /// Sends SIGTERM and asserts a clean exit.
     pub async fn stop(&mut self) {
         self.signal(Signal::TERM);
         assert_eq!(
@@ -224,19 +226,19 @@ impl Member {
         );
     }
 
-    /// Waits until it has ended.
+    /// Waits for the process to exit.
     pub async fn ended(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("the node runs");
         let ended = tokio::time::timeout(END_WITHIN, child.wait()).await;
         ended.unwrap_or_else(|_| panic!("node {} does not end", self.id)).unwrap()
     }
 
-    /// What it has written to its log, over all of its starts.
+    /// Returns the node's log from all of its runs.
     pub fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// The end of its log, for a test that failed.
+    /// Prints the tail of the node's log, for a failed test.
     pub fn show(&self) {
         let log = self.log();
         let mut from = log.len().saturating_sub(SHOWN_BYTES);

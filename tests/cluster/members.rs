@@ -1,5 +1,5 @@
-//! Nodes come, go and take the place of others while the cluster works. Nothing is lost, and no
-//! change is made that would cost the cluster its majority.
+//! Adds, removes and replaces nodes under load. No lease is lost, and a change that would cost the
+//! cluster its majority is rejected.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -35,7 +35,8 @@ async fn busy() -> Busy {
 }
 
 impl Busy {
-    /// Every call was answered, no limit exceeded, nothing lost, and these members are equal.
+    /// Stops the load, and asserts that no request failed, no limit was exceeded, the long lease is
+    /// still held, and these members have the same state.
     async fn ends_well(self, members: &[u64]) {
         self.load.goes_on(20).await;
         let story = self.load.stop().await;
@@ -54,7 +55,7 @@ impl Busy {
     }
 }
 
-/// Who votes, as every one of these nodes sees it.
+/// Waits until every node in `seen_by` reports exactly these voters.
 async fn voters_are(cluster: &Cluster, seen_by: &[u64], voters: &[u64]) {
     eventually(&format!("{voters:?} vote"), || async {
         let groups = cluster.groups().await;
@@ -111,7 +112,7 @@ async fn a_lost_node_is_replaced_by_one_with_a_new_id() {
     let shrink = busy.cluster.cli(&["replace-node", "--id", "4", "--with", &third]).await;
     failed(&shrink, 1, &[&format!("node {third} already votes in group eu"), "use remove-node"]);
 
-    // Repeating it finds it done.
+    // Repeating the command succeeds and changes nothing.
     done(&busy.cluster.cli(&["replace-node", "--id", &lost_id, "--with", "4"]).await);
     voters_are(&busy.cluster, &rest, &rest).await;
     busy.ends_well(&rest).await;
@@ -166,7 +167,7 @@ async fn a_change_that_would_cost_the_majority_is_refused() {
     let output = cluster.cli(&["remove-node", "--id", &leader.to_string()]).await;
     failed(&output, 1, &["not a majority"]);
     voters_are(&cluster, &[leader, followers[1]], &[1, 2, 3]).await;
-    // The one that is dead may go, if that is meant: then no other one may be lost.
+    // Removing the dead node needs `--shrink`, because the group then tolerates no further failure.
     let dead = followers[0].to_string();
     let output = cluster.cli(&["remove-node", "--id", &dead]).await;
     failed(&output, 1, &["tolerate the loss of 0", "instead of 1", "--shrink"]);
@@ -175,7 +176,8 @@ async fn a_change_that_would_cost_the_majority_is_refused() {
     cluster.at(leader).create("goes-on", concurrency(1)).await;
     failed(&cluster.cli(&["remove-node", "--id", "9"]).await, 2, &["no node 9"]);
 
-    // The file still has it. It is no member, and nothing is wrong with the others.
+    // The removed node is still in the cluster file. It is shown as a non-member, and the cluster
+    // as healthy.
     let table = done(&cluster.cli(&["status"]).await);
     let row = table.lines().find(|line| line.starts_with(&format!("{dead} "))).unwrap();
     assert!(row.contains("not a member") && !table.contains("down"), "{table}");
@@ -186,7 +188,7 @@ async fn an_id_that_is_taken_is_refused() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
 
-    // A node of another cluster, and one that is not running.
+    // Try a node that is not running, and then one with another cluster's data.
     let other = Cluster::formed(1).await;
     cluster.describe(4);
 
@@ -203,7 +205,7 @@ async fn an_id_that_is_taken_is_refused() {
     cluster.node_mut(4).spawn();
     assert_eq!(cluster.node_mut(4).ended().await.code(), Some(78), "{}", cluster.node(4).log());
 
-    // An empty node under the id of a member.
+    // Try an empty node that has the id of a member.
     let taken = cluster.follower().await;
     cluster.node_mut(taken).kill().await;
     std::fs::remove_dir_all(&cluster.node(taken).data).unwrap();
@@ -245,15 +247,15 @@ async fn leadership_goes_where_it_is_sent() {
     busy.ends_well(&[1, 2, 3]).await;
 }
 
-/// How far behind the fourth node is, on a machine that is quick enough.
+/// The number of entries that the fourth node must catch up on, if the machine is fast enough.
 const ENTRIES: u64 = 20_000;
-/// How far behind it is at least, and how long that may take.
+/// The number of entries that suffices once `ENTRIES_WITHIN` has passed.
 const ENTRIES_MIN: u64 = 1_000;
 const ENTRIES_WITHIN: Duration = Duration::from_secs(30);
-/// A checkpoint is made after a minute.
+/// Allows for the checkpoint interval of one minute.
 const CHECKPOINT_WITHIN: Duration = Duration::from_secs(100);
 
-/// Calls that each become an entry of the log, until dropped.
+/// Sends requests that each append to the log, until the returned set is dropped.
 async fn entries(cluster: &Cluster) -> JoinSet<()> {
     let node = cluster.at(cluster.leader().await);
     node.create("busy", concurrency(4)).await;
@@ -270,7 +272,7 @@ async fn entries(cluster: &Cluster) -> JoinSet<()> {
     calls
 }
 
-/// Waits until this is so, which takes its time.
+/// Polls a condition that may take longer than [`eventually`] allows.
 async fn in_time(what: &str, within: Duration, mut is_so: impl AsyncFnMut() -> bool) {
     let begun = Instant::now();
     while !is_so().await {
@@ -279,8 +281,8 @@ async fn in_time(what: &str, within: Duration, mut is_so: impl AsyncFnMut() -> b
     }
 }
 
-/// The log is purged up to the older of two checkpoints. One is made at every clean stop, the other
-/// after a minute.
+/// The log is purged up to the older of two checkpoints. The test gets the first from a clean stop,
+/// and the second from the one-minute interval.
 #[tokio::test]
 async fn slow_a_node_that_is_far_behind_catches_up() {
     let _turn = Turn::shared();
@@ -298,7 +300,7 @@ async fn slow_a_node_that_is_far_behind_catches_up() {
     let leader = cluster.leader().await;
     let calls = entries(&cluster).await;
 
-    // By entries: the whole log is still there.
+    // Node 4 catches up from the log, which is still complete.
     let begun = Instant::now();
     let node = cluster.at(leader).clone();
     in_time("a long log", CHECKPOINT_WITHIN, async || {
@@ -316,7 +318,7 @@ async fn slow_a_node_that_is_far_behind_catches_up() {
     assert!(!cluster.node(4).log().contains("snapshot installed"), "it came by entries");
     drop(calls);
 
-    // By a snapshot: the beginning of the log is gone.
+    // Node 5 needs a snapshot, because the start of the log has been purged.
     let has_two = |cluster: &Cluster| cluster.node(leader).log().contains("sequence=2");
     in_time("the second checkpoint", CHECKPOINT_WITHIN, async || has_two(&cluster)).await;
     let begun = Instant::now();
@@ -344,7 +346,8 @@ async fn nodes_that_join_at_the_same_time_all_vote() {
     assert_eq!(voters, serde_json::json!([1, 2, 3, 4, 5, 6]));
 }
 
-/// The command that asked for a change, and the leaders that carry it out, are lost on the way.
+/// The command that requested a membership change dies midway, and so does the leader that executes
+/// it.
 #[tokio::test]
 async fn a_change_goes_on_without_its_command_and_without_its_leaders() {
     let _turn = Turn::shared();
@@ -381,7 +384,7 @@ async fn a_change_goes_on_without_its_command_and_without_its_leaders() {
     done(&cluster.cli(&["rebalance"]).await);
 }
 
-/// What somebody has tried out becomes three nodes, with all that is in it.
+/// A `ratequeue dev` node grows into a three-node cluster and keeps its data.
 #[tokio::test]
 async fn the_data_of_dev_grows_to_three_nodes() {
     let _turn = Turn::shared();

@@ -1,4 +1,5 @@
-//! The metrics of several nodes: what can be summed is said once, and nothing is missing.
+//! Metrics in a cluster: a gauge that can be summed is reported by one node only, and no documented
+//! metric is missing.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -10,7 +11,7 @@ use crate::cluster::Cluster;
 use crate::harness::{concurrency, eventually, rate, roomy};
 use crate::turn::Turn;
 
-/// The values of the samples whose name and labels begin like this.
+/// Returns the values of the samples whose name and labels start with `sample`.
 fn values(text: &str, sample: &str) -> Vec<u64> {
     let lines = text.lines().filter(|line| line.starts_with(sample));
     lines.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect()
@@ -47,14 +48,14 @@ async fn gauges_summed_over_the_nodes_are_what_the_group_has() {
     assert_eq!(values(of_leader, "ratequeue_held{resource=\"r\"}"), [2]);
 }
 
-/// The metrics that docs/reference/metrics.md lists. A unit test holds it against the code.
+/// Returns the metrics in docs/reference/metrics.md. A unit test checks that page against the code.
 fn documented() -> BTreeSet<String> {
     let page = include_str!("../../docs/reference/metrics.md").lines();
     let rows = page.filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
     rows.map(|(name, _)| name.to_owned()).collect()
 }
 
-/// Has promtool look for bad names, units, kinds and texts: it says nothing.
+/// Asserts that promtool finds no fault in the metrics' names, units, types and help texts.
 fn lint(text: &str) {
     let mut promtool = Command::new("promtool");
     promtool.args(["check", "metrics"]).stdin(Stdio::piped());
@@ -66,7 +67,7 @@ fn lint(text: &str) {
     assert!(ended.status.success() && said.is_empty(), "{}", String::from_utf8_lossy(&said));
 }
 
-/// Three groups at work: `eu`, `us` and `global`.
+/// Runs three groups: `eu`, `us` and `global`.
 #[tokio::test]
 async fn busy_nodes_tell_every_metric_that_is_documented_and_no_other() {
     let _turn = Turn::shared();

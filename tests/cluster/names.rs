@@ -1,8 +1,8 @@
-//! Three nodes that know each other by name alone: names that come late, and nodes that move to
-//! other addresses.
+//! Three nodes that know each other only by host name. Names may resolve late, and nodes may move
+//! to new addresses.
 //!
-//! Each node has a network of its own, and all share one file of hosts, as they would share a name
-//! server. What is not in it goes to a name server that never answers.
+//! Each node has its own network namespace. They share one hosts file, which stands in for DNS. Any
+//! other name goes to a DNS server that never responds.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,29 +22,29 @@ use crate::member::Member;
 use crate::netns::Network;
 use crate::turn::Turn;
 
-/// Takes what comes to the port of name servers, and answers nothing.
+/// A Python script that binds the DNS port and never responds.
 const MUTE_NAME_SERVER: &str = "import socket, time; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('127.0.0.1', 53)); time.sleep(600)";
 
-/// How long a call may take while nodes move: their leader has to be elected anew.
+/// The time that a command may take while nodes move, which includes a leader election.
 const CALL_WITHIN: Duration = Duration::from_secs(30);
 
 fn url(id: u64) -> String {
     format!("http://node-{id}.ratequeue:7600")
 }
 
-/// The cluster, its network, and who has which name.
+/// A cluster with its network and its host names.
 struct Named {
     cluster: Cluster,
     network: Network,
-    /// Which host each node is; without those that have no name yet.
+    /// The host number of each node whose name resolves.
     hosts: BTreeMap<u64, u8>,
     names: [PathBuf; 2],
     _name_servers: Vec<Child>,
 }
 
 impl Named {
-    /// Three nodes that do not run, of which `nameless` has no name yet. `None` when the test is to
-    /// be left out.
+    /// Sets up three nodes without starting them. The name of node `nameless` does not resolve yet.
+    /// Returns `None` if the test must be skipped.
     fn described(nameless: u64) -> Option<Self> {
         let network = match Network::make(3) {
             Ok(network) => network,
@@ -102,13 +102,14 @@ impl Named {
         Some(named)
     }
 
-    /// Gives a node the name, as the host of this number.
+    /// Makes a node's name resolve to the addresses of `host`.
     fn name(&mut self, id: u64, host: u8) {
         self.hosts.insert(id, host);
         self.write();
     }
 
-    /// Takes the name of a node away: from now on only the name server could tell it.
+    /// Removes a node's name from the hosts file, so that lookups go to the unresponsive DNS
+    /// server.
     fn unname(&mut self, id: u64) {
         self.hosts.remove(&id);
         self.write();
@@ -127,8 +128,8 @@ impl Named {
         fs::write(&self.names[0], format!("127.0.0.1 localhost\n{text}")).unwrap();
     }
 
-    /// Starts a node that has ended again as another host, with the same command line. Nobody else does
-    /// anything.
+    /// Restarts a stopped node at the addresses of host `to`, with the same command line. The other
+    /// nodes are not reconfigured.
     async fn moves(&mut self, id: u64, to: u8) {
         let (from, node) = (self.hosts[&id], self.cluster.node(id));
         let (host, args) = (node.host.clone(), node.args.clone());
@@ -145,7 +146,7 @@ impl Named {
         self.cluster.caught_up(id).await;
     }
 
-    /// The program, where node 1 lives.
+    /// Runs the binary in node 1's namespace.
     async fn run(&self, args: &[&str]) -> Output {
         let mut command = self.cluster.node(1).program();
         tokio::time::timeout(CALL_WITHIN, command.args(args).output())
@@ -154,7 +155,7 @@ impl Named {
             .unwrap()
     }
 
-    /// What node `id` says of the leader: its URL, by name.
+    /// Returns the leader's URL, with its host name, as node `id` reports it.
     async fn leader(&self, id: u64) -> String {
         let lease = self.cluster.at(id).acquire("named", json!({})).await;
         let leader = |answer: &Answer| answer.header("ratequeue-leader").map(str::to_owned);
@@ -162,8 +163,7 @@ impl Named {
     }
 }
 
-/// A worker that knows the nodes by name, and acquires all the time: each time in a process of its
-/// own.
+/// A worker that runs `ratequeue acquire` in a loop, and addresses the nodes by host name.
 struct Worker {
     acquired: Arc<AtomicUsize>,
     stop: Arc<AtomicBool>,
@@ -171,7 +171,7 @@ struct Worker {
 }
 
 impl Worker {
-    /// Works where node `id` lives.
+    /// Starts a worker in the namespace of node `id`.
     fn start(named: &Named, id: u64) -> Self {
         let (acquired, stop) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
         let (count, is_over) = (Arc::clone(&acquired), Arc::clone(&stop));
@@ -193,7 +193,7 @@ impl Worker {
         Self { acquired, stop, working }
     }
 
-    /// Waits until it has acquired so many times more.
+    /// Waits until the worker has acquired `times` more leases.
     async fn goes_on(&self, times: usize) {
         let target = self.acquired.load(Ordering::Relaxed) + times;
         let is_there = || async {
@@ -214,8 +214,8 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
     let _turn = Turn::alone();
     let Some(mut named) = Named::described(3) else { return };
 
-    // In any order, and one before anybody knows its name: it waits for that, and the others
-    // answer.
+    // The start order does not matter. Node 3 waits until its name resolves, while the others
+    // already serve requests.
     for id in [3, 2, 1] {
         named.cluster.node_mut(id).spawn();
     }
@@ -242,8 +242,8 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
     let leader = named.cluster.leader().await;
     assert_eq!(named.leader(1).await, url(leader));
 
-    // A follower, then the leader, then whoever leads then. The worker lives with a node that stays
-    // where it is meanwhile.
+    // Move a follower, then the leader, then the next leader. Each time, the worker runs in the
+    // namespace of a node that does not move.
     let follower = named.cluster.follower().await;
     for (nth, moving) in (0..).zip([Some(follower), None, None]) {
         let leader = named.cluster.leader().await;
@@ -270,8 +270,7 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
         );
     }
 
-    // Looking for one whose name is gone takes the name server's time, and nobody else's: the other
-    // two go on.
+    // Looking up a removed name blocks until DNS times out, but must not stall the other two nodes.
     named.unname(leader);
     named.cluster.node_mut(leader).kill().await;
     let next = named.cluster.leader().await;
@@ -281,7 +280,8 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
     worker.stop().await;
 }
 
-/// As an orchestrator runs them: all with the same command line, and each replaced in its turn.
+/// Runs the nodes as an orchestrator does: with identical command lines, and replaced one at a
+/// time.
 #[tokio::test]
 async fn timed_pods_form_a_cluster_and_are_replaced_one_by_one() {
     let _turn = Turn::alone();

@@ -1,36 +1,36 @@
-//! A network of its own for each node, which can be cut. As root, with `ip` of iproute2.
+//! One network namespace per node, with links that can be partitioned. Requires root and iproute2.
 //!
 //! ```text
 //!   namespace of node N          namespace of the switch          where the test runs
 //!     peer 198.18.0.N  ---- pN --- bridge "peers"
 //!     http 198.19.x.y  ---- hN --- bridge "http" ---- root ------- rqPID 198.19.x.14
 //! ```
-//! Nodes talk to each other over `peers` and are called over `http`: one that is cut off can still
-//! be asked.
+//! Peer traffic uses the bridge `peers` and client requests use `http`, so a test can still reach a
+//! partitioned node.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::Command;
 
 use crate::addresses::Place;
 
-/// Of each subnet: the last host, which is the test's.
+/// The test process's host number, which is the last in the subnet.
 const OURS: u8 = 14;
 
-/// How a node is cut off.
+/// The way in which a node is partitioned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cut {
-    /// The cable is pulled: its own system notices.
+    /// The link goes down, which the node's kernel notices.
     Link,
-    /// What it sends arrives nowhere: nobody notices.
+    /// Packets are dropped silently, so neither side is notified.
     Silence,
 }
 
-/// The namespaces of one test. Dropping it takes them down, and with them every interface.
+/// The namespaces of one test. Dropping it deletes them and all their interfaces.
 #[derive(Debug)]
 pub struct Network {
     tag: String,
     nodes: u8,
-    /// The first 28 bits of the addresses over which nodes are called.
+    /// The /28 subnet of the nodes' HTTP addresses.
     subnet: [u8; 4],
 }
 
@@ -44,10 +44,10 @@ fn ip(args: &str) -> Result<(), String> {
 }
 
 impl Network {
-    /// A network for so many nodes, at most 13.
+    /// Creates a network for at most 13 nodes.
     ///
     /// # Errors
-    /// What could not be made.
+    /// Returns the error of the `ip` command that failed.
     pub fn make(nodes: u8) -> Result<Self, String> {
         let pid = std::process::id();
         let [.., high, low] = ((pid % 4_096) << 4).to_be_bytes();
@@ -105,7 +105,7 @@ impl Network {
         IpAddr::from(Ipv4Addr::new(198, 18, 0, id))
     }
 
-    /// Where a node listens: it is the host of its id, unless it was relocated.
+    /// Returns the addresses of a host. A node's host number is its id, unless it was relocated.
     pub fn place(&self, id: u8) -> Place {
         Place {
             http: SocketAddr::new(self.http_ip(id), 7600),
@@ -113,8 +113,7 @@ impl Network {
         }
     }
 
-    /// Gives a node, whose namespace has the addresses of host `from`, those of host `to` in their
-    /// place.
+    /// Replaces the addresses of host `from` with those of host `to` in a node's namespace.
     pub fn relocate(&self, id: u8, from: u8, to: u8) {
         let name = self.namespace(id);
         let addresses = |host: u8| {
@@ -130,13 +129,13 @@ impl Network {
         }
     }
 
-    /// Cuts a node off from the others.
+    /// Partitions a node from its peers.
     pub fn cut(&self, id: u64, how: Cut) {
         let change = if how == Cut::Link { "down" } else { "nomaster" };
         ip(&format!("-n {} link set p{id} {change}", self.switch())).unwrap();
     }
 
-    /// Lets it reach the others again.
+    /// Reconnects a node to its peers.
     pub fn heal(&self, id: u64) {
         ip(&format!("-n {} link set p{id} master peers up", self.switch())).unwrap();
     }
@@ -146,7 +145,7 @@ impl Drop for Network {
     fn drop(&mut self) {
         let names = (1..=self.nodes).map(|id| self.namespace(id)).chain([self.switch()]);
         for name in names {
-            // After a half-made network some are missing.
+            // Some namespaces are missing if the setup failed midway.
             if let Err(error) = ip(&format!("netns del {name}")) {
                 eprintln!("{error}");
             }

@@ -1,4 +1,4 @@
-//! The adaptive pace and observations that end, across failover, restart and feature levels.
+//! The adaptive pace and expiring observations, across failover, restart and feature levels.
 
 use reqwest::Method;
 use serde_json::{Value, json};

@@ -1,5 +1,5 @@
-//! A node is cut off from the others, again and again: it decides nothing and says so quickly, the
-//! others go on, and its return deposes nobody.
+//! Partitions one node repeatedly. The node decides nothing and rejects requests quickly, the
+//! majority keeps serving, and the node's return does not depose the leader.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -19,15 +19,16 @@ const CUTS: usize = 20;
 const CALLERS: usize = 16;
 const LIMITS: Limits = Limits { slots: 10, rate: 50, window: Duration::from_millis(50) };
 
-/// A new call at the node that is cut off, this often.
+/// The interval between requests to the partitioned node.
 const PROBE: Duration = Duration::from_millis(100);
-/// How soon after the cut a call is refused for certain: what was begun before it noticed may be
-/// unknown.
+/// The time from the start of a partition until the node returns `no-quorum`. Requests that began
+/// before the node noticed may get `unknown-outcome`.
 const KNOWN_WITHIN: Duration = Duration::from_millis(2_000);
-/// How long it takes to say so.
+/// The time that the first `no-quorum` response may take.
 const ANSWER_WITHIN: Duration = Duration::from_millis(1_500);
 
-/// Network namespaces, or why there are none: `None` when the test is to be left out.
+/// Creates network namespaces for three nodes. If that fails and the test may be skipped, prints
+/// the reason and returns `None`.
 pub fn network() -> Option<Network> {
     match Network::make(3) {
         Ok(network) => Some(network),
@@ -42,7 +43,7 @@ pub fn network() -> Option<Network> {
     }
 }
 
-/// How long a call at a node that is cut off takes to be refused, and with which code.
+/// Sends an acquire to a partitioned node, and returns the latency and error code of its 503.
 async fn refusal(node: &Client) -> (Duration, String) {
     let begun = Instant::now();
     let body = json!({"wait_ms": 1_000, "ttl_ms": 1_000});
@@ -50,8 +51,8 @@ async fn refusal(node: &Client) -> (Duration, String) {
     (begun.elapsed(), answer.is(503).str("code").to_owned())
 }
 
-/// When the node that is cut off from now on first says that nothing happened, and how long that
-/// call had to wait for it.
+/// Probes a node that was just partitioned until it returns `no-quorum`. Returns the time until
+/// then, and the latency of that request.
 async fn knows(node: &Client) -> (Duration, Duration) {
     let cut = Instant::now();
     let mut calls = FuturesUnordered::new();
@@ -112,7 +113,7 @@ async fn timed_a_node_returning_from_a_partition_does_not_depose_the_leader() {
         took.iter().all(|took| *took <= ANSWER_WITHIN),
         "it takes too long to say no-quorum: {took:?}"
     );
-    // The first cut takes the leader away; later ones, and every return, change nothing.
+    // Only the first partition changes the leader. Later partitions and reconnections must not.
     assert!(leaders.len() <= 2, "the leader changed more than once: (leader, term) {leaders:?}");
     story.nothing_failed();
     story.kept(LIMITS);

@@ -1,5 +1,5 @@
-//! A leader that stands still, and wakes up in a cluster that has gone on without it: it grants
-//! nothing that the others do not know of.
+//! Suspends the leader until the others have replaced it. When it resumes, it must not grant a
+//! lease that they do not know of.
 
 use std::time::{Duration, Instant};
 
@@ -11,17 +11,18 @@ use crate::harness::until;
 use crate::load::{Grant, Limits, Load};
 use crate::turn::Turn;
 
-/// Slots: some are free when those who stay, and those who leave, hold what they cannot give back.
+/// There are enough slots to leave some free while the `FAITHFUL` and `LEAVING` workers hold leases
+/// that they cannot release.
 const LIMITS: Limits = Limits { slots: 14, rate: 25, window: Duration::from_millis(100) };
 const FAITHFUL: usize = 6;
 const OTHERS: usize = 16;
 const LEAVING: usize = 4;
-/// An attempt of theirs takes half of it at most.
+/// The request timeout of the `LEAVING` workers. One attempt takes at most half of it.
 const LEAVING_PATIENCE: Duration = Duration::from_secs(8);
 const PAUSE: Duration = Duration::from_secs(6);
-/// As when a leader is killed.
+/// The same bound as when the leader is killed.
 const GAP_MAX: Duration = Duration::from_millis(2_500);
-/// Leases that are looked at, at a time.
+/// The number of leases that are read concurrently.
 const LOOKS: usize = 16;
 
 #[tokio::test]
@@ -30,11 +31,11 @@ async fn timed_a_paused_leader_makes_no_stale_grants() {
     let cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;
     let (leader, others) = (cluster.leader().await, cluster.followers().await);
-    // Some callers stay with the leader while it stands still, and keep what they hold. The others
-    // do not know it.
+    // Some workers know only the leader, and keep their leases while it is suspended. Others know
+    // only the followers.
     let mut load = Load::start(&cluster.urls([leader]), "work", FAITHFUL);
     load.more(&cluster.urls(others.iter().copied()), "work", OTHERS);
-    // And some know all nodes: they leave the one that does not answer.
+    // A third set knows all nodes, and fails over from the unresponsive leader.
     let mut leaving = Load::default();
     leaving.more_within(LEAVING_PATIENCE, &cluster.urls([1, 2, 3]), "work", LEAVING);
     load.goes_on(100).await;

@@ -1,5 +1,4 @@
-//! Strangers at the port where nodes talk to each other: they get nothing, and stand in nobody's
-//! way.
+//! Unknown clients on the peer port get no data and do not disturb the cluster.
 
 use std::time::{Duration, Instant};
 
@@ -15,20 +14,21 @@ use crate::turn::Turn;
 const LIMITS: Limits = Limits { slots: 5, rate: 50, window: Duration::from_millis(50) };
 const FLOOD: usize = 100;
 
-/// A stranger's connection to a node.
+/// Opens a raw TCP connection to a node's peer port.
 async fn stranger(cluster: &Cluster, id: u64) -> TcpStream {
     TcpStream::connect(cluster.node(id).place.peer).await.unwrap()
 }
 
-/// Sends this, and waits until the node has closed the connection; how much it sent before.
+/// Sends `bytes` and waits for the node to close the connection. Returns the length of its
+/// response.
 async fn refused(cluster: &Cluster, id: u64, bytes: &[u8]) -> usize {
     let mut stream = stranger(cluster, id).await;
-    // It may be closed before all is sent.
+    // The node may close the connection before everything is sent.
     let _ = stream.write_all(bytes).await;
     let mut answer = Vec::new();
     let ended =
         tokio::time::timeout(Duration::from_secs(10), stream.read_to_end(&mut answer)).await;
-    // A reset is as good an end as any.
+    // A reset also counts as closed.
     assert!(
         ended.is_ok(),
         "node {id} keeps a connection that sent {} bytes of garbage",
@@ -58,7 +58,7 @@ async fn garbage_at_the_peer_port_changes_nothing() {
     }
     load.goes_on(20).await;
 
-    // Connections that say nothing, and stay.
+    // Hold connections open without sending anything.
     let mut flood = Vec::new();
     for _ in 0..FLOOD {
         for id in 1..=3 {
@@ -91,7 +91,7 @@ async fn a_node_of_another_cluster_cannot_connect() {
     let mut ours = Cluster::formed(3).await;
     let mut theirs = Cluster::formed(3).await;
     let (a, b) = (ours.follower().await, theirs.follower().await);
-    // Our node now listens where theirs was: their leader calls it.
+    // Our node listens on the peer address of their node, so their leader connects to it.
     ours.node_mut(a).kill().await;
     theirs.node_mut(b).kill().await;
     let place = theirs.node(b).place.peer.to_string();

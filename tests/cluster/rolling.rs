@@ -1,5 +1,5 @@
-//! Every node is stopped and started again while the cluster works: no call fails, and leadership
-//! is handed over first.
+//! Restarts every node in turn under load. No request fails, and a leader transfers leadership
+//! before it exits.
 
 use std::time::{Duration, Instant};
 
@@ -12,11 +12,10 @@ use crate::turn::Turn;
 const LIMITS: Limits = Limits { slots: 10, rate: 50, window: Duration::from_millis(50) };
 const CALLERS: usize = 16;
 
-/// What the design wants is 200 ms; the rest is for machines that do other things too.
+/// The design target is 200 ms. This bound allows for a busy machine.
 const GAP_MAX: Duration = Duration::from_secs(1);
 
-/// Stops a node, and starts it again once it has ended. When it began, and when the node had caught
-/// up.
+/// Stops and restarts a node. Returns the times at which the stop began and the node had caught up.
 async fn restart(cluster: &mut Cluster, id: u64) -> (Instant, Instant) {
     let leader = cluster.leader().await;
     let before = cluster.node(id).log().len();
@@ -49,7 +48,7 @@ async fn timed_a_rolling_restart_fails_no_request() {
     load.goes_on(100).await;
     let mut times = Vec::new();
 
-    // First as it comes, then each as the leader.
+    // Restart each node in whatever role it has, and then each as the leader.
     for (id, leads) in [(1, false), (2, false), (3, false), (1, true), (2, true), (3, true)] {
         if leads {
             done(&cluster.cli(&["transfer-leader", "--to", &id.to_string()]).await);

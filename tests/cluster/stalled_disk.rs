@@ -1,4 +1,4 @@
-//! A node whose syncs do not return tells its callers what may have happened, and what has not.
+//! A node whose syncs hang reports which requests may have taken effect and which have not.
 
 use std::fs;
 use std::process::Command;
@@ -13,10 +13,10 @@ use crate::cluster::{Cluster, REGION, done, stdout};
 use crate::harness::{Answer, Client, Start, Tree, concurrency, eventually, run, until};
 use crate::turn::Turn;
 
-/// While this file is in the tree, syncs wait.
+/// Syncs block while a file of this name exists in the test's directory.
 const STALLED: &str = "stalled";
 
-/// The variables of a node whose syncs can be stalled.
+/// Builds the disk fault shim, and returns the environment variables that load it into a node.
 fn stallable(tree: &Tree) -> Vec<(&'static str, String)> {
     let folder = tree.path().to_str().unwrap().to_owned();
     let library = format!("{folder}/shim.so");
@@ -33,7 +33,7 @@ async fn acquire(node: &Client, key: &str) -> Answer {
 #[tokio::test]
 async fn a_written_command_is_unknown_and_an_unwritten_one_has_no_effect() {
     let _turn = Turn::shared();
-    // With a peer it has the times of a cluster, and its region depends on its own disk alone.
+    // With a peer, the node uses a cluster's timeouts, but its region depends only on its own disk.
     let mut cluster = Cluster::described_in(&[("eu", 1), ("us", 1)]);
     cluster.node_mut(1).env = stallable(cluster.tree());
     cluster.start().await;
@@ -41,7 +41,8 @@ async fn a_written_command_is_unknown_and_an_unwritten_one_has_no_effect() {
     let node = cluster.at(1);
     node.create("r", concurrency(10)).await;
 
-    // The node repeats the first call, until all entries that may be on their way are.
+    // The node retries the first request until it reaches the limit on entries in flight, so the
+    // second is never written.
     let stall = cluster.tree().file(STALLED, "");
     acquire(node, "written").await.problem(503, "unknown-outcome");
     acquire(node, "not-written").await.problem(503, "no-quorum");
@@ -55,7 +56,7 @@ async fn a_written_command_is_unknown_and_an_unwritten_one_has_no_effect() {
     assert_eq!(all.iter().map(|lease| &lease["id"]).collect::<Vec<_>>(), [&json!(held.id())]);
 }
 
-/// A node that is alone lets its callers wait for long enough to have that many.
+/// Uses a single node, which lets requests wait long enough to fill the command queue.
 #[tokio::test]
 async fn more_calls_than_may_wait_are_too_many() {
     let _turn = Turn::shared();

@@ -1,4 +1,4 @@
-//! What `ratequeue cluster status` shows.
+//! The output of `ratequeue cluster status`.
 
 use serde_json::Value;
 
@@ -6,17 +6,17 @@ use crate::cluster::{Cluster, GLOBAL, REGION, done, failed, stdout};
 use crate::harness::{eventually, run};
 use crate::turn::Turn;
 
-/// The cells of each line of tables.
+/// Splits each line of the output into cells.
 fn rows_of(table: &str) -> Vec<Vec<&str>> {
     table.lines().map(|line| line.split_whitespace().collect()).collect()
 }
 
-/// What stays the same from one look to the next.
+/// Returns the first five columns, which do not change between runs.
 fn titles_and_names(rows: &[Vec<&str>]) -> Vec<String> {
     rows.iter().map(|row| row.iter().take(5).copied().collect::<Vec<_>>().join(" ")).collect()
 }
 
-/// Both groups, and all three nodes in each of them.
+/// Asserts that the output lists both groups, with all three nodes in each.
 async fn shows_groups_and_nodes(cluster: &Cluster, table: &str) {
     let rows = rows_of(table);
     for (nth, (group, first)) in [(REGION, 5), (GLOBAL, 8)].into_iter().enumerate() {
@@ -52,7 +52,7 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
     );
     shows_groups_and_nodes(&cluster, &table).await;
 
-    // The same without the file, from any node.
+    // Any node's URL gives the same output as the cluster file.
     for id in 1..=3 {
         let url = cluster.node(id).url();
         let by_url = done(&run(&["cluster", "status"], &[("RATEQUEUE_URL", &url)]).await);
@@ -75,7 +75,7 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
         cluster.node(down).url()
     )));
     assert!(table.contains(&format!("cluster replace-node --id {down}")), "{table}");
-    // By the URL of another node, and of the dead one first.
+    // List the dead node's URL first, so that the command must try the next one.
     let urls = cluster.urls([down, leader]);
     failed(&run(&["cluster", "status", "--url", &urls], &[]).await, 1, &[]);
     failed(
@@ -83,7 +83,7 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
         1,
         &["cannot connect to any node", "refused"],
     );
-    // It may have led the global group.
+    // The dead node may have led the global group.
     cluster.leader_of(GLOBAL).await;
     let output = cluster.cli(&["status", "--json"]).await;
     assert_eq!(output.status.code(), Some(1));

@@ -1,4 +1,4 @@
-//! A cluster whose nodes talk over TLS, on both ports.
+//! Clusters with TLS on both the HTTP port and the peer port.
 
 use std::fs;
 use std::path::Path;
@@ -126,13 +126,14 @@ async fn acquire_once(client: &Client) {
     client.release(&lease.id, &ReleaseRequest::default()).await.unwrap();
 }
 
-/// Whoever is not node 2 of this cluster and says so is told why not, and is in the log of node 1.
+/// Connects to node 1 as node 2 with various invalid certificates. Asserts that each attempt is
+/// rejected with a reason, which node 1 also logs.
 async fn strangers_are_refused(cluster: &Cluster, certs: &Path) {
     let read = |name: &str| fs::read_to_string(certs.join(name)).unwrap();
     let ours = Authority::read(&read("ca.crt"), &read("ca.key")).unwrap();
     let other = authority("test", DAYS).unwrap();
     let foreign = Authority::read(&other.certificate, &other.key).unwrap();
-    // A stranger believes both, but not the other way round.
+    // The connecting side trusts both CAs, but the node trusts only its own.
     let believed = read("ca.crt") + &other.certificate;
 
     for (stranger, told, logged) in [
@@ -182,7 +183,7 @@ impl Service for Nothing {
     }
 }
 
-/// Calls a node as node 2, with this certificate; gives what comes of it.
+/// Connects to a node as node 2, with an optional certificate and CA bundle, and returns the error.
 async fn refused_by(node: &Member, stranger: Option<(&Issued, &str)>) -> String {
     let tree = Tree::new();
     let tls = stranger.map(|(issued, believed)| {
@@ -211,7 +212,7 @@ async fn refused_by(node: &Member, stranger: Option<(&Issued, &str)>) -> String 
     refused
 }
 
-/// Somebody who acquires and releases all the time, and whose calls must not fail.
+/// A worker that acquires and releases in a loop, and whose requests must not fail.
 struct Caller {
     is_over: Arc<AtomicBool>,
     calls: Arc<AtomicUsize>,
@@ -245,7 +246,7 @@ async fn a_running_cluster_is_switched_over_node_by_node() {
     cluster.at(1).create("r", concurrency(1)).await;
     let caller = Caller::start(cluster.client());
 
-    // First each node takes both, and its callers may still come in plain text.
+    // First, each node accepts both TLS and plaintext, so clients can keep using plaintext.
     let certs = cluster.certify().await;
     for id in 1..=3 {
         let member = cluster.node_mut(id);
@@ -258,7 +259,7 @@ async fn a_running_cluster_is_switched_over_node_by_node() {
     let calls = caller.stop().await;
     assert!(calls > 0, "the caller went on in plain text");
 
-    // Then the callers move to TLS, and the nodes take nothing else.
+    // Then the clients switch to TLS, and the nodes stop accepting plaintext.
     cluster.members.values_mut().for_each(|member| member.secure(&certs));
     let caller = Caller::start(cluster.client());
     for id in 1..=3 {
@@ -270,7 +271,7 @@ async fn a_running_cluster_is_switched_over_node_by_node() {
     let calls = caller.stop().await;
     assert!(calls > 0, "the caller went on over TLS");
 
-    // Each node tells its own address, soon after it has started.
+    // Each node advertises its new URL shortly after it starts.
     eventually("every node is told by https", || async {
         let view = cluster.at(1).get("/v1/cluster").await;
         let nodes = view.body["regions"]["eu"]["nodes"].as_array().unwrap();

@@ -1,4 +1,4 @@
-//! `ratequeue top` goes on at another node.
+//! `ratequeue top` fails over to another node.
 
 use serde_json::json;
 

@@ -1,18 +1,19 @@
-//! Who may use the machine: what measures time has it alone, everything else shares it.
+//! A lock that gives timed tests exclusive use of the machine, while all other tests share it.
 //!
-//! The lock is a file, so that it holds between processes too.
+//! It is a file lock, so that it also works between processes.
 
 use std::fs::File;
 use std::path::Path;
 
-/// A turn on this machine. It ends when it is dropped.
+/// A guard that releases the lock when it is dropped.
 #[derive(Debug)]
 pub struct Turn(#[allow(dead_code)] File);
 
 impl Turn {
-    /// No other test of several nodes runs meanwhile.
+    /// Takes the lock exclusively, so that no other cluster test runs at the same time.
     pub fn alone() -> Self {
-        // cargo-nextest runs tests of other programs beside this one, unless it is told not to.
+        // cargo-nextest runs tests of other binaries concurrently, unless this test is in its
+        // `alone` group.
         if let Ok(group) = std::env::var("NEXTEST_TEST_GROUP") {
             assert_eq!(group, "alone", "start the name of this test with `timed_`");
         }
@@ -21,7 +22,7 @@ impl Turn {
         Self(file)
     }
 
-    /// Others may run, but none that wants to be alone.
+    /// Takes the lock in shared mode, which excludes only the tests that call [`Turn::alone`].
     pub fn shared() -> Self {
         let file = file();
         file.lock_shared().unwrap();

@@ -95,15 +95,15 @@ async fn up_names_the_port_that_is_taken_and_starts_nothing() {
     assert!(!Path::new(data).exists(), "nothing was started");
 }
 
-/// Whether a process runs. One that has ended may stay in the table until somebody looks at its
-/// end.
+/// Returns true if a process is running. An exited process stays in the process table as a zombie
+/// until it is reaped.
 fn runs(pid: Pid) -> bool {
     let stat =
         fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with('Z'))
 }
 
-/// The process that has locked a data folder.
+/// Returns the process that has locked a data directory.
 fn pid_of(data: &Path) -> Pid {
     let text = fs::read_to_string(data.join("lock")).unwrap();
     Pid::from_raw(text.trim().parse().unwrap()).unwrap()

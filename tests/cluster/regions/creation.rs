@@ -1,4 +1,4 @@
-//! Creations that race, and creations that break off half way.
+//! Concurrent and interrupted resource creations.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,8 @@ async fn one_of_many_racing_creations_wins() {
         let racers = (0..RACERS).map(|nth| {
             let client = cluster.at(u64::try_from(nth % 9).unwrap() + 1).clone();
             let placement = REGIONS.into_iter().chain([GLOBAL]).nth(nth % 4).unwrap();
-            // Half of the races leave the place to the node that is asked.
+            // Half of the races omit the placement, which then defaults to the receiving node's
+            // region.
             let mut body = json!({"limits": concurrency(1)});
             if race % 2 == 0 {
                 body["placement"] = json!(placement);
@@ -55,9 +56,9 @@ async fn one_of_many_racing_creations_wins() {
     }
 }
 
-/// A name is in the state of one group only.
+/// Asserts that a resource exists only in the group `placement`.
 async fn lives_once(cluster: &Cluster, name: &str, placement: &str) {
-    // A list is of what some node of the group has applied.
+    // Any replica of the group may serve a list, so wait until all have caught up.
     let holders = if placement == GLOBAL { (1..=9).collect() } else { cluster.ids_in(placement) };
     cluster.agree_on(placement, &holders).await;
     for door in DOORS {
@@ -89,15 +90,16 @@ async fn start_again(cluster: &mut Cluster, region: &str) {
     }
 }
 
-/// The name is claimed, and the region that is to have the resource has no quorum to create it.
+/// The name is reserved in the catalog, but the target region has no quorum to create the resource.
 #[tokio::test]
 async fn a_creation_that_broke_off_is_finished_or_taken_back() {
     let _turn = Turn::shared();
     let mut cluster = nine().await;
     kill_all_but_one(&mut cluster, US).await;
-    // From then on nothing is proposed there that could be decided later.
+    // Once the node reports `no-quorum`, it proposes nothing that could be committed later.
     eventually("the node that is left knows that it is alone", || async {
-        // With a key, which the region may remember: else an unknown name is answered by a read.
+        // The idempotency key forces a proposal, because the region may have a record of it.
+        // Without a key, a read rejects the unknown name.
         let answer = cluster.at(4).keyed("/v1/resources/none/acquire", "none", json!({})).await;
         (answer.body["code"] == "no-quorum").then_some(())
     })
@@ -111,7 +113,7 @@ async fn a_creation_that_broke_off_is_finished_or_taken_back() {
             .await;
         answer.problem(503, "no-quorum");
         cluster.at(7).get(&path).await.problem(503, "no-quorum");
-        // It cannot be had elsewhere while nobody can say that it was not created.
+        // The name cannot be used in another region while the outcome of the creation is unknown.
         assert!([409, 503].contains(&cluster.at(1).put(&path, put(EU)).await.status));
     }
     start_again(&mut cluster, US).await;
@@ -120,7 +122,7 @@ async fn a_creation_that_broke_off_is_finished_or_taken_back() {
         cluster.at(2).call(Method::PUT, "/v1/resources/finished", &again, Some(put(US))).await;
     assert_eq!(finished.is(201).str("placement"), US);
 
-    // Nobody repeats the other one. It is taken back once it is too old to be under way.
+    // The other creation is never retried. It is rolled back once it is too old to be in progress.
     let moved = eventually("the name is free", || async {
         let answer = cluster.at(8).put("/v1/resources/moved", put(AP)).await;
         if answer.status != 201 {
@@ -133,7 +135,7 @@ async fn a_creation_that_broke_off_is_finished_or_taken_back() {
     assert_eq!(moved.str("placement"), AP);
     lives_once(&cluster, "moved", AP).await;
     lives_once(&cluster, "finished", US).await;
-    // A late repetition of the first creation does not make a second resource.
+    // A late retry of the first creation does not create a second resource.
     let late = cluster.at(1).call(
         Method::PUT,
         "/v1/resources/moved",
@@ -143,7 +145,7 @@ async fn a_creation_that_broke_off_is_finished_or_taken_back() {
     late.await.problem(409, "placement-conflict").says(&["lives in ap-south-1"]);
 }
 
-/// The region of the global leader is lost while names are claimed.
+/// The global leader's region is lost while names are being reserved.
 #[tokio::test]
 async fn creations_survive_the_loss_of_the_global_leader() {
     let _turn = Turn::shared();
@@ -200,8 +202,8 @@ async fn put_again(cluster: &Cluster, at: u64, name: &str, key: &str, body: Valu
         .await
 }
 
-/// The answer to a creation was lost, the resource is deleted, and the creation repeated: through
-/// the region that has created it, and through another.
+/// The response to a creation is lost, and the resource is deleted. The client then retries the
+/// creation, both in the original region and in another.
 #[tokio::test]
 async fn a_repeated_put_does_not_create_again_what_was_deleted() {
     let _turn = Turn::shared();
@@ -226,7 +228,7 @@ async fn a_repeated_put_does_not_create_again_what_was_deleted() {
             .await
             .problem(422, "idempotency-conflict");
 
-        // Nothing of it is in the way of a new one, wherever.
+        // The old creation does not block a new resource of the same name in another region.
         let elsewhere = cluster.region_of(3 - created).to_owned();
         let wanted = json!({"limits": concurrency(1), "placement": elsewhere});
         let new = cluster.at(created).put(&path, wanted).await;
@@ -244,8 +246,8 @@ async fn a_repeated_put_does_not_create_again_what_was_deleted() {
     }
 }
 
-/// A name goes through all placements. After each change all changes so far are repeated, through
-/// each region.
+/// Moves a name through every placement. After each change, retries all changes so far in each
+/// region.
 #[tokio::test]
 async fn a_repeated_change_leaves_another_resource_of_the_name_alone() {
     let _turn = Turn::shared();
@@ -288,7 +290,7 @@ async fn a_repeated_change_leaves_another_resource_of_the_name_alone() {
     }
 }
 
-/// Names that are encoded in paths, between nodes too.
+/// Names that need percent-encoding in a path also work when the request is relayed.
 #[tokio::test]
 async fn names_are_encoded_across_regions() {
     let _turn = Turn::shared();
@@ -322,7 +324,7 @@ async fn names_are_encoded_across_regions() {
     assert_eq!(listed, names);
     for name in names {
         cluster.at(1).delete(&format!("/v1/resources/{}", segment(name))).await.is(204);
-        // Its name is given back in its region, whichever it was.
+        // The deletion has freed the name, whichever region owned it.
         let again = json!({"placement": EU, "limits": concurrency(1)});
         assert_eq!(
             cluster
@@ -336,7 +338,7 @@ async fn names_are_encoded_across_regions() {
     }
 }
 
-/// Callers that hang up as soon as they have sent their creations.
+/// Clients disconnect right after sending their creation requests.
 #[tokio::test]
 async fn a_creation_goes_on_when_its_caller_has_gone() {
     let _turn = Turn::shared();
@@ -352,13 +354,13 @@ async fn a_creation_goes_on_when_its_caller_has_gone() {
         );
         let mut caller = tokio::net::TcpStream::connect(&address).await.unwrap();
         caller.write_all(call.as_bytes()).await.unwrap();
-        // Somewhere between the claim and the resource.
+        // Disconnect at varying points between reserving the name and creating the resource.
         tokio::time::sleep(Duration::from_micros(300 * nth as u64)).await;
     }
 
     let (begun, mut created) = (Instant::now(), 0);
     for nth in 0..GONE {
-        // Elsewhere it is refused while it is half made, for 10 s.
+        // An unfinished creation would block the name in other regions for 10 s.
         let other = json!({"placement": EU, "limits": concurrency(1)});
         let answer = eventually("the creation has ended", || async {
             let answer =

@@ -1,4 +1,4 @@
-//! Feedback and grants on their way between nodes: relayed, batched, and during an upgrade.
+//! Feedback and grants that travel between nodes: relayed, batched, and during an upgrade.
 
 use std::time::{Duration, Instant};
 

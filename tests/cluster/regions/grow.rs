@@ -1,4 +1,4 @@
-//! A region that comes later, and nodes that come and go: in both groups that a node is in.
+//! Adds and removes regions and nodes, which changes both a regional group and the global group.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ async fn ids(cluster: &Cluster, at: u64, field: &str) -> BTreeSet<u64> {
     group.as_array().unwrap().iter().map(|id| id.as_u64().unwrap()).collect()
 }
 
-/// Waits until a node knows these voters and learners of the global group.
+/// Waits until node `at` reports these voters and learners for the global group.
 async fn global_is(cluster: &Cluster, at: u64, voters: &[u64], learners: &[u64]) {
     let wanted: [BTreeSet<u64>; 2] =
         [voters.iter().copied().collect(), learners.iter().copied().collect()];
@@ -28,7 +28,7 @@ async fn global_is(cluster: &Cluster, at: u64, voters: &[u64], learners: &[u64])
     .await;
 }
 
-/// Waits until a node knows that a region cannot be reached.
+/// Waits until node `at` reports a region as unreachable.
 async fn knows_to_be_lost(cluster: &Cluster, at: u64, region: &str) {
     eventually("the region is known to be lost", || async {
         let body = cluster.at(at).get("/v1/cluster").await.is(200).body.clone();
@@ -49,7 +49,7 @@ async fn a_region_is_added_to_a_running_cluster() {
     let load = Load::start(&cluster.urls([1, 2, 3]), "work", 8);
     load.goes_on(20).await;
 
-    // A region that is far away takes other times for elections, which all nodes must have.
+    // A distant region needs longer election timeouts, which every node must restart to adopt.
     cluster.describe_in(US, 4).start().await;
     failed(
         &cluster.cli(&["add-node", "--id", "4"]).await,
@@ -73,14 +73,14 @@ async fn a_region_is_added_to_a_running_cluster() {
         assert!(said.contains(&format!("node {id} votes in group {US} now")), "{said}");
         cluster.node(id).ready().await;
         if id == 4 {
-            // One that is added takes nobody's vote as long as that costs the group a loss that it
-            // tolerated.
+            // The new node takes over node 3's vote, which is allowed only because the group still
+            // tolerates one failure.
             global_is(&cluster, 1, &[1, 2, 4], &[3]).await;
         }
-        // Again, and nothing changes.
+        // Repeating the command changes nothing.
         done(&cluster.cli(&["add-node", "--id", &id.to_string()]).await);
     }
-    // Two voters of each of two regions, by the rule of the file.
+    // By the cluster file's rule, each of two regions has two global voters.
     for door in 1..=6 {
         global_is(&cluster, door, &[1, 2, 4, 5], &[3, 6]).await;
     }
@@ -115,7 +115,7 @@ async fn a_lost_voter_of_both_groups_is_replaced() {
     cluster.describe_in(EU, 6).start().await;
     done(&cluster.cli(&["replace-node", "--id", "1", "--with", "6"]).await);
     for door in 2..=6 {
-        // The next of the region votes; the lost one is forgotten.
+        // The region's next node becomes a voter, and the lost node is removed.
         global_is(&cluster, door, &[2, 4, 5], &[3, 6]).await;
         assert_eq!(cluster.at(door).lease(&lease).await.is(200).str("state"), "held");
     }
@@ -123,7 +123,7 @@ async fn a_lost_voter_of_both_groups_is_replaced() {
     global_is(&cluster, 4, &[2, 4, 5], &[3]).await;
     cluster.node_mut(6).kill().await;
     assert_eq!(cluster.at(2).group().await["voters"], json!([2, 3]));
-    // What lives in a region is not given up with its last voter.
+    // The last voter of a region cannot be removed while the region has resources.
     cluster.at(5).put("/v1/resources/theirs", json!({"limits": concurrency(1)})).await.is(201);
     failed(
         &cluster.cli(&["remove-node", "--id", "5"]).await,
@@ -131,10 +131,10 @@ async fn a_lost_voter_of_both_groups_is_replaced() {
         &["node 5 is the only voter", "resources live"],
     );
 
-    // A region whose nodes are silent is not a new one: it would get a second group.
+    // An unreachable region must not be treated as new, or it would get a second group.
     cluster.node_mut(5).kill().await;
     knows_to_be_lost(&cluster, 4, AP).await;
-    // A name is not claimed for a region that cannot create it.
+    // A name is not reserved for a region that cannot create the resource.
     let there = json!({"placement": AP, "limits": concurrency(1)});
     cluster.at(4).put("/v1/resources/free", there).await.problem(503, "no-quorum");
     cluster.at(4).put("/v1/resources/free", json!({"limits": concurrency(1)})).await.is(201);
@@ -158,8 +158,8 @@ async fn a_lost_voter_of_both_groups_is_replaced() {
     .await;
 }
 
-/// The group of a region whose only node is silent may come back, so there is no other one,
-/// whatever the file says.
+/// Asserts that a region whose only node is unreachable gets no second group, whatever the cluster
+/// file says, because the original group may return.
 async fn no_other_group_is_made_of_it(cluster: &mut Cluster) {
     cluster.describe_in(AP, 4).start().await;
     failed(
@@ -178,7 +178,8 @@ async fn no_other_group_is_made_of_it(cluster: &mut Cluster) {
     global_is(cluster, 1, &[1, 2, 3], &[]).await;
 }
 
-/// Names that are claimed still keep the region's name from being used again.
+/// Asserts that a removed region's name can be reused only once the catalog no longer assigns any
+/// resource to that region.
 async fn a_node_comes_to_it_once_its_names_are_free(cluster: &mut Cluster, token: u64) {
     cluster.forget(3);
     cluster.describe_in(AP, 5).start().await;
@@ -222,7 +223,7 @@ async fn a_lost_region_is_taken_out_and_its_names_are_free() {
     let token = cluster.at(1).granted("a", json!({})).await.u64("fencing_token");
     cluster.node_mut(3).kill().await;
     knows_to_be_lost(&cluster, 1, AP).await;
-    // Nobody who could decide it is named, and nobody else either.
+    // The region has no reachable leader, and the response must not name another node instead.
     let undecided = cluster.at(1).acquire("a", json!({})).await;
     undecided.problem(503, "no-quorum");
     assert_eq!(undecided.header("ratequeue-leader"), None);
@@ -241,7 +242,7 @@ async fn a_lost_region_is_taken_out_and_its_names_are_free() {
     cluster.node_mut(4).kill().await;
     cluster.describe_in(AP, 3);
     failed(&cluster.cli(&["status"]).await, 1, &[]);
-    // A node that is only away does not take along what lives there, unless that is meant.
+    // The node may only be down temporarily, so discarding its region's resources needs `--shrink`.
     let words = ["is the last node of region ap-south-1", "bring it back", "--shrink"];
     failed(&cluster.cli(&["remove-node", "--id", "3"]).await, 1, &words);
     let out = done(&cluster.cli(&["remove-node", "--id", "3", "--shrink"]).await);
@@ -255,7 +256,8 @@ async fn a_lost_region_is_taken_out_and_its_names_are_free() {
     a_node_comes_to_it_once_its_names_are_free(&mut cluster, token).await;
 }
 
-/// What was decided about a region that could not be asked is carried out in it once it is back.
+/// A node is removed while its region is unreachable. The region applies the removal when it
+/// returns.
 #[tokio::test]
 async fn a_region_that_comes_back_has_left_out_the_node_that_was_removed_meanwhile() {
     let _turn = Turn::shared();
@@ -268,11 +270,11 @@ async fn a_region_that_comes_back_has_left_out_the_node_that_was_removed_meanwhi
     }
     knows_to_be_lost(&cluster, 1, US).await;
 
-    // It may come back with the other two, which tolerate no loss.
+    // The region may return with only the other two voters, and would then tolerate no failure.
     let words = [US, "voters [2, 3]", "tolerate the loss of 0", "--shrink"];
     failed(&cluster.cli(&["remove-node", "--id", "4"]).await, 1, &words);
     done(&cluster.cli(&["remove-node", "--id", "4", "--shrink"]).await);
-    // Another node cannot take its place before they are back, unless they are given up.
+    // No node can join the region until the others have returned or have been removed.
     cluster.describe_in(US, 6).start().await;
     let words = ["bring them back", "lost permanently", "`ratequeue cluster remove-node --id N`"];
     failed(&cluster.cli(&["add-node", "--id", "6"]).await, 1, &words);

@@ -1,4 +1,4 @@
-//! API keys while a region is cut off.
+//! API keys while a region is partitioned.
 
 use serde_json::json;
 

@@ -1,5 +1,5 @@
-//! A whole region is gone: the others do not notice, and global resources go on as soon as the
-//! global group has a leader.
+//! Loses a whole region. The other regions are unaffected, and global resources are available again
+//! as soon as the global group has a leader.
 
 use std::time::{Duration, Instant};
 
@@ -15,11 +15,11 @@ use crate::turn::Turn;
 const LIMITS: Limits = Limits { slots: 5, rate: 100, window: Duration::from_millis(500) };
 const CALLERS: usize = 6;
 
-/// A lease that nobody renews, an election, and what it takes to hear of it: twice the election
-/// timeout and half a second, says the design, and the printed figure tells. What is asserted
-/// leaves room for a machine that is busy, and for a second election.
+/// Covers the expiry of the leader's lease, an election, and the time to learn its result. The
+/// design target is twice the election timeout plus 500 ms, and the test prints the measured gap.
+/// This bound allows for a busy machine and a second election.
 const GLOBAL_GAP_MAX: Duration = Duration::from_millis(GLOBAL_ELECTION_MAX_MS * 4 + 500);
-/// A region that has lost nobody only shares the machine with those that elect.
+/// A surviving region is delayed only by sharing the machine with the nodes that hold an election.
 const LOCAL_GAP_MAX: Duration = Duration::from_millis(1_500);
 
 #[tokio::test]

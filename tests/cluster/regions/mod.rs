@@ -24,12 +24,12 @@ pub const REGIONS: [&str; 3] = [EU, US, AP];
 /// The first node of each region.
 pub const DOORS: [u64; 3] = [1, 4, 7];
 
-/// Nine nodes without distance, formed and ready.
+/// Starts a ready cluster of three regions with three nodes each, without added latency.
 pub async fn nine() -> Cluster {
     near(&REGIONS.map(|region| (region, 3))).await
 }
 
-/// So many nodes in each of these regions, without distance, formed and ready.
+/// Starts a ready cluster with the given number of nodes per region, without added latency.
 pub async fn near(regions: &[(&str, usize)]) -> Cluster {
     let mut cluster = Cluster::described_in(regions);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();

@@ -1,5 +1,5 @@
-//! Regions that cannot reach each other: each goes on with what is its own, and nobody grants what
-//! is everybody's without a majority of the global voters.
+//! Partitions between regions. Each region keeps serving its own resources, and a global resource
+//! is granted only with a majority of the global voters.
 
 use std::time::{Duration, Instant};
 
@@ -12,24 +12,24 @@ use crate::harness::{Answer, concurrency, eventually};
 use crate::load::{Limits, Load, Story, median};
 use crate::turn::Turn;
 
-/// Acquires on each region's own resource while all links are cut: 10,000 with an optimised build
-/// (`cargo test --release`); nine others on a small machine would take minutes.
+/// The number of grants per regional resource during a full partition. A debug build gets fewer
+/// than `cargo test --release`, because its nine nodes would take minutes on a small machine.
 const LOCAL_GRANTS: usize = if cfg!(debug_assertions) { 1_000 } else { 10_000 };
 const LOCAL_CALLERS: usize = 6;
-/// Never reached: the callers go as fast as their region decides.
+/// These limits are never reached, so the workers run as fast as their region can commit.
 const LOCAL: Limits = Limits { slots: 1_000, rate: 1_000_000, window: Duration::from_millis(50) };
 const GLOBAL_CALLERS: usize = 4;
 const EVERYBODYS: Limits = Limits { slots: 5, rate: 20, window: Duration::from_millis(500) };
 
-/// What was decided before the cut may still be on its way to its caller.
+/// The time for which a grant committed before the partition may still be in flight to its client.
 const ON_ITS_WAY: Duration = Duration::from_millis(1_000);
-/// After that a node knows that it is cut off, and every answer is quick.
+/// The time after which a node has detected the partition, and rejects every request quickly.
 const KNOWN_AFTER: Duration = Duration::from_millis(GLOBAL_ELECTION_MAX_MS * 4);
-/// An election timeout, and as much again for a machine that is busy with the callers of all
-/// regions. The figures are printed.
+/// One election timeout, doubled for a machine that is busy with the workers of all regions. The
+/// test prints the measured latencies.
 const ANSWER_WITHIN: Duration = Duration::from_millis(GLOBAL_ELECTION_MAX_MS * 2);
 
-/// Callers of every region's own resource, each at the nodes of its region.
+/// Creates a resource in each region, and starts workers on it that use that region's nodes.
 async fn local_loads(cluster: &Cluster) -> Vec<Load> {
     let mut loads = Vec::new();
     for region in REGIONS {
@@ -40,9 +40,9 @@ async fn local_loads(cluster: &Cluster) -> Vec<Load> {
     loads
 }
 
-/// Callers of one global resource in each region, at the nodes of that region.
+/// Creates a global resource, and starts workers on it in each region that use that region's nodes.
 async fn global_load(cluster: &Cluster) -> Load {
-    // Slots whose holders are cut off for longer than they try to release them are free again soon.
+    // A short TTL frees the slots of workers whose releases time out during the partition.
     let lease = json!({"default_ttl_ms": 30_000});
     let body = json!({"placement": GLOBAL, "limits": EVERYBODYS.json(), "lease": lease});
     cluster.at(1).put("/v1/resources/everybodys", body).await.is(201);
@@ -54,7 +54,7 @@ async fn global_load(cluster: &Cluster) -> Load {
     load
 }
 
-/// Nothing happened, says the node, and soon; how soon.
+/// Asserts that a request promptly fails with `no-quorum`, and returns its latency.
 async fn refused(answer: impl Future<Output = Answer>) -> Duration {
     let begun = Instant::now();
     let answer = answer.await;
@@ -64,7 +64,7 @@ async fn refused(answer: impl Future<Output = Answer>) -> Duration {
     took
 }
 
-/// Everything that a region cannot decide by itself is refused at each of its nodes.
+/// Asserts that every node of a region rejects the requests that need another region.
 async fn is_cut_off(cluster: &Cluster, region: &str) {
     let other = REGIONS.into_iter().find(|other| *other != region).unwrap();
     let mut took = Vec::new();
@@ -92,7 +92,8 @@ async fn is_cut_off(cluster: &Cluster, region: &str) {
     );
 }
 
-/// After the cuts all nodes come to the same states, and every node decides everything again.
+/// Asserts that after a partition, every node serves every resource again and the replicas
+/// converge.
 async fn heals(cluster: &Cluster) {
     for door in 1..=9 {
         for name in REGIONS.into_iter().chain(["everybodys"]) {
@@ -109,11 +110,11 @@ async fn heals(cluster: &Cluster) {
     }
 }
 
-/// What failed, failed for want of a majority, or because its caller could not be heard for so long
-/// that its place or lease was given up.
+/// Asserts that every failure was caused by a missing quorum, or by a client that was unreachable
+/// for so long that its queue position or lease expired.
 fn failed_for_a_reason(story: &Story) {
-    // A node that was asked when the links were cut may not have said in time what it does not
-    // know.
+    // A request that was in flight when the partition began may time out in the client before the
+    // node returns `unknown-outcome`.
     let reasons = [
         "no-quorum",
         "unknown-outcome",
@@ -182,7 +183,7 @@ async fn timed_global_resources_stay_available_on_the_majority_side() {
     let locals = local_loads(&cluster).await;
     let global = global_load(&cluster).await;
     global.goes_on(20).await;
-    // The worst region to lose.
+    // The global leader's region is the worst one to lose.
     let leader = cluster.leader_of(GLOBAL).await;
     let lost = cluster.region_of(leader).to_owned();
     let rest: Vec<&str> = REGIONS.into_iter().filter(|region| *region != lost).collect();

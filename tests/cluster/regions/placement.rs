@@ -1,4 +1,4 @@
-//! Where resources live, and that a worker need not know it.
+//! Resource placement, which is transparent to clients.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ async fn a_resource_is_acquired_through_any_node_right_after_it_was_created() {
         }
     }
 
-    // Also several of them in one call.
+    // One batch can also span all placements.
     let names = [0, 1, 2, 3].map(|nth| json!({"resource": format!("r{nth}-4-1")}));
     let batch = cluster.at(7).post("/v1/acquire:batch", json!({"items": names})).await;
     let held = batch.is(200).body["items"].as_array().unwrap().clone();
@@ -46,7 +46,7 @@ async fn a_resource_is_acquired_through_any_node_right_after_it_was_created() {
         assert_eq!(item["state"], "released", "{item}");
     }
 
-    // And who leads there is named as for one alone.
+    // A batch names the owning group's leader, just as a single acquire does.
     let asked = json!({"items": vec![json!({"resource": "r1-4-1"}); 3]});
     let batch = cluster.at(7).post("/v1/acquire:batch", asked).await;
     let alone = cluster.at(7).post("/v1/resources/r1-4-1/acquire", json!({})).await;
@@ -110,7 +110,7 @@ async fn responses_name_the_serving_node_and_the_leader() {
                 "{}",
                 answer.call
             );
-            // Straight there, as a client library would.
+            // Follow the header to the leader, as a client library would.
             cluster.at(leader).granted(placement, json!({"ttl_ms": 1})).await;
         }
     }
@@ -140,8 +140,8 @@ async fn a_call_waits_in_queue_from_another_region() {
     }
 }
 
-/// The caller's connection is not that of the region that keeps its place: its leaving must be told
-/// there.
+/// The client is not connected to the region that has its queue position, so its node must report
+/// the disconnect to that region.
 #[tokio::test]
 async fn a_disconnected_client_loses_its_position_in_another_region() {
     let _turn = Turn::shared();
@@ -222,7 +222,8 @@ async fn a_name_lives_in_one_place_and_the_place_is_said() {
     let refused = cluster.at(4).put("/v1/resources/r", unknown).await;
     refused.problem(422, "invalid-resource").says(&["ap-south-1, eu-west-1, us-east-1, global"]);
 
-    // Without a placement it is created where it is asked for, and replaced where it lives.
+    // Without a placement, a PUT creates the resource in the receiving node's region, or replaces
+    // it in the region that owns it.
     let limits = |quota: u64| json!({"limits": concurrency(quota)});
     assert_eq!(cluster.at(5).put("/v1/resources/r", limits(1)).await.is(201).str("placement"), US);
     for door in DOORS {

@@ -1,5 +1,5 @@
-//! Nine nodes in a network of three regions with distance between them, which can be cut.
-//! `tests/testnet/net.py` makes it, as root; python3 and nftables are needed.
+//! Nine nodes in three regions, on a network with latency and partitions between the regions.
+//! `tests/testnet/net.py` builds the network, and requires root, python3 and nftables.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,17 +11,16 @@ use super::REGIONS;
 use crate::addresses::Place;
 use crate::cluster::Cluster;
 
-/// Between any two regions, in milliseconds.
+/// The round-trip time between any two regions.
 pub const ROUND_TRIP_MS: u64 = 80;
 
-/// What the cluster file says: a little more than there is.
+/// The cluster file states a slightly longer round-trip time than the network has.
 const GLOBAL: &str = "[global]\nround_trip_ms = 100\n";
 
-/// How long the global group is without a leader before somebody asks for votes, at most: what
-/// `round_trip_ms` comes to.
+/// The global group's longest election timeout, which follows from `round_trip_ms`.
 pub const GLOBAL_ELECTION_MAX_MS: u64 = 900;
 
-/// The network. Dropping it takes it down.
+/// The emulated network. Dropping it tears it down.
 #[derive(Debug)]
 pub struct Wan {
     tag: String,
@@ -36,8 +35,8 @@ fn net(args: &[&str]) -> Result<String, String> {
 }
 
 impl Wan {
-    /// A network, and a cluster of nine nodes in it, formed and ready. `None` when the test is to
-    /// be left out.
+    /// Creates the network and starts a ready cluster of nine nodes in it. Returns `None` if the
+    /// test must be skipped.
     pub async fn with_cluster() -> Option<(Self, Cluster)> {
         let (wan, mut cluster) = Self::with_nodes()?;
         cluster.start().await;
@@ -45,7 +44,7 @@ impl Wan {
         Some((wan, cluster))
     }
 
-    /// The same, with nodes that are not started yet.
+    /// Like [`Wan::with_cluster`], without starting the nodes.
     pub fn with_nodes() -> Option<(Self, Cluster)> {
         let pid = std::process::id().to_string();
         let wan = Self { tag: format!("rw{pid}") };
@@ -86,18 +85,18 @@ impl Wan {
         Some((wan, cluster))
     }
 
-    /// Cuts a region off from all others: what is sent arrives nowhere.
+    /// Partitions a region from all others by dropping its packets.
     pub fn cut(&self, region: &str) {
         let number = REGIONS.iter().position(|name| *name == region).unwrap() + 1;
         net(&["cut", "--tag", &self.tag, &number.to_string()]).unwrap();
     }
 
-    /// Cuts all regions off from each other.
+    /// Partitions all regions from each other.
     pub fn cut_all(&self) {
         net(&["cut", "--tag", &self.tag, "all"]).unwrap();
     }
 
-    /// Lets all regions reach each other again.
+    /// Reconnects all regions.
     pub fn heal(&self) {
         net(&["heal", "--tag", &self.tag]).unwrap();
     }

@@ -1,4 +1,4 @@
-//! What happens in another region is told by any node.
+//! Any node streams the events of another region.
 
 use std::time::Duration;
 
