@@ -1,7 +1,7 @@
-//! The wall clock jumps by an hour, and nothing happens: no lease ends early or late, no window
-//! opens.
+//! A one-hour jump of the wall clock has no effect: no lease expires early or late, and no window
+//! refills.
 //!
-//! The node runs under libfaketime, which moves the wall clock and leaves the monotonic one alone.
+//! The node runs under libfaketime, which shifts its wall clock but not its monotonic clock.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use crate::harness::{Answer, Client, Node, Start, eventually, until};
 use serde_json::json;
 
-/// The time to live of the lease, and the window of the rate.
+/// The lease TTL and the rate window.
 const TIME: Duration = Duration::from_secs(4);
-/// How late anything may be on a loaded machine.
+/// The delay that is tolerated on a busy machine.
 const LATE: Duration = Duration::from_secs(20);
 const HOUR_S: i64 = 3600;
 
-/// The library; its variant for threads where there is one.
+/// Returns the path of libfaketime, preferring its thread-safe variant.
 fn library() -> PathBuf {
     let folders =
         fs::read_dir("/usr/lib").unwrap().map(|entry| entry.unwrap().path().join("faketime"));
@@ -28,7 +28,7 @@ fn library() -> PathBuf {
     found.remove(0)
 }
 
-/// A node whose wall clock is as far from the real one as a file says.
+/// A node whose wall clock is shifted by the offset in a file.
 struct Moved {
     node: Node,
     offset: PathBuf,
@@ -48,12 +48,12 @@ impl Moved {
         Self { node: start.run().await, offset }
     }
 
-    /// Moves the wall clock to so many seconds beside the real one, and proves that the node sees
-    /// it.
+    /// Shifts the node's wall clock to `seconds` from real time, and waits until its log shows
+    /// that.
     async fn jump(&self, seconds: i64) {
         set(&self.offset, seconds);
         eventually("the node's wall clock has jumped", || async {
-            // Something to log about.
+            // Make the node log a line.
             self.node.client.get("/readyz").await.is(200);
             self.node.client.acquire("log", json!({})).await;
             let behind = (last_log_time(&self.node.stderr()) - now_s() - seconds).abs();
@@ -63,7 +63,7 @@ impl Moved {
     }
 }
 
-/// Whole at any time: the node reads the file at every look at its clock.
+/// Replaces the offset file atomically, because the node rereads it whenever it reads the clock.
 fn set(file: &Path, seconds: i64) {
     let new = file.with_extension("new");
     fs::write(&new, format!("{seconds:+}\n")).unwrap();
@@ -75,13 +75,13 @@ fn now_s() -> i64 {
     i64::try_from(now.as_secs()).unwrap()
 }
 
-/// The time of the last line of a log, in seconds since 1970.
+/// Returns the timestamp of a log's last line, in Unix seconds.
 fn last_log_time(log: &str) -> i64 {
     let times = log.lines().rev().filter_map(|line| log_time(line.split_whitespace().next()?));
     times.into_iter().next().expect("the log has times")
 }
 
-/// Reads `2026-01-31T23:59:59.123456Z`.
+/// Parses a timestamp such as `2026-01-31T23:59:59.123456Z` into Unix seconds.
 fn log_time(text: &str) -> Option<i64> {
     let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
     let date: Vec<i64> = date.split('-').map(|part| part.parse().ok()).collect::<Option<_>>()?;
@@ -116,7 +116,7 @@ fn ms(answer: &Answer, field: &str) -> Duration {
     Duration::from_millis(answer.u64(field))
 }
 
-/// Starts leases, waits and windows, jumps, and looks when they end.
+/// Starts leases, waiters and rate windows, shifts the clock, and asserts that each ends on time.
 async fn nothing_happens(jumps: [i64; 2]) {
     let moved = Moved::start().await;
     let client = &moved.node.client;
@@ -185,7 +185,7 @@ async fn a_backward_jump_of_the_wall_clock_has_no_effect() {
     nothing_happens([-HOUR_S, -2 * HOUR_S]).await;
 }
 
-/// While it is down the wall clock moves, too.
+/// The wall clock jumps while the node is down.
 #[tokio::test]
 async fn a_restart_after_a_clock_jump_expires_nothing() {
     let mut moved = Moved::start().await;

@@ -1,5 +1,5 @@
-//! What was answered survives: SIGKILL in the middle of the work, SIGTERM with callers in the
-//! queue, a start in the same folder.
+//! Acknowledged requests survive a restart from the same data directory, after SIGKILL under load
+//! or SIGTERM with queued clients.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,14 +14,14 @@ use tokio::task::JoinSet;
 const CALLERS: usize = 200;
 const SLOTS: usize = 10;
 const HOLD: Duration = Duration::from_millis(50);
-/// How long a caller goes on repeating its call.
+/// The time for which a client retries a request.
 const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(20);
-/// What a node says while it starts or stops.
+/// The error codes that a node returns while it starts or stops.
 const MEANWHILE: [&str; 3] = ["no-quorum", "shutting-down", "unknown-outcome"];
 const ACQUIRE: &str = "/v1/resources/r/acquire";
 
-/// A node with a resource that lets its callers wait and hold for long.
+/// Starts a node with a resource that allows long waits and long leases.
 async fn node_with(slots: u64) -> Node {
     let node = Node::start().await;
     let resource = json!({
@@ -33,7 +33,7 @@ async fn node_with(slots: u64) -> Node {
     node
 }
 
-/// Repeats a call until the node answers it for good, through its deaths and stops.
+/// Retries a request across crashes and restarts until it gets a final response.
 async fn until_answered(client: &Client, path: &str, key: &str, body: &Value) -> Answer {
     let start = Instant::now();
     loop {
@@ -51,12 +51,13 @@ async fn until_answered(client: &Client, path: &str, key: &str, body: &Value) ->
     }
 }
 
-/// What one caller saw.
+/// The record of one client's lease.
 #[derive(Debug)]
 struct Turn {
     caller: usize,
     fencing_token: u64,
-    /// From the answer to its acquire until it sent the release, on the clock of the test.
+    /// The lease was held from the acquire's response until the release was sent, by the test's
+    /// clock.
     from: Instant,
     to: Instant,
 }
@@ -65,11 +66,11 @@ fn body(hold_ms: u64) -> Value {
     json!({"wait_ms": 600_000, "hold_ms": hold_ms})
 }
 
-/// Who releases holds it for reading until that is answered; who holds it for writing knows that
-/// nobody does.
+/// A client holds the read lock for the duration of its release, so the write lock guarantees that
+/// no release is in flight.
 type Gate = Arc<RwLock<()>>;
 
-/// Waits for its turn, holds, and releases when the gate is open.
+/// Waits for a grant, holds the lease, and releases it once the gate is open.
 async fn caller(client: Client, caller: usize, gate: Gate) -> Turn {
     let key = format!("caller-{caller}");
     let granted = loop {
@@ -92,7 +93,7 @@ async fn caller(client: Client, caller: usize, gate: Gate) -> Turn {
     Turn { caller, fencing_token: granted.u64("fencing_token"), from, to }
 }
 
-/// The ids of a list, in its order.
+/// Returns the ids of these leases, in order.
 fn ids(leases: &[Value]) -> Vec<String> {
     leases.iter().map(|lease| lease["id"].as_str().unwrap().to_owned()).collect()
 }
@@ -101,7 +102,7 @@ async fn lists(client: &Client) -> (Vec<String>, Vec<String>) {
     (ids(&client.leases("r", "held").await), ids(&client.leases("r", "waiting").await))
 }
 
-/// Kills the node while nobody releases, and looks whether it comes back as it was.
+/// Kills the node while no release is in flight, and asserts that it restarts with the same leases.
 async fn kill_while_still(node: &mut Node, gate: &Gate) {
     let closed = gate.write().await;
     let client = node.client.clone();
@@ -124,7 +125,7 @@ async fn tokens(client: &Client) -> Vec<u64> {
         .collect()
 }
 
-/// Waits until so many callers have had their turn.
+/// Waits until `count` clients have finished.
 async fn until_done(turns: &mut JoinSet<Turn>, seen: &mut Vec<Turn>, count: usize) {
     while seen.len() < count {
         let turn = tokio::time::timeout(PATIENCE, turns.join_next()).await;
@@ -139,7 +140,7 @@ async fn two_hundred_clients_are_granted_in_order_across_crashes() {
     let closed = gate.write().await;
     let (mut turns, mut seen) = (JoinSet::new(), Vec::new());
     for number in 0..CALLERS {
-        // Answered before the next one starts, so the order of the queue is known.
+        // Wait for each response before starting the next client, so that the queue order is known.
         let place = node.client.keyed(ACQUIRE, &format!("caller-{number}"), body(0)).await;
         if number < SLOTS {
             place.is(200);
@@ -154,7 +155,7 @@ async fn two_hundred_clients_are_granted_in_order_across_crashes() {
     for done in [15, 75, 135] {
         until_done(&mut turns, &mut seen, done).await;
         kill_while_still(&mut node, &gate).await;
-        // And once in the middle of whatever goes on.
+        // Also kill the node with requests in flight.
         until_done(&mut turns, &mut seen, done + 30).await;
         node.kill().await;
         node.start_again().await;
@@ -171,7 +172,7 @@ async fn two_hundred_clients_are_granted_in_order_across_crashes() {
     check_overlap(&seen);
 }
 
-/// Fencing tokens rise in the order of the queue.
+/// Asserts that fencing tokens rise in queue order.
 fn check_order(turns: &mut [Turn]) {
     turns.sort_by_key(|turn| turn.caller);
     assert_eq!(
@@ -183,7 +184,7 @@ fn check_order(turns: &mut [Turn]) {
     }
 }
 
-/// Never do more hold than there are slots.
+/// Asserts that no more leases were held at once than there are slots.
 fn check_overlap(turns: &[Turn]) {
     let mut most = 0;
     for turn in turns {
@@ -222,7 +223,7 @@ async fn a_crash_keeps_leases_the_queue_and_idempotency_keys() {
                 (lease.id(), if number < 2 * round + 2 { 200 } else { 202 })
             );
         }
-        // The held ones are held still, and give their slots to the head of the queue.
+        // The held leases have survived, and releasing them grants the head of the queue.
         for lease in &leases[2 * round..2 * round + 2] {
             assert_eq!(client.release(&lease.id()).await.is(200).str("state"), "released");
         }
@@ -300,13 +301,13 @@ async fn log_index_and_fencing_tokens_keep_rising() {
         }
         let ran = known.elapsed();
 
-        // Time in which no node runs takes nothing away.
+        // Downtime does not count against a lease's TTL.
         until(Instant::now() + Duration::from_secs(1)).await;
         let back = Instant::now();
         node.start_again().await;
         assert!(client.applied_index().await >= index);
         let after = client.leases("r", "held").await[0]["expires_in_ms"].as_u64().unwrap();
-        // Both are rounded down.
+        // Add 2 ms, because both values are rounded down.
         let ran = u64::try_from((ran + back.elapsed()).as_millis()).unwrap() + 2;
         assert!(after + ran >= time, "{after} ms are left of {time} after {ran} ms");
     }
@@ -335,7 +336,7 @@ async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
                 (client.clone(), ids(&client.leases("r", "waiting").await)[0].clone());
             tokio::spawn(async move { client.get(&format!("/v1/leases/{id}?wait_ms=30000")).await })
         };
-        // A look is told to the log, so it is on its way when the log has grown.
+        // A long poll writes a keepalive to the log, so it has arrived once the log has grown.
         let index = client.applied_index().await;
         eventually("the look is on its way", || async {
             (client.applied_index().await > index).then_some(())
@@ -362,8 +363,8 @@ async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
     }
 }
 
-/// Callers that hang in the middle of a kill either get what they were answered, or learn it by
-/// repeating their call.
+/// A client whose request is interrupted by a crash either receives its lease or finds it by
+/// retrying.
 #[tokio::test]
 async fn no_acknowledged_lease_is_lost_or_duplicated() {
     let mut node = node_with(1_000_000).await;

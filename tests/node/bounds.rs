@@ -1,5 +1,5 @@
-//! Connections and the descriptors that the machine gives: whoever takes many, or reads nothing,
-//! takes nothing from others.
+//! Limits on connections and file descriptors. A client that opens many connections, or never reads
+//! its responses, does not affect other clients.
 
 use std::fs;
 use std::time::Duration;
@@ -14,15 +14,15 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// How long anything may take that others must not stand in the way of.
+/// The deadline for an operation that other clients must not delay.
 const PROMPT: Duration = Duration::from_secs(5);
-/// Files that a node may open.
+/// The node's file descriptor limit.
 const FILES: usize = 256;
-/// Connections that call for nothing.
+/// The number of connections that send no request.
 const IDLE: usize = 2_000;
-/// Connections whose answers nobody reads.
+/// The number of connections whose responses are never read.
 const UNREAD: usize = 50;
-/// Requests on each of them: their answers are far more than the system keeps.
+/// The number of requests per unread connection. Their responses far exceed the socket buffers.
 const REQUESTS: usize = 400;
 
 async fn node(shell: &str) -> Node {
@@ -31,7 +31,7 @@ async fn node(shell: &str) -> Node {
     node
 }
 
-/// A connection that the node is sent requests on, and that never reads.
+/// Opens a connection that sends requests and never reads the responses.
 async fn unread(node: &Node) -> TcpStream {
     let mut stream = TcpStream::connect(node.client.address()).await.unwrap();
     stream
@@ -41,7 +41,7 @@ async fn unread(node: &Node) -> TcpStream {
     stream
 }
 
-/// Calls as somebody who comes now.
+/// Returns a client that must open a new connection.
 fn newcomer(node: &Node) -> Client {
     Client::new(node.url())
 }
@@ -93,7 +93,7 @@ async fn slow_a_connection_with_an_unread_response_is_closed() {
     node.client.get("/healthz").await.is(200);
 }
 
-/// Waits in the queue. A call for which there is no room yet is made again.
+/// Long-polls in the queue, and retries while the node is at its connection limit.
 async fn wait(client: Client) {
     let body = json!({"wait_ms": 60_000, "hold_ms": 30_000});
     loop {
@@ -107,12 +107,12 @@ async fn wait(client: Client) {
 
 #[tokio::test]
 async fn health_checks_succeed_while_all_connections_are_busy() {
-    // Leaves 31 connections.
+    // This descriptor limit allows 31 connections.
     let node = Start::dev().after("ulimit -n 128").run().await;
     node.client.create("r", concurrency(1)).await;
     let held = node.client.granted("r", json!({})).await;
 
-    // The last of them takes the place of the harness's own connection, which is idle.
+    // The last waiter evicts the harness's own idle connection.
     let mut waiting = JoinSet::new();
     for number in 0..31 {
         if number == 30 {
@@ -179,7 +179,7 @@ async fn a_node_survives_running_out_of_descriptors() {
     let pid = Pid::from_raw(i32::try_from(node.pid()).unwrap());
     let limit = getrlimit(Resource::Nofile);
 
-    // Fewer than it has: nothing can be opened.
+    // Lower the limit below the number already open, so that the node can open nothing more.
     let before = prlimit(pid, Resource::Nofile, Rlimit { current: Some(10), ..limit }).unwrap();
     let refused = newcomer(&node);
     let waiting = tokio::spawn(async move { refused.get("/healthz").await.status });

@@ -1,4 +1,5 @@
-//! Clients that flood a connection over HTTP/2: they cost little memory, and others are served.
+//! Clients that flood an HTTP/2 connection use little of the node's memory, and other clients are
+//! still served.
 
 use std::time::Duration;
 
@@ -9,29 +10,29 @@ use tokio::time::timeout;
 
 use crate::harness::{Client, Start};
 
-/// How long a flood lasts, unless the node ends its connection before.
+/// The duration of a flood, unless the node closes the connection first.
 const FLOOD: Duration = Duration::from_secs(3);
-/// How long a caller beside it may wait.
+/// The time that another client may wait during a flood.
 const PROMPT: Duration = Duration::from_secs(5);
-/// What the node may take more for a flood, in MiB.
+/// The additional memory that the node may use during a flood, in MiB.
 const MORE_MAX: u64 = 64;
 
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
 const CONTINUATION: u8 = 9;
-/// Flags of a head: it is the whole request, and all of the head.
+/// The flags END_STREAM and END_HEADERS, for a HEADERS frame that is a complete request.
 const WHOLE: u8 = 0x5;
 /// `GET http://x/healthz`, in HPACK (RFC 7541).
 const HEAD: &[u8] = b"\x82\x86\x41\x01x\x04\x08/healthz";
 
-/// A frame (RFC 9113, 4.1).
+/// Encodes an HTTP/2 frame (RFC 9113, section 4.1).
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// Reads frames until a call is answered.
+/// Reads frames until a response's HEADERS frame arrives.
 async fn answered(reader: &mut OwnedReadHalf) {
     let mut head = [0; 9];
     while head[3] != HEADERS {
@@ -42,8 +43,8 @@ async fn answered(reader: &mut OwnedReadHalf) {
     }
 }
 
-/// Sends these pieces again and again while others call, after a call that is as it should be; gives
-/// whether the node has ended the connection.
+/// Sends a valid request, then `first`, then the output of `next` in a loop, while checking that
+/// other clients are served. Returns true if the node closed the connection.
 async fn flood(first: Vec<u8>, mut next: impl FnMut() -> Vec<u8> + Send + 'static) -> bool {
     let node = Start::dev().run().await;
     node.client.get("/healthz").await.is(200);

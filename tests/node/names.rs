@@ -1,5 +1,5 @@
-//! Names with characters that mean something in a path: through every call, the command line and
-//! the client.
+//! Resource names with characters that are special in a URL path, through every route, the command
+//! line and the Rust client.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const NAMES: [&str; 5] =
 
 async fn node() -> Node {
     let node = Node::start().await;
-    // A node that has just begun to lead may not know of such names yet.
+    // A new leader rejects such names until it has raised the feature level.
     eventually("it is at its level", || async {
         node.client.is_at_the_level().await.then_some(())
     })
@@ -66,7 +66,7 @@ async fn every_route_accepts_a_percent_encoded_name() {
     }
 }
 
-/// The names of all resources, in pages of one.
+/// Lists the names of all resources, with a page size of one.
 async fn pages(client: &Client) -> Vec<String> {
     let (mut names, mut cursor) = (Vec::new(), String::new());
     loop {
@@ -175,8 +175,8 @@ async fn an_invalid_name_is_rejected_with_its_cause() {
     assert_eq!(node.client.put(&path, limits).await.is(201).str("name"), longest);
 }
 
-/// A call of a name that nobody knows is no work for the log, unless its key may be remembered from
-/// when there was one.
+/// A request for an unknown name does not enter the log unless it has an idempotency key, which may
+/// be retained from a deleted resource of that name.
 #[tokio::test]
 async fn an_unknown_name_adds_no_log_entry_without_an_idempotency_key() {
     let node = node().await;

@@ -1,4 +1,4 @@
-//! An API key is told once. After that nothing that a node writes has it.
+//! An API key is shown once, and appears in nothing that the node writes afterwards.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
-/// Starts a node, and reads what it prints: where it is, and a key that allows everything.
+/// Starts a node, and returns its process with the URL and the admin key that it prints.
 pub async fn started(start: &Start) -> (Child, String, String) {
     let mut node = start.process();
     let mut said = BufReader::new(node.stdout.take().unwrap()).lines();
@@ -60,7 +60,7 @@ async fn an_api_key_is_in_no_log_metric_file_or_error() {
     let other = made.is(201).str("key").to_owned();
     admin.post(&format!("/v1/keys/{}/rotate", made.str("id")), json!({})).await.is(200);
     admin.get("/metrics").await.is(200);
-    // As people get it wrong.
+    // Send the key in the wrong places, as users do by mistake.
     let basic = format!("Basic {key}");
     nobody.call(Method::GET, "/v1/keys", &[("Authorization", &basic)], None).await.is(401);
     nobody.call(Method::GET, "/v1/keys", &[("Api-Key", &key)], None).await.is(401);

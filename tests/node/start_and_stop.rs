@@ -1,4 +1,4 @@
-//! A node that starts and one that stops: it answers for its health all the time.
+//! Startup and shutdown of a node, which serves health checks throughout.
 
 use std::fs;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 use tokio::time::timeout;
 
-/// How long anything may take that waits for nothing.
+/// The deadline for an operation that should not block.
 const PROMPT: Duration = Duration::from_secs(10);
 
 fn signal(child: &Child, signal: Signal) {
@@ -24,8 +24,8 @@ fn signal(child: &Child, signal: Signal) {
         .unwrap();
 }
 
-/// A node that opens its folder until somebody writes its identity into the pipe that is in the
-/// place of the file.
+/// A node that is blocked while opening its data directory. Its identity file is replaced by a
+/// named pipe, so it continues only when the test writes the identity to the pipe.
 struct Opening {
     start: Start,
     child: Child,
@@ -56,7 +56,7 @@ async fn opening() -> Opening {
     }
 }
 
-/// The address in a line of the log that says where a node listens.
+/// Extracts the listen address from a log line.
 fn address(line: &str) -> Option<String> {
     let (_, rest) = line.split_once("opening the data directory address=")?;
     Some(rest.split(' ').next()?.to_owned())
@@ -97,7 +97,7 @@ async fn sigterm_while_the_data_directory_is_opened_exits_cleanly() {
     }
 }
 
-/// A node of a cluster of one that drains for so long.
+/// Starts a single-node cluster with this drain time.
 async fn draining(drain: &str) -> Node {
     let start = Start::with(&["node", "--id", "1", "--drain", drain]);
     let text = "name = \"demo\"\n[regions.here]\nnodes = [{ id = 1, http = \"127.0.0.1:7601\", peer = \"127.0.0.1:7701\" }]\n";
@@ -112,7 +112,7 @@ async fn a_node_that_stops_is_unready_before_it_closes() {
     let mut node = draining("3s").await;
     node.signal(Signal::TERM);
 
-    // Each look is a new connection, as load balancers make them.
+    // Each probe opens a new connection, as a load balancer's does.
     let fresh = || Client::new(node.url());
     let unready = eventually("it is unready", || async {
         let answer = fresh()
@@ -152,8 +152,7 @@ async fn a_second_signal_stops_a_draining_node_at_once() {
     );
 }
 
-/// What a node that is alone says of where it is: the leader in its answers, and in the cluster
-/// view.
+/// Waits until a single node advertises `url`, both in its leader header and in the cluster view.
 async fn says_it_is_at(client: &Client, url: &str) {
     let told = || async {
         let view = client.get("/v1/cluster").await;
@@ -172,7 +171,7 @@ async fn a_restarted_node_advertises_its_new_address() {
     let first = client.url();
     says_it_is_at(&client, &first).await;
 
-    // Port 0 is another one.
+    // The node listens on port 0, so it gets a different port after the restart.
     node.stop().await;
     node.start_again().await;
     assert_ne!(client.url(), first);
@@ -187,10 +186,12 @@ async fn a_node_advertises_the_configured_address() {
     says_it_is_at(&node.client, "http://box.example:7600").await;
 }
 
-/// The tables of docs/internals/decisions/0043-base2histogram-patch.md alone would be more.
+/// The tables described in docs/internals/decisions/0043-base2histogram-patch.md would alone exceed
+/// this bound.
 #[tokio::test]
 async fn a_node_begins_with_little_memory() {
-    // Each thread has some, and their number goes by the cores.
+    // Fix the number of threads, because each uses memory and the default depends on the core
+    // count.
     let node = Start::dev().env("TOKIO_WORKER_THREADS", "2").run().await;
     node.client.create("r", concurrency(1)).await;
     let memory = node.memory_mib();

@@ -1,4 +1,4 @@
-//! A node that takes TLS: certificates that change while it runs, and callers who stop half way.
+//! A node that serves TLS: certificate reloads, and clients that stall during the handshake.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -13,14 +13,14 @@ use tokio::time::timeout;
 
 use crate::harness::{Client, Node, Start, Tree, concurrency, eventually, run};
 
-/// How long anything may take that others must not stand in the way of.
+/// The deadline for an operation that other clients must not delay.
 const PROMPT: Duration = Duration::from_secs(5);
-/// The beginning of a handshake.
+/// The first bytes of a TLS handshake.
 const BEGUN: [u8; 3] = [0x16, 3, 1];
-/// Callers who stop there: more than the node has connections for.
+/// The number of clients that stall after those bytes, which exceeds the node's connection limit.
 const STOPPED: usize = 400;
 
-/// Makes a CA and the certificate of `ratequeue dev` in a folder.
+/// Creates a CA and a certificate for `ratequeue dev`, and returns their directory.
 async fn certify(tree: &Tree, force: bool) -> PathBuf {
     let certs = tree.path().join("certs");
     for what in [["ca", "--name", "dev"], ["node", "--id", "1"]] {
@@ -53,7 +53,7 @@ async fn reloaded_certificates_apply_to_new_connections() {
     eventually("the log says that a certificate is broken", said).await;
     Client::trusting(node.url(), &certs.join("ca.crt")).get("/healthz").await.is(200);
 
-    // Another CA too, so that only who believes the new one sees the new certificate.
+    // Replace the CA too, so that only a client that trusts the new CA accepts the new certificate.
     let before = Client::trusting(node.url(), &certs.join("ca.crt"));
     certify(&tree, true).await;
     let renewed = Client::trusting(node.url(), &certs.join("ca.crt"));
@@ -80,7 +80,7 @@ async fn bench_uses_tls_and_verifies_the_certificate() {
     let measured = measure(&certs, "--call=release").await;
     assert!(measured.status.success(), "{measured:?}");
 
-    // This call creates no resource first, so that the first handshake is that of the measurement.
+    // `--call=null` creates no resource first, so the first handshake is the benchmark's own.
     let refused = measure(&certify(&other, false).await, "--call=null").await;
     assert!(String::from_utf8_lossy(&refused.stderr).contains("certificate"), "{refused:?}");
 }
@@ -95,7 +95,7 @@ async fn stalled_handshakes_do_not_lock_out_other_clients() {
     let began = Instant::now();
     let stopped = join_all((0..STOPPED).map(|_| async {
         let mut stream = TcpStream::connect(&address).await.unwrap();
-        // It may have been closed for another one already.
+        // The node may already have evicted this connection for a newer one.
         let _ = stream.write_all(&BEGUN).await;
         stream
     }));
@@ -129,7 +129,7 @@ async fn an_expired_certificate_is_reported_to_clients_and_in_the_log() {
     let ca = certs.join("ca.crt");
     Client::trusting(node.url(), &ca).get("/healthz").await.is(200);
 
-    // A node that finds no other one shows it all the same.
+    // A node that starts with only an expired certificate still serves it.
     let start = Start::dev().certs(&certs);
     let mut started = start.process();
     let mut stdout = BufReader::new(started.stdout.take().unwrap()).lines();

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::harness::{Client, Start, concurrency, rate};
 
-/// One call over a connection of HTTP/2: its status, and its body as JSON.
+/// Sends one request on an HTTP/2 connection, and returns the status and the JSON body.
 async fn call(
     mut connection: SendRequest<Bytes>,
     host: &str,
@@ -53,7 +53,7 @@ async fn requests_share_a_connection_over_http_2() {
     };
     let path = "/v1/resources/one/acquire".to_owned();
     let waiting = tokio::spawn(post(path, json!({"wait_ms": 20_000})));
-    // It waits for this one, which comes later on the same connection.
+    // The acquire waits for this release, which is sent later on the same connection.
     let path = format!("/v1/leases/{}/release", held.id());
     assert_eq!(post(path, json!({})).await.0, 200);
     let (status, lease) = waiting.await.unwrap();

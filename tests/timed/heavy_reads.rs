@@ -1,6 +1,6 @@
-//! Scrapers and list readers at a leader cost nobody the leadership: the short form of
-//! `scripts/bench/heavy-reads.py`, which asserts it. How much they may cost an acquire is measured
-//! by the long form.
+//! Metric scrapes and list requests at the leader do not cause an election. This is a short run of
+//! `scripts/bench/heavy-reads.py`, which makes the assertions. The full run also measures how much
+//! they delay an acquire.
 
 use std::path::Path;
 use std::process::Command;

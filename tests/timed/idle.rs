@@ -1,4 +1,4 @@
-//! A node with nothing to do does nothing: no log entries, and no CPU that could be measured.
+//! An idle node writes no log entries and uses almost no CPU.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -7,19 +7,18 @@ use crate::harness::{Client, Node, concurrency, eventually, rate, until};
 use serde_json::json;
 
 const MEASURED: Duration = Duration::from_secs(5);
-/// What the idle node may use, a debug build too: 1.5 % of a CPU. The same build was seen to take
-/// 20 to 40 ms on machines that are alike; how often it wakes up is what tells whether it does
-/// nothing.
+/// The CPU time that an idle node may use, even in a debug build: 1.5% of one core. One build uses
+/// 20 to 40 ms on similar machines, so the number of wakeups is the better test of idleness.
 const CPU_MAX: Duration = Duration::from_millis(75);
-/// How often its threads may wake up.
+/// The maximum number of wakeups of all threads.
 const WAKEUPS_MAX: u64 = 200;
 
-/// What a process has used so far.
+/// A process's cumulative CPU use.
 #[derive(Debug, Clone, Copy)]
 struct Used {
-    /// Time on a CPU, of all threads.
+    /// The CPU time of all threads.
     cpu: Duration,
-    /// How often a thread was put on a CPU.
+    /// The number of times that a thread was scheduled.
     wakeups: u64,
 }
 
@@ -27,8 +26,8 @@ impl Used {
     fn of(node: &Node) -> Self {
         let mut used = Self { cpu: Duration::ZERO, wakeups: 0 };
         for task in fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap() {
-            // Nanoseconds on a CPU, nanoseconds of waiting for one, times it got one.
-            // A thread may have ended since it was listed.
+            // The fields are nanoseconds on a CPU, nanoseconds waiting for one, and times
+            // scheduled. A thread may have exited since it was listed.
             let Ok(text) = fs::read_to_string(task.unwrap().path().join("schedstat")) else {
                 continue;
             };
@@ -48,7 +47,7 @@ impl Used {
     }
 }
 
-/// Does work of every kind, and leaves only ended leases and drained rates.
+/// Runs every kind of operation, and leaves only ended leases and drained rate limits.
 async fn work(client: &Client) {
     client.create("slots", concurrency(2)).await;
     client.create("tokens", rate(1_000_000, 2_678_400_000)).await;
@@ -80,10 +79,10 @@ async fn an_idle_node_does_nothing() {
     let _alone = super::ALONE.lock().await;
     let idle = Node::start().await;
     work(&idle.client).await;
-    // What is not counted cannot be too much.
+    // Check that the counters work, because zeros would pass the bounds below.
     let worked = Used::of(&idle);
     assert!(worked.wakeups > WAKEUPS_MAX && worked.cpu > Duration::ZERO, "{worked:?}");
-    // What is still written after the last answer is no part of being idle.
+    // Writes that continue after the last response must not count as idle activity.
     eventually("the work has come to rest", || async {
         let before = Used::of(&idle);
         until(Instant::now() + Duration::from_millis(500)).await;

@@ -3,5 +3,5 @@
 mod heavy_reads;
 mod idle;
 
-/// Taken by each test for as long as it measures.
+/// Each test holds this lock while it measures.
 static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
