@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 /// A node's listen addresses, as written in the cluster file.
 #[derive(Debug, Clone, Copy)]
-pub struct Place {
+pub struct Addresses {
     pub http: SocketAddr,
     pub peer: SocketAddr,
 }
 
-impl Place {
+impl Addresses {
     /// Returns the addresses of node `id` in a cluster that has `ip` to itself. The ports are fixed
     /// and below the ephemeral range, so they are still free when the node restarts.
     pub fn of(id: u64, ip: IpAddr) -> Self {

@@ -6,8 +6,8 @@ use std::process::id as process_id;
 
 use serde_json::{Value, json};
 
-use crate::addresses::Place;
-use crate::cluster::{Cluster, REGION, done};
+use crate::addresses::Addresses;
+use crate::cluster::{Cluster, REGION, assert_success};
 use crate::harness::{concurrency, eventually};
 use crate::turn::Turn;
 
@@ -48,7 +48,7 @@ async fn a_node_tells_the_others_where_it_is() {
 
     // The cluster file still has the old addresses, but has no effect: neither a repeated `init`
     // nor another node may overwrite what the node has advertised.
-    done(&cluster.cli(&["init"]).await);
+    assert_success(&cluster.cli(&["init"]).await);
     for by in 1..=3 {
         assert_eq!(told(&cluster, by, moved).await.unwrap(), expected);
     }
@@ -93,7 +93,7 @@ async fn a_cluster_over_ipv6_goes_on_without_its_leader() {
     let _turn = Turn::shared();
     let ip = IpAddr::from(Ipv6Addr::LOCALHOST);
     let first = first_port();
-    let nodes = (1..=3).map(|id| (id, REGION.to_owned(), Place::of(first + id, ip), None));
+    let nodes = (1..=3).map(|id| (id, REGION.to_owned(), Addresses::of(first + id, ip), None));
     let mut cluster = Cluster::of("test", ip, nodes.collect());
     cluster.start().await;
     cluster.init().await;
@@ -109,7 +109,7 @@ async fn a_cluster_over_ipv6_goes_on_without_its_leader() {
             Some(cluster.node(leader).url().as_str())
         );
     }
-    let status = done(&cluster.cli(&["status"]).await);
+    let status = assert_success(&cluster.cli(&["status"]).await);
     assert!(status.contains(REGION), "{status}");
 
     cluster.node_mut(leader).kill().await;
@@ -117,7 +117,7 @@ async fn a_cluster_over_ipv6_goes_on_without_its_leader() {
     let granted = cluster.client().acquire("r", &request, "over-ipv6", |_| {}).await;
     assert!(granted.is_ok(), "{granted:?}");
     cluster.node_mut(leader).start().await;
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
 }
 
 /// A request is relayed to the other region by host name, and the response names that region's
@@ -126,7 +126,7 @@ async fn a_cluster_over_ipv6_goes_on_without_its_leader() {
 async fn regions_reach_each_other_by_name() {
     let _turn = Turn::shared();
     let (ip, first) = (IpAddr::from(Ipv4Addr::LOCALHOST), first_port() + 3);
-    let node = |id, region: &str| (id, region.to_owned(), Place::of(first + id, ip), None);
+    let node = |id, region: &str| (id, region.to_owned(), Addresses::of(first + id, ip), None);
     let mut cluster = Cluster::of("test", ip, vec![node(1, "eu"), node(2, "us")]);
     let text = fs::read_to_string(&cluster.file).unwrap();
     fs::write(&cluster.file, text.replace("127.0.0.1", "localhost")).unwrap();

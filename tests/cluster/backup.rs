@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, GLOBAL, done};
+use crate::cluster::{Cluster, GLOBAL, assert_success};
 use crate::harness::{Answer, Client, concurrency, eventually, run};
 use crate::turn::Turn;
 
@@ -84,7 +84,7 @@ struct Given {
 impl Given {
     /// Asserts that a restored cluster has exactly the backup's leases, and reuses no fencing token
     /// or log index.
-    async fn goes_on(&mut self, admin: &Client) {
+    async fn assert_restored(&mut self, admin: &Client) {
         for lease in &self.held {
             let now = admin.lease(&lease.id()).await;
             assert_eq!(now.is(200).str("state"), "held");
@@ -120,7 +120,7 @@ async fn found_from(cluster: &mut Cluster, key: &str, file: &str) {
     let ids: Vec<u64> = cluster.members.keys().copied().collect();
     let (last, others) = ids.split_last().unwrap();
     for id in others {
-        let said = done(&restore(cluster, *id, file).await);
+        let said = assert_success(&restore(cluster, *id, file).await);
         for words in ["cluster init", "administrator", "ratequeue key revoke"] {
             assert!(said.contains(words), "{said}");
         }
@@ -130,10 +130,10 @@ async fn found_from(cluster: &mut Cluster, key: &str, file: &str) {
     let said = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success() && said.contains("[4] were not"), "{said}");
     cluster.node_mut(*last).kill().await;
-    done(&restore(cluster, *last, file).await);
+    assert_success(&restore(cluster, *last, file).await);
     cluster.node_mut(*last).start().await;
     // No API key is needed: the backup's keys take effect only after the bootstrap.
-    done(&cluster.cli(&["init"]).await);
+    assert_success(&cluster.cli(&["init"]).await);
 }
 
 /// Kills and restarts every node, to check that the restored data is intact on disk.
@@ -141,7 +141,7 @@ async fn start_again(cluster: &mut Cluster) {
     for member in cluster.members.values_mut() {
         member.kill().await;
         let data = member.data.to_str().unwrap();
-        let said = done(&run(&["verify", "--data", data], &[]).await);
+        let said = assert_success(&run(&["verify", "--data", data], &[]).await);
         assert_eq!(said.matches("  ok  ").count(), 8, "{said}");
     }
     cluster.start().await;
@@ -153,7 +153,7 @@ async fn start_again(cluster: &mut Cluster) {
 #[tokio::test]
 async fn a_cluster_that_lost_everything_goes_on_from_its_backup() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described_in(&[(EU, 3), (US, 1)]);
+    let mut cluster = Cluster::configured_in(&[(EU, 3), (US, 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
     let key = cluster.start_with_keys().await;
@@ -169,7 +169,7 @@ async fn a_cluster_that_lost_everything_goes_on_from_its_backup() {
     let (on, mut working) = callers(&admin);
     let file = cluster.tree().path().join("all.rqb");
     let file = file.to_str().unwrap();
-    let said = done(&cli(&cluster, &key, &["backup", "--to", file]).await);
+    let said = assert_success(&cli(&cluster, &key, &["backup", "--to", file]).await);
     assert!(said.contains("groups eu us global"), "{said}");
     on.store(false, Ordering::SeqCst);
     let mut highest = 0;
@@ -189,12 +189,12 @@ async fn a_cluster_that_lost_everything_goes_on_from_its_backup() {
         start_again(&mut cluster).await;
         let admin = cluster.at(1).with_key(&key);
         assert_eq!(limits(&admin).await, before);
-        given.goes_on(&admin).await;
+        given.assert_restored(&admin).await;
     }
 
     // A node that joins later has neither the backup nor a log that starts from it.
-    cluster.describe_in(EU, 5).start().await;
-    done(&cli(&cluster, &key, &["cluster", "add-node", "--id", "5"]).await);
+    cluster.configure_node_in(EU, 5).start().await;
+    assert_success(&cli(&cluster, &key, &["cluster", "add-node", "--id", "5"]).await);
     let digest = |node: u64| {
         let client = cluster.at(node).with_key(&key);
         async move { client.get("/v1/cluster").await.is(200).body["groups"][EU].clone() }
@@ -213,20 +213,20 @@ async fn a_node_of_a_formed_cluster_is_not_restored() {
     let mut cluster = Cluster::formed(3).await;
     let file = cluster.tree().path().join("all.rqb");
     let file = file.to_str().unwrap();
-    done(&cli(&cluster, "", &["backup", "--to", file]).await);
+    assert_success(&cli(&cluster, "", &["backup", "--to", file]).await);
 
     cluster.node_mut(2).kill().await;
     let refused = restore(&cluster, 2, file).await;
     assert_eq!(refused.status.code(), Some(78), "its folder is in use");
     fs::remove_dir_all(&cluster.node(2).data).unwrap();
-    done(&restore(&cluster, 2, file).await);
+    assert_success(&restore(&cluster, 2, file).await);
     cluster.node_mut(2).start().await;
     let refused = cluster.cli(&["init"]).await;
     let said = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success() && said.contains("replace-node"), "{said}");
     assert!(cluster.at(2).get("/v1/cluster").await.is(200).body["cluster_id"].is_null());
 
-    let said = done(&run(&["verify", "--backup", file], &[]).await);
+    let said = assert_success(&run(&["verify", "--backup", file], &[]).await);
     assert_eq!(said.matches("  ok  ").count(), 3, "{said}");
     let mut bytes = fs::read(file).unwrap();
     let middle = bytes.len() / 2;

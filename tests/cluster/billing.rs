@@ -8,10 +8,10 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::backup::{lose_everything, restore};
-use crate::cluster::{Cluster, GLOBAL, done, failed};
+use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success};
 use crate::harness::billing::{cap, stable_day};
 use crate::harness::{Answer, Client, concurrency, eventually, run};
-use crate::regions::{EU, US, near};
+use crate::regions::{EU, US, local_regions};
 use crate::turn::Turn;
 
 /// Retries a request with one key at each node in turn, until it is decided.
@@ -63,7 +63,9 @@ async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover
     assert_eq!(delivered.borrow().len(), 100);
     assert_eq!(cluster.at(follower).cap_used("tenant:acme").await, 100);
     cluster.node_mut(follower).kill().await;
-    done(&run(&["verify-log", "--data", cluster.node(follower).data.to_str().unwrap()], &[]).await);
+    assert_success(
+        &run(&["verify-log", "--data", cluster.node(follower).data.to_str().unwrap()], &[]).await,
+    );
 }
 
 #[tokio::test]
@@ -98,23 +100,25 @@ async fn usage_and_open_bills_survive_a_repeated_release_a_failover_and_a_restor
 
     cluster.node_mut(leader).start().await;
     let file = cluster.tree().path().join("backup").to_str().unwrap().to_owned();
-    done(&run(&["backup", "--cluster", cluster.file.to_str().unwrap(), "--to", &file], &[]).await);
+    assert_success(
+        &run(&["backup", "--cluster", cluster.file.to_str().unwrap(), "--to", &file], &[]).await,
+    );
     lose_everything(&mut cluster).await;
     for id in 1..=3 {
-        done(&restore(&cluster, id, &file).await);
+        assert_success(&restore(&cluster, id, &file).await);
     }
     cluster.start().await;
     cluster.init().await;
     release(&first, 1).await;
     release(&second, 2).await;
     assert_eq!(node.get("/v1/resources/r").await.body, defined.body);
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
 }
 
 #[tokio::test]
 async fn budgets_keep_to_their_region_and_usage_spans_all() {
     let _turn = Turn::shared();
-    let (_, mut cluster) = (stable_day().await, near(&[(EU, 3), (US, 1)]).await);
+    let (_, mut cluster) = (stable_day().await, local_regions(&[(EU, 3), (US, 1)]).await);
     let node = cluster.at(1).clone();
     for placement in [EU, GLOBAL, US] {
         node.delete("/v1/resources/r").await;
@@ -160,13 +164,17 @@ async fn budgets_keep_to_their_region_and_usage_spans_all() {
     let page = node.get("/v1/usage?lane=eu-west-1").await;
     assert!(page.is(200).body["unreachable"].as_array().unwrap().contains(&json!(US)));
     assert_eq!(page.body["items"][0]["used"], 5);
-    failed(&run(&["usage", "--url", &node.url()], &[]).await, 1, &["the list is incomplete", US]);
+    assert_failure(
+        &run(&["usage", "--url", &node.url()], &[]).await,
+        1,
+        &["the list is incomplete", US],
+    );
 }
 
 #[tokio::test]
 async fn the_settings_need_level_5_but_a_release_and_a_read_of_usage_do_not() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described_in(&[(EU, 1), (US, 1)]);
+    let mut cluster = Cluster::configured_in(&[(EU, 1), (US, 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
     cluster.node_mut(2).level_max = Some(4);

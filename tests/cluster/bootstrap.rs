@@ -10,7 +10,7 @@ use ratequeue_api::client::Client;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, GLOBAL, done, failed, stdout};
+use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success, stdout};
 use crate::harness::{concurrency, eventually, run};
 use crate::load::Load;
 use crate::member::Member;
@@ -26,7 +26,7 @@ pub async fn cluster_ids(cluster: &Cluster) -> Vec<Value> {
 }
 
 /// Asserts that all running nodes belong to the same cluster, and returns its id.
-pub async fn is_one_cluster(cluster: &Cluster) -> Value {
+pub async fn assert_one_cluster(cluster: &Cluster) -> Value {
     let ids = cluster_ids(cluster).await;
     assert!(
         ids.iter().all(|id| id.is_string() && *id == ids[0]),
@@ -67,13 +67,13 @@ async fn a_node_that_is_in_no_cluster_says_so() {
 async fn forming_a_cluster_twice_forms_it_once() {
     let _turn = Turn::shared();
     let cluster = Cluster::started(3).await;
-    let first = done(&cluster.cli(&["init"]).await);
+    let first = assert_success(&cluster.cli(&["init"]).await);
     assert!(first.contains("cluster test (") && first.contains("is formed: 3 nodes"), "{first}");
-    let id = is_one_cluster(&cluster).await;
+    let id = assert_one_cluster(&cluster).await;
     assert!(first.contains(id.as_str().unwrap()), "{first}");
     cluster.at(3).create("kept", concurrency(1)).await;
-    assert_eq!(done(&cluster.cli(&["init"]).await), first);
-    assert_eq!(is_one_cluster(&cluster).await, id);
+    assert_eq!(assert_success(&cluster.cli(&["init"]).await), first);
+    assert_eq!(assert_one_cluster(&cluster).await, id);
     cluster.at(1).get("/v1/resources/kept").await.is(200);
 }
 
@@ -85,8 +85,8 @@ async fn forming_a_cluster_by_several_at_once_forms_one() {
         let all = futures::future::join_all((0..4).map(|_| cluster.cli(&["init"]))).await;
         // An `init` may fail because another is in progress, but none may create a second cluster.
         assert!(all.iter().any(|output| output.status.success()), "{all:?}");
-        done(&cluster.cli(&["init"]).await);
-        is_one_cluster(&cluster).await;
+        assert_success(&cluster.cli(&["init"]).await);
+        assert_one_cluster(&cluster).await;
         cluster.at(1).create("works", concurrency(1)).await;
     }
 }
@@ -94,18 +94,22 @@ async fn forming_a_cluster_by_several_at_once_forms_one() {
 #[tokio::test]
 async fn a_cluster_is_formed_only_when_all_its_nodes_run() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     cluster.node_mut(1).start().await;
-    failed(&cluster.cli(&["init"]).await, 1, &["[2, 3]", "are unreachable", "start them first"]);
+    assert_failure(
+        &cluster.cli(&["init"]).await,
+        1,
+        &["[2, 3]", "are unreachable", "start them first"],
+    );
     assert_eq!(cluster_ids(&cluster).await, [Value::Null]);
     cluster.node_mut(2).start().await;
     cluster.node_mut(3).start().await;
     cluster.init().await;
-    is_one_cluster(&cluster).await;
+    assert_one_cluster(&cluster).await;
 }
 
 /// Asserts that no running node knows a voter of any group.
-pub async fn is_not_formed(cluster: &Cluster) {
+pub async fn assert_not_bootstrapped(cluster: &Cluster) {
     for member in cluster.running() {
         let view = member.client.get("/v1/cluster").await;
         let groups = view.is(200).body["groups"].as_object().unwrap().clone();
@@ -142,27 +146,31 @@ async fn a_cluster_is_not_formed_with_a_peer_address_that_a_node_does_not_have()
     let init = async |file: &Path| {
         run(&["cluster", "init", "--cluster", file.to_str().unwrap()], &[]).await
     };
-    failed(
+    assert_failure(
         &init(&wrong).await,
         1,
         &["node 2", &typo.to_string(), "nothing was changed", "cluster init"],
     );
-    is_not_formed(&cluster).await;
+    assert_not_bootstrapped(&cluster).await;
 
     // Each address is reachable, but belongs to the wrong node.
     let swapped = file_with(&cluster, "swapped.toml", &[(peer(2), peer(3)), (peer(3), peer(2))]);
-    failed(&init(&swapped).await, 1, &["node 2", &peer(3).to_string(), "nothing was changed"]);
-    is_not_formed(&cluster).await;
+    assert_failure(
+        &init(&swapped).await,
+        1,
+        &["node 2", &peer(3).to_string(), "nothing was changed"],
+    );
+    assert_not_bootstrapped(&cluster).await;
 
     cluster.init().await;
-    is_one_cluster(&cluster).await;
+    assert_one_cluster(&cluster).await;
     cluster.at(1).create("works", concurrency(1)).await;
 }
 
 #[tokio::test]
 async fn a_cluster_is_not_formed_while_a_node_listens_elsewhere_than_the_file_says() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     let (place, typo) = (cluster.node(3).place, unused(&cluster, 3));
     let wrong = file_with(&cluster, "typo.toml", &[(place.peer, typo)]);
     let (right, dir) = (cluster.file.clone(), cluster.tree().path().to_owned());
@@ -175,8 +183,8 @@ async fn a_cluster_is_not_formed_while_a_node_listens_elsewhere_than_the_file_sa
         "nothing was formed",
         "cluster init",
     ];
-    failed(&cluster.cli(&["init"]).await, 1, &words);
-    is_not_formed(&cluster).await;
+    assert_failure(&cluster.cli(&["init"]).await, 1, &words);
+    assert_not_bootstrapped(&cluster).await;
 
     // With the correct file, node 3 completes the bootstrap that the other nodes have already
     // joined.
@@ -185,7 +193,7 @@ async fn a_cluster_is_not_formed_while_a_node_listens_elsewhere_than_the_file_sa
     cluster.members.insert(3, Member::new(3, place, &right, &dir, None));
     cluster.node_mut(3).start().await;
     cluster.init().await;
-    assert_eq!(is_one_cluster(&cluster).await, id);
+    assert_eq!(assert_one_cluster(&cluster).await, id);
     cluster.at(3).create("works", concurrency(1)).await;
 }
 
@@ -194,7 +202,7 @@ async fn a_node_of_another_cluster_is_refused() {
     let _turn = Turn::shared();
     let mut other = Cluster::formed(3).await;
     let mut cluster = Cluster::started(3).await;
-    let theirs = is_one_cluster(&other).await;
+    let theirs = assert_one_cluster(&other).await;
 
     // Node 2 starts with the data directory of the other cluster's node 2.
     for member in other.members.values_mut() {
@@ -206,7 +214,7 @@ async fn a_node_of_another_cluster_is_refused() {
     fs::rename(&other.node(2).data, &cluster.node(2).data).unwrap();
     cluster.node_mut(2).start().await;
 
-    failed(
+    assert_failure(
         &cluster.cli(&["init"]).await,
         1,
         &["node 2 belongs to another cluster", theirs.as_str().unwrap()],
@@ -229,8 +237,8 @@ async fn a_node_that_lost_its_data_does_not_come_back_under_its_id() {
     cluster.node_mut(wiped).start().await;
     let (id, with) =
         (format!("node {wiped} is empty"), format!("replace-node --id {wiped} --with NEW"));
-    failed(&cluster.cli(&["init"]).await, 1, &[&id, &with]);
-    failed(
+    assert_failure(&cluster.cli(&["init"]).await, 1, &[&id, &with]);
+    assert_failure(
         &cluster.cli(&["add-node", "--id", &wiped.to_string()]).await,
         1,
         &["lost its data", &with],
@@ -267,7 +275,7 @@ async fn a_directory_of_another_node_or_cluster_is_rejected() {
     let data = |id: u64| cluster.node(id).data.to_str().unwrap().to_owned();
     let (one, two) = (data(1), data(2));
     let output = run(&["node", "--cluster", &file, "--id", "1", "--data", &two], &[]).await;
-    failed(&output, 78, &[&two, "belongs to another node", "'2'", "'1'"]);
+    assert_failure(&output, 78, &[&two, "belongs to another node", "'2'", "'1'"]);
     let renamed = cluster
         .tree()
         .file("renamed.toml", &fs::read_to_string(&file).unwrap().replace("test", "prod"));
@@ -275,9 +283,9 @@ async fn a_directory_of_another_node_or_cluster_is_rejected() {
     let output =
         run(&["node", "--cluster", renamed.to_str().unwrap(), "--id", "1", "--data", &one], &[])
             .await;
-    failed(&output, 78, &[&one, "'test'", "'prod'"]);
+    assert_failure(&output, 78, &[&one, "'test'", "'prod'"]);
     let output = run(&["node", "--cluster", &file, "--id", "9", "--data", &one], &[]).await;
-    failed(&output, 2, &["has no node 9", "[1, 2, 3]"]);
+    assert_failure(&output, 2, &["has no node 9", "[1, 2, 3]"]);
 
     // The rejected starts have not corrupted the data directories.
     cluster.start().await;
@@ -287,7 +295,7 @@ async fn a_directory_of_another_node_or_cluster_is_rejected() {
 #[tokio::test]
 async fn an_error_in_a_cluster_file_names_its_location() {
     let _turn = Turn::shared();
-    let cluster = Cluster::described(3);
+    let cluster = Cluster::configured(3);
     let good = fs::read_to_string(&cluster.file).unwrap();
 
     for (wrong, words) in [
@@ -307,7 +315,7 @@ async fn an_error_in_a_cluster_file_names_its_location() {
             vec!["cluster", "status", "--cluster", file],
             vec!["node", "--id", "1", "--data", "never-made", "--cluster", file],
         ] {
-            failed(&run(&args, &[]).await, 2, &[&words[..], &["wrong.toml"]].concat());
+            assert_failure(&run(&args, &[]).await, 2, &[&words[..], &["wrong.toml"]].concat());
         }
     }
 
@@ -349,7 +357,7 @@ async fn all_nodes_may_stop_at_once_and_come_back() {
     cluster.at(1).create("kept", concurrency(3)).await;
     let held = cluster.at(2).granted("kept", json!({"ttl_ms": 600_000})).await.id();
     let load = Load::start(&cluster.urls([1, 2, 3]), "kept", 4);
-    load.goes_on(20).await;
+    load.wait_for_grants(20).await;
 
     for member in cluster.members.values() {
         member.signal(Signal::KILL);
@@ -364,10 +372,10 @@ async fn all_nodes_may_stop_at_once_and_come_back() {
         member.ready().await;
     }
 
-    load.goes_on(20).await;
-    load.stop().await.nothing_failed();
+    load.wait_for_grants(20).await;
+    load.stop().await.assert_no_failures();
     assert_eq!(cluster.at(3).lease(&held).await.is(200).str("state"), "held");
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
     let client = Client::new(&cluster.urls([1]), None, Duration::from_secs(5)).unwrap();
     assert!(client.cluster().await.is_ok());
 
@@ -382,12 +390,12 @@ async fn all_nodes_may_stop_at_once_and_come_back() {
 #[tokio::test]
 async fn repeating_init_with_a_key_creates_no_further_key() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     let key = cluster.start_with_keys().await;
     for target in [["--cluster", cluster.file.to_str().unwrap()], ["--url", &cluster.node(2).url()]]
     {
         let args = [&["cluster", "init"], &target[..]].concat();
-        let output = done(&run(&args, &[("RATEQUEUE_API_KEY", &key)]).await);
+        let output = assert_success(&run(&args, &[("RATEQUEUE_API_KEY", &key)]).await);
         assert_eq!(output.lines().count(), 1, "{output}");
     }
     let keys = cluster.at(1).with_key(&key).get("/v1/keys").await;

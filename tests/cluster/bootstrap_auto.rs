@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use crate::cluster::{Cluster, done};
+use crate::cluster::{Cluster, assert_success};
 use crate::harness::{concurrency, eventually, key_in, run};
 use crate::turn::Turn;
 
@@ -18,7 +18,7 @@ async fn first_key(cluster: &Cluster) -> (PathBuf, String) {
 #[tokio::test]
 async fn nodes_form_their_cluster_once_all_are_there() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     for member in cluster.members.values_mut() {
         member.args.extend(["--form", "--auth=on"].map(str::to_owned));
     }
@@ -57,7 +57,7 @@ async fn nodes_form_their_cluster_once_all_are_there() {
 #[tokio::test]
 async fn a_node_that_lost_its_data_forms_no_second_cluster() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     for member in cluster.members.values_mut() {
         member.args.extend(["--form", "--auth=on"].map(str::to_owned));
     }
@@ -79,14 +79,14 @@ async fn a_node_that_lost_its_data_forms_no_second_cluster() {
 #[tokio::test]
 async fn one_node_that_is_asked_forms_the_cluster() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     for member in cluster.members.values_mut() {
         member.args.push("--auth=on".to_owned());
     }
     cluster.start().await;
     // Any node can run the bootstrap, so the command does not need to reach the others.
     let url = cluster.node(2).url();
-    let said = done(&run(&["cluster", "init", "--url", &url], &[]).await);
+    let said = assert_success(&run(&["cluster", "init", "--url", &url], &[]).await);
     assert!(said.contains("is formed: 3 nodes"), "{said}");
     let key = said.lines().find_map(key_in).expect("it prints the first key");
     for id in 1..=3 {
@@ -94,5 +94,5 @@ async fn one_node_that_is_asked_forms_the_cluster() {
     }
     cluster.at(3).with_key(key).create("work", concurrency(1)).await;
     let again = run(&["cluster", "init", "--url", &url], &[("RATEQUEUE_API_KEY", key)]).await;
-    assert!(done(&again).contains("is formed: 3 nodes"));
+    assert!(assert_success(&again).contains("is formed: 3 nodes"));
 }

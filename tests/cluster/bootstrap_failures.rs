@@ -5,8 +5,8 @@ use std::fs;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::bootstrap::{cluster_ids, is_not_formed, is_one_cluster};
-use crate::cluster::{Cluster, GLOBAL, REGION, failed};
+use crate::bootstrap::{assert_not_bootstrapped, assert_one_cluster, cluster_ids};
+use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure};
 use crate::harness::{Answer, concurrency, eventually, run};
 use crate::member::Member;
 use crate::turn::Turn;
@@ -26,7 +26,7 @@ async fn adopt(cluster: &Cluster, id: u64, cluster_id: &str, founding: Option<Va
 #[tokio::test]
 async fn a_node_in_another_region_than_the_file_says_is_not_founded_with() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     let (place, dir) = (cluster.node(3).place, cluster.tree().path().to_owned());
     let text = fs::read_to_string(&cluster.file).unwrap();
     let line = text.lines().find(|line| line.contains("id = 3")).unwrap().to_owned();
@@ -36,22 +36,22 @@ async fn a_node_in_another_region_than_the_file_says_is_not_founded_with() {
     cluster.members.insert(3, Member::new(3, place, &other, &dir, None));
     cluster.start().await;
 
-    failed(
+    assert_failure(
         &cluster.cli(&["init"]).await,
         1,
         &["node 3", "region us, not eu", "nothing was formed"],
     );
-    is_not_formed(&cluster).await;
+    assert_not_bootstrapped(&cluster).await;
 }
 
 #[tokio::test]
 async fn nodes_that_were_adopted_to_join_never_found_a_cluster() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(2).await;
-    let id = is_one_cluster(&cluster).await;
+    let id = assert_one_cluster(&cluster).await;
     // Start the nodes of a new region with a cluster file that lists only that region.
     for node in [3, 4] {
-        cluster.describe_in("us", node);
+        cluster.configure_node_in("us", node);
     }
     let text = fs::read_to_string(&cluster.file).unwrap();
     let (head, us) = (text.lines().next().unwrap(), &text[text.find("[regions.us]").unwrap()..]);
@@ -67,7 +67,7 @@ async fn nodes_that_were_adopted_to_join_never_found_a_cluster() {
 
     // A bootstrap would create a second global group with the same cluster id.
     let output = run(&["cluster", "init", "--cluster", partial.to_str().unwrap()], &[]).await;
-    failed(&output, 1, &["adopted to join a cluster", "empty data directory"]);
+    assert_failure(&output, 1, &["adopted to join a cluster", "empty data directory"]);
     for node in [3, 4] {
         let groups = cluster.at(node).get("/v1/cluster").await.is(200).body["groups"].clone();
         assert_eq!((&groups["us"]["voters"], &groups[GLOBAL]["voters"]), (&json!([]), &json!([])));
@@ -94,10 +94,10 @@ async fn a_founding_that_broke_off_goes_on_where_it_stopped() {
     cluster.node_mut(2).kill().await;
     fs::remove_dir_all(&cluster.node(2).data).unwrap();
     cluster.node_mut(2).start().await;
-    is_not_formed(&cluster).await;
+    assert_not_bootstrapped(&cluster).await;
 
     cluster.init().await;
-    assert_eq!(is_one_cluster(&cluster).await, id);
+    assert_eq!(assert_one_cluster(&cluster).await, id);
     cluster.at(3).create("works", concurrency(1)).await;
 }
 
@@ -143,7 +143,7 @@ async fn is_formed(cluster: &Cluster, at: u64, group: &str) -> bool {
 async fn a_node_that_loses_its_directory_before_the_global_group_exists_bootstraps_again() {
     let _turn = Turn::shared();
     for _ in 0..FOUNDINGS_MAX {
-        let mut cluster = Cluster::described_in(&[("eu", 2), ("us", 1)]);
+        let mut cluster = Cluster::configured_in(&[("eu", 2), ("us", 1)]);
         cluster.start().await;
         let mut init = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
         let mut init = init
@@ -166,7 +166,7 @@ async fn a_node_that_loses_its_directory_before_the_global_group_exists_bootstra
         fs::remove_dir_all(&cluster.node(3).data).unwrap();
         cluster.node_mut(3).start().await;
         cluster.init().await;
-        is_one_cluster(&cluster).await;
+        assert_one_cluster(&cluster).await;
         for region in ["eu", "us"] {
             let body = json!({"placement": region, "limits": concurrency(1)});
             cluster.at(1).put(&format!("/v1/resources/in-{region}"), body).await.is(201);

@@ -11,9 +11,9 @@ use std::time::Duration;
 use ratequeue_api::client;
 use serde_json::Value;
 
-use crate::addresses::{Place, loopback};
+use crate::addresses::{Addresses, loopback};
 use crate::harness::{Client, Tree, eventually, run};
-use crate::load::Story;
+use crate::load::History;
 use crate::member::Member;
 
 /// The region of single-region clusters.
@@ -23,10 +23,10 @@ pub const REGION: &str = "eu";
 pub const GLOBAL: &str = "global";
 
 /// A node in the cluster file: its id, region, addresses and optional network namespace.
-pub type Described = (u64, String, Place, Option<String>);
+pub type NodeSpec = (u64, String, Addresses, Option<String>);
 
 /// The time for which a client retries a request.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A cluster of node processes. If the test fails, it prints the cluster status and the nodes'
 /// logs.
@@ -36,7 +36,7 @@ pub struct Cluster {
     pub file: PathBuf,
     pub members: BTreeMap<u64, Member>,
     /// The region and addresses of every node in the cluster file, including nodes that never ran.
-    places: BTreeMap<u64, (String, Place)>,
+    places: BTreeMap<u64, (String, Addresses)>,
     /// The `[global]` section of the cluster file.
     pub global: String,
     /// The CA certificate, if the cluster uses TLS.
@@ -47,22 +47,23 @@ pub struct Cluster {
 
 impl Cluster {
     /// Writes a cluster file with `nodes` nodes in one region, without starting them.
-    pub fn described(nodes: usize) -> Self {
-        Self::described_in(&[(REGION, nodes)])
+    pub fn configured(nodes: usize) -> Self {
+        Self::configured_in(&[(REGION, nodes)])
     }
 
     /// Writes a cluster file with the given number of nodes per region, without starting them. Ids
     /// count from 1, region by region.
-    pub fn described_in(regions: &[(&str, usize)]) -> Self {
+    pub fn configured_in(regions: &[(&str, usize)]) -> Self {
         let ip = loopback();
         let named = regions.iter().flat_map(|(region, nodes)| std::iter::repeat_n(*region, *nodes));
-        let nodes =
-            (1..).zip(named).map(|(id, region)| (id, region.to_owned(), Place::of(id, ip), None));
+        let nodes = (1..)
+            .zip(named)
+            .map(|(id, region)| (id, region.to_owned(), Addresses::of(id, ip), None));
         Self::of("test", ip, nodes.collect())
     }
 
     /// Writes a cluster file with exactly these nodes, without starting them.
-    pub fn of(name: &str, ip: IpAddr, nodes: Vec<Described>) -> Self {
+    pub fn of(name: &str, ip: IpAddr, nodes: Vec<NodeSpec>) -> Self {
         let tree = Tree::new();
         let file = tree.path().join("cluster.toml");
         let member =
@@ -78,11 +79,11 @@ impl Cluster {
 
     /// Creates certificates for all nodes and returns their directory. Afterwards, [`Cluster::cli`]
     /// and [`Cluster::client`] connect over TLS.
-    pub async fn certify(&mut self) -> PathBuf {
+    pub async fn create_certificates(&mut self) -> PathBuf {
         let (file, certs) = (self.file.to_str().unwrap(), self.tree.path().join("certs"));
         for what in ["ca", "node"] {
             let dir = certs.to_str().unwrap();
-            done(&run(&["cert", what, "--cluster", file, "--dir", dir], &[]).await);
+            assert_success(&run(&["cert", what, "--cluster", file, "--dir", dir], &[]).await);
         }
         self.ca = Some(certs.join("ca.crt"));
         certs
@@ -90,7 +91,7 @@ impl Cluster {
 
     /// Starts `nodes` nodes without bootstrapping the cluster.
     pub async fn started(nodes: usize) -> Self {
-        let mut cluster = Self::described(nodes);
+        let mut cluster = Self::configured(nodes);
         cluster.start().await;
         cluster
     }
@@ -106,7 +107,7 @@ impl Cluster {
     pub async fn start(&mut self) {
         self.members.values_mut().for_each(Member::spawn);
         for member in self.members.values() {
-            member.answers().await;
+            member.wait_serving().await;
         }
     }
 
@@ -114,7 +115,7 @@ impl Cluster {
     pub async fn start_with_keys(&mut self) -> String {
         self.members.values_mut().for_each(|member| member.args.push("--auth=on".to_owned()));
         self.start().await;
-        let said = done(&self.cli(&["init"]).await);
+        let said = assert_success(&self.cli(&["init"]).await);
         let key =
             said.lines().find_map(|line| line.trim().strip_prefix("export RATEQUEUE_API_KEY="));
         key.unwrap_or_else(|| panic!("no key in {said}")).to_owned()
@@ -122,7 +123,7 @@ impl Cluster {
 
     /// Bootstraps the cluster and waits until every node is ready.
     pub async fn init(&self) {
-        done(&self.cli(&["init"]).await);
+        assert_success(&self.cli(&["init"]).await);
         let one_version = self.members.values().all(Member::is_current);
         for member in self.members.values() {
             member.ready().await;
@@ -155,13 +156,13 @@ impl Cluster {
     }
 
     /// Adds a node in [`REGION`] to the cluster file, without starting it.
-    pub fn describe(&mut self, id: u64) -> &mut Member {
-        self.describe_in(REGION, id)
+    pub fn configure_node(&mut self, id: u64) -> &mut Member {
+        self.configure_node_in(REGION, id)
     }
 
     /// Adds a node to the cluster file, without starting it.
-    pub fn describe_in(&mut self, region: &str, id: u64) -> &mut Member {
-        let place = Place::of(id, self.ip);
+    pub fn configure_node_in(&mut self, region: &str, id: u64) -> &mut Member {
+        let place = Addresses::of(id, self.ip);
         self.places.insert(id, (region.to_owned(), place));
         self.write();
         let member = Member::new(id, place, &self.file, self.tree.path(), None);
@@ -170,7 +171,7 @@ impl Cluster {
 
     /// Assigns new addresses to a stopped node, and updates the cluster file.
     pub fn relocate(&mut self, id: u64) {
-        let place = Place::of(id + 1_000, self.ip);
+        let place = Addresses::of(id + 1_000, self.ip);
         let region = self.region_of(id).to_owned();
         self.places.insert(id, (region, place));
         self.write();
@@ -179,7 +180,7 @@ impl Cluster {
     }
 
     /// Removes a node from the cluster file.
-    pub fn forget(&mut self, id: u64) {
+    pub fn remove_from_file(&mut self, id: u64) {
         self.places.remove(&id);
         self.write();
     }
@@ -202,20 +203,21 @@ impl Cluster {
 
     /// Kills every node and verifies its log: no limit was exceeded, and every grant that a client
     /// received is logged with the same fencing token and log index.
-    pub async fn verify(mut self, resource: &str, story: &Story) {
-        for member in self.members.values_mut().filter(|member| member.runs()) {
+    pub async fn verify(mut self, resource: &str, history: &History) {
+        for member in self.members.values_mut().filter(|member| member.is_running()) {
             member.kill().await;
         }
 
         let mut found = 0;
         for member in self.members.values() {
             let data = member.data.to_str().unwrap();
-            let verdicts = done(&run(&["verify-log", "--data", data, "--json"], &[]).await);
+            let verdicts =
+                assert_success(&run(&["verify-log", "--data", data, "--json"], &[]).await);
             let verdicts: Value = serde_json::from_str(&verdicts).unwrap();
             let first = verdicts[0]["first_index"].as_u64().unwrap();
             let dump = ["log", "dump", "--data", data, "--resource", resource, "--json"];
-            let granted = granted_in(&done(&run(&dump, &[]).await));
-            for grant in story.grants.iter().filter(|grant| grant.log_index >= first) {
+            let granted = granted_in(&assert_success(&run(&dump, &[]).await));
+            for grant in history.grants.iter().filter(|grant| grant.log_index >= first) {
                 let told = (grant.token, grant.log_index);
                 assert_eq!(
                     granted.get(&grant.lease),
@@ -245,7 +247,7 @@ impl Cluster {
     }
 
     pub fn running(&self) -> impl Iterator<Item = &Member> {
-        self.members.values().filter(|member| member.runs())
+        self.members.values().filter(|member| member.is_running())
     }
 
     /// Returns the URLs of these nodes as the comma-separated list that clients accept.
@@ -256,7 +258,7 @@ impl Cluster {
     /// Returns a Rust client with the URLs of all nodes.
     pub fn client(&self) -> client::Client {
         let urls = self.urls(self.members.keys().copied());
-        let client = client::Client::new(&urls, None, PATIENCE).unwrap();
+        let client = client::Client::new(&urls, None, CLIENT_TIMEOUT).unwrap();
         match &self.ca {
             Some(ca) => client.trusting(ca).unwrap(),
             None => client,
@@ -323,7 +325,7 @@ impl Cluster {
     }
 
     /// Waits until a node has reached the leader's current applied index.
-    pub async fn caught_up(&self, id: u64) {
+    pub async fn wait_caught_up(&self, id: u64) {
         let leader = self.leader().await;
         let target = self.at(leader).applied_index().await;
         eventually(&format!("node {id} has caught up to {target}"), || async {
@@ -333,14 +335,14 @@ impl Cluster {
         .await;
     }
 
-    /// Like [`Cluster::agree_on`], for the group of [`REGION`].
-    pub async fn agree(&self, ids: &[u64]) {
-        self.agree_on(REGION, ids).await;
+    /// Like [`Cluster::assert_converged_in`], for the group of [`REGION`].
+    pub async fn assert_converged(&self, ids: &[u64]) {
+        self.assert_converged_in(REGION, ids).await;
     }
 
     /// Waits until these nodes have the same applied index in a group, and asserts that their state
     /// digests match.
-    pub async fn agree_on(&self, group: &str, ids: &[u64]) {
+    pub async fn assert_converged_in(&self, group: &str, ids: &[u64]) {
         eventually(&format!("nodes {ids:?} have applied the same entries of {group}"), || async {
             let groups = self.groups_of(group).await;
             let of = |id: &u64| {
@@ -370,7 +372,7 @@ impl Drop for Cluster {
             let status =
                 status.args(["cluster", "status", "--json", "--cluster"]).arg(&self.file).output();
             println!("{}", status.map(|output| stdout(&output)).unwrap_or_default());
-            self.members.values().for_each(Member::show);
+            self.members.values().for_each(Member::print_log_tail);
         }
     }
 }
@@ -389,14 +391,14 @@ fn granted_in(dump: &str) -> HashMap<String, (u64, u64)> {
 
 /// Asserts that a command succeeded, and returns its stdout.
 #[track_caller]
-pub fn done(output: &Output) -> String {
+pub fn assert_success(output: &Output) -> String {
     assert!(output.status.success(), "{}\n{}\n{}", output.status, stdout(output), stderr(output));
     stdout(output)
 }
 
 /// Asserts a command's exit code and that its stderr contains each of `words`. Returns the stderr.
 #[track_caller]
-pub fn failed(output: &Output, code: i32, words: &[&str]) -> String {
+pub fn assert_failure(output: &Output, code: i32, words: &[&str]) -> String {
     let said = stderr(output);
     assert_eq!(output.status.code(), Some(code), "{}\n{said}", stdout(output));
     for word in words {

@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 
 use crate::cluster::Cluster;
 use crate::harness::{Answer, Client, concurrency, eventually, until};
-use crate::regions::{AP, EU, US, near};
+use crate::regions::{AP, EU, US, local_regions};
 use crate::turn::Turn;
 
 const CLAIM: Duration = Duration::from_millis(1_500);
@@ -71,7 +71,7 @@ async fn a_caller_that_dies_at_a_follower_costs_the_next_one_little() {
         leads.call(Method::POST, &format!("/v1/leases/{id}/release"), &[], None).await.is(200);
     }
 
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
 }
 
 /// The response to a batch waits for its slowest item. If the client disconnects before then, the
@@ -79,7 +79,7 @@ async fn a_caller_that_dies_at_a_follower_costs_the_next_one_little() {
 #[tokio::test]
 async fn a_client_that_dies_before_its_batch_response_holds_nothing() {
     let _turn = Turn::shared();
-    let cluster = near(&[(EU, 1), (US, 1), (AP, 1)]).await;
+    let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     for region in [EU, US, AP] {
         let body = json!({"placement": region, "limits": concurrency(1)});
         cluster.at(1).put(&format!("/v1/resources/{region}"), body).await.is(201);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, done};
+use crate::cluster::{Cluster, assert_success};
 use crate::harness::{concurrency, eventually, run};
 use crate::turn::Turn;
 
@@ -17,11 +17,11 @@ fn with(field: &str, value: Value) -> Value {
 #[tokio::test]
 async fn encoded_names_need_level_5_wherever_they_appear() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     cluster.node_mut(3).level_max = Some(4);
     cluster.start().await;
     cluster.init().await;
-    done(&cluster.cli(&["transfer-leader", "--to", "1"]).await);
+    assert_success(&cluster.cli(&["transfer-leader", "--to", "1"]).await);
     cluster.at(1).create("r", concurrency(100)).await;
     cluster.at(1).create_fast("fast", json!({"limits": concurrency(1_000)})).await;
     cluster.at(1).put("/v1/templates/users", with("match", json!("user:*"))).await.is(201);
@@ -77,7 +77,7 @@ async fn encoded_names_need_level_5_wherever_they_appear() {
     let fast = node.granted_fast("fast", json!({"lane": NAME})).await;
     assert_eq!(cluster.at(1).lease(&fast.id()).await.is(200).str("lane"), NAME);
     node.post("/v1/keys", key).await.is(201);
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
 }
 
 #[tokio::test]
@@ -89,7 +89,9 @@ async fn the_command_line_and_the_rust_client_encode_a_lane_once() {
     cluster.at(1).put("/v1/resources/r", body).await.is(201);
 
     let url = cluster.node(1).url();
-    done(&run(&["acquire", "r", "--url", &url, "--lane", "a|b", "--", "true"], &[]).await);
+    assert_success(
+        &run(&["acquire", "r", "--url", &url, "--lane", "a|b", "--", "true"], &[]).await,
+    );
     let client = cluster.client();
     assert!(client.request("r").lane("a|b").acquire().await.is_err());
     client.request("r").lane(NAME).acquire().await.unwrap();

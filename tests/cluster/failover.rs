@@ -41,7 +41,7 @@ async fn timed_leader_crashes_lose_no_lease_and_exceed_no_limit() {
     cluster.at(1).create("long", concurrency(1_000)).await;
     let (holder, queue) = form_a_line(&cluster).await;
     let load = Load::start(&cluster.urls([1, 2, 3]), "work", CALLERS);
-    load.goes_on(200).await;
+    load.wait_for_grants(200).await;
 
     let mut kills = Vec::new();
     for _ in 0..KILLS {
@@ -49,30 +49,35 @@ async fn timed_leader_crashes_lose_no_lease_and_exceed_no_limit() {
         let leader = cluster.leader().await;
         let at = Instant::now();
         cluster.node_mut(leader).kill().await;
-        load.goes_on(20).await;
+        load.wait_for_grants(20).await;
         let went_on = Instant::now();
         is_still_there(&cluster, &queue, &kept).await;
         cluster.node_mut(leader).start().await;
         cluster.node(leader).ready().await;
-        cluster.caught_up(leader).await;
+        cluster.wait_caught_up(leader).await;
         kills.push(Kill { at, went_on, back: Instant::now() });
-        load.goes_on(50).await;
+        load.wait_for_grants(50).await;
     }
 
-    let story = load.stop().await;
-    story.nothing_failed();
-    story.kept(LIMITS);
+    let history = load.stop().await;
+    history.assert_no_failures();
+    history.assert_within_limits(LIMITS);
     is_granted_in_order(&cluster, holder, &queue).await;
-    cluster.agree(&[1, 2, 3]).await;
-    let gaps: Vec<_> = kills.iter().map(|kill| story.longest_gap(kill.at, kill.went_on)).collect();
+    cluster.assert_converged(&[1, 2, 3]).await;
+    let gaps: Vec<_> =
+        kills.iter().map(|kill| history.longest_gap(kill.at, kill.went_on)).collect();
     let returns: Vec<_> =
-        kills.iter().map(|kill| story.longest_gap(kill.went_on, kill.back)).collect();
-    println!("failover: {} grants, at most {} held at once", story.grants.len(), story.held_max);
+        kills.iter().map(|kill| history.longest_gap(kill.went_on, kill.back)).collect();
+    println!(
+        "failover: {} grants, at most {} held at once",
+        history.grants.len(),
+        history.held_max
+    );
     println!("failover: gaps {gaps:.0?}, median {:.0?}", median(&gaps));
     println!("failover: gaps while the node came back {returns:.0?}");
     assert!(gaps.iter().all(|gap| *gap <= GAP_MAX), "a gap is over {GAP_MAX:?}: {gaps:?}");
     assert!(median(&gaps) <= MEDIAN_MAX, "the median of the gaps is over {MEDIAN_MAX:?}: {gaps:?}");
-    cluster.verify("work", &story).await;
+    cluster.verify("work", &history).await;
 }
 
 /// Acquires a lease that outlasts the test.

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::cluster::{Cluster, GLOBAL, stdout};
 use crate::harness::{concurrency, eventually, run};
-use crate::regions::{EU, US, near};
+use crate::regions::{EU, US, local_regions};
 use crate::turn::Turn;
 
 /// Starts three nodes with the fast resource `r`, and returns the leader and a follower.
@@ -96,7 +96,7 @@ async fn a_holder_that_shuts_down_gives_its_blocks_back() {
 #[tokio::test]
 async fn a_fast_global_resource_keeps_its_clients_in_their_region() {
     let _turn = Turn::shared();
-    let cluster = near(&[(EU, 2), (US, 2)]).await;
+    let cluster = local_regions(&[(EU, 2), (US, 2)]).await;
     let body = json!({"placement": "global", "limits": concurrency(1_000)});
     cluster.at(1).create_fast("r", body).await;
 

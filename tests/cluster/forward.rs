@@ -126,7 +126,7 @@ async fn every_call_is_answered_by_every_node() {
         assert_eq!(last.delete(&path).await.is(204).status, 204);
         node.get(&path).await.problem(404, "resource-not-found");
     }
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
 }
 
 #[tokio::test]
@@ -147,7 +147,7 @@ async fn the_same_key_is_the_same_lease_at_every_node() {
             .problem(422, "idempotency-conflict");
     }
 
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
     assert_eq!(cluster.at(3).leases("queue", "held").await.len(), 1);
 }
 

@@ -29,7 +29,7 @@ async fn an_idle_cluster_writes_nothing() {
     let (before, after) = eventually("a time without an election", || async {
         let terms = all(&cluster, "term").await;
         for group in [REGION, GLOBAL] {
-            cluster.agree_on(group, &[1, 2, 3]).await;
+            cluster.assert_converged_in(group, &[1, 2, 3]).await;
         }
         let before = all(&cluster, "last_log_index").await;
         until(Instant::now() + MEASURED).await;

@@ -3,7 +3,7 @@
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, REGION, done};
+use crate::cluster::{Cluster, REGION, assert_success};
 use crate::harness::{Answer, Client, eventually};
 use crate::netns::Cut;
 use crate::partition::network;
@@ -72,7 +72,7 @@ async fn timed_a_revoked_key_stays_valid_only_on_a_partitioned_node() {
 #[tokio::test]
 async fn invalid_keys_get_401_without_a_quorum() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     let key = cluster.start_with_keys().await;
     let admin = cluster.at(1).with_key(&key);
     eventually("the level is raised", async || admin.is_at_the_level().await.then_some(())).await;
@@ -96,7 +96,7 @@ async fn invalid_keys_get_401_without_a_quorum() {
 #[tokio::test]
 async fn a_supplied_first_key_is_the_only_one_after_init() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     let key = format!("rq_{}_{}", "a".repeat(16), "b".repeat(64));
     let flag = format!("--admin-key-file={}", cluster.tree().file("key", &key).display());
     for member in cluster.members.values_mut() {
@@ -104,7 +104,7 @@ async fn a_supplied_first_key_is_the_only_one_after_init() {
     }
     cluster.start().await;
     let init = cluster.cli(&["init"]).await;
-    assert!(!done(&init).contains("rq_"), "{init:?}");
+    assert!(!assert_success(&init).contains("rq_"), "{init:?}");
 
     let keys = cluster.at(2).with_key(&key).get("/v1/keys").await;
     assert_eq!(keys.is(200).body["items"].as_array().unwrap().len(), 1);

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, GLOBAL, REGION, done, failed};
+use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success};
 use crate::harness::{Answer, LEVEL, concurrency, eventually, until};
 use crate::turn::Turn;
 
@@ -42,12 +42,12 @@ async fn put_claimed(cluster: &Cluster, id: u64) -> Answer {
 #[tokio::test]
 async fn it_rises_once_the_last_member_can_follow() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     cluster.node_mut(OLD).level_max = Some(1);
     cluster.start().await;
     cluster.init().await;
     for leader in [OLD, 1] {
-        done(&cluster.cli(&["transfer-leader", "--to", &leader.to_string()]).await);
+        assert_success(&cluster.cli(&["transfer-leader", "--to", &leader.to_string()]).await);
         for id in [1, 2, OLD] {
             put_claimed(&cluster, id).await.problem(503, "feature-not-enabled");
         }
@@ -70,7 +70,7 @@ async fn it_rises_once_the_last_member_can_follow() {
     for id in [1, 2, OLD] {
         assert_eq!(level_at(&cluster, id).await, 1, "node {id}");
     }
-    cluster.agree(&[1, 2, OLD]).await;
+    cluster.assert_converged(&[1, 2, OLD]).await;
 
     // Starting the newer version is enough to raise the level. No command is needed.
     cluster.node_mut(OLD).stop().await;
@@ -89,7 +89,7 @@ async fn it_rises_once_the_last_member_can_follow() {
         (answer.status == 201).then_some(())
     })
     .await;
-    cluster.agree(&[1, 2, OLD]).await;
+    cluster.assert_converged(&[1, 2, OLD]).await;
 
     // A rollback is now impossible: the older version reports the unsupported level and exits
     // before it does anything.
@@ -101,7 +101,7 @@ async fn it_rises_once_the_last_member_can_follow() {
     cluster.node_mut(OLD).level_max = None;
     cluster.node_mut(OLD).start().await;
     cluster.node(OLD).ready().await;
-    cluster.agree(&[1, 2, OLD]).await;
+    cluster.assert_converged(&[1, 2, OLD]).await;
 }
 
 /// An older version that joins learns the level from the log, or from a snapshot.
@@ -113,9 +113,9 @@ async fn a_member_that_cannot_follow_stops() {
         (level_at(&cluster, 1).await == LEVEL).then_some(())
     })
     .await;
-    cluster.describe(4).level_max = Some(1);
+    cluster.configure_node(4).level_max = Some(1);
     cluster.node_mut(4).start().await;
-    let said = failed(
+    let said = assert_failure(
         &cluster.cli(&["add-node", "--id", "4"]).await,
         1,
         &["node 4 supports only feature level 1"],
@@ -133,7 +133,7 @@ async fn a_member_that_cannot_follow_stops() {
     assert!(log.contains("start it without --feature-level-max"), "{log}");
     cluster.node_mut(OLD).level_max = None;
     cluster.node_mut(OLD).start().await;
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
 }
 
 /// Returns the levels of a node's region and of the global group.
@@ -148,7 +148,7 @@ async fn a_new_cluster_has_its_level_when_it_is_ready() {
     let _turn = Turn::shared();
     // Node 4 is a learner of the global group, and joins it last.
     for level_max in [None, Some(2)] {
-        let mut cluster = Cluster::described(4);
+        let mut cluster = Cluster::configured(4);
         cluster.node_mut(4).level_max = level_max;
         cluster.start().await;
         let cluster = &cluster;
@@ -164,7 +164,7 @@ async fn a_new_cluster_has_its_level_when_it_is_ready() {
 #[tokio::test]
 async fn an_upgraded_region_can_be_rolled_back_while_another_is_not_upgraded() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described_in(&[("eu", 1), ("us", 1)]);
+    let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
     cluster.members.values_mut().for_each(|member| member.level_max = Some(2));
     cluster.start().await;
     cluster.init().await;

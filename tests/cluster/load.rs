@@ -15,7 +15,7 @@ use ratequeue_api::{AcquireRequest, ReleaseRequest};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::cluster::PATIENCE;
+use crate::cluster::CLIENT_TIMEOUT;
 use crate::harness::eventually;
 
 /// The longest time that a worker waits in the queue.
@@ -50,9 +50,9 @@ pub struct Grant {
     pub token: u64,
     pub log_index: u64,
     /// The lease was granted between sending the request (`sent`) and receiving the response
-    /// (`came`).
+    /// (`received`).
     pub sent: Instant,
-    pub came: Instant,
+    pub received: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -73,7 +73,7 @@ pub struct Load {
 
 /// The clients' history, in response order.
 #[derive(Debug)]
-pub struct Story {
+pub struct History {
     pub grants: Vec<Grant>,
     pub failures: Vec<String>,
     pub held_max: u64,
@@ -83,17 +83,23 @@ impl Load {
     /// Starts `callers` workers on a resource, with clients that use `urls`.
     pub fn start(urls: &str, resource: &str, callers: usize) -> Self {
         let mut load = Self::default();
-        load.more(urls, resource, callers);
+        load.add_workers(urls, resource, callers);
         load
     }
 
     /// Adds workers, which may use other URLs.
-    pub fn more(&mut self, urls: &str, resource: &str, callers: usize) {
-        self.more_within(PATIENCE, urls, resource, callers);
+    pub fn add_workers(&mut self, urls: &str, resource: &str, callers: usize) {
+        self.add_workers_with_timeout(CLIENT_TIMEOUT, urls, resource, callers);
     }
 
     /// Adds workers whose requests time out after `patience`.
-    pub fn more_within(&mut self, patience: Duration, urls: &str, resource: &str, callers: usize) {
+    pub fn add_workers_with_timeout(
+        &mut self,
+        patience: Duration,
+        urls: &str,
+        resource: &str,
+        callers: usize,
+    ) {
         for nth in 0..callers.div_ceil(CALLERS_A_CLIENT) {
             let client = Arc::new(Client::new(urls, None, patience).unwrap());
             for _ in nth * CALLERS_A_CLIENT..callers.min((nth + 1) * CALLERS_A_CLIENT) {
@@ -104,11 +110,11 @@ impl Load {
     }
 
     /// Waits until `count` requests that were sent after this call have been granted.
-    pub async fn goes_on(&self, count: usize) {
+    pub async fn wait_for_grants(&self, count: usize) {
         let since = Instant::now();
         eventually("calls are granted", || async {
             let grants = self.seen.grants.lock();
-            let fresh = grants.iter().rev().take_while(|grant| grant.came > since);
+            let fresh = grants.iter().rev().take_while(|grant| grant.received > since);
             (fresh.filter(|grant| grant.sent > since).count() >= count).then_some(())
         })
         .await;
@@ -116,9 +122,10 @@ impl Load {
 
     /// Waits until `count` grants have arrived after `since`. It has no overall deadline, and fails
     /// only if the grants stop.
-    pub async fn has_granted(&self, since: Instant, count: usize) {
-        let granted =
-            || self.seen.grants.lock().iter().rev().take_while(|grant| grant.came > since).count();
+    pub async fn wait_for_grants_since(&self, since: Instant, count: usize) {
+        let granted = || {
+            self.seen.grants.lock().iter().rev().take_while(|grant| grant.received > since).count()
+        };
         let mut before = 0;
         while before < count {
             before = eventually("calls are granted", || async {
@@ -130,12 +137,12 @@ impl Load {
     }
 
     /// Stops the workers once their requests in flight have finished, and returns the history.
-    pub async fn stop(mut self) -> Story {
+    pub async fn stop(mut self) -> History {
         self.stop.store(true, Ordering::SeqCst);
         while let Some(ended) = self.callers.join_next().await {
             ended.unwrap();
         }
-        Story {
+        History {
             grants: std::mem::take(&mut self.seen.grants.lock()),
             failures: std::mem::take(&mut self.seen.failures.lock()),
             held_max: self.seen.held_max.load(Ordering::SeqCst),
@@ -163,7 +170,7 @@ async fn caller(client: Arc<Client>, resource: String, seen: Arc<Seen>, stop: Ar
             token: lease.fencing_token.unwrap(),
             log_index: lease.log_index.unwrap(),
             sent,
-            came: Instant::now(),
+            received: Instant::now(),
         };
         seen.took(grant);
         let hold = Duration::from_micros(rand::rng().random_range(1_000..5_000));
@@ -195,9 +202,9 @@ impl Seen {
     }
 }
 
-impl Story {
+impl History {
     /// Asserts that no request failed.
-    pub fn nothing_failed(&self) {
+    pub fn assert_no_failures(&self) {
         let (some, all) = (self.failures.iter().take(5).collect::<Vec<_>>(), self.failures.len());
         assert!(
             self.failures.is_empty(),
@@ -208,7 +215,7 @@ impl Story {
 
     /// Merges the grants of two histories of one resource. Their combined peak concurrency is
     /// unknown, so the higher of the two peaks is kept.
-    pub fn and(mut self, other: Self) -> Self {
+    pub fn merge(mut self, other: Self) -> Self {
         self.grants.extend(other.grants);
         self.held_max = self.held_max.max(other.held_max);
         self
@@ -217,7 +224,7 @@ impl Story {
     /// Asserts that no limit was exceeded by the clients' clock, and that fencing tokens rise. That
     /// clock reveals only a large excess: [`Cluster::verify`](crate::cluster::Cluster::verify) is
     /// the exact check.
-    pub fn kept(&self, limits: Limits) {
+    pub fn assert_within_limits(&self, limits: Limits) {
         assert!(self.held_max <= limits.slots, "{} leases were held at once", self.held_max);
         let most = self.most_within(limits.window);
         assert!(
@@ -225,11 +232,11 @@ impl Story {
             "{most} leases were granted in {:?}",
             limits.window
         );
-        self.tokens_rise();
+        self.assert_tokens_rise();
     }
 
     /// Asserts that fencing tokens rise in log order.
-    pub fn tokens_rise(&self) {
+    pub fn assert_tokens_rise(&self) {
         let mut order: Vec<_> =
             self.grants.iter().map(|grant| (grant.log_index, grant.token)).collect();
         order.sort_unstable();
@@ -242,18 +249,18 @@ impl Story {
     /// means that both the request and the response fall inside it.
     fn most_within(&self, window: Duration) -> usize {
         let mut by_sent: Vec<_> =
-            self.grants.iter().map(|grant| (grant.sent, grant.came)).collect();
+            self.grants.iter().map(|grant| (grant.sent, grant.received)).collect();
         by_sent.sort_unstable();
         let within = |(nth, (begin, _)): (usize, &(Instant, Instant))| {
             let sent = by_sent[nth..].iter().take_while(|(sent, _)| *sent <= *begin + window);
-            sent.filter(|(_, came)| *came <= *begin + window).count()
+            sent.filter(|(_, received)| *received <= *begin + window).count()
         };
         by_sent.iter().enumerate().map(within).max().unwrap_or_default()
     }
 
     /// Returns the longest gap between two grants that overlaps this interval.
     pub fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
-        let pairs = self.grants.windows(2).map(|pair| (pair[0].came, pair[1].came));
+        let pairs = self.grants.windows(2).map(|pair| (pair[0].received, pair[1].received));
         let reaching = pairs.filter(|(begin, end)| *end > from && *begin < to);
         reaching.map(|(begin, end)| end - begin).max().unwrap_or_default()
     }

@@ -9,7 +9,7 @@ use reqwest::Method;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use tokio::process::{Child, Command};
 
-use crate::addresses::Place;
+use crate::addresses::Addresses;
 use crate::harness::{Answer, Client, eventually, has_no_key};
 
 /// The path of the binary under test.
@@ -32,7 +32,7 @@ const SHOWN_BYTES: usize = 8 * 1024;
 #[derive(Debug)]
 pub struct Member {
     pub id: u64,
-    pub place: Place,
+    pub place: Addresses,
     /// An HTTP client for this node only.
     pub client: Client,
     pub data: PathBuf,
@@ -63,7 +63,7 @@ impl Drop for Member {
 
 impl Member {
     /// Creates a node without starting it. All of its files are in `dir`.
-    pub fn new(id: u64, place: Place, file: &Path, dir: &Path, within: Option<String>) -> Self {
+    pub fn new(id: u64, place: Addresses, file: &Path, dir: &Path, within: Option<String>) -> Self {
         Self {
             id,
             place,
@@ -141,7 +141,7 @@ impl Member {
     }
 
     /// Enables TLS from the next start, and makes the node's client trust the CA in `certs`.
-    pub fn secure(&mut self, certs: &Path) {
+    pub fn enable_tls(&mut self, certs: &Path) {
         self.args = vec!["--certs".to_owned(), certs.to_str().unwrap().to_owned()];
         self.client =
             Client::trusting(format!("https://{}", self.place.http), &certs.join("ca.crt"));
@@ -156,11 +156,11 @@ impl Member {
     /// Starts the node and waits until it serves requests.
     pub async fn start(&mut self) {
         self.spawn();
-        self.answers().await;
+        self.wait_serving().await;
     }
 
     /// Waits until the node serves requests.
-    pub async fn answers(&self) {
+    pub async fn wait_serving(&self) {
         eventually(&format!("node {} answers", self.id), || async {
             // A node returns 503 while it opens its data directory. A version without this path
             // returns 404.
@@ -188,7 +188,7 @@ impl Member {
         self.level_max.is_none()
     }
 
-    pub fn runs(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.child.is_some()
     }
 
@@ -239,7 +239,7 @@ impl Member {
     }
 
     /// Prints the tail of the node's log, for a failed test.
-    pub fn show(&self) {
+    pub fn print_log_tail(&self) {
         let log = self.log();
         let mut from = log.len().saturating_sub(SHOWN_BYTES);
         while !log.is_char_boundary(from) {

@@ -8,8 +8,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::addresses::{Place, loopback};
-use crate::cluster::{Cluster, GLOBAL, REGION, done, failed};
+use crate::addresses::{Addresses, loopback};
+use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success};
 use crate::harness::{concurrency, eventually};
 use crate::load::{Limits, Load};
 use crate::turn::Turn;
@@ -30,7 +30,7 @@ async fn busy() -> Busy {
     cluster.at(2).create("kept", concurrency(1)).await;
     let kept = cluster.at(3).granted("kept", json!({"ttl_ms": 600_000})).await.id();
     let load = Load::start(&cluster.urls([1, 2, 3]), "work", CALLERS);
-    load.goes_on(20).await;
+    load.wait_for_grants(20).await;
     Busy { cluster, load, kept }
 }
 
@@ -38,20 +38,20 @@ impl Busy {
     /// Stops the load, and asserts that no request failed, no limit was exceeded, the long lease is
     /// still held, and these members have the same state.
     async fn ends_well(self, members: &[u64]) {
-        self.load.goes_on(20).await;
-        let story = self.load.stop().await;
-        story.nothing_failed();
-        story.kept(LIMITS);
+        self.load.wait_for_grants(20).await;
+        let history = self.load.stop().await;
+        history.assert_no_failures();
+        history.assert_within_limits(LIMITS);
         for id in members {
             let kept = self.cluster.at(*id).lease(&self.kept).await;
             assert_eq!(kept.is(200).str("state"), "held", "seen at node {id}");
         }
-        self.cluster.agree(members).await;
+        self.cluster.assert_converged(members).await;
     }
 
     async fn add(&mut self, id: u64) -> String {
-        self.cluster.describe(id).start().await;
-        done(&self.cluster.cli(&["add-node", "--id", &id.to_string()]).await)
+        self.cluster.configure_node(id).start().await;
+        assert_success(&self.cluster.cli(&["add-node", "--id", &id.to_string()]).await)
     }
 }
 
@@ -71,7 +71,7 @@ async fn a_fourth_node_joins_and_another_leaves() {
     let mut busy = busy().await;
     assert!(busy.add(4).await.contains("node 4 votes in group eu now"));
     voters_are(&busy.cluster, &[1, 2, 3, 4], &[1, 2, 3, 4]).await;
-    let again = done(&busy.cluster.cli(&["add-node", "--id", "4"]).await);
+    let again = assert_success(&busy.cluster.cli(&["add-node", "--id", "4"]).await);
     assert!(again.contains("node 4 votes"), "repeating it does nothing: {again}");
     voters_are(&busy.cluster, &[1, 2, 3, 4], &[1, 2, 3, 4]).await;
     busy.cluster.at(4).get("/readyz").await.is(200);
@@ -79,14 +79,16 @@ async fn a_fourth_node_joins_and_another_leaves() {
 
     let leader = busy.cluster.leader().await;
     let rest: Vec<u64> = (1..=4).filter(|id| *id != leader).collect();
-    let said = done(&busy.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
+    let said =
+        assert_success(&busy.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
     assert!(
         said.contains("is not a member of the cluster") && said.contains("Stop the node"),
         "{said}"
     );
     voters_are(&busy.cluster, &rest, &rest).await;
     busy.cluster.node_mut(leader).stop().await;
-    let said = done(&busy.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
+    let said =
+        assert_success(&busy.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
     assert!(said.contains("is not a member"), "repeating it does nothing: {said}");
     busy.ends_well(&rest).await;
 }
@@ -97,23 +99,28 @@ async fn a_lost_node_is_replaced_by_one_with_a_new_id() {
     let mut busy = busy().await;
     let lost = busy.cluster.leader().await;
     busy.cluster.node_mut(lost).kill().await;
-    busy.load.goes_on(20).await;
-    busy.cluster.describe(4).start().await;
+    busy.load.wait_for_grants(20).await;
+    busy.cluster.configure_node(4).start().await;
 
     let lost_id = lost.to_string();
     let output = busy.cluster.cli(&["replace-node", "--id", &lost_id, "--with", &lost_id]).await;
-    failed(&output, 2, &["cannot be reused"]);
-    let said = done(&busy.cluster.cli(&["replace-node", "--id", &lost_id, "--with", "4"]).await);
+    assert_failure(&output, 2, &["cannot be reused"]);
+    let said =
+        assert_success(&busy.cluster.cli(&["replace-node", "--id", &lost_id, "--with", "4"]).await);
     assert!(said.contains(&format!("node 4 has replaced node {lost}")), "{said}");
     let rest: Vec<u64> = (1..=4).filter(|id| *id != lost).collect();
 
     voters_are(&busy.cluster, &rest, &rest).await;
     let third = rest.iter().find(|id| **id != 4).unwrap().to_string();
     let shrink = busy.cluster.cli(&["replace-node", "--id", "4", "--with", &third]).await;
-    failed(&shrink, 1, &[&format!("node {third} already votes in group eu"), "use remove-node"]);
+    assert_failure(
+        &shrink,
+        1,
+        &[&format!("node {third} already votes in group eu"), "use remove-node"],
+    );
 
     // Repeating the command succeeds and changes nothing.
-    done(&busy.cluster.cli(&["replace-node", "--id", &lost_id, "--with", "4"]).await);
+    assert_success(&busy.cluster.cli(&["replace-node", "--id", &lost_id, "--with", "4"]).await);
     voters_are(&busy.cluster, &rest, &rest).await;
     busy.ends_well(&rest).await;
 }
@@ -122,8 +129,8 @@ async fn a_lost_node_is_replaced_by_one_with_a_new_id() {
 /// region's leader, fails.
 async fn with_separate_leaders() -> Cluster {
     let cluster = Cluster::formed(3).await;
-    done(&cluster.cli(&["transfer-leader", "--group", GLOBAL, "--to", "2"]).await);
-    done(&cluster.cli(&["transfer-leader", "--group", REGION, "--to", "1"]).await);
+    assert_success(&cluster.cli(&["transfer-leader", "--group", GLOBAL, "--to", "2"]).await);
+    assert_success(&cluster.cli(&["transfer-leader", "--group", REGION, "--to", "1"]).await);
     cluster
 }
 
@@ -132,7 +139,7 @@ async fn a_regional_leader_that_just_froze_can_be_removed() {
     let _turn = Turn::shared();
     let cluster = with_separate_leaders().await;
     cluster.node(1).signal(Signal::STOP);
-    done(&cluster.cli(&["remove-node", "--id", "1", "--shrink"]).await);
+    assert_success(&cluster.cli(&["remove-node", "--id", "1", "--shrink"]).await);
     cluster.node(1).signal(Signal::CONT);
     voters_are(&cluster, &[2, 3], &[2, 3]).await;
 }
@@ -147,10 +154,10 @@ async fn a_change_requested_during_a_regional_election_succeeds() {
         (&["remove-node", "--id", "1", "--shrink"], vec![2, 3]),
     ] {
         let mut cluster = with_separate_leaders().await;
-        cluster.describe(4).start().await;
+        cluster.configure_node(4).start().await;
         cluster.node_mut(1).kill().await;
 
-        done(&cluster.cli(command).await);
+        assert_success(&cluster.cli(command).await);
         voters_are(&cluster, &[2, 3], &voters).await;
     }
 }
@@ -162,23 +169,23 @@ async fn a_change_that_would_cost_the_majority_is_refused() {
     let followers = cluster.followers().await;
     cluster.node_mut(followers[0]).kill().await;
     let output = cluster.cli(&["remove-node", "--id", &followers[1].to_string()]).await;
-    failed(&output, 1, &["only 1 of the 2 voters", "not a majority"]);
+    assert_failure(&output, 1, &["only 1 of the 2 voters", "not a majority"]);
     let leader = cluster.leader().await;
     let output = cluster.cli(&["remove-node", "--id", &leader.to_string()]).await;
-    failed(&output, 1, &["not a majority"]);
+    assert_failure(&output, 1, &["not a majority"]);
     voters_are(&cluster, &[leader, followers[1]], &[1, 2, 3]).await;
     // Removing the dead node needs `--shrink`, because the group then tolerates no further failure.
     let dead = followers[0].to_string();
     let output = cluster.cli(&["remove-node", "--id", &dead]).await;
-    failed(&output, 1, &["tolerate the loss of 0", "instead of 1", "--shrink"]);
+    assert_failure(&output, 1, &["tolerate the loss of 0", "instead of 1", "--shrink"]);
     voters_are(&cluster, &[leader, followers[1]], &[1, 2, 3]).await;
-    done(&cluster.cli(&["remove-node", "--shrink", "--id", &dead]).await);
+    assert_success(&cluster.cli(&["remove-node", "--shrink", "--id", &dead]).await);
     cluster.at(leader).create("goes-on", concurrency(1)).await;
-    failed(&cluster.cli(&["remove-node", "--id", "9"]).await, 2, &["no node 9"]);
+    assert_failure(&cluster.cli(&["remove-node", "--id", "9"]).await, 2, &["no node 9"]);
 
     // The removed node is still in the cluster file. It is shown as a non-member, and the cluster
     // as healthy.
-    let table = done(&cluster.cli(&["status"]).await);
+    let table = assert_success(&cluster.cli(&["status"]).await);
     let row = table.lines().find(|line| line.starts_with(&format!("{dead} "))).unwrap();
     assert!(row.contains("not a member") && !table.contains("down"), "{table}");
 }
@@ -190,9 +197,9 @@ async fn an_id_that_is_taken_is_refused() {
 
     // Try a node that is not running, and then one with another cluster's data.
     let other = Cluster::formed(1).await;
-    cluster.describe(4);
+    cluster.configure_node(4);
 
-    failed(
+    assert_failure(
         &cluster.cli(&["add-node", "--id", "4"]).await,
         1,
         &["node 4 is unreachable: start it first"],
@@ -212,7 +219,7 @@ async fn an_id_that_is_taken_is_refused() {
     cluster.node_mut(taken).start().await;
     let output = cluster.cli(&["add-node", "--id", &taken.to_string()]).await;
 
-    failed(&output, 1, &["is already a member", "replace-node"]);
+    assert_failure(&output, 1, &["is already a member", "replace-node"]);
     assert!(cluster.at(taken).get("/v1/cluster").await.body["cluster_id"].is_null());
 }
 
@@ -221,7 +228,8 @@ async fn leadership_goes_where_it_is_sent() {
     let _turn = Turn::shared();
     let busy = busy().await;
     for to in [1, 2, 3, 1] {
-        let said = done(&busy.cluster.cli(&["transfer-leader", "--to", &to.to_string()]).await);
+        let said =
+            assert_success(&busy.cluster.cli(&["transfer-leader", "--to", &to.to_string()]).await);
         assert!(
             said.contains(&format!("node {to} "))
                 && said.contains(&format!("leads group {REGION}")),
@@ -230,20 +238,20 @@ async fn leadership_goes_where_it_is_sent() {
         assert_eq!(busy.cluster.leader().await, to);
     }
 
-    let said = done(&busy.cluster.cli(&["drain", "--id", "1"]).await);
+    let said = assert_success(&busy.cluster.cli(&["drain", "--id", "1"]).await);
     assert!(said.contains("node 1 is drained"), "{said}");
     let leader = busy.cluster.leader().await;
     assert_ne!(leader, 1);
-    let said = done(&busy.cluster.cli(&["drain", "--id", "1"]).await);
+    let said = assert_success(&busy.cluster.cli(&["drain", "--id", "1"]).await);
     assert!(said.contains("node 1 leads no group"), "repeating it does nothing: {said}");
 
-    failed(
+    assert_failure(
         &busy.cluster.cli(&["transfer-leader", "--to", "9"]).await,
         1,
         &["node 9 does not vote"],
     );
 
-    failed(&busy.cluster.cli(&["transfer-leader", "--group", "mars"]).await, 2, &[REGION]);
+    assert_failure(&busy.cluster.cli(&["transfer-leader", "--group", "mars"]).await, 2, &[REGION]);
     busy.ends_well(&[1, 2, 3]).await;
 }
 
@@ -309,8 +317,8 @@ async fn slow_a_node_that_is_far_behind_catches_up() {
     })
     .await;
     let (behind, begun) = (node.applied_index().await, Instant::now());
-    cluster.describe(4).start().await;
-    done(&cluster.cli(&["add-node", "--id", "4"]).await);
+    cluster.configure_node(4).start().await;
+    assert_success(&cluster.cli(&["add-node", "--id", "4"]).await);
     println!(
         "members: a node that was {behind} entries behind votes after {:.1?}",
         begun.elapsed()
@@ -322,12 +330,12 @@ async fn slow_a_node_that_is_far_behind_catches_up() {
     let has_two = |cluster: &Cluster| cluster.node(leader).log().contains("sequence=2");
     in_time("the second checkpoint", CHECKPOINT_WITHIN, async || has_two(&cluster)).await;
     let begun = Instant::now();
-    cluster.describe(5).start().await;
-    done(&cluster.cli(&["add-node", "--id", "5"]).await);
+    cluster.configure_node(5).start().await;
+    assert_success(&cluster.cli(&["add-node", "--id", "5"]).await);
     println!("members: a node that needed a snapshot votes after {:.1?}", begun.elapsed());
     assert!(cluster.node(5).log().contains("snapshot installed"), "it came by a snapshot");
 
-    cluster.agree(&[1, 2, 3, 4, 5]).await;
+    cluster.assert_converged(&[1, 2, 3, 4, 5]).await;
     for id in [4, 5] {
         assert_eq!(cluster.at(id).lease(&kept).await.is(200).str("state"), "held");
     }
@@ -338,9 +346,9 @@ async fn nodes_that_join_at_the_same_time_all_vote() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     for id in [4, 5, 6] {
-        cluster.describe(id).start().await;
+        cluster.configure_node(id).start().await;
     }
-    let add = async |id: &str| done(&cluster.cli(&["add-node", "--id", id]).await);
+    let add = async |id: &str| assert_success(&cluster.cli(&["add-node", "--id", id]).await);
     tokio::join!(add("4"), add("5"), add("6"));
     let voters = cluster.at(cluster.leader().await).group().await["voters"].clone();
     assert_eq!(voters, serde_json::json!([1, 2, 3, 4, 5, 6]));
@@ -353,7 +361,7 @@ async fn a_change_goes_on_without_its_command_and_without_its_leaders() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("kept", concurrency(1)).await;
-    cluster.describe(4).start().await;
+    cluster.configure_node(4).start().await;
     let mut add = tokio::process::Command::new(env!("CARGO_BIN_EXE_ratequeue"));
     add.args(["cluster", "add-node", "--id", "4", "--cluster"])
         .arg(&cluster.file)
@@ -381,7 +389,7 @@ async fn a_change_goes_on_without_its_command_and_without_its_leaders() {
     .await;
     cluster.node_mut(leader).start().await;
     cluster.at(4).create("by-the-new-one", concurrency(1)).await;
-    done(&cluster.cli(&["rebalance"]).await);
+    assert_success(&cluster.cli(&["rebalance"]).await);
 }
 
 /// A `ratequeue dev` node grows into a three-node cluster and keeps its data.
@@ -389,7 +397,7 @@ async fn a_change_goes_on_without_its_command_and_without_its_leaders() {
 async fn the_data_of_dev_grows_to_three_nodes() {
     let _turn = Turn::shared();
     let ip = loopback();
-    let one = vec![(1, "local".to_owned(), Place::of(1, ip), None)];
+    let one = vec![(1, "local".to_owned(), Addresses::of(1, ip), None)];
     let mut cluster = Cluster::of("dev", ip, one);
     let (place, data) = (cluster.node(1).place, cluster.node(1).data.clone());
     let mut dev = cluster.node(1).program();
@@ -403,11 +411,11 @@ async fn the_data_of_dev_grows_to_three_nodes() {
     assert!(dev.wait().await.unwrap().success());
 
     for id in [2, 3] {
-        cluster.describe_in("local", id);
+        cluster.configure_node_in("local", id);
     }
     cluster.start().await;
     for id in ["2", "3"] {
-        done(&cluster.cli(&["add-node", "--id", id]).await);
+        assert_success(&cluster.cli(&["add-node", "--id", id]).await);
     }
     cluster.node_mut(1).kill().await;
     eventually("the others decide", || async {

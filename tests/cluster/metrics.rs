@@ -71,13 +71,13 @@ fn lint(text: &str) {
 #[tokio::test]
 async fn busy_nodes_tell_every_metric_that_is_documented_and_no_other() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described_in(&[("eu", 3), ("us", 1)]);
+    let mut cluster = Cluster::configured_in(&[("eu", 3), ("us", 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
-    let certs = cluster.certify().await;
+    let certs = cluster.create_certificates().await;
     for member in cluster.members.values_mut() {
         member.args = ["--checkpoint-interval", "1s"].map(str::to_owned).to_vec();
-        member.secure(&certs);
+        member.enable_tls(&certs);
     }
     cluster.start().await;
     cluster.init().await;

@@ -16,7 +16,7 @@ use serde_json::json;
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 
-use crate::cluster::{Cluster, REGION, done};
+use crate::cluster::{Cluster, REGION, assert_success};
 use crate::harness::{Answer, concurrency, eventually};
 use crate::member::Member;
 use crate::netns::Network;
@@ -45,7 +45,7 @@ struct Named {
 impl Named {
     /// Sets up three nodes without starting them. The name of node `nameless` does not resolve yet.
     /// Returns `None` if the test must be skipped.
-    fn described(nameless: u64) -> Option<Self> {
+    fn configured(nameless: u64) -> Option<Self> {
         let network = match Network::make(3) {
             Ok(network) => network,
             Err(why)
@@ -143,7 +143,7 @@ impl Named {
         moved.start().await;
         moved.ready().await;
         self.cluster.members.insert(id, moved);
-        self.cluster.caught_up(id).await;
+        self.cluster.wait_caught_up(id).await;
     }
 
     /// Runs the binary in node 1's namespace.
@@ -186,7 +186,7 @@ impl Worker {
                     .await
                     .expect("it ends")
                     .unwrap();
-                done(&output);
+                assert_success(&output);
                 count.fetch_add(1, Ordering::Relaxed);
             }
         });
@@ -194,7 +194,7 @@ impl Worker {
     }
 
     /// Waits until the worker has acquired `times` more leases.
-    async fn goes_on(&self, times: usize) {
+    async fn wait_for_grants(&self, times: usize) {
         let target = self.acquired.load(Ordering::Relaxed) + times;
         let is_there = || async {
             assert!(!self.working.is_finished(), "the worker has failed");
@@ -212,7 +212,7 @@ impl Worker {
 #[tokio::test]
 async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
     let _turn = Turn::alone();
-    let Some(mut named) = Named::described(3) else { return };
+    let Some(mut named) = Named::configured(3) else { return };
 
     // The start order does not matter. Node 3 waits until its name resolves, while the others
     // already serve requests.
@@ -220,7 +220,7 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
         named.cluster.node_mut(id).spawn();
     }
     for id in [1, 2] {
-        named.cluster.node(id).answers().await;
+        named.cluster.node(id).wait_serving().await;
     }
     eventually("node 3 waits", || async {
         let log = named.cluster.node(3).log();
@@ -231,9 +231,9 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
     let early = named.run(&["cluster", "init", "--cluster", &file]).await;
     assert_eq!(early.status.code(), Some(1), "node 3 is not there");
     named.name(3, 3);
-    named.cluster.node(3).answers().await;
+    named.cluster.node(3).wait_serving().await;
 
-    done(&named.run(&["cluster", "init", "--cluster", &file]).await);
+    assert_success(&named.run(&["cluster", "init", "--cluster", &file]).await);
     for id in 1..=3 {
         named.cluster.node(id).ready().await;
     }
@@ -250,10 +250,10 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
         let id = moving.unwrap_or(leader);
         let other = (1..=3).find(|other| *other != id).unwrap();
         let worker = Worker::start(&named, other);
-        worker.goes_on(3).await;
+        worker.wait_for_grants(3).await;
         named.cluster.node_mut(id).kill().await;
         named.moves(id, 4 + nth).await;
-        worker.goes_on(3).await;
+        worker.wait_for_grants(3).await;
         worker.stop().await;
     }
 
@@ -276,7 +276,7 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
     let next = named.cluster.leader().await;
     assert_eq!(named.cluster.at(next).lease(&kept).await.is(200).str("state"), "held");
     let worker = Worker::start(&named, next);
-    worker.goes_on(5).await;
+    worker.wait_for_grants(5).await;
     worker.stop().await;
 }
 
@@ -285,7 +285,7 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
 #[tokio::test]
 async fn timed_pods_form_a_cluster_and_are_replaced_one_by_one() {
     let _turn = Turn::alone();
-    let Some(mut named) = Named::described(0) else { return };
+    let Some(mut named) = Named::configured(0) else { return };
     for member in named.cluster.members.values_mut() {
         member.host = Some(format!("node-{}", member.id));
         member.args.push("--form".to_owned());
@@ -299,10 +299,10 @@ async fn timed_pods_form_a_cluster_and_are_replaced_one_by_one() {
 
     for (nth, id) in (0..).zip([3, 2, 1]) {
         let worker = Worker::start(&named, id % 3 + 1);
-        worker.goes_on(3).await;
+        worker.wait_for_grants(3).await;
         named.cluster.node_mut(id).stop().await;
         named.moves(id, 4 + nth).await;
-        worker.goes_on(3).await;
+        worker.wait_for_grants(3).await;
         worker.stop().await;
     }
     assert_eq!(named.cluster.at(1).lease(&kept).await.is(200).str("state"), "held");

@@ -11,7 +11,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::Command;
 
-use crate::addresses::Place;
+use crate::addresses::Addresses;
 
 /// The test process's host number, which is the last in the subnet.
 const OURS: u8 = 14;
@@ -106,8 +106,8 @@ impl Network {
     }
 
     /// Returns the addresses of a host. A node's host number is its id, unless it was relocated.
-    pub fn place(&self, id: u8) -> Place {
-        Place {
+    pub fn place(&self, id: u8) -> Addresses {
+        Addresses {
             http: SocketAddr::new(self.http_ip(id), 7600),
             peer: SocketAddr::new(Self::peer_ip(id), 7700),
         }

@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, done};
+use crate::cluster::{Cluster, assert_success};
 use crate::harness::{Answer, Client, eventually, rate, run};
 use crate::turn::Turn;
 
@@ -75,11 +75,14 @@ async fn the_pace_and_a_debit_survive_a_failover_and_a_restart() {
         cluster.node_mut(id).stop().await;
     }
     let data = cluster.node(leader).data.to_str().unwrap();
-    assert!(done(&run(&["verify-log", "--data", data], &[]).await).contains("adaptive_window"));
-    let dump = done(&run(&["log", "dump", "--data", data], &[]).await);
+    assert!(
+        assert_success(&run(&["verify-log", "--data", data], &[]).await)
+            .contains("adaptive_window")
+    );
+    let dump = assert_success(&run(&["log", "dump", "--data", data], &[]).await);
     assert!(dump.contains("r  pace of tpm is 600 (provider_limit)"), "{dump}");
     cluster.start().await;
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
     assert_feedback_holds(&client).await;
 
     post(&client, "/v1/resources/r/resume", json!({})).await.is(200);
@@ -89,11 +92,11 @@ async fn the_pace_and_a_debit_survive_a_failover_and_a_restart() {
 #[tokio::test]
 async fn level_4_rejects_adaptive_and_applies_only_what_remains() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     cluster.node_mut(3).level_max = Some(4);
     cluster.start().await;
     cluster.init().await;
-    done(&cluster.cli(&["transfer-leader", "--to", "3"]).await);
+    assert_success(&cluster.cli(&["transfer-leader", "--to", "3"]).await);
     let client = cluster.at(1);
     client.create("r", rate(1_000, DAY_MS)).await;
 
@@ -118,7 +121,7 @@ async fn level_4_rejects_adaptive_and_applies_only_what_remains() {
         assert_eq!((&tpm["remaining"], &tpm["provider_limit"]), (&json!(remaining), &Value::Null));
     }
     assert_rejects_bad_observations(client).await;
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
 
     cluster.node_mut(3).stop().await;
     cluster.node_mut(3).level_max = None;

@@ -83,7 +83,7 @@ async fn timed_a_node_returning_from_a_partition_does_not_depose_the_leader() {
     cluster.at(1).create("work", LIMITS.json()).await;
     cluster.at(1).create("probe", concurrency(1_000)).await;
     let load = Load::start(&cluster.urls([1, 2, 3]), "work", CALLERS);
-    load.goes_on(50).await;
+    load.wait_for_grants(50).await;
 
     let victim = cluster.leader().await;
     let mut leaders = BTreeSet::from([leader_and_term(&cluster).await]);
@@ -94,17 +94,17 @@ async fn timed_a_node_returning_from_a_partition_does_not_depose_the_leader() {
         known.push(at);
         took.push(refused);
         cluster.at(victim).get("/readyz").await.problem(503, "no-quorum");
-        load.goes_on(10).await;
+        load.wait_for_grants(10).await;
         network.heal(victim);
         cluster.node(victim).ready().await;
-        cluster.caught_up(victim).await;
+        cluster.wait_caught_up(victim).await;
         leaders.insert(leader_and_term(&cluster).await);
-        load.goes_on(10).await;
+        load.wait_for_grants(10).await;
     }
 
     println!("partition: no-quorum {known:.0?} after the cut, then within {took:.0?}");
-    let story = load.stop().await;
-    println!("partition: {} grants, (leader, term) {leaders:?}", story.grants.len());
+    let history = load.stop().await;
+    println!("partition: {} grants, (leader, term) {leaders:?}", history.grants.len());
     assert!(
         known.iter().all(|known| *known <= KNOWN_WITHIN),
         "it takes too long to notice: {known:?}"
@@ -115,10 +115,10 @@ async fn timed_a_node_returning_from_a_partition_does_not_depose_the_leader() {
     );
     // Only the first partition changes the leader. Later partitions and reconnections must not.
     assert!(leaders.len() <= 2, "the leader changed more than once: (leader, term) {leaders:?}");
-    story.nothing_failed();
-    story.kept(LIMITS);
-    cluster.agree(&[1, 2, 3]).await;
-    cluster.verify("work", &story).await;
+    history.assert_no_failures();
+    history.assert_within_limits(LIMITS);
+    cluster.assert_converged(&[1, 2, 3]).await;
+    cluster.verify("work", &history).await;
 }
 
 async fn leader_and_term(cluster: &Cluster) -> (u64, u64) {

@@ -34,38 +34,38 @@ async fn timed_a_paused_leader_makes_no_stale_grants() {
     // Some workers know only the leader, and keep their leases while it is suspended. Others know
     // only the followers.
     let mut load = Load::start(&cluster.urls([leader]), "work", FAITHFUL);
-    load.more(&cluster.urls(others.iter().copied()), "work", OTHERS);
+    load.add_workers(&cluster.urls(others.iter().copied()), "work", OTHERS);
     // A third set knows all nodes, and fails over from the unresponsive leader.
     let mut leaving = Load::default();
-    leaving.more_within(LEAVING_PATIENCE, &cluster.urls([1, 2, 3]), "work", LEAVING);
-    load.goes_on(100).await;
-    leaving.goes_on(10).await;
+    leaving.add_workers_with_timeout(LEAVING_PATIENCE, &cluster.urls([1, 2, 3]), "work", LEAVING);
+    load.wait_for_grants(100).await;
+    leaving.wait_for_grants(10).await;
 
     let paused = Instant::now();
     cluster.node(leader).suspend();
-    load.goes_on(20).await;
+    load.wait_for_grants(20).await;
     let went_on = Instant::now();
     until(paused + PAUSE).await;
     let woken = Instant::now();
     cluster.node(leader).signal(Signal::CONT);
     cluster.node(leader).ready().await;
-    cluster.caught_up(leader).await;
-    load.goes_on(100).await;
+    cluster.wait_caught_up(leader).await;
+    load.wait_for_grants(100).await;
 
     let left = leaving.stop().await;
-    let with_another = |grant: &&Grant| grant.came > went_on && grant.came < woken;
+    let with_another = |grant: &&Grant| grant.received > went_on && grant.received < woken;
     let left_for = left.grants.iter().filter(with_another).count();
-    let story = load.stop().await;
-    let gap = story.longest_gap(paused, went_on);
-    println!("pause: {} grants, gap {gap:.0?}, {left_for} to who left", story.grants.len());
+    let history = load.stop().await;
+    let gap = history.longest_gap(paused, went_on);
+    println!("pause: {} grants, gap {gap:.0?}, {left_for} to who left", history.grants.len());
     assert!(gap <= GAP_MAX, "nobody was granted anything for {gap:.0?}");
     assert_ne!(left_for, 0, "who knows all nodes stays with one that does not answer");
-    let story = story.and(left);
-    story.nothing_failed();
-    story.kept(LIMITS);
+    let history = history.merge(left);
+    history.assert_no_failures();
+    history.assert_within_limits(LIMITS);
     let last = cluster.at(cluster.leader().await);
     let looks =
-        story.grants.iter().map(|grant| async move { (last.lease(&grant.lease).await, grant) });
+        history.grants.iter().map(|grant| async move { (last.lease(&grant.lease).await, grant) });
     let mut looks = futures::stream::iter(looks).buffer_unordered(LOOKS);
     while let Some((seen, grant)) = looks.next().await {
         let state = seen.is(200).str("state").to_owned();
@@ -73,6 +73,6 @@ async fn timed_a_paused_leader_makes_no_stale_grants() {
         assert_eq!(seen.u64("fencing_token"), grant.token);
     }
     drop(looks);
-    cluster.agree(&[1, 2, 3]).await;
-    cluster.verify("work", &story).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
+    cluster.verify("work", &history).await;
 }

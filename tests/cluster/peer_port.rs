@@ -43,7 +43,7 @@ async fn garbage_at_the_peer_port_changes_nothing() {
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;
     let load = Load::start(&cluster.urls([1, 2, 3]), "work", 8);
-    load.goes_on(20).await;
+    load.wait_for_grants(20).await;
     let begun = Instant::now();
     let noise: Vec<u8> =
         (0..100_000_u32).map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes()[3]).collect();
@@ -56,7 +56,7 @@ async fn garbage_at_the_peer_port_changes_nothing() {
             );
         }
     }
-    load.goes_on(20).await;
+    load.wait_for_grants(20).await;
 
     // Hold connections open without sending anything.
     let mut flood = Vec::new();
@@ -65,24 +65,24 @@ async fn garbage_at_the_peer_port_changes_nothing() {
             flood.push(stranger(&cluster, id).await);
         }
     }
-    load.goes_on(20).await;
+    load.wait_for_grants(20).await;
     let follower = cluster.follower().await;
     cluster.node_mut(follower).kill().await;
     cluster.node_mut(follower).start().await;
     cluster.node(follower).ready().await;
-    cluster.caught_up(follower).await;
-    load.goes_on(20).await;
+    cluster.wait_caught_up(follower).await;
+    load.wait_for_grants(20).await;
     drop(flood);
 
-    let story = load.stop().await;
+    let history = load.stop().await;
     println!(
         "garbage: {} grants, longest gap {:.0?}",
-        story.grants.len(),
-        story.longest_gap(begun, Instant::now())
+        history.grants.len(),
+        history.longest_gap(begun, Instant::now())
     );
-    story.nothing_failed();
-    story.kept(LIMITS);
-    cluster.agree(&[1, 2, 3]).await;
+    history.assert_no_failures();
+    history.assert_within_limits(LIMITS);
+    cluster.assert_converged(&[1, 2, 3]).await;
 }
 
 #[tokio::test]
@@ -115,7 +115,7 @@ async fn a_node_of_another_cluster_cannot_connect() {
     theirs.node_mut(b).start().await;
     for cluster in [&ours, &theirs] {
         cluster.node(1).ready().await;
-        cluster.agree(&[1, 2, 3]).await;
+        cluster.assert_converged(&[1, 2, 3]).await;
     }
     ours.at(a).get("/v1/resources/theirs-0").await.problem(404, "resource-not-found");
     theirs.at(b).get("/v1/resources/theirs-0").await.is(200);

@@ -6,7 +6,7 @@ use std::process::Output;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, GLOBAL, REGION, done, failed, stderr, stdout};
+use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success, stderr, stdout};
 use crate::harness::{Answer, Client, concurrency, eventually, run};
 use crate::turn::Turn;
 
@@ -39,7 +39,7 @@ async fn restore(cluster: &mut Cluster, backup: &str) -> Output {
         let (id, data) = (member.id.to_string(), member.data.to_str().unwrap());
         let output =
             cli(cluster, &["restore", "--from", backup, "--id", &id, "--data", data]).await;
-        done(&output);
+        assert_success(&output);
         last = Some(output);
     }
     cluster.start().await;
@@ -87,7 +87,7 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
     let key = json!({"name": "operator", "scopes": [{"action": "cluster"}]});
     client.post("/v1/keys", key).await.is(201);
     for group in [REGION, GLOBAL] {
-        cluster.agree_on(group, &[1, 2, 3]).await;
+        cluster.assert_converged_in(group, &[1, 2, 3]).await;
     }
 
     // The survivor misses the last grants.
@@ -102,8 +102,8 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
         cluster.node_mut(id).kill().await;
     }
     for ids in [[3, 1, 2], [2, 1, 3]] {
-        done(&back_up_offline(&cluster, &ids, &backup, &[]).await);
-        let contents = done(&run(&["verify", "--backup", &backup], &[]).await);
+        assert_success(&back_up_offline(&cluster, &ids, &backup, &[]).await);
+        let contents = assert_success(&run(&["verify", "--backup", &backup], &[]).await);
         assert!(contents.contains("2 resources, 302 leases"), "the newest log wins: {contents}");
     }
     for id in [1, 2] {
@@ -114,12 +114,20 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
     let diagnosis = stdout(&cli(&cluster, &["doctor"]).await);
     assert!(diagnosis.contains("ratequeue backup --data DIR"), "{diagnosis}");
     assert!(!diagnosis.contains("replace-node"), "{diagnosis}");
-    failed(&cli(&cluster, &["backup", "--to", &backup]).await, 1, &["no quorum", "--data DIR"]);
-    failed(&back_up_offline(&cluster, &[3], &backup, &[]).await, 78, &["Stop that process"]);
+    assert_failure(
+        &cli(&cluster, &["backup", "--to", &backup]).await,
+        1,
+        &["no quorum", "--data DIR"],
+    );
+    assert_failure(
+        &back_up_offline(&cluster, &[3], &backup, &[]).await,
+        78,
+        &["Stop that process"],
+    );
 
     cluster.node_mut(3).stop().await;
     let output = back_up_offline(&cluster, &[3], &backup, &[]).await;
-    assert!(done(&output).contains("groups eu global"), "{output:?}");
+    assert!(assert_success(&output).contains("groups eu global"), "{output:?}");
     assert!(stderr(&output).contains("newest entries may be missing"), "{output:?}");
     let restored = restore(&mut cluster, &backup).await;
     assert!(stdout(&restored).contains("operator"), "it lists the API keys: {restored:?}");
@@ -137,7 +145,7 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
 #[tokio::test]
 async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described_in(&[("eu", 1), ("us", 1), ("ap", 1)]);
+    let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1), ("ap", 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
     cluster.start().await;
@@ -149,7 +157,7 @@ async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
         held.push(hold(&client, placement).await);
     }
     let lost = held.pop().unwrap();
-    cluster.agree_on(GLOBAL, &[1, 2, 3]).await;
+    cluster.assert_converged_in(GLOBAL, &[1, 2, 3]).await;
     let top = run(&["top", "--once", "--url", &client.url()], &[]).await;
     assert!(stderr(&top).contains("Not shown: resources in ap, us"), "{top:?}");
 
@@ -158,10 +166,14 @@ async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
         client.get("/v1/resources/global").await.is_success().then_some(())
     })
     .await;
-    failed(&cli(&cluster, &["backup", "--to", &backup]).await, 1, &["ap", "--allow-partial"]);
+    assert_failure(
+        &cli(&cluster, &["backup", "--to", &backup]).await,
+        1,
+        &["ap", "--allow-partial"],
+    );
     assert!(!fs::exists(&backup).unwrap());
     let output = cli(&cluster, &["backup", "--to", &backup, "--allow-partial", "--json"]).await;
-    let summary: Value = serde_json::from_str(&done(&output)).unwrap();
+    let summary: Value = serde_json::from_str(&assert_success(&output)).unwrap();
     assert_eq!(summary["groups"], json!(["eu", "us", "global"]));
     assert_eq!(summary["missing_regions"], json!(["ap"]));
     assert!(stderr(&output).contains("lacks the resources and leases of region ap"), "{output:?}");
@@ -171,11 +183,11 @@ async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
     }
     let offline = path(&cluster, "offline.rqb");
     let output = back_up_offline(&cluster, &[1, 2], &offline, &[]).await;
-    failed(&output, 1, &["group ap", "--allow-partial"]);
+    assert_failure(&output, 1, &["group ap", "--allow-partial"]);
     let output = back_up_offline(&cluster, &[1, 2], &offline, &["--allow-partial"]).await;
-    assert!(done(&output).contains("groups eu us global (without ap)"), "{output:?}");
+    assert!(assert_success(&output).contains("groups eu us global (without ap)"), "{output:?}");
     let output = back_up_offline(&cluster, &[1, 2, 3, 1], &offline, &[]).await;
-    assert!(done(&output).contains("groups ap eu us global,"), "{output:?}");
+    assert!(assert_success(&output).contains("groups ap eu us global,"), "{output:?}");
 
     let restored = restore(&mut cluster, &backup).await;
     assert!(stderr(&restored).contains("lacks region ap"), "{restored:?}");

@@ -14,7 +14,7 @@ use crate::turn::Turn;
 async fn the_last_key_change_survives_a_crash_without_a_global_quorum() {
     let _turn = Turn::shared();
     for revokes in [false, true] {
-        let mut cluster = Cluster::described_in(&[("eu", 1), ("us", 1)]);
+        let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
         let admin = cluster.start_with_keys().await;
         let admin = cluster.at(1).with_key(&admin);
         let body = json!({"name": "reader", "scopes": [{"action": "read"}]});

@@ -2,25 +2,25 @@
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, done, failed};
+use crate::cluster::{Cluster, assert_failure, assert_success};
 use crate::turn::Turn;
 
 #[tokio::test]
 async fn a_rejected_replacement_can_be_retried_and_opens_nothing() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     let key = cluster.start_with_keys().await;
-    cluster.describe(4).args.push("--auth=on".to_owned());
+    cluster.configure_node(4).args.push("--auth=on".to_owned());
     cluster.node_mut(4).start().await;
     let replace = async |id| {
         cluster.cli(&["replace-node", "--id", id, "--with", "4", "--api-key", &key]).await
     };
 
     for command in [&["add-node", "--id", "4"][..], &["rebalance"]] {
-        failed(&cluster.cli(command).await, 1, &["requires an API key"]);
+        assert_failure(&cluster.cli(command).await, 1, &["requires an API key"]);
     }
     for _ in 0..2 {
-        failed(&replace("33").await, 1, &["33 does not vote"]);
+        assert_failure(&replace("33").await, 1, &["33 does not vote"]);
     }
 
     let unknown = format!("rq_{}_{}", "0".repeat(16), "0".repeat(64));
@@ -40,7 +40,7 @@ async fn a_rejected_replacement_can_be_retried_and_opens_nothing() {
     }
 
     for _ in 0..2 {
-        assert!(done(&replace("3").await).contains("node 4 has replaced node 3"));
+        assert!(assert_success(&replace("3").await).contains("node 4 has replaced node 3"));
     }
     crate::keys::catch_up(&admin).await;
     assert_eq!(admin.get("/v1/keys").await.is(200).body["items"].as_array().unwrap().len(), 1);

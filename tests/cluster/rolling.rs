@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, done};
+use crate::cluster::{Cluster, assert_success};
 use crate::load::{Limits, Load, median};
 use crate::turn::Turn;
 
@@ -35,7 +35,7 @@ async fn restart(cluster: &mut Cluster, id: u64) -> (Instant, Instant) {
     assert!(!said.contains("WARN") && !said.contains("ERROR"), "{said}");
     cluster.node_mut(id).start().await;
     cluster.node(id).ready().await;
-    cluster.caught_up(id).await;
+    cluster.wait_caught_up(id).await;
     (at, Instant::now())
 }
 
@@ -45,30 +45,30 @@ async fn timed_a_rolling_restart_fails_no_request() {
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;
     let load = Load::start(&cluster.urls([1, 2, 3]), "work", CALLERS);
-    load.goes_on(100).await;
+    load.wait_for_grants(100).await;
     let mut times = Vec::new();
 
     // Restart each node in whatever role it has, and then each as the leader.
     for (id, leads) in [(1, false), (2, false), (3, false), (1, true), (2, true), (3, true)] {
         if leads {
-            done(&cluster.cli(&["transfer-leader", "--to", &id.to_string()]).await);
+            assert_success(&cluster.cli(&["transfer-leader", "--to", &id.to_string()]).await);
         }
         times.push(restart(&mut cluster, id).await);
-        load.goes_on(50).await;
+        load.wait_for_grants(50).await;
     }
 
-    let story = load.stop().await;
-    let gaps: Vec<_> = times.iter().map(|(from, to)| story.longest_gap(*from, *to)).collect();
+    let history = load.stop().await;
+    let gaps: Vec<_> = times.iter().map(|(from, to)| history.longest_gap(*from, *to)).collect();
     println!(
         "rolling: {} grants, gaps {gaps:.0?}, median {:.0?}",
-        story.grants.len(),
+        history.grants.len(),
         median(&gaps)
     );
 
-    story.nothing_failed();
-    story.kept(LIMITS);
+    history.assert_no_failures();
+    history.assert_within_limits(LIMITS);
     assert!(gaps.iter().all(|gap| *gap <= GAP_MAX), "a gap is over {GAP_MAX:?}: {gaps:?}");
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
 }
 
 #[tokio::test]

@@ -5,9 +5,9 @@ use std::fs;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, GLOBAL, done};
+use crate::cluster::{Cluster, GLOBAL, assert_success};
 use crate::harness::{Answer, Client, concurrency, eventually, rate, run};
-use crate::regions::{EU, US, near};
+use crate::regions::{EU, US, local_regions};
 use crate::turn::Turn;
 
 const LONG_MS: u64 = 600_000;
@@ -81,7 +81,7 @@ async fn lanes_keep_their_order_when_the_leader_is_killed() {
 #[tokio::test]
 async fn templates_and_pools_work_from_every_region() {
     let _turn = Turn::shared();
-    let cluster = near(&[(EU, 1), (US, 1)]).await;
+    let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let (eu, us) = (cluster.at(1), cluster.at(2));
     let users = json!({"match": "user:*", "placement": US, "limits": concurrency(1)});
     put(eu, "/v1/templates/users", users).await.is(201);
@@ -125,13 +125,13 @@ async fn templates_and_pools_work_from_every_region() {
 async fn restore_everything(cluster: &mut Cluster) {
     let backup = cluster.tree().path().join("all.rqb");
     let (backup, file) = (backup.to_str().unwrap(), cluster.file.to_str().unwrap().to_owned());
-    done(&run(&["backup", "--to", backup, "--cluster", &file], &[]).await);
+    assert_success(&run(&["backup", "--to", backup, "--cluster", &file], &[]).await);
     for (id, member) in &mut cluster.members {
         member.kill().await;
         fs::remove_dir_all(&member.data).unwrap();
         let (id, data) = (id.to_string(), member.data.to_str().unwrap());
         let args = ["restore", "--from", backup, "--id", &id, "--data", data, "--cluster", &file];
-        done(&run(&args, &[]).await);
+        assert_success(&run(&args, &[]).await);
     }
     cluster.start().await;
     cluster.init().await;
@@ -140,7 +140,7 @@ async fn restore_everything(cluster: &mut Cluster) {
 #[tokio::test]
 async fn a_restore_keeps_lanes_instances_calendar_usage_and_pools() {
     let _turn = Turn::shared();
-    let mut cluster = near(&[(EU, 1), (US, 1)]).await;
+    let mut cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let client = cluster.at(1).clone();
     let places = [EU, US, GLOBAL];
     for place in places {

@@ -9,7 +9,7 @@ use ratequeue_raft::caps::COMMANDS_WAITING_MAX;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, REGION, done, stdout};
+use crate::cluster::{Cluster, REGION, assert_success, stdout};
 use crate::harness::{Answer, Client, Start, Tree, concurrency, eventually, run, until};
 use crate::turn::Turn;
 
@@ -34,7 +34,7 @@ async fn acquire(node: &Client, key: &str) -> Answer {
 async fn a_written_command_is_unknown_and_an_unwritten_one_has_no_effect() {
     let _turn = Turn::shared();
     // With a peer, the node uses a cluster's timeouts, but its region depends only on its own disk.
-    let mut cluster = Cluster::described_in(&[("eu", 1), ("us", 1)]);
+    let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
     cluster.node_mut(1).env = stallable(cluster.tree());
     cluster.start().await;
     cluster.init().await;
@@ -83,17 +83,17 @@ async fn more_calls_than_may_wait_are_too_many() {
 #[tokio::test]
 async fn slow_follower_disks_delay_requests_without_losing_the_quorum() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     let variables = stallable(cluster.tree());
     for id in [2, 3] {
         cluster.node_mut(id).env = variables.clone();
     }
     cluster.start().await;
     cluster.init().await;
-    done(&cluster.cli(&["transfer-leader", "--to", "1"]).await);
+    assert_success(&cluster.cli(&["transfer-leader", "--to", "1"]).await);
     cluster.at(1).create("r", concurrency(1_000)).await;
     cluster.at(1).granted("r", json!({})).await;
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
 
     cluster.tree().file("slow", "700");
     let end = Instant::now() + Duration::from_secs(8);
@@ -117,13 +117,13 @@ async fn slow_follower_disks_delay_requests_without_losing_the_quorum() {
 #[tokio::test]
 async fn doctor_warns_about_a_follower_that_acknowledges_nothing() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     cluster.node_mut(3).env = stallable(cluster.tree());
     cluster.start().await;
     cluster.init().await;
-    done(&cluster.cli(&["transfer-leader", "--to", "1"]).await);
+    assert_success(&cluster.cli(&["transfer-leader", "--to", "1"]).await);
     cluster.at(1).create("r", concurrency(10)).await;
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
     let doctor = async || stdout(&run(&["doctor", "--url", &cluster.node(1).url()], &[]).await);
     assert!(!doctor().await.contains("replication"));
 
@@ -134,6 +134,6 @@ async fn doctor_warns_about_a_follower_that_acknowledges_nothing() {
     assert!(!report.contains("node 2 is behind"), "{report}");
 
     fs::remove_file(stall).unwrap();
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
     assert!(!doctor().await.contains("replication"));
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::cluster::{Cluster, GLOBAL, REGION, done, failed, stdout};
+use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success, stdout};
 use crate::harness::{eventually, run};
 use crate::turn::Turn;
 
@@ -43,7 +43,7 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
-    let table = done(&cluster.cli(&["status"]).await);
+    let table = assert_success(&cluster.cli(&["status"]).await);
     let rows = rows_of(&table);
     assert_eq!(
         rows.iter().map(Vec::len).collect::<Vec<_>>(),
@@ -55,7 +55,7 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
     // Any node's URL gives the same output as the cluster file.
     for id in 1..=3 {
         let url = cluster.node(id).url();
-        let by_url = done(&run(&["cluster", "status"], &[("RATEQUEUE_URL", &url)]).await);
+        let by_url = assert_success(&run(&["cluster", "status"], &[("RATEQUEUE_URL", &url)]).await);
         assert_eq!(titles_and_names(&rows_of(&by_url)), titles_and_names(&rows), "{by_url}");
     }
 
@@ -77,8 +77,8 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
     assert!(table.contains(&format!("cluster replace-node --id {down}")), "{table}");
     // List the dead node's URL first, so that the command must try the next one.
     let urls = cluster.urls([down, leader]);
-    failed(&run(&["cluster", "status", "--url", &urls], &[]).await, 1, &[]);
-    failed(
+    assert_failure(&run(&["cluster", "status", "--url", &urls], &[]).await, 1, &[]);
+    assert_failure(
         &run(&["cluster", "status", "--url", &cluster.node(down).url()], &[]).await,
         1,
         &["cannot connect to any node", "refused"],

@@ -14,7 +14,7 @@ use ratequeue_tls::issue::{Authority, Issued, authority};
 use ratequeue_tls::{Certificates, Clients, Files, PortTls};
 use serde_json::json;
 
-use crate::cluster::{Cluster, done, failed};
+use crate::cluster::{Cluster, assert_failure, assert_success};
 use crate::harness::{Tree, concurrency, eventually, run};
 use crate::member::Member;
 use crate::turn::Turn;
@@ -24,9 +24,9 @@ const DAYS: u32 = 2;
 #[tokio::test]
 async fn nodes_with_certificates_form_a_cluster_and_survive_their_leader() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
-    let certs = cluster.certify().await;
-    cluster.members.values_mut().for_each(|member| member.secure(&certs));
+    let mut cluster = Cluster::configured(3);
+    let certs = cluster.create_certificates().await;
+    cluster.members.values_mut().for_each(|member| member.enable_tls(&certs));
     cluster.start().await;
     cluster.init().await;
 
@@ -44,19 +44,19 @@ async fn nodes_with_certificates_form_a_cluster_and_survive_their_leader() {
     acquire_once(&client).await;
     cluster.node_mut(leader).start().await;
     cluster.node(leader).ready().await;
-    cluster.agree(&[1, 2, 3]).await;
+    cluster.assert_converged(&[1, 2, 3]).await;
 }
 
 #[tokio::test]
 async fn three_nodes_share_one_certificate_with_the_file_names_of_a_tls_secret() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
-    let certs = cluster.certify().await;
+    let mut cluster = Cluster::configured(3);
+    let certs = cluster.create_certificates().await;
     let (file, dir) = (cluster.file.to_str().unwrap(), certs.to_str().unwrap());
-    done(&run(&["cert", "node", "--shared", "--cluster", file, "--dir", dir], &[]).await);
+    assert_success(&run(&["cert", "node", "--shared", "--cluster", file, "--dir", dir], &[]).await);
     for member in cluster.members.values_mut() {
         fs::remove_file(certs.join(format!("node-{}.crt", member.id))).unwrap();
-        member.secure(&certs);
+        member.enable_tls(&certs);
     }
     cluster.start().await;
     cluster.init().await;
@@ -68,8 +68,8 @@ async fn three_nodes_share_one_certificate_with_the_file_names_of_a_tls_secret()
     }
 
     // The certificate covers only the nodes that it lists.
-    let unlisted = cluster.describe(4);
-    unlisted.secure(&certs);
+    let unlisted = cluster.configure_node(4);
+    unlisted.enable_tls(&certs);
     unlisted.spawn();
     assert_eq!(unlisted.ended().await.code(), Some(2));
     assert!(
@@ -82,10 +82,10 @@ async fn three_nodes_share_one_certificate_with_the_file_names_of_a_tls_secret()
 #[tokio::test]
 async fn form_trusts_the_peer_ca_if_it_signed_the_certificate_for_clients() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
-    let certs = cluster.certify().await;
+    let mut cluster = Cluster::configured(3);
+    let certs = cluster.create_certificates().await;
     for member in cluster.members.values_mut() {
-        member.secure(&certs);
+        member.enable_tls(&certs);
         let own = |ending| certs.join(format!("node-{}.{ending}", member.id));
         let files = [
             ("tls-cert", own("crt")),
@@ -106,10 +106,10 @@ async fn form_trusts_the_peer_ca_if_it_signed_the_certificate_for_clients() {
 #[tokio::test]
 async fn form_names_the_variable_when_it_cannot_verify_the_certificate_for_clients() {
     let _turn = Turn::shared();
-    let (mut cluster, mut other) = (Cluster::described(2), Cluster::described(1));
-    let (certs, foreign) = (cluster.certify().await, other.certify().await);
+    let (mut cluster, mut other) = (Cluster::configured(2), Cluster::configured(1));
+    let (certs, foreign) = (cluster.create_certificates().await, other.create_certificates().await);
     let member = cluster.node_mut(1);
-    member.secure(&certs);
+    member.enable_tls(&certs);
     for (flag, name) in [("tls-cert", "node-1.crt"), ("tls-key", "node-1.key")] {
         member.args.push(format!("--{flag}={}", foreign.join(name).display()));
     }
@@ -247,7 +247,7 @@ async fn a_running_cluster_is_switched_over_node_by_node() {
     let caller = Caller::start(cluster.client());
 
     // First, each node accepts both TLS and plaintext, so clients can keep using plaintext.
-    let certs = cluster.certify().await;
+    let certs = cluster.create_certificates().await;
     for id in 1..=3 {
         let member = cluster.node_mut(id);
         member.stop().await;
@@ -260,7 +260,7 @@ async fn a_running_cluster_is_switched_over_node_by_node() {
     assert!(calls > 0, "the caller went on in plain text");
 
     // Then the clients switch to TLS, and the nodes stop accepting plaintext.
-    cluster.members.values_mut().for_each(|member| member.secure(&certs));
+    cluster.members.values_mut().for_each(|member| member.enable_tls(&certs));
     let caller = Caller::start(cluster.client());
     for id in 1..=3 {
         let member = cluster.node_mut(id);
@@ -286,11 +286,11 @@ async fn a_running_cluster_is_switched_over_node_by_node() {
 #[tokio::test]
 async fn nodes_and_commands_need_no_system_ca_store() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
-    let certs = cluster.certify().await;
+    let mut cluster = Cluster::configured(3);
+    let certs = cluster.create_certificates().await;
     let no_store = [("SSL_CERT_FILE", "/dev/null"), ("SSL_CERT_DIR", "/nonexistent")];
     for member in cluster.members.values_mut() {
-        member.secure(&certs);
+        member.enable_tls(&certs);
         member.args.push("--form".to_owned());
         member.env.extend(no_store.map(|(name, value)| (name, value.to_owned())));
     }
@@ -298,6 +298,8 @@ async fn nodes_and_commands_need_no_system_ca_store() {
     cluster.node(1).ready().await;
 
     let (url, ca) = (cluster.node(1).url(), certs.join("ca.crt"));
-    done(&run(&["resource", "list", "--url", &url, "--ca", ca.to_str().unwrap()], &no_store).await);
-    failed(&run(&["resource", "list", "--url", &url], &no_store).await, 1, &["--ca"]);
+    assert_success(
+        &run(&["resource", "list", "--url", &url, "--ca", ca.to_str().unwrap()], &no_store).await,
+    );
+    assert_failure(&run(&["resource", "list", "--url", &url], &no_store).await, 1, &["--ca"]);
 }

@@ -9,14 +9,14 @@ use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-use crate::cluster::{Cluster, failed};
+use crate::cluster::{Cluster, assert_failure};
 use crate::harness::{concurrency, eventually, run};
 use crate::turn::Turn;
 
 #[tokio::test]
 async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
     let _turn = Turn::shared();
-    let cluster = Cluster::described(3);
+    let cluster = Cluster::configured(3);
     let data = cluster.tree().path().join("up");
     let mut up = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
     up.args(["cluster", "up", "--cluster"]).arg(&cluster.file).arg("--data").arg(&data);
@@ -52,7 +52,7 @@ async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
 #[tokio::test]
 async fn up_takes_its_nodes_with_it_when_it_is_killed() {
     let _turn = Turn::shared();
-    let cluster = Cluster::described(3);
+    let cluster = Cluster::configured(3);
     let data = cluster.tree().path().join("up");
     let mut up = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
     up.args(["cluster", "up", "--cluster"]).arg(&cluster.file).arg("--data").arg(&data);
@@ -74,7 +74,7 @@ async fn up_takes_its_nodes_with_it_when_it_is_killed() {
 #[tokio::test]
 async fn up_names_the_port_that_is_taken_and_starts_nothing() {
     let _turn = Turn::shared();
-    let cluster = Cluster::described(3);
+    let cluster = Cluster::configured(3);
     let data = cluster.tree().path().join("up");
     let (file, data) = (cluster.file.to_str().unwrap(), data.to_str().unwrap());
     let url = cluster.node(2).url();
@@ -82,7 +82,7 @@ async fn up_names_the_port_that_is_taken_and_starts_nothing() {
 
     let _taken = std::net::TcpListener::bind(address).unwrap();
     let output = run(&["cluster", "up", "--cluster", file, "--data", data], &[]).await;
-    failed(
+    assert_failure(
         &output,
         1,
         &[
@@ -114,7 +114,11 @@ async fn up_suggests_another_directory_when_its_own_belongs_to_another_cluster()
     let _turn = Turn::shared();
     let mut earlier = Cluster::formed(1).await;
     earlier.node_mut(1).stop().await;
-    let cluster = Cluster::described(3);
+    let cluster = Cluster::configured(3);
     let data = earlier.tree().path().to_str().unwrap();
-    failed(&cluster.cli(&["up", "--data", data]).await, 1, &["its own directory with --data"]);
+    assert_failure(
+        &cluster.cli(&["up", "--data", data]).await,
+        1,
+        &["its own directory with --data"],
+    );
 }

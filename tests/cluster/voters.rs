@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, GLOBAL, REGION, done, stdout};
+use crate::cluster::{Cluster, GLOBAL, REGION, assert_success, stdout};
 use crate::harness::run;
 use crate::turn::Turn;
 
@@ -25,17 +25,17 @@ async fn five_nodes_survive_the_loss_of_two() {
         cluster.node_mut(id).kill().await;
     }
     let urls = cluster.urls(3..=5);
-    done(&run(&["resource", "create", "r", "--rate", "1/1s", "--url", &urls], &[]).await);
+    assert_success(&run(&["resource", "create", "r", "--rate", "1/1s", "--url", &urls], &[]).await);
 
-    cluster.describe(6).start().await;
-    done(&cluster.cli(&["replace-node", "--id", "1", "--with", "6"]).await);
+    cluster.configure_node(6).start().await;
+    assert_success(&cluster.cli(&["replace-node", "--id", "1", "--with", "6"]).await);
     assert_eq!(voters(&cluster).await, json!([2, 3, 4, 5, 6]));
 }
 
 #[tokio::test]
 async fn rebalance_adds_voters_and_new_regions_take_them_over() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(5);
+    let mut cluster = Cluster::configured(5);
     cluster.global = "[global]\nround_trip_ms = 0\nvoters_per_region = 3\n".to_owned();
     cluster.write();
     cluster.start().await;
@@ -49,13 +49,13 @@ async fn rebalance_adds_voters_and_new_regions_take_them_over() {
     cluster.start().await;
     assert_eq!(voters(&cluster).await, json!([1, 2, 3]));
     assert!(advises_rebalance(&cluster).await);
-    done(&cluster.cli(&["rebalance"]).await);
+    assert_success(&cluster.cli(&["rebalance"]).await);
     assert_eq!(voters(&cluster).await, json!([1, 2, 3, 4, 5]));
     assert!(!advises_rebalance(&cluster).await);
 
     for (region, id) in [("us", 6), ("ap", 7)] {
-        cluster.describe_in(region, id).start().await;
-        done(&cluster.cli(&["add-node", "--id", &id.to_string()]).await);
+        cluster.configure_node_in(region, id).start().await;
+        assert_success(&cluster.cli(&["add-node", "--id", &id.to_string()]).await);
     }
     assert_eq!(voters(&cluster).await, json!([1, 6, 7]));
     assert!(!advises_rebalance(&cluster).await);

@@ -8,7 +8,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 
-use super::{AP, DOORS, EU, REGIONS, US, near, nine};
+use super::{AP, ENTRY_NODES, EU, REGIONS, US, local_regions, nine_nodes};
 use crate::cluster::{Cluster, GLOBAL};
 use crate::harness::{Answer, concurrency, eventually};
 use crate::turn::Turn;
@@ -20,7 +20,7 @@ const RACES: usize = 6;
 async fn one_of_many_racing_creations_wins() {
     let _turn = Turn::shared();
 
-    let cluster = nine().await;
+    let cluster = nine_nodes().await;
     for race in 0..RACES {
         let name = format!("/v1/resources/race-{race}");
         let racers = (0..RACERS).map(|nth| {
@@ -49,7 +49,7 @@ async fn one_of_many_racing_creations_wins() {
         assert!(other.is_none(), "{:?}", other.map(|answer| (&answer.call, &answer.text)));
         assert_eq!((won, lost), (1, RACERS - 1));
         let winner = answers.iter().find(|answer| answer.status == 201).unwrap().str("placement");
-        for door in DOORS {
+        for door in ENTRY_NODES {
             assert_eq!(cluster.at(door).get(&name).await.is(200).str("placement"), winner);
         }
         lives_once(&cluster, &name[14..], winner).await;
@@ -60,8 +60,8 @@ async fn one_of_many_racing_creations_wins() {
 async fn lives_once(cluster: &Cluster, name: &str, placement: &str) {
     // Any replica of the group may serve a list, so wait until all have caught up.
     let holders = if placement == GLOBAL { (1..=9).collect() } else { cluster.ids_in(placement) };
-    cluster.agree_on(placement, &holders).await;
-    for door in DOORS {
+    cluster.assert_converged_in(placement, &holders).await;
+    for door in ENTRY_NODES {
         let page = cluster.at(door).get("/v1/resources?limit=1000").await;
         let items = page.is(200).body["items"].as_array().unwrap();
         let places: Vec<_> = items
@@ -81,7 +81,7 @@ async fn kill_all_but_one(cluster: &mut Cluster, region: &str) {
 
 async fn start_again(cluster: &mut Cluster, region: &str) {
     for id in cluster.ids_in(region) {
-        if !cluster.node(id).runs() {
+        if !cluster.node(id).is_running() {
             cluster.node_mut(id).start().await;
         }
     }
@@ -94,7 +94,7 @@ async fn start_again(cluster: &mut Cluster, region: &str) {
 #[tokio::test]
 async fn a_creation_that_broke_off_is_finished_or_taken_back() {
     let _turn = Turn::shared();
-    let mut cluster = nine().await;
+    let mut cluster = nine_nodes().await;
     kill_all_but_one(&mut cluster, US).await;
     // Once the node reports `no-quorum`, it proposes nothing that could be committed later.
     eventually("the node that is left knows that it is alone", || async {
@@ -149,7 +149,7 @@ async fn a_creation_that_broke_off_is_finished_or_taken_back() {
 #[tokio::test]
 async fn creations_survive_the_loss_of_the_global_leader() {
     let _turn = Turn::shared();
-    let mut cluster = nine().await;
+    let mut cluster = nine_nodes().await;
     let leader = cluster.leader_of(GLOBAL).await;
     let lost = cluster.region_of(leader).to_owned();
     let left: Vec<u64> = (1..=9).filter(|id| cluster.region_of(*id) != lost).collect();
@@ -207,7 +207,7 @@ async fn put_again(cluster: &Cluster, at: u64, name: &str, key: &str, body: Valu
 #[tokio::test]
 async fn a_repeated_put_does_not_create_again_what_was_deleted() {
     let _turn = Turn::shared();
-    let cluster = near(&[(EU, 1), (US, 1)]).await;
+    let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let body = || json!({"limits": concurrency(1)});
     for (name, created, again) in [("here", 1, 1), ("there", 1, 2), ("back", 2, 1)] {
         let path = format!("/v1/resources/{name}");
@@ -233,7 +233,7 @@ async fn a_repeated_put_does_not_create_again_what_was_deleted() {
         let wanted = json!({"limits": concurrency(1), "placement": elsewhere});
         let new = cluster.at(created).put(&path, wanted).await;
         assert_eq!(new.is(201).str("placement"), elsewhere);
-        cluster.agree_on(GLOBAL, &[1, 2]).await;
+        cluster.assert_converged_in(GLOBAL, &[1, 2]).await;
         for door in [again, created] {
             let repeated = put_again(&cluster, door, name, &key, body()).await;
             assert_eq!(repeated.is(201).str("placement"), region, "its first answer");
@@ -251,7 +251,7 @@ async fn a_repeated_put_does_not_create_again_what_was_deleted() {
 #[tokio::test]
 async fn a_repeated_change_leaves_another_resource_of_the_name_alone() {
     let _turn = Turn::shared();
-    let cluster = near(&[(EU, 1), (US, 1)]).await;
+    let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let path = "/v1/resources/moved";
     let said = |answer: Answer| {
         (answer.status, answer.body["placement"].clone(), answer.body["limits"].clone())
@@ -277,7 +277,7 @@ async fn a_repeated_change_leaves_another_resource_of_the_name_alone() {
             made.push((change, said(first)));
 
             // A node may see the catalog a moment late.
-            cluster.agree_on(GLOBAL, &[1, 2]).await;
+            cluster.assert_converged_in(GLOBAL, &[1, 2]).await;
             let before = said(cluster.at(1).get(path).await);
             for (nth, (change, first)) in made.iter().enumerate() {
                 for door in [1, 2] {
@@ -294,7 +294,7 @@ async fn a_repeated_change_leaves_another_resource_of_the_name_alone() {
 #[tokio::test]
 async fn names_are_encoded_across_regions() {
     let _turn = Turn::shared();
-    let cluster = near(&[(EU, 1), (US, 1)]).await;
+    let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let names = ["a+b=c~[1]", "azure/gpt-4.1-ptu", "models/gemini-1.5-pro", "user@example.com"];
 
     for (name, placement) in names.into_iter().zip([EU, US, GLOBAL, US]) {
@@ -342,7 +342,7 @@ async fn names_are_encoded_across_regions() {
 #[tokio::test]
 async fn a_creation_goes_on_when_its_caller_has_gone() {
     let _turn = Turn::shared();
-    let cluster = near(&[(EU, 1), (US, 1)]).await;
+    let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let body = json!({"placement": US, "limits": concurrency(1)}).to_string();
     let address = cluster.at(1).address();
     const GONE: usize = 24;

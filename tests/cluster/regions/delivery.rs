@@ -7,15 +7,15 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{AP, EU, US, near};
-use crate::cluster::{Cluster, done};
+use super::{AP, EU, US, local_regions};
+use crate::cluster::{Cluster, assert_success};
 use crate::harness::{concurrency, eventually, rate};
 use crate::turn::Turn;
 
 #[tokio::test]
 async fn feedback_and_pauses_are_relayed_to_the_owning_region() {
     let _turn = Turn::shared();
-    let cluster = near(&[(EU, 1), (US, 1)]).await;
+    let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     cluster.at(1).create("far", rate(1000, 3_600_000)).await;
     let client = cluster.at(2);
     let held = client.granted("far", json!({"load": 10})).await;
@@ -37,7 +37,7 @@ async fn feedback_and_pauses_are_relayed_to_the_owning_region() {
 #[tokio::test]
 async fn a_batch_does_not_return_a_lease_that_expired_while_another_region_stalled() {
     let _turn = Turn::shared();
-    let cluster = near(&[(EU, 1), (US, 1), (AP, 1)]).await;
+    let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     for (node, name) in [(1, "near"), (2, "stalled"), (3, "far")] {
         cluster.at(node).create(name, concurrency(9)).await;
         cluster.at(1).granted(name, json!({})).await;
@@ -101,11 +101,11 @@ async fn grants_made_while_a_follower_is_stopped_are_not_delivered_together() {
 #[tokio::test]
 async fn below_level_4_a_lease_is_still_renewed_and_released() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described(3);
+    let mut cluster = Cluster::configured(3);
     cluster.node_mut(3).level_max = Some(3);
     cluster.start().await;
     cluster.init().await;
-    done(&cluster.cli(&["transfer-leader", "--to", "3"]).await);
+    assert_success(&cluster.cli(&["transfer-leader", "--to", "3"]).await);
     let client = cluster.at(1);
     client.create("r", rate(1000, 3_600_000)).await;
     let mut ids = Vec::new();

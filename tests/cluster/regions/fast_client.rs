@@ -7,14 +7,14 @@ use ratequeue_api::client::Client;
 use ratequeue_api::{AcquireRequest, ExtendRequest, ReleaseRequest, ResourceDetail};
 use serde_json::json;
 
-use super::{EU, US, near};
+use super::{EU, US, local_regions};
 use crate::harness::concurrency;
 use crate::turn::Turn;
 
 #[tokio::test]
 async fn no_request_moves_a_client_to_the_global_leader() {
     let _turn = Turn::shared();
-    let cluster = near(&[(EU, 1), (US, 1)]).await;
+    let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let leader = cluster.leader_of("global").await;
     let own = 3 - leader;
     let body = json!({"placement": "global", "limits": concurrency(1_000)});

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{AP, EU, US, near};
-use crate::cluster::{Cluster, GLOBAL, done, failed, stdout};
+use super::{AP, EU, US, local_regions};
+use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success, stdout};
 use crate::harness::{concurrency, eventually};
 use crate::load::{Limits, Load};
 use crate::turn::Turn;
@@ -40,18 +40,18 @@ async fn knows_to_be_lost(cluster: &Cluster, at: u64, region: &str) {
 #[tokio::test]
 async fn a_region_is_added_to_a_running_cluster() {
     let _turn = Turn::shared();
-    let mut cluster = Cluster::described_in(&[(EU, 3)]);
+    let mut cluster = Cluster::configured_in(&[(EU, 3)]);
     cluster.start().await;
     cluster.init().await;
     global_is(&cluster, 1, &[1, 2, 3], &[]).await;
     let limits = Limits { slots: 5, rate: 50, window: std::time::Duration::from_millis(50) };
     cluster.at(1).create("work", limits.json()).await;
     let load = Load::start(&cluster.urls([1, 2, 3]), "work", 8);
-    load.goes_on(20).await;
+    load.wait_for_grants(20).await;
 
     // A distant region needs longer election timeouts, which every node must restart to adopt.
-    cluster.describe_in(US, 4).start().await;
-    failed(
+    cluster.configure_node_in(US, 4).start().await;
+    assert_failure(
         &cluster.cli(&["add-node", "--id", "4"]).await,
         1,
         &["[4]", "150 ms", "with 0 ms", "restart every node"],
@@ -66,10 +66,10 @@ async fn a_region_is_added_to_a_running_cluster() {
     cluster.at(1).put("/v1/resources/early", before.clone()).await.problem(422, "invalid-resource");
     for id in [4, 5, 6] {
         if id != 4 {
-            cluster.describe_in(US, id).start().await;
+            cluster.configure_node_in(US, id).start().await;
         }
         cluster.at(id).get("/readyz").await.problem(503, "no-quorum");
-        let said = done(&cluster.cli(&["add-node", "--id", &id.to_string()]).await);
+        let said = assert_success(&cluster.cli(&["add-node", "--id", &id.to_string()]).await);
         assert!(said.contains(&format!("node {id} votes in group {US} now")), "{said}");
         cluster.node(id).ready().await;
         if id == 4 {
@@ -78,7 +78,7 @@ async fn a_region_is_added_to_a_running_cluster() {
             global_is(&cluster, 1, &[1, 2, 4], &[3]).await;
         }
         // Repeating the command changes nothing.
-        done(&cluster.cli(&["add-node", "--id", &id.to_string()]).await);
+        assert_success(&cluster.cli(&["add-node", "--id", &id.to_string()]).await);
     }
     // By the cluster file's rule, each of two regions has two global voters.
     for door in 1..=6 {
@@ -89,20 +89,20 @@ async fn a_region_is_added_to_a_running_cluster() {
     let lease = cluster.at(3).granted("early", json!({})).await.id();
     assert!(lease.starts_with("us-east-1."), "{lease}");
     cluster.at(6).granted("work", json!({"wait_ms": 60_000})).await;
-    done(&cluster.cli(&["init"]).await);
-    let table = done(&cluster.cli(&["status"]).await);
+    assert_success(&cluster.cli(&["init"]).await);
+    let table = assert_success(&cluster.cli(&["status"]).await);
     assert!(table.starts_with("REGION") && table.contains(US), "{table}");
-    load.goes_on(20).await;
-    let story = load.stop().await;
-    story.nothing_failed();
-    story.kept(limits);
-    cluster.agree_on(GLOBAL, &[1, 2, 3, 4, 5, 6]).await;
+    load.wait_for_grants(20).await;
+    let history = load.stop().await;
+    history.assert_no_failures();
+    history.assert_within_limits(limits);
+    cluster.assert_converged_in(GLOBAL, &[1, 2, 3, 4, 5, 6]).await;
 }
 
 #[tokio::test]
 async fn a_lost_voter_of_both_groups_is_replaced() {
     let _turn = Turn::shared();
-    let mut cluster = near(&[(EU, 3), (US, 1), (AP, 1)]).await;
+    let mut cluster = local_regions(&[(EU, 3), (US, 1), (AP, 1)]).await;
     global_is(&cluster, 2, &[1, 4, 5], &[2, 3]).await;
     cluster
         .at(4)
@@ -112,20 +112,20 @@ async fn a_lost_voter_of_both_groups_is_replaced() {
     let lease = cluster.at(2).granted("g", json!({"ttl_ms": 600_000})).await.id();
 
     cluster.node_mut(1).kill().await;
-    cluster.describe_in(EU, 6).start().await;
-    done(&cluster.cli(&["replace-node", "--id", "1", "--with", "6"]).await);
+    cluster.configure_node_in(EU, 6).start().await;
+    assert_success(&cluster.cli(&["replace-node", "--id", "1", "--with", "6"]).await);
     for door in 2..=6 {
         // The region's next node becomes a voter, and the lost node is removed.
         global_is(&cluster, door, &[2, 4, 5], &[3, 6]).await;
         assert_eq!(cluster.at(door).lease(&lease).await.is(200).str("state"), "held");
     }
-    done(&cluster.cli(&["remove-node", "--shrink", "--id", "6"]).await);
+    assert_success(&cluster.cli(&["remove-node", "--shrink", "--id", "6"]).await);
     global_is(&cluster, 4, &[2, 4, 5], &[3]).await;
     cluster.node_mut(6).kill().await;
     assert_eq!(cluster.at(2).group().await["voters"], json!([2, 3]));
     // The last voter of a region cannot be removed while the region has resources.
     cluster.at(5).put("/v1/resources/theirs", json!({"limits": concurrency(1)})).await.is(201);
-    failed(
+    assert_failure(
         &cluster.cli(&["remove-node", "--id", "5"]).await,
         1,
         &["node 5 is the only voter", "resources live"],
@@ -138,8 +138,8 @@ async fn a_lost_voter_of_both_groups_is_replaced() {
     let there = json!({"placement": AP, "limits": concurrency(1)});
     cluster.at(4).put("/v1/resources/free", there).await.problem(503, "no-quorum");
     cluster.at(4).put("/v1/resources/free", json!({"limits": concurrency(1)})).await.is(201);
-    cluster.describe_in(AP, 7).start().await;
-    failed(
+    cluster.configure_node_in(AP, 7).start().await;
+    assert_failure(
         &cluster.cli(&["add-node", "--id", "7"]).await,
         1,
         &["region ap-south-1 has nodes already", "bring them back"],
@@ -151,7 +151,7 @@ async fn a_lost_voter_of_both_groups_is_replaced() {
         .problem(503, "no-quorum");
     cluster.node_mut(5).start().await;
     cluster.node(5).ready().await;
-    done(&cluster.cli(&["add-node", "--id", "7"]).await);
+    assert_success(&cluster.cli(&["add-node", "--id", "7"]).await);
     eventually("the region has a second voter", || async {
         (cluster.at(7).group().await["voters"] == json!([5, 7])).then_some(())
     })
@@ -161,29 +161,29 @@ async fn a_lost_voter_of_both_groups_is_replaced() {
 /// Asserts that a region whose only node is unreachable gets no second group, whatever the cluster
 /// file says, because the original group may return.
 async fn no_other_group_is_made_of_it(cluster: &mut Cluster) {
-    cluster.describe_in(AP, 4).start().await;
-    failed(
+    cluster.configure_node_in(AP, 4).start().await;
+    assert_failure(
         &cluster.cli(&["add-node", "--id", "4"]).await,
         1,
         &["region ap-south-1 has nodes already ([3])"],
     );
     global_is(cluster, 1, &[1, 2, 3], &[]).await;
-    cluster.forget(3);
-    failed(
+    cluster.remove_from_file(3);
+    assert_failure(
         &cluster.cli(&["add-node", "--id", "4"]).await,
         1,
         &["region ap-south-1 has nodes already ([3])"],
     );
-    failed(&cluster.cli(&["init"]).await, 1, &["ap-south-1 are not part of it"]);
+    assert_failure(&cluster.cli(&["init"]).await, 1, &["ap-south-1 are not part of it"]);
     global_is(cluster, 1, &[1, 2, 3], &[]).await;
 }
 
 /// Asserts that a removed region's name can be reused only once the catalog no longer assigns any
 /// resource to that region.
 async fn a_node_comes_to_it_once_its_names_are_free(cluster: &mut Cluster, token: u64) {
-    cluster.forget(3);
-    cluster.describe_in(AP, 5).start().await;
-    failed(
+    cluster.remove_from_file(3);
+    cluster.configure_node_in(AP, 5).start().await;
+    assert_failure(
         &cluster.cli(&["add-node", "--id", "5"]).await,
         1,
         &["region ap-south-1 was removed", "a new name"],
@@ -197,7 +197,7 @@ async fn a_node_comes_to_it_once_its_names_are_free(cluster: &mut Cluster, token
         .put("/v1/resources/b", json!({"placement": GLOBAL, "limits": concurrency(1)}))
         .await
         .is(201);
-    done(&cluster.cli(&["add-node", "--id", "5"]).await);
+    assert_success(&cluster.cli(&["add-node", "--id", "5"]).await);
     cluster
         .at(1)
         .put("/v1/resources/c", json!({"placement": AP, "limits": concurrency(1)}))
@@ -209,7 +209,7 @@ async fn a_node_comes_to_it_once_its_names_are_free(cluster: &mut Cluster, token
 #[tokio::test]
 async fn a_lost_region_is_taken_out_and_its_names_are_free() {
     let _turn = Turn::shared();
-    let mut cluster = near(&[(EU, 1), (US, 1), (AP, 1)]).await;
+    let mut cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     for name in ["a", "b"] {
         cluster
             .at(1)
@@ -238,14 +238,14 @@ async fn a_lost_region_is_taken_out_and_its_names_are_free() {
     keyed.problem(404, "resource-not-found");
 
     no_other_group_is_made_of_it(&mut cluster).await;
-    cluster.forget(4);
+    cluster.remove_from_file(4);
     cluster.node_mut(4).kill().await;
-    cluster.describe_in(AP, 3);
-    failed(&cluster.cli(&["status"]).await, 1, &[]);
+    cluster.configure_node_in(AP, 3);
+    assert_failure(&cluster.cli(&["status"]).await, 1, &[]);
     // The node may only be down temporarily, so discarding its region's resources needs `--shrink`.
     let words = ["is the last node of region ap-south-1", "bring it back", "--shrink"];
-    failed(&cluster.cli(&["remove-node", "--id", "3"]).await, 1, &words);
-    let out = done(&cluster.cli(&["remove-node", "--id", "3", "--shrink"]).await);
+    assert_failure(&cluster.cli(&["remove-node", "--id", "3"]).await, 1, &words);
+    let out = assert_success(&cluster.cli(&["remove-node", "--id", "3", "--shrink"]).await);
     assert!(out.contains("node 3 is not a member of the cluster"), "{out}");
     for door in [1, 2] {
         global_is(&cluster, door, &[1, 2], &[]).await;
@@ -261,7 +261,7 @@ async fn a_lost_region_is_taken_out_and_its_names_are_free() {
 #[tokio::test]
 async fn a_region_that_comes_back_has_left_out_the_node_that_was_removed_meanwhile() {
     let _turn = Turn::shared();
-    let mut cluster = near(&[(EU, 1), (US, 3), (AP, 1)]).await;
+    let mut cluster = local_regions(&[(EU, 1), (US, 3), (AP, 1)]).await;
     let there = json!({"placement": US, "limits": concurrency(1)});
     cluster.at(1).put("/v1/resources/theirs", there).await.is(201);
     let lease = cluster.at(2).granted("theirs", json!({"ttl_ms": 600_000})).await.id();
@@ -272,14 +272,14 @@ async fn a_region_that_comes_back_has_left_out_the_node_that_was_removed_meanwhi
 
     // The region may return with only the other two voters, and would then tolerate no failure.
     let words = [US, "voters [2, 3]", "tolerate the loss of 0", "--shrink"];
-    failed(&cluster.cli(&["remove-node", "--id", "4"]).await, 1, &words);
-    done(&cluster.cli(&["remove-node", "--id", "4", "--shrink"]).await);
+    assert_failure(&cluster.cli(&["remove-node", "--id", "4"]).await, 1, &words);
+    assert_success(&cluster.cli(&["remove-node", "--id", "4", "--shrink"]).await);
     // No node can join the region until the others have returned or have been removed.
-    cluster.describe_in(US, 6).start().await;
+    cluster.configure_node_in(US, 6).start().await;
     let words = ["bring them back", "lost permanently", "`ratequeue cluster remove-node --id N`"];
-    failed(&cluster.cli(&["add-node", "--id", "6"]).await, 1, &words);
+    assert_failure(&cluster.cli(&["add-node", "--id", "6"]).await, 1, &words);
     cluster.node_mut(6).kill().await;
-    cluster.forget(6);
+    cluster.remove_from_file(6);
 
     for id in [2, 3, 4] {
         cluster.node_mut(id).start().await;
@@ -300,16 +300,20 @@ async fn a_region_that_comes_back_has_left_out_the_node_that_was_removed_meanwhi
 #[tokio::test]
 async fn a_lost_region_is_shown_and_drained_leaders_go_elsewhere() {
     let _turn = Turn::shared();
-    let mut cluster = super::nine().await;
+    let mut cluster = super::nine_nodes().await;
     let leader = cluster.leader_of(GLOBAL).await;
-    let said = done(&cluster.cli(&["drain", "--id", &leader.to_string()]).await);
+    let said = assert_success(&cluster.cli(&["drain", "--id", &leader.to_string()]).await);
     assert!(said.contains("leads group global"), "{said}");
     assert_ne!(cluster.leader_of(GLOBAL).await, leader);
-    let moved = done(
+    let moved = assert_success(
         &cluster.cli(&["transfer-leader", "--group", GLOBAL, "--to", &leader.to_string()]).await,
     );
     assert!(moved.contains(&format!("node {leader} now leads group global")), "{moved}");
-    failed(&cluster.cli(&["transfer-leader"]).await, 2, &["--group must be one of", GLOBAL, AP]);
+    assert_failure(
+        &cluster.cli(&["transfer-leader"]).await,
+        2,
+        &["--group must be one of", GLOBAL, AP],
+    );
 
     for id in cluster.ids_in(AP) {
         cluster.node_mut(id).kill().await;
@@ -334,12 +338,12 @@ async fn a_lost_region_is_shown_and_drained_leaders_go_elsewhere() {
 #[tokio::test]
 async fn slow_fencing_tokens_keep_rising_after_a_second_region_is_lost() {
     let _turn = Turn::shared();
-    let mut cluster = near(&[("a", 1), ("b", 1), ("c", 1), ("d", 1)]).await;
+    let mut cluster = local_regions(&[("a", 1), ("b", 1), ("c", 1), ("d", 1)]).await;
     let lose = async |cluster: &mut Cluster, id| {
         let (region, text) = (cluster.region_of(id).to_owned(), format!("{id}"));
         cluster.node_mut(id).kill().await;
         knows_to_be_lost(cluster, 3, &region).await;
-        done(&cluster.cli(&["remove-node", "--shrink", "--id", &text]).await);
+        assert_success(&cluster.cli(&["remove-node", "--shrink", "--id", &text]).await);
     };
     cluster.at(1).create("y", concurrency(9)).await;
     cluster.at(2).create("x", concurrency(9)).await;

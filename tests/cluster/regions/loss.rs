@@ -44,20 +44,20 @@ async fn timed_the_cluster_survives_the_loss_of_a_region() {
         locals.push(Load::start(&urls, region, CALLERS));
         match &mut global {
             None => global = Some(Load::start(&urls, "everybodys", CALLERS)),
-            Some(load) => load.more(&urls, "everybodys", CALLERS),
+            Some(load) => load.add_workers(&urls, "everybodys", CALLERS),
         }
     }
     let global = global.unwrap();
-    global.goes_on(20).await;
+    global.wait_for_grants(20).await;
 
     let at = Instant::now();
     for id in cluster.ids_in(&lost) {
         cluster.node_mut(id).kill().await;
     }
-    global.goes_on(10).await;
+    global.wait_for_grants(10).await;
     let went_on = Instant::now();
     for load in &locals {
-        load.goes_on(50).await;
+        load.wait_for_grants(50).await;
     }
     let door = cluster.ids_in(rest[0])[1];
     assert_eq!(cluster.at(door).lease(&kept).await.is(200).str("state"), "held");
@@ -69,22 +69,22 @@ async fn timed_the_cluster_survives_the_loss_of_a_region() {
         cluster.node(id).ready().await;
     }
 
-    let story = global.stop().await;
-    story.nothing_failed();
-    story.kept(LIMITS);
-    let gap = story.longest_gap(at, went_on);
+    let history = global.stop().await;
+    history.assert_no_failures();
+    history.assert_within_limits(LIMITS);
+    let gap = history.longest_gap(at, went_on);
     println!(
         "loss: {lost} with the global leader: global gap {gap:.2?} at {} ms",
         wan::ROUND_TRIP_MS
     );
     assert!(gap <= GLOBAL_GAP_MAX, "global resources stood still for {gap:.0?}");
     for (load, region) in locals.into_iter().zip(rest) {
-        let story = load.stop().await;
-        story.nothing_failed();
-        story.kept(LIMITS);
-        let gap = story.longest_gap(at, went_on);
+        let history = load.stop().await;
+        history.assert_no_failures();
+        history.assert_within_limits(LIMITS);
+        let gap = history.longest_gap(at, went_on);
         println!("loss: {region}: longest gap {gap:.0?}");
         assert!(gap <= LOCAL_GAP_MAX, "{region} has noticed: {gap:.0?}");
     }
-    cluster.agree_on(GLOBAL, &[1, 2, 3, 4, 5, 6, 7, 8, 9]).await;
+    cluster.assert_converged_in(GLOBAL, &[1, 2, 3, 4, 5, 6, 7, 8, 9]).await;
 }

@@ -22,16 +22,16 @@ pub const AP: &str = "ap-south-1";
 pub const REGIONS: [&str; 3] = [EU, US, AP];
 
 /// The first node of each region.
-pub const DOORS: [u64; 3] = [1, 4, 7];
+pub const ENTRY_NODES: [u64; 3] = [1, 4, 7];
 
 /// Starts a ready cluster of three regions with three nodes each, without added latency.
-pub async fn nine() -> Cluster {
-    near(&REGIONS.map(|region| (region, 3))).await
+pub async fn nine_nodes() -> Cluster {
+    local_regions(&REGIONS.map(|region| (region, 3))).await
 }
 
 /// Starts a ready cluster with the given number of nodes per region, without added latency.
-pub async fn near(regions: &[(&str, usize)]) -> Cluster {
-    let mut cluster = Cluster::described_in(regions);
+pub async fn local_regions(regions: &[(&str, usize)]) -> Cluster {
+    let mut cluster = Cluster::configured_in(regions);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
     cluster.start().await;

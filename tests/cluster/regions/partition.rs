@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::wan::{GLOBAL_ELECTION_MAX_MS, ROUND_TRIP_MS, Wan};
-use super::{DOORS, REGIONS};
+use super::{ENTRY_NODES, REGIONS};
 use crate::cluster::{Cluster, GLOBAL};
 use crate::harness::{Answer, concurrency, eventually};
-use crate::load::{Limits, Load, Story, median};
+use crate::load::{History, Limits, Load, median};
 use crate::turn::Turn;
 
 /// The number of grants per regional resource during a full partition. A debug build gets fewer
@@ -49,7 +49,7 @@ async fn global_load(cluster: &Cluster) -> Load {
     let mut load =
         Load::start(&cluster.urls(cluster.ids_in(REGIONS[0])), "everybodys", GLOBAL_CALLERS);
     for region in &REGIONS[1..] {
-        load.more(&cluster.urls(cluster.ids_in(region)), "everybodys", GLOBAL_CALLERS);
+        load.add_workers(&cluster.urls(cluster.ids_in(region)), "everybodys", GLOBAL_CALLERS);
     }
     load
 }
@@ -104,15 +104,15 @@ async fn heals(cluster: &Cluster) {
             .await;
         }
     }
-    cluster.agree_on(GLOBAL, &[1, 2, 3, 4, 5, 6, 7, 8, 9]).await;
+    cluster.assert_converged_in(GLOBAL, &[1, 2, 3, 4, 5, 6, 7, 8, 9]).await;
     for region in REGIONS {
-        cluster.agree_on(region, &cluster.ids_in(region)).await;
+        cluster.assert_converged_in(region, &cluster.ids_in(region)).await;
     }
 }
 
 /// Asserts that every failure was caused by a missing quorum, or by a client that was unreachable
 /// for so long that its queue position or lease expired.
-fn failed_for_a_reason(story: &Story) {
+fn failed_for_a_reason(history: &History) {
     // A request that was in flight when the partition began may time out in the client before the
     // node returns `unknown-outcome`.
     let reasons = [
@@ -124,7 +124,7 @@ fn failed_for_a_reason(story: &Story) {
         "lease-expired",
     ];
     let reason = |text: &String| reasons.iter().any(|code| text.contains(code));
-    let other = story.failures.iter().find(|failure| !reason(failure));
+    let other = history.failures.iter().find(|failure| !reason(failure));
     assert!(other.is_none(), "{other:?}");
 }
 
@@ -134,7 +134,7 @@ async fn timed_fully_partitioned_regions_serve_their_own_resources() {
     let Some((wan, cluster)) = Wan::with_cluster().await else { return };
     let locals = local_loads(&cluster).await;
     let global = global_load(&cluster).await;
-    global.goes_on(20).await;
+    global.wait_for_grants(20).await;
 
     wan.cut_all();
     let cut = Instant::now();
@@ -143,36 +143,36 @@ async fn timed_fully_partitioned_regions_serve_their_own_resources() {
         is_cut_off(&cluster, region).await;
     }
     for load in &locals {
-        load.has_granted(cut, LOCAL_GRANTS).await;
+        load.wait_for_grants_since(cut, LOCAL_GRANTS).await;
     }
     let healed = Instant::now();
     wan.heal();
-    global.goes_on(20).await;
+    global.wait_for_grants(20).await;
     println!(
         "cut: {LOCAL_GRANTS} grants in each region while all links were cut, for {:.0?}",
         healed - cut
     );
 
     for (load, region) in locals.into_iter().zip(REGIONS) {
-        let story = load.stop().await;
-        let gap = story.longest_gap(cut, healed);
-        println!("cut: {region}: {} grants, longest gap {gap:.0?}", story.grants.len());
-        story.nothing_failed();
-        story.tokens_rise();
+        let history = load.stop().await;
+        let gap = history.longest_gap(cut, healed);
+        println!("cut: {region}: {} grants, longest gap {gap:.0?}", history.grants.len());
+        history.assert_no_failures();
+        history.assert_tokens_rise();
     }
-    let story = global.stop().await;
-    let meanwhile = story
+    let history = global.stop().await;
+    let meanwhile = history
         .grants
         .iter()
-        .filter(|grant| grant.came > cut + ON_ITS_WAY && grant.came < healed)
+        .filter(|grant| grant.received > cut + ON_ITS_WAY && grant.received < healed)
         .count();
     println!(
         "cut: global: {} grants, {meanwhile} of them while all links were cut",
-        story.grants.len()
+        history.grants.len()
     );
     assert_eq!(meanwhile, 0, "nobody has a majority");
-    failed_for_a_reason(&story);
-    story.kept(EVERYBODYS);
+    failed_for_a_reason(&history);
+    history.assert_within_limits(EVERYBODYS);
     heals(&cluster).await;
 }
 
@@ -182,7 +182,7 @@ async fn timed_global_resources_stay_available_on_the_majority_side() {
     let Some((wan, cluster)) = Wan::with_cluster().await else { return };
     let locals = local_loads(&cluster).await;
     let global = global_load(&cluster).await;
-    global.goes_on(20).await;
+    global.wait_for_grants(20).await;
     // The global leader's region is the worst one to lose.
     let leader = cluster.leader_of(GLOBAL).await;
     let lost = cluster.region_of(leader).to_owned();
@@ -192,18 +192,18 @@ async fn timed_global_resources_stay_available_on_the_majority_side() {
 
     wan.cut(&lost);
     let cut = Instant::now();
-    elsewhere.goes_on(10).await;
+    elsewhere.wait_for_grants(10).await;
     let gap = cut.elapsed();
     tokio::time::sleep(KNOWN_AFTER.saturating_sub(cut.elapsed())).await;
     is_cut_off(&cluster, &lost).await;
-    for door in DOORS.into_iter().filter(|door| cluster.region_of(*door) != lost) {
+    for door in ENTRY_NODES.into_iter().filter(|door| cluster.region_of(*door) != lost) {
         cluster
             .at(door)
             .put(&format!("/v1/resources/new-{door}"), json!({"limits": concurrency(1)}))
             .await
             .is(201);
     }
-    elsewhere.goes_on(20).await;
+    elsewhere.wait_for_grants(20).await;
     let healed = Instant::now();
     wan.heal();
     println!(
@@ -211,19 +211,19 @@ async fn timed_global_resources_stay_available_on_the_majority_side() {
     );
 
     let others = elsewhere.stop().await;
-    others.nothing_failed();
+    others.assert_no_failures();
     println!(
         "cut: the longest gap of global grants elsewhere {:.1?}",
         others.longest_gap(cut, healed)
     );
     for (load, region) in locals.into_iter().zip(REGIONS) {
-        let story = load.stop().await;
-        println!("cut: {region}: longest gap {:.0?}", story.longest_gap(cut, healed));
-        story.nothing_failed();
-        story.tokens_rise();
+        let history = load.stop().await;
+        println!("cut: {region}: longest gap {:.0?}", history.longest_gap(cut, healed));
+        history.assert_no_failures();
+        history.assert_tokens_rise();
     }
-    let story = global.stop().await;
-    failed_for_a_reason(&story);
-    story.and(others).kept(EVERYBODYS);
+    let history = global.stop().await;
+    failed_for_a_reason(&history);
+    history.merge(others).assert_within_limits(EVERYBODYS);
     heals(&cluster).await;
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{AP, DOORS, EU, REGIONS, US, nine};
-use crate::cluster::{Cluster, GLOBAL, failed, stdout};
+use super::{AP, ENTRY_NODES, EU, REGIONS, US, nine_nodes};
+use crate::cluster::{Cluster, GLOBAL, assert_failure, stdout};
 use crate::harness::{Answer, concurrency, eventually, run};
 use crate::turn::Turn;
 
@@ -20,10 +20,10 @@ async fn place(cluster: &Cluster, at: u64, name: &str, placement: &str) -> Answe
 #[tokio::test]
 async fn a_resource_is_acquired_through_any_node_right_after_it_was_created() {
     let _turn = Turn::shared();
-    let cluster = nine().await;
+    let cluster = nine_nodes().await;
     for (nth, placement) in [EU, US, AP, GLOBAL].into_iter().enumerate() {
-        for door in DOORS {
-            for other in DOORS.into_iter().chain([6]).filter(|other| *other != door) {
+        for door in ENTRY_NODES {
+            for other in ENTRY_NODES.into_iter().chain([6]).filter(|other| *other != door) {
                 let name = format!("r{nth}-{door}-{other}");
                 place(&cluster, door, &name, placement).await;
                 let lease = cluster.at(other).granted(&name, json!({"ttl_ms": 600_000})).await;
@@ -57,7 +57,7 @@ async fn a_resource_is_acquired_through_any_node_right_after_it_was_created() {
 #[tokio::test]
 async fn a_lease_of_another_region_can_be_used_like_any() {
     let _turn = Turn::shared();
-    let cluster = nine().await;
+    let cluster = nine_nodes().await;
     for placement in [EU, GLOBAL] {
         let name = format!("in-{placement}");
         place(&cluster, 1, &name, placement).await;
@@ -95,11 +95,11 @@ async fn a_lease_of_another_region_can_be_used_like_any() {
 #[tokio::test]
 async fn responses_name_the_serving_node_and_the_leader() {
     let _turn = Turn::shared();
-    let cluster = nine().await;
+    let cluster = nine_nodes().await;
     for placement in [US, GLOBAL] {
         place(&cluster, 1, placement, placement).await;
         let leader = cluster.leader_of(placement).await;
-        for door in DOORS {
+        for door in ENTRY_NODES {
             let answer = cluster.at(door).granted(placement, json!({"ttl_ms": 1})).await;
             let served: u64 = answer.header("ratequeue-served-by").unwrap().parse().unwrap();
             let expected = if placement == GLOBAL { cluster.region_of(door) } else { US };
@@ -119,7 +119,7 @@ async fn responses_name_the_serving_node_and_the_leader() {
 #[tokio::test]
 async fn a_call_waits_in_queue_from_another_region() {
     let _turn = Turn::shared();
-    let cluster = nine().await;
+    let cluster = nine_nodes().await;
     for placement in [EU, GLOBAL] {
         let body = json!({"placement": placement, "limits": concurrency(1)});
         cluster.at(7).put(&format!("/v1/resources/{placement}"), body).await.is(201);
@@ -145,7 +145,7 @@ async fn a_call_waits_in_queue_from_another_region() {
 #[tokio::test]
 async fn a_disconnected_client_loses_its_position_in_another_region() {
     let _turn = Turn::shared();
-    let cluster = nine().await;
+    let cluster = nine_nodes().await;
     let body = json!({"placement": EU, "limits": concurrency(1)});
     cluster.at(1).put("/v1/resources/r", body).await.is(201);
     cluster.at(1).granted("r", json!({"ttl_ms": 600_000})).await;
@@ -162,7 +162,7 @@ async fn a_disconnected_client_loses_its_position_in_another_region() {
 #[tokio::test]
 async fn a_waiter_in_another_region_is_notified_when_its_node_stops() {
     let _turn = Turn::shared();
-    let mut cluster = nine().await;
+    let mut cluster = nine_nodes().await;
     let body = json!({"placement": EU, "limits": concurrency(1)});
     cluster.at(1).put("/v1/resources/r", body).await.is(201);
     let held = cluster.at(1).granted("r", json!({"ttl_ms": 600_000})).await.id();
@@ -186,19 +186,22 @@ async fn a_waiter_in_another_region_is_notified_when_its_node_stops() {
 async fn limits_are_changed_from_anywhere_at_once() {
     let _turn = Turn::shared();
 
-    let cluster = nine().await;
+    let cluster = nine_nodes().await;
     for placement in [EU, GLOBAL] {
         place(&cluster, 4, placement, placement).await;
-        for (nth, door) in DOORS.into_iter().cycle().take(12).enumerate() {
+        for (nth, door) in ENTRY_NODES.into_iter().cycle().take(12).enumerate() {
             let quota = 1 + nth % 3;
             let patch = json!({"limits": {"slots": {"quota": quota}}});
             let changed =
                 cluster.at(door).patch(&format!("/v1/resources/{placement}"), patch).await;
             assert_eq!(changed.is(200).u64("effective_index"), changed.log_index());
             for _ in 0..quota {
-                cluster.at(DOORS[nth % 3]).granted(placement, json!({"ttl_ms": 600_000})).await;
+                cluster
+                    .at(ENTRY_NODES[nth % 3])
+                    .granted(placement, json!({"ttl_ms": 600_000}))
+                    .await;
             }
-            let full = cluster.at(DOORS[(nth + 1) % 3]).acquire(placement, json!({})).await;
+            let full = cluster.at(ENTRY_NODES[(nth + 1) % 3]).acquire(placement, json!({})).await;
             full.problem(429, "limit-exceeded");
             for lease in
                 cluster.at(cluster.leader_of(placement).await).leases(placement, "held").await
@@ -212,7 +215,7 @@ async fn limits_are_changed_from_anywhere_at_once() {
 #[tokio::test]
 async fn a_name_lives_in_one_place_and_the_place_is_said() {
     let _turn = Turn::shared();
-    let cluster = nine().await;
+    let cluster = nine_nodes().await;
     let unknown = json!({"placement": "mars", "limits": concurrency(1)});
     let nowhere = cluster
         .at(4)
@@ -226,7 +229,7 @@ async fn a_name_lives_in_one_place_and_the_place_is_said() {
     // it in the region that owns it.
     let limits = |quota: u64| json!({"limits": concurrency(quota)});
     assert_eq!(cluster.at(5).put("/v1/resources/r", limits(1)).await.is(201).str("placement"), US);
-    for door in DOORS {
+    for door in ENTRY_NODES {
         let replaced = cluster.at(door).put("/v1/resources/r", limits(2)).await;
         assert_eq!(replaced.is(200).str("placement"), US);
     }
@@ -243,7 +246,7 @@ async fn a_name_lives_in_one_place_and_the_place_is_said() {
         refused.problem(409, "placement-conflict").says(&["lives in us-east-1"]);
     }
     let new = [("If-None-Match", "*")];
-    for door in DOORS {
+    for door in ENTRY_NODES {
         let refused =
             cluster.at(door).call(Method::PUT, "/v1/resources/r", &new, Some(limits(1))).await;
         refused.problem(412, "version-conflict");
@@ -261,12 +264,12 @@ async fn a_name_lives_in_one_place_and_the_place_is_said() {
 #[tokio::test]
 async fn a_deleted_name_is_free_for_another_place_at_once() {
     let _turn = Turn::shared();
-    let cluster = nine().await;
+    let cluster = nine_nodes().await;
     let mut token = 0;
 
     for (nth, placement) in [EU, US, GLOBAL, AP, EU, GLOBAL].into_iter().enumerate() {
-        place(&cluster, DOORS[nth % 3], "r", placement).await;
-        for door in [DOORS[(nth + 1) % 3], DOORS[(nth + 2) % 3]] {
+        place(&cluster, ENTRY_NODES[nth % 3], "r", placement).await;
+        for door in [ENTRY_NODES[(nth + 1) % 3], ENTRY_NODES[(nth + 2) % 3]] {
             let lease = cluster.at(door).granted("r", json!({"ttl_ms": 600_000})).await;
             assert!(
                 lease.u64("fencing_token") > token,
@@ -276,20 +279,20 @@ async fn a_deleted_name_is_free_for_another_place_at_once() {
             token = lease.u64("fencing_token");
         }
         let waiting = tokio::spawn({
-            let client = cluster.at(DOORS[(nth + 1) % 3]).clone();
+            let client = cluster.at(ENTRY_NODES[(nth + 1) % 3]).clone();
             async move { client.acquire("r", json!({"wait_ms": 60_000})).await }
         });
         eventually("it is in the queue", || async {
-            (cluster.at(DOORS[nth % 3]).stats("r").await["queue_depth"] == 1).then_some(())
+            (cluster.at(ENTRY_NODES[nth % 3]).stats("r").await["queue_depth"] == 1).then_some(())
         })
         .await;
         let key = format!("delete-{nth}");
-        for door in [DOORS[(nth + 2) % 3], DOORS[nth % 3]] {
+        for door in [ENTRY_NODES[(nth + 2) % 3], ENTRY_NODES[nth % 3]] {
             let key = [("Idempotency-Key", key.as_str())];
             cluster.at(door).call(Method::DELETE, "/v1/resources/r", &key, None).await.is(204);
         }
         waiting.await.unwrap().problem(410, "resource-deleted");
-        for door in DOORS {
+        for door in ENTRY_NODES {
             cluster.at(door).get("/v1/resources/r").await.problem(404, "resource-not-found");
             cluster.at(door).acquire("r", json!({})).await.problem(404, "resource-not-found");
             let deleted = cluster.at(door).call(Method::DELETE, "/v1/resources/r", &[], None);
@@ -301,15 +304,15 @@ async fn a_deleted_name_is_free_for_another_place_at_once() {
 #[tokio::test]
 async fn the_list_has_the_resources_of_all_regions_in_name_order() {
     let _turn = Turn::shared();
-    let mut cluster = nine().await;
+    let mut cluster = nine_nodes().await;
     let mut names = Vec::new();
     for (nth, placement) in REGIONS.into_iter().chain([GLOBAL]).cycle().take(18).enumerate() {
         let name = format!("r{:02}", (nth * 7) % 18);
-        place(&cluster, DOORS[nth % 3], &name, placement).await;
+        place(&cluster, ENTRY_NODES[nth % 3], &name, placement).await;
         names.push((name, placement));
     }
     names.sort_unstable();
-    for door in DOORS {
+    for door in ENTRY_NODES {
         eventually("all nodes know them", || async {
             (items(&cluster.at(door).get("/v1/resources").await) == owned(&names)).then_some(())
         })
@@ -341,7 +344,7 @@ async fn the_list_has_the_resources_of_all_regions_in_name_order() {
         "{metrics}"
     );
     let listed = run(&["resource", "list", "--url", &cluster.node(1).url()], &[]).await;
-    let said = failed(&listed, 1, &["the list is incomplete", AP]);
+    let said = assert_failure(&listed, 1, &["the list is incomplete", AP]);
     assert!(
         stdout(&listed).contains("us-east-1") && !said.contains("us-east-1"),
         "{}",

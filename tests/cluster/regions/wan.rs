@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::REGIONS;
-use crate::addresses::Place;
+use crate::addresses::Addresses;
 use crate::cluster::Cluster;
 
 /// The round-trip time between any two regions.
@@ -73,7 +73,7 @@ impl Wan {
             for node in region["nodes"].as_array().unwrap() {
                 let at =
                     |field: &str| -> SocketAddr { node[field].as_str().unwrap().parse().unwrap() };
-                let place = Place { http: at("http"), peer: at("peer") };
+                let place = Addresses { http: at("http"), peer: at("peer") };
                 let id = u64::try_from(nodes.len()).unwrap() + 1;
                 nodes.push((id, name.to_owned(), place, Some(namespace.to_owned())));
             }

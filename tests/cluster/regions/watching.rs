@@ -6,7 +6,7 @@ use ratequeue_api::client::{Client, ClientError, EventMessage, EventReader, Even
 use ratequeue_api::event::EventKind;
 use serde_json::json;
 
-use super::{EU, US, near};
+use super::{EU, US, local_regions};
 use crate::harness::concurrency;
 use crate::turn::Turn;
 
@@ -29,7 +29,7 @@ async fn kinds(events: &mut EventReader, count: usize) -> Vec<EventKind> {
 #[tokio::test]
 async fn events_of_another_region_are_streamed_and_its_loss_is_reported() {
     let _turn = Turn::shared();
-    let mut cluster = near(&[(EU, 1), (US, 1)]).await;
+    let mut cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let body = json!({"placement": EU, "limits": concurrency(1)});
     cluster.at(2).put("/v1/resources/far", body).await.is(201);
 
