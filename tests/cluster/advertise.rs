@@ -29,7 +29,7 @@ async fn told(cluster: &Cluster, by: u64, of: u64) -> Option<[String; 2]> {
 /// A node restarts with addresses that differ from the cluster file, and every node learns them
 /// from that node itself.
 #[tokio::test]
-async fn a_node_tells_the_others_where_it_is() {
+async fn a_node_advertises_its_addresses_to_the_others() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     let moved = cluster.follower().await;
@@ -89,7 +89,7 @@ async fn an_unreachable_address_is_not_advertised() {
 
 /// Runs three nodes on `::1`. IPv6 has only this loopback address, so all tests share it.
 #[tokio::test]
-async fn a_cluster_over_ipv6_goes_on_without_its_leader() {
+async fn a_cluster_over_ipv6_survives_the_loss_of_its_leader() {
     let _turn = Turn::shared();
     let ip = IpAddr::from(Ipv6Addr::LOCALHOST);
     let first = first_port();

@@ -151,7 +151,7 @@ async fn start_again(cluster: &mut Cluster) {
 }
 
 #[tokio::test]
-async fn a_cluster_that_lost_everything_goes_on_from_its_backup() {
+async fn a_destroyed_cluster_is_restored_from_its_backup() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured_in(&[(EU, 3), (US, 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
@@ -208,7 +208,7 @@ async fn a_cluster_that_lost_everything_goes_on_from_its_backup() {
 }
 
 #[tokio::test]
-async fn a_node_of_a_formed_cluster_is_not_restored() {
+async fn a_restored_node_cannot_rejoin_a_running_cluster() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     let file = cluster.tree().path().join("all.rqb");

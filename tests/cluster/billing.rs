@@ -116,7 +116,7 @@ async fn usage_and_open_bills_survive_a_repeated_release_a_failover_and_a_restor
 }
 
 #[tokio::test]
-async fn budgets_keep_to_their_region_and_usage_spans_all() {
+async fn budgets_are_regional_and_usage_spans_all_regions() {
     let _turn = Turn::shared();
     let (_, mut cluster) = (stable_day().await, local_regions(&[(EU, 3), (US, 1)]).await);
     let node = cluster.at(1).clone();

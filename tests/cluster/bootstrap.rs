@@ -36,7 +36,7 @@ pub async fn assert_one_cluster(cluster: &Cluster) -> Value {
 }
 
 #[tokio::test]
-async fn a_node_that_is_in_no_cluster_says_so() {
+async fn a_node_reports_that_it_is_not_bootstrapped() {
     let _turn = Turn::shared();
     let cluster = Cluster::started(3).await;
     let node = cluster.at(2);
@@ -64,7 +64,7 @@ async fn a_node_that_is_in_no_cluster_says_so() {
 }
 
 #[tokio::test]
-async fn forming_a_cluster_twice_forms_it_once() {
+async fn init_is_idempotent() {
     let _turn = Turn::shared();
     let cluster = Cluster::started(3).await;
     let first = assert_success(&cluster.cli(&["init"]).await);
@@ -78,7 +78,7 @@ async fn forming_a_cluster_twice_forms_it_once() {
 }
 
 #[tokio::test]
-async fn forming_a_cluster_by_several_at_once_forms_one() {
+async fn concurrent_inits_bootstrap_one_cluster() {
     let _turn = Turn::shared();
     for _ in 0..2 {
         let cluster = Cluster::started(3).await;
@@ -92,7 +92,7 @@ async fn forming_a_cluster_by_several_at_once_forms_one() {
 }
 
 #[tokio::test]
-async fn a_cluster_is_formed_only_when_all_its_nodes_run() {
+async fn init_requires_all_nodes_to_be_running() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured(3);
     cluster.node_mut(1).start().await;
@@ -137,7 +137,7 @@ fn unused(cluster: &Cluster, id: u64) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn a_cluster_is_not_formed_with_a_peer_address_that_a_node_does_not_have() {
+async fn init_rejects_a_wrong_peer_address() {
     let _turn = Turn::shared();
     let cluster = Cluster::started(3).await;
     let peer = |id: u64| cluster.node(id).place.peer;
@@ -168,7 +168,7 @@ async fn a_cluster_is_not_formed_with_a_peer_address_that_a_node_does_not_have()
 }
 
 #[tokio::test]
-async fn a_cluster_is_not_formed_while_a_node_listens_elsewhere_than_the_file_says() {
+async fn init_fails_while_a_node_listens_on_another_address_than_configured() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured(3);
     let (place, typo) = (cluster.node(3).place, unused(&cluster, 3));
@@ -198,7 +198,7 @@ async fn a_cluster_is_not_formed_while_a_node_listens_elsewhere_than_the_file_sa
 }
 
 #[tokio::test]
-async fn a_node_of_another_cluster_is_refused() {
+async fn init_rejects_a_node_of_another_cluster() {
     let _turn = Turn::shared();
     let mut other = Cluster::formed(3).await;
     let mut cluster = Cluster::started(3).await;
@@ -228,7 +228,7 @@ async fn a_node_of_another_cluster_is_refused() {
 }
 
 #[tokio::test]
-async fn a_node_that_lost_its_data_does_not_come_back_under_its_id() {
+async fn a_node_that_lost_its_data_cannot_rejoin_with_its_old_id() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     let wiped = cluster.follower().await;
@@ -323,7 +323,7 @@ async fn an_error_in_a_cluster_file_names_its_location() {
 }
 
 #[tokio::test]
-async fn all_nodes_may_move_at_once() {
+async fn all_nodes_can_change_their_addresses_at_once() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("r", concurrency(1)).await;
@@ -351,7 +351,7 @@ async fn all_nodes_may_move_at_once() {
 }
 
 #[tokio::test]
-async fn all_nodes_may_stop_at_once_and_come_back() {
+async fn the_cluster_recovers_after_all_nodes_crash_at_once() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("kept", concurrency(3)).await;

@@ -16,7 +16,7 @@ async fn first_key(cluster: &Cluster) -> (PathBuf, String) {
 }
 
 #[tokio::test]
-async fn nodes_form_their_cluster_once_all_are_there() {
+async fn nodes_bootstrap_automatically_once_all_are_running() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured(3);
     for member in cluster.members.values_mut() {
@@ -77,7 +77,7 @@ async fn a_node_that_lost_its_data_forms_no_second_cluster() {
 }
 
 #[tokio::test]
-async fn one_node_that_is_asked_forms_the_cluster() {
+async fn init_bootstraps_the_cluster_through_the_url_of_one_node() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured(3);
     for member in cluster.members.values_mut() {

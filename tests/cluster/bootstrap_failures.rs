@@ -24,7 +24,7 @@ async fn adopt(cluster: &Cluster, id: u64, cluster_id: &str, founding: Option<Va
 }
 
 #[tokio::test]
-async fn a_node_in_another_region_than_the_file_says_is_not_founded_with() {
+async fn init_rejects_a_node_in_the_wrong_region() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured(3);
     let (place, dir) = (cluster.node(3).place, cluster.tree().path().to_owned());
@@ -45,7 +45,7 @@ async fn a_node_in_another_region_than_the_file_says_is_not_founded_with() {
 }
 
 #[tokio::test]
-async fn nodes_that_were_adopted_to_join_never_found_a_cluster() {
+async fn nodes_that_were_adopted_to_join_never_bootstrap_a_cluster() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(2).await;
     let id = assert_one_cluster(&cluster).await;
@@ -76,7 +76,7 @@ async fn nodes_that_were_adopted_to_join_never_found_a_cluster() {
 
 /// The `init` command dies between the steps of a bootstrap, and then a node loses its data.
 #[tokio::test]
-async fn a_founding_that_broke_off_goes_on_where_it_stopped() {
+async fn an_interrupted_bootstrap_resumes() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::started(3).await;
     let nodes: Vec<Value> = (1..=3)
@@ -103,7 +103,7 @@ async fn a_founding_that_broke_off_goes_on_where_it_stopped() {
 
 /// Once every node is adopted, the nodes finish the bootstrap without the `init` command.
 #[tokio::test]
-async fn nodes_that_all_agree_form_the_cluster_by_themselves() {
+async fn adopted_nodes_finish_the_bootstrap_after_init_is_killed() {
     let _turn = Turn::shared();
     let cluster = Cluster::started(3).await;
     let mut init = Command::new(env!("CARGO_BIN_EXE_ratequeue"));

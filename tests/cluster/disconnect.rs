@@ -37,7 +37,7 @@ async fn in_queue(
 }
 
 #[tokio::test]
-async fn a_caller_that_dies_at_a_follower_costs_the_next_one_little() {
+async fn a_disconnect_at_a_follower_delays_the_next_waiter_only_briefly() {
     let _turn = Turn::shared();
     let cluster = Cluster::formed(3).await;
     let resource = json!({"limits": concurrency(1), "queue": {"claim_ms": CLAIM.as_millis()}});

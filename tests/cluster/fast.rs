@@ -80,7 +80,7 @@ async fn assert_grants_nothing(cluster: &Cluster, holder: u64) {
 }
 
 #[tokio::test]
-async fn a_holder_that_shuts_down_gives_its_blocks_back() {
+async fn a_holder_returns_its_blocks_on_shutdown() {
     let _turn = Turn::shared();
     let (mut cluster, leader, holder) = fast_cluster().await;
     let lease = cluster.at(holder).granted_fast("r", json!({})).await;

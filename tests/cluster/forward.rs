@@ -94,7 +94,7 @@ fn names_leader(answer: &Answer, cluster: &Cluster, leader: u64, asked: u64) {
 }
 
 #[tokio::test]
-async fn every_call_is_answered_by_every_node() {
+async fn every_node_serves_every_request() {
     let _turn = Turn::shared();
     let cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
@@ -168,7 +168,7 @@ async fn a_wait_at_one_follower_ends_with_a_release_at_another() {
 }
 
 #[tokio::test]
-async fn a_caller_at_a_follower_keeps_its_place_for_as_long_as_it_stays() {
+async fn a_waiter_at_a_follower_keeps_its_position_while_it_is_connected() {
     let _turn = Turn::shared();
     let (cluster, holder) = queue().await;
     let followers = cluster.followers().await;
@@ -201,7 +201,7 @@ async fn a_caller_at_a_follower_keeps_its_place_for_as_long_as_it_stays() {
 }
 
 #[tokio::test]
-async fn a_caller_whose_node_dies_finds_its_place_at_another() {
+async fn a_waiter_whose_node_dies_keeps_its_position_by_retrying_at_another() {
     let _turn = Turn::shared();
     let (mut cluster, holder) = queue().await;
     let followers = cluster.followers().await;
@@ -230,7 +230,7 @@ async fn a_caller_whose_node_dies_finds_its_place_at_another() {
 }
 
 #[tokio::test]
-async fn calls_that_wait_at_followers_outlive_the_leader() {
+async fn long_polls_at_followers_survive_a_failover() {
     let _turn = Turn::shared();
     let (mut cluster, holder) = queue().await;
     let (leader, followers) = (cluster.leader().await, cluster.followers().await);

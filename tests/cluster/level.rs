@@ -40,7 +40,7 @@ async fn put_claimed(cluster: &Cluster, id: u64) -> Answer {
 }
 
 #[tokio::test]
-async fn it_rises_once_the_last_member_can_follow() {
+async fn the_level_rises_once_the_last_member_supports_it() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured(3);
     cluster.node_mut(OLD).level_max = Some(1);
@@ -106,7 +106,7 @@ async fn it_rises_once_the_last_member_can_follow() {
 
 /// An older version that joins learns the level from the log, or from a snapshot.
 #[tokio::test]
-async fn a_member_that_cannot_follow_stops() {
+async fn a_node_that_does_not_support_the_level_cannot_join_or_restart() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     eventually("the level rises", || async {

@@ -163,7 +163,7 @@ async fn a_change_requested_during_a_regional_election_succeeds() {
 }
 
 #[tokio::test]
-async fn a_change_that_would_cost_the_majority_is_refused() {
+async fn a_change_that_would_cost_the_majority_is_rejected() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     let followers = cluster.followers().await;
@@ -191,7 +191,7 @@ async fn a_change_that_would_cost_the_majority_is_refused() {
 }
 
 #[tokio::test]
-async fn an_id_that_is_taken_is_refused() {
+async fn add_node_rejects_an_id_that_is_taken() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
 
@@ -224,7 +224,7 @@ async fn an_id_that_is_taken_is_refused() {
 }
 
 #[tokio::test]
-async fn leadership_goes_where_it_is_sent() {
+async fn transfer_leader_and_drain_move_the_leadership() {
     let _turn = Turn::shared();
     let busy = busy().await;
     for to in [1, 2, 3, 1] {
@@ -357,7 +357,7 @@ async fn nodes_that_join_at_the_same_time_all_vote() {
 /// The command that requested a membership change dies midway, and so does the leader that executes
 /// it.
 #[tokio::test]
-async fn a_change_goes_on_without_its_command_and_without_its_leaders() {
+async fn a_membership_change_survives_the_loss_of_its_command_and_its_leader() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("kept", concurrency(1)).await;

@@ -18,7 +18,7 @@ fn values(text: &str, sample: &str) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn gauges_summed_over_the_nodes_are_what_the_group_has() {
+async fn gauges_summed_over_the_nodes_equal_the_group_totals() {
     let _turn = Turn::shared();
     let cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
@@ -69,7 +69,7 @@ fn lint(text: &str) {
 
 /// Runs three groups: `eu`, `us` and `global`.
 #[tokio::test]
-async fn busy_nodes_tell_every_metric_that_is_documented_and_no_other() {
+async fn busy_nodes_export_exactly_the_documented_metrics() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured_in(&[("eu", 3), ("us", 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();

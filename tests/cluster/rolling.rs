@@ -72,7 +72,7 @@ async fn timed_a_rolling_restart_fails_no_request() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_interrupted_ends_as_well() {
+async fn a_leader_exits_cleanly_on_sigint() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;

@@ -58,7 +58,7 @@ async fn a_written_command_is_unknown_and_an_unwritten_one_has_no_effect() {
 
 /// Uses a single node, which lets requests wait long enough to fill the command queue.
 #[tokio::test]
-async fn more_calls_than_may_wait_are_too_many() {
+async fn a_full_command_queue_rejects_with_too_many_requests() {
     let _turn = Turn::shared();
     let start = Start::dev();
     let variables = stallable(start.tree());

@@ -101,7 +101,7 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
 }
 
 #[tokio::test]
-async fn a_lost_node_is_found_by_the_doctor() {
+async fn doctor_reports_a_lost_node() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     let file = cluster.file.to_str().unwrap().to_owned();

@@ -240,7 +240,7 @@ impl Caller {
 }
 
 #[tokio::test]
-async fn a_running_cluster_is_switched_over_node_by_node() {
+async fn a_running_cluster_switches_to_tls_node_by_node() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("r", concurrency(1)).await;

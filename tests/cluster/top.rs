@@ -7,7 +7,7 @@ use crate::harness::{Terminal, concurrency, program_in_session};
 use crate::turn::Turn;
 
 #[tokio::test]
-async fn when_the_only_named_node_dies_others_are_asked() {
+async fn top_fails_over_when_its_only_configured_node_dies() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("r", concurrency(1)).await;

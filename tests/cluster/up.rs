@@ -50,7 +50,7 @@ async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
 }
 
 #[tokio::test]
-async fn up_takes_its_nodes_with_it_when_it_is_killed() {
+async fn killing_up_stops_its_nodes() {
     let _turn = Turn::shared();
     let cluster = Cluster::configured(3);
     let data = cluster.tree().path().join("up");

@@ -92,7 +92,7 @@ async fn start_again(cluster: &mut Cluster, region: &str) {
 
 /// The name is reserved in the catalog, but the target region has no quorum to create the resource.
 #[tokio::test]
-async fn a_creation_that_broke_off_is_finished_or_taken_back() {
+async fn an_interrupted_creation_is_completed_or_rolled_back() {
     let _turn = Turn::shared();
     let mut cluster = nine_nodes().await;
     kill_all_but_one(&mut cluster, US).await;
@@ -205,7 +205,7 @@ async fn put_again(cluster: &Cluster, at: u64, name: &str, key: &str, body: Valu
 /// The response to a creation is lost, and the resource is deleted. The client then retries the
 /// creation, both in the original region and in another.
 #[tokio::test]
-async fn a_repeated_put_does_not_create_again_what_was_deleted() {
+async fn a_retried_put_does_not_recreate_a_deleted_resource() {
     let _turn = Turn::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let body = || json!({"limits": concurrency(1)});
@@ -249,7 +249,7 @@ async fn a_repeated_put_does_not_create_again_what_was_deleted() {
 /// Moves a name through every placement. After each change, retries all changes so far in each
 /// region.
 #[tokio::test]
-async fn a_repeated_change_leaves_another_resource_of_the_name_alone() {
+async fn a_retried_change_does_not_affect_a_later_resource_of_the_same_name() {
     let _turn = Turn::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let path = "/v1/resources/moved";
@@ -340,7 +340,7 @@ async fn names_are_encoded_across_regions() {
 
 /// Clients disconnect right after sending their creation requests.
 #[tokio::test]
-async fn a_creation_goes_on_when_its_caller_has_gone() {
+async fn a_creation_completes_after_its_client_disconnects() {
     let _turn = Turn::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let body = json!({"placement": US, "limits": concurrency(1)}).to_string();

@@ -207,7 +207,7 @@ async fn a_node_comes_to_it_once_its_names_are_free(cluster: &mut Cluster, token
 }
 
 #[tokio::test]
-async fn a_lost_region_is_taken_out_and_its_names_are_free() {
+async fn removing_a_lost_region_frees_its_resource_names() {
     let _turn = Turn::shared();
     let mut cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     for name in ["a", "b"] {
@@ -259,7 +259,7 @@ async fn a_lost_region_is_taken_out_and_its_names_are_free() {
 /// A node is removed while its region is unreachable. The region applies the removal when it
 /// returns.
 #[tokio::test]
-async fn a_region_that_comes_back_has_left_out_the_node_that_was_removed_meanwhile() {
+async fn a_returning_region_applies_a_removal_that_it_missed() {
     let _turn = Turn::shared();
     let mut cluster = local_regions(&[(EU, 1), (US, 3), (AP, 1)]).await;
     let there = json!({"placement": US, "limits": concurrency(1)});
@@ -298,7 +298,7 @@ async fn a_region_that_comes_back_has_left_out_the_node_that_was_removed_meanwhi
 }
 
 #[tokio::test]
-async fn a_lost_region_is_shown_and_drained_leaders_go_elsewhere() {
+async fn drain_moves_the_global_leader_and_status_shows_a_lost_region() {
     let _turn = Turn::shared();
     let mut cluster = super::nine_nodes().await;
     let leader = cluster.leader_of(GLOBAL).await;

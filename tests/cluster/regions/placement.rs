@@ -55,7 +55,7 @@ async fn a_resource_is_acquired_through_any_node_right_after_it_was_created() {
 }
 
 #[tokio::test]
-async fn a_lease_of_another_region_can_be_used_like_any() {
+async fn every_lease_operation_works_from_another_region() {
     let _turn = Turn::shared();
     let cluster = nine_nodes().await;
     for placement in [EU, GLOBAL] {
@@ -117,7 +117,7 @@ async fn responses_name_the_serving_node_and_the_leader() {
 }
 
 #[tokio::test]
-async fn a_call_waits_in_queue_from_another_region() {
+async fn an_acquire_can_wait_in_the_queue_of_another_region() {
     let _turn = Turn::shared();
     let cluster = nine_nodes().await;
     for placement in [EU, GLOBAL] {
@@ -183,7 +183,7 @@ async fn a_waiter_in_another_region_is_notified_when_its_node_stops() {
 }
 
 #[tokio::test]
-async fn limits_are_changed_from_anywhere_at_once() {
+async fn a_limit_change_from_any_region_takes_effect_at_once() {
     let _turn = Turn::shared();
 
     let cluster = nine_nodes().await;
@@ -213,7 +213,7 @@ async fn limits_are_changed_from_anywhere_at_once() {
 }
 
 #[tokio::test]
-async fn a_name_lives_in_one_place_and_the_place_is_said() {
+async fn a_name_has_one_placement_and_conflicts_report_it() {
     let _turn = Turn::shared();
     let cluster = nine_nodes().await;
     let unknown = json!({"placement": "mars", "limits": concurrency(1)});
@@ -262,7 +262,7 @@ async fn a_name_lives_in_one_place_and_the_place_is_said() {
 }
 
 #[tokio::test]
-async fn a_deleted_name_is_free_for_another_place_at_once() {
+async fn a_deleted_name_is_free_for_another_placement_at_once() {
     let _turn = Turn::shared();
     let cluster = nine_nodes().await;
     let mut token = 0;
