@@ -127,14 +127,15 @@ mod tests {
             Timestamp::from_second(start).unwrap().strftime("%F").to_string()
         }
 
-        /// Lets the time pass until `wall`, and tries an acquire.
+        /// Advances both clocks until the wall clock reads `wall`. Returns true if an acquire is
+        /// granted.
         fn grants_at(&mut self, wall: &str) -> bool {
             let passed = self.wall.duration_until(wall.parse().unwrap());
             self.now = self.now.after_us(passed.as_micros().try_into().unwrap());
             self.grants_after_jump_to(wall)
         }
 
-        /// The same, while log time stands still.
+        /// Like `grants_at`, but only the wall clock jumps. Log time stands still.
         fn grants_after_jump_to(&mut self, wall: &str) -> bool {
             self.wall = wall.parse().unwrap();
             for report in reports(&self.state, self.now, self.wall).0 {

@@ -77,7 +77,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// To be changed only together with a new schema ordinal.
+    /// Change these bytes only together with a new schema ordinal.
     #[test]
     fn has_its_golden_bytes() {
         let nodes = BTreeMap::from([(1, Address::from("a:1")), (2, Address::from("b:2"))]);

@@ -1,5 +1,5 @@
-//! Checkpoints and logs that are damaged or gone: the state comes from what is left, or nothing
-//! opens.
+//! Corrupt or missing checkpoints and logs. A node either recovers its state from the remaining
+//! data, or fails to open.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use super::{reopened_is_equal, slots, work};
 use crate::common::hub::Cluster;
 use crate::common::*;
 
-/// Puts another record in the place of one, under a slot's header.
+/// Corrupts a slot: overwrites one record with another record's value, and keeps the header.
 fn damage(dir: &Path, slot: Slot) {
     let store = open_store(dir);
     let group = GroupName::new("test").unwrap();
@@ -87,8 +87,8 @@ async fn without_a_whole_slot_the_state_is_rebuilt_from_a_log_that_reaches_back(
     reopened_is_equal(dir.path(), digest).await;
 }
 
-/// Of three nodes, one has lost its checkpoints. Its log is whole, so it votes on, and the others
-/// give it the state.
+/// One of three nodes loses its checkpoints. Its log is intact, so it keeps voting, and it fetches
+/// the state from its peers.
 #[tokio::test]
 async fn without_a_whole_slot_the_state_comes_from_another_node() {
     let mut cluster = Cluster::start(3, Opening::default()).await;
@@ -124,7 +124,7 @@ async fn without_a_whole_slot_the_state_comes_from_another_node() {
     assert_eq!(cluster.group(victim).status().term, term);
     assert_eq!(cluster.group(victim).status().checkpoint_read_errors, 2);
 
-    // Its log and its vote are those that it had: with it there is a majority.
+    // The node has kept its log and its vote, so it still counts towards a majority.
     cluster.kill(other);
     cluster.submit(put("later", 1)).await.outcome.unwrap();
     cluster.digests_are_equal().await;
@@ -133,14 +133,14 @@ async fn without_a_whole_slot_the_state_comes_from_another_node() {
     cluster.digests_are_equal().await;
 }
 
-/// Of three nodes, the file of one's checkpoints is damaged, at many places and in three ways. It
-/// comes back each time with the state that all have, and can make checkpoints again.
+/// Corrupts the checkpoint files of one of three nodes, at several offsets and in three ways. Each
+/// time, the node must restart with the same state as its peers, and write checkpoints again.
 #[tokio::test]
 async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
     const PLACES: usize = 5;
     let mut cluster = Cluster::start(3, Opening::default()).await;
-    // More than sled has in one segment, of half a MiB: what is cut off then is missed only when it
-    // is read.
+    // Write more than one sled segment (half a MiB). With several segments, sled notices a
+    // truncation only when it reads the missing data.
     for n in 0..4_000 {
         cluster.submit(put(&format!("first-{n}-{}", "x".repeat(90)), 2)).await.outcome.unwrap();
     }
@@ -172,8 +172,9 @@ async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
     }
 }
 
-/// Of three nodes, the log of one was put back to what it was earlier, which nothing in it shows. Its
-/// leader has seen more of it, and must not die of that: it sends again what is missing.
+/// The log of one of three nodes is rolled back to an earlier copy, which the node cannot detect.
+/// The leader has seen it acknowledge more entries. The leader must not crash, and must resend
+/// them.
 #[tokio::test]
 async fn a_log_that_was_put_back_is_filled_up_by_the_same_leader() {
     let mut cluster = Cluster::start(3, Opening::default()).await;
@@ -201,7 +202,7 @@ async fn a_log_that_was_put_back_is_filled_up_by_the_same_leader() {
     assert_eq!(cluster.group(leader).status().term, term);
 }
 
-/// Cuts a file, zeroes a block of it, or flips a bit, at one of `places` places.
+/// Truncates a file, zeroes a block of it, or flips a bit, at one of `places` offsets.
 fn damage_file(file: &Path, place: usize, places: usize, way: usize) {
     let mut bytes = std::fs::read(file).unwrap();
     let written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
@@ -214,8 +215,8 @@ fn damage_file(file: &Path, place: usize, places: usize, way: usize) {
     std::fs::write(file, bytes).unwrap();
 }
 
-/// Of three nodes, one led, wrote what nobody else has, and lost its checkpoints. Its successors
-/// went on without it.
+/// The leader of three nodes appends entries that it never replicates, and loses its checkpoints.
+/// The other two nodes elect a new leader and continue without it.
 #[tokio::test]
 async fn a_fetched_state_wins_over_a_tail_of_the_log_that_nobody_has() {
     let mut cluster = Cluster::start(3, Opening::default()).await;

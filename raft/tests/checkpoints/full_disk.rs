@@ -12,10 +12,10 @@ use ratequeue_storage::SpaceProbe;
 use super::{reopened_is_equal, work};
 use crate::common::*;
 
-/// The size of a file of the log.
+/// The size of one log file.
 const FILE_BYTES: u64 = ratequeue_storage::caps::LOG_CHUNK_BYTES_MAX as u64;
 
-/// A disk of which the test says how much is free.
+/// Returns options for a node with a simulated disk, and the value that sets its free bytes.
 fn disk() -> (Opening, Arc<AtomicU64>) {
     let free = Arc::new(AtomicU64::new(u64::MAX));
     let told = Arc::clone(&free);
@@ -23,7 +23,7 @@ fn disk() -> (Opening, Arc<AtomicU64>) {
     (Opening { space, ..Opening::default() }, free)
 }
 
-/// More than so many bytes of log.
+/// Appends entries until the log is larger than `bytes`.
 async fn fill_log(group: &Group, bytes: u64) {
     group.submit_local(put("r", 1_000_000)).await.unwrap().outcome.unwrap();
     let metadata = Metadata::new(BTreeMap::from([("job".to_owned(), "x".repeat(1_000))])).unwrap();
@@ -49,7 +49,7 @@ async fn a_log_that_keeps_the_disk_full_is_purged() {
     fill_log(&group, FILE_BYTES).await;
     drop(group);
 
-    // Nothing that is new may be decided, so there is nothing new for a second checkpoint either.
+    // The node now rejects new work, so it must write the second checkpoint without new entries.
     free.store(64 * 1024 * 1024 - 1, Ordering::SeqCst);
     let group = try_open(dir.path(), &opening).await.unwrap();
     eventually("leads", || group.is_leader().then_some(())).await;
@@ -65,8 +65,8 @@ async fn a_log_that_keeps_the_disk_full_is_purged() {
     reopened_is_equal(dir.path(), digest).await;
 }
 
-/// A state that has grown past its last checkpoint needs room for the next ones, or the log can
-/// never be purged again.
+/// A state that has grown since its last checkpoint needs free space for the next two checkpoints.
+/// Without that space, the log could never be purged again.
 #[tokio::test]
 async fn the_reserve_is_room_for_the_state_in_both_slots() {
     let dir = tempfile::tempdir().unwrap();
@@ -79,7 +79,7 @@ async fn the_reserve_is_room_for_the_state_in_both_slots() {
     let refused = group.submit_local(acquire("r", "early")).await;
     assert!(matches!(refused, Err(SubmitError::StorageFull)), "{refused:?}");
 
-    // Nothing is decided meanwhile, so nothing but the want of room asks for the checkpoints.
+    // No entries are appended meanwhile, so only the lack of space can trigger the checkpoints.
     let purged = || group.status().purged.is_some().then_some(());
     eventually("both checkpoints", purged).await;
     tokio::time::sleep(Duration::from_millis(300)).await;

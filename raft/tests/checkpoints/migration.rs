@@ -1,4 +1,4 @@
-//! The move from the shared database to one per slot.
+//! Migration from the shared database to one database per slot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

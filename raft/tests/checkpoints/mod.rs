@@ -12,7 +12,7 @@ use ratequeue_limiter::LeaseId;
 use ratequeue_raft::Group;
 use ratequeue_storage::{GroupName, Header, Slot, StateStore};
 
-/// Some work that touches every kind of record, the same each time but for `round`.
+/// Submits a workload that touches every kind of record. Only its names depend on `round`.
 async fn work(group: &Group, round: usize) -> LeaseId {
     group.submit_local(put(&format!("r{round}"), 2)).await.unwrap().outcome.unwrap();
     group.submit_local(put("shared", 3)).await.unwrap().outcome.unwrap();
@@ -35,7 +35,7 @@ async fn reopened_is_equal(dir: &Path, digest: u64) -> Group {
     group
 }
 
-/// The slots of the group, newest first.
+/// Returns the group's checkpoint slots, newest first.
 fn slots(dir: &Path) -> Vec<(Slot, Header)> {
     let store = open_store(dir);
     let slots = slots_of(&store);

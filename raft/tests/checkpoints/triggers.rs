@@ -1,4 +1,5 @@
-//! Checkpoints that are made, by work, by growth and by time; the log is purged up to them.
+//! Checkpoints triggered on request, by log growth and by time, and the log purges that follow
+//! them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -34,7 +35,7 @@ async fn the_log_is_purged_up_to_the_older_checkpoint_and_restarts_are_equal() {
         group = reopened_is_equal(dir.path(), digest).await;
     }
 
-    // Without a restart in between, too.
+    // Repeat without a restart between the checkpoints.
     for round in 6..10 {
         work(&group, round).await;
         group.checkpoint().await.unwrap();
@@ -56,7 +57,7 @@ async fn a_checkpoint_without_news_is_not_made_again() {
     assert_eq!(group.status().checkpoint.unwrap().sequence, 1);
 }
 
-/// Every slot that counts holds all of its records.
+/// Asserts that every committed slot contains as many records as its header states.
 fn assert_whole(dir: &Path) {
     let store = open_store(dir);
     for (slot, header) in slots_of(&store) {
@@ -72,8 +73,8 @@ fn assert_whole(dir: &Path) {
     store.close();
 }
 
-/// The leader dies while it sends a snapshot; the next leader's log reaches back, so the follower
-/// catches up from the log.
+/// The leader dies while it sends a snapshot. The next leader has not purged its log, so the
+/// follower catches up from the log instead.
 #[tokio::test]
 async fn a_snapshot_that_broke_off_leaves_checkpoints_that_are_whole() {
     let mut cluster = Cluster::start(3, Opening::default()).await;

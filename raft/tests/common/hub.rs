@@ -1,4 +1,4 @@
-//! A network inside the process: it can be cut, slow, and lossy. And a cluster on it.
+//! An in-process network that can partition, delay and drop frames, and a cluster that runs on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -20,23 +20,23 @@ use tempfile::TempDir;
 
 use super::{DEADLINE, Opening, eventually, try_open};
 
-/// How often an entry that may not reach its node tries again.
+/// The interval at which a blocked log frame checks whether it may reach its node.
 const STARVED_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Default)]
 struct Faults {
-    /// Nothing passes from the first to the second; nobody is told.
+    /// One-way partitions, as (sender, receiver). Frames are dropped without an error.
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// No entry reaches these nodes; everything else does.
+    /// Nodes that receive no log entries. All other traffic reaches them.
     starved: BTreeSet<NodeId>,
     delay: Duration,
     /// The bandwidth of streams to these nodes, in bytes per second.
     bytes_per_s: BTreeMap<NodeId, u32>,
-    /// Of a thousand frames, so many break their connection.
+    /// The number of frames in a thousand that break their connection.
     broken_permille: u64,
-    /// Snapshots break after their first frame.
+    /// If set, every snapshot transfer fails after its first frame.
     breaks_snapshots: bool,
-    /// What nodes say that they can follow, if not all that there is.
+    /// The feature level that each node advertises. The default is `LEVEL_MAX`.
     levels: BTreeMap<NodeId, u32>,
 }
 
@@ -47,7 +47,7 @@ pub struct Hub {
     frames: AtomicU64,
     bulk: AtomicU64,
     snapshots_broken: AtomicU64,
-    /// The frames of the last snapshot.
+    /// The frames of the most recent snapshot.
     snapshot: Mutex<Vec<Bytes>>,
 }
 
@@ -56,7 +56,7 @@ impl Hub {
         self.faults.lock().cut.insert((from, to));
     }
 
-    /// Cuts a node off from all others, both ways.
+    /// Partitions a node from `others`, in both directions.
     pub fn isolate(&self, node: NodeId, others: impl IntoIterator<Item = NodeId>) {
         for other in others {
             self.cut(node, other);
@@ -64,12 +64,12 @@ impl Hub {
         }
     }
 
-    /// Lets no entry of the log reach a node, which is heard and hears all the same.
+    /// Blocks the replication of log entries to a node. All its other traffic still flows.
     pub fn starve(&self, node: NodeId) {
         self.faults.lock().starved.insert(node);
     }
 
-    /// Lets entries reach a node again; other faults stay.
+    /// Resumes the replication of log entries to a node. Other faults stay in effect.
     pub fn feed(&self, node: NodeId) {
         self.faults.lock().starved.remove(&node);
     }
@@ -98,27 +98,28 @@ impl Hub {
         self.faults.lock().breaks_snapshots = true;
     }
 
-    /// How many [`Hub::break_snapshots`] has broken off.
+    /// Returns the number of transfers that [`Hub::break_snapshots`] has interrupted.
     pub fn snapshots_broken(&self) -> u64 {
         self.snapshots_broken.load(Ordering::SeqCst)
     }
 
-    /// Frames of snapshots that were sent so far.
+    /// Returns the number of snapshot frames sent so far.
     pub fn bulk_frames(&self) -> u64 {
         self.bulk.load(Ordering::SeqCst)
     }
 
-    /// The frames of the last snapshot that was sent, as far as they were.
+    /// Returns the frames that have been sent of the most recent snapshot.
     pub fn snapshot_frames(&self) -> Vec<Bytes> {
         self.snapshot.lock().clone()
     }
 
-    /// Lets a frame pass, late, never, or not at all.
+    /// Applies the faults to one frame: it passes, is delayed, hangs forever in a partition, or
+    /// fails with a broken connection.
     async fn pass(&self, from: NodeId, to: NodeId) -> Result<(), TransportError> {
         let n = self.frames.fetch_add(1, Ordering::SeqCst);
         let (cut, delay, broken) = {
             let faults = self.faults.lock();
-            // A fixed sequence that looks random: the golden ratio's multiples.
+            // A deterministic pseudo-random sequence: the multiples of the golden ratio.
             let dice = n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54;
             (
                 faults.cut.contains(&(from, to)),
@@ -151,7 +152,7 @@ impl Hub {
     }
 }
 
-/// The network as one node sees it.
+/// One node's transport over the hub.
 #[derive(Debug)]
 pub struct Link {
     hub: Arc<Hub>,
@@ -251,7 +252,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Nodes 1 to `size`, formed, with a leader.
+    /// Bootstraps a group of nodes 1 to `size`, and waits for a leader.
     pub async fn start(size: u64, opening: Opening) -> Self {
         let dirs = (1..=size).map(|node| (node, tempfile::tempdir().unwrap())).collect();
         let mut cluster = Self { hub: Arc::default(), dirs, groups: BTreeMap::new(), opening };
@@ -266,8 +267,7 @@ impl Cluster {
             .unwrap();
 
         cluster.leader().await;
-        // The first thing that a new leader does is to raise the level, which is an entry of the
-        // log.
+        // A new leader first raises the feature level. That takes a log entry, so wait for it.
         let is_raised =
             || cluster.groups.values().all(|group| group.level() == LEVEL_MAX).then_some(());
 
@@ -292,24 +292,24 @@ impl Cluster {
         self.groups.insert(node, group);
     }
 
-    /// One more node, in no group yet.
+    /// Starts another node, which is not yet a member of the group.
     pub async fn add(&mut self, node: NodeId) {
         self.dirs.insert(node, tempfile::tempdir().unwrap());
         self.open(node).await;
     }
 
-    /// A node that is down finds this when it is opened again.
+    /// Replaces the data directory of a stopped node. The node uses it when it is next opened.
     pub fn place(&mut self, node: NodeId, dir: TempDir) {
         self.dirs.insert(node, dir);
     }
 
-    /// Where a node keeps what it has.
+    /// Returns a node's data directory.
     pub fn dir(&self, node: NodeId) -> PathBuf {
         self.dirs[&node].path().to_path_buf()
     }
 
-    /// The node is gone without a word to the others. Its log is closed in order: what a death
-    /// leaves on a disk is for `crash_points/`.
+    /// Stops a node without notifying its peers. Its log is closed cleanly: `crash_points/` tests
+    /// the files that a real crash leaves behind.
     pub fn kill(&mut self, node: NodeId) {
         self.hub.groups.lock().remove(&node);
         self.groups.remove(&node);
@@ -327,12 +327,12 @@ impl Cluster {
         self.nodes().into_iter().filter(|node| *node != leader).collect()
     }
 
-    /// The leader that all running nodes agree on.
+    /// Waits until all running nodes agree on a leader, and returns it.
     pub async fn leader(&self) -> NodeId {
         self.leader_of(self.nodes()).await
     }
 
-    /// The leader among these nodes that they agree on.
+    /// Waits until `nodes` agree that one of them is the leader, and returns it.
     pub async fn leader_of(&self, nodes: Vec<NodeId>) -> NodeId {
         eventually("a leader", || {
             let leaders: BTreeSet<Option<NodeId>> =
@@ -344,7 +344,7 @@ impl Cluster {
         .await
     }
 
-    /// Submits at whoever leads, again and again while there is no leader with a quorum.
+    /// Submits a command to the current leader. Retries until there is a leader with a quorum.
     pub async fn submit(&self, command: Command) -> Applied {
         let begun = std::time::Instant::now();
         loop {
@@ -364,8 +364,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until all running nodes have applied the same, and have the same state. It need not be
-    /// that of an earlier look: a leader writes signs of life by itself.
+    /// Waits until all running nodes have the same applied index and digest. These may differ from
+    /// an earlier reading, because a leader also appends ticks and keepalives automatically.
     pub async fn digests_are_equal(&self) {
         let begun = std::time::Instant::now();
         loop {

@@ -1,4 +1,4 @@
-//! What the tests of the group share: nodes in temporary folders, and commands.
+//! Shared helpers for the group's tests: nodes in temporary directories, and command builders.
 #![allow(
     dead_code,
     missing_docs,
@@ -27,7 +27,7 @@ use ratequeue_raft::{
 };
 use ratequeue_storage::{SpaceProbe, StateOptions, StateStore};
 
-/// No test waits longer for anything.
+/// The timeout of every wait in these tests.
 pub const DEADLINE: Duration = Duration::from_secs(20);
 
 pub fn init_log() {
@@ -44,7 +44,7 @@ pub fn request(text: &str) -> RequestId {
     RequestId::new(text).unwrap()
 }
 
-/// A resource with so many slots.
+/// Builds a put of a resource with `quota` concurrency slots.
 pub fn put(resource: &str, quota: u64) -> Command {
     let limit = LimitSpec {
         rule: Rule::Concurrency { quota },
@@ -86,7 +86,7 @@ pub fn acquire_for(resource: &str, id: &str, wait_ms: u64, ttl_ms: u64) -> Comma
     })
 }
 
-/// An acquire that waits up to a minute, with a lease of a minute.
+/// Builds an acquire that waits for up to a minute, and whose lease has a TTL of one minute.
 pub fn acquire(resource: &str, id: &str) -> Command {
     acquire_for(resource, id, 60_000, 60_000)
 }
@@ -95,7 +95,7 @@ pub fn release(lease: LeaseId) -> Command {
     Command::Release(Release::new(lease, None))
 }
 
-/// Submits, and expects an accepted acquire.
+/// Submits an acquire, asserts that it is accepted, and returns its lease.
 pub async fn acquired(group: &Group, command: Command) -> LeaseView {
     match group.submit_local(command).await.unwrap().outcome {
         Ok(Reply::Acquired(view)) => view,
@@ -103,7 +103,7 @@ pub async fn acquired(group: &Group, command: Command) -> LeaseView {
     }
 }
 
-/// The events of a batch.
+/// Returns the events of a batch.
 pub fn happened(batch: &EventBatch) -> &[Event] {
     match &batch.what {
         JournalEntry::Events(events) => events,
@@ -119,7 +119,7 @@ pub fn lease(group: &Group, id: LeaseId) -> Option<LeaseView> {
     group.read_now(|state, now| state.lease(id, now))
 }
 
-/// Waits until `ready` gives something, looking every few milliseconds.
+/// Polls `ready` every few milliseconds until it returns a value. Panics after [`DEADLINE`].
 pub async fn eventually<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
@@ -131,7 +131,7 @@ pub async fn eventually<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> 
     }
 }
 
-/// The value of a future, within the deadline.
+/// Awaits a future. Panics after [`DEADLINE`].
 pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(DEADLINE, future).await {
         Ok(value) => value,
@@ -139,7 +139,8 @@ pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     }
 }
 
-/// A call that waits from now on, and not only once it is asked: it sleeps until it is woken.
+/// Starts waiting on an attachment at once, rather than when the returned future is first polled.
+/// The request is then really asleep, and completes only if it is woken.
 pub fn asleep(mut attachment: Attachment) -> impl Future<Output = Woken> {
     let woken = tokio::spawn(async move { attachment.ended_waiting().await });
     async { woken.await.unwrap() }
@@ -154,13 +155,13 @@ pub struct Opening {
     pub others: Vec<(u64, Address)>,
     pub space: SpaceProbe,
     pub level_ceiling: LevelCeiling,
-    /// Where its log is, if not in `log`.
+    /// The log directory. The default is `log` in the data directory.
     pub log_dir: Option<PathBuf>,
 }
 
 impl Default for Opening {
     fn default() -> Self {
-        // Checkpoints when a test asks for them.
+        // No automatic checkpoints: a test requests them explicitly.
         let checkpoint =
             CheckpointPolicy { log_bytes: u64::MAX, interval: Duration::from_secs(3600) };
         Self {
@@ -176,7 +177,7 @@ impl Default for Opening {
     }
 }
 
-/// Copies a folder with all that is in it.
+/// Copies a directory recursively.
 pub fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
@@ -207,7 +208,8 @@ pub async fn try_open(dir: &Path, opening: &Opening) -> Result<Group, OpenError>
         name: "test".into(),
         node: opening.node,
         log_dir: opening.log_dir.clone().unwrap_or_else(|| dir.join("log")),
-        // On another thread: an earlier life, whose locks this waits for, ends on this one.
+        // Open the store on another thread. It blocks on the locks of the node's previous instance,
+        // whose tasks need this thread to finish.
         store: tokio::task::spawn_blocking({
             let (dir, space) = (dir.to_path_buf(), opening.space.clone());
             move || open_store_in(&dir, space)
@@ -222,7 +224,7 @@ pub async fn try_open(dir: &Path, opening: &Opening) -> Result<Group, OpenError>
         is_store_replaceable: !opening.others.is_empty(),
     };
 
-    // An earlier life of the node gives its locks back a moment after it was dropped.
+    // The node's previous instance releases its locks shortly after it is dropped.
     let begun = Instant::now();
     loop {
         match Group::open(options.clone()).await {
@@ -234,7 +236,7 @@ pub async fn try_open(dir: &Path, opening: &Opening) -> Result<Group, OpenError>
     }
 }
 
-/// A group of this node alone, formed and leading.
+/// Opens and bootstraps a single-node group, and waits until the node leads.
 pub async fn open_alone(dir: &Path) -> Group {
     open_alone_with(dir, &Opening::default()).await
 }
@@ -242,7 +244,7 @@ pub async fn open_alone(dir: &Path) -> Group {
 pub async fn open_alone_with(dir: &Path, opening: &Opening) -> Group {
     let group = try_open(dir, opening).await.unwrap();
     group.form(BTreeMap::from([(opening.node, Address::default())])).await.unwrap();
-    // The first thing that it does is to raise the level.
+    // A new leader first raises the feature level, so wait for that too.
     eventually("leads", || (group.is_leader() && group.level() == LEVEL_MAX).then_some(())).await;
     group
 }

@@ -1,4 +1,4 @@
-//! Copies of folders, and what their logs add up to.
+//! Helpers that copy data directories and replay their logs.
 
 use std::fmt::Debug;
 use std::fs;
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::common::{DEADLINE, copy, open_store};
 
-/// A folder in memory where there is one: what is tested is not the disk.
+/// Creates a temporary directory, in memory if possible, because these tests do not test the disk.
 pub fn temporary() -> TempDir {
     let memory = PathBuf::from("/dev/shm");
     tempfile::Builder::new()
@@ -20,13 +20,13 @@ pub fn temporary() -> TempDir {
         .unwrap()
 }
 
-/// Chunk files of a few entries, so that a purge has files to remove.
+/// Log options with only a few entries per chunk file, so that a purge has files to remove.
 pub fn small() -> LogOptions {
     LogOptions { chunk_records_max: 8, ..LogOptions::default() }
 }
 
-/// Opens what is locked until an earlier life of the node has given it back, or until a process runs
-/// that another test is just starting: it has a copy of the lock.
+/// Retries `open` while it fails on a file lock. The node's previous instance may still hold the
+/// lock, or a child process of another test may have inherited it between fork and exec.
 pub fn once_unlocked<T, E: Debug>(
     open: impl Fn() -> Result<T, E>,
     is_locked: impl Fn(&E) -> bool,
@@ -47,7 +47,7 @@ fn open_log(dir: &Path, options: LogOptions) -> LogStore {
     once_unlocked(open, |error| matches!(error, LogError::Locked { .. })).0
 }
 
-/// Writes the log of a node that does not run anew, in small files.
+/// Rewrites the log of a stopped node into small chunk files.
 pub fn cut_log_small(dir: &Path) {
     let log = open_log(&dir.join("log"), LogOptions::default());
     let (state, entries) = (log.state(), log.read(..).unwrap());
@@ -69,8 +69,8 @@ pub fn cut_log_small(dir: &Path) {
     log.close().unwrap();
 }
 
-/// What the log of `killed` adds up to, from the checkpoint that the node had before: its last
-/// entry and the digest. The folder is left as it is.
+/// Replays the log in `killed` on top of the checkpoint in `before`, and returns the last index and
+/// the digest. Works on copies, so neither directory changes.
 pub fn truth(before: &Path, killed: &Path) -> (u64, u64) {
     let dir = temporary();
     copy(&before.join("state"), &dir.path().join("state"));

@@ -1,4 +1,4 @@
-//! A snapshot that the leader sends to a follower, which dies while it takes it.
+//! Crashes of a follower while it receives and installs a snapshot from the leader.
 
 use std::path::Path;
 
@@ -14,19 +14,19 @@ use crate::points::Procedure;
 use crate::shim::{Ran, begin, child_folder, end, say};
 use crate::single_node::{files_are_removed, files_of_log, run};
 
-/// What the child needs beside the node's own files: what the leader has sent, and who it is.
+/// The files that pass the snapshot's frames and the follower's node id to the child.
 const FRAMES: &str = "frames";
 const ID: &str = "id";
 
-/// A cluster whose leader can send nothing but a snapshot to one of its followers, which is down.
+/// A cluster with a stopped follower that is so far behind that it needs a snapshot.
 struct Behind {
     cluster: Cluster,
     follower: NodeId,
-    /// The follower's folder, and the frames of the snapshot.
+    /// The follower's data directory, together with the snapshot's frames.
     prepared: TempDir,
-    /// Entries and digest of the follower.
+    /// The follower's applied index and digest before the snapshot.
     before: (u64, u64),
-    /// The same with the snapshot: what the run that nobody disturbs comes to, which is the first.
+    /// The applied index and digest after the snapshot. Set by the first run, which does not crash.
     after: Option<(u64, u64)>,
 }
 
@@ -82,7 +82,8 @@ impl Behind {
         Self { cluster, follower, prepared, before, after: None }
     }
 
-    /// The follower has its old state or the new one, and goes on as a member of its cluster.
+    /// Checks that the follower has either its old state or the new one, and can rejoin the
+    /// cluster.
     async fn check(&mut self, dir: TempDir, ran: &Ran) {
         let id = self.follower;
         let alone = Opening { node: id, ..Opening::default() };
@@ -94,8 +95,8 @@ impl Behind {
         assert!(found == after || (found == self.before && !acked), "{found:?}");
         drop(group);
 
-        // The leader may know that this node had more than it has in this copy. The next one does
-        // not.
+        // The leader may have seen this node acknowledge more entries than this copy contains. A
+        // new leader has no such record, so transfer leadership.
         let leader = self.cluster.leader().await;
         let next = self.cluster.followers(leader)[0];
         self.cluster.group(leader).transfer_leadership(Some(next)).await.unwrap();
@@ -110,8 +111,8 @@ impl Behind {
     }
 }
 
-/// The state that a folder comes to by itself. The last entries of a leader may have come after
-/// whatever was looked at before its follower was killed.
+/// Returns the state that a node recovers from a directory without any peers. An earlier reading
+/// would not do: the follower may have received more entries just before it was killed.
 async fn state_of(folder: &Path, node: u64) -> (u64, u64) {
     let (copied, from) = (temporary(), folder.to_path_buf());
     let to = copied.path().to_path_buf();
@@ -121,7 +122,7 @@ async fn state_of(folder: &Path, node: u64) -> (u64, u64) {
     at_rest(&group).await
 }
 
-/// The state of a group that hears of nobody, once it applies nothing more.
+/// Waits until a group without peers stops applying entries, and returns its index and digest.
 async fn at_rest(group: &ratequeue_raft::Group) -> (u64, u64) {
     const FOR: std::time::Duration = std::time::Duration::from_millis(150);
     let mut state = group.digest().await;

@@ -1,4 +1,4 @@
-//! The owner of a data folder, and the first start of a node.
+//! Crashes while a node writes its identity and bootstrap files, and during its first start.
 
 use std::path::Path;
 
@@ -49,7 +49,7 @@ fn the_identity() {
     });
 }
 
-/// What a node founds its cluster with is replaced, and then taken back.
+/// The node's bootstrap configuration is replaced, and then removed.
 #[test]
 fn the_founding() {
     if let Some(dir) = child_folder() {
@@ -91,7 +91,7 @@ fn the_founding() {
     });
 }
 
-/// Opens the folder as a node does that is alone: the owner first, then checkpoints and log.
+/// Opens the directory as a standalone node does: the identity first, then checkpoints and the log.
 async fn start(dir: &Path) -> ratequeue_raft::Group {
     let data = DataDir::open(dir).unwrap();
     data.write_identity(&identity()).unwrap();
@@ -119,7 +119,7 @@ fn the_first_start() {
         .kill_everywhere(started_again);
 }
 
-/// What the first start left is a node at its beginning.
+/// Checks that a node can start from the files of an interrupted first start, and then works.
 fn started_again(dir: TempDir, ran: &Ran) {
     let digest = run(async {
         let group = start(dir.path()).await;

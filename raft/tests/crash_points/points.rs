@@ -1,4 +1,4 @@
-//! Every step of a procedure, one after the other.
+//! Crashes a procedure at each of its steps in turn.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -12,22 +12,22 @@ use crate::common::copy;
 use crate::directory::temporary;
 use crate::shim::{Point, Ran, Shim};
 
-/// Steps at each of which the process dies; of those after them a sample.
+/// The first `ALL_OF` steps are all crash points. Of the later steps, only `SAMPLE` are.
 const ALL_OF: usize = 200;
 const SAMPLE: usize = 20;
 const SEED: u64 = 1;
 
-/// A procedure: a test of this binary that is run as a child on a copy of a folder.
+/// A procedure to crash: a test of this binary, run in a child process on a copy of `prepared`.
 pub struct Procedure<'a> {
     pub test: &'a str,
     pub prepared: &'a Path,
-    /// The calls without which it did not do what it is about.
+    /// The system calls that the procedure must make. They prove that it did the intended work.
     pub calls: &'a [&'a str],
 }
 
 impl Procedure<'_> {
-    /// Runs the procedure undisturbed, then once for each of its steps. `check` looks at every
-    /// folder that is left.
+    /// Runs the procedure once without a crash, and then once for each crash point. After every
+    /// run, `check` verifies the resulting directory.
     pub fn kill_everywhere(&self, mut check: impl FnMut(TempDir, &Ran)) {
         let (shim, begun) = (Shim::build(), Instant::now());
         let undisturbed = self.run(&shim, None, &mut check);
@@ -55,7 +55,7 @@ impl Procedure<'_> {
             self.test,
             begun.elapsed().as_secs_f64()
         );
-        // Threads take turns as they like, so a run may have a few steps less than the first.
+        // Thread scheduling varies, so a run may have a few steps fewer than the first run.
         assert!(killed * 10 >= points.len() * 9, "only {killed} of {} points", points.len());
     }
 
@@ -79,7 +79,7 @@ impl Procedure<'_> {
     }
 }
 
-/// Before each call, and within each write.
+/// Returns the crash points: before each system call, and halfway through each write.
 fn points(calls: &[String]) -> Vec<Point> {
     let writes = calls.iter().filter(|call| *call == "write").count();
     let before = sample((1..=calls.len()).collect()).into_iter().map(Point::Before);

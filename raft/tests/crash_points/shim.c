@@ -3,7 +3,7 @@
    of write number CRASH_WITHIN. Names of the calls go to CRASH_TRACE, one a line.
 
    One call at a time: when it ends, all calls before are done and none after has begun. Only files
-   and folders count, not pipes and sockets. */
+   and directories count, not pipes and sockets. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>

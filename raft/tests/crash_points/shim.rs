@@ -1,4 +1,4 @@
-//! A child process that is killed at a step.
+//! Runs a child process that is killed at a chosen system call.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -9,21 +9,22 @@ use tempfile::TempDir;
 
 use crate::directory::temporary;
 
-/// The folder that a child works on. Set, it says that this process is one.
+/// The variable that names the child's data directory. It is set only in a child.
 const DIR: &str = "CRASH_DIR";
-/// The files that a child opens to say that its procedure begins and ends.
+/// The variables that name the marker files. The child opens them to signal the start and the end
+/// of its procedure.
 const BEGIN: &str = "CRASH_BEGIN";
 const END: &str = "CRASH_END";
 const TRACE: &str = "CRASH_TRACE";
-/// The exit code of a child that was killed at its step.
+/// The exit code of a child that was killed at its crash point.
 const KILLED: i32 = 137;
 
-/// Where a child dies. Calls that change files are counted from 1.
+/// A crash point. System calls that change files are numbered from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Point {
-    /// Before this call.
+    /// Before the system call with this number.
     Before(usize),
-    /// After half of the bytes of this write, of the writes alone.
+    /// After half of the bytes of the write with this number. Only writes are counted.
     Within(usize),
 }
 
@@ -49,25 +50,25 @@ impl FromStr for Point {
     }
 }
 
-/// What came of a child.
+/// The result of running a child.
 #[derive(Debug)]
 pub struct Ran {
-    /// The calls that it began, in order.
+    /// The system calls that the child started, in order.
     pub calls: Vec<String>,
-    /// What it said, a line each.
+    /// The lines of its standard output.
     pub said: Vec<String>,
-    /// It died at its point. Otherwise it came to its end.
+    /// True if it was killed at its crash point, and false if it ran to completion.
     pub killed: bool,
 }
 
 impl Ran {
-    /// What the child said that begins with `word`, without it.
+    /// Returns the output lines that start with `word`, without that prefix.
     pub fn said(&self, word: &str) -> impl Iterator<Item = &str> {
         self.said.iter().filter_map(move |line| line.strip_prefix(word)?.strip_prefix(' '))
     }
 }
 
-/// The library that kills.
+/// The preloaded library that kills the child.
 pub struct Shim {
     dir: TempDir,
     library: PathBuf,
@@ -92,7 +93,8 @@ impl Shim {
         Self { dir, library }
     }
 
-    /// Runs `test` of this binary as a child that works on `dir`, to its point or its end.
+    /// Runs `test` of this binary on `dir` in a child process, until it reaches `point` or
+    /// completes.
     pub fn run(&self, test: &str, dir: &Path, point: Option<Point>) -> Ran {
         let (at, trace) = (|name: &str| self.dir.path().join(name), self.dir.path().join("trace"));
         let _ = std::fs::remove_file(&trace);
@@ -127,23 +129,23 @@ impl Shim {
     }
 }
 
-/// The folder of a child; nothing in the test itself.
+/// Returns the data directory in a child process, and `None` in the parent.
 pub fn child_folder() -> Option<PathBuf> {
     std::env::var_os(DIR).map(PathBuf::from)
 }
 
-/// The steps of the procedure count from here on.
+/// Marks the start of the procedure. Steps are counted from here.
 pub fn begin() {
     std::fs::File::open(std::env::var_os(BEGIN).unwrap()).unwrap();
 }
 
-/// The end of the procedure and of the child, which leaves everything as it is.
+/// Marks the end of the procedure, and exits the child without any cleanup.
 pub fn end() -> ! {
     std::fs::File::open(std::env::var_os(END).unwrap()).unwrap();
     std::process::exit(0)
 }
 
-/// Says something to the test: it is out when this returns.
+/// Prints a line for the parent. The line has been flushed when this returns.
 pub fn say(line: &str) {
     println!("\n{line}");
 }

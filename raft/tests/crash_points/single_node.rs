@@ -1,5 +1,5 @@
-//! A node that is alone: a checkpoint with the mark and the purge that follow it, under work; and a
-//! purge by itself.
+//! Crashes of a single node: during a checkpoint under load, including the log mark and the purge
+//! that follow it; during the migration of the slots; and during a purge alone.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::directory::{cut_log_small, small, temporary, truth};
 use crate::points::Procedure;
 use crate::shim::{Ran, begin, child_folder, end, say};
 
-/// Calls that are acknowledged while the checkpoint is made.
+/// The number of acquires that are acknowledged while the checkpoint is being written.
 const LATE: usize = 3;
 
 pub fn run<T>(test: impl Future<Output = T>) -> T {
@@ -24,7 +24,7 @@ pub fn run<T>(test: impl Future<Output = T>) -> T {
     runtime.enable_all().build().unwrap().block_on(test)
 }
 
-/// Resources, leases that are held and some that are over.
+/// Creates resources, some held leases and some released leases.
 pub async fn work(group: &Group, round: usize) {
     group.submit_local(put("shared", 100)).await.unwrap().outcome.unwrap();
     group.submit_local(put(&format!("r{round}"), 2)).await.unwrap().outcome.unwrap();
@@ -36,7 +36,7 @@ pub async fn work(group: &Group, round: usize) {
     }
 }
 
-/// A node with two checkpoints and entries after them, in a log of many files.
+/// Prepares a node with two checkpoints and later entries, in a log of many files.
 fn prepared() -> TempDir {
     let dir = temporary();
     for round in 0..3 {
@@ -57,7 +57,8 @@ fn prepared() -> TempDir {
     dir
 }
 
-/// The node goes on from the folder, with all that was acknowledged, and from its next checkpoint.
+/// Checks that the node restarts from `dir` with everything that it acknowledged, and that it can
+/// also restart from its next checkpoint.
 fn check(before: &Path, dir: TempDir, ran: &Ran) {
     let (last, digest) = truth(before, dir.path());
     let acked: Vec<Vec<u64>> = ran
@@ -96,7 +97,7 @@ pub fn files_of_log(dir: &Path) -> usize {
     files.filter(|file| file.as_ref().unwrap().path().extension().is_some()).count()
 }
 
-/// The files that a purge leaves over are removed by a thread of the log.
+/// Waits until the log's background thread has removed the files that a purge made obsolete.
 pub async fn files_are_removed(dir: &Path, before: usize) {
     eventually("files are removed", || (files_of_log(dir) < before).then_some(())).await;
     let mut now = files_of_log(dir);
@@ -187,7 +188,7 @@ fn a_migration() {
         .kill_everywhere(|dir, ran| check(prepared.path(), dir, ran));
 }
 
-/// The last entry in the newest checkpoint.
+/// Returns the id of the last entry in the newest checkpoint.
 fn newest(store: &StateStore) -> ratequeue_storage::LogId {
     let group = GroupName::new("test").unwrap();
     let headers = Slot::ALL.into_iter().filter_map(|slot| store.header(&group, slot).ok());

@@ -107,11 +107,11 @@ async fn a_kill_loses_nothing_that_was_acknowledged() {
             let view = acquired(&group, acquire("api", &format!("{life}-{n}"))).await;
             if is_held(&view) { held.push(view.id) } else { waiting.push(view.id) }
         }
-        // The same request is the same lease.
+        // A retry with the same request id returns the same lease.
         let again = acquired(&group, acquire("api", &format!("{life}-0"))).await;
         assert!(held.contains(&again.id) || waiting.contains(&again.id));
         digest = group.digest().await.1;
-        // No shutdown: tasks, thread and files go as they stand.
+        // Simulate a kill: drop the tasks, the thread and the files without a shutdown.
         drop(group);
     }
 
@@ -191,7 +191,7 @@ async fn an_idle_group_writes_nothing() {
     acquired(&group, acquire("api", "a")).await;
     acquired(&group, acquire("api", "b")).await;
     let before = group.status().last_log_index;
-    // Several elections' and many heartbeats' time; the next due time is 15 s away.
+    // Sleep for several election timeouts and many heartbeats. Nothing is due for another 15 s.
     tokio::time::sleep(Duration::from_millis(800)).await;
     assert_eq!(group.status().last_log_index, before);
 }
@@ -245,7 +245,7 @@ async fn forming_is_idempotent_and_needs_this_node() {
 async fn a_single_node_is_ready_soon_after_its_start() {
     let dir = tempfile::tempdir().unwrap();
     drop(open_alone(dir.path()).await);
-    // The lock of the first life may take its time, so the fastest of a few starts counts.
+    // The previous instance may be slow to release its lock, so take the fastest of a few starts.
     let mut best = Duration::MAX;
     for _ in 0..3 {
         let begun = Instant::now();

@@ -15,7 +15,7 @@ async fn slow_only_leases_with_a_call_are_kept_alive() {
     acquired(&group, acquire("api", "held")).await;
     let early = acquired(&group, acquire("api", "early")).await;
 
-    // Until the new leader has kept all places for the last time.
+    // Wait until the new leader has renewed all waiting leases for the last time.
     let kept_all = caps::RENEW_WAITERS_AFTER[1];
     tokio::time::sleep(kept_all + Duration::from_millis(500)).await;
     let begun = Instant::now();
@@ -25,7 +25,7 @@ async fn slow_only_leases_with_a_call_are_kept_alive() {
     let mut events = group.events(None);
     let attachment = group.attach(kept.id, 0);
 
-    // A client that disconnects between two keepalives does not get the second.
+    // If a client disconnects between two keepalives, its lease does not get the second keepalive.
     let disconnecting = group.attach(left.id, 0);
     tokio::time::sleep(Duration::from_millis(200)).await;
     drop(disconnecting);

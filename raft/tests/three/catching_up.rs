@@ -1,4 +1,4 @@
-//! Followers that were away catch up, from the log or from a snapshot.
+//! Followers that were down catch up, from the log or from a snapshot.
 
 use futures::{StreamExt, stream};
 use ratequeue_limiter::{Command, Metadata};
@@ -46,7 +46,7 @@ async fn a_follower_catches_up_from_a_snapshot() {
     let held = cluster.group(away).status().checkpoint.unwrap();
     assert!(held.applied >= cluster.group(leader).status().purged);
 
-    // It lives on from what it was sent, and can lead.
+    // The follower keeps replicating on top of the snapshot, and can restart from it.
     acquire_anywhere(&cluster, "after").await;
     cluster.digests_are_equal().await;
     cluster.kill(away);
@@ -58,7 +58,7 @@ async fn a_follower_catches_up_from_a_snapshot() {
     cluster.digests_are_equal().await;
 }
 
-/// Three nodes, and the one of them that is down and needs a snapshot.
+/// Returns a three-node cluster, and the id of a stopped follower that needs a snapshot.
 async fn one_left_behind() -> (Cluster, NodeId) {
     let mut cluster = three().await;
     cluster.submit(put("api", 5)).await.outcome.unwrap();

@@ -35,13 +35,13 @@ fn view(outcome: Outcome) -> LeaseView {
     }
 }
 
-/// What is left at this moment, as the leader counts.
+/// Returns a lease's remaining time in milliseconds, by the clock of `group`, which is the leader.
 fn left(group: &Group, id: LeaseId) -> u64 {
     told(&lease(group, id).unwrap())
 }
 
-/// A leader reads under its lease while a voter that has acknowledged it was restarted: it has not
-/// voted for another.
+/// A leader serves reads under its lease while a voter that acknowledged the lease restarts. That
+/// voter must not help to elect another leader before the lease ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_a_lease_read_after_a_voter_restarts_is_not_stale() {
     let (mut stale, mut written_in, mut reads) = (0, 0, 0);
@@ -56,7 +56,8 @@ async fn slow_a_lease_read_after_a_voter_restarts_is_not_stale() {
         if !cluster.group(a).is_leader() {
             continue;
         }
-        // It is cut off from the other one too, which is restarted at that moment.
+        // Partition the leader from the other follower too, and restart that follower at the same
+        // moment.
         cluster.kill(b);
         let begun = Instant::now();
         cluster.hub.isolate(a, [b, c]);
@@ -86,7 +87,7 @@ async fn slow_a_lease_read_after_a_voter_restarts_is_not_stale() {
     assert_eq!(stale, 0, "stale linearizable reads");
 }
 
-/// One that comes back does not let a node that is cut off from the leader take its place.
+/// A restarted voter must not help a node that is partitioned from the leader to depose it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_voter_does_not_depose_a_healthy_leader() {
     let mut cluster = Cluster::start(3, Opening::default()).await;
@@ -113,7 +114,7 @@ async fn the_time_left_is_not_more_than_what_is_left() {
     for n in 0..4 {
         let leader = cluster.leader().await;
         for node in cluster.nodes() {
-            // The leader's own commit takes a while, and the way from another node as long again.
+            // The commit takes one round trip, and forwarding from a follower takes another.
             let (group, asked) = (cluster.group(node), Instant::now());
             let held = view(
                 group
@@ -124,18 +125,19 @@ async fn the_time_left_is_not_more_than_what_is_left() {
             );
             let answered = Instant::now();
             let (told, left_then) = (told(&held), left(cluster.group(leader), held.id));
-            // What is left is looked at a moment later.
+            // The leader was read slightly after the response, so add the time in between.
             let left_then = left_then + u64::try_from(answered.elapsed().as_millis()).unwrap() + 1;
             assert!(told <= left_then, "node {node}: told {told} ms, and {left_then} ms were left");
-            // A follower cannot know when the leader answered, and takes off its whole call too.
+            // A follower cannot know when the leader responded, so it also subtracts the whole
+            // round trip.
             let took = u64::try_from((answered - asked).as_millis()).unwrap() + 2;
             assert!(told + 2 * took >= 2_000, "node {node}: told {told} ms after {took} ms");
         }
     }
 }
 
-/// Its call waits at a follower that gets no entries. When they come at last, the lease has been
-/// granted and has expired, and another holds the slot.
+/// A request waits on a follower that receives no entries. By the time the entries arrive, the
+/// lease has been granted and has expired, and another lease holds the slot.
 #[tokio::test]
 async fn a_lagging_follower_says_of_no_lease_that_it_is_held_when_it_is_not() {
     let cluster = three().await;
@@ -153,7 +155,7 @@ async fn a_lagging_follower_says_of_no_lease_that_it_is_held_when_it_is_not() {
     let c = acquired(l, acquire_for("api", "c", 0, 60_000)).await;
     assert!(is_held(&c));
 
-    // The entries come in one after the other, and so slowly that this test sees each of them.
+    // Deliver the entries one by one, slowly enough that the test can observe each of them.
     cluster.hub.set_delay(Duration::from_millis(20));
     cluster.hub.feed(f.node());
     soon("woken", woken).await;
@@ -182,7 +184,7 @@ async fn without_a_leader_no_lease_is_said_to_be_held() {
     }
 }
 
-/// A call that ended at one node while it was repeated at another.
+/// A request disconnects from one node while its retry arrives at another.
 #[tokio::test]
 async fn a_lease_whose_caller_is_away_is_claimed_before_it_is_said_to_be_held() {
     let cluster = three().await;
@@ -202,7 +204,7 @@ async fn a_lease_whose_caller_is_away_is_claimed_before_it_is_said_to_be_held() 
     assert!(is_held(&view(f.submit(attend).await.unwrap().outcome)));
     let looked = f.read_lease(b.id).await.unwrap();
     assert_eq!((looked.call, looked.claimed), (8, true));
-    // What is told late does no harm.
+    // A late detach of the first request does not affect the retry's claim.
     f.submit(gone).await.unwrap().outcome.unwrap();
     assert!(f.read_lease(b.id).await.unwrap().claimed);
 }

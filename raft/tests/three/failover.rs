@@ -1,4 +1,4 @@
-//! Leaders die or are cut off, nodes come back: nothing acknowledged is lost.
+//! Leader crashes, partitions and restarts. No acknowledged command may be lost.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,8 @@ use super::{acquire_anywhere, three};
 use crate::common::hub::Cluster;
 use crate::common::*;
 
-/// The caller is silent for 17 s, but between two leaders nobody could have heard it.
+/// The waiter gets no keepalive for 17 s. It must survive, because its client could not have
+/// reached a leader during the failover.
 #[tokio::test]
 async fn slow_a_new_leader_gives_waiters_time_to_reconnect() {
     let mut cluster = three().await;
@@ -25,7 +26,7 @@ async fn slow_a_new_leader_gives_waiters_time_to_reconnect() {
     let group = cluster.group(leader);
     assert!(group.read(|state| state.is_waiting(waiting)));
 
-    // Not for ever.
+    // The grace period is limited.
     eventually("it is cancelled", || {
         group.read(|state| (!state.is_waiting(waiting)).then_some(()))
     })
@@ -63,7 +64,8 @@ async fn a_dead_leader_is_replaced_and_no_lease_is_lost() {
     assert_eq!((counts.held, counts.queue_depth), (3, 9));
 }
 
-/// How leases stand on a node: the fencing token of one that is held, the place of one that waits.
+/// Returns each lease's state on a node, with its fencing token if it is held, or its queue
+/// position if it is waiting.
 fn standing(group: &Group, leases: &[LeaseId]) -> Vec<(LeaseState, Option<u64>)> {
     let standing = |id: &LeaseId| {
         let view = lease(group, *id).unwrap();
@@ -105,7 +107,7 @@ async fn timed_an_isolated_leader_fails_requests_promptly_and_keeps_its_waiters(
     cluster.digests_are_equal().await;
     cluster.submit(release(held)).await.outcome.unwrap();
     assert_eq!(soon("its turn", woken).await, Woken::NoLongerWaiting);
-    // "c" never reached a majority, and is gone; "e" is left.
+    // "c" never reached a majority and was discarded, so only "e" is still queued.
     let depth = cluster
         .group(old)
         .read_now(|state, now| state.usage(&name("api"), now).unwrap().queue_depth);
@@ -152,8 +154,8 @@ async fn all_nodes_killed_come_back_with_everything() {
     cluster.digests_are_equal().await;
 }
 
-/// Callers everywhere while links are cut, broken and slow, and nodes die: afterwards every
-/// acknowledged lease is there.
+/// Clients submit to all nodes while links are partitioned, broken or slow, and while nodes die.
+/// Afterwards, every node must have every acknowledged lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_acknowledged_is_lost_in_a_storm() {
     let checkpoint = ratequeue_raft::CheckpointPolicy {
@@ -183,8 +185,8 @@ async fn nothing_acknowledged_is_lost_in_a_storm() {
             let command = acquire("api", &format!("{round}-{n}"));
             calls.push(tokio::spawn(async move {
                 for attempt in 0..30 {
-                    // The same request: what is unknown the first time is the same lease the second
-                    // time.
+                    // A retry has the same request id, so an attempt with an unknown outcome cannot
+                    // create a second lease.
                     if let Ok(applied) =
                         groups[(n + attempt) % groups.len()].submit_local(command.clone()).await
                     {

@@ -1,4 +1,4 @@
-//! Leadership that is handed over, and changes of the members.
+//! Leadership transfers and membership changes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::{acquire_anywhere, three};
 use crate::common::hub::Cluster;
 use crate::common::*;
 
-/// Acquires at one node until it is over, and counts.
+/// Submits acquires to one node until `is_over` is set, and counts them.
 async fn caller(group: Group, name: String, calls: Arc<AtomicU64>, is_over: Arc<AtomicBool>) {
     let mut nth = 0;
     while !is_over.load(Ordering::SeqCst) {
@@ -65,7 +65,7 @@ async fn leadership_without_a_choice_goes_to_one_that_answers() {
     let mut cluster = three().await;
     let leader = cluster.leader().await;
     let others = cluster.followers(leader);
-    // All have the whole log, so that nothing but the silence tells them apart.
+    // Let both followers catch up, so that they differ only in whether they respond.
     cluster.digests_are_equal().await;
     cluster.kill(others[1]);
     tokio::time::sleep(Duration::from_millis(600)).await;
@@ -92,7 +92,7 @@ async fn a_change_of_voters_goes_on_when_its_caller_leaves() {
 
     tokio::spawn(async move {
         let change = there.change_voters(VoterChange { add: [4].into(), ..VoterChange::default() });
-        // The first step is in the log when the caller leaves, and not yet committed.
+        // Drop the request when the first step is in the log, but not yet committed.
         let first = async {
             while there.status().last_log_index.unwrap() == before {
                 tokio::task::yield_now().await;
@@ -195,7 +195,7 @@ async fn a_leader_without_room_hands_over_to_a_voter_that_has_some() {
         Ok(if told.lock().iter().any(|dir| path.starts_with(dir)) { 20 << 20 } else { u64::MAX })
     });
     let cluster = Cluster::start(3, Opening { space, ..Opening::default() }).await;
-    // An answer that is there at once is not like one of a network.
+    // Add latency, because a real network never responds instantly.
     cluster.hub.set_delay(Duration::from_millis(2));
     let leader = cluster.leader().await;
     let [other, roomy] = cluster.followers(leader)[..] else { panic!("there are three") };

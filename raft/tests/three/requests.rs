@@ -1,4 +1,4 @@
-//! Commands and calls at the leader and at followers: each is answered once.
+//! Commands and waiting requests on the leader and on followers. Each gets exactly one response.
 
 use std::time::{Duration, Instant};
 
@@ -34,7 +34,7 @@ async fn commands_reach_all_nodes_and_only_the_leader_takes_them() {
     eventually("no lag", || (lag() == Some(0)).then_some(())).await;
 }
 
-/// What acquires that come together have come to: which lease, and whether it is held.
+/// Submits acquires as one batch. Returns the id of each lease, and whether it is held.
 async fn acquire_together(group: &Group, ids: &[&str]) -> Vec<(LeaseId, bool)> {
     let commands = ids.iter().map(|id| acquire("api", id)).collect();
     let results = soon("decided", group.submit_all(commands)).await;
@@ -58,7 +58,7 @@ async fn commands_that_come_together_are_decided_in_their_order() {
     let again = acquire_together(cluster.group(other), &ids).await;
     assert_eq!(first, again, "they mean the same at every node");
 
-    // Each by itself: one that is refused takes nothing from the others.
+    // The commands of a batch are independent: a rejection does not affect the others.
     let mixed = vec![acquire("nowhere", "e"), release(first[0].0)];
     let results = cluster.group(other).submit_all(mixed).await;
     let outcomes: Vec<_> = results.into_iter().map(|result| result.unwrap().outcome).collect();
@@ -112,7 +112,7 @@ async fn a_call_at_a_node_that_lags_keeps_its_place_and_wakes_once_it_has_caught
     let Ok(Reply::Acquired(waiting)) = applied.outcome else { panic!("{applied:?}") };
     let mut attachment = follower.attach(waiting.id, applied.index);
 
-    // Longer than a node takes to say that it lags.
+    // Wait for longer than the timeout of `wait_applied`, which must not end the request.
     let early = tokio::time::timeout(Duration::from_secs(3), attachment.ended_waiting()).await;
     assert!(early.is_err(), "it waits still: {early:?}");
     assert!(lease(follower, waiting.id).is_none(), "the follower lags");
@@ -143,7 +143,7 @@ async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
     );
 
     assert_eq!(unknown + none + full, answers.len());
-    // Two entries in flight, a full queue, and no room for the rest.
+    // Two entries were in flight, the queue was full, and the remaining requests did not fit in it.
     assert!(unknown > 0 && none > 10_000 && full > 1_000, "{unknown} {none} {full}");
     assert!(begun.elapsed() < Duration::from_secs(5));
 }

@@ -15,7 +15,7 @@ async fn log_time_runs_on_across_failovers_and_never_ahead_of_real_time() {
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let mut last = LogTime(0);
     let behind = |now: LogTime| begun.elapsed().checked_sub(Duration::from_micros(now.0)).unwrap();
-    // Log time began with the group, whose disks took their time before.
+    // Log time starts with the group, so it already lags by the time taken to open the storage.
     let at_first = behind(cluster.group(cluster.leader().await).read_now(|_, now| now));
 
     for round in 0..3 {
@@ -33,13 +33,14 @@ async fn log_time_runs_on_across_failovers_and_never_ahead_of_real_time() {
         cluster.open(leader).await;
     }
 
-    // Each failover may cost a delay of replication, never the time without a leader.
+    // Each failover may lose one replication delay of log time, but never the time without a
+    // leader.
     let at_last = behind(cluster.group(cluster.leader().await).read_now(|_, now| now));
     assert!(at_last < at_first + Duration::from_millis(500), "{at_last:?}, at first {at_first:?}");
 }
 
-/// Of any two entries, the later one's log time is ahead by no more than the real time between
-/// them, whoever stamped them.
+/// Between any two entries, log time advances by no more than real time, even if different leaders
+/// stamped them.
 #[tokio::test]
 async fn between_any_two_entries_no_more_log_time_passes_than_real_time() {
     let mut cluster = three().await;
@@ -48,7 +49,7 @@ async fn between_any_two_entries_no_more_log_time_passes_than_real_time() {
     let mut entries = Vec::new();
 
     for round in 0..4_u64 {
-        // Followers that hear late have late clocks.
+        // A follower's log clock lags by the delay with which it receives entries.
         cluster.hub.set_delay(Duration::from_millis(round * 4));
         let leader = cluster.leader().await;
         for n in 0..20 {

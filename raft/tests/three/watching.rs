@@ -1,4 +1,4 @@
-//! What is told to whoever watches: the same on every node, in the order of the log.
+//! The event journal. Every node reports the same events, in log order.
 
 use futures::FutureExt;
 use ratequeue_raft::{EntrySource, EventsError, Group, JournalEntry, NodeId};
@@ -6,7 +6,7 @@ use ratequeue_raft::{EntrySource, EventsError, Group, JournalEntry, NodeId};
 use super::{acquire_anywhere, three};
 use crate::common::*;
 
-/// All that a node's journal has.
+/// Returns the entire contents of a node's journal.
 fn told(group: &Group) -> Vec<(u64, JournalEntry, EntrySource)> {
     let mut events = group.events(Some(0));
     let mut told = Vec::new();
@@ -49,14 +49,14 @@ async fn every_node_tells_the_same_also_after_a_restart() {
     }
     assert!(leaders(&of(second)).ends_with(&[second]), "{:?}", leaders(&of(second)));
 
-    // Each knows how it came to know of them.
+    // Each node records whether it applied an entry as leader, as follower or during replay.
     let replayed = of(first).iter().filter(|told| told.2 == EntrySource::Replay).count();
     assert!(replayed >= before, "{replayed} of {before}");
     let led = |node: NodeId| of(node).iter().filter(|told| told.2 == EntrySource::Leader).count();
     assert!(led(second) > 0);
     assert_eq!(led(first), 0);
 
-    // A reader waits for what comes next, and hears of the end.
+    // A reader waits for the next event, and gets an error when the group stops.
     let group = cluster.group(second);
     let mut reader = group.events(None);
     assert!(reader.next(1).now_or_never().is_none());

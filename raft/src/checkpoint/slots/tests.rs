@@ -1,6 +1,6 @@
-//! Random runs of everything that writes the slots, over a real store and a real log. After every
-//! step at least one slot verifies and the log reaches back to it; every restart gives the state
-//! that the entries add up to.
+//! Random sequences of every operation that writes the slots, over a real store and a real log.
+//! After every step, at least one slot must verify, and the log must have all entries after it.
+//! Every restart must recover the state that results from applying all entries.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
 mod node;
@@ -17,10 +17,10 @@ use ratequeue_limiter::{Command, LogTime, State};
 use super::*;
 use crate::error::Outdated;
 
-/// Sequences of a run, and steps of a sequence.
+/// The number of sequences per run, and of steps per sequence.
 const SEQUENCES: u64 = 2_000;
 const STEPS: usize = 16;
-/// Sequences that share a store.
+/// The number of sequences that share one store.
 const SEQUENCES_A_STORE: u64 = 40;
 
 fn run(disk: &Disk, seed: u64, total: &mut BTreeMap<&'static str, u64>) {
@@ -67,7 +67,7 @@ fn run(disk: &Disk, seed: u64, total: &mut BTreeMap<&'static str, u64>) {
     }
 }
 
-/// Every second sequence, so that two tests share the work.
+/// Runs every second sequence, so that two tests share the work.
 fn sequences(from: u64) {
     let setting = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let (only, count) = (
@@ -90,7 +90,7 @@ fn sequences(from: u64) {
     }
 
     println!("{total:?}");
-    // A run that did little proves little.
+    // Check the coverage: the run proves little unless each case occurred often.
     for what in [
         "applied",
         "checkpoints",
@@ -118,7 +118,7 @@ fn slow_one_slot_stays_intact_with_even_seeds() {
     sequences(0);
 }
 
-/// What this node could not follow does not become a checkpoint.
+/// A snapshot with a feature level that this node does not support must not become a checkpoint.
 #[test]
 fn a_state_of_a_higher_level_is_refused() {
     let disk = Disk::new();

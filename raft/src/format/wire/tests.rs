@@ -1,4 +1,4 @@
-//! The bytes of every frame, and what becomes of damaged ones.
+//! The encoding of every frame, and the detection of corrupt frames.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +30,7 @@ fn entries() -> Vec<RaftEntry> {
     ]
 }
 
-/// Every frame there is, by name.
+/// Returns a named example of every kind of frame.
 fn frames() -> Vec<(&'static str, Bytes)> {
     let mut transfer = VoteRequest::new(vote(false), None);
     transfer.leadership_transfer = true;
@@ -66,7 +66,7 @@ fn frames() -> Vec<(&'static str, Bytes)> {
     ]
 }
 
-/// What a frame says, in openraft's words; the answer to which decoder takes it.
+/// Decodes a frame with the decoder for its kind, and returns its debug representation.
 fn read(frame: &Bytes) -> Result<String, WireError> {
     match frame[2] {
         1..=4 => Request::decode(frame.clone()).map(|request| format!("{request:?}")),
@@ -75,7 +75,7 @@ fn read(frame: &Bytes) -> Result<String, WireError> {
     }
 }
 
-/// To be changed only together with a new kind or version.
+/// Change these bytes only together with a new frame kind or version.
 const GOLDEN: &str = include_str!("golden");
 
 #[test]
@@ -107,7 +107,7 @@ fn frames_read_back() {
         entries().iter().map(|entry| entry::to_stored(entry).unwrap()).collect();
 
     assert_eq!(again, before);
-    // Whatever comes from elsewhere was not stamped here.
+    // An entry received from a peer is never marked as timestamped by this process.
     assert!(
         append
             .entries

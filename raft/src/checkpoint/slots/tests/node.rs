@@ -1,4 +1,5 @@
-//! A node's copy of a group over a real store and a real log, and what may happen to it.
+//! One replica over a real store and a real log, and the operations and faults that tests apply to
+//! it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,7 +32,7 @@ use crate::replica::clock::{LogClock, SystemClock};
 use crate::replica::{Machine, Replica};
 use crate::sync::AtomicBool;
 
-/// A folder in memory where there is one: what is tested is not the disk.
+/// Creates a temporary directory, in memory if possible, because these tests do not test the disk.
 fn folder() -> TempDir {
     let memory = PathBuf::from("/dev/shm");
     tempfile::Builder::new()
@@ -60,14 +61,14 @@ impl Disk {
     }
 }
 
-/// One node's copy of a group, and what it must be.
+/// One replica of a group, and its expected state.
 pub(super) struct Node<'a> {
     disk: &'a Disk,
     group: GroupName,
     pub(super) log: LogStore,
     pub(super) replica: Arc<Replica>,
     pub(super) slots: Arc<Slots>,
-    /// The state that the entries add up to, and those that the leader has beyond this node.
+    /// The expected state: the result of all entries, including those received in a snapshot.
     truth: State,
     index: u64,
     pub(super) counts: BTreeMap<&'static str, u64>,
@@ -143,7 +144,7 @@ impl<'a> Node<'a> {
         node
     }
 
-    /// As `Group::open` does.
+    /// Loads the replica from disk, as `Group::open` does.
     fn start(disk: &Disk, group: &GroupName) -> (LogStore, Arc<Replica>, Arc<Slots>) {
         let path = disk.dir.path().join(format!("log-{group}"));
         let (log, _) = LogStore::open(path, LogOptions::default()).unwrap();
@@ -190,7 +191,8 @@ impl<'a> Node<'a> {
         self.count(if made.is_ok() { "checkpoints" } else { "deferred for want of room" });
         match made {
             Ok(_) => self.purge(),
-            // A checkpoint that is made wrong is noticed by the writer. It must not be made at all.
+            // The writer detects an inconsistent checkpoint and returns an error. That must never
+            // happen, so only a full disk is an acceptable error here.
             Err(error) => assert!(error.is_deferred() && self.is_full(), "{error}"),
         }
     }
@@ -199,7 +201,7 @@ impl<'a> Node<'a> {
         self.disk.free.load(Ordering::SeqCst) < u64::MAX
     }
 
-    /// As after every checkpoint.
+    /// Purges the log up to the older slot, as the group does after every checkpoint.
     fn purge(&self) {
         let purged = self.log.state().purged;
         if let Some(upto) = self.slots.older().and_then(|older| older.applied)
@@ -209,7 +211,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The process dies in the middle of a checkpoint.
+    /// Simulates a crash in the middle of a checkpoint, and restarts.
     pub(super) fn kill(&mut self, random: &mut StdRng) {
         if let Ok((mut open, extent)) = self.slots.open(Some(super::super::Size::default())) {
             let mut machine = self.replica.machine.write();
@@ -249,7 +251,7 @@ impl<'a> Node<'a> {
         );
     }
 
-    /// A snapshot begins to come, ends at some point, and is installed or not.
+    /// Receives a snapshot, which is at random interrupted, incomplete, discarded or installed.
     pub(super) fn receive(&mut self, random: &mut StdRng) {
         let Ok(mut incoming) = self.slots.receive() else {
             assert!(self.is_full());
@@ -267,7 +269,7 @@ impl<'a> Node<'a> {
         let records: Vec<_> = leader.to_records().collect();
         let whole = random.random_ratio(1, 2);
         let sent = if whole { records.len() } else { random.random_range(0..=records.len()) };
-        // One that lacks something comes to its end all the same.
+        // Some transfers omit a record, but still run to their end.
         let comes_to_end = !whole && random.random_ratio(2, 3);
         let lacks = comes_to_end.then(|| random.random_range(0..records.len()));
         let sent = if lacks.is_some() { records.len() } else { sent };
@@ -296,7 +298,7 @@ impl<'a> Node<'a> {
         if !whole || random.random_ratio(1, 3) {
             self.count("broken off");
             if whole {
-                // It has come whole, and openraft does not want it.
+                // The snapshot has arrived intact, but openraft discards it.
                 drop(incoming.finish(&promised).map(drop));
             } else {
                 self.break_off(incoming);
@@ -320,7 +322,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// A checkpoint is about to begin at the very moment at which a snapshot is given up.
+    /// Aborts a snapshot transfer while another thread is trying to begin a checkpoint.
     fn break_off(&self, incoming: Incoming) {
         let (slots, begun) = (Arc::clone(&self.slots), Arc::new(AtomicBool::new(false)));
         let about = Arc::clone(&begun);
@@ -344,7 +346,8 @@ impl<'a> Node<'a> {
         assert!(opened.is_ok() || (refused && self.is_full()), "{opened:?}");
     }
 
-    /// At least one slot verifies, once there was a checkpoint, and the log reaches back to it.
+    /// Asserts that the log has all entries after some slot that verifies, or has never been
+    /// purged.
     pub(super) fn check(&self, step: &str) {
         let first = self.log.state().first_index();
         let mut reached = first == 0;

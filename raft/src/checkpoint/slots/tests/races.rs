@@ -1,4 +1,4 @@
-//! Checkpoints, snapshots and readers in every order, over a real store.
+//! Interleavings of checkpoints, snapshots and readers, over a real store.
 
 use std::sync::atomic::AtomicU64;
 
@@ -8,7 +8,7 @@ use crate::sync::modelled::{in_every_order, spawn};
 
 const PREEMPTIONS_MAX: usize = 2;
 
-/// `beside` runs while a third checkpoint is made, over the first. A restart follows.
+/// Runs `beside` concurrently with a third checkpoint, which overwrites the first. Then restarts.
 fn beside_a_checkpoint(beside: fn(&Arc<Slots>)) {
     let (disk, groups) = (Disk::new(), AtomicU64::new(0));
     in_every_order(PREEMPTIONS_MAX, move || {
@@ -37,7 +37,7 @@ fn beside_a_checkpoint(beside: fn(&Arc<Slots>)) {
 fn a_pinned_slot_holds_the_checkpoint_that_was_asked_for() {
     beside_a_checkpoint(|slots| {
         let Some(pin) = slots.pin_sequence(1) else { return };
-        // The other thread may go on here, between the pin and the read.
+        // A preemption point between the pin and the read.
         drop(slots.table());
         let Checkpoint { slot, header } = &pin.checkpoint;
         let read = slots.store.read_slot(&slots.group, *slot, &mut StateSink::default());
@@ -49,7 +49,7 @@ fn a_pinned_slot_holds_the_checkpoint_that_was_asked_for() {
 fn a_snapshot_that_breaks_off_and_a_checkpoint_write_one_at_a_time() {
     beside_a_checkpoint(|slots| {
         let incoming = slots.receive();
-        // The other thread may go on here, while the slot is open.
+        // A preemption point while the slot is open.
         drop(slots.table());
         let opened = incoming.map(drop);
         assert!(matches!(opened, Ok(()) | Err(CheckpointError::Busy)), "{opened:?}");
