@@ -1,9 +1,10 @@
-//! Counts what is left of what `powercut_writer` acknowledged: the half of `scripts/powercut.sh`
-//! that runs afterwards.
+//! Counts how many of the records that `powercut_writer` acknowledged have survived.
+//! `scripts/powercut.sh` runs it after the power cut.
 //!
-//! Usage: `powercut_reader <mode> <folder>`. Prints one number for `sled-flush`; for `store` the
-//! smaller of the entries in the log and the records of the newest checkpoint that verifies; for
-//! `vote` the same, or the term of the vote if that is less.
+//! Usage: `powercut_reader <mode> <directory>`. Prints one number. For `sled-flush`, it is the
+//! number of records. For `store`, it is the smaller of the number of log entries and the number of
+//! records in the newest checkpoint that verifies. For `vote`, it is the smaller of the `store`
+//! result and the term of the vote.
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
 use std::path::Path;
@@ -12,7 +13,7 @@ use ratequeue_storage::{
     GroupName, LogOptions, LogStore, RecordSink, Slot, SlotError, StateOptions, StateStore,
 };
 
-/// The digest of the writer: the sum of all ids.
+/// Computes the same digest as the writer: the sum of all ids.
 struct Sum(u64);
 
 impl RecordSink for Sum {
@@ -40,10 +41,10 @@ fn main() {
     println!("{left}");
 }
 
-/// What is left, and the term of the vote.
+/// Returns the number of surviving records, and the term of the vote.
 fn store(dir: &Path) -> (u64, u64) {
-    // The writer died before it had an identity, so the folder is opened part by part, not as a
-    // data folder.
+    // The writer never stores an identity, so `DataDir` cannot open the directory. Open the log and
+    // the state separately.
     let group = GroupName::new("power").unwrap();
     let log_dir = dir.join(ratequeue_storage::keys::DIR_LOG).join(group.as_str());
     let (log, found) = LogStore::open(log_dir, LogOptions::default()).unwrap();

@@ -1,11 +1,11 @@
-//! Writes until it has acknowledged a number of records, says so, and waits to be stopped: the half
-//! of `scripts/powercut.sh` that runs before the power is cut.
+//! Writes a fixed number of records, prints an acknowledgement, and waits to be killed.
+//! `scripts/powercut.sh` runs it before the power cut.
 //!
-//! Usage: `powercut_writer <mode> <folder>`, where the mode is
+//! Usage: `powercut_writer <mode> <directory>`, where the mode is
 //! - `store`: the log and a checkpoint, as RateQueue uses them;
-//! - `vote`: the same, and a vote at the end;
-//! - `sled-flush`: sled alone, with its own `flush` after each record. This one is expected to
-//!   lose.
+//! - `vote`: like `store`, followed by a vote;
+//! - `sled-flush`: sled alone, with its own `flush` after each record. This mode is expected to
+//!   lose data.
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
 use std::path::Path;
@@ -34,7 +34,7 @@ fn main() {
 fn acked() {
     println!("acked {RECORDS}");
     let _ = std::io::stdin().read_line(&mut String::new());
-    // Nothing may be written on the way out.
+    // Abort, so that no destructor can flush anything.
     std::process::abort();
 }
 

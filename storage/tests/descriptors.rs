@@ -1,7 +1,7 @@
-//! Without file descriptors nothing ends: the log goes on in the file that it has, checkpoints are
-//! put off.
+//! Running out of file descriptors is not fatal: the log keeps appending to its current file, and
+//! checkpoints are deferred.
 //!
-//! The limit is that of a process, so each test runs in a child.
+//! The descriptor limit applies to the whole process, so each test runs in a child process.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -26,7 +26,7 @@ use sink::{Sink, fill, group};
 
 const CHILD: &str = "RATEQUEUE_TEST_DIR";
 
-/// Runs a test in a process of its own, which is given a folder.
+/// Runs a test in a child process, with a temporary directory.
 fn in_child(test: &str, run: impl FnOnce(&Path)) {
     if let Some(dir) = std::env::var_os(CHILD) {
         return run(Path::new(&dir));
@@ -38,14 +38,14 @@ fn in_child(test: &str, run: impl FnOnce(&Path)) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// The highest descriptor of the process.
+/// Returns the highest open file descriptor of this process.
 fn highest() -> i32 {
     let open = fs::read_dir("/proc/self/fd").unwrap();
     open.map(|entry| entry.unwrap().file_name().to_string_lossy().parse().unwrap()).max().unwrap()
 }
 
-/// Takes the descriptors between those that are in use, and lets the process have only so many
-/// more.
+/// Fills the gaps between the open descriptors, and lowers the limit so that only `more` further
+/// files can be opened.
 fn leave(more: i32) -> Vec<File> {
     let (highest, mut gaps) = (highest(), Vec::new());
     while gaps.last().is_none_or(|file: &File| file.as_raw_fd() < highest) {
@@ -73,7 +73,8 @@ fn chunks(log: &Path) -> usize {
 #[test]
 fn the_log_goes_on_in_the_file_that_it_has() {
     in_child("the_log_goes_on_in_the_file_that_it_has", |dir| {
-        // With one descriptor the next file can be made, and its folder not be opened.
+        // With one spare descriptor, the log can create its next file but cannot open the
+        // directory.
         for (number, more) in [0, 1].into_iter().enumerate() {
             let path = dir.join(format!("log-{number}"));
             let (log, _) = LogStore::open(&path, small()).unwrap();

@@ -1,5 +1,5 @@
-//! One process at a time uses a data folder. A test binary of its own: between fork and exec the
-//! process that it starts holds whatever locks the other tests of a binary have at that moment.
+//! Only one process at a time can use a data directory. This test has a separate binary because its
+//! child process, between fork and exec, would hold the file locks of any other running test.
 #![allow(missing_docs, clippy::unwrap_used)]
 
 use std::io::{BufRead, BufReader, Write};
@@ -35,7 +35,7 @@ fn another_process_holds_the_lock() {
     );
 
     assert!(error.needs_operator());
-    // Not even a killed process keeps the lock.
+    // The lock is released even if its process is killed.
     child.kill().unwrap();
     child.wait().unwrap();
     DataDir::open(dir.path()).unwrap();

@@ -1,7 +1,8 @@
-//! After a failed write or fsync nothing is ever called durable again, and nothing is tried again.
+//! After a failed write or fsync, the store never reports a write as durable again, and never
+//! retries.
 //!
-//! Faults come from the system, in a child process: a limit on the size of files, and a preloaded
-//! library that lets chosen fsyncs fail (skipped where there is no C compiler).
+//! The faults are injected at the system level, in a child process: by a file size limit, and by a
+//! preloaded library that fails chosen fsyncs. Building that library requires a C compiler.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -23,8 +24,8 @@ use sink::{fill, group, header};
 
 const CHILD: &str = "RATEQUEUE_TEST_DIR";
 
-/// Lets `fdatasync` number FAIL_FROM to FAIL_TO of the process fail, and both it and `fsync` while
-/// the file FAIL_WHILE exists.
+/// A library that fails the process's `fdatasync` calls numbered `FAIL_FROM` to `FAIL_TO`. While
+/// the file `FAIL_WHILE` exists, it fails every `fdatasync` and `fsync`.
 const SHIM: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -58,7 +59,7 @@ fn shim(dir: &Path) -> PathBuf {
     library
 }
 
-/// This test binary, as a child that runs one test on `dir`.
+/// Returns a command that runs one test of this binary on `dir`, in a child process.
 fn child(test: &str, dir: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", test, "--nocapture"]).env(CHILD, dir);
@@ -77,7 +78,7 @@ fn number(text: &str, name: &str) -> u64 {
     line.unwrap_or_else(|| panic!("no '{name}' in:\n{text}")).trim().parse().unwrap()
 }
 
-/// Appends until it fails, and makes sure that this was the end.
+/// Appends until a write fails, and checks that every later operation fails too.
 fn append_until_it_fails(dir: &Path) {
     let (log, _) = LogStore::open(dir, LogOptions::default()).unwrap();
     let (tx, rx) = channel();
@@ -135,8 +136,8 @@ fn a_failed_write_is_the_end() {
     let inner = child("a_failed_write_is_the_end", &log);
     let mut shell = Command::new("sh");
 
-    // A file may have 100 blocks; the signal that says so is ignored, so that the write fails
-    // instead.
+    // Limit files to 100 blocks. Ignore SIGXFSZ, so that the write fails instead of killing the
+    // process.
     shell
         .args(["-c", r#"trap "" XFSZ; ulimit -f 100; exec "$0" "$@""#])
         .arg(inner.get_program())
@@ -160,7 +161,7 @@ fn a_failed_fsync_is_the_end_even_if_the_next_would_not_fail() {
         let mut command = child("a_failed_fsync_is_the_end_even_if_the_next_would_not_fail", &log);
         command.env("LD_PRELOAD", &library).env("FAIL_FROM", fail).env("FAIL_TO", fail);
         let acked = number(&checked(command.output().unwrap()), "acked ");
-        // Opening takes one fsync, every append here one.
+        // Opening the log takes one fsync, and so does each of these appends.
         assert_eq!(acked, fail.parse::<u64>().unwrap() - 2);
         assert_acked_survived(&log, acked);
     }
@@ -227,8 +228,8 @@ fn a_checkpoint_that_cannot_be_synced_does_not_count_and_is_not_tried_again() {
     assert_eq!(sink, whole);
 }
 
-/// Why the fsync is ours: sled says "flushed" without one. If this fails, sled has changed, and its
-/// flush may be enough.
+/// Shows why the store calls fsync itself: sled's `flush` reports success without an fsync. If this
+/// test fails, sled has changed, and its `flush` may be sufficient.
 #[test]
 fn sled_calls_flushed_what_was_never_synced() {
     if let Some(dir) = std::env::var_os(CHILD) {

@@ -1,4 +1,4 @@
-//! What the tests of the log share.
+//! Shared helpers for the log's tests.
 #![allow(dead_code)]
 
 use std::ops::Range;
@@ -7,7 +7,7 @@ use std::sync::mpsc::channel;
 use bytes::Bytes;
 use ratequeue_storage::{Entry, LogId, LogOptions, LogStore, Vote};
 
-/// Chunks of a few entries, so that a short test has many.
+/// Log options with only a few entries per chunk, so that a short test creates many chunks.
 pub fn small() -> LogOptions {
     LogOptions { chunk_bytes_max: 2_000, chunk_records_max: 32, ..LogOptions::default() }
 }
@@ -20,7 +20,7 @@ pub fn vote(term: u64, node: u64, committed: bool) -> Vote {
     Vote { term, node, committed }
 }
 
-/// An entry whose payload tells which one it is.
+/// Builds an entry whose payload contains its index and term.
 pub fn entry(term: u64, index: u64) -> Entry {
     let text = format!("entry {index} of term {term} {}", "x".repeat(30));
     Entry { id: id(term, index), payload: Bytes::from(text) }
@@ -34,7 +34,7 @@ pub fn indexes(entries: &[Entry]) -> Vec<u64> {
     entries.iter().map(|entry| entry.id.index).collect()
 }
 
-/// Appends and waits until it is durable.
+/// Appends entries and waits until they are durable.
 pub fn append(log: &LogStore, entries: Vec<Entry>) {
     let (tx, rx) = channel();
     log.append(entries, Box::new(move |result| tx.send(result).unwrap())).unwrap();

@@ -1,4 +1,4 @@
-//! A data folder has one owner for life, and one process at a time.
+//! A data directory belongs to one node forever, and is open in one process at a time.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -132,7 +132,7 @@ fn every_change_of_the_identity_file_is_seen() {
             fs::write(&path, damaged).unwrap();
             match DataDir::open(dir.path()) {
                 Err(OpenError::Damaged { .. } | OpenError::NewerFormat { .. }) => {}
-                // White space between the parts has no meaning.
+                // A change to the whitespace between JSON tokens is harmless.
                 Ok(data) => assert_eq!(data.identity(), Some(identity()), "bit {bit} of byte {at}"),
                 Err(error) => panic!("bit {bit} of byte {at}: {error}"),
             }
@@ -198,8 +198,8 @@ fn the_founding_is_kept_replaced_and_forgotten_and_a_change_of_it_is_seen() {
     let open = || DataDir::open(dir.path()).unwrap();
     assert_eq!(open().founding().unwrap(), None);
     for text in ["{\"nodes\":[1]}", "{\"nodes\":[1,2]}"] {
-        // It comes before the identity, and the folder of a start that got no further is still a
-        // new one.
+        // The bootstrap file is written before the identity. A directory with only that file still
+        // counts as new.
         open().write_founding(Some(text)).unwrap();
         let data = open();
         assert_eq!((data.identity(), data.founding().unwrap().as_deref()), (None, Some(text)));

@@ -1,4 +1,4 @@
-//! The log keeps what it was told, in order, through any number of restarts.
+//! The log retains its writes, in order, across any number of restarts.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -203,7 +203,7 @@ fn purging_gives_the_space_back() {
     let (before, bytes) = (files(), log.disk_bytes());
     assert!(before > 10, "{before}");
     log.purge(id(1, 990)).unwrap();
-    // The sync waits for the purge; closing waits for the removal, which comes right behind it.
+    // Closing syncs the purge, and waits for the removal of the files, which follows the sync.
     log.close().unwrap();
     assert!(files() < before / 5, "{} of {before} left", files());
     let (log, _) = LogStore::open(dir.path(), small()).unwrap();

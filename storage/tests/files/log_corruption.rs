@@ -1,4 +1,4 @@
-//! A log that is damaged does not open; one whose last write was cut does.
+//! A corrupt log fails to open. A log with a torn last write opens.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -14,7 +14,7 @@ use crate::common::{append, entries, entry, id, indexes, small, vote};
 use bytes::Bytes;
 use ratequeue_storage::{Entry, LogError, LogOptions, LogState, LogStore};
 
-/// The chunk files of the log, oldest first.
+/// Returns the log's chunk files, oldest first.
 fn chunks(dir: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(dir.join("wal")).unwrap().map(|entry| entry.unwrap().path());
     let mut chunks: Vec<_> =
@@ -23,7 +23,7 @@ fn chunks(dir: &Path) -> Vec<PathBuf> {
     chunks
 }
 
-/// A log with a vote and `count` entries in one chunk, closed without a mark.
+/// Creates a log with a vote and `count` entries in one chunk, and closes it without a mark.
 fn one_chunk(count: u64) -> (tempfile::TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let (log, _) = LogStore::open(dir.path(), LogOptions::default()).unwrap();
@@ -91,7 +91,7 @@ fn a_torn_record_with_zeros_behind_it_was_never_acknowledged() {
     let longer = fs::read(&chunk).unwrap();
     let mut torn = 0;
     for len in (whole.len() + 1..longer.len() - 1_000).filter(|len| len % 512 == 0) {
-        // A file can have its new length, but not all of its blocks, when the power fails.
+        // After a power failure, a file can have its new length but lack some of its blocks.
         let mut bytes = longer.clone();
         bytes[len..].fill(0);
         fs::write(&chunk, &bytes).unwrap();
@@ -102,7 +102,7 @@ fn a_torn_record_with_zeros_behind_it_was_never_acknowledged() {
     }
 
     assert!(torn > 2);
-    // Zeros that end before the file does are no torn write.
+    // Zeros that are followed by more data are corruption, not a torn write.
     let mut damaged = longer.clone();
     let last = longer.len() - 60;
     damaged[1024..last].fill(0);
@@ -110,7 +110,8 @@ fn a_torn_record_with_zeros_behind_it_was_never_acknowledged() {
     assert_damaged(dir.path(), "zeros in the middle");
 }
 
-/// Flips every bit of the only chunk, one at a time: nothing may be lost without a word.
+/// Flips each bit of the only chunk in turn. Every flip must be reported, so that no data is lost
+/// silently.
 fn assert_every_bit_matters(dir: &Path, chunk: &Path) {
     let whole = fs::read(chunk).unwrap();
     for at in 0..whole.len() {
@@ -214,7 +215,7 @@ fn a_log_that_lost_its_end_is_seen_by_its_mark() {
     log.save_vote(vote(4, 2, false)).unwrap();
     log.save_committed(id(3, 15)).unwrap();
     log.write_mark().unwrap();
-    // What is not committed may be truncated at any time, so it is not part of the mark.
+    // Uncommitted entries may be truncated at any time, so the mark does not cover them.
     log.truncate_after(Some(15)).unwrap();
     log.sync().unwrap();
     drop(log);

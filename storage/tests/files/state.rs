@@ -1,4 +1,4 @@
-//! The checkpoint counts whole or not at all.
+//! The checkpoint store. A checkpoint is either committed completely or ignored.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -65,7 +65,7 @@ fn what_was_not_finished_is_never_built_upon() {
     let mut writer = store.begin(&group(), Slot::Zero).unwrap();
     writer.put(KIND_LEASE, 7, &value(1_234_567, 40)).unwrap();
     drop(writer);
-    // A writer that believes that the records of before are there.
+    // This writer wrongly assumes that the slot still has its earlier records.
     let mut writer = store.begin(&group(), Slot::Zero).unwrap();
     writer.put(KIND_LEASE, 8, &value(1_234_567, 40)).unwrap();
     let refused = writer.commit(&Header { records: 600, ..Sink::default().header(2) }).unwrap_err();
@@ -127,8 +127,8 @@ fn a_writer_gives_up_before_the_disk_is_full_and_begins_anew_when_there_is_room(
     store.read_slot(&group(), Slot::One, &mut Sink::default()).unwrap();
 }
 
-/// What a writer has left in the file that gave up never becomes free. Where it has taken the last
-/// of the disk, the next checkpoint has to be written right there, or there is never one again.
+/// sled never returns the space of an aborted write to the file system. If that write used up the
+/// disk, the next checkpoint must reuse its space, or no checkpoint could ever be written again.
 #[test]
 fn a_slot_is_written_into_what_the_file_has_unused() {
     use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Every damage to sled's files is noticed: what reads as whole is what was written.
+//! Corruption of sled's files is always detected: a checkpoint that verifies is intact.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use crate::sink::{Sink, fill_in, group, open};
 use ratequeue_storage::{Layout, Slot};
 
-/// A state after some checkpoints, and what each of them held.
+/// A store after several checkpoints, and the records that each checkpoint contained.
 struct Template {
     dir: tempfile::TempDir,
     layout: Layout,
@@ -46,7 +46,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// What opening a damaged state came to.
+/// Counts of the outcomes of opening a corrupted store.
 #[derive(Debug, Default)]
 struct Outcomes {
     whole: u32,
@@ -56,8 +56,8 @@ struct Outcomes {
 }
 
 impl Template {
-    /// Damages a copy of the file with `damage`, opens it, and checks that nothing is believed that
-    /// was never written.
+    /// Corrupts a copy of the file with `damage`, opens the store, and checks that every slot that
+    /// verifies contains exactly the records that were written.
     fn check(
         &self,
         file: &Path,
@@ -90,7 +90,7 @@ impl Template {
             if header.sequence == newest { outcomes.whole += 1 } else { outcomes.older += 1 }
         }
 
-        // And it can be used again: at the latest after it was moved aside.
+        // The store must be writable again, if necessary after moving its database aside.
         let is_stuck = |slot| store.begin_empty(&group(), slot, Layout::Shared).is_err();
         if self.layout == Layout::Shared && Slot::ALL.into_iter().any(is_stuck) {
             store.move_aside(store.generation(), what).unwrap();
@@ -122,7 +122,7 @@ impl Template {
     }
 }
 
-/// Places spread over a file, the same in every run.
+/// Returns `count` deterministic offsets, spread over a file of `len` bytes.
 fn places(len: usize, count: usize) -> impl Iterator<Item = usize> {
     (0..count).map(move |n| (n * len / count + n * 7_919 % 1_000) % len)
 }
@@ -163,7 +163,7 @@ fn corrupt_every_file(layout: Layout) {
         }
     }
 
-    // Damage that changes nothing proves nothing: much of it has to be seen.
+    // Corruption of unused bytes proves nothing, so many of the cases must have been detected.
     assert!(outcomes.noticed > 40, "{outcomes:?}");
     println!("{outcomes:?}");
 }

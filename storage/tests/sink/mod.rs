@@ -1,4 +1,4 @@
-//! What the tests of the checkpoint share.
+//! Shared helpers for the checkpoint store's tests.
 #![allow(dead_code, clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use ratequeue_storage::{
     StateStore,
 };
 
-/// Keeps all records, and adds up their hashes.
+/// A sink that collects all records. Its digest is the sum of their hashes.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub struct Sink {
     pub records: BTreeMap<RecordKey, Vec<u8>>,
@@ -40,7 +40,7 @@ impl Sink {
         hashes.fold(0, u64::wrapping_add)
     }
 
-    /// The header that fits these records.
+    /// Returns a header that matches these records.
     pub fn header(&self, sequence: u64) -> Header {
         Header { records: self.records.len() as u64, digest: self.sum(), ..header(sequence) }
     }
@@ -61,18 +61,18 @@ pub fn group() -> GroupName {
     GroupName::new("eu-west-1").unwrap()
 }
 
-/// A record that tells which one it is.
+/// Builds a record value that contains its id.
 pub fn value(id: u64, len: usize) -> Vec<u8> {
     encode(schema::LEASE, &(id, "v".repeat(len))).unwrap()
 }
 
-/// Opens the state below `dir`, without pauses between batches.
+/// Opens the store in `dir/state`, without pauses between batches.
 pub fn open(dir: &Path) -> (StateStore, Opened) {
     let options = StateOptions { pause: Duration::ZERO, ..StateOptions::default() };
     StateStore::open(dir.join("state"), options).unwrap()
 }
 
-/// Writes a slot afresh with `count` records of three kinds.
+/// Overwrites a slot with `count` records of three kinds.
 pub fn fill(store: &StateStore, slot: Slot, sequence: u64, count: u64) -> Sink {
     fill_in(store, Layout::Separate, slot, sequence, count)
 }
