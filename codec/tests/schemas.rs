@@ -1,4 +1,4 @@
-//! The bytes of every schema, and what becomes of damaged ones.
+//! The encoding of every schema, and the detection of corrupt values.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -11,7 +11,7 @@ use ratequeue_codec::schema::{self, SCHEMAS};
 use ratequeue_codec::{CodecError, ENVELOPE_BYTES, Schema, decode, encode, verify};
 use serde::{Deserialize, Serialize};
 
-/// A stand-in for the records whose content other crates define: one of each kind of field.
+/// A stand-in for the records that other crates define. It has one field of each kind.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Sample {
     small: u8,
@@ -46,7 +46,7 @@ fn sample() -> Sample {
     }
 }
 
-/// As the header of a slot, which is a type of the storage crate; a test there has the same bytes.
+/// Mirrors the storage crate's slot header. A test in that crate expects the same bytes.
 fn header() -> impl Serialize {
     (
         Some((3_u64, 2_u64, 1_000_u64)),
@@ -62,7 +62,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// `schema: bytes`, a line each. To be changed only together with a new ordinal.
+/// One `schema: bytes` line per schema. Change these bytes only together with a new ordinal.
 const GOLDEN: &str = include_str!("golden/schemas.hex");
 
 #[test]
@@ -72,8 +72,8 @@ fn every_schema_has_its_golden_bytes() {
         let bytes = match schema {
             schema::CHECKPOINT => encode(schema, &header()).unwrap(),
             schema::LOG_MARK => {
-                // As the mark of a log, which is a type of the storage crate; a test there has the
-                // same bytes.
+                // Mirrors the storage crate's log mark. A test in that crate expects the same
+                // bytes.
                 let mark = (3_u64, Some((3_u64, 2_u64, 1_000_u64)));
                 encode(schema, &mark).unwrap()
             }
@@ -110,7 +110,7 @@ fn detects_every_flipped_bit_and_truncation() {
     assert!(verify(&[]).is_err());
 }
 
-/// Puts another byte into the envelope and makes the checksum fit again.
+/// Overwrites one byte of an encoded value, and recomputes the checksum.
 fn forge(mut bytes: Vec<u8>, at: usize, value: u8) -> Vec<u8> {
     bytes[at] = value;
     let crc = crc32c::crc32c_append(crc32c::crc32c(&bytes[..8]), &bytes[ENVELOPE_BYTES..]);
@@ -130,7 +130,7 @@ fn each_kind_of_invalid_envelope_has_its_own_error() {
     assert_eq!(error(&forge(bytes.clone(), 3, 200), schema::META), CodecError::UnknownSchema(200));
     let other = CodecError::OtherSchema { expected: "lease", found: "meta" };
     assert_eq!(error(&bytes, schema::LEASE), other);
-    // The flag, which can be neither true nor false now.
+    // Set the boolean field to a value that is neither true nor false.
     let flag = ENVELOPE_BYTES + 11;
     let payload = error(&forge(bytes, flag, 2), schema::META);
     assert!(matches!(payload, CodecError::Payload { .. }), "{payload}");
@@ -148,7 +148,7 @@ fn sizes_are_limited_both_ways() {
     let too_large = vec![0_u8; schema::LEASE.bytes_max + 1];
     let error = encode(schema::LEASE, &too_large).unwrap_err();
     assert_eq!(error, CodecError::TooLarge { schema: "lease", max: schema::LEASE.bytes_max });
-    // A length that the bytes do not have, as a damaged or hostile value may claim it: refused
+    // A corrupt or malicious value may declare a length that exceeds its bytes. It must be rejected
     // before anything is allocated.
     let claims = encode(schema::LEASE, &u64::MAX).unwrap();
     assert!(decode::<Vec<u64>>(schema::LEASE, &claims).is_err());

@@ -15,7 +15,7 @@ use crate::{Certificates, Clients, Files, Role, Subject, accept, connect, reason
 
 const DAYS: u32 = 10;
 
-/// A directory with an authority, and certificates that it signs.
+/// A directory with a certificate authority and the certificates that it issues.
 struct Directory {
     dir: TempDir,
     authority: Authority,
@@ -45,7 +45,7 @@ impl Directory {
         Files { cert: at("crt"), key: at("key"), clients: clients(at("ca.crt")) }
     }
 
-    /// The certificates of a node, for other nodes.
+    /// Returns the certificates for a node's peer port.
     fn peer(&self, id: u64, days: u32) -> Certificates {
         self.write(&self.node(id, days));
         Certificates::read(self.files(Clients::Required), None).unwrap()
@@ -74,7 +74,7 @@ async fn meet(
     };
     let connecting = async {
         let mut stream = connect(client, right).await?;
-        // Only now has the server looked at the certificate.
+        // Only a successful read proves that the server has accepted the client's certificate.
         stream.read_u8().await?;
         Ok(stream.subjects().pop())
     };
@@ -286,7 +286,7 @@ async fn a_valid_certificate_is_replaced_only_by_a_valid_one() {
         assert!(Arc::ptr_eq(&first, &certificates.server()), "others would refuse it");
     }
 
-    // One that has ended loses nothing.
+    // If the current certificate has already expired, replacing it cannot make things worse.
     let certificates = directory.peer(1, 0);
     let (mut seen, first) = (certificates.seen(), certificates.server());
     directory.write(&directory.node(1, 0));

@@ -5,8 +5,9 @@ use super::super::hello::{Message, encode};
 use super::raw::{Raw, greeting, listener, requests, written};
 use super::*;
 
-/// A service that must only ever see the payload "whole", and an honest caller beside the one that
-/// misbehaves.
+/// Starts a server and a well-behaved client, node 1. The receiver reports every request from other
+/// nodes that reaches the service. Only intact requests, with the payload "whole", may appear
+/// there.
 async fn guarded() -> (Link, Link, mpsc::UnboundedReceiver<Bytes>) {
     let (came, coming) = mpsc::unbounded_channel();
     let (one, two) = pair(service(move |ask| {
@@ -84,10 +85,10 @@ async fn frames_of_an_older_connection_are_refused() {
     let recorded = requests(raw.session, &["whole"]);
     raw.send(&recorded).await;
     assert_eq!(within(coming.recv()).await.unwrap(), "whole");
-    // Once more on the same connection: its number does not rise.
+    // Replay the frame on the same connection: its sequence number does not increase.
     raw.send(&recorded).await;
     raw.closed().await;
-    // And on a later one: it carries another session.
+    // Replay it on a new connection: it carries the wrong session.
     let mut raw = Raw::established(&two, 7, Channel::Log).await;
     raw.send(&recorded).await;
     raw.closed().await;
@@ -150,7 +151,7 @@ async fn well_formed_nonsense_closes_the_connection() {
     }
 
     assert!(coming.try_recv().is_err());
-    // A cancellation of what is not there is no offence: the answer may just have left.
+    // Cancelling an unknown request is not a protocol error: its response may just have been sent.
     let mut raw = Raw::established(&two, 7, Channel::Control).await;
     let mut batch = Batch::new(raw.session);
     batch.push(Kind::Cancel, 5, &[], Bytes::new());

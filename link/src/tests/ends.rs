@@ -17,7 +17,8 @@ async fn calls_go_on_after_the_peer_was_replaced_or_started_again() {
     assert!(call(&one, Channel::Log, "x").await.is_ok());
     let listen = two.address();
     two.shutdown().await;
-    // The same node starts again, then another folder takes its place.
+    // The same node restarts, and is then replaced by a new incarnation with another data
+    // directory.
     for incarnation in [1, 2] {
         let listen = ListenAddress::At(listen);
         let again =
@@ -61,7 +62,7 @@ async fn the_outcome_is_unknown_once_the_peer_has_the_request() {
 async fn a_request_that_times_out_before_connecting_is_not_sent() {
     let (one, listener) = (start(1, echo()).await, listener().await);
     one.set_peer(2, listener.local_addr().unwrap().to_string());
-    // Nobody answers the greeting.
+    // The listener never responds to the handshake.
     let limited = one.call(2, Channel::Log, GROUP, "x".into(), Duration::from_millis(50));
     assert_eq!(within(limited).await, Err(CallError::NotSent(NotSent::TimedOut)));
 }

@@ -107,7 +107,8 @@ async fn a_peer_that_reads_no_answers_cannot_pile_them_up() {
     tokio::time::sleep(Duration::from_millis(200)).await;
     let begun = handled.load(std::sync::atomic::Ordering::SeqCst);
 
-    // What the outbox, one batch and the buffers of two kernels hold, not 8,000 of them.
+    // The server produces only the responses that fit in its outbox, one batch and the two socket
+    // buffers, not all 8,000.
     assert!(begun < 4_500, "{begun} answers were made");
 }
 
@@ -156,7 +157,7 @@ async fn a_connection_without_a_greeting_is_evicted_or_times_out() {
         mute.push(Raw::open(&two).await);
     }
 
-    // The oldest make room for an honest peer.
+    // The oldest pending handshakes are evicted to admit a legitimate peer.
     assert!(call(&one, Channel::Control, "x").await.is_ok());
     for raw in &mut mute[..10] {
         raw.closed().await;

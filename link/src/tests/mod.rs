@@ -1,5 +1,5 @@
-//! The link against itself, and against hand-made peers that misbehave. Real sockets on the
-//! loopback.
+//! Tests between two links, and between a link and a raw peer that misbehaves. They use real
+//! loopback sockets.
 
 mod calls;
 mod damage;
@@ -27,7 +27,7 @@ use super::{
 
 pub(super) use super::Channel;
 
-/// No wait of a test is longer.
+/// The timeout of every wait in these tests.
 pub(super) const DEADLINE: Duration = Duration::from_secs(10);
 pub(super) const GROUP: &str = "eu-west-1";
 
@@ -56,7 +56,8 @@ pub(super) fn echo() -> Arc<dyn Service> {
     service(|ask| async move { Ok(ask.request) }.boxed())
 }
 
-/// Never answers; reports each request, and the end of each future.
+/// Returns a service that never responds, and two channels. The first reports each request when it
+/// arrives, and the second when its handler is dropped.
 pub(super) fn silent()
 -> (Arc<dyn Service>, mpsc::UnboundedReceiver<Bytes>, mpsc::UnboundedReceiver<Bytes>) {
     let (came, coming) = mpsc::unbounded_channel();
@@ -100,7 +101,7 @@ pub(super) async fn start(node: NodeId, service: Arc<dyn Service>) -> Link {
     Link::start(options(node), service).await.unwrap()
 }
 
-/// Node 1, which may call node 2.
+/// Starts nodes 1 and 2. Node 1 has the address of node 2, which runs `service`.
 pub(super) async fn pair(service: Arc<dyn Service>) -> (Link, Link) {
     let (one, two) = (start(1, echo()).await, start(2, service).await);
     one.set_peer(2, two.address().to_string());
@@ -111,7 +112,7 @@ pub(super) async fn within<T>(future: impl Future<Output = T>) -> T {
     timeout(DEADLINE, future).await.expect("the deadline passed")
 }
 
-/// Polls until `holds`.
+/// Polls until `holds` returns true. Panics after [`DEADLINE`].
 pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let began = Instant::now();
     while !holds() {
@@ -128,7 +129,7 @@ pub(super) async fn call(
     within(link.call(2, channel, GROUP, Bytes::from_static(text.as_bytes()), DEADLINE)).await
 }
 
-/// Calls until an answer comes.
+/// Retries a request until it succeeds.
 pub(super) async fn call_until_answered(link: &Link, channel: Channel) {
     let began = Instant::now();
     while call(link, channel, "again").await.is_err() {
@@ -141,7 +142,7 @@ pub(super) fn channel_state(link: &Link, channel: Channel) -> ChannelState {
     link.peers()[0].channels.iter().find(|status| status.channel == channel).unwrap().state
 }
 
-/// Calls, expects that there is no connection, and gives the reason.
+/// Sends a request, asserts that it fails because the peer is down, and returns the reason.
 pub(super) async fn down_reason(link: &Link, channel: Channel) -> String {
     match call(link, channel, "x").await {
         Err(CallError::NotSent(NotSent::Down(reason))) => reason,

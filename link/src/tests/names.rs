@@ -1,4 +1,4 @@
-//! Peers by name, at several addresses, and over IPv6.
+//! Peers that are addressed by host name, by several addresses, or over IPv6.
 
 use super::*;
 
@@ -6,7 +6,7 @@ fn at(text: &str) -> LinkOptions {
     LinkOptions { listen: text.parse().unwrap(), ..options(2) }
 }
 
-/// Whatever else the name resolves to, as the IPv6 loopback, is tried too.
+/// The name may also resolve to other addresses, such as the IPv6 loopback. All of them are tried.
 #[tokio::test]
 async fn a_peer_is_found_by_its_name() {
     let (one, two) = (start(1, echo()).await, start(2, echo()).await);
@@ -22,8 +22,8 @@ async fn a_peer_is_found_over_ipv6() {
     assert_eq!(call(&one, Channel::Log, "x").await, Ok("x".into()));
 }
 
-/// Of two places one is of another node by now, or of nobody: the greeting tells. No call fails for
-/// it.
+/// One of the peer's two addresses is unreachable or now belongs to another node, which the
+/// handshake reveals. No request may fail because of that address.
 #[tokio::test]
 async fn a_peer_is_found_beside_places_that_are_not_its_own() {
     let (one, two, three) =

@@ -1,4 +1,4 @@
-//! A peer that does by hand what a link does, and what it never would.
+//! A raw peer that speaks the wire protocol directly, so that tests can also violate it.
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -10,7 +10,7 @@ use super::{Channel, GROUP, Ipv4Addr, Link, within};
 
 pub(super) struct Raw {
     pub(super) stream: TcpStream,
-    /// What frames to the other side carry.
+    /// The session id that outgoing frames must carry.
     pub(super) session: u64,
 }
 
@@ -34,7 +34,7 @@ impl Raw {
         Self { stream: TcpStream::connect(link.address()).await.unwrap(), session: 0 }
     }
 
-    /// Connects to node 2 as `from` and greets.
+    /// Connects to node 2 as node `from`, and completes the handshake.
     pub(super) async fn established(link: &Link, from: u64, channel: Channel) -> Self {
         let mut raw = Self::open(link).await;
         let Message::Welcome(welcome) = raw.exchange(greeting(from, 2, channel)).await else {
@@ -45,7 +45,7 @@ impl Raw {
         raw
     }
 
-    /// Waits for a caller on `listener` and welcomes it as node 2.
+    /// Accepts a connection on `listener`, and completes the handshake as node 2.
     pub(super) async fn accept(listener: &TcpListener) -> Self {
         let (stream, _) = within(listener.accept()).await.unwrap();
         let mut raw = Self { stream, session: 0 };
@@ -72,7 +72,7 @@ impl Raw {
         within(self.stream.write_all(bytes)).await.unwrap();
     }
 
-    /// What stands behind the next length.
+    /// Reads one length-prefixed frame.
     pub(super) async fn piece(&mut self) -> Bytes {
         let len = within(self.stream.read_u32_le()).await.unwrap();
         let mut bytes = vec![0; len as usize];
@@ -91,7 +91,7 @@ pub(super) async fn listener() -> TcpListener {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap()
 }
 
-/// The bytes of requests with the numbers 1, 2, ... for the given session.
+/// Encodes one request per payload for the given session, numbered from 1.
 pub(super) fn requests(session: u64, payloads: &[&'static str]) -> Vec<u8> {
     let prefix = [&[u8::try_from(GROUP.len()).unwrap()], GROUP.as_bytes()].concat();
     let mut batch = Batch::new(session);

@@ -120,7 +120,7 @@ async fn unknown_versions_channels_and_magic_are_refused() {
         assert_eq!(refusal.code, code, "byte {at}");
         raw.closed().await;
     }
-    // A range that reaches this version is welcome.
+    // A version range that includes the current version is accepted.
     let mut raw = Raw::open(&two).await;
     let mut hello = greeting(1, 2, Channel::Log);
     (hello.wire_min, hello.wire_max) = (0, 7);
@@ -149,7 +149,7 @@ async fn a_probe_identifies_a_node_without_side_effects() {
     let reason = within(one.probe(2, &nobody.to_string())).await.unwrap_err().to_string();
     assert!(reason.contains("refused"), "{reason}");
 
-    // The channel that there was is still there.
+    // The probes have not disturbed the existing connection.
     assert_eq!(
         (two.connections(), channel_state(&one, Channel::Control)),
         (connections, ChannelState::Connected)

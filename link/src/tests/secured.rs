@@ -14,7 +14,7 @@ use super::*;
 
 const DAYS: u32 = 10;
 
-/// An authority, and a folder for what it signs.
+/// A certificate authority, and a directory for the certificates that it issues.
 struct Cluster {
     name: &'static str,
     dir: TempDir,
@@ -30,7 +30,7 @@ impl Cluster {
         Self { name, dir, authority }
     }
 
-    /// How a port is secured with this certificate, which trusts the authority in `ca`.
+    /// Returns TLS settings that present `issued` and trust the authority in the directory `ca`.
     fn port(&self, issued: &Issued, ca: &Path) -> PortTls {
         let at = |name| self.dir.path().join(name);
         fs::write(at("crt"), &issued.certificate).unwrap();
@@ -58,7 +58,7 @@ async fn secured(node: NodeId, tls: Option<PortTls>, service: Arc<dyn Service>) 
     Link::start(LinkOptions { tls, ..options(node) }, service).await.unwrap()
 }
 
-/// Why node 1, which is secured so, does not reach `two`.
+/// Starts node 1 with the TLS settings `one`, and returns the reason why it cannot reach `two`.
 async fn reason(one: Option<PortTls>, two: &Link) -> String {
     let one = secured(1, one, echo()).await;
     one.set_peer(2, two.address().to_string());
@@ -71,7 +71,7 @@ async fn nodes_with_certificates_talk_on_every_channel() {
     let (one, two) = (cluster.start(1, echo()).await, cluster.start(2, echo()).await);
     one.set_peer(2, two.address().to_string());
     for channel in Channel::ALL {
-        // More than one record of TLS, and more than its buffer.
+        // Larger than one TLS record, and larger than the TLS buffer.
         let request = Bytes::from(vec![7; 200 * 1024]);
         let answer = within(one.call(2, channel, GROUP, request.clone(), DEADLINE)).await;
         assert_eq!(answer.unwrap(), request, "{channel}");
@@ -99,7 +99,7 @@ async fn a_certificate_of_somebody_else_is_refused_on_both_sides() {
         assert!(reason.contains(words), "{words}: {reason}");
     }
 
-    // The other way round: the node that was dialled is not the one that is meant.
+    // The client also checks the server, whose certificate here belongs to another node.
     let wrong = secured(2, Some(cluster.node(3)), echo()).await;
     let reason = reason(Some(cluster.node(1)), &wrong).await;
     assert!(reason.contains("the certificate belongs to node 3, not node 2"), "{reason}");
@@ -152,7 +152,7 @@ async fn a_port_check_causes_no_warning() {
         let (accepted, _) = listener.accept().await.unwrap();
         let looking = async {
             if is_secured {
-                // It says nothing before it closes.
+                // The client completes the TLS handshake, and closes without sending anything.
                 drop(ratequeue_tls::connect(&one.certificates, tcp).await.unwrap());
             }
         };
