@@ -1,8 +1,8 @@
-//! The program `ratequeue`. All of it is in the library, where tests reach it too.
+//! The `ratequeue` binary. Its code is in the library, so that tests can call it.
 
 use mimalloc::MiMalloc;
 
-/// A call allocates and frees on different threads, which the allocator of glibc is slow at.
+/// A request allocates and frees memory on different threads, which is slow with glibc's allocator.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

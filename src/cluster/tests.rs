@@ -1,16 +1,16 @@
-//! Random changes of members, and random ways to form a cluster, through the functions that decide
-//! them. Groups are modelled: who votes, who lives, who leads, and changes of voters that are half
-//! way. After every step nothing may be worse than it has to be; at the end everybody is back, and
-//! everything has come to its end.
+//! Random membership changes and bootstraps, run through the real decision functions. The groups
+//! are simulated: their voters, live nodes, leaders and joint configurations. No step may reduce
+//! fault tolerance more than necessary. At the end of a sequence all nodes return, and every change
+//! must complete.
 //!
-//! `RATEQUEUE_MEMBERS_SEED` repeats a run of one sequence, `RATEQUEUE_MEMBERS_SEQUENCES` says how
-//! many run.
+//! `RATEQUEUE_MEMBERS_SEED` reruns a single sequence, and `RATEQUEUE_MEMBERS_SEQUENCES` sets the
+//! number of sequences.
 //!
 //! ```text
-//!   cluster.rs   the cluster: its nodes, its groups, what they say of themselves
-//!   changes.rs   requests, and the steps of the leaders
-//!   members.rs   sequences of changes, and what must hold
-//!   founding.rs  files, foundings, and nodes that form groups
+//!   cluster.rs    the simulated cluster: its nodes, its groups and their status reports
+//!   changes.rs    membership requests, and the steps that the leaders take
+//!   members.rs    sequences of membership changes, and their invariants
+//!   bootstrap.rs  sequences of bootstrap attempts with conflicting cluster files
 //! ```
 #![allow(
     clippy::unwrap_used,
@@ -31,13 +31,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-/// Sequences of a run.
+/// The number of sequences per run.
 const SEQUENCES: u64 = 2_000;
 
-/// What a run has seen, and how often.
+/// The number of times that each case occurred in a run.
 type Seen = BTreeMap<&'static str, u64>;
 
-/// Runs a sequence for each seed. `enough` names what a run must have seen, once in ten sequences.
+/// Runs one sequence per seed. Each case in `enough` must occur at least once per ten sequences.
 fn sequences(test: &str, enough: &[&str], run: impl Fn(&mut StdRng, &mut Seen)) {
     let setting = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let only = setting("RATEQUEUE_MEMBERS_SEED");

@@ -449,7 +449,7 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// To be changed only together with a new schema ordinal, once a version has been released.
+    /// Once released, these bytes may change only together with a new schema ordinal.
     #[test]
     fn peer_requests_match_their_golden_bytes() {
         let name = ResourceName::new("a").unwrap();
@@ -496,7 +496,7 @@ mod tests {
         }
     }
 
-    /// As above.
+    /// Once released, these bytes may change only together with a new schema ordinal.
     #[test]
     fn peer_responses_match_their_golden_bytes() {
         let reply =

@@ -100,7 +100,7 @@ mod tests {
         };
         tokio::task::spawn_blocking(move || begins.recv().unwrap()).await.unwrap();
 
-        // All the others wait; of those that leave, the places are free again.
+        // All other reads wait in the queue. A read that is dropped frees its place.
         let mut others: Vec<_> = (1..READS_MAX).map(|n| Box::pin(aside.run(move || n))).collect();
         for other in &mut others {
             assert!(futures::poll!(other).is_pending());

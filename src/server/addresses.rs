@@ -132,8 +132,8 @@ mod tests {
         NodeConfig { id: 1, http: "file:7600".parse().unwrap(), peer: "file:7700".parse().unwrap() }
     }
 
-    /// What a node does with these flags: where it listens for HTTP and its peers, and what it
-    /// tells of both.
+    /// Returns the HTTP and peer listen addresses that result from these flags, followed by the
+    /// advertised HTTP and peer addresses.
     fn places(args: &[&str]) -> [String; 4] {
         #[derive(clap::Parser)]
         struct Line {

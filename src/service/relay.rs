@@ -339,8 +339,8 @@ mod tests {
         PeerAnswer::decode(&frame.unwrap()).unwrap()
     }
 
-    /// Both are polled by one task, as the link polls them. Each blocks its thread until the other
-    /// is there too.
+    /// One task polls both requests, as the link does. Each request blocks its thread until the
+    /// other request has started too.
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
     async fn a_request_that_blocks_its_thread_does_not_block_another() {
         let barrier = Arc::new(Barrier::new(2));

@@ -1,4 +1,4 @@
-//! The audit against the limiter, and against decisions that break each bound.
+//! Runs the audit on the real limiter's decisions, and on forged decisions that break each bound.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
 use rand::rngs::StdRng;
@@ -67,7 +67,7 @@ impl Group {
         let spec = ResourceSpec {
             limits: limits.into_iter().zip(rules.map(limit)).collect(),
             queue: QueueSpec::default(),
-            // Never the same as before: it is always a change.
+            // The TTL differs every time, so that each put is a change.
             lease: LeaseSpec { default_ttl_ms: 100 + self.requests, max_ttl_ms: 3_000 },
             feedback: FeedbackSpec {
                 max_pause_ms: 100,
@@ -125,7 +125,7 @@ impl Group {
         self.audit.observe(&replayed, &self.state)
     }
 
-    /// An entry with an event that the limiter did not make.
+    /// Shows the verifier an entry with an event that the limiter did not emit.
     fn granted(&mut self, kind: EventKind) {
         self.index += 1;
         let events = vec![Event {
@@ -193,7 +193,8 @@ fn random_history(level: u32, seed: u64, feedback: bool) -> (Group, Vec<Decision
         let mut commands = Vec::new();
         for _ in 0..random.random_range(1..4) {
             commands.push(match random.random_range(0..20) {
-                // In every other history the bounds stay, and are reached.
+                // Only every second history changes its bounds. The others keep them, and so reach
+                // them.
                 0 if seed.is_multiple_of(2) => {
                     let (quota, window_ms) =
                         (random.random_range(5..30), random.random_range(200..2_000));
@@ -262,7 +263,7 @@ fn assert_bounds_are_reached_and_hold(level: u32, histories: u64) {
             *reached += u32::from(report.most * 10 >= report.bound * 9);
         }
     }
-    // A limit that is never full shows nothing.
+    // Check the coverage: a limit that is never full proves nothing.
     assert!(decisions > 100_000, "only {decisions} decisions");
     assert!(reached.iter().all(|reached| *reached > 150), "level {level}: {reached:?}");
 }
@@ -347,7 +348,7 @@ fn refunding_drained_units_is_a_breach() {
     let over = count.refund(lease, LogTime(1), 1, LogTime(500_001));
     assert!(matches!(over, Check::Breach(_)), "{over:?}");
 
-    // Whoever counts from a checkpoint on does not know what was charged before it.
+    // A recount that starts at a checkpoint does not know the charges before it.
     let mut count = Count::new(&limit(rules(QUOTA, 1_000)[2]));
     count.resume();
     assert_eq!(count.charge(0, lease, QUOTA, 1, LogTime(1), true), Check::Ok);

@@ -296,7 +296,8 @@ mod tests {
         }
     }
 
-    /// Whatever comes after it: all sequences of three attempts.
+    /// Tries all sequences of three attempts, to show that no later attempt makes the outcome
+    /// known.
     #[tokio::test]
     async fn one_attempt_with_an_unknown_outcome_makes_the_result_unknown() {
         let passing = |no_effect| Cause::Transient { no_effect, is_busy: false };
@@ -315,7 +316,7 @@ mod tests {
                         if nth == 2 {
                             retries.until = Instant::now();
                         }
-                        // So that a pause is no more than the least there is.
+                        // Keep the backoff at its minimum.
                         retries.backoff = Backoff(Duration::ZERO);
                         let error = ClientError::Configuration("an attempt".to_owned());
                         let failure =

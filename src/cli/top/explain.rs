@@ -194,7 +194,7 @@ mod tests {
         .unwrap()
     }
 
-    /// What is said of a head that these limits hold up.
+    /// Returns the explanation for a head of the queue that the `violated` limits block.
     fn said(violated: &[&str], fits_in_ms: Option<u64>, used: [(&str, u64); 3]) -> Vec<String> {
         let head = json!({
             "id": "eu.1", "load": 2000, "priority": 5, "waited_ms": 900, "violated": violated,

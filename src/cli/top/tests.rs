@@ -1,4 +1,4 @@
-//! States as they are drawn.
+//! Tests of how each state is rendered.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::draw::draw;
 use super::poll::{Detail, Inventory, Overview, Update};
 use super::state::{Action, State};
 
-/// A resource whose queue has grown by one a second up to this depth.
+/// The series of a resource whose queue has grown by one waiter per second, up to `depth`.
 fn series(depth: u32, held: u32, granted: u32, used: f64) -> Value {
     let depths: Vec<Option<u32>> = (0..60).map(|second| (depth + second).checked_sub(59)).collect();
     let all = |n: u32| vec![Some(n); 60];
@@ -63,7 +63,7 @@ fn drawn(state: &State, color: bool, columns: u16, lines: u16) -> Buffer {
     terminal.backend().buffer().clone()
 }
 
-/// What is seen, a text for each line.
+/// Renders the state, and returns the text of each line.
 fn lines(state: &State) -> Vec<String> {
     let buffer = drawn(state, true, 80, 24);
     let text: Vec<&str> = buffer.content.iter().map(|cell| cell.symbol()).collect();
@@ -78,7 +78,7 @@ fn press(state: &mut State, keys: &[KeyCode]) -> Action {
     action
 }
 
-/// The first words of the rows.
+/// Returns the first six characters of each visible resource's name.
 fn names(state: &State) -> Vec<String> {
     state.visible().iter().map(|(name, _)| name.chars().take(6).collect()).collect()
 }
@@ -137,7 +137,7 @@ fn rows_are_resorted_after_a_delay_and_the_selection_follows_its_resource() {
     assert_eq!(names(&state), ["new", "pdf-re", "openai"]);
     assert_eq!(state.selected(), 1);
 
-    // A wish for another order is done at once.
+    // A sort order that the user selects applies at once.
     press(&mut state, &[KeyCode::Left]);
     assert_eq!(names(&state), ["new", "openai", "pdf-re"]);
     press(&mut state, &[KeyCode::Char('r')]);
@@ -157,7 +157,7 @@ fn an_encoded_name_is_shown_and_filtered_as_text() {
 #[test]
 fn a_filter_can_be_typed_applied_and_cleared() {
     let mut state = busy();
-    // While it is typed, `q` is a letter.
+    // While a filter is being typed, `q` is part of it and does not quit.
     press(&mut state, &['/', 'q'].map(KeyCode::Char));
     assert_eq!(names(&state), Vec::<String>::new());
     assert!(lines(&state)[5].contains("No resource matches \"q\""));
@@ -186,7 +186,7 @@ async fn shows_a_lost_connection_until_a_node_responds() {
     assert_eq!(lines(&state)[3], OMITTED);
 }
 
-/// Somebody who looks at `openai/gpt-5`.
+/// The state with the detail view of `openai/gpt-5` open.
 fn near() -> State {
     let lease = |place: u64| {
         json!({"id": format!("eu.0000000000000{place}zemyqa"), "resource": "openai/gpt-5",

@@ -1,4 +1,4 @@
-//! Clusters that are formed with files that are whole, partial, or not the same on all nodes.
+//! Bootstrap with cluster files that are complete, partial, or different between nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,18 +18,18 @@ use crate::node::initial_voters;
 use crate::node::peer_calls::PeerError;
 
 const STEPS: usize = 40;
-/// The id of a cluster that is none of these nodes'.
+/// The id of an unrelated cluster.
 const ELSEWHERE: u64 = 1_000;
 
-/// A node that may found a cluster.
+/// A node that may take part in a bootstrap.
 struct Founder {
     node: NodeView,
-    /// What the file says that it was started with.
+    /// The cluster file that the node was started with.
     file: Founding,
     is_alive: bool,
     cluster_id: Option<u64>,
     founding: Option<Founding>,
-    /// The voters of its region's group and of the global one, as it knows.
+    /// The voters of its regional group and of the global group, as far as the node knows.
     region: BTreeSet<NodeId>,
     global: BTreeSet<NodeId>,
 }
@@ -37,12 +37,12 @@ struct Founder {
 struct World {
     founders: BTreeMap<NodeId, Founder>,
     whole: Founding,
-    /// The file that some nodes have instead.
+    /// The conflicting file that some nodes have instead.
     other: Founding,
-    /// Every global group that was ever formed, by its founding nodes; and every region's.
+    /// The initial nodes of every global group, and of every regional group, that was ever formed.
     globals: Vec<BTreeSet<NodeId>>,
     regions: Vec<(String, BTreeSet<NodeId>)>,
-    /// The clusters that they are of, by their ids.
+    /// The cluster id of each global group.
     founded: Vec<u64>,
     ids: u64,
 }
@@ -51,7 +51,7 @@ fn ids(nodes: &[NodeView]) -> BTreeSet<NodeId> {
     nodes.iter().map(|node| node.id).collect()
 }
 
-/// The file with a difference, or without some of its nodes.
+/// Returns a variant of the file that changes a setting or omits some nodes.
 fn other_file(random: &mut StdRng, whole: &Founding) -> Founding {
     let mut file = whole.clone();
     match random.random_range(0..4) {
@@ -92,7 +92,7 @@ impl World {
                 _ => whole.clone(),
             };
             if !ids(&file.nodes).contains(&node.id) {
-                // A node is in its own file.
+                // A node's own file always lists that node.
                 file = whole.clone();
             }
             let founder = Founder {
@@ -110,7 +110,7 @@ impl World {
         Self { founders, whole, other, globals, regions, founded, ids: 0 }
     }
 
-    /// As `adopt` does on the node.
+    /// Simulates `bootstrap::adopt` on a node.
     fn adopt(&mut self, id: NodeId, cluster_id: u64, founding: Option<&Founding>) -> Option<u64> {
         let founder = self.founders.get_mut(&id).filter(|founder| founder.is_alive)?;
         if founder.region.is_empty() && founder.global.is_empty() {
@@ -126,7 +126,7 @@ impl World {
         Some(*founder.cluster_id.get_or_insert(cluster_id))
     }
 
-    /// `cluster init` with this file, which may break off.
+    /// Simulates `cluster init` with this file, interrupted after `upto` nodes.
     fn init(&mut self, file: &Founding, upto: usize) -> bool {
         let known = file.nodes.iter().find_map(|node| self.founders.get(&node.id)?.cluster_id);
         self.ids += 1;
@@ -154,7 +154,7 @@ impl World {
         ClusterView { founding, ..empty_view(id, groups) }
     }
 
-    /// As `step` does on the node. Only nodes of the same cluster answer each other.
+    /// Simulates `bootstrap::step` on a node. Only nodes of the same cluster respond to each other.
     fn step(&mut self, id: NodeId) {
         let founder = &self.founders[&id];
         let Some(founding) = founder.founding.clone().filter(|_| founder.is_alive) else { return };
@@ -198,8 +198,9 @@ impl World {
         }
     }
 
-    /// No cluster has two global groups, and none is founded by who was to join it. No node is in two
-    /// clusters, and who is formed into a group is in it by its own file.
+    /// Asserts that no cluster has two global groups, and that nodes that were to join a cluster
+    /// have not bootstrapped it. No node is in two clusters, and each regional voter belongs to its
+    /// region.
     fn check(&self) {
         let founded: BTreeSet<_> = self.founded.iter().collect();
         assert_eq!(founded.len(), self.founded.len(), "founded twice: {:?}", self.founded);
@@ -246,7 +247,7 @@ fn bootstrap_forms_one_cluster_even_from_conflicting_files() {
                     });
                 }
                 1 if world.globals.len() == 1 && random.random_ratio(1, 2) => {
-                    // As `cluster add-node` does first; it may break off then.
+                    // The first step of `cluster add-node`, which may be interrupted after it.
                     let first = world.globals[0].first().copied().unwrap();
                     let cluster_id = world.founders[&first].cluster_id.unwrap();
                     if !world.globals[0].contains(&id) {
@@ -254,7 +255,7 @@ fn bootstrap_forms_one_cluster_even_from_conflicting_files() {
                     }
                 }
                 2 if random.random_ratio(1, 3) => {
-                    // Adopted to join a cluster of which this test knows nothing.
+                    // The node is adopted to join a cluster outside this test.
                     if world.adopt(id, ELSEWHERE, None).is_some() {
                         count("joining");
                     }
@@ -264,7 +265,7 @@ fn bootstrap_forms_one_cluster_even_from_conflicting_files() {
                     founder.is_alive = !founder.is_alive;
                 }
                 4 => {
-                    // Started again with the file that all should have.
+                    // The node restarts with the correct file.
                     let whole = world.whole.clone();
                     world.founders.get_mut(&id).unwrap().file = whole;
                 }
@@ -276,7 +277,8 @@ fn bootstrap_forms_one_cluster_even_from_conflicting_files() {
     });
 }
 
-/// Everybody is back, with the same file: `init` forms the cluster, unless a node says why not.
+/// Restarts all nodes with the correct file. `init` must then form the cluster, unless a node has a
+/// reason to reject it.
 fn finish(world: &mut World, count: &mut impl FnMut(&'static str)) {
     let whole = world.whole.clone();
     for founder in world.founders.values_mut() {
@@ -290,7 +292,7 @@ fn finish(world: &mut World, count: &mut impl FnMut(&'static str)) {
         !founder.region.is_empty() && founder.global.is_empty() && founder.founding.is_some()
     });
     if let Some(file) = begun.and_then(|founder| founder.founding.clone()) {
-        // The cluster was begun with another file, and only with that one it is formed.
+        // Bootstrap began with another file, and only that file can complete it.
         assert!(!is_admitted, "a file is admitted with which nothing is formed");
         for node in &file.nodes {
             world.founders.get_mut(&node.id).unwrap().file = file.clone();
@@ -300,7 +302,7 @@ fn finish(world: &mut World, count: &mut impl FnMut(&'static str)) {
         count("begun with another file");
     }
 
-    // Whoever began to form something formed all of it.
+    // Every node that began to form a group is now in both of its groups.
     for founder in world.founders.values() {
         let (region, global) = (&founder.region, &founder.global);
         assert!(region.is_empty() == global.is_empty(), "node {}: {region:?}", founder.node.id);
@@ -311,8 +313,8 @@ fn finish(world: &mut World, count: &mut impl FnMut(&'static str)) {
     if before == 1 && world.globals[0].len() == whole.nodes.len() {
         count("formed");
     } else if is_admitted {
-        // A cluster that was formed of some of the nodes takes the others by `add-node`, which says
-        // which of them need an empty folder first.
+        // If a cluster was formed from only some of the nodes, the others must join with
+        // `add-node`, which reports the nodes that first need an empty data directory.
         let is_whole = in_clusters == whole.nodes.len();
         assert!(is_whole || before > 0, "init was admitted, and forms nothing");
         count(match (before, is_whole) {
@@ -321,7 +323,8 @@ fn finish(world: &mut World, count: &mut impl FnMut(&'static str)) {
             (_, false) => "formed of some",
         });
     } else {
-        // A node has voted, was adopted to join a cluster, or to found another one: it says so.
+        // A rejection needs a reason: a node has already voted, or was adopted to join a cluster or
+        // to bootstrap another one.
         let founders = || world.founders.values();
         let ids: BTreeSet<u64> = founders().filter_map(|founder| founder.cluster_id).collect();
         let odd = ids.len() > 1

@@ -1,6 +1,6 @@
-//! Requests, as the leader of the global group admits them, and the steps that the leaders take. In
-//! the order of `admit.rs`, `region.rs` and `global.rs`, which ask and wait between the same
-//! decisions.
+//! Simulates how the global leader admits membership requests, and how the leaders carry them out.
+//! It makes the same decisions in the same order as `admit.rs`, `region.rs` and `global.rs`, but
+//! without their RPCs and waits.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ impl Cluster {
         }
     }
 
-    /// Whether a request about this node can be recorded now.
+    /// Returns true if a request about this node can be recorded now.
     fn takes_requests(&self, about: NodeId) -> bool {
         let book = self.book();
         let is_other = book.changes().any(|(id, _)| id != about);
@@ -38,7 +38,8 @@ impl Cluster {
         }
 
         if let Some(entry) = book.get(new.id) {
-            // Taken back, or without a vote since one was taken back that was to replace it.
+            // The node is already a member. Adding it again cancels its removal, or restores the
+            // vote that it lost to a replacement that was cancelled.
             let joins = matches!(entry.change, Some(Change::Joining { .. }));
             let votes = |group: &GroupView| group.voters.contains(&new.id);
             let lacks_vote = report.group().is_some_and(|group| !votes(group));
@@ -103,7 +104,7 @@ impl Cluster {
         true
     }
 
-    /// A change of voters. The leader may die in the middle of it.
+    /// Changes a group's voters. With `may_die`, the leader may die during joint consensus.
     fn change_voters(&mut self, name: &str, change: &VoterChange, may_die: bool) -> bool {
         let (alive, dies) = (self.alive.clone(), may_die && self.random.random_ratio(1, 4));
         let group = self.group(name);
@@ -120,7 +121,7 @@ impl Cluster {
         false
     }
 
-    /// The leader of a region takes its next step; true when it took one.
+    /// Runs the next step of a region's leader. Returns true if it took a step.
     pub fn step_region(&mut self, name: &str, may_die: bool) -> bool {
         let book = self.book();
         let Some(group) = self.regions.get(name).filter(|group| !group.voters.is_empty()) else {
@@ -134,7 +135,7 @@ impl Cluster {
                 self.group(name).finish();
                 true
             }
-            // What is recorded is read anew, from the leader of the global group.
+            // The recorded change is first reread from the global leader, so there must be one.
             Some(_) if self.global.leader.is_none() => false,
             Some(region::Step::Join(entry, replaces)) => {
                 let id = entry.node.id;
@@ -179,7 +180,7 @@ impl Cluster {
         self.group(name).learners.remove(&id)
     }
 
-    /// The first node of a new region forms its group.
+    /// Forms the group of a new region on its first node.
     fn form_first(&mut self, name: &str, book: &AddressBook) -> bool {
         let first = book.region(name).into_iter().find(|id| region::is_first(*id, name, book));
         let Some(first) = first.filter(|id| self.alive.contains(id)) else { return false };
@@ -192,7 +193,7 @@ impl Cluster {
         true
     }
 
-    /// The leader of the global group takes its next step; true when it took one.
+    /// Runs the next step of the global leader. Returns true if it took a step.
     pub fn step_global(&mut self, may_die: bool) -> bool {
         if self.global.leader.is_none() {
             return false;
@@ -247,7 +248,7 @@ impl Cluster {
             .is_some_and(|group| group.leader.is_some() && group.before.is_none() && is_done(group))
     }
 
-    /// True when nothing is left to do there.
+    /// Updates the voters of the global group. Returns true once they need no further change.
     fn update_voters(
         &mut self,
         book: &AddressBook,

@@ -1,4 +1,4 @@
-//! A cluster in memory: nodes that live or do not, and groups of which somebody leads or nobody.
+//! A simulated cluster: nodes that are up or down, and groups with or without a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,16 +15,17 @@ use super::super::survey::RegionReport;
 use crate::config::GLOBAL;
 use crate::node::peer_calls::PeerError;
 
-/// A group: its members, and how a change of its voters stands.
+/// A group's members, and the progress of a change to its voters.
 #[derive(Debug, Clone, Default)]
 pub struct Group {
     pub name: String,
     pub voters: BTreeSet<NodeId>,
     pub learners: BTreeSet<NodeId>,
-    /// The voters before a change that is half way: both sets vote.
+    /// The old voters during joint consensus, in which both sets vote.
     pub before: Option<BTreeSet<NodeId>>,
     pub leader: Option<NodeId>,
-    /// Losses that it has to tolerate: as many as it ever did since it was allowed to shrink.
+    /// The number of node losses that the group must tolerate: the most that it has tolerated since
+    /// it was last allowed to shrink.
     pub floor: usize,
 }
 
@@ -34,7 +35,7 @@ impl Group {
         Self { name: name.to_owned(), voters, floor, ..Self::default() }
     }
 
-    /// All that vote, as a node says that is in it.
+    /// Returns the old and the new voters together, as a member reports them.
     pub fn all_voters(&self) -> BTreeSet<NodeId> {
         self.before.iter().flatten().chain(&self.voters).copied().collect()
     }
@@ -48,7 +49,7 @@ impl Group {
         }
     }
 
-    /// What a node says of it.
+    /// Returns the group's status, as node `id` reports it.
     fn view(&self, id: NodeId) -> GroupView {
         GroupView {
             role: if self.leader == Some(id) { Role::Leader } else { Role::Follower },
@@ -60,13 +61,13 @@ impl Group {
         }
     }
 
-    /// A majority of everybody that has to agree is there.
+    /// Returns true if a majority of each voter set is alive.
     pub fn has_majority(&self, alive: &BTreeSet<NodeId>) -> bool {
         let sets = [Some(&self.voters), self.before.as_ref()];
         sets.into_iter().flatten().all(|set| set.intersection(alive).count() * 2 > set.len())
     }
 
-    /// The first half of a change of voters; the second is [`Group::finish`].
+    /// Begins a change of voters by entering joint consensus. [`Group::finish`] completes it.
     pub fn begin(&mut self, change: &VoterChange, alive: &BTreeSet<NodeId>) -> Result<(), String> {
         let now = self.all_voters();
         let answers = |node| alive.contains(&node);
@@ -99,16 +100,16 @@ impl Group {
     }
 }
 
-/// A cluster, and the nodes that are no members of it yet.
+/// A cluster, and the nodes that have not joined it yet.
 pub struct Cluster {
     pub random: StdRng,
     pub nodes: BTreeMap<NodeId, NodeView>,
     pub alive: BTreeSet<NodeId>,
-    /// The members as the log of the global group has them.
+    /// The members, as recorded in the global group's log.
     pub members: BTreeMap<NodeId, Address>,
     pub global: Group,
     pub regions: BTreeMap<String, Group>,
-    /// Regions in which resources live.
+    /// The regions that own resources.
     pub names: BTreeSet<String>,
     pub per_region: Option<u32>,
     /// Ids that were never used.
@@ -116,7 +117,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// One to five regions of one to five nodes each, formed. Ids are in no order.
+    /// Creates a bootstrapped cluster of one to five regions with one to five nodes each. The node
+    /// ids are random.
     pub fn new(random: &mut StdRng) -> Self {
         let mut fresh: Vec<NodeId> = (1..1_000).collect();
         fresh.shuffle(random);
@@ -151,7 +153,7 @@ impl Cluster {
         cluster
     }
 
-    /// A new node, which runs.
+    /// Starts a new node.
     pub fn start(&mut self, region: &str) -> NodeView {
         let id = self.fresh.pop().unwrap();
         let node = NodeView {
@@ -173,7 +175,7 @@ impl Cluster {
         if name == GLOBAL { &mut self.global } else { self.regions.get_mut(name).unwrap() }
     }
 
-    /// Whoever leads and is gone leads no more; where there is a majority somebody leads.
+    /// Deposes each leader that is down or has no majority, and elects one in each group that can.
     pub fn elect(&mut self) {
         for group in self.regions.values_mut().chain([&mut self.global]) {
             let leads = |id: &NodeId| self.alive.contains(id) && group.has_majority(&self.alive);
@@ -185,7 +187,7 @@ impl Cluster {
         }
     }
 
-    /// What a node says of itself.
+    /// Returns a node's status report.
     fn view(&self, id: NodeId) -> ClusterView {
         let region = &self.nodes[&id].region;
         let groups = [self.regions.get(region), Some(&self.global)].into_iter().flatten();
@@ -234,7 +236,7 @@ pub fn empty_group() -> GroupView {
     }
 }
 
-/// What these nodes say of the group of their region, all of them.
+/// Returns the report of a region in which all `nodes` respond with this group's status.
 pub fn report_of(group: &Group, nodes: &[NodeView]) -> RegionReport {
     let view = |node: &NodeView| {
         let groups = BTreeMap::from([(group.name.clone(), group.view(node.id))]);

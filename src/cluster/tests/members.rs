@@ -1,4 +1,4 @@
-//! Members come, go, are replaced and are lost, in any order.
+//! Members join, leave, are replaced and fail, in random order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::super::votes::next_voters;
 use super::cluster::Cluster;
 use super::{Seen, sequences};
 
-/// Steps of a sequence, and those at its end that everything has to be done within.
+/// The number of steps per sequence, and the further steps within which all changes must complete.
 const STEPS: usize = 40;
 const STEPS_TO_THE_END: usize = 60;
 
@@ -22,7 +22,7 @@ fn any<T: Copy>(random: &mut StdRng, of: impl IntoIterator<Item = T>) -> Option<
     (!of.is_empty()).then(|| of[random.random_range(0..of.len())])
 }
 
-/// Voters a region.
+/// Counts the voters in each region.
 fn by_region<'a>(
     voters: &BTreeSet<NodeId>,
     members: impl IntoIterator<Item = &'a NodeView>,
@@ -34,12 +34,12 @@ fn by_region<'a>(
     count
 }
 
-/// No region has so many voters that without it there is no majority.
+/// Returns true if a majority of the voters remains after the loss of any one region.
 fn survives_each_region(voters: &BTreeSet<NodeId>, regions: &BTreeMap<&str, usize>) -> bool {
     regions.values().all(|count| (voters.len() - count) * 2 > voters.len())
 }
 
-/// One thing that people, nodes or leaders do.
+/// Performs one random action of an operator, a node or a leader.
 fn step(cluster: &mut Cluster, random: &mut StdRng) -> Option<&'static str> {
     let members = || cluster.members.keys().copied();
     let region = format!("r{}", random.random_range(0..6));
@@ -50,7 +50,7 @@ fn step(cluster: &mut Cluster, random: &mut StdRng) -> Option<&'static str> {
             cluster.add(&node).then_some("added")
         }
         2 => {
-            // One that was started before, and may be a member that is on its way.
+            // Add an existing node, which may be a member that is still joining or leaving.
             let node = any(random, cluster.nodes.keys().copied())?;
             cluster.add(&cluster.nodes[&node].clone()).then_some("added")
         }
@@ -69,7 +69,7 @@ fn step(cluster: &mut Cluster, random: &mut StdRng) -> Option<&'static str> {
             cluster.alive.remove(&id).then_some("lost")
         }
         8 if random.random_ratio(1, 3) => {
-            // A whole region.
+            // A whole region fails.
             let nodes = &cluster.nodes;
             cluster.alive.retain(|id| nodes[id].region != region);
             Some("lost a region")
@@ -95,7 +95,7 @@ fn step(cluster: &mut Cluster, random: &mut StdRng) -> Option<&'static str> {
     said
 }
 
-/// What must hold after every step.
+/// Asserts the invariants that must hold after every step.
 fn check(cluster: &Cluster) {
     for group in cluster.regions.values().chain([&cluster.global]) {
         let tolerates = tolerated_losses(group.voters.len());
@@ -112,8 +112,8 @@ fn check(cluster: &Cluster) {
     assert!(under_way <= 1, "{under_way} changes are under way");
 }
 
-/// Everybody is back, and everything that was under way comes to its end. A member without a vote
-/// in its region can be given it.
+/// Restarts all nodes, and asserts that every pending change completes. Also checks that adding a
+/// member that has no vote in its region gives it one.
 fn check_end(cluster: &mut Cluster) {
     cluster.alive = cluster.nodes.keys().copied().collect();
     cluster.elect();
@@ -133,7 +133,7 @@ fn check_end(cluster: &mut Cluster) {
         assert!(group.voters == members || members.is_empty(), "{group:?} of {members:?}");
     }
 
-    // Whoever has a vote keeps it only where it would cost something to give it to another one.
+    // The global voters differ from the ideal set only if changing them would cost fault tolerance.
     let (now, wanted) = (&cluster.global.voters, global_voters(book.nodes(), cluster.per_region));
     assert!(
         *now == wanted || tolerated_losses(wanted.len()) < tolerated_losses(now.len()),
@@ -152,7 +152,8 @@ fn come_to_the_end(cluster: &mut Cluster) {
         has_stepped |= cluster.step_global(false);
         cluster.elect();
         check(cluster);
-        // Leadership that is handed over is no step, but one follows it.
+        // A leadership transfer does not count as a step, but a step follows it, so allow idle
+        // rounds.
         idle = if has_stepped { 0 } else { idle + 1 };
         if idle > 2 {
             break;
@@ -186,7 +187,7 @@ fn membership_changes_never_reduce_fault_tolerance_unasked() {
     });
 }
 
-/// Any members, in any order.
+/// Returns random members in random regions.
 fn members(random: &mut StdRng) -> Vec<NodeView> {
     let mut ids: Vec<NodeId> = (1..100).collect();
     ids.shuffle(random);
@@ -222,14 +223,15 @@ fn the_choice_of_global_voters_depends_on_the_members_alone() {
             assert!(tolerated_losses(voters.len()) > 0, "{voters:?} of {members:?}");
         }
 
-        // Every region has a voter, and with three no region takes the majority.
+        // Every region has a voter. With three or more regions, a majority survives the loss of any
+        // one.
         assert!(regions.values().all(|count| *count > 0), "{regions:?}");
         if regions.len() >= 3 {
             *seen.entry("three regions").or_default() += 1;
             assert!(survives_each_region(&voters, &regions), "{per_region:?}: {regions:?}");
         }
 
-        // From voters that other members had, votes move only where it costs nothing.
+        // After a member is removed, votes move only if that costs no fault tolerance.
         let before = global_voters(&members, per_region);
         members.pop();
         if let Some(next) = next_voters(&before, &members, per_region, None) {

@@ -76,7 +76,7 @@ impl BasePath {
 mod tests {
     use super::*;
 
-    /// What is left of a path, or where the caller is sent.
+    /// Returns the URI without the base path, or the location to which the client is redirected.
     fn taken_off(base: &str, uri: &str) -> String {
         let base: BasePath = base.parse().unwrap();
         let mut request = Request::builder().uri(uri).body(()).unwrap();

@@ -323,7 +323,8 @@ mod tests {
         }
     }
 
-    /// Asks once over a connection with so much room for answers, and reads what comes.
+    /// Sends one request with a flow-control window of `room` bytes. Returns the body bytes
+    /// received.
     async fn ask(is_surplus: bool, room: u32, shutdown: impl Future<Output = ()>) -> usize {
         let (client, server) = tokio::io::duplex(1024 * 1024);
         let idle = Arc::default();
@@ -344,7 +345,7 @@ mod tests {
                     body.flow_control().release_capacity(chunk.len()).unwrap();
                 }
             }
-            // The connection is kept, and ends by itself.
+            // The client keeps the connection open, so the server must close it.
             let _ = driving.await;
             drop(sending);
             read

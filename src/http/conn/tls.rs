@@ -106,7 +106,7 @@ mod tests {
         client.map_or_else(|| "nobody".to_owned(), |Extension(client)| format!("{:?}", client.0))
     }
 
-    /// What the server says to a client with this certificate.
+    /// Sends a request with this client certificate, and returns the response body.
     async fn asked_by(url: &str, ca: &str, client: Option<&Issued>) -> String {
         let mut builder = reqwest::Client::builder().no_proxy();
         builder = builder.tls_certs_only([reqwest::Certificate::from_pem(ca.as_bytes()).unwrap()]);

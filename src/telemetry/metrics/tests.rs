@@ -1,4 +1,4 @@
-//! The table against its page, the dashboard and the alerts.
+//! Checks the metrics table against the reference page, the Grafana dashboard and the alerts.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ fn docs(file: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("docs").join(file)
 }
 
-/// The table as its page has it.
+/// Renders the table as it appears on the reference page.
 fn markdown() -> String {
     let row = |metric: &Metric| {
         let labels: Vec<String> = metric.labels.iter().map(|label| format!("`{label}`")).collect();
@@ -70,7 +70,7 @@ fn metric_names_are_unique_and_follow_the_conventions() {
     }
 }
 
-/// Every name in a text that could be one of ours.
+/// Returns every word in a text that looks like one of our metric names.
 fn names_in(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     words.filter(|word| word.starts_with("ratequeue_") || word.starts_with("process_")).collect()

@@ -360,12 +360,12 @@ mod tests {
         happen(&mut activities, "m", 10, 0);
         assert_eq!(chosen(&mut activities, 1, 0), ["m"]);
         happen(&mut activities, "a", 19, 0);
-        // It came when the list was full.
+        // Simulate that "a" appeared while the list was full.
         activities.by_resource.get_mut(&name("a")).unwrap().listed = false;
         assert_eq!(chosen(&mut activities, 1, 0), ["m"]);
         happen(&mut activities, "a", 2, 0);
         assert_eq!(chosen(&mut activities, 1, 0), ["a"]);
-        // That one goes quiet.
+        // "a" becomes idle.
         happen(&mut activities, "m", 1, 3_600);
         assert_eq!(chosen(&mut activities, 1, 3_600), ["m"]);
     }
@@ -398,7 +398,7 @@ mod tests {
         grant(&mut activities, "b", 5);
         assert_eq!(shown(&mut activities), [("a".to_owned(), 10)]);
 
-        // From now on only "a" is listed. Each counts where it stands.
+        // Now only "a" is listed, so the grants of "b" count towards the unlisted sum.
         grant(&mut activities, "a", 1);
         grant(&mut activities, "b", 20);
         assert_eq!(shown(&mut activities), [("b".to_owned(), 5)]);
@@ -407,7 +407,7 @@ mod tests {
         grant(&mut activities, "b", 1);
         assert_eq!(activities.unlisted.counts.granted, 120);
 
-        // "a" is back, and goes on from where it left.
+        // "a" is listed again, and its counter resumes from its last value.
         assert_eq!(shown(&mut activities), [("a".to_owned(), 11)]);
         grant(&mut activities, "a", 1);
         assert_eq!(shown(&mut activities), [("a".to_owned(), 12)]);

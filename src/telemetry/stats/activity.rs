@@ -319,7 +319,7 @@ mod tests {
         (0..600).for_each(|second| busy.add(second));
         let before = busy.at(599);
         assert_eq!(busy.at(599 + BUSY_HALVED_S), before / 2);
-        // Sixty events a minute come to twice as many.
+        // At 60 events per half-life, the score converges to 120 events.
         assert!((119..=120).contains(&(before / BUSY_UNIT)), "{}", before / BUSY_UNIT);
         assert_eq!(busy.at(u64::MAX), 0);
     }
