@@ -1,4 +1,4 @@
-//! The bounds that take a crowd to reach.
+//! Bounds that only a very large number of leases can reach.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,8 @@ impl Group {
         })
     }
 
-    /// Acquires the requests of these numbers; the leases of those that are held.
+    /// Submits the acquires with these request numbers, and returns the leases of those that
+    /// succeed.
     fn ensure(&mut self, numbers: std::ops::Range<u64>) -> Vec<LeaseId> {
         let applied = self.apply(numbers.map(Self::acquire).collect());
         let held = applied.outcomes.iter().filter_map(|outcome| match outcome {
@@ -82,8 +83,8 @@ impl Group {
     }
 }
 
-/// At most a million ended leases are remembered, the oldest are forgotten first, and that is
-/// counted. It holds after each entry, also after one in which a thousand leases expire.
+/// At most a million ended leases are retained. The oldest are evicted first, and early evictions
+/// are counted. The bound holds after each entry, even one in which a thousand leases expire.
 #[test]
 fn at_most_a_million_ended_leases_are_retained() {
     let most = caps::REMEMBERED_MAX as u64;
@@ -96,7 +97,7 @@ fn at_most_a_million_ended_leases_are_retained() {
     }
 
     assert_eq!(group.remembered(), most);
-    // The change that made the resource was the oldest.
+    // The oldest record was the change that created the resource.
     assert_eq!(group.state.forgotten_early(), BATCH + 1);
     assert_eq!(
         group.ensure(BATCH..BATCH + 1),
@@ -122,7 +123,7 @@ fn at_most_a_million_ended_leases_are_retained() {
     group.state.check().unwrap();
 }
 
-/// Lease traffic used to evict the responses to changes, so that a retried change ran again.
+/// If lease traffic evicted the responses to changes, a retried change would run again.
 #[test]
 fn ended_leases_do_not_evict_changes() {
     let mut group = Group::new();
@@ -154,7 +155,7 @@ fn the_cost_of_held_leases_may_exceed_64_bits() {
     group.state.check().unwrap();
 }
 
-/// Large ended leases are bounded in bytes: the oldest lose their metadata, and are remembered on.
+/// Ended leases are also bounded in bytes. The oldest lose their metadata, but are still retained.
 #[test]
 fn the_oldest_large_leases_lose_their_metadata() {
     let mut group = Group::new();
@@ -191,8 +192,8 @@ fn the_oldest_large_leases_lose_their_metadata() {
     group.state.check().unwrap();
 }
 
-/// Names and requests are found by hash and told apart by their text; a state of some size is put
-/// together again from its records in any order.
+/// Names and request ids are indexed by hash and compared by text. A sizable state must load from
+/// its records in any order.
 #[test]
 fn records_load_in_any_order() {
     let mut group = Group::new();
@@ -215,8 +216,8 @@ fn records_load_in_any_order() {
     );
 }
 
-/// At full load that is most of them: a checkpoint would spend more on what it never had than on
-/// what it holds.
+/// At full load, most leases are created and evicted between two checkpoints. Deleting records that
+/// it never contained would cost a checkpoint more than writing its contents.
 #[test]
 fn a_checkpoint_omits_leases_created_and_evicted_since_the_last() {
     let mut group = Group::new();

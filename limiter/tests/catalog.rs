@@ -1,6 +1,6 @@
-//! Creating and deleting by many at once, over the states of several groups: whatever is
-//! interleaved, repeated or broken off, a name never exists in two groups, and can be created
-//! again.
+//! Concurrent creations and deletions across the states of several groups. However their steps are
+//! interleaved, retried or interrupted, a name never exists in two groups, and can always be
+//! created again.
 
 use std::collections::BTreeMap;
 
@@ -28,8 +28,7 @@ impl Group {
     }
 }
 
-/// What an agent does next. Each is one message to one group; between two of them anything may
-/// happen.
+/// An agent's next step: one message to one group. Anything may happen between two steps.
 #[derive(Debug, Clone)]
 enum Step {
     Claim { after: u64 },
@@ -53,10 +52,10 @@ struct World {
     groups: BTreeMap<&'static str, Group>,
     random: StdRng,
     requests: u64,
-    /// The highest fencing token that a resource of a name ever had.
+    /// The highest fencing token that was ever issued under each name.
     tokens: BTreeMap<&'static str, u64>,
     created: u64,
-    /// Claims that were sent to look first where the name had been.
+    /// The number of claims that were rejected until the sender checked the name's earlier groups.
     past: u64,
 }
 
@@ -83,7 +82,8 @@ impl World {
         from[self.random.random_range(0..from.len())]
     }
 
-    /// A new errand: to create a name somewhere, or to delete it where it is claimed.
+    /// Returns an agent with a new task: to create a name in some group, or to delete it from the
+    /// group that has claimed it.
     fn agent(&mut self) -> Agent {
         let (name, wanted) = (self.pick(&NAMES), self.pick(&PLACES));
         let claim = self.at("global").0.claim(&ResourceName::new(name).unwrap());
@@ -91,12 +91,12 @@ impl World {
             Some(claim) if self.random.random_bool(0.4) => {
                 Step::Delete { place: place(claim.placement.as_str()) }
             }
-            // A claim that is there already, perhaps long ago: its number is used as it was seen.
+            // Reuse an existing claim. Its number may be stale by the time the agent acts.
             Some(claim) if self.random.random_bool(0.5) => {
                 let (place, token) = (place(claim.placement.as_str()), claim.fencing_token);
                 Step::Create { place, claim: claim.number, token }
             }
-            // Somebody cleans up what may be half done.
+            // Clean up a creation that may have been interrupted.
             Some(claim) if self.random.random_bool(0.5) => {
                 Step::Fence { place: place(claim.placement.as_str()), claim: claim.number }
             }
@@ -106,7 +106,7 @@ impl World {
         Agent { name, wanted, step }
     }
 
-    /// Sends the agent's message; its next step, or none when it is done.
+    /// Sends the agent's message. Returns its next step, or `None` when it is done.
     fn act(&mut self, agent: &Agent) -> Option<Step> {
         let resource = ResourceName::new(agent.name).unwrap();
         match agent.step.clone() {
@@ -177,7 +177,8 @@ impl World {
         }
     }
 
-    /// A grant of the resource has a higher fencing token than any before, in whatever group.
+    /// Asserts that a grant has a higher fencing token than all earlier grants of the name, in any
+    /// group.
     fn grant(&mut self, name: &'static str, place: &str) {
         let acquire = ratequeue_limiter::Acquire {
             request: self.request(),

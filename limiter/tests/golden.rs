@@ -1,6 +1,6 @@
-//! Golden scripts: one scenario a file, in `tests/golden/<area>/<what it shows>`. The language is
-//! described in `language/mod.rs`; `UPDATE_GOLDENFILES=1` writes what the core answers into the
-//! files, to be read in the diff.
+//! Golden scripts: one scenario per file, in `tests/golden/<area>/<scenario>`. The language is
+//! described in `language/mod.rs`. `UPDATE_GOLDENFILES=1` writes the limiter's actual output into
+//! the files, so that it can be reviewed as a diff.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,11 +18,11 @@ use crate::language::fast::{self, Holders, Reporting};
 use crate::language::{self, Result, print};
 use crate::twins::Twins;
 
-/// Outcomes of one entry that are listed; more are counted.
+/// The most outcomes of one entry that are listed. Beyond that, they are only counted.
 const OUTCOMES_LISTED_MAX: usize = 12;
 /// Reports that `sync` applies before it fails.
 const REPORTS_MAX: usize = 5;
-/// So many scripts there are: one that is lost is missed.
+/// The expected number of scripts, so that a missing script fails the test.
 const SCRIPTS: usize = 354;
 
 struct Script {
@@ -31,7 +31,7 @@ struct Script {
     labels: print::Labels,
     /// The lease that each request key stands for.
     keys: BTreeMap<String, LeaseId>,
-    /// The commands of an entry that is being put together.
+    /// The commands of the entry that is being built.
     batch: Option<Vec<(String, Command)>>,
     serial: u64,
     holders: Holders,
@@ -53,7 +53,7 @@ impl Script {
         }
     }
 
-    /// Applies one entry, or adds to the one that is being put together.
+    /// Applies a command as one entry, or adds it to the entry that is being built.
     fn submit(&mut self, subject: String, command: Command) -> Result<String> {
         if let Some(batch) = &mut self.batch {
             batch.push((subject, command));
@@ -276,7 +276,7 @@ impl Script {
         Ok(line)
     }
 
-    /// Words that only look.
+    /// Runs the script commands that only read the state.
     #[expect(clippy::too_many_lines, reason = "one arm for each word")]
     fn look(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         let state = &mut self.twins.state;

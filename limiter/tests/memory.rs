@@ -1,5 +1,5 @@
-//! What the state keeps in memory for each thing, its name included: who has a million resources
-//! pays for a million times each byte.
+//! The state's memory use per object, including its name. With a million resources, each additional
+//! byte costs a megabyte.
 
 #![allow(
     clippy::unwrap_used,
@@ -18,7 +18,7 @@ use ratequeue_limiter::{
     RequestId, ResourceName, ResourceSpec, Settle, State, SyncBlocks, WaitMs, caps,
 };
 
-/// How many of each thing are made.
+/// The number of objects of each kind that a test creates.
 const MADE: u64 = 10_000;
 
 fn limits() -> BTreeMap<LimitName, LimitDraft> {
@@ -69,8 +69,8 @@ fn acquire(resource: &str, nth: u64) -> Command {
     })
 }
 
-/// Bytes that the state has grown by for each of the things that these commands make, one an entry,
-/// all at the same time.
+/// Returns the state's growth in bytes per object. Each command creates one object in its own
+/// entry, and all entries have the same log time.
 fn bytes_each(state: &mut State, at: LogTime, command: impl Fn(u64) -> Command) -> i64 {
     let grown = allocation_counter::measure(|| {
         for nth in 0..MADE {
@@ -82,7 +82,7 @@ fn bytes_each(state: &mut State, at: LogTime, command: impl Fn(u64) -> Command) 
     grown.bytes_current / i64::try_from(MADE).unwrap()
 }
 
-/// The growth for each thing by two checkpoints, which end the tracking of earlier changes.
+/// Returns the growth per object over two checkpoints, which end the tracking of earlier changes.
 fn bytes_after_checkpoints(state: &mut State) -> i64 {
     let freed = allocation_counter::measure(|| {
         for _ in 0..2 {
@@ -93,7 +93,7 @@ fn bytes_after_checkpoints(state: &mut State) -> i64 {
     freed.bytes_current / i64::try_from(MADE).unwrap()
 }
 
-/// Seldom is a bound so far away that it says nothing.
+/// Asserts that `bytes` is at most 50 below its bound, because a loose bound would prove nothing.
 fn assert_takes(what: &str, bytes: i64, bound: i64) {
     println!("{what}: {bytes} bytes");
     assert!((bound - 50..=bound).contains(&bytes), "{what} takes {bytes} bytes, not {bound}");
@@ -110,7 +110,7 @@ fn a_resource_stays_within_its_memory_bound_once_its_put_is_evicted() {
     assert_takes("an idle resource", made + given_back, 410);
 }
 
-/// Bytes that each thing takes once it was stored, and loaded again.
+/// Returns the bytes per object after the state is stored and loaded again.
 fn bytes_loaded(state: &State) -> i64 {
     let stored: Vec<_> =
         state.to_records().map(|pair| postcard::to_stdvec(&pair).unwrap()).collect();

@@ -1,6 +1,6 @@
-//! What is stored and hashed has a form of its own, which a new field of a command or a record does
-//! not change: replicas of different versions must have the same digest at the same entry, and a
-//! key that is repeated after an upgrade is no conflict.
+//! The stored and hashed form of commands and records must not change when they gain a field.
+//! Replicas of different versions must have the same digest at the same entry, and a request that
+//! is retried with the same key after an upgrade must not be a conflict.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +73,8 @@ fn acquire(key: &str, load: Load) -> Command {
     })
 }
 
-/// One entry each: of every command that clients send, with answers that are remembered.
+/// Applies each command that clients send in its own entry, including those whose responses are
+/// retained. Returns the digest after each entry.
 fn work(state: &mut State) -> Vec<u64> {
     let mut digests = Vec::new();
     let mut leases: Vec<LeaseId> = Vec::new();
@@ -127,7 +128,7 @@ fn work(state: &mut State) -> Vec<u64> {
         }),
     );
 
-    // The same key again, and time that lets leases expire.
+    // Retry with the same key, and advance the time so that leases expire.
     apply(
         state,
         acquire("b", Load::Map(BTreeMap::from([(LimitName::new("input").unwrap(), 7)]).into())),

@@ -150,7 +150,7 @@ mod tests {
         for round in 0..3 {
             for id in 0..2_000 {
                 index.insert(hash(&format!("{id}")), id);
-                // Another of the same hash.
+                // A second entry with the same hash.
                 index.insert(hash(&format!("{id}")), id + 1_000_000);
                 assert_eq!(
                     index.find(hash(&format!("{}", id / 2)), |found| found == id / 2),

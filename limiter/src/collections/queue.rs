@@ -395,7 +395,7 @@ impl LaneQueue {
 mod tests {
     use super::*;
 
-    /// Against the plainest model, over a fixed pseudo-random walk.
+    /// Compares the queue with a naive model, over a fixed pseudo-random sequence of operations.
     #[test]
     fn agrees_with_a_sorted_list() {
         let mut queue = Queue::default();

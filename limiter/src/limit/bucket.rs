@@ -194,7 +194,7 @@ mod tests {
         let mut bucket = Bucket::default();
         let mark = bucket.charge(RATES, 100, LogTime(0));
         bucket.charge(RATES, 98, LogTime(59_000_000));
-        // 98.3 of the first charge have drained by now: 1 whole unit is left to give back.
+        // 98.3 units of the first charge have drained by now, so 1 whole unit is left to refund.
         assert_eq!(bucket.refund(RATES, 100, mark, 100, LogTime(59_000_000)), 1);
     }
 

@@ -237,8 +237,8 @@ mod tests {
         );
     }
 
-    /// An old log may hold a number that is out of its bounds. It is read, and has the bytes that
-    /// it had.
+    /// An old log may contain a number that is out of bounds. It must still decode, and encode to
+    /// the same bytes.
     #[test]
     fn reads_a_number_from_an_old_log_unchecked() {
         let stored = postcard::to_stdvec(&(200_u8, 0_u64, u64::MAX)).unwrap();

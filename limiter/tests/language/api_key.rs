@@ -1,4 +1,4 @@
-//! The words of API keys.
+//! The script commands for API keys.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use ratequeue_limiter::{
 
 use super::{Result, number, number_next, request, take};
 
-/// A change of an API key, and what it is called.
+/// Parses a change to an API key, and returns it with its label.
 pub fn change(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<(String, ChangeKey)> {
     let verb = args.next_pos().ok_or("what is done to the key?")?.value.clone();
     let id = KeyId(number_next(args)?);
@@ -58,7 +58,7 @@ fn scope(text: &str) -> Result<Scope> {
     Ok(Scope { action, resources: vec![NamePattern::new(pattern)?] })
 }
 
-/// An API key: what tells it from others, and which secrets it has.
+/// Formats an API key: its identifying fields and its secrets.
 pub fn show(key: &ApiKey) -> String {
     let scopes = key.scopes.iter().map(|scope| {
         let patterns: Vec<_> = scope.resources.iter().map(NamePattern::as_str).collect();

@@ -214,12 +214,12 @@ pub fn resource(args: &mut ArgumentConsumer<'_>) -> Result<ResourceName> {
     })
 }
 
-/// The request id of a change: the one given, or one of its own.
+/// Returns the request id of a change: the `id` argument, or a generated id.
 fn request(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<RequestId> {
     Ok(RequestId::new(&take(args, "id").map_or_else(|| format!("change-{serial}"), str::to_owned))?)
 }
 
-/// A put; the error is what is wrong with the resource.
+/// Parses a put. Returns the validation error if the resource is invalid.
 pub fn put(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PutResource> {
     let (resource, request, condition) =
         (resource(args)?, request(args, serial)?, condition(args)?);
@@ -391,7 +391,7 @@ pub fn acquire(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Acquire> 
     Ok(Acquire { metadata: logged(metadata)?, ..acquire })
 }
 
-/// A value as the log of an old version may hold it: also one that is out of its bounds.
+/// Decodes a value without checking its bounds, as if from the log of an old version.
 fn logged<T: DeserializeOwned>(
     value: impl IntoDeserializer<'static, serde::de::value::Error>,
 ) -> Result<T> {

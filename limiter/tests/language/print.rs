@@ -35,7 +35,7 @@ fn ms(ms: u64) -> String {
     time(ms * 1000)
 }
 
-/// How charges were corrected, after a comma.
+/// Formats the refunds and debits, with a leading comma.
 fn corrected(refunded: &[(LimitName, u64)], debited: &[(LimitName, u64)]) -> String {
     let both = [("refunded", refunded), ("debited", debited)].into_iter();
     let made = both.filter(|(_, units)| !units.is_empty());
@@ -210,7 +210,7 @@ fn paused(paused: Option<&PauseView>) -> String {
     paused.map_or(String::new(), |view| format!(", {}", pause(view)))
 }
 
-/// What a caller said of a lease, for the view of one.
+/// Formats the parameters with which the client requested a lease.
 pub fn said(view: &LeaseView) -> String {
     let load = match &view.load {
         Load::Scalar(load) => load.to_string(),
@@ -309,7 +309,7 @@ pub fn resource(view: &ResourceView) -> String {
     lines.join("\n")
 }
 
-/// How a resource stands.
+/// Formats the current usage of a resource.
 pub fn usage(usage: &ResourceUsage) -> String {
     let mut line = format!("held {}{}", usage.held, paused(usage.paused.as_ref()));
     if usage.blocks > 0 {
@@ -375,7 +375,8 @@ pub fn outcome(outcome: &Outcome) -> String {
 }
 
 impl Labels {
-    /// Names a lease after its request; a key that names another one already is marked.
+    /// Labels a lease with its request key. Appends a prime if another lease already has that
+    /// label.
     pub fn name(&mut self, id: LeaseId, key: &str) {
         if self.0.contains_key(&id) {
             return;

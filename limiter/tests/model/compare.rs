@@ -1,4 +1,4 @@
-//! What the core answers and reports, against what the model says.
+//! Compares the core's outcomes and events with the model's.
 
 use ratequeue_limiter::{
     Applied, Blocked, EventKind, LeaseId, LeaseState, Outcome, Refusal, Reply,
@@ -11,7 +11,8 @@ use crate::steps::ALL_NAMES;
 use crate::steps::translate::permit_id;
 
 impl Run {
-    /// The same lease of both, also when it is new.
+    /// Checks that a lease of the model and an id of the core correspond. Records the id of a new
+    /// lease.
     fn same_lease(&mut self, lease: usize, id: LeaseId) -> Result<(), String> {
         if lease == self.ids.len() {
             ensure(!self.ids.contains(&id), || format!("{id} was given out twice"))?;
@@ -74,7 +75,7 @@ impl Run {
         ensure(fits, || format!("should be {answer:?}, is {outcome:?}"))
     }
 
-    /// What happened to the leases of each resource, in order.
+    /// Compares the lease events of each resource, in order.
     pub fn compare_events(&self, applied: &Applied) -> Result<(), String> {
         for name in ALL_NAMES {
             let mine = self
@@ -153,7 +154,7 @@ pub fn refused(refusal: &Refusal) -> Result<Answer, String> {
             Answer::Budget(refusal.budget.clone(), Box::new(refused(&refusal.fault.refusal())?))
         }
         Refusal::Unpriced(_) => Answer::Unpriced,
-        // The model has no claims: `catalog.rs` has.
+        // The model has no name claims. `catalog.rs` tests them.
         Refusal::TooManyResources
         | Refusal::TooManyLeases
         | Refusal::KeyNotFound

@@ -1,13 +1,13 @@
-//! Kinds of answers and events, counted: a run that did little proves little.
+//! Counts the kinds of outcomes and events, because a run that covers few of them proves little.
 
 use std::collections::BTreeMap;
 
 use crate::naive::{Answer, Happens, LeaseStage};
 
-/// How often each kind of answer and event came.
+/// The number of times that each kind of outcome and event occurred.
 pub type Tally = BTreeMap<&'static str, u64>;
 
-/// What a long run must have seen, each at least once in a thousand sequences.
+/// The cases that a long run must cover, each at least once per 500 sequences.
 pub const KINDS: [&str; 77] = [
     "waiting",
     "held",
@@ -88,7 +88,7 @@ pub const KINDS: [&str; 77] = [
     "doubling ended",
 ];
 
-/// The same for a run with budgets, prices, daily usage and early rejection.
+/// The cases that a run with budgets, prices, daily usage and early rejection must cover.
 pub const BILLING_KINDS: &[&str] = &[
     "budget charged",
     "budget named twice",

@@ -1,19 +1,18 @@
 //! Random commands against a naive model, with every invariant checked after every step.
 //!
 //! `RATEQUEUE_MODEL_SEQUENCES` (10,000), `RATEQUEUE_MODEL_COMMANDS` (80) and `RATEQUEUE_MODEL_SEED`
-//! (1) change the run. A failure prints its seed and the steps that are left once all that do not
-//! matter are taken out.
+//! (1) configure the run. A failure prints its seed, and its steps after shrinking.
 //!
 //! ```text
-//!   steps/      random steps, in words that do not depend on the state
-//!   naive/      the model: what each command must come to
-//!   run.rs      takes the steps in the model and in the core, and compares
-//!   compare.rs  answers and events
-//!   state.rs    what the state shows
+//!   steps/      random steps, described independently of the state
+//!   naive/      the model: the expected outcome of each command
+//!   run.rs      applies the steps to the model and to the core, and compares them
+//!   compare.rs  the comparison of outcomes and events
+//!   state.rs    the state's invariants and views
 //!   billing.rs  bills, budgets and daily usage
-//!   history/    what must hold whatever the model says
+//!   history/    invariants of the event history, independent of the model
 //!   adaptive/   adaptive resources and the lanes of level 5, which are checked against bounds instead of the model
-//!   kinds.rs    what a long run must have seen
+//!   kinds.rs    the cases that a long run must cover
 //! ```
 
 #![allow(
@@ -60,7 +59,7 @@ fn outcome(steps: &[Step], check: Check<'_>) -> Result<Tally, String> {
     })
 }
 
-/// Takes out, as long as it goes on failing, whatever can be taken out.
+/// Shrinks a failing sequence: removes steps and commands for as long as it still fails.
 fn shortened(mut steps: Vec<Step>, check: Check<'_>) -> Vec<Step> {
     loop {
         let before = steps.iter().map(|step| 1 + step.commands.len()).sum::<usize>();
@@ -129,7 +128,7 @@ fn sequences(
     }
 
     println!("{total:?}");
-    // A run that did little proves little.
+    // Check the coverage: the run proves little unless each case occurred.
     for kind in kinds.iter().filter(|_| count >= 500) {
         let seen = total.get(kind).copied().unwrap_or(0);
         assert!(seen * 500 >= count, "only {seen} times in {count} sequences: {kind}");
@@ -142,7 +141,7 @@ fn seeds(divisor: u64) -> Range<u64> {
     first..first + setting("RATEQUEUE_MODEL_SEQUENCES", 10_000).div_ceil(divisor)
 }
 
-/// Every second sequence, so that two tests share the work.
+/// Runs every second sequence, so that two tests share the work.
 fn against_the_model(from: usize) {
     let check = |steps: &[Step], seed| {
         run(steps, steps::level(seed), with_twins(seed)).map(|(tally, _)| tally)

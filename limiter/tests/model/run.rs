@@ -1,4 +1,4 @@
-//! One run: each step taken by the model and by the core, and everything compared after it.
+//! One run: applies each step to the model and to the core, and compares them after it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,30 +13,30 @@ use crate::twins::Twins;
 
 pub struct Run {
     pub state: State,
-    /// States that are rebuilt, and checkpointed, all the time; only now and then, since they take
-    /// theirs.
+    /// States that are continually rebuilt and checkpointed. They are slow, so only some runs have
+    /// them.
     twins: Option<Twins>,
     pub model: Model,
     pub history: History,
     index: u64,
     /// The core's id of each lease of the model.
     pub ids: Vec<LeaseId>,
-    /// What concurrency limits may hold beyond their quota, because they were lowered: resource,
-    /// limit.
+    /// The cost that a concurrency limit may hold beyond its quota because the quota was lowered,
+    /// by resource and limit.
     pub excess: BTreeMap<(usize, &'static str), u64>,
     tally: Tally,
     /// The sum of the digests after every entry.
     digests: u64,
 }
 
-/// The most ticks that a state may need to come to rest.
+/// The most ticks that a state may need to become idle.
 const TICKS_MAX: usize = 500;
 
 pub fn ensure(holds: bool, text: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(text()) }
 }
 
-/// The same state, put together from its records.
+/// Returns a copy of the state, rebuilt from its records.
 pub fn rebuilt(state: &State) -> Result<State, String> {
     State::from_records(state.to_records()).map_err(|bad| bad.to_string())
 }
@@ -184,8 +184,8 @@ impl Run {
         ensure(next <= tick && tick <= latest, || format!("due {next:?}, but a tick at {tick:?}"))
     }
 
-    /// Time alone changes something when it is due, whatever commands come then: a leader that is
-    /// told too early would write one entry after the other for nothing.
+    /// Checks that an empty entry at the due time changes something. If the state reported a due
+    /// time too early, the leader would keep appending useless ticks.
     fn acts_alone_at(&self, due: LogTime) -> Result<(), String> {
         let mut alone = rebuilt(&self.state)?;
         let applied = alone.apply(self.index + 1, due, Vec::new());
@@ -212,7 +212,8 @@ impl Run {
         ensure(acts, || format!("nothing happens at the due time {due}"))
     }
 
-    /// The leases that requests stand for now; of those forgotten too, which must not be found.
+    /// Maps each request to its latest lease. Includes evicted leases, which the core must not
+    /// find.
     fn targets(&self) -> BTreeMap<u64, usize> {
         self.model
             .leases
@@ -223,7 +224,7 @@ impl Run {
     }
 }
 
-/// Without clients the ticks come to an end, and no lane or unpaused instance is left.
+/// Checks that without clients the ticks eventually stop, and no lane or unpaused instance is left.
 pub fn comes_to_rest(state: &mut State, index: u64) -> Result<(), String> {
     for (index, number) in (index + 1..).zip(100..).take(TICKS_MAX) {
         let begin = |calendar: &core::Calendar| {

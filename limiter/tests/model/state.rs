@@ -1,4 +1,4 @@
-//! What must hold of the state after every step, and what it shows.
+//! Checks the state's invariants and views after every step.
 
 use ratequeue_limiter::{Applied, Cost, LeaseId, LogTime, Phase};
 

@@ -1,6 +1,6 @@
-//! One log applied to three states that must never differ: one that lives on, one that is rebuilt
-//! from its records before every entry, and one whose checkpoints are carried away in small pieces
-//! and put together again.
+//! Applies one log to three states that must never differ. The first is never rebuilt. The second
+//! is rebuilt from its records before every entry. The third is checkpointed in small pieces, which
+//! are then reassembled.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use ratequeue_limiter::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Records handed out at a time: few, so that a checkpoint spans many entries.
+/// The number of records drained at a time. It is small, so that a checkpoint spans many entries.
 const PIECE: usize = 2;
 
 /// The three states, and the log index they are at.
@@ -32,7 +32,8 @@ impl Twins {
         }
     }
 
-    /// Applies one entry to all three; an error says in what they differ, or which invariant broke.
+    /// Applies one entry to all three states. An error describes their difference or the broken
+    /// invariant.
     pub fn apply(&mut self, stamp: LogTime, commands: Vec<Command>) -> Result<Applied, String> {
         self.index += 1;
         self.rebuilt = rebuild(self.rebuilt.to_records())?;
@@ -62,16 +63,16 @@ impl Twins {
         Ok(applied)
     }
 
-    /// Puts every state together from its records, as after a restart.
+    /// Rebuilds every state from its records, as after a restart.
     pub fn reload(&mut self) -> Result<(), String> {
         self.state = rebuild(self.state.to_records())?;
         self.checkpointed = Checkpointed::new(rebuild(self.checkpointed.state.to_records())?);
         Ok(())
     }
 
-    /// Carries the checkpoint under way, and one more into either slot, to their ends.
+    /// Completes the checkpoint in progress, and one more checkpoint in each slot.
     pub fn finish(&mut self) -> Result<(), String> {
-        // Some are given up on the way.
+        // Count completed checkpoints, because some are aborted.
         let wanted = self.checkpointed.done + 3;
         while self.checkpointed.done < wanted {
             self.checkpointed.step()?;
@@ -90,7 +91,7 @@ struct Checkpointed {
     begun: u64,
 }
 
-/// The records of a slot, and which state they are; without a period nobody knows.
+/// The records of a slot, and their checkpoint generation. Without one, the contents are unknown.
 #[derive(Default)]
 struct Slot {
     records: BTreeMap<RecordKey, Record>,
@@ -98,7 +99,7 @@ struct Slot {
 }
 
 impl Checkpointed {
-    /// A state that was just loaded from one slot; of the other nothing is known.
+    /// Wraps a state that was just loaded from one slot. The other slot's contents are unknown.
     fn new(state: State) -> Self {
         let loaded = Slot {
             records: state.to_records().collect(),
@@ -124,7 +125,7 @@ impl Checkpointed {
             };
         }
 
-        // Now and then a checkpoint is given up half way. Its slot is worth nothing then.
+        // Occasionally abort a checkpoint halfway, which invalidates its slot.
         if self.begun % 5 == 3 && slot.records.len() > 3 {
             self.state.abandon();
             self.cut = None;
@@ -146,7 +147,7 @@ impl Checkpointed {
         Ok(())
     }
 
-    /// Cuts the next checkpoint, into what its slot holds.
+    /// Begins the next checkpoint, incrementally if its slot's contents are known.
     fn begin(&mut self) -> Result<(), String> {
         self.begun += 1;
         let slot = &mut self.slots[self.turn];

@@ -70,7 +70,7 @@ mod tests {
             assert_eq!(next_epoch(highest), first, "{highest}");
             assert!(first - highest >= N / 2);
         }
-        // JSON readers that have floats only know them exactly up to here.
+        // JSON parsers that use floats represent integers exactly only up to 2^53.
         const { assert!(N * 2_000 < 1 << 53) };
     }
 

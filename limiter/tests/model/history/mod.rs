@@ -1,10 +1,11 @@
-//! What must hold on the recorded history of any run, whoever says what should have happened.
+//! Invariants that the event history of any run must satisfy, independently of the model's
+//! outcomes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ratequeue_limiter::{Event, EventKind, GrantPath, LeaseId, LeaseState, LogTime, ResourceName};
 
-/// What is known of a lease without asking the core.
+/// The facts about a lease that are known without querying the core.
 #[derive(Debug, Clone, Copy)]
 pub struct KnownLease {
     pub priority: u8,
@@ -13,9 +14,9 @@ pub struct KnownLease {
     pub is_pooled: bool,
     pub deadline: LogTime,
     pub until: LogTime,
-    /// By when it had to be claimed.
+    /// The deadline for claiming its grant.
     pub claim_until: Option<LogTime>,
-    /// Its caller was away, and its queue waits for no claims.
+    /// True if its client had disconnected, and its queue does not wait for claims.
     pub may_be_overtaken: bool,
 }
 
@@ -39,7 +40,7 @@ fn ensure(holds: bool, text: impl FnOnce() -> String) -> Result<(), String> {
 }
 
 impl History {
-    /// Takes the events of an entry in. `known` tells what was asked for with a lease.
+    /// Records the events of an entry. `known` returns the parameters of a lease.
     pub fn record(
         &mut self,
         now: LogTime,
@@ -70,8 +71,8 @@ impl History {
         Ok(())
     }
 
-    /// What an event says of the queue and the holders after it. A lease that is passed over
-    /// does not count as waiting.
+    /// Checks an event's counts of waiting and held leases. A lease that is passed over does not
+    /// count as waiting.
     fn counted(&self, event: &Event, of: &impl Fn(LeaseId) -> KnownLease) -> Result<(), String> {
         let Some(standing) = event.standing else { return Ok(()) };
         let (mut waiting, mut held) = (0..=0, 0);
@@ -178,7 +179,7 @@ impl History {
         Ok(())
     }
 
-    /// The held leases of a deleted resource are forgotten without an event of their own.
+    /// Drops the held leases of a deleted resource, which get no events.
     fn deleted(&mut self, resource: &ResourceName) {
         self.leases
             .retain(|_, seen| !seen.places.contains(resource) || seen.state != LeaseState::Held);

@@ -215,7 +215,7 @@ fn patch_billing(spec: &mut Spec, change: BillingChange) {
     }
 }
 
-/// Applies a patch; false when the result makes no sense.
+/// Applies a patch. Returns false if the result is invalid.
 fn patched(spec: &mut Spec, name: &'static str, change: &Change) -> bool {
     if let Change::ClaimMs(claim_ms) = change {
         spec.claim_ms = claim_ms.unwrap_or(5_000);

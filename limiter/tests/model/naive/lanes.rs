@@ -16,7 +16,7 @@ type Times = BTreeMap<u8, u64>;
 /// A waiter's priority, virtual finish time and number. The lowest goes first.
 type Turn = (u8, u64, usize);
 
-/// The lanes of a resource. Their counters are never forgotten.
+/// The lanes of a resource. Their counters are never evicted.
 #[derive(Debug, Default)]
 pub struct Lanes {
     /// True while the resource keeps virtual times.

@@ -183,7 +183,8 @@ impl Model {
                 }
                 return Answer::Expired;
             }
-            // Cancelled by silence, released or given up: the answer stays the same.
+            // A release of a lease that was already released or cancelled always gets the same
+            // response.
             LeaseStage::Released | LeaseStage::Cancelled => {
                 let cancelled = Answer::Released { life: LeaseStage::Cancelled, refunded, debited };
                 return self.leases[lease].released.clone().unwrap_or(cancelled);

@@ -1,18 +1,17 @@
-//! A limit of the model: its whole history, and what that comes to, worked out anew for every
-//! question.
+//! A limit in the model. It stores its whole history, and recomputes the usage for every query.
 
 use crate::steps::{Cost, Kind, Limit, Load};
 
-/// Something that happened under a rate.
+/// An event in the history of a rate limit.
 #[derive(Debug, Clone)]
 enum Happened {
-    /// Charged to a lease, or to nobody.
+    /// A charge to a lease, or a debit without a lease.
     Charge { lease: Option<usize>, units: u64 },
-    /// Given back by a lease.
+    /// A refund by a lease.
     Refund { lease: usize, units: u64 },
     /// Carried over from another window or algorithm, scaled.
     Carry { scaled: u128 },
-    /// Taken from the front of a bucket, whoever was charged for it.
+    /// Units removed from the front of a bucket, regardless of their lease.
     Drain { scaled: u128 },
     /// From now on the bucket drains at this quota.
     Quota { quota: u64 },
@@ -22,15 +21,14 @@ enum Happened {
 #[derive(Debug, Clone)]
 pub struct Tracked {
     pub spec: Limit,
-    /// Of the limit: another one after it was removed and made again.
+    /// Identifies the limit. It changes when the limit is removed and created again.
     pub uid: u64,
-    /// Of the history: another one after the window or the algorithm changed.
+    /// Identifies the history. It changes with the window or the algorithm.
     pub era: u64,
     /// Unused units of the release under way that are not refunded yet.
     pub surplus: u64,
     history: Vec<(u64, Happened)>,
-    /// What was granted since the limit was changed last, less what was given back: when, to whom,
-    /// how much.
+    /// The grants since the limit last changed, less their refunds, as (time, lease, units).
     grants: Vec<(u64, usize, u64)>,
     /// The calendar resets so far. Each also begins an era.
     resets: u64,
@@ -39,7 +37,7 @@ pub struct Tracked {
     pub provider_limit: Option<u64>,
 }
 
-/// What a lease was charged under a limit.
+/// A lease's charge under a limit.
 #[derive(Debug, Clone)]
 pub struct Charged {
     pub uid: u64,
@@ -179,8 +177,8 @@ impl Tracked {
         (self.debited, self.provider_limit) = (None, None);
     }
 
-    /// The fluid of a bucket, oldest first: whose, and how much is left of it, scaled by the
-    /// window.
+    /// Returns the contents of a bucket, oldest first, as (lease, remaining units). The units are
+    /// scaled by the window.
     fn fluid(&self, now: u64) -> Vec<(Option<usize>, u128)> {
         let scale = u128::from(window_us(&self.spec));
         let mut queue: Vec<(Option<usize>, u128)> = Vec::new();
@@ -211,7 +209,7 @@ impl Tracked {
         self.fluid(now).iter().map(|(_, scaled)| scaled).sum()
     }
 
-    /// What still counts in a window: when it happened, whose it is, and how much of it.
+    /// Returns the charges that still count in a window, as (time, lease, units).
     fn counting(&self, now: u64) -> Vec<(u64, Option<usize>, u64)> {
         let mut counting: Vec<(u64, Option<usize>, u64)> = Vec::new();
         for (at, happened) in &self.history {
@@ -230,7 +228,7 @@ impl Tracked {
         counting
     }
 
-    /// Units in use, rounded up. `held` is what the held leases cost now.
+    /// Returns the units in use, rounded up. `held` is the current cost of the held leases.
     pub fn used(&self, held: u64, now: u64) -> u64 {
         self.own_used(held, now).max(self.debited(now).map_or(0, |debited| debited.used(0, now)))
     }
@@ -377,7 +375,7 @@ impl Tracked {
         units
     }
 
-    /// Forgives what a bucket owes beyond one quota.
+    /// Caps a bucket's debt at one quota.
     pub fn cap_backlog(&mut self, now: u64) {
         self.debited_mut(now).into_iter().for_each(|debited| debited.cap_backlog(now));
         if self.spec.kind == Kind::Bucket {
@@ -423,8 +421,8 @@ impl Tracked {
         }
     }
 
-    /// The promise of the algorithm, on what was granted: for all intervals that end with the last
-    /// grant.
+    /// Checks the algorithm's bound on the granted units, for every interval that ends with the
+    /// last grant.
     fn check_bound(&self) {
         let Some((now, _, _)) = self.grants.last().copied() else { return };
         let window = window_us(&self.spec);
@@ -449,7 +447,7 @@ impl Tracked {
         }
     }
 
-    /// Takes a new spec and carries over what is in use.
+    /// Applies a new spec, and carries over the usage.
     pub fn respec(&mut self, spec: Limit, now: u64) {
         let old = std::mem::replace(&mut self.spec, spec);
         self.grants.clear();
@@ -495,7 +493,8 @@ impl Tracked {
     }
 }
 
-/// The last in the queue takes its own out. For any other the queue moves up, as if it had drained.
+/// Refunds units to a bucket. The newest charge shrinks directly. A refund of any other charge is
+/// taken from the front, as if it had drained.
 fn give_back(queue: &mut Vec<(Option<usize>, u128)>, lease: usize, scaled: u128) {
     match queue.iter_mut().rev().find(|(_, left)| *left > 0) {
         Some((of, left)) if *of == Some(lease) => *left -= scaled,

@@ -1,8 +1,8 @@
 //! The plainest model of the contract: plain vectors, no index, no schedule, and no code of the
 //! core.
 //!
-//! It says what each command must come to and what must happen to every lease. It has no bound on
-//! its work; the steps are few enough that the core's bounds are not reached.
+//! It predicts the outcome of each command and the events of every lease. Its work per entry is
+//! unbounded, but the sequences are too short to reach the core's bounds.
 
 pub mod bill;
 mod blocks;
@@ -43,7 +43,7 @@ pub enum LeaseStage {
     Lapsed,
 }
 
-/// Whether the caller of a lease is there.
+/// The connection state of a lease's client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Presence {
     Attached,
@@ -51,7 +51,7 @@ pub enum Presence {
     PassedOver,
 }
 
-/// What a command comes to, without numbers that are estimates.
+/// The outcome of a command, without the numbers that are estimates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     Waiting(usize),
@@ -101,7 +101,7 @@ pub enum Answer {
     Permits(Vec<usize>),
 }
 
-/// What happens to a lease.
+/// An event of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Happens {
     Queued,
@@ -130,7 +130,7 @@ pub struct Lease {
     pub passed_over: bool,
     pub claim_until: Option<u64>,
     charges: BTreeMap<&'static str, Charged>,
-    /// Why a waiting lease ended, as its request is answered.
+    /// The reason why a waiting lease ended, as reported to its request.
     why: Option<Answer>,
     released: Option<Answer>,
     pub ended_at: u64,
@@ -195,9 +195,9 @@ pub struct Model {
     pub resources: Vec<Resource>,
     memos: Vec<RememberedRequest>,
     limits_made: u64,
-    /// The leases that requests stood for when the entry began: what a release in it speaks of.
+    /// Each request's lease at the start of the entry. A release in the entry refers to that lease.
     pub targets: BTreeMap<u64, usize>,
-    /// What happened in the entry under way: resource, lease, what.
+    /// The events of the current entry, as (resource, lease, event).
     pub events: Vec<(usize, usize, Happens)>,
     /// Rare situations that the entry has met, for the tally.
     pub seen: Vec<&'static str>,
@@ -248,7 +248,7 @@ impl Model {
         ids.into_iter().for_each(|id| self.visit(id));
     }
 
-    /// Forgets what is old, at the end of an entry, at most `steps` records.
+    /// Evicts at most `steps` old records at the end of an entry.
     pub fn end(&mut self, steps: usize) {
         for _ in 0..steps {
             let lease = (0..self.leases.len())
@@ -288,13 +288,13 @@ impl Model {
         self.resources.iter().position(|resource| resource.name == name && !resource.deleted)
     }
 
-    /// The lease that a request stands for now.
+    /// Returns the current lease of a request.
     pub fn of_request(&self, request: u64) -> Option<usize> {
         let is_known = |lease: &Lease| !lease.forgotten && !lease.is_unkeyed;
         self.leases.iter().position(|lease| lease.acquire.request == request && is_known(lease))
     }
 
-    /// Who waits for a turn, in order.
+    /// Returns the waiters in queue order, without those that were passed over.
     pub fn queue(&self, resource: usize) -> Vec<usize> {
         self.places(resource, |presence| presence != Presence::PassedOver)
     }
@@ -310,7 +310,7 @@ impl Model {
         queue
     }
 
-    /// What the held leases cost under a limit.
+    /// Returns the total cost of the held leases under a limit.
     pub fn held_cost(&self, resource: usize, name: &str) -> u64 {
         let spec = &self.resources[resource].limits[name].spec;
         let held = self.leases.iter().filter(|lease| {
@@ -334,7 +334,7 @@ impl Model {
         is_possible && limit.fits(needed + reserved, self.held_cost(id, name), self.now)
     }
 
-    /// What must be free: of a load of 0 one unit, which is not charged.
+    /// Returns the units that must be free. A load of 0 needs one free unit, which is not charged.
     fn needed(&self, limit: &Limit, load: &Load) -> u64 {
         let cost = cost(limit, load);
         let is_mentioned = limit.cost != Cost::Spend;

@@ -1,4 +1,4 @@
-//! Templates. Every instance is converted at once, and none is ever forgotten.
+//! Templates. Every instance is converted at once, and none is ever evicted.
 
 use super::{LeaseStage, Model};
 use crate::steps::{ALL_NAMES, TEMPLATES};

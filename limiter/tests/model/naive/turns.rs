@@ -1,10 +1,10 @@
-//! What time and the callers do to the leases of a queue, and whose turn it is then.
+//! The effects of timeouts and client disconnects on a queue's leases, and the grants that follow.
 
 use super::shares::Correction;
 use super::{Answer, Lease, LeaseStage, Model, Presence};
 
 impl Model {
-    /// What time has done to a resource, and then the turns of its queue.
+    /// Ends a resource's overdue leases, and then grants the waiters that fit.
     pub(super) fn settle(&mut self, id: usize) {
         if self.resources[id].deleted {
             return self.drain(id);
@@ -81,7 +81,7 @@ impl Model {
         self.touch_pool(lease);
     }
 
-    /// Nobody has claimed it: what it was charged is given back as far as it counts.
+    /// Ends a grant that no client has claimed, and refunds the charges that still count.
     pub(super) fn lapse(&mut self, lease: usize) {
         let id = self.leases[lease].resource;
         let mut refunded = Vec::new();
@@ -100,7 +100,7 @@ impl Model {
         self.end_lease(lease, LeaseStage::Lapsed, None);
     }
 
-    /// Another call has come for a lease.
+    /// Attaches another request to a lease.
     pub(super) fn call_for(&mut self, lease: usize, call: u64) {
         self.keep_alive(Some(lease));
         if !matches!(self.leases[lease].life, LeaseStage::Waiting | LeaseStage::Held) {
@@ -114,8 +114,8 @@ impl Model {
         let claimed = self.leases[lease].claim_until.take().is_none();
         let was = std::mem::replace(&mut self.leases[lease].presence, Presence::Attached);
 
-        // A lease that is held and claimed may be another caller's: the end of a further call says
-        // nothing of that one.
+        // A lease that is held and claimed may belong to another client. If this request
+        // disconnects, that must not affect the other client.
         if held && claimed && self.leases[lease].call != call {
             self.leases[lease].call = 0;
         } else if call != 0 || was != Presence::Attached || !claimed {
@@ -132,7 +132,7 @@ impl Model {
         self.turns(id);
     }
 
-    /// A call for a lease has ended without an answer.
+    /// Detaches a request that ended without a response.
     pub(super) fn detach(&mut self, lease: usize) {
         let id = self.leases[lease].resource;
         let claim_ms = self.resources[id].spec.claim_ms;

@@ -1,4 +1,4 @@
-//! The steps of a seed.
+//! Generates the steps for a seed.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub(super) struct Dice {
     pub features: Features,
     requests: u64,
     pub acquires: Vec<Acquire>,
-    /// Large and slow rates only, so that there is much to give back.
+    /// If set, all rates are large and slow, so that there is much to refund.
     roomy: bool,
     pub level: u32,
     pub puts: BTreeMap<&'static str, Spec>,
@@ -273,7 +273,7 @@ impl Dice {
         Command::Acquire(acquire, call)
     }
 
-    /// Few numbers, so that they meet.
+    /// Picks from only a few call numbers, so that they often collide.
     fn call(&mut self) -> u64 {
         if self.level == 1 { 0 } else { self.pick(&[1, 1, 1, 2, 2, 0]) }
     }
@@ -351,7 +351,7 @@ impl Dice {
             limits.insert(self.pick(&LIMITS), self.limit());
         }
 
-        // Few resources count a dimension: they refuse most loads.
+        // Few resources count a dimension, because such a resource rejects most loads.
         if !self.one_in(4) {
             for limit in limits.values_mut().filter(|limit| limit.cost == Cost::DimensionA) {
                 limit.cost = Cost::Load;

@@ -1,9 +1,7 @@
-//! Random steps: small quotas, short windows and few names, so that leases get into each other's
-//! way.
+//! Random steps with small quotas, short windows and few names, so that leases contend.
 //!
-//! A step says what to do in words that do not depend on the state ("release the lease of request
-//! r7", "go to the next due time"), so that a failing list of steps can be shortened and still
-//! means something.
+//! A step is described independently of the state ("release the lease of request r7", "go to the
+//! next due time"), so that a failing list of steps stays meaningful when it is shrunk.
 
 mod adaptive;
 mod billing;
@@ -20,7 +18,7 @@ pub use dice::{level, steps, steps_at};
 
 /// The names that can be resources. Templates match the last two.
 pub const NAMES: [&str; 4] = ["x", "y", "u:a", "u:b"];
-/// The same, followed by the budgets.
+/// [`NAMES`], followed by the names of the budgets.
 pub const ALL_NAMES: [&str; 9] =
     ["x", "y", "u:a", "u:b", "t:a", "t:b", "t:b%7C1", "t:default", "team"];
 /// The stored names of the templates and their prefixes, outermost first. The last two make budgets.
@@ -41,7 +39,7 @@ pub fn is_template(name: &str) -> bool {
     name.starts_with('*')
 }
 
-/// What a limit limits, as the model sees it.
+/// The algorithm of a limit in the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Window,
@@ -51,7 +49,7 @@ pub enum Kind {
     Fixed(&'static str),
 }
 
-/// What an acquire costs.
+/// The quantity that a limit counts for an acquire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cost {
     One,
@@ -79,7 +77,7 @@ pub enum TrueUp {
 pub struct Limit {
     pub kind: Kind,
     pub quota: u64,
-    /// Kept, and of no meaning, for concurrency.
+    /// Stored but unused for a concurrency limit.
     pub window_ms: u64,
     pub burst: Option<u64>,
     pub cost: Cost,
@@ -196,7 +194,7 @@ pub enum Change {
     Cost(Cost),
     Add(Limit),
     Remove,
-    /// Of the resource.
+    /// Sets the resource's `claim_ms`.
     ClaimMs(Option<u64>),
     Lane(&'static str, LaneChange),
     Fast(bool),
@@ -307,7 +305,7 @@ pub enum Command {
         resource: &'static str,
         force: bool,
     },
-    /// By a call of this number; 0 is none.
+    /// An acquire and its call number, or 0 for none.
     Acquire(Acquire, u64),
     Reattach {
         request: u64,
@@ -369,19 +367,19 @@ pub enum Condition {
     Version(u64),
 }
 
-/// How log time goes on before a step.
+/// The advance of log time before a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Advance {
     By(u64),
     Back(u64),
-    /// To the next due time, less so many microseconds.
+    /// To this many microseconds before the next due time.
     Due(u64),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
     pub advance: Advance,
-    /// Put the state together from its records first.
+    /// If set, the state is first rebuilt from its records.
     pub reload: bool,
     pub commands: Vec<Command>,
 }

@@ -1,4 +1,4 @@
-//! Steps in the words of the core.
+//! Translates steps into the core's commands.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
