@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_port_alone_is_every_interface_of_both_families() {
+    async fn a_port_alone_binds_every_interface_of_both_families() {
         let listeners = listen(":0").bind().await.unwrap();
         for ip in [
             IpAddr::from(Ipv4Addr::LOCALHOST),
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_is_each_of_its_addresses() {
+    async fn a_name_binds_each_of_its_addresses() {
         let listeners = listen("localhost:0").bind().await.unwrap();
         let port = listeners.address().port();
         for address in resolve::addresses(&Host::localhost(), port).await.unwrap() {
@@ -322,7 +322,7 @@ mod tests {
 
     /// 192.0.2.1 is in TEST-NET-1 (RFC 5737), so it is not local.
     #[tokio::test]
-    async fn one_address_that_is_not_here_is_no_failure_when_another_is() {
+    async fn a_non_local_address_is_skipped_if_another_binds() {
         let [here, there] = [Ipv4Addr::LOCALHOST, Ipv4Addr::new(192, 0, 2, 1)]
             .map(|ip| SocketAddr::new(ip.into(), 0));
         let (first, rest) = bind_each(vec![there, here]).unwrap();

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_is_too_late_is_forgotten() {
+    async fn a_stale_lookup_result_is_discarded() {
         let (resolver, Host::Name(name)) = (Arc::new(Resolver::default()), Host::localhost())
         else {
             unreachable!()

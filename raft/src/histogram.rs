@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_counts_up_to_each_bound_that_is_not_below_it() {
+    fn bucket_counts_are_cumulative_and_include_their_bound() {
         let histogram = AtomicHistogram::new(&[1, 10, 100]);
         for value in [0, 1, 2, 10, 11, 100, 101, 5_000] {
             histogram.record(value);
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_stands_still_is_no_time() {
+    fn a_negative_duration_is_recorded_as_zero() {
         let histogram = AtomicHistogram::new(TIMES_US);
         let now = Instant::now();
         histogram.record_time(now + Duration::from_secs(1), now);

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_timing_of_no_distance_is_that_of_one_region() {
+    fn timing_starts_at_the_default_and_grows_with_the_round_trip() {
         assert_eq!(Timing::for_round_trip(Duration::ZERO), Timing::default());
         let far = Timing::for_round_trip(Duration::from_millis(80));
         assert_eq!(far.heartbeat, Duration::from_millis(170));

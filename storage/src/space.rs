@@ -93,7 +93,7 @@ mod tests {
     const MIB: u64 = 1024 * 1024;
 
     #[test]
-    fn full_has_an_edge_with_a_margin() {
+    fn the_full_threshold_has_hysteresis() {
         let limit = SpaceLimit { free_bytes_min: 100 };
         assert!(!limit.is_full(100, false));
         assert!(limit.is_full(99, false));
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reserve_is_room_for_what_the_slots_lack() {
+    fn the_reserve_covers_the_bytes_that_the_slots_lack() {
         let reserve = |lacking, unused| SpaceLimit::for_checkpoints(lacking, unused).free_bytes_min;
         assert_eq!(reserve(0, 0), 64 * MIB);
         assert_eq!(reserve(0, 500 * MIB), 40 * MIB);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_needs_little_room_when_its_file_has_enough() {
+    fn a_checkpoint_needs_less_free_space_when_its_file_has_unused_bytes() {
         assert_eq!(checkpoint_bytes(0, 0), 24 * MIB);
         assert_eq!(checkpoint_bytes(10 * MIB, 0), 44 * MIB);
         assert_eq!(checkpoint_bytes(10 * MIB, 8 * MIB), 36 * MIB);

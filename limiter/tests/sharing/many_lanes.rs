@@ -141,7 +141,7 @@ fn lanes_keep_their_usage_through_the_upgrade() {
 }
 
 #[test]
-fn a_lane_too_many_is_told_to_retry_at_the_reset() {
+fn a_lane_beyond_the_limit_is_rejected_until_the_reset() {
     let mut group = Group::with(&capped(10));
     group.apply(vec![group.begin_period(1)]);
     for nth in 0..caps::LANES_PER_RESOURCE_MAX {

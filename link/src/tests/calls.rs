@@ -79,7 +79,7 @@ async fn ten_thousand_pipelined_calls_keep_their_order() {
 }
 
 #[tokio::test]
-async fn the_order_is_that_of_the_calls_not_of_the_polls() {
+async fn requests_are_sent_in_creation_order_not_in_poll_order() {
     let (silent, mut coming, _going) = silent();
     let (one, _two) = pair(silent).await;
     let names = ["a", "b", "c", "d"];
@@ -95,7 +95,7 @@ async fn the_order_is_that_of_the_calls_not_of_the_polls() {
 }
 
 #[tokio::test]
-async fn answers_come_in_any_order() {
+async fn responses_may_arrive_out_of_order() {
     let (one, _two) = pair(service(|ask| {
         async move {
             if ask.request == "slow" {
@@ -112,7 +112,7 @@ async fn answers_come_in_any_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_more_than_the_channel_allows_are_handled_at_a_time() {
+async fn concurrent_handlers_are_bounded_per_channel() {
     for channel in Channel::ALL {
         let limit = channel.caps().concurrency;
         let (running, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
@@ -163,7 +163,7 @@ async fn a_dropped_call_is_dropped_at_the_peer() {
 }
 
 #[tokio::test]
-async fn a_call_that_was_never_begun_can_be_cancelled() {
+async fn a_request_can_be_cancelled_before_its_handler_starts() {
     let (silent, mut coming, mut going) = silent();
     let (one, _two) = pair(silent).await;
     let limit = Channel::Bulk.caps().concurrency;
@@ -194,7 +194,7 @@ async fn a_timed_out_request_is_lost_and_cancelled() {
 }
 
 #[tokio::test]
-async fn large_requests_and_answers_are_whole() {
+async fn large_requests_and_responses_arrive_intact() {
     let (one, _two) = pair(echo()).await;
     for channel in Channel::ALL {
         let max = channel.caps().frame_bytes_max - 29 - 1 - GROUP.len();

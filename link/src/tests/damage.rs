@@ -52,7 +52,7 @@ async fn garbage_closes_the_connection_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_claim_of_four_gigabytes_closes_the_connection_at_once() {
+async fn an_oversized_length_prefix_closes_the_connection_at_once() {
     let (one, two, _coming) = guarded().await;
     for claim in [u32::MAX, u32::try_from(Channel::Forward.caps().frame_bytes_max).unwrap() + 1] {
         let mut raw = Raw::established(&two, 7, Channel::Forward).await;
@@ -66,7 +66,7 @@ async fn a_claim_of_four_gigabytes_closes_the_connection_at_once() {
 }
 
 #[tokio::test]
-async fn half_a_frame_is_no_request() {
+async fn a_partial_frame_is_not_delivered() {
     let (one, two, mut coming) = guarded().await;
     let mut raw = Raw::established(&two, 7, Channel::Log).await;
     let frames = requests(raw.session, &["whole", "half"]);
@@ -79,7 +79,7 @@ async fn half_a_frame_is_no_request() {
 }
 
 #[tokio::test]
-async fn frames_of_an_older_connection_are_refused() {
+async fn replayed_frames_are_rejected() {
     let (one, two, mut coming) = guarded().await;
     let mut raw = Raw::established(&two, 7, Channel::Log).await;
     let recorded = requests(raw.session, &["whole"]);
@@ -131,7 +131,7 @@ async fn no_flipped_bit_reaches_the_service() {
 }
 
 #[tokio::test]
-async fn well_formed_nonsense_closes_the_connection() {
+async fn an_invalid_frame_with_a_valid_checksum_closes_the_connection() {
     let (one, two, mut coming) = guarded().await;
     let frames: [(Kind, u64, &[u8]); 6] = [
         (Kind::Request, 0, b"\x01gx"),
@@ -164,7 +164,7 @@ async fn well_formed_nonsense_closes_the_connection() {
 }
 
 #[tokio::test]
-async fn a_caller_does_not_believe_damaged_answers() {
+async fn a_client_rejects_corrupt_responses() {
     let (one, listener) = (start(1, echo()).await, listener().await);
     one.set_peer(2, listener.local_addr().unwrap().to_string());
 
@@ -203,7 +203,7 @@ async fn a_caller_does_not_believe_damaged_answers() {
 }
 
 #[tokio::test]
-async fn a_connection_that_was_delayed_never_follows_its_successor() {
+async fn a_delayed_connection_never_replaces_a_newer_one() {
     let (one, two, mut coming) = guarded().await;
     for successor_gone in [false, true] {
         let mut delayed = Raw::open(&two).await;

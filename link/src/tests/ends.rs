@@ -12,7 +12,7 @@ fn lost(result: Result<Bytes, CallError>) -> Lost {
 }
 
 #[tokio::test]
-async fn calls_go_on_after_the_peer_was_replaced_or_started_again() {
+async fn requests_resume_after_the_peer_restarts_or_is_replaced() {
     let (one, two) = pair(echo()).await;
     assert!(call(&one, Channel::Log, "x").await.is_ok());
     let listen = two.address();
@@ -30,7 +30,7 @@ async fn calls_go_on_after_the_peer_was_replaced_or_started_again() {
 }
 
 #[tokio::test]
-async fn before_the_peer_had_it_nothing_happened() {
+async fn requests_to_a_dead_peer_fail_fast_with_a_known_outcome() {
     let (one, two) = pair(echo()).await;
     assert!(call(&one, Channel::Forward, "x").await.is_ok());
     two.shutdown().await;
@@ -68,7 +68,7 @@ async fn a_request_that_times_out_before_connecting_is_not_sent() {
 }
 
 #[tokio::test]
-async fn nothing_of_a_call_without_a_greeting_leaves_this_node() {
+async fn a_request_is_not_sent_if_the_handshake_fails() {
     let (one, listener) = (start(1, echo()).await, listener().await);
     one.set_peer(2, listener.local_addr().unwrap().to_string());
     let open = tokio::spawn(one.call(2, Channel::Log, GROUP, "x".into(), DEADLINE));
@@ -87,7 +87,7 @@ async fn an_unknown_peer_is_not_called() {
 }
 
 #[tokio::test]
-async fn calls_to_a_removed_or_moved_peer_end() {
+async fn requests_to_a_removed_or_moved_peer_fail() {
     let (silent, mut coming, mut going) = silent();
     let (one, two) = pair(silent).await;
     let three = start(2, echo()).await;

@@ -11,7 +11,7 @@ fn not_sent(result: Result<Bytes, CallError>) -> NotSent {
 }
 
 #[tokio::test]
-async fn a_frame_that_is_too_large_is_refused_before_it_is_sent() {
+async fn an_oversized_request_is_rejected_before_it_is_sent() {
     let (one, two) = pair(echo()).await;
     let max = Channel::Control.caps().frame_bytes_max - 29 - 1 - GROUP.len();
     let request = Bytes::from(vec![0; max + 1]);
@@ -21,7 +21,7 @@ async fn a_frame_that_is_too_large_is_refused_before_it_is_sent() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_too_large_is_a_refusal() {
+async fn an_oversized_response_becomes_a_rejection() {
     let (one, _two) =
         pair(service(|_| async { Ok(Bytes::from(vec![0; 300 * 1024])) }.boxed())).await;
     let Err(CallError::Refused { reason }) = call(&one, Channel::Forward, "x").await else {
@@ -45,7 +45,7 @@ async fn names_of_groups_are_bounded() {
 }
 
 #[tokio::test]
-async fn a_full_queue_is_not_sent() {
+async fn a_request_is_not_sent_if_the_queue_is_full() {
     let (silent, mut coming, _going) = silent();
     let (one, _two) = pair(silent).await;
     for channel in Channel::ALL {
@@ -62,7 +62,7 @@ async fn a_full_queue_is_not_sent() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_open_are_bounded() {
+async fn bytes_in_flight_are_bounded() {
     let (silent, mut coming, _going) = silent();
     let (one, _two) = pair(silent).await;
     let large = Bytes::from(vec![0; 1024 * 1024]);
@@ -86,7 +86,7 @@ async fn bytes_that_are_open_are_bounded() {
 }
 
 #[tokio::test]
-async fn a_peer_that_reads_no_answers_cannot_pile_them_up() {
+async fn responses_to_a_peer_that_does_not_read_are_bounded() {
     let handled = Arc::new(std::sync::atomic::AtomicUsize::new(0));
     let count = Arc::clone(&handled);
     let large = Bytes::from(vec![0; 256 * 1024 - 100]);
@@ -138,7 +138,7 @@ async fn connections_are_bounded_in_number() {
 }
 
 #[tokio::test]
-async fn a_node_has_one_connection_a_channel() {
+async fn a_node_has_one_connection_per_channel() {
     let two = start(2, echo()).await;
     let mut old = Raw::established(&two, 1, Channel::Log).await;
     let mut new = Raw::established(&two, 1, Channel::Log).await;
@@ -149,7 +149,7 @@ async fn a_node_has_one_connection_a_channel() {
 }
 
 #[tokio::test]
-async fn a_connection_without_a_greeting_is_evicted_or_times_out() {
+async fn a_connection_without_a_handshake_is_evicted_or_times_out() {
     let (one, two) = pair(echo()).await;
     let mut mute = Vec::new();
     let began = Instant::now();
@@ -177,7 +177,7 @@ async fn a_connection_without_a_greeting_is_evicted_or_times_out() {
 }
 
 #[tokio::test]
-async fn a_greeting_in_drops_is_closed_in_time() {
+async fn a_trickled_handshake_times_out() {
     let two = start(2, echo()).await;
     let hello = super::super::hello::encode(&Message::Hello(greeting(1, 2, Channel::Log)));
     let mut raw = Raw::open(&two).await;

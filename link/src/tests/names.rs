@@ -25,7 +25,7 @@ async fn a_peer_is_found_over_ipv6() {
 /// One of the peer's two addresses is unreachable or now belongs to another node, which the
 /// handshake reveals. No request may fail because of that address.
 #[tokio::test]
-async fn a_peer_is_found_beside_places_that_are_not_its_own() {
+async fn a_peer_is_found_even_if_one_of_its_addresses_is_wrong() {
     let (one, two, three) =
         (start(1, echo()).await, start(2, echo()).await, start(3, echo()).await);
     for wrong in

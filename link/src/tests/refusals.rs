@@ -12,7 +12,7 @@ async fn refusal(link: &Link, change: impl FnOnce(&mut super::super::hello::Hell
 }
 
 #[tokio::test]
-async fn another_cluster_is_refused_on_both_sides() {
+async fn another_cluster_is_rejected_on_both_sides() {
     let one = start(1, echo()).await;
     let two = Link::start(LinkOptions { cluster_id: "c-2".to_owned(), ..options(2) }, echo())
         .await
@@ -36,7 +36,7 @@ async fn another_cluster_is_refused_on_both_sides() {
 }
 
 #[tokio::test]
-async fn a_wrong_node_at_the_address_is_refused() {
+async fn a_wrong_node_at_the_address_is_rejected() {
     let (one, three) = (start(1, echo()).await, start(3, echo()).await);
     one.set_peer(2, three.address().to_string());
     let reason = down_reason(&one, Channel::Control).await;
@@ -46,7 +46,7 @@ async fn a_wrong_node_at_the_address_is_refused() {
 }
 
 #[tokio::test]
-async fn a_node_that_calls_itself_is_refused() {
+async fn a_node_that_connects_to_itself_is_rejected() {
     let one = start(1, echo()).await;
     let Message::Refusal(refusal) =
         Raw::open(&one).await.exchange(greeting(1, 1, Channel::Log)).await
@@ -57,7 +57,7 @@ async fn a_node_that_calls_itself_is_refused() {
 }
 
 #[tokio::test]
-async fn lower_incarnations_are_refused_and_closed() {
+async fn lower_incarnations_are_rejected_and_disconnected() {
     let two = start(2, echo()).await;
     let mut control = Raw::established(&two, 1, Channel::Control).await;
     let mut log = Raw::established(&two, 1, Channel::Log).await;
@@ -74,7 +74,7 @@ async fn lower_incarnations_are_refused_and_closed() {
 }
 
 #[tokio::test]
-async fn a_greeting_alone_does_not_make_an_incarnation_known() {
+async fn an_unconfirmed_hello_does_not_record_its_incarnation() {
     let two = start(2, echo()).await;
     let mut hello = greeting(1, 2, Channel::Log);
     hello.incarnation = u64::MAX;
@@ -87,7 +87,7 @@ async fn a_greeting_alone_does_not_make_an_incarnation_known() {
 }
 
 #[tokio::test]
-async fn the_caller_refuses_a_lower_incarnation_too() {
+async fn the_client_rejects_a_lower_incarnation_too() {
     let one = start(1, echo()).await;
     let new = Link::start(LinkOptions { incarnation: 9, ..options(2) }, echo()).await.unwrap();
     let old = Link::start(LinkOptions { incarnation: 8, ..options(2) }, echo()).await.unwrap();
@@ -99,7 +99,7 @@ async fn the_caller_refuses_a_lower_incarnation_too() {
 }
 
 #[tokio::test]
-async fn unknown_versions_channels_and_magic_are_refused() {
+async fn unknown_versions_channels_and_magic_are_rejected() {
     let two = start(2, echo()).await;
     let newer = refusal(&two, |hello| (hello.wire_min, hello.wire_max) = (2, 3)).await;
     assert_eq!(

@@ -79,7 +79,7 @@ async fn nodes_with_certificates_talk_on_every_channel() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_somebody_else_is_refused_on_both_sides() {
+async fn a_wrong_certificate_is_rejected_on_both_sides() {
     let cluster = Cluster::new("demo");
     let (ca, two) = (cluster.dir.path(), cluster.start(2, echo()).await);
 
@@ -106,7 +106,7 @@ async fn a_certificate_of_somebody_else_is_refused_on_both_sides() {
 }
 
 #[tokio::test]
-async fn the_name_of_the_cluster_counts_beside_its_authority() {
+async fn the_cluster_name_is_checked_as_well_as_the_authority() {
     let cluster = Cluster::new("demo");
     let two = cluster.start(2, echo()).await;
     let strict = PortTls { cluster: "stage".to_owned(), ..cluster.node(1) };
@@ -115,7 +115,7 @@ async fn the_name_of_the_cluster_counts_beside_its_authority() {
 }
 
 #[tokio::test]
-async fn plain_text_and_tls_meet_only_where_both_are_allowed() {
+async fn plain_text_and_tls_interoperate_only_where_both_are_allowed() {
     let cluster = Cluster::new("demo");
     let both = |id| PortTls { is_plain_allowed: true, ..cluster.node(id) };
 
@@ -168,7 +168,7 @@ async fn a_port_check_causes_no_warning() {
 }
 
 #[tokio::test]
-async fn a_handshake_that_stops_is_ended() {
+async fn a_stalled_tls_handshake_times_out() {
     let two = Cluster::new("demo").start(2, echo()).await;
     let mut raw = raw::Raw::open(&two).await;
     raw.send(&[0x16, 3, 1]).await;

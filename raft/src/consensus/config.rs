@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn takes_every_distance() {
+    fn the_config_is_valid_for_every_round_trip_time() {
         for ms in [0, 1, 80, 400] {
             assert!(
                 config("global", Timing::for_round_trip(Duration::from_millis(ms)), true).is_ok(),

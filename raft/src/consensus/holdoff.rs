@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_ends() {
+    fn the_holdoff_expires() {
         assert_eq!(VoteHoldoff::none().left(), None);
         let holdoff = VoteHoldoff::for_a_voter(Duration::from_millis(5));
         assert!(holdoff.left().is_some_and(|left| left <= Duration::from_millis(5)));

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_denial_of_what_was_acknowledged_is_a_loss() {
+    fn only_a_conflict_at_an_acknowledged_entry_is_a_loss() {
         let denies = |index| Err(StreamAppendError::Conflict(id(index)));
         let mut acknowledged = Acknowledged::default();
         assert_eq!(acknowledged.lost(&denies(9)), None, "a new leader looks for the end");

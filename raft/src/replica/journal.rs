@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_goes_on_where_it_was() {
+    fn a_reader_resumes_after_its_last_index() {
         let journal = Journal::new(10, 11);
         for index in [11, 14, 15, 20] {
             journal.record(index, Instant::now(), index == 20, events(2));
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go_when_there_are_too_many() {
+    fn the_oldest_events_are_evicted_at_the_limit() {
         let journal = Journal::new(0, 0);
         let per_batch = caps::JOURNAL_EVENTS_MAX / 4;
         (1..=9).for_each(|index| journal.record(index, Instant::now(), true, events(per_batch)));
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_leaves_a_gap_and_time_does_not_fall() {
+    fn a_snapshot_leaves_a_gap_and_time_never_goes_back() {
         let journal = Journal::new(0, 0);
         let earlier = Instant::now();
         let later = earlier + Duration::from_secs(1);

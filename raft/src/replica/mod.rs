@@ -262,7 +262,7 @@ mod tests {
     use crate::format::types::LeaderId;
 
     #[test]
-    fn an_entry_has_one_witness_that_led_also_when_the_leader_changes() {
+    fn a_new_leader_records_its_predecessors_entry_as_a_follower() {
         let (checkpoints, _requests) = CheckpointTrigger::new(CheckpointPolicy::default());
         let clock = Arc::new(LogClock::new(Arc::new(SystemClock::default()), LogTime(0)));
         let replica = Replica::new("g".to_owned(), 2, Machine::default(), clock, checkpoints, 0, 1);

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_is_near_only_once_it_was_heard_and_not_for_long() {
+    fn tracks_the_last_leader_contact_and_the_time_without_a_quorum() {
         let contact = LeaderContact::default();
         assert!(!contact.within(Duration::MAX));
         contact.record_contact();

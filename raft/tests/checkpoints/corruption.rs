@@ -24,7 +24,7 @@ fn damage(dir: &Path, slot: Slot) {
 }
 
 #[tokio::test]
-async fn a_damaged_newest_slot_is_passed_over() {
+async fn a_corrupt_newest_slot_is_skipped_and_rewritten() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     for round in 0..3 {
@@ -59,7 +59,7 @@ async fn a_damaged_newest_slot_is_passed_over() {
 }
 
 #[tokio::test]
-async fn without_a_whole_slot_the_state_is_rebuilt_from_a_log_that_reaches_back() {
+async fn without_an_intact_slot_the_state_is_rebuilt_from_an_unpurged_log() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     work(&group, 0).await;
@@ -90,7 +90,7 @@ async fn without_a_whole_slot_the_state_is_rebuilt_from_a_log_that_reaches_back(
 /// One of three nodes loses its checkpoints. Its log is intact, so it keeps voting, and it fetches
 /// the state from its peers.
 #[tokio::test]
-async fn without_a_whole_slot_the_state_comes_from_another_node() {
+async fn without_an_intact_slot_the_state_is_fetched_from_a_peer() {
     let mut cluster = Cluster::start(3, Opening::default()).await;
     for round in 0..3 {
         for n in 0..30 {
@@ -176,7 +176,7 @@ async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
 /// The leader has seen it acknowledge more entries. The leader must not crash, and must resend
 /// them.
 #[tokio::test]
-async fn a_log_that_was_put_back_is_filled_up_by_the_same_leader() {
+async fn a_rolled_back_log_is_repaired_by_the_same_leader() {
     let mut cluster = Cluster::start(3, Opening::default()).await;
     cluster.submit(put("early", 1)).await.outcome.unwrap();
     cluster.digests_are_equal().await;
@@ -218,7 +218,7 @@ fn damage_file(file: &Path, place: usize, places: usize, way: usize) {
 /// The leader of three nodes appends entries that it never replicates, and loses its checkpoints.
 /// The other two nodes elect a new leader and continue without it.
 #[tokio::test]
-async fn a_fetched_state_wins_over_a_tail_of_the_log_that_nobody_has() {
+async fn a_fetched_state_replaces_an_unreplicated_log_tail() {
     let mut cluster = Cluster::start(3, Opening::default()).await;
     for round in 0..3 {
         for n in 0..30 {
@@ -266,7 +266,7 @@ async fn a_fetched_state_wins_over_a_tail_of_the_log_that_nobody_has() {
 }
 
 #[tokio::test]
-async fn without_a_whole_slot_a_purged_log_is_damage() {
+async fn without_an_intact_slot_a_purged_log_fails_to_open() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     for round in 0..3 {
@@ -289,7 +289,7 @@ async fn without_a_whole_slot_a_purged_log_is_damage() {
 }
 
 #[tokio::test]
-async fn a_log_that_does_not_reach_its_checkpoint_is_damage() {
+async fn a_log_that_ends_before_its_checkpoint_fails_to_open() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     work(&group, 0).await;

@@ -68,7 +68,7 @@ async fn a_log_that_keeps_the_disk_full_is_purged() {
 /// A state that has grown since its last checkpoint needs free space for the next two checkpoints.
 /// Without that space, the log could never be purged again.
 #[tokio::test]
-async fn the_reserve_is_room_for_the_state_in_both_slots() {
+async fn the_disk_reserve_covers_the_state_in_both_slots() {
     let dir = tempfile::tempdir().unwrap();
     let (opening, free) = disk();
     let group = open_alone_with(dir.path(), &opening).await;
@@ -87,7 +87,7 @@ async fn the_reserve_is_room_for_the_state_in_both_slots() {
 }
 
 #[tokio::test]
-async fn a_stop_without_room_for_a_checkpoint_is_a_clean_one() {
+async fn shutdown_succeeds_without_space_for_a_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let (opening, free) = disk();
     let group = open_alone_with(dir.path(), &opening).await;

@@ -13,7 +13,7 @@ use crate::common::hub::Cluster;
 use crate::common::*;
 
 #[tokio::test]
-async fn the_log_is_purged_up_to_the_older_checkpoint_and_restarts_are_equal() {
+async fn the_log_is_purged_up_to_the_older_checkpoint_and_restarts_keep_the_state() {
     let dir = tempfile::tempdir().unwrap();
     let mut group = open_alone(dir.path()).await;
     let mut made = Vec::new();
@@ -48,7 +48,7 @@ async fn the_log_is_purged_up_to_the_older_checkpoint_and_restarts_are_equal() {
 }
 
 #[tokio::test]
-async fn a_checkpoint_without_news_is_not_made_again() {
+async fn a_checkpoint_without_new_entries_is_skipped() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     work(&group, 0).await;
@@ -76,7 +76,7 @@ fn assert_whole(dir: &Path) {
 /// The leader dies while it sends a snapshot. The next leader has not purged its log, so the
 /// follower catches up from the log instead.
 #[tokio::test]
-async fn a_snapshot_that_broke_off_leaves_checkpoints_that_are_whole() {
+async fn an_interrupted_snapshot_leaves_the_checkpoints_intact() {
     let mut cluster = Cluster::start(3, Opening::default()).await;
     let leader = cluster.leader().await;
     let follower = cluster.followers(leader)[0];

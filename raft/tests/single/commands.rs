@@ -46,7 +46,7 @@ async fn acquires_waits_releases_and_grants() {
 }
 
 #[tokio::test]
-async fn all_calls_of_one_lease_wake_and_a_late_one_does_not_sleep() {
+async fn all_requests_for_a_lease_wake_and_a_late_one_returns_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     group.submit_local(put("api", 1)).await.unwrap().outcome.unwrap();
@@ -136,7 +136,7 @@ async fn a_clean_stop_leaves_a_checkpoint_that_the_next_start_uses() {
 }
 
 #[tokio::test]
-async fn time_expires_a_lease_by_itself_and_no_earlier() {
+async fn a_lease_expires_automatically_and_never_early() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     group.submit_local(put("api", 1)).await.unwrap().outcome.unwrap();
@@ -224,7 +224,7 @@ async fn many_commands_share_entries_and_each_has_its_own_outcome() {
 }
 
 #[tokio::test]
-async fn forming_is_idempotent_and_needs_this_node() {
+async fn bootstrap_is_idempotent_and_must_include_this_node() {
     let dir = tempfile::tempdir().unwrap();
     let group = try_open(dir.path(), &Opening::default()).await.unwrap();
     assert!(!group.is_formed().await);

@@ -7,7 +7,7 @@ use ratequeue_limiter::{Call, Command, Detach, EventKind, LeaseState};
 use ratequeue_raft::caps;
 
 #[tokio::test]
-async fn slow_only_leases_with_a_call_are_kept_alive() {
+async fn slow_only_leases_with_an_attached_request_are_kept_alive() {
     let dir = tempfile::tempdir().unwrap();
     let opened = Instant::now();
     let group = open_alone(dir.path()).await;

@@ -106,7 +106,7 @@ async fn a_restarted_voter_does_not_depose_a_healthy_leader() {
 }
 
 #[tokio::test]
-async fn the_time_left_is_not_more_than_what_is_left() {
+async fn the_reported_time_left_never_exceeds_the_actual_time_left() {
     let cluster = three().await;
     cluster.submit(put("api", 20)).await.outcome.unwrap();
     cluster.hub.set_delay(Duration::from_millis(12));
@@ -139,7 +139,7 @@ async fn the_time_left_is_not_more_than_what_is_left() {
 /// A request waits on a follower that receives no entries. By the time the entries arrive, the
 /// lease has been granted and has expired, and another lease holds the slot.
 #[tokio::test]
-async fn a_lagging_follower_says_of_no_lease_that_it_is_held_when_it_is_not() {
+async fn a_lagging_follower_never_reports_an_expired_lease_as_held() {
     let cluster = three().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let leader = cluster.leader().await;
@@ -165,7 +165,7 @@ async fn a_lagging_follower_says_of_no_lease_that_it_is_held_when_it_is_not() {
 }
 
 #[tokio::test]
-async fn without_a_leader_no_lease_is_said_to_be_held() {
+async fn without_a_leader_no_lease_is_reported_as_held() {
     let cluster = three().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let leader = cluster.leader().await;
@@ -186,7 +186,7 @@ async fn without_a_leader_no_lease_is_said_to_be_held() {
 
 /// A request disconnects from one node while its retry arrives at another.
 #[tokio::test]
-async fn a_lease_whose_caller_is_away_is_claimed_before_it_is_said_to_be_held() {
+async fn a_grant_to_a_disconnected_client_is_unclaimed_until_it_reattaches() {
     let cluster = three().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let leader = cluster.leader().await;

@@ -129,7 +129,7 @@ async fn a_node_that_returns_does_not_depose_the_leader() {
 }
 
 #[tokio::test]
-async fn all_nodes_killed_come_back_with_everything() {
+async fn killing_all_nodes_loses_no_lease() {
     let mut cluster = three().await;
     cluster.submit(put("api", 5)).await.outcome.unwrap();
     let mut leases = Vec::new();
@@ -157,7 +157,7 @@ async fn all_nodes_killed_come_back_with_everything() {
 /// Clients submit to all nodes while links are partitioned, broken or slow, and while nodes die.
 /// Afterwards, every node must have every acknowledged lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_acknowledged_is_lost_in_a_storm() {
+async fn nothing_acknowledged_is_lost_under_mixed_faults() {
     let checkpoint = ratequeue_raft::CheckpointPolicy {
         log_bytes: 20_000,
         interval: Duration::from_millis(300),

@@ -29,7 +29,7 @@ async fn caller(group: Group, name: String, calls: Arc<AtomicU64>, is_over: Arc<
 }
 
 #[tokio::test]
-async fn leadership_is_handed_over_without_losing_a_call() {
+async fn a_leadership_transfer_loses_no_request() {
     let cluster = three().await;
     cluster.submit(put("api", 1_000_000)).await.outcome.unwrap();
     let (calls, is_over) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
@@ -61,7 +61,7 @@ async fn leadership_is_handed_over_without_losing_a_call() {
 }
 
 #[tokio::test]
-async fn leadership_without_a_choice_goes_to_one_that_answers() {
+async fn a_transfer_without_a_target_picks_a_reachable_voter() {
     let mut cluster = three().await;
     let leader = cluster.leader().await;
     let others = cluster.followers(leader);
@@ -78,7 +78,7 @@ async fn leadership_without_a_choice_goes_to_one_that_answers() {
 }
 
 #[tokio::test]
-async fn a_change_of_voters_goes_on_when_its_caller_leaves() {
+async fn a_change_of_voters_completes_after_its_request_is_dropped() {
     let mut cluster = three().await;
     let leader = cluster.leader().await;
     cluster.add(4).await;
@@ -110,7 +110,7 @@ async fn a_change_of_voters_goes_on_when_its_caller_leaves() {
 }
 
 #[tokio::test]
-async fn voters_are_not_taken_away_so_that_fewer_may_be_lost_or_no_majority_is_left() {
+async fn a_removal_that_costs_fault_tolerance_or_the_majority_is_rejected() {
     let mut cluster = three().await;
     let leader = cluster.leader().await;
     let others = cluster.followers(leader);
@@ -136,7 +136,7 @@ async fn voters_are_not_taken_away_so_that_fewer_may_be_lost_or_no_majority_is_l
 }
 
 #[tokio::test]
-async fn more_members_than_a_group_may_have_are_refused_and_the_group_lives() {
+async fn an_oversized_membership_is_rejected_and_the_group_keeps_working() {
     let cluster = three().await;
     let leader = cluster.leader().await;
     let group = cluster.group(leader);
@@ -188,7 +188,7 @@ async fn a_fourth_node_joins_by_snapshot_votes_and_leads() {
 }
 
 #[tokio::test]
-async fn a_leader_without_room_hands_over_to_a_voter_that_has_some() {
+async fn a_leader_with_a_full_disk_transfers_leadership_to_a_voter_with_space() {
     let full: Arc<Mutex<Vec<PathBuf>>> = Arc::default();
     let told = Arc::clone(&full);
     let space = SpaceProbe::new(move |path| {

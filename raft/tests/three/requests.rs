@@ -46,7 +46,7 @@ async fn acquire_together(group: &Group, ids: &[&str]) -> Vec<(LeaseId, bool)> {
 }
 
 #[tokio::test]
-async fn commands_that_come_together_are_decided_in_their_order() {
+async fn batched_commands_are_decided_in_order() {
     let cluster = three().await;
     cluster.submit(put("api", 3)).await.outcome.unwrap();
     let leader = cluster.leader().await;
@@ -66,7 +66,7 @@ async fn commands_that_come_together_are_decided_in_their_order() {
 }
 
 #[tokio::test]
-async fn commands_that_come_together_outlive_their_leader() {
+async fn batched_commands_survive_the_loss_of_the_leader() {
     let cluster = three().await;
     cluster.submit(put("api", 100)).await.outcome.unwrap();
     let leader = cluster.leader().await;
@@ -83,7 +83,7 @@ async fn commands_that_come_together_outlive_their_leader() {
 }
 
 #[tokio::test]
-async fn a_call_at_a_follower_wakes_when_the_entry_reaches_it() {
+async fn a_request_on_a_follower_wakes_when_the_entry_reaches_it() {
     let cluster = three().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let held = acquire_anywhere(&cluster, "a").await;
@@ -98,7 +98,7 @@ async fn a_call_at_a_follower_wakes_when_the_entry_reaches_it() {
 }
 
 #[tokio::test]
-async fn a_call_at_a_node_that_lags_keeps_its_place_and_wakes_once_it_has_caught_up() {
+async fn a_request_on_a_lagging_node_keeps_waiting_and_wakes_after_it_catches_up() {
     let cluster = three().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let held = acquire_anywhere(&cluster, "a").await;

@@ -81,7 +81,7 @@ async fn between_any_two_entries_no_more_log_time_passes_than_real_time() {
 }
 
 #[tokio::test]
-async fn leases_expire_after_a_failover_without_any_call() {
+async fn leases_expire_after_a_failover_without_any_request() {
     let mut cluster = three().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let begun = Instant::now();

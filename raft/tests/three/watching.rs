@@ -25,7 +25,7 @@ fn leaders(told: &[(u64, JournalEntry, EntrySource)]) -> Vec<NodeId> {
 }
 
 #[tokio::test]
-async fn every_node_tells_the_same_also_after_a_restart() {
+async fn every_node_reports_the_same_events_even_after_a_restart() {
     let mut cluster = three().await;
     cluster.submit(put("api", 3)).await.outcome.unwrap();
     for n in 0..5 {

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_zeros_is_damage() {
+    fn a_zeroed_part_fails_to_decode() {
         let zeros = [0; 64];
         for error in [
             WalLogId::decode(&zeros[..]).unwrap_err(),

@@ -50,7 +50,7 @@ fn is_written_once_and_read_again() {
 }
 
 #[test]
-fn another_owner_is_refused_and_named() {
+fn another_identity_is_rejected_with_the_field_that_differs() {
     let dir = tempfile::tempdir().unwrap();
     owned(dir.path());
     let data = DataDir::open(dir.path()).unwrap();
@@ -119,7 +119,7 @@ fn a_file_is_not_a_directory() {
 }
 
 #[test]
-fn every_change_of_the_identity_file_is_seen() {
+fn every_corruption_of_the_identity_file_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     owned(dir.path());
     let path = dir.path().join("identity.json");
@@ -147,7 +147,7 @@ fn every_change_of_the_identity_file_is_seen() {
 }
 
 #[test]
-fn a_missing_identity_beside_a_log_is_damage() {
+fn a_missing_identity_beside_a_log_is_corruption() {
     let dir = tempfile::tempdir().unwrap();
     owned(dir.path());
     fs::create_dir(dir.path().join("log")).unwrap();
@@ -157,7 +157,7 @@ fn a_missing_identity_beside_a_log_is_damage() {
 }
 
 #[test]
-fn a_newer_format_is_refused() {
+fn a_newer_format_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let text = r#"{"identity": {"format": 99, "colour": "red"}, "crc32c": "?"}"#;
     fs::write(dir.path().join("identity.json"), text).unwrap();
@@ -166,7 +166,7 @@ fn a_newer_format_is_refused() {
 }
 
 #[test]
-fn a_raised_format_lasts_and_keeps_the_owner() {
+fn a_raised_format_persists_and_keeps_the_identity() {
     let dir = tempfile::tempdir().unwrap();
     owned(dir.path());
     let data = DataDir::open(dir.path()).unwrap();
@@ -181,7 +181,7 @@ fn a_raised_format_lasts_and_keeps_the_owner() {
 }
 
 #[test]
-fn a_second_opening_is_refused() {
+fn an_open_directory_is_locked() {
     let dir = tempfile::tempdir().unwrap();
     let first = DataDir::open(dir.path()).unwrap();
     let error = DataDir::open(dir.path()).unwrap_err();
@@ -193,7 +193,7 @@ fn a_second_opening_is_refused() {
 }
 
 #[test]
-fn the_founding_is_kept_replaced_and_forgotten_and_a_change_of_it_is_seen() {
+fn the_bootstrap_file_is_stored_replaced_checksummed_and_removed() {
     let dir = tempfile::tempdir().unwrap();
     let open = || DataDir::open(dir.path()).unwrap();
     assert_eq!(open().founding().unwrap(), None);

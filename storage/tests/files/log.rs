@@ -152,7 +152,7 @@ fn an_invalid_write_is_rejected_and_changes_nothing() {
 }
 
 #[test]
-fn a_snapshot_of_a_later_term_ends_a_log_that_went_another_way() {
+fn a_snapshot_of_a_later_term_discards_a_divergent_log() {
     let dir = tempfile::tempdir().unwrap();
     let (log, _) = LogStore::open(dir.path(), small()).unwrap();
     append(&log, entries(1, 0..100));
@@ -195,7 +195,7 @@ fn reads_are_bounded() {
 }
 
 #[test]
-fn purging_gives_the_space_back() {
+fn purging_frees_disk_space() {
     let dir = tempfile::tempdir().unwrap();
     let (log, _) = LogStore::open(dir.path(), small()).unwrap();
     append(&log, entries(1, 0..1_000));
@@ -212,7 +212,7 @@ fn purging_gives_the_space_back() {
 }
 
 #[test]
-fn readers_see_a_whole_log_while_it_is_written_truncated_and_purged() {
+fn readers_see_a_consistent_log_during_appends_truncations_and_purges() {
     let dir = tempfile::tempdir().unwrap();
     let options = LogOptions { tail_entries_max: 20, ..small() };
     let (log, _) = LogStore::open(dir.path(), options).unwrap();
@@ -266,7 +266,7 @@ fn readers_see_a_whole_log_while_it_is_written_truncated_and_purged() {
 }
 
 #[test]
-fn one_log_has_one_store_and_a_closed_one_says_so() {
+fn an_open_log_is_locked_and_a_closed_log_rejects_writes() {
     let dir = tempfile::tempdir().unwrap();
     let (log, _) = LogStore::open(dir.path(), small()).unwrap();
     let second = LogStore::open(dir.path(), small()).unwrap_err();

@@ -46,7 +46,7 @@ fn assert_damaged(dir: &Path, what: &str) {
 }
 
 #[test]
-fn every_cut_of_the_last_record_is_a_write_that_was_never_acknowledged() {
+fn a_truncated_last_record_is_discarded_as_a_torn_write() {
     let (dir, chunk) = one_chunk(5);
     let whole = fs::read(&chunk).unwrap();
     let (log, _) = open(dir.path()).unwrap();
@@ -80,7 +80,7 @@ fn every_cut_of_the_last_record_is_a_write_that_was_never_acknowledged() {
 }
 
 #[test]
-fn a_torn_record_with_zeros_behind_it_was_never_acknowledged() {
+fn a_torn_record_followed_by_zeros_is_discarded() {
     let (dir, chunk) = one_chunk(5);
     let whole = fs::read(&chunk).unwrap();
     let (log, _) = open(dir.path()).unwrap();
@@ -127,14 +127,14 @@ fn assert_every_bit_matters(dir: &Path, chunk: &Path) {
 }
 
 #[test]
-fn every_flipped_bit_is_damage() {
+fn every_flipped_bit_is_detected() {
     let (dir, chunk) = one_chunk(4);
     assert_every_bit_matters(dir.path(), &chunk);
     assert_eq!(open(dir.path()).unwrap().0.read(..).unwrap(), entries(3, 0..4));
 }
 
 #[test]
-fn every_flipped_bit_is_damage_in_every_kind_of_record() {
+fn every_flipped_bit_is_detected_in_every_kind_of_record() {
     let (dir, chunk) = one_chunk(2);
     let (log, _) = open(dir.path()).unwrap();
     log.truncate_after(None).unwrap();
@@ -156,7 +156,7 @@ fn every_flipped_bit_is_damage_in_every_kind_of_record() {
 }
 
 #[test]
-fn a_zeroed_block_in_the_middle_is_damage() {
+fn a_zeroed_block_in_the_middle_is_detected() {
     let (dir, chunk) = one_chunk(40);
     let whole = fs::read(&chunk).unwrap();
     for at in (0..whole.len() - 256).step_by(37) {
@@ -168,7 +168,7 @@ fn a_zeroed_block_in_the_middle_is_damage() {
 }
 
 #[test]
-fn a_lost_chunk_is_damage() {
+fn a_missing_or_truncated_chunk_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let (log, _) = LogStore::open(dir.path(), small()).unwrap();
     append(&log, entries(1, 0..100));
@@ -207,7 +207,7 @@ fn the_first_entry_after_a_purge_must_be_there() {
 }
 
 #[test]
-fn a_log_that_lost_its_end_is_seen_by_its_mark() {
+fn the_mark_detects_a_log_that_lost_its_end() {
     let (dir, chunk) = one_chunk(10);
     let short = fs::read(&chunk).unwrap();
     let (log, _) = open(dir.path()).unwrap();

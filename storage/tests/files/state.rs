@@ -37,7 +37,7 @@ fn slots_take_turns_and_survive_restarts() {
 }
 
 #[test]
-fn a_record_that_stays_need_not_be_written_again() {
+fn an_unchanged_record_need_not_be_rewritten() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path());
     fill(&store, Slot::Zero, 1, 1_000);
@@ -58,7 +58,7 @@ fn a_record_that_stays_need_not_be_written_again() {
 }
 
 #[test]
-fn what_was_not_finished_is_never_built_upon() {
+fn an_unfinished_slot_is_never_the_base_of_an_incremental_write() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path());
     fill(&store, Slot::Zero, 1, 600);
@@ -74,7 +74,7 @@ fn what_was_not_finished_is_never_built_upon() {
 }
 
 #[test]
-fn a_writer_counts_what_it_does_and_not_how_often() {
+fn repeated_puts_and_deletes_are_counted_once() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path());
     let mut sink = fill(&store, Slot::Zero, 1, 600);
@@ -102,7 +102,7 @@ fn a_writer_counts_what_it_does_and_not_how_often() {
 }
 
 #[test]
-fn a_writer_gives_up_before_the_disk_is_full_and_begins_anew_when_there_is_room() {
+fn a_write_aborts_before_the_disk_is_full_and_succeeds_once_there_is_space() {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -130,7 +130,7 @@ fn a_writer_gives_up_before_the_disk_is_full_and_begins_anew_when_there_is_room(
 /// sled never returns the space of an aborted write to the file system. If that write used up the
 /// disk, the next checkpoint must reuse its space, or no checkpoint could ever be written again.
 #[test]
-fn a_slot_is_written_into_what_the_file_has_unused() {
+fn a_slot_reuses_the_unused_space_of_its_file() {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
     const MIB: u64 = 1024 * 1024;
@@ -156,7 +156,7 @@ fn a_slot_is_written_into_what_the_file_has_unused() {
 }
 
 #[test]
-fn a_slot_that_was_not_finished_never_counts() {
+fn an_unfinished_slot_reads_as_empty() {
     for finish in ["dropped", "restarted", "one step only"] {
         let dir = tempfile::tempdir().unwrap();
         let (store, _) = open(dir.path());
@@ -258,7 +258,7 @@ fn pages_have_all_records_in_order() {
 }
 
 #[test]
-fn what_could_not_be_read_again_is_not_written() {
+fn an_invalid_record_or_header_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path());
     let mut writer = store.begin(&group(), Slot::Zero).unwrap();
@@ -284,7 +284,7 @@ fn what_could_not_be_read_again_is_not_written() {
 }
 
 #[test]
-fn a_sink_can_refuse() {
+fn a_sink_error_aborts_the_read() {
     struct Refusing;
     impl ratequeue_storage::RecordSink for Refusing {
         fn record(&mut self, _: u8, id: u64, _: &[u8]) -> Result<(), SlotError> {
@@ -302,7 +302,7 @@ fn a_sink_can_refuse() {
 }
 
 #[test]
-fn a_state_that_is_moved_aside_is_kept_and_its_writers_end() {
+fn a_state_that_is_moved_aside_is_kept_and_its_writers_fail() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path());
     fill_in(&store, Layout::Shared, Slot::Zero, 1, 300);
@@ -346,7 +346,7 @@ fn a_state_that_does_not_open_is_moved_aside() {
 }
 
 #[test]
-fn large_records_come_back() {
+fn large_records_round_trip() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path());
     let mut sink = Sink::default();

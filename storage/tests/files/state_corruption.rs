@@ -128,7 +128,7 @@ fn places(len: usize, count: usize) -> impl Iterator<Item = usize> {
 }
 
 #[test]
-fn what_reads_as_whole_is_what_was_written() {
+fn a_checkpoint_that_verifies_is_intact() {
     corrupt_every_file(Layout::Shared);
 }
 

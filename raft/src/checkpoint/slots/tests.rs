@@ -120,7 +120,7 @@ fn slow_one_slot_stays_intact_with_even_seeds() {
 
 /// A snapshot with a feature level that this node does not support must not become a checkpoint.
 #[test]
-fn a_state_of_a_higher_level_is_refused() {
+fn a_snapshot_of_a_higher_feature_level_is_rejected() {
     let disk = Disk::new();
     let slots = Slots::new(
         disk.store.clone(),

@@ -117,7 +117,7 @@ fn frames_read_back() {
 }
 
 #[test]
-fn no_flipped_bit_and_no_cut_goes_unnoticed() {
+fn every_flipped_bit_and_truncation_is_detected() {
     for (name, frame) in frames() {
         for bit in 0..frame.len() * 8 {
             let mut bytes = frame.to_vec();
@@ -131,7 +131,7 @@ fn no_flipped_bit_and_no_cut_goes_unnoticed() {
 }
 
 #[test]
-fn a_length_that_lies_is_cut_not_believed() {
+fn a_false_length_and_an_unknown_kind_are_rejected() {
     let mut out = FrameWriter::new(3);
     out.vote(&vote(true));
     out.option_id(None);

@@ -46,7 +46,7 @@ fn a_pinned_slot_holds_the_checkpoint_that_was_asked_for() {
 }
 
 #[test]
-fn a_snapshot_that_breaks_off_and_a_checkpoint_write_one_at_a_time() {
+fn an_aborted_snapshot_and_a_checkpoint_never_write_concurrently() {
     beside_a_checkpoint(|slots| {
         let incoming = slots.receive();
         // A preemption point while the slot is open.
