@@ -34,8 +34,14 @@ async fn each_channel_answers_in_both_directions() {
 
 #[tokio::test]
 async fn the_service_receives_the_sender_and_the_group() {
-    let (one, _two) = pair(service(|ask| {
-        let text = format!("{} {} {} {}", ask.from, ask.channel, ask.group, ask.request.len());
+    let (one, _two) = pair(service(|received| {
+        let text = format!(
+            "{} {} {} {}",
+            received.from,
+            received.channel,
+            received.group,
+            received.request.len()
+        );
         async move { Ok(text.into()) }.boxed()
     }))
     .await;
@@ -54,9 +60,9 @@ async fn a_refusal_carries_its_reason() {
 async fn ten_thousand_pipelined_calls_keep_their_order() {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let log = Arc::clone(&seen);
-    let (one, _two) = pair(service(move |ask| {
-        log.lock().push(u32::from_le_bytes(ask.request.as_ref().try_into().unwrap()));
-        async move { Ok(ask.request) }.boxed()
+    let (one, _two) = pair(service(move |received| {
+        log.lock().push(u32::from_le_bytes(received.request.as_ref().try_into().unwrap()));
+        async move { Ok(received.request) }.boxed()
     }))
     .await;
 
@@ -96,12 +102,12 @@ async fn requests_are_sent_in_creation_order_not_in_poll_order() {
 
 #[tokio::test]
 async fn responses_may_arrive_out_of_order() {
-    let (one, _two) = pair(service(|ask| {
+    let (one, _two) = pair(service(|received| {
         async move {
-            if ask.request == "slow" {
+            if received.request == "slow" {
                 std::future::pending::<()>().await;
             }
-            Ok(ask.request)
+            Ok(received.request)
         }
         .boxed()
     }))
@@ -119,13 +125,13 @@ async fn concurrent_handlers_are_bounded_per_channel() {
         let gate = Arc::new(Semaphore::new(0));
         let state = (Arc::clone(&running), Arc::clone(&most), Arc::clone(&gate));
 
-        let (one, two) = pair(service(move |ask| {
+        let (one, two) = pair(service(move |received| {
             let (running, most, gate) = state.clone();
             most.fetch_max(running.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
             async move {
                 gate.acquire().await.unwrap().forget();
                 running.fetch_sub(1, Ordering::SeqCst);
-                Ok(ask.request)
+                Ok(received.request)
             }
             .boxed()
         }))

@@ -2,7 +2,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::super::frame::{Batch, Kind};
 use super::super::hello::{Message, encode};
-use super::raw::{Raw, greeting, listener, requests, written};
+use super::raw::{Raw, encode_batch, greeting, listener, requests};
 use super::*;
 
 /// Starts a server and a well-behaved client, node 1. The receiver reports every request from other
@@ -10,11 +10,11 @@ use super::*;
 /// there.
 async fn guarded() -> (Link, Link, mpsc::UnboundedReceiver<Bytes>) {
     let (came, coming) = mpsc::unbounded_channel();
-    let (one, two) = pair(service(move |ask| {
-        if ask.from != 1 {
-            came.send(ask.request.clone()).unwrap();
+    let (one, two) = pair(service(move |received| {
+        if received.from != 1 {
+            came.send(received.request.clone()).unwrap();
         }
-        async move { Ok(ask.request) }.boxed()
+        async move { Ok(received.request) }.boxed()
     }))
     .await;
     assert!(call(&one, Channel::Log, "before").await.is_ok());
@@ -146,7 +146,7 @@ async fn an_invalid_frame_with_a_valid_checksum_closes_the_connection() {
         let mut raw = Raw::established(&two, 7, Channel::Control).await;
         let mut batch = Batch::new(raw.session);
         batch.push(kind, call, &[], Bytes::from_static(body));
-        raw.send(&written(batch)).await;
+        raw.send(&encode_batch(batch)).await;
         raw.closed().await;
     }
 
@@ -157,8 +157,8 @@ async fn an_invalid_frame_with_a_valid_checksum_closes_the_connection() {
     batch.push(Kind::Cancel, 5, &[], Bytes::new());
     batch.push(Kind::Request, 6, b"\x01g", Bytes::from_static(b"whole"));
 
-    raw.send(&written(batch)).await;
-    assert!(raw.piece().await.ends_with(b"whole"));
+    raw.send(&encode_batch(batch)).await;
+    assert!(raw.read_frame().await.ends_with(b"whole"));
     drop(raw);
     unaffected(&one, &two).await;
 }
@@ -181,7 +181,7 @@ async fn a_client_rejects_corrupt_responses() {
             }
         });
         let mut raw = Raw::accept(&listener).await;
-        let request = raw.piece().await;
+        let request = raw.read_frame().await;
         let number = u64::from_le_bytes(request[21..29].try_into().unwrap());
         let mut batch = Batch::new(if damage == 0 { 1 } else { raw.session });
         let kind = if damage == 1 { Kind::Request } else { Kind::Answer };
@@ -191,7 +191,7 @@ async fn a_client_rejects_corrupt_responses() {
             &[],
             Bytes::from_static(b"forged"),
         );
-        let mut answer = written(batch);
+        let mut answer = encode_batch(batch);
         if damage == 3 {
             *answer.last_mut().unwrap() ^= 1;
         }
@@ -231,10 +231,10 @@ async fn a_delayed_connection_never_replaces_a_newer_one() {
 
 #[tokio::test]
 async fn a_service_that_panics_costs_one_connection() {
-    let (one, two) = pair(service(|ask| {
+    let (one, two) = pair(service(|received| {
         async move {
-            assert!(ask.request != "boom", "asked to");
-            Ok(ask.request)
+            assert!(received.request != "boom", "asked to");
+            Ok(received.request)
         }
         .boxed()
     }))

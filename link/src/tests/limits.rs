@@ -145,7 +145,7 @@ async fn a_node_has_one_connection_per_channel() {
     old.closed().await;
     until("one is left", || two.connections() == 1).await;
     new.send(&requests(new.session, &["x"])).await;
-    assert!(new.piece().await.ends_with(b"x"));
+    assert!(new.read_frame().await.ends_with(b"x"));
 }
 
 #[tokio::test]

@@ -31,7 +31,7 @@ pub(super) use super::Channel;
 pub(super) const DEADLINE: Duration = Duration::from_secs(10);
 pub(super) const GROUP: &str = "eu-west-1";
 
-pub(super) struct Ask {
+pub(super) struct ReceivedCall {
     pub(super) from: NodeId,
     pub(super) channel: Channel,
     pub(super) group: String,
@@ -42,18 +42,20 @@ pub(super) type Reply = BoxFuture<'static, Result<Bytes, CallRefused>>;
 
 struct FnService<F>(F);
 
-impl<F: Fn(Ask) -> Reply + Send + Sync + 'static> Service for FnService<F> {
+impl<F: Fn(ReceivedCall) -> Reply + Send + Sync + 'static> Service for FnService<F> {
     fn handle(&self, from: NodeId, channel: Channel, group: &str, request: Bytes) -> Reply {
-        self.0(Ask { from, channel, group: group.to_owned(), request })
+        self.0(ReceivedCall { from, channel, group: group.to_owned(), request })
     }
 }
 
-pub(super) fn service(handle: impl Fn(Ask) -> Reply + Send + Sync + 'static) -> Arc<dyn Service> {
+pub(super) fn service(
+    handle: impl Fn(ReceivedCall) -> Reply + Send + Sync + 'static,
+) -> Arc<dyn Service> {
     Arc::new(FnService(handle))
 }
 
 pub(super) fn echo() -> Arc<dyn Service> {
-    service(|ask| async move { Ok(ask.request) }.boxed())
+    service(|received| async move { Ok(received.request) }.boxed())
 }
 
 /// Returns a service that never responds, and two channels. The first reports each request when it
@@ -62,9 +64,9 @@ pub(super) fn silent()
 -> (Arc<dyn Service>, mpsc::UnboundedReceiver<Bytes>, mpsc::UnboundedReceiver<Bytes>) {
     let (came, coming) = mpsc::unbounded_channel();
     let (went, going) = mpsc::unbounded_channel();
-    let silent = service(move |ask| {
-        came.send(ask.request.clone()).unwrap();
-        let gone = Gone(went.clone(), ask.request);
+    let silent = service(move |received| {
+        came.send(received.request.clone()).unwrap();
+        let gone = Gone(went.clone(), received.request);
         async move {
             let _gone = gone;
             std::future::pending().await

@@ -65,7 +65,7 @@ impl Raw {
     }
 
     pub(super) async fn message(&mut self) -> Message {
-        decode(self.piece().await).unwrap()
+        decode(self.read_frame().await).unwrap()
     }
 
     pub(super) async fn send(&mut self, bytes: &[u8]) {
@@ -73,7 +73,7 @@ impl Raw {
     }
 
     /// Reads one length-prefixed frame.
-    pub(super) async fn piece(&mut self) -> Bytes {
+    pub(super) async fn read_frame(&mut self) -> Bytes {
         let len = within(self.stream.read_u32_le()).await.unwrap();
         let mut bytes = vec![0; len as usize];
         within(self.stream.read_exact(&mut bytes)).await.unwrap();
@@ -98,10 +98,10 @@ pub(super) fn requests(session: u64, payloads: &[&'static str]) -> Vec<u8> {
     for (call, payload) in (1..).zip(payloads) {
         batch.push(Kind::Request, call, &prefix, Bytes::from_static(payload.as_bytes()));
     }
-    written(batch)
+    encode_batch(batch)
 }
 
-pub(super) fn written(mut batch: Batch) -> Vec<u8> {
+pub(super) fn encode_batch(mut batch: Batch) -> Vec<u8> {
     batch.seal();
     let mut bytes = BytesMut::new();
     while batch.has_remaining() {

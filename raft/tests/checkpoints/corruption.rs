@@ -6,7 +6,7 @@ use std::path::Path;
 use ratequeue_raft::OpenError;
 use ratequeue_storage::{Entry, GroupName, LogId, LogOptions, LogStore, Slot};
 
-use super::{reopened_is_equal, slots, work};
+use super::{reopen_and_assert_digest, slots, work};
 use crate::common::hub::Cluster;
 use crate::common::*;
 
@@ -46,7 +46,7 @@ async fn a_corrupt_newest_slot_is_skipped_and_rewritten() {
     .unwrap();
     assert_eq!(found.iter().map(|(_, header)| header.sequence).collect::<Vec<_>>(), [3, 2]);
 
-    let group = reopened_is_equal(dir.path(), digest).await;
+    let group = reopen_and_assert_digest(dir.path(), digest).await;
     assert_eq!(group.status().checkpoint_read_errors, 1);
     let is_rewritten = || group.status().checkpoint.filter(|made| made.sequence == 3);
     eventually("the damaged slot is rewritten", is_rewritten).await;
@@ -54,7 +54,7 @@ async fn a_corrupt_newest_slot_is_skipped_and_rewritten() {
     group.checkpoint().await.unwrap();
     let digest = group.digest().await.1;
     drop(group);
-    let group = reopened_is_equal(dir.path(), digest).await;
+    let group = reopen_and_assert_digest(dir.path(), digest).await;
     assert_eq!(group.status().checkpoint.unwrap().sequence, 4);
 }
 
@@ -75,7 +75,7 @@ async fn without_an_intact_slot_the_state_is_rebuilt_from_an_unpurged_log() {
     .await
     .unwrap();
 
-    let group = reopened_is_equal(dir.path(), digest).await;
+    let group = reopen_and_assert_digest(dir.path(), digest).await;
     assert_eq!(group.status().checkpoint, None);
     work(&group, 2).await;
     group.checkpoint().await.unwrap();
@@ -84,14 +84,14 @@ async fn without_an_intact_slot_the_state_is_rebuilt_from_an_unpurged_log() {
 
     let digest = group.digest().await.1;
     drop(group);
-    reopened_is_equal(dir.path(), digest).await;
+    reopen_and_assert_digest(dir.path(), digest).await;
 }
 
 /// One of three nodes loses its checkpoints. Its log is intact, so it keeps voting, and it fetches
 /// the state from its peers.
 #[tokio::test]
 async fn without_an_intact_slot_the_state_is_fetched_from_a_peer() {
-    let mut cluster = Cluster::start(3, Opening::default()).await;
+    let mut cluster = Cluster::start(3, NodeSetup::default()).await;
     for round in 0..3 {
         for n in 0..30 {
             cluster.submit(put(&format!("r{round}-{n}"), 2)).await.outcome.unwrap();
@@ -101,7 +101,7 @@ async fn without_an_intact_slot_the_state_is_fetched_from_a_peer() {
                 .outcome
                 .unwrap();
         }
-        cluster.digests_are_equal().await;
+        cluster.wait_for_convergence().await;
         for node in cluster.nodes() {
             cluster.group(node).checkpoint().await.unwrap();
         }
@@ -110,7 +110,7 @@ async fn without_an_intact_slot_the_state_is_fetched_from_a_peer() {
     let (victim, other) = (cluster.followers(leader)[0], cluster.followers(leader)[1]);
     eventually("purged", || cluster.group(victim).status().purged).await;
     cluster.submit(put("late", 1)).await.outcome.unwrap();
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     let term = cluster.group(leader).status().term;
     let dir = cluster.dir(victim);
     cluster.kill(victim);
@@ -120,17 +120,17 @@ async fn without_an_intact_slot_the_state_is_fetched_from_a_peer() {
     .await
     .unwrap();
     cluster.open(victim).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     assert_eq!(cluster.group(victim).status().term, term);
     assert_eq!(cluster.group(victim).status().checkpoint_read_errors, 2);
 
     // The node has kept its log and its vote, so it still counts towards a majority.
     cluster.kill(other);
     cluster.submit(put("later", 1)).await.outcome.unwrap();
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     cluster.kill(victim);
     cluster.open(victim).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
 }
 
 /// Corrupts the checkpoint files of one of three nodes, at several offsets and in three ways. Each
@@ -138,7 +138,7 @@ async fn without_an_intact_slot_the_state_is_fetched_from_a_peer() {
 #[tokio::test]
 async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
     const PLACES: usize = 5;
-    let mut cluster = Cluster::start(3, Opening::default()).await;
+    let mut cluster = Cluster::start(3, NodeSetup::default()).await;
     // Write more than one sled segment (half a MiB). With several segments, sled notices a
     // truncation only when it reads the missing data.
     for n in 0..4_000 {
@@ -152,7 +152,7 @@ async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
                 let name = format!("p{place}-{way}-{round}-{n}");
                 cluster.submit(put(&name, 2)).await.outcome.unwrap();
             }
-            cluster.digests_are_equal().await;
+            cluster.wait_for_convergence().await;
             for node in cluster.nodes() {
                 cluster.group(node).checkpoint().await.unwrap();
             }
@@ -165,9 +165,9 @@ async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
         let damage = move || files.iter().for_each(|file| damage_file(file, place, PLACES, way));
         tokio::task::spawn_blocking(damage).await.unwrap();
         cluster.open(victim).await;
-        cluster.digests_are_equal().await;
+        cluster.wait_for_convergence().await;
         cluster.submit(put(&format!("after-{place}-{way}"), 1)).await.outcome.unwrap();
-        cluster.digests_are_equal().await;
+        cluster.wait_for_convergence().await;
         cluster.group(victim).checkpoint().await.unwrap();
     }
 }
@@ -177,9 +177,9 @@ async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
 /// them.
 #[tokio::test]
 async fn a_rolled_back_log_is_repaired_by_the_same_leader() {
-    let mut cluster = Cluster::start(3, Opening::default()).await;
+    let mut cluster = Cluster::start(3, NodeSetup::default()).await;
     cluster.submit(put("early", 1)).await.outcome.unwrap();
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     let leader = cluster.leader().await;
     let victim = cluster.followers(leader)[0];
     let (log, earlier) = (cluster.dir(victim).join("log"), cluster.dir(victim).join("earlier"));
@@ -190,14 +190,14 @@ async fn a_rolled_back_log_is_repaired_by_the_same_leader() {
     for n in 0..30 {
         cluster.submit(put(&format!("late-{n}"), 1)).await.outcome.unwrap();
     }
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     let term = cluster.group(leader).status().term;
 
     cluster.kill(victim);
     std::fs::remove_dir_all(&log).unwrap();
     copy(&earlier, &log);
     cluster.open(victim).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     assert_eq!(cluster.leader().await, leader);
     assert_eq!(cluster.group(leader).status().term, term);
 }
@@ -219,12 +219,12 @@ fn damage_file(file: &Path, place: usize, places: usize, way: usize) {
 /// The other two nodes elect a new leader and continue without it.
 #[tokio::test]
 async fn a_fetched_state_replaces_an_unreplicated_log_tail() {
-    let mut cluster = Cluster::start(3, Opening::default()).await;
+    let mut cluster = Cluster::start(3, NodeSetup::default()).await;
     for round in 0..3 {
         for n in 0..30 {
             cluster.submit(put(&format!("r{round}-{n}"), 2)).await.outcome.unwrap();
         }
-        cluster.digests_are_equal().await;
+        cluster.wait_for_convergence().await;
         for node in cluster.nodes() {
             cluster.group(node).checkpoint().await.unwrap();
         }
@@ -260,7 +260,7 @@ async fn a_fetched_state_replaces_an_unreplicated_log_tail() {
     for _ in 0..2 {
         cluster.open(victim).await;
         cluster.submit(put("later", 1)).await.outcome.unwrap();
-        cluster.digests_are_equal().await;
+        cluster.wait_for_convergence().await;
         cluster.kill(victim);
     }
 }
@@ -283,7 +283,7 @@ async fn without_an_intact_slot_a_purged_log_fails_to_open() {
     .await
     .unwrap();
 
-    let error = try_open(dir.path(), &Opening::default()).await.unwrap_err();
+    let error = try_open(dir.path(), &NodeSetup::default()).await.unwrap_err();
     assert!(matches!(error, OpenError::Damaged { .. }), "{error}");
     assert!(error.to_string().contains("replace-node"), "{error}");
 }
@@ -303,7 +303,7 @@ async fn a_log_that_ends_before_its_checkpoint_fails_to_open() {
     std::fs::remove_dir_all(log.unwrap()).unwrap();
 
     for _ in 0..2 {
-        let refused = try_open(dir.path(), &Opening::default()).await;
+        let refused = try_open(dir.path(), &NodeSetup::default()).await;
         assert!(
             matches!(&refused, Err(OpenError::Damaged { detail, .. }) if detail.contains("truncated or removed")),
             "{refused:?}"

@@ -9,18 +9,18 @@ use ratequeue_limiter::{Command, Metadata};
 use ratequeue_raft::{DiskPressure, Group, SubmitError};
 use ratequeue_storage::SpaceProbe;
 
-use super::{reopened_is_equal, work};
+use super::{reopen_and_assert_digest, work};
 use crate::common::*;
 
 /// The size of one log file.
 const FILE_BYTES: u64 = ratequeue_storage::caps::LOG_CHUNK_BYTES_MAX as u64;
 
 /// Returns options for a node with a simulated disk, and the value that sets its free bytes.
-fn disk() -> (Opening, Arc<AtomicU64>) {
+fn disk() -> (NodeSetup, Arc<AtomicU64>) {
     let free = Arc::new(AtomicU64::new(u64::MAX));
     let told = Arc::clone(&free);
     let space = SpaceProbe::new(move |_| Ok(told.load(Ordering::SeqCst)));
-    (Opening { space, ..Opening::default() }, free)
+    (NodeSetup { space, ..NodeSetup::default() }, free)
 }
 
 /// Appends entries until the log is larger than `bytes`.
@@ -44,14 +44,14 @@ async fn fill_log(group: &Group, bytes: u64) {
 #[tokio::test]
 async fn a_log_that_keeps_the_disk_full_is_purged() {
     let dir = tempfile::tempdir().unwrap();
-    let (opening, free) = disk();
-    let group = open_alone_with(dir.path(), &opening).await;
+    let (setup, free) = disk();
+    let group = open_alone_with(dir.path(), &setup).await;
     fill_log(&group, FILE_BYTES).await;
     drop(group);
 
     // The node now rejects new work, so it must write the second checkpoint without new entries.
     free.store(64 * 1024 * 1024 - 1, Ordering::SeqCst);
-    let group = try_open(dir.path(), &opening).await.unwrap();
+    let group = try_open(dir.path(), &setup).await.unwrap();
     eventually("leads", || group.is_leader().then_some(())).await;
     let refused = group.submit_local(acquire("r", "late")).await;
     assert!(matches!(refused, Err(SubmitError::StorageFull)), "{refused:?}");
@@ -62,7 +62,7 @@ async fn a_log_that_keeps_the_disk_full_is_purged() {
 
     let digest = group.digest().await.1;
     drop(group);
-    reopened_is_equal(dir.path(), digest).await;
+    reopen_and_assert_digest(dir.path(), digest).await;
 }
 
 /// A state that has grown since its last checkpoint needs free space for the next two checkpoints.
@@ -70,8 +70,8 @@ async fn a_log_that_keeps_the_disk_full_is_purged() {
 #[tokio::test]
 async fn the_disk_reserve_covers_the_state_in_both_slots() {
     let dir = tempfile::tempdir().unwrap();
-    let (opening, free) = disk();
-    let group = open_alone_with(dir.path(), &opening).await;
+    let (setup, free) = disk();
+    let group = open_alone_with(dir.path(), &setup).await;
     fill_log(&group, FILE_BYTES / 2).await;
 
     free.store(85 * 1024 * 1024, Ordering::SeqCst);
@@ -89,22 +89,22 @@ async fn the_disk_reserve_covers_the_state_in_both_slots() {
 #[tokio::test]
 async fn shutdown_succeeds_without_space_for_a_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
-    let (opening, free) = disk();
-    let group = open_alone_with(dir.path(), &opening).await;
+    let (setup, free) = disk();
+    let group = open_alone_with(dir.path(), &setup).await;
     work(&group, 0).await;
     let digest = group.digest().await.1;
     free.store(6 * 1024 * 1024, Ordering::SeqCst);
     group.shutdown().await.unwrap();
     drop(group);
-    let group = reopened_is_equal(dir.path(), digest).await;
+    let group = reopen_and_assert_digest(dir.path(), digest).await;
     assert_eq!(group.status().checkpoint, None);
 }
 
 #[tokio::test]
 async fn a_waiter_can_retry_its_acquire_below_the_reserve() {
     let dir = tempfile::tempdir().unwrap();
-    let (opening, free) = disk();
-    let group = open_alone_with(dir.path(), &opening).await;
+    let (setup, free) = disk();
+    let group = open_alone_with(dir.path(), &setup).await;
     group.submit_local(put("r", 1)).await.unwrap().outcome.unwrap();
     let held = acquired(&group, acquire("r", "holder")).await;
     let waiting = acquired(&group, acquire("r", "waiter")).await;

@@ -9,7 +9,7 @@ use ratequeue_raft::Address;
 use ratequeue_storage::SpaceProbe;
 use tokio::sync::watch;
 
-use super::{reopened_is_equal, work};
+use super::{reopen_and_assert_digest, work};
 use crate::common::*;
 
 #[tokio::test]
@@ -22,8 +22,8 @@ async fn slots_stay_shared_below_level_5_and_without_space_for_a_copy() {
     let space = SpaceProbe::new(move |_| Ok(probed.load(Ordering::SeqCst)));
     let (ceiling, level_ceiling) = watch::channel(Some(4));
 
-    let opening = Opening { space, level_ceiling, ..Opening::default() };
-    let group = try_open(dir.path(), &opening).await.unwrap();
+    let setup = NodeSetup { space, level_ceiling, ..NodeSetup::default() };
+    let group = try_open(dir.path(), &setup).await.unwrap();
     group.form(BTreeMap::from([(1, Address::default())])).await.unwrap();
     eventually("leads", || (group.is_leader() && group.level() == 4).then_some(())).await;
     for round in 0..3 {
@@ -43,5 +43,5 @@ async fn slots_stay_shared_below_level_5_and_without_space_for_a_copy() {
     eventually("migrated", || (layout() == [false, true, true]).then_some(())).await;
     let digest = group.digest().await.1;
     drop(group);
-    reopened_is_equal(dir.path(), digest).await;
+    reopen_and_assert_digest(dir.path(), digest).await;
 }

@@ -28,7 +28,7 @@ async fn work(group: &Group, round: usize) -> LeaseId {
     last.unwrap()
 }
 
-async fn reopened_is_equal(dir: &Path, digest: u64) -> Group {
+async fn reopen_and_assert_digest(dir: &Path, digest: u64) -> Group {
     let group = open_alone(dir).await;
     group.read_barrier_local().await.unwrap();
     assert_eq!(group.digest().await.1, digest);

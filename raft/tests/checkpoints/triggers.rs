@@ -8,7 +8,7 @@ use ratequeue_limiter::Command;
 use ratequeue_raft::CheckpointPolicy;
 use ratequeue_storage::GroupName;
 
-use super::{reopened_is_equal, slots_of, work};
+use super::{reopen_and_assert_digest, slots_of, work};
 use crate::common::hub::Cluster;
 use crate::common::*;
 
@@ -32,7 +32,7 @@ async fn the_log_is_purged_up_to_the_older_checkpoint_and_restarts_keep_the_stat
         work(&group, 100 + round).await;
         let digest = group.digest().await.1;
         drop(group);
-        group = reopened_is_equal(dir.path(), digest).await;
+        group = reopen_and_assert_digest(dir.path(), digest).await;
     }
 
     // Repeat without a restart between the checkpoints.
@@ -44,7 +44,7 @@ async fn the_log_is_purged_up_to_the_older_checkpoint_and_restarts_keep_the_stat
     let digest = group.digest().await.1;
     group.shutdown().await.unwrap();
     drop(group);
-    reopened_is_equal(dir.path(), digest).await;
+    reopen_and_assert_digest(dir.path(), digest).await;
 }
 
 #[tokio::test]
@@ -77,7 +77,7 @@ fn assert_whole(dir: &Path) {
 /// follower catches up from the log instead.
 #[tokio::test]
 async fn an_interrupted_snapshot_leaves_the_checkpoints_intact() {
-    let mut cluster = Cluster::start(3, Opening::default()).await;
+    let mut cluster = Cluster::start(3, NodeSetup::default()).await;
     let leader = cluster.leader().await;
     let follower = cluster.followers(leader)[0];
 
@@ -89,11 +89,11 @@ async fn an_interrupted_snapshot_leaves_the_checkpoints_intact() {
 
     for round in ["a", "b", "c"] {
         put_all(&cluster, &[round]).await;
-        cluster.digests_are_equal().await;
+        cluster.wait_for_convergence().await;
         cluster.group(follower).checkpoint().await.unwrap();
     }
 
-    cluster.hub.starve(follower);
+    cluster.hub.block_entries(follower);
     for round in ["d", "e", "f"] {
         put_all(&cluster, &[round]).await;
         cluster.group(leader).checkpoint().await.unwrap();
@@ -106,16 +106,16 @@ async fn an_interrupted_snapshot_leaves_the_checkpoints_intact() {
     cluster.leader().await;
     cluster.submit(Command::Tick).await.outcome.unwrap();
 
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     put_all(&cluster, &["g"]).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     cluster.group(follower).checkpoint().await.unwrap();
     let dir = cluster.dir(follower);
     cluster.kill(follower);
 
     tokio::task::spawn_blocking(move || assert_whole(&dir)).await.unwrap();
     cluster.open(follower).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
 }
 
 #[tokio::test]
@@ -125,7 +125,7 @@ async fn checkpoints_are_made_by_log_growth_and_by_time() {
     for checkpoint in [grown, aged] {
         let dir = tempfile::tempdir().unwrap();
         let group =
-            open_alone_with(dir.path(), &Opening { checkpoint, ..Opening::default() }).await;
+            open_alone_with(dir.path(), &NodeSetup { checkpoint, ..NodeSetup::default() }).await;
         for round in 0..20 {
             work(&group, round).await;
         }
@@ -135,7 +135,7 @@ async fn checkpoints_are_made_by_log_growth_and_by_time() {
         .await;
         let digest = group.digest().await.1;
         drop(group);
-        reopened_is_equal(dir.path(), digest).await;
+        reopen_and_assert_digest(dir.path(), digest).await;
     }
 }
 
@@ -153,5 +153,5 @@ async fn work_goes_on_while_checkpoints_are_written() {
     }
     let digest = group.digest().await.1;
     drop(group);
-    reopened_is_equal(dir.path(), digest).await;
+    reopen_and_assert_digest(dir.path(), digest).await;
 }

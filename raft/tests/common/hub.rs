@@ -18,7 +18,7 @@ use ratequeue_raft::{
 };
 use tempfile::TempDir;
 
-use super::{DEADLINE, Opening, eventually, try_open};
+use super::{DEADLINE, NodeSetup, eventually, try_open};
 
 /// The interval at which a blocked log frame checks whether it may reach its node.
 const STARVED_PAUSE: Duration = Duration::from_millis(20);
@@ -65,12 +65,12 @@ impl Hub {
     }
 
     /// Blocks the replication of log entries to a node. All its other traffic still flows.
-    pub fn starve(&self, node: NodeId) {
+    pub fn block_entries(&self, node: NodeId) {
         self.faults.lock().starved.insert(node);
     }
 
     /// Resumes the replication of log entries to a node. Other faults stay in effect.
-    pub fn feed(&self, node: NodeId) {
+    pub fn unblock_entries(&self, node: NodeId) {
         self.faults.lock().starved.remove(&node);
     }
 
@@ -248,14 +248,14 @@ pub struct Cluster {
     pub hub: Arc<Hub>,
     dirs: BTreeMap<NodeId, TempDir>,
     groups: BTreeMap<NodeId, Group>,
-    opening: Opening,
+    setup: NodeSetup,
 }
 
 impl Cluster {
     /// Bootstraps a group of nodes 1 to `size`, and waits for a leader.
-    pub async fn start(size: u64, opening: Opening) -> Self {
+    pub async fn start(size: u64, setup: NodeSetup) -> Self {
         let dirs = (1..=size).map(|node| (node, tempfile::tempdir().unwrap())).collect();
-        let mut cluster = Self { hub: Arc::default(), dirs, groups: BTreeMap::new(), opening };
+        let mut cluster = Self { hub: Arc::default(), dirs, groups: BTreeMap::new(), setup };
         for node in 1..=size {
             cluster.open(node).await;
         }
@@ -276,7 +276,7 @@ impl Cluster {
     }
 
     pub async fn open(&mut self, node: NodeId) {
-        let opening = Opening {
+        let setup = NodeSetup {
             node,
             transport: Arc::new(Link { hub: Arc::clone(&self.hub), from: node }),
             others: self
@@ -285,9 +285,9 @@ impl Cluster {
                 .filter(|other| **other != node)
                 .map(|other| (*other, Address::default()))
                 .collect(),
-            ..self.opening.clone()
+            ..self.setup.clone()
         };
-        let group = try_open(self.dirs[&node].path(), &opening).await.unwrap();
+        let group = try_open(self.dirs[&node].path(), &setup).await.unwrap();
         self.hub.groups.lock().insert(node, group.clone());
         self.groups.insert(node, group);
     }
@@ -299,7 +299,7 @@ impl Cluster {
     }
 
     /// Replaces the data directory of a stopped node. The node uses it when it is next opened.
-    pub fn place(&mut self, node: NodeId, dir: TempDir) {
+    pub fn replace_dir(&mut self, node: NodeId, dir: TempDir) {
         self.dirs.insert(node, dir);
     }
 
@@ -366,7 +366,7 @@ impl Cluster {
 
     /// Waits until all running nodes have the same applied index and digest. These may differ from
     /// an earlier reading, because a leader also appends ticks and keepalives automatically.
-    pub async fn digests_are_equal(&self) {
+    pub async fn wait_for_convergence(&self) {
         let begun = std::time::Instant::now();
         loop {
             let mut digests = BTreeSet::new();

@@ -104,7 +104,7 @@ pub async fn acquired(group: &Group, command: Command) -> LeaseView {
 }
 
 /// Returns the events of a batch.
-pub fn happened(batch: &EventBatch) -> &[Event] {
+pub fn events_of(batch: &EventBatch) -> &[Event] {
     match &batch.what {
         JournalEntry::Events(events) => events,
         JournalEntry::NewLeader { .. } => &[],
@@ -132,7 +132,7 @@ pub async fn eventually<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> 
 }
 
 /// Awaits a future. Panics after [`DEADLINE`].
-pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
+pub async fn within_deadline<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(DEADLINE, future).await {
         Ok(value) => value,
         Err(_) => panic!("{what}: not within {DEADLINE:?}"),
@@ -141,13 +141,13 @@ pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
 
 /// Starts waiting on an attachment at once, rather than when the returned future is first polled.
 /// The request is then really asleep, and completes only if it is woken.
-pub fn asleep(mut attachment: Attachment) -> impl Future<Output = Woken> {
+pub fn spawn_waiter(mut attachment: Attachment) -> impl Future<Output = Woken> {
     let woken = tokio::spawn(async move { attachment.ended_waiting().await });
     async { woken.await.unwrap() }
 }
 
 #[derive(Clone)]
-pub struct Opening {
+pub struct NodeSetup {
     pub node: u64,
     pub timing: Timing,
     pub checkpoint: CheckpointPolicy,
@@ -159,7 +159,7 @@ pub struct Opening {
     pub log_dir: Option<PathBuf>,
 }
 
-impl Default for Opening {
+impl Default for NodeSetup {
     fn default() -> Self {
         // No automatic checkpoints: a test requests them explicitly.
         let checkpoint =
@@ -200,28 +200,28 @@ pub fn open_store_in(dir: &Path, space: SpaceProbe) -> StateStore {
     StateStore::open(dir.join("state"), options).unwrap().0
 }
 
-pub async fn try_open(dir: &Path, opening: &Opening) -> Result<Group, OpenError> {
+pub async fn try_open(dir: &Path, setup: &NodeSetup) -> Result<Group, OpenError> {
     init_log();
     let options = GroupOptions {
         level_max: LEVEL_MAX,
-        level_ceiling: opening.level_ceiling.clone(),
+        level_ceiling: setup.level_ceiling.clone(),
         name: "test".into(),
-        node: opening.node,
-        log_dir: opening.log_dir.clone().unwrap_or_else(|| dir.join("log")),
+        node: setup.node,
+        log_dir: setup.log_dir.clone().unwrap_or_else(|| dir.join("log")),
         // Open the store on another thread. It blocks on the locks of the node's previous instance,
         // whose tasks need this thread to finish.
         store: tokio::task::spawn_blocking({
-            let (dir, space) = (dir.to_path_buf(), opening.space.clone());
+            let (dir, space) = (dir.to_path_buf(), setup.space.clone());
             move || open_store_in(&dir, space)
         })
         .await
         .unwrap(),
-        timing: opening.timing,
-        checkpoint: opening.checkpoint,
-        transport: Arc::clone(&opening.transport),
-        others: opening.others.clone(),
+        timing: setup.timing,
+        checkpoint: setup.checkpoint,
+        transport: Arc::clone(&setup.transport),
+        others: setup.others.clone(),
         may_lead: true,
-        is_store_replaceable: !opening.others.is_empty(),
+        is_store_replaceable: !setup.others.is_empty(),
     };
 
     // The node's previous instance releases its locks shortly after it is dropped.
@@ -238,12 +238,12 @@ pub async fn try_open(dir: &Path, opening: &Opening) -> Result<Group, OpenError>
 
 /// Opens and bootstraps a single-node group, and waits until the node leads.
 pub async fn open_alone(dir: &Path) -> Group {
-    open_alone_with(dir, &Opening::default()).await
+    open_alone_with(dir, &NodeSetup::default()).await
 }
 
-pub async fn open_alone_with(dir: &Path, opening: &Opening) -> Group {
-    let group = try_open(dir, opening).await.unwrap();
-    group.form(BTreeMap::from([(opening.node, Address::default())])).await.unwrap();
+pub async fn open_alone_with(dir: &Path, setup: &NodeSetup) -> Group {
+    let group = try_open(dir, setup).await.unwrap();
+    group.form(BTreeMap::from([(setup.node, Address::default())])).await.unwrap();
     // A new leader first raises the feature level, so wait for that too.
     eventually("leads", || (group.is_leader() && group.level() == LEVEL_MAX).then_some(())).await;
     group

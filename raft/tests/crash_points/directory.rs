@@ -27,7 +27,7 @@ pub fn small() -> LogOptions {
 
 /// Retries `open` while it fails on a file lock. The node's previous instance may still hold the
 /// lock, or a child process of another test may have inherited it between fork and exec.
-pub fn once_unlocked<T, E: Debug>(
+pub fn retry_while_locked<T, E: Debug>(
     open: impl Fn() -> Result<T, E>,
     is_locked: impl Fn(&E) -> bool,
 ) -> T {
@@ -44,11 +44,11 @@ pub fn once_unlocked<T, E: Debug>(
 
 fn open_log(dir: &Path, options: LogOptions) -> LogStore {
     let open = || LogStore::open(dir, options.clone());
-    once_unlocked(open, |error| matches!(error, LogError::Locked { .. })).0
+    retry_while_locked(open, |error| matches!(error, LogError::Locked { .. })).0
 }
 
 /// Rewrites the log of a stopped node into small chunk files.
-pub fn cut_log_small(dir: &Path) {
+pub fn split_log_into_small_chunks(dir: &Path) {
     let log = open_log(&dir.join("log"), LogOptions::default());
     let (state, entries) = (log.state(), log.read(..).unwrap());
     log.close().unwrap();
@@ -71,7 +71,7 @@ pub fn cut_log_small(dir: &Path) {
 
 /// Replays the log in `killed` on top of the checkpoint in `before`, and returns the last index and
 /// the digest. Works on copies, so neither directory changes.
-pub fn truth(before: &Path, killed: &Path) -> (u64, u64) {
+pub fn replay_log(before: &Path, killed: &Path) -> (u64, u64) {
     let dir = temporary();
     copy(&before.join("state"), &dir.path().join("state"));
     copy(&killed.join("log"), &dir.path().join("log"));

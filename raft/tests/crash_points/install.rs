@@ -9,10 +9,10 @@ use tempfile::TempDir;
 
 use crate::common::hub::Cluster;
 use crate::common::*;
-use crate::directory::{cut_log_small, temporary};
+use crate::directory::{split_log_into_small_chunks, temporary};
 use crate::points::Procedure;
-use crate::shim::{Ran, begin, child_folder, end, say};
-use crate::single_node::{files_are_removed, files_of_log, run};
+use crate::shim::{ChildRun, begin, child_dir, end, report};
+use crate::single_node::{count_log_files, run, wait_for_file_removal};
 
 /// The files that pass the snapshot's frames and the follower's node id to the child.
 const FRAMES: &str = "frames";
@@ -40,22 +40,22 @@ async fn put_some(cluster: &Cluster, round: &str) {
 
 impl Behind {
     async fn start() -> Self {
-        let mut cluster = Cluster::start(3, Opening::default()).await;
+        let mut cluster = Cluster::start(3, NodeSetup::default()).await;
         let leader = cluster.leader().await;
         let follower = cluster.followers(leader)[0];
         for round in ["a", "b"] {
             put_some(&cluster, round).await;
-            cluster.digests_are_equal().await;
+            cluster.wait_for_convergence().await;
             cluster.group(follower).checkpoint().await.unwrap();
         }
         put_some(&cluster, "c").await;
-        cluster.digests_are_equal().await;
+        cluster.wait_for_convergence().await;
         let dir = cluster.dir(follower);
         cluster.kill(follower);
 
         for round in ["d", "e", "f"] {
             put_some(&cluster, round).await;
-            cluster.digests_are_equal().await;
+            cluster.wait_for_convergence().await;
             for node in cluster.nodes() {
                 cluster.group(node).checkpoint().await.unwrap();
             }
@@ -66,7 +66,7 @@ impl Behind {
         let prepared = temporary();
         let to = prepared.path().to_path_buf();
         tokio::task::spawn_blocking(move || {
-            cut_log_small(&dir);
+            split_log_into_small_chunks(&dir);
             copy(&dir, &to);
         })
         .await
@@ -74,7 +74,7 @@ impl Behind {
         let before = state_of(prepared.path(), follower).await;
 
         cluster.open(follower).await;
-        cluster.digests_are_equal().await;
+        cluster.wait_for_convergence().await;
         let frames = cluster.hub.snapshot_frames();
         cluster.kill(follower);
         write_frames(&prepared.path().join(FRAMES), &frames);
@@ -84,12 +84,12 @@ impl Behind {
 
     /// Checks that the follower has either its old state or the new one, and can rejoin the
     /// cluster.
-    async fn check(&mut self, dir: TempDir, ran: &Ran) {
+    async fn check(&mut self, dir: TempDir, ran: &ChildRun) {
         let id = self.follower;
-        let alone = Opening { node: id, ..Opening::default() };
+        let alone = NodeSetup { node: id, ..NodeSetup::default() };
         let group = try_open(dir.path(), &alone).await.unwrap();
         let found = at_rest(&group).await;
-        let acked = ran.said("acked").next().is_some();
+        let acked = ran.reported("acked").next().is_some();
         let after = *self.after.get_or_insert(found);
         assert!(after.0 > self.before.0, "the snapshot is not newer: {after:?}");
         assert!(found == after || (found == self.before && !acked), "{found:?}");
@@ -100,11 +100,11 @@ impl Behind {
         let leader = self.cluster.leader().await;
         let next = self.cluster.followers(leader)[0];
         self.cluster.group(leader).transfer_leadership(Some(next)).await.unwrap();
-        self.cluster.place(id, dir);
+        self.cluster.replace_dir(id, dir);
         for round in 0..2 {
             self.cluster.open(id).await;
             self.cluster.submit(put(&format!("later-{round}"), 1)).await.outcome.unwrap();
-            self.cluster.digests_are_equal().await;
+            self.cluster.wait_for_convergence().await;
             self.cluster.group(id).checkpoint().await.unwrap();
             self.cluster.kill(id);
         }
@@ -117,7 +117,7 @@ async fn state_of(folder: &Path, node: u64) -> (u64, u64) {
     let (copied, from) = (temporary(), folder.to_path_buf());
     let to = copied.path().to_path_buf();
     tokio::task::spawn_blocking(move || copy(&from, &to)).await.unwrap();
-    let alone = Opening { node, ..Opening::default() };
+    let alone = NodeSetup { node, ..NodeSetup::default() };
     let group = try_open(copied.path(), &alone).await.unwrap();
     at_rest(&group).await
 }
@@ -157,7 +157,7 @@ fn read_frames(path: &Path) -> Vec<Bytes> {
 
 #[test]
 fn a_snapshot_from_the_leader() {
-    if let Some(dir) = child_folder() {
+    if let Some(dir) = child_dir() {
         return run(take_it(&dir));
     }
 
@@ -170,21 +170,21 @@ fn a_snapshot_from_the_leader() {
 
     let (test, calls) = ("install::a_snapshot_from_the_leader", &["write", "fdatasync", "unlink"]);
     Procedure { test, prepared: prepared.path(), calls }
-        .kill_everywhere(|dir, ran| runtime.block_on(behind.check(dir, ran)));
+        .crash_at_every_point(|dir, ran| runtime.block_on(behind.check(dir, ran)));
 }
 
 async fn take_it(dir: &Path) {
     let node = std::fs::read_to_string(dir.join(ID)).unwrap().parse().unwrap();
     let frames = read_frames(&dir.join(FRAMES));
-    let group = try_open(dir, &Opening { node, ..Opening::default() }).await.unwrap();
-    let (has, files) = (group.status().checkpoint.unwrap(), files_of_log(dir));
+    let group = try_open(dir, &NodeSetup { node, ..NodeSetup::default() }).await.unwrap();
+    let (has, files) = (group.status().checkpoint.unwrap(), count_log_files(dir));
     begin();
     let frames = futures::stream::iter(frames).boxed();
     group.receive_stream(Channel::Bulk, frames).next().await.unwrap();
     let newer = || group.status().checkpoint.filter(|made| made.sequence > has.sequence);
     let made = eventually("installed", newer).await;
-    say("acked it");
+    report("acked it");
     eventually("purged", || (group.status().purged == made.applied).then_some(())).await;
-    files_are_removed(dir, files).await;
+    wait_for_file_removal(dir, files).await;
     end()
 }

@@ -6,9 +6,9 @@ use ratequeue_storage::{DataDir, FORMAT, GroupName, Identity, OpenError};
 use tempfile::TempDir;
 
 use crate::common::*;
-use crate::directory::{once_unlocked, temporary};
+use crate::directory::{retry_while_locked, temporary};
 use crate::points::Procedure;
-use crate::shim::{Ran, begin, child_folder, end, say};
+use crate::shim::{ChildRun, begin, child_dir, end, report};
 use crate::single_node::{run, work};
 
 const OLD: &str = "[1, 2, 3]";
@@ -27,20 +27,20 @@ fn identity() -> Identity {
 
 #[test]
 fn the_identity() {
-    if let Some(dir) = child_folder() {
+    if let Some(dir) = child_dir() {
         let data = DataDir::open(&dir).unwrap();
         begin();
         data.write_identity(&identity()).unwrap();
-        say("acked it");
+        report("acked it");
         end()
     }
 
     let prepared = temporary();
     let calls = &["open", "write", "fsync", "rename"];
     let procedure = Procedure { test: "owner::the_identity", prepared: prepared.path(), calls };
-    procedure.kill_everywhere(|dir, ran| {
+    procedure.crash_at_every_point(|dir, ran| {
         let data = DataDir::open(dir.path()).unwrap();
-        let acked = ran.said("acked").next().is_some();
+        let acked = ran.reported("acked").next().is_some();
         assert!(data.identity() == Some(identity()) || (data.identity().is_none() && !acked));
 
         data.write_identity(&identity()).unwrap();
@@ -52,13 +52,13 @@ fn the_identity() {
 /// The node's bootstrap configuration is replaced, and then removed.
 #[test]
 fn the_founding() {
-    if let Some(dir) = child_folder() {
+    if let Some(dir) = child_dir() {
         let data = DataDir::open(&dir).unwrap();
         begin();
         data.write_founding(Some(NEW)).unwrap();
-        say("acked new");
+        report("acked new");
         data.write_founding(None).unwrap();
-        say("acked none");
+        report("acked none");
         end()
     }
 
@@ -70,11 +70,11 @@ fn the_founding() {
 
     let calls = &["open", "write", "fsync", "rename", "unlink"];
     let procedure = Procedure { test: "owner::the_founding", prepared: prepared.path(), calls };
-    procedure.kill_everywhere(|dir, ran| {
+    procedure.crash_at_every_point(|dir, ran| {
         let data = DataDir::open(dir.path()).unwrap();
         assert_eq!(data.identity(), Some(identity()));
         let found = data.founding().unwrap();
-        let allowed = match ran.said("acked").last() {
+        let allowed = match ran.reported("acked").last() {
             None => [Some(OLD), Some(NEW)],
             Some("new") => [Some(NEW), None],
             _ => [None, None],
@@ -83,7 +83,7 @@ fn the_founding() {
 
         data.write_founding(Some(OLD)).unwrap();
         drop(data);
-        let data = once_unlocked(
+        let data = retry_while_locked(
             || DataDir::open(dir.path()),
             |error| matches!(error, OpenError::Locked { .. }),
         );
@@ -97,18 +97,18 @@ async fn start(dir: &Path) -> ratequeue_raft::Group {
     data.write_identity(&identity()).unwrap();
     assert_eq!(data.state_dir(), dir.join("state"));
     let name = GroupName::new("test").unwrap();
-    let opening = Opening { log_dir: Some(data.log_dir(&name)), ..Opening::default() };
-    open_alone_with(dir, &opening).await
+    let setup = NodeSetup { log_dir: Some(data.log_dir(&name)), ..NodeSetup::default() };
+    open_alone_with(dir, &setup).await
 }
 
 #[test]
 fn the_first_start() {
-    if let Some(dir) = child_folder() {
+    if let Some(dir) = child_dir() {
         return run(async {
             begin();
             let group = start(&dir).await;
             group.submit_local(put("first", 1)).await.unwrap().outcome.unwrap();
-            say("acked it");
+            report("acked it");
             end()
         });
     }
@@ -116,16 +116,16 @@ fn the_first_start() {
     let prepared = temporary();
     let calls = &["open", "write", "fsync", "fdatasync", "rename", "mkdir"];
     Procedure { test: "owner::the_first_start", prepared: prepared.path(), calls }
-        .kill_everywhere(started_again);
+        .crash_at_every_point(started_again);
 }
 
 /// Checks that a node can start from the files of an interrupted first start, and then works.
-fn started_again(dir: TempDir, ran: &Ran) {
+fn started_again(dir: TempDir, ran: &ChildRun) {
     let digest = run(async {
         let group = start(dir.path()).await;
         group.read_barrier_local().await.unwrap();
         let is_there = group.read(|state| state.resource(&name("first")).is_some());
-        assert!(is_there || ran.said("acked").next().is_none(), "it was acknowledged");
+        assert!(is_there || ran.reported("acked").next().is_none(), "it was acknowledged");
         work(&group, 0).await;
         group.checkpoint().await.unwrap();
         work(&group, 1).await;

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::common::copy;
 use crate::directory::temporary;
-use crate::shim::{Point, Ran, Shim};
+use crate::shim::{ChildRun, Point, Shim};
 
 /// The first `ALL_OF` steps are all crash points. Of the later steps, only `SAMPLE` are.
 const ALL_OF: usize = 200;
@@ -28,7 +28,7 @@ pub struct Procedure<'a> {
 impl Procedure<'_> {
     /// Runs the procedure once without a crash, and then once for each crash point. After every
     /// run, `check` verifies the resulting directory.
-    pub fn kill_everywhere(&self, mut check: impl FnMut(TempDir, &Ran)) {
+    pub fn crash_at_every_point(&self, mut check: impl FnMut(TempDir, &ChildRun)) {
         let (shim, begun) = (Shim::build(), Instant::now());
         let undisturbed = self.run(&shim, None, &mut check);
         for call in self.calls {
@@ -59,7 +59,12 @@ impl Procedure<'_> {
         assert!(killed * 10 >= points.len() * 9, "only {killed} of {} points", points.len());
     }
 
-    fn run(&self, shim: &Shim, point: Option<Point>, check: &mut impl FnMut(TempDir, &Ran)) -> Ran {
+    fn run(
+        &self,
+        shim: &Shim,
+        point: Option<Point>,
+        check: &mut impl FnMut(TempDir, &ChildRun),
+    ) -> ChildRun {
         let dir = temporary();
         copy(self.prepared, dir.path());
         let ran = shim.run(self.test, dir.path(), point);

@@ -52,19 +52,19 @@ impl FromStr for Point {
 
 /// The result of running a child.
 #[derive(Debug)]
-pub struct Ran {
+pub struct ChildRun {
     /// The system calls that the child started, in order.
     pub calls: Vec<String>,
     /// The lines of its standard output.
-    pub said: Vec<String>,
+    pub reported: Vec<String>,
     /// True if it was killed at its crash point, and false if it ran to completion.
     pub killed: bool,
 }
 
-impl Ran {
+impl ChildRun {
     /// Returns the output lines that start with `word`, without that prefix.
-    pub fn said(&self, word: &str) -> impl Iterator<Item = &str> {
-        self.said.iter().filter_map(move |line| line.strip_prefix(word)?.strip_prefix(' '))
+    pub fn reported(&self, word: &str) -> impl Iterator<Item = &str> {
+        self.reported.iter().filter_map(move |line| line.strip_prefix(word)?.strip_prefix(' '))
     }
 }
 
@@ -95,7 +95,7 @@ impl Shim {
 
     /// Runs `test` of this binary on `dir` in a child process, until it reaches `point` or
     /// completes.
-    pub fn run(&self, test: &str, dir: &Path, point: Option<Point>) -> Ran {
+    pub fn run(&self, test: &str, dir: &Path, point: Option<Point>) -> ChildRun {
         let (at, trace) = (|name: &str| self.dir.path().join(name), self.dir.path().join("trace"));
         let _ = std::fs::remove_file(&trace);
         let mut command = Command::new(std::env::current_exe().unwrap());
@@ -125,12 +125,12 @@ impl Shim {
             lines(&output.stderr).join("\n")
         );
         let calls = lines(&std::fs::read(&trace).unwrap_or_default());
-        Ran { calls, said: lines(&output.stdout), killed }
+        ChildRun { calls, reported: lines(&output.stdout), killed }
     }
 }
 
 /// Returns the data directory in a child process, and `None` in the parent.
-pub fn child_folder() -> Option<PathBuf> {
+pub fn child_dir() -> Option<PathBuf> {
     std::env::var_os(DIR).map(PathBuf::from)
 }
 
@@ -146,6 +146,6 @@ pub fn end() -> ! {
 }
 
 /// Prints a line for the parent. The line has been flushed when this returns.
-pub fn say(line: &str) {
+pub fn report(line: &str) {
     println!("\n{line}");
 }

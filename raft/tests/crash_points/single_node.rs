@@ -12,9 +12,9 @@ use ratequeue_storage::{GroupName, Layout, LogStore, Slot, SpaceProbe, StateStor
 use tempfile::TempDir;
 
 use crate::common::*;
-use crate::directory::{cut_log_small, small, temporary, truth};
+use crate::directory::{replay_log, small, split_log_into_small_chunks, temporary};
 use crate::points::Procedure;
-use crate::shim::{Ran, begin, child_folder, end, say};
+use crate::shim::{ChildRun, begin, child_dir, end, report};
 
 /// The number of acquires that are acknowledged while the checkpoint is being written.
 const LATE: usize = 3;
@@ -52,22 +52,22 @@ fn prepared() -> TempDir {
                 work(&group, round * 2 + part).await;
             }
         });
-        cut_log_small(dir.path());
+        split_log_into_small_chunks(dir.path());
     }
     dir
 }
 
 /// Checks that the node restarts from `dir` with everything that it acknowledged, and that it can
 /// also restart from its next checkpoint.
-fn check(before: &Path, dir: TempDir, ran: &Ran) {
-    let (last, digest) = truth(before, dir.path());
+fn check(before: &Path, dir: TempDir, ran: &ChildRun) {
+    let (last, digest) = replay_log(before, dir.path());
     let acked: Vec<Vec<u64>> = ran
-        .said("acked")
+        .reported("acked")
         .map(|line| line.split(' ').map(|number| number.parse().unwrap()).collect())
         .collect();
     let acked_upto = acked.iter().map(|numbers| numbers[0]).max().unwrap_or_default();
     assert!(last >= acked_upto, "the log ends at {last}, and {acked_upto} was acknowledged");
-    let has_ended = ["purged", "migrated"].iter().any(|word| ran.said(word).next().is_some());
+    let has_ended = ["purged", "migrated"].iter().any(|word| ran.reported(word).next().is_some());
     assert!(ran.killed || acked.len() == LATE || has_ended);
 
     let after = run(async {
@@ -92,18 +92,18 @@ fn check(before: &Path, dir: TempDir, ran: &Ran) {
     });
 }
 
-pub fn files_of_log(dir: &Path) -> usize {
+pub fn count_log_files(dir: &Path) -> usize {
     let files = std::fs::read_dir(dir.join("log/wal")).unwrap();
     files.filter(|file| file.as_ref().unwrap().path().extension().is_some()).count()
 }
 
 /// Waits until the log's background thread has removed the files that a purge made obsolete.
-pub async fn files_are_removed(dir: &Path, before: usize) {
-    eventually("files are removed", || (files_of_log(dir) < before).then_some(())).await;
-    let mut now = files_of_log(dir);
+pub async fn wait_for_file_removal(dir: &Path, before: usize) {
+    eventually("files are removed", || (count_log_files(dir) < before).then_some(())).await;
+    let mut now = count_log_files(dir);
     loop {
         tokio::time::sleep(Duration::from_millis(20)).await;
-        let then = std::mem::replace(&mut now, files_of_log(dir));
+        let then = std::mem::replace(&mut now, count_log_files(dir));
         if then == now {
             return;
         }
@@ -112,24 +112,24 @@ pub async fn files_are_removed(dir: &Path, before: usize) {
 
 #[test]
 fn a_checkpoint() {
-    if let Some(dir) = child_folder() {
+    if let Some(dir) = child_dir() {
         return run(async {
             let group = open_alone(&dir).await;
-            let files = files_of_log(&dir);
+            let files = count_log_files(&dir);
             let (older, newest) = (group.status().purged, group.status().checkpoint.unwrap());
             begin();
             let calls = async {
                 for n in 0..LATE {
                     let view = acquired(&group, acquire("shared", &format!("late-{n}"))).await;
                     let index = group.status().applied.unwrap();
-                    say(&format!("acked {index} {} {}", view.id.seq, view.id.tag));
+                    report(&format!("acked {index} {} {}", view.id.seq, view.id.tag));
                 }
             };
             let (made, ()) = tokio::join!(group.checkpoint(), calls);
             made.unwrap();
             eventually("purged", || (group.status().purged > older).then_some(())).await;
             assert_eq!(group.status().purged, newest.applied);
-            files_are_removed(&dir, files).await;
+            wait_for_file_removal(&dir, files).await;
             end()
         });
     }
@@ -137,7 +137,7 @@ fn a_checkpoint() {
     let prepared = prepared();
     let calls = &["write", "fdatasync", "fsync", "rename", "unlink"];
     Procedure { test: "single_node::a_checkpoint", prepared: prepared.path(), calls }
-        .kill_everywhere(|dir, ran| check(prepared.path(), dir, ran));
+        .crash_at_every_point(|dir, ran| check(prepared.path(), dir, ran));
 }
 
 /// Rewrites both slots into the shared database, as an earlier release leaves them.
@@ -157,7 +157,7 @@ fn share_slots(dir: &Path) {
 
 #[test]
 fn a_migration() {
-    if let Some(dir) = child_folder() {
+    if let Some(dir) = child_dir() {
         return run(async {
             // The migration starts as soon as the group has space for it.
             let has_space = Arc::new(AtomicBool::new(false));
@@ -166,8 +166,8 @@ fn a_migration() {
                 Ok(if probed.load(Ordering::SeqCst) { u64::MAX } else { 60 * 1024 * 1024 })
             });
             // A non-member adds no entries, so the log still follows the prepared checkpoint.
-            let opening = Opening { node: 2, space, ..Opening::default() };
-            let group = try_open(&dir, &opening).await.unwrap();
+            let setup = NodeSetup { node: 2, space, ..NodeSetup::default() };
+            let group = try_open(&dir, &setup).await.unwrap();
             begin();
             has_space.store(true, Ordering::SeqCst);
             // The thread finishes the second slot before it responds to a third request.
@@ -175,7 +175,7 @@ fn a_migration() {
                 group.checkpoint().await.unwrap();
             }
             assert_eq!(std::fs::read_dir(dir.join("state")).unwrap().count(), 1);
-            say("migrated both");
+            report("migrated both");
             end()
         });
     }
@@ -185,7 +185,7 @@ fn a_migration() {
     share_slots(prepared.path());
     let calls = &["write", "fdatasync", "fsync", "unlink"];
     Procedure { test: "single_node::a_migration", prepared: prepared.path(), calls }
-        .kill_everywhere(|dir, ran| check(prepared.path(), dir, ran));
+        .crash_at_every_point(|dir, ran| check(prepared.path(), dir, ran));
 }
 
 /// Returns the id of the last entry in the newest checkpoint.
@@ -197,7 +197,7 @@ fn newest(store: &StateStore) -> ratequeue_storage::LogId {
 
 #[test]
 fn a_purge() {
-    if let Some(dir) = child_folder() {
+    if let Some(dir) = child_dir() {
         return run(async {
             let upto = {
                 let store = open_store(&dir);
@@ -206,12 +206,12 @@ fn a_purge() {
                 upto
             };
             let (log, _) = LogStore::open(dir.join("log"), small()).unwrap();
-            let files = files_of_log(&dir);
+            let files = count_log_files(&dir);
             begin();
             log.purge(upto).unwrap();
             log.sync().unwrap();
-            say("purged it");
-            files_are_removed(&dir, files).await;
+            report("purged it");
+            wait_for_file_removal(&dir, files).await;
             end()
         });
     }
@@ -219,5 +219,5 @@ fn a_purge() {
     let prepared = prepared();
     let calls = &["write", "fdatasync", "unlink"];
     Procedure { test: "single_node::a_purge", prepared: prepared.path(), calls }
-        .kill_everywhere(|dir, ran| check(prepared.path(), dir, ran));
+        .crash_at_every_point(|dir, ran| check(prepared.path(), dir, ran));
 }

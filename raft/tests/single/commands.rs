@@ -23,7 +23,7 @@ async fn acquires_waits_releases_and_grants() {
     let mut attachment = group.attach(second.id, 0);
     let released = group.submit_local(release(first.id)).await.unwrap();
     assert!(matches!(released.outcome, Ok(Reply::Released(_))));
-    assert_eq!(soon("woken", attachment.ended_waiting()).await, Woken::NoLongerWaiting);
+    assert_eq!(within_deadline("woken", attachment.ended_waiting()).await, Woken::NoLongerWaiting);
     assert!(is_held(&lease(&group, second.id).unwrap()));
 
     group.read_barrier_local().await.unwrap();
@@ -34,7 +34,7 @@ async fn acquires_waits_releases_and_grants() {
     let batches = events.next(usize::MAX).await.unwrap();
     let granted: Vec<_> = batches
         .iter()
-        .flat_map(|batch| happened(batch))
+        .flat_map(|batch| events_of(batch))
         .filter_map(|event| {
             if let EventKind::Granted { lease, .. } = event.kind { Some(lease) } else { None }
         })
@@ -64,11 +64,11 @@ async fn all_requests_for_a_lease_wake_and_a_late_one_returns_at_once() {
     tokio::task::yield_now().await;
     group.submit_local(release(held.id)).await.unwrap().outcome.unwrap();
     for task in tasks {
-        assert_eq!(soon("woken", task).await.unwrap(), Woken::NoLongerWaiting);
+        assert_eq!(within_deadline("woken", task).await.unwrap(), Woken::NoLongerWaiting);
     }
 
     assert_eq!(
-        soon("late", group.attach(waiting.id, 0).ended_waiting()).await,
+        within_deadline("late", group.attach(waiting.id, 0).ended_waiting()).await,
         Woken::NoLongerWaiting
     );
 
@@ -79,7 +79,7 @@ async fn all_requests_for_a_lease_wake_and_a_late_one_returns_at_once() {
     }
 
     group.shutdown().await.unwrap();
-    assert_eq!(soon("stopped", still.ended_waiting()).await, Woken::ShuttingDown);
+    assert_eq!(within_deadline("stopped", still.ended_waiting()).await, Woken::ShuttingDown);
 }
 
 #[tokio::test]
@@ -148,11 +148,11 @@ async fn a_lease_expires_automatically_and_never_early() {
     assert!(is_held(&first) && !is_held(&second) && !is_held(&third));
     let mut timed_out = group.attach(third.id, 0);
     let mut granted = group.attach(second.id, 0);
-    soon("timed out", timed_out.ended_waiting()).await;
+    within_deadline("timed out", timed_out.ended_waiting()).await;
     assert!(begun.elapsed() >= Duration::from_millis(100));
 
     assert_eq!(lease(&group, third.id).unwrap().state(), LeaseState::TimedOut);
-    soon("granted", granted.ended_waiting()).await;
+    within_deadline("granted", granted.ended_waiting()).await;
     assert!(begun.elapsed() >= Duration::from_millis(200));
     assert_eq!(lease(&group, first.id).unwrap().state(), LeaseState::Expired);
     assert!(is_held(&lease(&group, second.id).unwrap()));
@@ -213,7 +213,7 @@ async fn many_commands_share_entries_and_each_has_its_own_outcome() {
 
     let mut ids = Vec::new();
     for task in tasks {
-        ids.push(soon("acquired", task).await.unwrap());
+        ids.push(within_deadline("acquired", task).await.unwrap());
     }
 
     ids.sort_unstable();
@@ -226,7 +226,7 @@ async fn many_commands_share_entries_and_each_has_its_own_outcome() {
 #[tokio::test]
 async fn bootstrap_is_idempotent_and_must_include_this_node() {
     let dir = tempfile::tempdir().unwrap();
-    let group = try_open(dir.path(), &Opening::default()).await.unwrap();
+    let group = try_open(dir.path(), &NodeSetup::default()).await.unwrap();
     assert!(!group.is_formed().await);
     assert_eq!(
         group.submit_local(put("api", 1)).await,
@@ -271,15 +271,15 @@ async fn slow_time_is_recorded_while_a_lease_is_held() {
 async fn a_new_group_decides_nothing_before_it_has_its_level() {
     let dir = tempfile::tempdir().unwrap();
     let (ceiling, level_ceiling) = tokio::sync::watch::channel(None);
-    let opening = Opening { level_ceiling, ..Opening::default() };
-    let group = try_open(dir.path(), &opening).await.unwrap();
+    let setup = NodeSetup { level_ceiling, ..NodeSetup::default() };
+    let group = try_open(dir.path(), &setup).await.unwrap();
     group.form([(1, ratequeue_raft::Address::default())].into()).await.unwrap();
     eventually("leads", || group.is_leader().then_some(())).await;
     let (read, write) = tokio::join!(group.read_barrier_local(), group.submit_local(put("a", 1)));
     assert_eq!((read, write), (Err(SubmitError::NoQuorum), Err(SubmitError::NoQuorum)));
 
     ceiling.send_replace(Some(2));
-    soon("a read", async { while group.read_barrier_local().await.is_err() {} }).await;
+    within_deadline("a read", async { while group.read_barrier_local().await.is_err() {} }).await;
     assert_eq!(group.level(), 2);
     assert!(!group.read(|state| state.has_resource(&name("a"))));
 }

@@ -36,7 +36,7 @@ async fn slow_only_leases_with_an_attached_request_are_kept_alive() {
     let mut ended = async || {
         loop {
             let batches = events.next(usize::MAX).await.unwrap();
-            for event in batches.iter().flat_map(|batch| happened(batch)) {
+            for event in batches.iter().flat_map(|batch| events_of(batch)) {
                 if let EventKind::Ended { lease, state, .. } = event.kind {
                     return (lease, state);
                 }
@@ -44,10 +44,10 @@ async fn slow_only_leases_with_an_attached_request_are_kept_alive() {
         }
     };
 
-    assert_eq!(soon("cancelled", ended()).await, (early.id, LeaseState::Cancelled));
+    assert_eq!(within_deadline("cancelled", ended()).await, (early.id, LeaseState::Cancelled));
     let took = opened.elapsed();
     assert!(took >= kept_all + Duration::from_secs(15), "{took:?}");
-    assert_eq!(soon("cancelled", ended()).await, (left.id, LeaseState::Cancelled));
+    assert_eq!(within_deadline("cancelled", ended()).await, (left.id, LeaseState::Cancelled));
     let took = begun.elapsed();
     assert!(took >= Duration::from_secs(15) && took < queued + Duration::from_secs(16), "{took:?}");
     assert!(group.read(|state| state.is_waiting(kept.id)));

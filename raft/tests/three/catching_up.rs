@@ -19,7 +19,7 @@ async fn a_follower_catches_up_from_the_log() {
         acquire_anywhere(&cluster, &format!("r{n}")).await;
     }
     cluster.open(away).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     assert_eq!(cluster.hub.bulk_frames(), 0);
 }
 
@@ -30,7 +30,7 @@ async fn a_follower_catches_up_from_a_snapshot() {
     let leader = cluster.leader().await;
     let away = cluster.followers(leader)[0];
     acquire_anywhere(&cluster, "before").await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     cluster.group(away).checkpoint().await.unwrap();
     cluster.kill(away);
     for round in 0..3 {
@@ -41,21 +41,21 @@ async fn a_follower_catches_up_from_a_snapshot() {
     }
     eventually("purged", || cluster.group(leader).status().purged).await;
     cluster.open(away).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     assert!(cluster.hub.bulk_frames() > 0, "no snapshot was sent");
     let held = cluster.group(away).status().checkpoint.unwrap();
     assert!(held.applied >= cluster.group(leader).status().purged);
 
     // The follower keeps replicating on top of the snapshot, and can restart from it.
     acquire_anywhere(&cluster, "after").await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     cluster.kill(away);
     cluster.open(away).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     cluster.group(away).checkpoint().await.unwrap();
     cluster.kill(away);
     cluster.open(away).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
 }
 
 /// Returns a three-node cluster, and the id of a stopped follower that needs a snapshot.
@@ -81,14 +81,14 @@ async fn one_left_behind() -> (Cluster, NodeId) {
 async fn slow_a_stalled_snapshot_transfer_releases_its_slot() {
     let (mut cluster, away) = one_left_behind().await;
     cluster.open(away).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
 
     let begun = stream::iter(cluster.hub.snapshot_frames()).take(2).chain(stream::pending());
     let mut answers = cluster.group(away).receive_stream(Channel::Bulk, begun.boxed());
-    soon("it is given up", answers.next()).await;
+    within_deadline("it is given up", answers.next()).await;
 
     acquire_anywhere(&cluster, "after").await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     cluster.group(away).checkpoint().await.unwrap();
 }
 
@@ -105,11 +105,11 @@ async fn an_interrupted_snapshot_leaves_the_old_state_in_use() {
     assert_eq!(cluster.group(away).read(|state| state.leases_live()), 0);
 
     cluster.hub.heal();
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     cluster.group(away).checkpoint().await.unwrap();
     cluster.kill(away);
     cluster.open(away).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
 }
 
 /// Each entry takes longer to transfer than the append timeout of a fast link.
@@ -139,5 +139,5 @@ async fn slow_a_follower_catches_up_over_a_narrow_link() {
     let matched_at = |node| cluster.group(node).status().progress.get(&away)?.matched;
     let matched = || cluster.nodes().into_iter().filter_map(matched_at).max();
     eventually("the entries are acknowledged", || (matched() >= goal).then_some(())).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
 }

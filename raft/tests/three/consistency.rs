@@ -11,7 +11,7 @@ use ratequeue_limiter::{
 use ratequeue_raft::{Group, SubmitError};
 
 async fn three() -> Cluster {
-    let cluster = Cluster::start(3, Opening::default()).await;
+    let cluster = Cluster::start(3, NodeSetup::default()).await;
     for node in cluster.nodes() {
         eventually("the feature level", || {
             (cluster.group(node).level() == LEVEL_MAX).then_some(())
@@ -46,10 +46,10 @@ fn left(group: &Group, id: LeaseId) -> u64 {
 async fn slow_a_lease_read_after_a_voter_restarts_is_not_stale() {
     let (mut stale, mut written_in, mut reads) = (0, 0, 0);
     for attempt in 0..15u64 {
-        let mut cluster = Cluster::start(3, Opening::default()).await;
+        let mut cluster = Cluster::start(3, NodeSetup::default()).await;
         cluster.submit(put("api", 5)).await.outcome.unwrap();
         let a = cluster.leader().await;
-        cluster.digests_are_equal().await;
+        cluster.wait_for_convergence().await;
         let (b, c) = (cluster.followers(a)[0], cluster.followers(a)[1]);
         cluster.hub.isolate(a, [c]);
         tokio::time::sleep(Duration::from_millis(500 + attempt * 13)).await;
@@ -90,9 +90,9 @@ async fn slow_a_lease_read_after_a_voter_restarts_is_not_stale() {
 /// A restarted voter must not help a node that is partitioned from the leader to depose it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_voter_does_not_depose_a_healthy_leader() {
-    let mut cluster = Cluster::start(3, Opening::default()).await;
+    let mut cluster = Cluster::start(3, NodeSetup::default()).await;
     let a = cluster.leader().await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     let (b, c) = (cluster.followers(a)[0], cluster.followers(a)[1]);
     let term = cluster.group(a).status().term;
     cluster.hub.isolate(c, [a]);
@@ -146,9 +146,9 @@ async fn a_lagging_follower_never_reports_an_expired_lease_as_held() {
     let (l, f) = (cluster.group(leader), cluster.group(cluster.followers(leader)[0]));
     let a = acquired(l, acquire_for("api", "a", 0, 30_000)).await;
     let b = acquired(l, acquire_for("api", "b", 60_000, 1_500)).await;
-    cluster.digests_are_equal().await;
-    let woken = asleep(f.attach(b.id, 0));
-    cluster.hub.starve(f.node());
+    cluster.wait_for_convergence().await;
+    let woken = spawn_waiter(f.attach(b.id, 0));
+    cluster.hub.block_entries(f.node());
     l.submit_local(release(a.id)).await.unwrap().outcome.unwrap();
     eventually("it expires", || (lease(l, b.id)?.state() == LeaseState::Expired).then_some(()))
         .await;
@@ -157,8 +157,8 @@ async fn a_lagging_follower_never_reports_an_expired_lease_as_held() {
 
     // Deliver the entries one by one, slowly enough that the test can observe each of them.
     cluster.hub.set_delay(Duration::from_millis(20));
-    cluster.hub.feed(f.node());
-    soon("woken", woken).await;
+    cluster.hub.unblock_entries(f.node());
+    within_deadline("woken", woken).await;
     let looked = f.read_lease(b.id).await.unwrap();
     assert_eq!(looked.view.unwrap().state(), LeaseState::Expired);
     assert!(is_held(&f.read_lease(c.id).await.unwrap().view.unwrap()));
@@ -170,7 +170,7 @@ async fn without_a_leader_no_lease_is_reported_as_held() {
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let leader = cluster.leader().await;
     let a = acquired(cluster.group(leader), acquire("api", "a")).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     for node in cluster.nodes() {
         cluster.hub.isolate(node, cluster.followers(node));
     }

@@ -51,7 +51,7 @@ async fn a_dead_leader_is_replaced_and_no_lease_is_lost() {
         acquire_anywhere(&cluster, &format!("{round}-0")).await;
         println!("decides again {:?} after the leader's death", killed.elapsed());
         cluster.open(leader).await;
-        cluster.digests_are_equal().await;
+        cluster.wait_for_convergence().await;
         for node in cluster.nodes() {
             let after = standing(cluster.group(node), &leases);
             assert_eq!(after, before, "on node {node}");
@@ -87,7 +87,7 @@ async fn timed_an_isolated_leader_fails_requests_promptly_and_keeps_its_waiters(
     let old = cluster.leader().await;
     let group = cluster.group(old);
     let waiting = acquired(group, acquire("api", "b")).await;
-    let woken = asleep(group.attach(waiting.id, 0));
+    let woken = spawn_waiter(group.attach(waiting.id, 0));
 
     cluster.hub.isolate(old, cluster.followers(old));
     let begun = Instant::now();
@@ -104,9 +104,9 @@ async fn timed_an_isolated_leader_fails_requests_promptly_and_keeps_its_waiters(
     acquired(cluster.group(new), acquire("api", "e")).await;
     cluster.hub.heal();
     assert_eq!(cluster.leader().await, new);
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     cluster.submit(release(held)).await.outcome.unwrap();
-    assert_eq!(soon("its turn", woken).await, Woken::NoLongerWaiting);
+    assert_eq!(within_deadline("its turn", woken).await, Woken::NoLongerWaiting);
     // "c" never reached a majority and was discarded, so only "e" is still queued.
     let depth = cluster
         .group(old)
@@ -124,7 +124,7 @@ async fn a_node_that_returns_does_not_depose_the_leader() {
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     tokio::time::sleep(Duration::from_millis(1000)).await;
     cluster.hub.heal();
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     assert_eq!((cluster.leader().await, cluster.group(leader).status().term), (leader, term));
 }
 
@@ -151,7 +151,7 @@ async fn killing_all_nodes_loses_no_lease() {
         assert_eq!(is_held(&lease(cluster.group(leader), *id).unwrap()), n < 5);
     }
 
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
 }
 
 /// Clients submit to all nodes while links are partitioned, broken or slow, and while nodes die.
@@ -163,7 +163,7 @@ async fn nothing_acknowledged_is_lost_under_mixed_faults() {
         interval: Duration::from_millis(300),
     };
 
-    let mut cluster = Cluster::start(3, Opening { checkpoint, ..Opening::default() }).await;
+    let mut cluster = Cluster::start(3, NodeSetup { checkpoint, ..NodeSetup::default() }).await;
     cluster.submit(put("api", 1_000_000)).await.outcome.unwrap();
     let mut acknowledged: Vec<LeaseId> = Vec::new();
 
@@ -198,7 +198,7 @@ async fn nothing_acknowledged_is_lost_under_mixed_faults() {
             }));
         }
         for call in calls {
-            match soon("answered", call).await.unwrap() {
+            match within_deadline("answered", call).await.unwrap() {
                 Some(Ok(Reply::Acquired(view))) => acknowledged.push(view.id),
                 None => {}
                 other => panic!("{other:?}"),
@@ -212,7 +212,7 @@ async fn nothing_acknowledged_is_lost_under_mixed_faults() {
     }
 
     cluster.leader().await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     assert!(acknowledged.len() > 400, "only {} calls got through", acknowledged.len());
     println!("{} acknowledged", acknowledged.len());
 

@@ -41,7 +41,7 @@ async fn a_leadership_transfer_loses_no_request() {
 
     for round in 0..3 {
         let goes_on = calls.load(Ordering::SeqCst) + 100;
-        soon("calls", async {
+        within_deadline("calls", async {
             while calls.load(Ordering::SeqCst) < goes_on {
                 tokio::task::yield_now().await;
             }
@@ -57,7 +57,7 @@ async fn a_leadership_transfer_loses_no_request() {
     while let Some(ended) = callers.join_next().await {
         ended.unwrap();
     }
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
 }
 
 #[tokio::test]
@@ -66,7 +66,7 @@ async fn a_transfer_without_a_target_picks_a_reachable_voter() {
     let leader = cluster.leader().await;
     let others = cluster.followers(leader);
     // Let both followers catch up, so that they differ only in whether they respond.
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     cluster.kill(others[1]);
     tokio::time::sleep(Duration::from_millis(600)).await;
     let lost = cluster.group(leader).transfer_leadership(Some(others[1])).await;
@@ -84,7 +84,7 @@ async fn a_change_of_voters_completes_after_its_request_is_dropped() {
     cluster.add(4).await;
     let group = cluster.group(leader).clone();
     group.add_learners([(4, Address::from("node-4"))].into()).await.unwrap();
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
 
     let before = group.status().last_log_index.unwrap();
     let (sender, left) = tokio::sync::oneshot::channel::<()>();
@@ -168,7 +168,7 @@ async fn a_fourth_node_joins_by_snapshot_votes_and_leads() {
     cluster.add(4).await;
     assert!(!cluster.group(4).is_formed().await);
     cluster.group(leader).add_learners([(4, Address::from("node-4"))].into()).await.unwrap();
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     assert_eq!(cluster.group(4).status().role, NodeRole::Learner);
 
     assert!(cluster.hub.bulk_frames() > 0);
@@ -179,11 +179,11 @@ async fn a_fourth_node_joins_by_snapshot_votes_and_leads() {
         .unwrap();
 
     assert_eq!(
-        soon("handed over", cluster.group(leader).transfer_leadership(Some(4))).await,
+        within_deadline("handed over", cluster.group(leader).transfer_leadership(Some(4))).await,
         Ok(4)
     );
     acquired(cluster.group(4), acquire("api", "after")).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     assert_eq!(cluster.group(1).status().voters.len(), 4);
 }
 
@@ -194,7 +194,7 @@ async fn a_leader_with_a_full_disk_transfers_leadership_to_a_voter_with_space() 
     let space = SpaceProbe::new(move |path| {
         Ok(if told.lock().iter().any(|dir| path.starts_with(dir)) { 20 << 20 } else { u64::MAX })
     });
-    let cluster = Cluster::start(3, Opening { space, ..Opening::default() }).await;
+    let cluster = Cluster::start(3, NodeSetup { space, ..NodeSetup::default() }).await;
     // Add latency, because a real network never responds instantly.
     cluster.hub.set_delay(Duration::from_millis(2));
     let leader = cluster.leader().await;
@@ -207,10 +207,14 @@ async fn a_leader_with_a_full_disk_transfers_leadership_to_a_voter_with_space() 
 #[tokio::test]
 async fn a_transfer_to_the_leader_has_no_effect() {
     for size in [1, 3] {
-        let cluster = Cluster::start(size, Opening::default()).await;
+        let cluster = Cluster::start(size, NodeSetup::default()).await;
         let leader = cluster.leader().await;
         let group = cluster.group(leader);
         assert_eq!(group.transfer_leadership(Some(leader)).await, Ok(leader));
-        soon("a write", group.submit_local(put("api", 1))).await.unwrap().outcome.unwrap();
+        within_deadline("a write", group.submit_local(put("api", 1)))
+            .await
+            .unwrap()
+            .outcome
+            .unwrap();
     }
 }

@@ -13,7 +13,7 @@ use crate::common::*;
 use ratequeue_limiter::{LeaseId, Reply};
 
 async fn three() -> Cluster {
-    Cluster::start(3, Opening::default()).await
+    Cluster::start(3, NodeSetup::default()).await
 }
 
 async fn acquire_anywhere(cluster: &Cluster, id: &str) -> LeaseId {

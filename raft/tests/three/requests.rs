@@ -19,7 +19,7 @@ async fn commands_reach_all_nodes_and_only_the_leader_takes_them() {
     }
 
     group.read_barrier_local().await.unwrap();
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     for node in cluster.followers(leader) {
         let follower = cluster.group(node);
         let not_leader = SubmitError::NotLeader { leader: Some(leader) };
@@ -37,7 +37,7 @@ async fn commands_reach_all_nodes_and_only_the_leader_takes_them() {
 /// Submits acquires as one batch. Returns the id of each lease, and whether it is held.
 async fn acquire_together(group: &Group, ids: &[&str]) -> Vec<(LeaseId, bool)> {
     let commands = ids.iter().map(|id| acquire("api", id)).collect();
-    let results = soon("decided", group.submit_all(commands)).await;
+    let results = within_deadline("decided", group.submit_all(commands)).await;
     let views = results.into_iter().map(|result| match result.unwrap().outcome {
         Ok(Reply::Acquired(view)) => (view.id, is_held(&view)),
         other => panic!("not acquired: {other:?}"),
@@ -79,7 +79,7 @@ async fn batched_commands_survive_the_loss_of_the_leader() {
     assert!(decided.iter().all(|(_, held)| *held));
     assert_eq!(decided, acquire_together(cluster.group(others[1]), &ids).await);
     cluster.hub.heal();
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
 }
 
 #[tokio::test]
@@ -88,12 +88,12 @@ async fn a_request_on_a_follower_wakes_when_the_entry_reaches_it() {
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let held = acquire_anywhere(&cluster, "a").await;
     let waiting = acquire_anywhere(&cluster, "b").await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     let leader = cluster.leader().await;
     let follower = cluster.group(cluster.followers(leader)[0]);
-    let woken = asleep(follower.attach(waiting, 0));
+    let woken = spawn_waiter(follower.attach(waiting, 0));
     cluster.submit(release(held)).await.outcome.unwrap();
-    assert_eq!(soon("woken", woken).await, Woken::NoLongerWaiting);
+    assert_eq!(within_deadline("woken", woken).await, Woken::NoLongerWaiting);
     assert!(is_held(&lease(follower, waiting).unwrap()));
 }
 
@@ -102,12 +102,12 @@ async fn a_request_on_a_lagging_node_keeps_waiting_and_wakes_after_it_catches_up
     let cluster = three().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let held = acquire_anywhere(&cluster, "a").await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     let leader = cluster.leader().await;
     let node = cluster.followers(leader)[0];
 
     let follower = cluster.group(node);
-    cluster.hub.starve(node);
+    cluster.hub.block_entries(node);
     let applied = follower.submit(acquire("api", "b")).await.unwrap();
     let Ok(Reply::Acquired(waiting)) = applied.outcome else { panic!("{applied:?}") };
     let mut attachment = follower.attach(waiting.id, applied.index);
@@ -119,7 +119,7 @@ async fn a_request_on_a_lagging_node_keeps_waiting_and_wakes_after_it_catches_up
     cluster.hub.heal();
     cluster.submit(release(held)).await.outcome.unwrap();
 
-    assert_eq!(soon("woken", attachment.ended_waiting()).await, Woken::NoLongerWaiting);
+    assert_eq!(within_deadline("woken", attachment.ended_waiting()).await, Woken::NoLongerWaiting);
     assert!(is_held(&lease(follower, waiting.id).unwrap()));
 }
 
@@ -133,7 +133,7 @@ async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
     let begun = Instant::now();
 
     let calls = (0..25_000).map(|n| group.submit_local(acquire("api", &format!("r{n}"))));
-    let answers = soon("answers", futures::future::join_all(calls)).await;
+    let answers = within_deadline("answers", futures::future::join_all(calls)).await;
     let count = |error: SubmitError| answers.iter().filter(|answer| **answer == Err(error)).count();
 
     let (unknown, none, full) = (
@@ -162,6 +162,6 @@ async fn a_batch_with_an_oversized_reply_is_granted_once() {
     let ids: Vec<String> = (0..500).map(|n| format!("r{n}")).collect();
     let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
     assert!(acquire_together(follower, &ids).await.iter().all(|(_, is_held)| *is_held));
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
     assert_eq!(follower.read(|state| state.leases_live()), 500);
 }

@@ -90,7 +90,10 @@ async fn leases_expire_after_a_failover_without_any_request() {
     cluster.kill(cluster.leader().await);
     let leader = cluster.leader().await;
     let mut attachment = cluster.group(leader).attach(waiting, 0);
-    assert_eq!(soon("granted", attachment.ended_waiting()).await, Woken::NoLongerWaiting);
+    assert_eq!(
+        within_deadline("granted", attachment.ended_waiting()).await,
+        Woken::NoLongerWaiting
+    );
     assert!(begun.elapsed() >= Duration::from_millis(1_500), "{:?}", begun.elapsed());
     assert!(is_held(&lease(cluster.group(leader), waiting).unwrap()));
 }
@@ -109,7 +112,7 @@ async fn a_successor_honors_the_time_left_that_a_restarted_leader_reported() {
     cluster.open(restarted).await;
 
     let time_left_at = async |node| {
-        soon("the transfer", async {
+        within_deadline("the transfer", async {
             while !cluster.group(node).is_leader() {
                 let _ = cluster.group(cluster.leader().await).transfer_leadership(Some(node)).await;
                 tokio::time::sleep(Duration::from_millis(10)).await;

@@ -37,7 +37,7 @@ async fn every_node_reports_the_same_events_even_after_a_restart() {
     let second = cluster.leader().await;
     acquire_anywhere(&cluster, "second").await;
     cluster.open(first).await;
-    cluster.digests_are_equal().await;
+    cluster.wait_for_convergence().await;
 
     let of = |node| told(cluster.group(node));
     let expected: Vec<_> = of(second).into_iter().map(|(at, what, _)| (at, what)).collect();
@@ -61,7 +61,7 @@ async fn every_node_reports_the_same_events_even_after_a_restart() {
     let mut reader = group.events(None);
     assert!(reader.next(1).now_or_never().is_none());
     cluster.submit(put("other", 1)).await.outcome.unwrap();
-    assert!(soon("an event", reader.next(1)).await.is_ok());
+    assert!(within_deadline("an event", reader.next(1)).await.is_ok());
     cluster.kill(second);
-    assert_eq!(soon("the end", reader.next(1)).await, Err(EventsError::Ended));
+    assert_eq!(within_deadline("the end", reader.next(1)).await, Err(EventsError::Ended));
 }

@@ -189,7 +189,7 @@ impl World {
         }
     }
 
-    fn come_to_the_end(&mut self) {
+    fn run_to_completion(&mut self) {
         for _ in 0..4 {
             for node in self.whole.nodes.clone() {
                 self.step(node.id);
@@ -287,7 +287,7 @@ fn finish(world: &mut World, count: &mut impl FnMut(&'static str)) {
     }
     let before = world.globals.len();
     let is_admitted = world.init(&whole, usize::MAX);
-    world.come_to_the_end();
+    world.run_to_completion();
     let begun = world.founders.values().find(|founder| {
         !founder.region.is_empty() && founder.global.is_empty() && founder.founding.is_some()
     });
@@ -298,7 +298,7 @@ fn finish(world: &mut World, count: &mut impl FnMut(&'static str)) {
             world.founders.get_mut(&node.id).unwrap().file = file.clone();
         }
         assert!(world.init(&file, usize::MAX), "nor is the file with which it was begun");
-        world.come_to_the_end();
+        world.run_to_completion();
         count("begun with another file");
     }
 

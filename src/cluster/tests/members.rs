@@ -117,14 +117,14 @@ fn check(cluster: &Cluster) {
 fn check_end(cluster: &mut Cluster) {
     cluster.alive = cluster.nodes.keys().copied().collect();
     cluster.elect();
-    come_to_the_end(cluster);
+    run_to_completion(cluster);
     let without_vote: Vec<NodeView> = {
         let votes = |node: &NodeView| cluster.regions[&node.region].voters.contains(&node.id);
         cluster.book().nodes().filter(|node| !votes(node)).cloned().collect()
     };
     for node in without_vote {
         assert!(cluster.add(&node), "node {} cannot be added", node.id);
-        come_to_the_end(cluster);
+        run_to_completion(cluster);
     }
 
     let book = cluster.book();
@@ -141,7 +141,7 @@ fn check_end(cluster: &mut Cluster) {
     );
 }
 
-fn come_to_the_end(cluster: &mut Cluster) {
+fn run_to_completion(cluster: &mut Cluster) {
     let regions: Vec<String> = (0..6).map(|nth| format!("r{nth}")).collect();
     let mut idle = 0;
     for _ in 0..STEPS_TO_THE_END {
