@@ -1,4 +1,4 @@
-//! Acquire: granted, waiting, refused, repeated.
+//! Acquires that are granted, queued, rejected or retried.
 
 use std::time::{Duration, Instant};
 
@@ -39,7 +39,7 @@ async fn a_grant_has_the_documented_fields_and_headers() {
     let mut left = list("ratelimit");
     left.sort_unstable();
     assert_eq!(left[0], "\"slots\";r=19");
-    // A bucket fills while the answer is on its way.
+    // The bucket refills between the grant and the response.
     let (units, seconds) = left[1].strip_prefix("\"tpm\";r=").unwrap().split_once(";t=").unwrap();
     let filled = (asked.elapsed().as_millis() + 1) * 90_000 / 60_000;
     assert!((41_250..=41_250 + filled).contains(&units.parse::<u128>().unwrap()), "{units}");
@@ -239,11 +239,11 @@ async fn an_expired_wait_is_429() {
     assert_eq!(out.body["violated"], json!(["slots"]));
     assert_eq!(out.header("retry-after"), Some("1"));
     assert!(out.u64("retry_after_ms") >= 1);
-    // The lease is remembered, so the same call is answered likewise; and it gave its place up.
+    // The ended lease is retained, so a retry gets the same error. It has also left the queue.
     keyed(client, "k", body).await.problem(429, "wait-timeout");
     assert_eq!(client.stats("r").await["queue_depth"], 0);
 
-    // A longer wait than the resource allows counts as what it allows.
+    // A wait above the resource's `max_wait_ms` is lowered to that maximum.
     client.patch("/v1/resources/r", json!({"queue": {"max_wait_ms": 200}})).await.is(200);
     client.acquire("r", json!({"wait_ms": 2_678_400_000_u64})).await.problem(429, "wait-timeout");
     client.patch("/v1/resources/r", json!({"queue": {"max_wait_ms": 0}})).await.is(200);
@@ -303,7 +303,7 @@ async fn a_load_that_can_never_fit_is_422() {
     bucket.problem(422, "load-exceeds-capacity").says(&["tpm", "6", "5"]);
     client.granted("r", json!({"load": 5})).await;
 
-    // A limit that is lowered below a waiting load ends it the same way.
+    // Lowering a limit below a waiter's load rejects the waiter with the same error.
     let call = open_call(client, json!({"load": 4})).await;
     client.patch("/v1/resources/r", json!({"limits": {"slots": {"quota": 3}}})).await.is(200);
     call.await.unwrap().problem(422, "load-exceeds-capacity").says(&["slots"]);
@@ -360,7 +360,7 @@ async fn all_long_polls_with_one_idempotency_key_get_the_grant() {
     let place = keyed(client, "k", body(0)).await;
     place.is(202);
 
-    // How long a call is held open is no part of what it asks for.
+    // `hold_ms` is not part of a request's identity, so these requests do not conflict.
     let calls: Vec<_> = [20000, 25000, 30000]
         .map(|hold_ms| {
             let client = client.clone();
@@ -368,7 +368,7 @@ async fn all_long_polls_with_one_idempotency_key_get_the_grant() {
         })
         .into();
 
-    // Meanwhile the others are sent; and the end of its hold_ms ends no other call.
+    // This poll gives the others time to arrive. The end of its `hold_ms` must not end them.
     keyed(client, "k", body(200)).await.is(202);
     client.release(&held.id()).await.is(200);
 

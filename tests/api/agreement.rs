@@ -1,7 +1,7 @@
-//! Callers, events, stats, series and metrics count the same.
+//! Clients, events, stats, series and metrics report the same counts.
 //!
-//! Many callers do all that can be done with a lease, at random. Then everything stands still, with
-//! some who hold and some who wait, and each source is asked.
+//! Many clients take leases through every outcome, at random. The test then leaves each resource in
+//! a steady state, with holders and waiters, and compares each source with the clients' counts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,20 +19,20 @@ use crate::harness::{self, Answer, NodeInside, concurrency, eventually};
 const PATIENCE: Duration = Duration::from_secs(30);
 const RESOURCES: [&str; 2] = ["a", "b"];
 const SLOTS: u64 = 3;
-/// Of each resource.
+/// Concurrent clients per resource.
 const CALLERS: u64 = 8;
 const CALLS: usize = 25;
-/// Waiting at the end.
+/// Waiters per resource in the final state.
 const WAITING: u64 = 2;
 
-/// How often something happened to a resource, and how many hold and wait.
+/// The counts of one resource, by name: each outcome, and the current holders and waiters.
 type Figures = BTreeMap<&'static str, u64>;
 
 fn add(figures: &mut Figures, names: &[&'static str]) {
     names.iter().for_each(|name| *figures.entry(name).or_default() += 1);
 }
 
-/// What one caller has seen.
+/// Runs one client's random acquires, and returns the outcomes that it saw.
 async fn call(client: harness::Client, resource: &str, seed: u64) -> Figures {
     let (mut random, mut seen) = (StdRng::seed_from_u64(seed), Figures::new());
     for _ in 0..CALLS {
@@ -49,7 +49,7 @@ async fn call(client: harness::Client, resource: &str, seed: u64) -> Figures {
             let is_late = answer.str("code") == "wait-timeout";
             add(&mut seen, &[if is_late { "timed_out" } else { "refused" }]);
         } else if is_left {
-            // On a slow machine it has expired before the answer is made.
+            // On a slow machine the lease can expire before the response is built.
             assert!(answer.status == 200 || answer.str("state") == "expired", "{}", answer.text);
             add(&mut seen, &["granted", "expired"]);
         } else {
@@ -59,19 +59,19 @@ async fn call(client: harness::Client, resource: &str, seed: u64) -> Figures {
     seen
 }
 
-/// Releases what was got: a lease, or a place in the queue.
+/// Releases a held or waiting lease, and counts the outcome.
 async fn give_back(client: &harness::Client, got: &Answer, seen: &mut Figures) {
     assert!(got.status == 200 || got.status == 202, "{}", got.text);
     tokio::time::sleep(Duration::from_millis(1)).await;
     let released = client.release(&got.id()).await;
-    // A place may have become a lease on the way.
+    // A waiting lease may have been granted in the meantime.
     match released.is(200).str("state") {
         "cancelled" => add(seen, &["cancelled"]),
         _ => add(seen, &["granted", "released"]),
     }
 }
 
-/// What the events say of each resource, up to the creation of `end`.
+/// Counts the events of each resource, until the resource `end` is created.
 async fn told(mut events: EventReader) -> BTreeMap<String, Figures> {
     let mut told: BTreeMap<String, Figures> = BTreeMap::new();
     loop {
@@ -130,18 +130,18 @@ async fn metrics(client: &harness::Client, resource: &str) -> Figures {
     seen
 }
 
-/// The last minute in one: what happened in all of it, and how it ended.
+/// Sums the outcomes in a one-minute series, and takes the last value of each gauge.
 fn series(row: &Value) -> Figures {
     let values = |name: &str| row[name].as_array().unwrap().iter().map(Value::as_u64);
     let sum = |name: &'static str| (name, values(name).flatten().sum());
-    // A second in which a busy machine counted nothing has no value.
+    // On a busy machine, a second may have no sample and therefore no value.
     let last = |name: &str| values(name).flatten().next_back().unwrap_or_default();
     let mut seen = Figures::from(["granted", "released", "rejected", "expired"].map(sum));
     seen.extend([("held", last("held")), ("waiting", last("queue_depth"))]);
     seen
 }
 
-/// Callers of all resources at once; gives what they have seen of each.
+/// Runs the clients of all resources concurrently, and returns their counts by resource.
 async fn load(client: &harness::Client) -> BTreeMap<&'static str, Figures> {
     let mut callers = JoinSet::new();
     for resource in RESOURCES {
@@ -159,19 +159,19 @@ async fn load(client: &harness::Client) -> BTreeMap<&'static str, Figures> {
     all
 }
 
-/// Leaves a resource with all slots held, and with calls that wait.
+/// Leaves a resource with all slots held and [`WAITING`] waiters.
 async fn stand_still(client: &harness::Client, resource: &'static str, seen: &mut Figures) {
     for _ in 0..SLOTS {
         client.granted(resource, json!({"wait_ms": 60_000, "ttl_ms": 600_000})).await;
         add(seen, &["granted", "held"]);
     }
 
-    // With luck alone no place may have been given up.
+    // Cancel one waiter, because the random clients may not have cancelled any.
     give_back(client, &client.waiting(resource, json!({})).await, seen).await;
 
     for _ in 0..WAITING {
         let client = client.clone();
-        // It is held open until the node stops: its place is kept.
+        // The long poll stays open until the node stops, which keeps the waiter in the queue.
         tokio::spawn(async move {
             let body = json!({"wait_ms": 600_000, "hold_ms": 30_000});
             client
@@ -193,7 +193,7 @@ async fn stand_still(client: &harness::Client, resource: &'static str, seen: &mu
     seen.insert("rejected", refusals.iter().sum());
 }
 
-/// Everything that a source counts is as the callers have seen it.
+/// Asserts that each count of a source equals the clients' count.
 #[track_caller]
 fn agrees(source: &str, resource: &str, counted: &Figures, seen: &Figures) {
     for (name, n) in counted {

@@ -1,4 +1,4 @@
-//! Several calls in one: each is decided as if it had come alone.
+//! Batch requests. Each item is decided as if it were a single request.
 
 use serde_json::{Value, json};
 
@@ -69,7 +69,7 @@ async fn the_same_key_means_the_same_leases() {
     assert_eq!(ids(&first), ids(&again));
     let full = client.post(ACQUIRE, json!({"items": [{"resource": "two", "key": "late"}]})).await;
     assert_eq!((statuses(&full), &items(&full)[0]["request_id"]), (vec![429], &json!("late")));
-    // By itself, too.
+    // A single acquire with an item's key also returns that item's lease.
     for (key, item) in [("job#0", 0), ("mine", 1)] {
         let alone = client.keyed("/v1/resources/two/acquire", key, json!({})).await;
         assert_eq!(alone.is(200).body["id"], ids(&first)[item], "{key}");
@@ -89,7 +89,7 @@ async fn an_item_that_may_wait_is_queued_and_returns_at_once() {
     let (held, waiting) = (&items(&answer)[0], &items(&answer)[1]);
     assert_eq!((&waiting["state"], &waiting["position"]), (&json!("waiting"), &json!(1)));
 
-    // Again, and then by itself.
+    // Retry the waiter in a batch, and then as a single request.
     let again = node.client.post(ACQUIRE, asked).await;
     assert_eq!((statuses(&again)[1], &items(&again)[1]["id"]), (202, &waiting["id"]));
     node.client.release(held["id"].as_str().unwrap()).await.is(200);

@@ -21,7 +21,7 @@ async fn the_limit_holds_by_the_time_of_the_first_200() {
     let queued = client.post("/v1/acquire:batch", batch).await.body;
     sleep(Duration::from_millis(2500)).await;
 
-    // Half come back by their key, and half by their lease id.
+    // Half of the clients poll by their idempotency key, and half by their lease id.
     let start = Instant::now();
     let polls = (0..20).map(async |n: usize| {
         let id = queued["items"][n]["id"].as_str().unwrap();

@@ -1,4 +1,4 @@
-//! Callers that die in the queue: nobody holds a slot for them.
+//! Clients that disconnect during an acquire must not keep a slot from other clients.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 const ACQUIRE: &str = "/v1/resources/r/acquire";
-/// As the resource of these tests says.
+/// The `claim_ms` of the test resource.
 const CLAIM: Duration = Duration::from_millis(1_500);
-/// What the end of a caller may cost the next one on top.
+/// The extra delay that a disconnect may cause for the next waiter.
 const MARGIN: Duration = Duration::from_secs(1);
 
 fn call(client: &Client, key: Option<&'static str>, body: Value) -> JoinHandle<Answer> {
@@ -23,7 +23,7 @@ fn call(client: &Client, key: Option<&'static str>, body: Value) -> JoinHandle<A
     })
 }
 
-/// A call that waits in the queue, as the last one.
+/// Starts a long poll and waits until it joins the queue. Returns its task and its lease id.
 async fn in_queue(client: &Client, key: Option<&'static str>) -> (JoinHandle<Answer>, String) {
     let before = client.leases("r", "waiting").await.len();
     let call = call(client, key, json!({"wait_ms": 60_000, "hold_ms": 30_000}));
@@ -34,7 +34,8 @@ async fn in_queue(client: &Client, key: Option<&'static str>) -> (JoinHandle<Ans
     (call, last["id"].as_str().unwrap().to_owned())
 }
 
-/// Creates it. A node that has just begun to lead may not know of `claim_ms` yet.
+/// Creates the resource `r`. Retries, because a new leader may not have raised the feature level
+/// far enough for `claim_ms` yet.
 async fn create(client: &Client, resource: Value) {
     let created = || async {
         (client.put("/v1/resources/r", resource.clone()).await.status == 201).then_some(())
@@ -42,7 +43,8 @@ async fn create(client: &Client, resource: Value) {
     eventually("it is created", created).await;
 }
 
-/// One slot, which is held, and how long a grant waits to be claimed.
+/// Starts a node whose resource has one slot and a `claim_ms` of [`CLAIM`]. Also returns the id of
+/// the lease that holds the slot.
 async fn node() -> (NodeInside, String) {
     let node = NodeInside::start().await;
     let resource = json!({"limits": concurrency(1), "queue": {"claim_ms": CLAIM.as_millis()}});
@@ -55,7 +57,7 @@ async fn release(client: &Client, id: &str) -> Answer {
     client.call(Method::POST, &format!("/v1/leases/{id}/release"), &[], None).await
 }
 
-/// It is held longer than it would be if somebody had to claim it.
+/// Asserts that the lease is still held after an unclaimed grant would have lapsed.
 async fn stays_held(client: &Client, id: &str) {
     tokio::time::sleep(CLAIM + MARGIN).await;
     assert_eq!(client.lease(id).await.is(200).str("state"), "held");
@@ -87,7 +89,7 @@ async fn a_disconnect_without_an_idempotency_key_cancels_the_wait_at_once() {
 async fn a_disconnected_waiter_with_a_key_delays_the_next_by_at_most_claim_ms() {
     let (node, held) = node().await;
     let client = &node.client;
-    // Its connection ends when it does, and not when the client comes to it.
+    // A raw socket closes as soon as it is dropped, whereas the HTTP client may close it later.
     let mut gone = TcpStream::connect(client.address()).unwrap();
     let body = r#"{"wait_ms":60000,"hold_ms":30000}"#;
     let length = body.len();
@@ -145,7 +147,7 @@ async fn reading_a_lease_claims_its_grant() {
     );
 }
 
-/// The answer to one of two calls of the same key is worth as much as if it were the only one.
+/// Of two requests with the same key, the remaining one gets its grant as if it were the only one.
 #[tokio::test]
 async fn a_disconnect_does_not_affect_another_request_with_the_same_key() {
     let (node, held) = node().await;
@@ -160,7 +162,7 @@ async fn a_disconnect_does_not_affect_another_request_with_the_same_key() {
     stays_held(client, &id).await;
 }
 
-/// Who holds it works on: the key named one call for two jobs, and the second one died.
+/// Two jobs use the same key, and the second one dies. The first job must keep its lease.
 #[tokio::test]
 async fn a_duplicate_request_that_disconnects_does_not_release_the_lease() {
     let (node, held) = node().await;
@@ -175,8 +177,7 @@ async fn a_duplicate_request_that_disconnects_does_not_release_the_lease() {
     stays_held(client, &id).await;
 }
 
-/// At any instant, also while it is being decided: nothing is left of callers who never said how
-/// they are called.
+/// The requests disconnect at many different moments, including while they are being decided.
 #[tokio::test]
 async fn disconnected_requests_without_a_key_leave_no_lease() {
     let (node, held) = node().await;
@@ -195,7 +196,7 @@ async fn disconnected_requests_without_a_key_leave_no_lease() {
     free.await;
 }
 
-/// What a lapsed lease was charged is given back: its work never ran.
+/// A lapsed lease is refunded, because its work never ran.
 #[tokio::test]
 async fn a_lapsed_lease_costs_no_tokens() {
     let node = NodeInside::start().await;

@@ -1,5 +1,5 @@
-//! Many who read events, and as many who never do: callers are served all the same, the node keeps
-//! nothing for those who do not read, and gives them up.
+//! Many event streams, half of which are never read. The node keeps serving acquires, buffers no
+//! backlog for the stalled streams, and disconnects them.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -17,13 +17,13 @@ const READERS: usize = 100;
 const DEAF: usize = 100;
 const CALLERS: usize = 16;
 const CALLS: usize = 100;
-/// What the node may take for all of this.
+/// The most that the node's memory may grow during the test.
 const MEMORY_MIB_MAX: u64 = 200;
 
-/// A stream of events that nobody reads.
+/// Opens an event stream that is never read.
 fn deaf(address: SocketAddr) -> Socket {
     let stream = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-    // As over a network: on loopback the system alone would keep megabytes for it.
+    // Imitate a real network. On loopback the kernel would buffer megabytes for this socket.
     stream.set_recv_buffer_size(4_096).unwrap();
     stream.set_tcp_mss(1_400).unwrap();
     stream.connect(&address.into()).unwrap();
@@ -31,14 +31,14 @@ fn deaf(address: SocketAddr) -> Socket {
     stream
 }
 
-/// Connections that the node has, and where it listens.
+/// Counts the node's sockets, both connections and listeners.
 fn sockets(node: &Node) -> usize {
     let files = fs::read_dir(format!("/proc/{}/fd", node.pid())).unwrap();
     let targets = files.filter_map(|file| fs::read_link(file.ok()?.path()).ok());
     targets.filter(|target| target.to_string_lossy().starts_with("socket:")).count()
 }
 
-/// A stream of grants that has begun.
+/// Opens a stream of `granted` events, and waits for its `ready` message.
 async fn open(url: &str) -> Response {
     let mut stream = reqwest::get(format!("{url}/v1/events?kinds=granted")).await.unwrap();
     let first = stream.chunk().await.unwrap().expect("it begins");
@@ -46,12 +46,12 @@ async fn open(url: &str) -> Response {
     stream
 }
 
-/// Reads a stream until it has told so many grants.
+/// Reads a stream until it has delivered `grants` grants.
 async fn read(mut stream: Response, grants: usize) {
     let (mut seen, mut rest) = (0, Vec::new());
     while seen < grants {
         rest.extend_from_slice(&stream.chunk().await.unwrap().expect("it goes on"));
-        // A line that has only begun is looked at again.
+        // Keep an incomplete last line for the next iteration.
         let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         let lines = rest[..end].split(|byte| *byte == b'\n');
         seen += lines.filter(|line| *line == b"event: granted").count();
@@ -77,7 +77,8 @@ async fn a_stalled_event_reader_is_disconnected_and_blocks_no_client() {
 
     let mut callers = JoinSet::new();
     for _ in 0..CALLERS {
-        // Its connection ends with it, so that no stream can be taken for one.
+        // A separate client closes its connection when its task ends, so the socket count below
+        // cannot mistake that connection for a stream.
         let client = Client::new(node.url());
         callers.spawn(async move {
             for _ in 0..CALLS {
@@ -99,7 +100,7 @@ async fn a_stalled_event_reader_is_disconnected_and_blocks_no_client() {
     for stream in deaf {
         stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
         let mut told = Vec::new();
-        // What was under way, and then the end: a clean one or a reset.
+        // Expect the buffered data, and then a clean close or a reset.
         let ended = (&stream).read_to_end(&mut told);
         assert!(!ended.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock));
         assert!(told.starts_with(b"HTTP/1.1 200"));

@@ -1,4 +1,4 @@
-//! Events: what is told, in which order, and from where on.
+//! Event streams: their contents, their order, and resuming from a cursor.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn client(url: &str) -> Client {
     Client::new(url, None, PATIENCE).unwrap()
 }
 
-/// A reader whose stream has begun.
+/// Opens an event stream, and waits for its `ready` message.
 async fn reader(url: &str, request: &EventsRequest) -> EventReader {
     let mut events = client(url).events(request);
     let EventMessage::Ready(ready) = next(&mut events).await else { panic!("it begins so") };
@@ -114,7 +114,7 @@ async fn an_interrupted_stream_resumes_at_its_last_event() {
     let first = node.client.granted("r", json!({"ttl_ms": 600_000})).await;
     assert_eq!(event(&mut events).await.id, Some(first.id()));
 
-    // What is in its log is told again after a start.
+    // After a crash the node replays its log, so the events in the log are available again.
     let waiting = node.client.waiting("r", json!({"wait_ms": 60_000})).await;
     node.kill().await;
     node.start_again().await;
@@ -125,7 +125,7 @@ async fn an_interrupted_stream_resumes_at_its_last_event() {
     let others: Vec<_> = kinds.iter().filter(|kind| *kind != "leader_changed").collect();
     assert_eq!(others, ["queued", "released", "granted"], "{leader}");
 
-    // A clean stop leaves a checkpoint behind, and nothing of its log is read again.
+    // A clean stop writes a checkpoint, so the node replays nothing and the older events are gone.
     node.stop().await;
     node.start_again().await;
     events = Resumed { url: node.url(), id: format!("local:{}:1", waiting.log_index()) };
@@ -153,7 +153,7 @@ async fn a_stream_without_matching_events_reports_its_progress() {
     assert_eq!(event(&mut events).await.kind, EventKind::Deleted);
 }
 
-/// A stream that is resumed, read as it comes over the wire.
+/// A request that resumes a stream at the event `id`. The response is read as raw text.
 struct Resumed {
     url: String,
     id: String,
@@ -168,7 +168,7 @@ impl Resumed {
         Wire { answer, text: String::new() }
     }
 
-    /// The kinds of the first messages, after `ready`.
+    /// Returns the kinds of the first `count` messages after `ready`.
     async fn told(&self, count: usize) -> Vec<String> {
         let mut kinds = self.open().await.read("event: ", count + 1).await;
         assert_eq!(kinds.remove(0), "ready");
@@ -176,14 +176,14 @@ impl Resumed {
     }
 }
 
-/// An open stream, and all that it has told.
+/// An open stream, and the text that it has delivered so far.
 struct Wire {
     answer: Response,
     text: String,
 }
 
 impl Wire {
-    /// What stands in its first lines that begin so; waits until there are as many.
+    /// Waits for `count` lines that start with `begin`, and returns them without that prefix.
     async fn read(&mut self, begin: &str, count: usize) -> Vec<String> {
         loop {
             let whole = self.text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
@@ -212,7 +212,8 @@ async fn a_stream_interrupted_before_its_first_event_loses_nothing() {
     let mut events = Resumed { url: node.url(), id: "local:1000000:0".to_owned() };
     let ids = events.open().await.read("id: ", 2).await;
     node.client.granted("r", json!({})).await;
-    // That of `ready` is where it was to go on, that of `gap` where it does.
+    // The id of `ready` is the requested position. The id of `gap` is where the stream really
+    // resumes.
     events.id = ids[1].clone();
     assert_eq!(events.told(1).await, ["granted"], "{ids:?}");
 

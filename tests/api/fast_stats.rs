@@ -31,7 +31,7 @@ async fn stats_and_events_show_fast_grants() {
         assert!(of("reserved") > 0, "{stats}");
         assert_eq!((of("used"), of("reserved") + of("remaining")), (used, quota - used));
     }
-    // The types of version 0.1 still read them.
+    // The client types of version 0.1 can still parse these stats.
     assert_eq!(typed.stats("r").await.unwrap().limits["units"].used, 7);
 
     loop {

@@ -1,4 +1,4 @@
-//! A place in the queue is kept for those who ask for it, and for nobody else.
+//! A waiter keeps its position in the queue only while its client keeps polling.
 
 use std::time::{Duration, Instant};
 
@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 const ACQUIRE: &str = "/v1/resources/r/acquire";
-/// A caller that is away for less than this keeps its place.
+/// A client that is disconnected for less than this keeps its position.
 const KEEPALIVE: Duration = Duration::from_secs(15);
-/// By then at the latest a place that nobody asks for is given up.
+/// A waiter that no client polls is cancelled within this time.
 const GIVEN_UP: Duration = Duration::from_secs(25);
 
-/// A call that is held open until it is answered, or aborted.
+/// Starts a long poll, which stays open until it gets a response or is aborted.
 fn attached(client: &Client, key: &str) -> JoinHandle<crate::harness::Answer> {
     let (client, key) = (client.clone(), key.to_owned());
     tokio::spawn(async move {
@@ -20,7 +20,7 @@ fn attached(client: &Client, key: &str) -> JoinHandle<crate::harness::Answer> {
     })
 }
 
-/// Starts a call, and returns with it once it is the last in the queue.
+/// Starts a long poll and waits until it joins the queue. Returns its task and its lease id.
 async fn in_queue(client: &Client, key: &str) -> (JoinHandle<crate::harness::Answer>, String) {
     let before = client.leases("r", "waiting").await.len();
     let call = attached(client, key);
@@ -52,14 +52,14 @@ async fn a_disconnected_waiter_is_cancelled_unless_it_reconnects() {
     let (looking, looking_id) = in_queue(client, "looking").await;
     let (away, away_id) = in_queue(client, "away").await;
 
-    // A call that has been attached for a while: its last sign of life may be some seconds old.
+    // Let the long polls run for a while, so that their last keepalive may be some seconds old.
     until(Instant::now() + Duration::from_millis(4500)).await;
     for call in [&gone, &back, &looking, &away] {
         call.abort();
     }
     let hung_up = Instant::now();
 
-    // The one asks with its key, another with the id of its lease, again and again.
+    // One client keeps polling by its idempotency key, and another by its lease id.
     let asking = async {
         for _ in 0..4 {
             until(Instant::now() + Duration::from_secs(5)).await;
@@ -69,7 +69,7 @@ async fn a_disconnected_waiter_is_cancelled_unless_it_reconnects() {
             assert_eq!(client.lease(&looking_id).await.is(200).str("state"), "waiting");
         }
     };
-    // Another comes back once, and not soon.
+    // A third client reconnects only once, late in the keepalive period.
     let returning = async {
         until(hung_up + KEEPALIVE - Duration::from_secs(4)).await;
         let again = client.keyed(ACQUIRE, "away", json!({"wait_ms": 60_000, "hold_ms": 0})).await;
@@ -97,7 +97,7 @@ async fn a_connected_waiter_keeps_its_position() {
     let node = node().await;
     let client = &node.client;
     let (first, _) = in_queue(client, "first").await;
-    // A look holds the place as well as an acquire does.
+    // A long poll on the lease keeps the position, just as an acquire does.
     let place = client.waiting("r", json!({})).await;
     let look = {
         let (client, path) = (client.clone(), format!("/v1/leases/{}?wait_ms=30000", place.id()));

@@ -1,5 +1,5 @@
-//! What ends with an API key: calls and streams that began before, and what they have. And what one
-//! that only reads leaves as it is.
+//! Revoking an API key ends its open requests and streams, and frees the leases that they were
+//! granted. Also covers read-only keys and cross-origin requests.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use crate::harness::{Client, NodeInside, bare_client, concurrency, eventually};
 
-/// A key with this scope on every resource: its id, and a client with it.
+/// Creates a key with this scope on every resource. Returns its id and its secret.
 async fn key(admin: &Client, action: &str) -> (String, String) {
     let body = json!({"name": action, "scopes": [{"action": action}]});
     let made = admin.post("/v1/keys", body).await;
@@ -78,7 +78,7 @@ async fn a_waiter_gets_no_grant_after_its_key_is_revoked() {
     .await;
 }
 
-/// A caller that has gone leaves its place to others, whoever has looked at it.
+/// The grant of a disconnected client must lapse, even if a read-only key polls its lease.
 #[tokio::test]
 async fn a_read_only_key_does_not_claim_a_grant() {
     let node = NodeInside::with_keys().await;
@@ -94,7 +94,7 @@ async fn a_read_only_key_does_not_claim_a_grant() {
     let waits = async || admin.leases("r", "waiting").await.pop();
     let gone = eventually("it waits", waits).await["id"].as_str().unwrap().to_owned();
     call.abort();
-    // Its end is told to the group a moment later.
+    // The node reports the disconnect to the group a moment later.
     tokio::time::sleep(Duration::from_millis(300)).await;
     let (_, key) = key(admin, "read").await;
     let reader = admin.with_key(&key);
@@ -126,7 +126,8 @@ async fn the_last_permanent_admin_key_cannot_be_revoked() {
     admin.get("/v1/keys/self").await.problem(401, "unauthenticated");
 }
 
-/// A browser adds these headers by itself: no page of elsewhere calls through who may call.
+/// Browsers add these headers automatically. A page of another origin must not be able to use the
+/// browser's access to the node.
 #[tokio::test]
 async fn rejects_cross_origin_requests() {
     let node = NodeInside::start().await;

@@ -1,5 +1,5 @@
-//! API keys: every route with every kind of key, as the table of docs/reference/api-keys.md has it; and what becomes
-//! of leases, lists and events.
+//! API keys: every route with every kind of key, against the table in `docs/reference/api-keys.md`.
+//! Also covers how keys affect leases, lists and events.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 
 use crate::harness::{Answer, Client, NodeInside, bare_client, eventually};
 
-/// The table that a unit test holds equal to the routes.
+/// The page with the table of scopes. A unit test keeps that table equal to the routes.
 const API: &str = include_str!("../../docs/reference/api-keys.md");
 const READ_AHEAD: Duration = Duration::from_secs(5);
 
-/// What a key is, and what calls with it may do: those of [`may`].
+/// A valid, invalid or missing API key, with its scopes.
 struct Caller {
     name: &'static str,
     key: Option<String>,
@@ -76,7 +76,8 @@ async fn callers(admin: &Client) -> Vec<Caller> {
     callers
 }
 
-/// The status that is to refuse a call about the resource `a1`; `None` when none does.
+/// Returns the expected rejection status of a request for the resource `a1`, or `None` if the
+/// request is allowed.
 fn refusal(needs: &str, caller: &Caller) -> Option<u16> {
     if needs == "nothing" {
         return None;
@@ -137,7 +138,7 @@ async fn every_route_enforces_its_documented_scope() {
     }
 }
 
-/// The status of a call whose body nothing accepts, so that it changes nothing.
+/// Returns the status of a request. Any body is invalid JSON, so the request changes nothing.
 async fn status(url: &str, caller: &Caller, method: &Method, path: &str, name: &str) -> u16 {
     let path = path.replace("{name}", name).replace("{id}", "x").replace("{file}", "x");
     let mut request =
@@ -148,11 +149,12 @@ async fn status(url: &str, caller: &Caller, method: &Method, path: &str, name: &
     if let Some(key) = &caller.key {
         request = request.bearer_auth(key);
     }
-    // A stream of events does not end: its head says enough.
+    // Do not read the body, because an event stream never ends.
     request.send().await.unwrap().status().as_u16()
 }
 
-/// A lease is there for who acquired it, and for who has the scope; for nobody else.
+/// Checks a lease route. A lease is visible only to the key that acquired it and to keys with the
+/// scope. Other valid keys get 404.
 async fn of_lease(
     admin: &Client,
     caller: &Caller,

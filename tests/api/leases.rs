@@ -1,4 +1,4 @@
-//! Leases: looked at, released, extended, and the lists of who waits and who holds.
+//! Reading, releasing and extending leases, and listing holders and waiters.
 
 use std::time::{Duration, Instant};
 
@@ -71,7 +71,7 @@ async fn get_shows_expired_and_rejected_leases_and_wait_timeouts() {
     becomes(client, &deleted.id(), "rejected").await;
 }
 
-/// Whoever is told that a lease is held, and acts on it, has some time for it.
+/// A client that sees its lease as held must have some time left to act on it.
 #[tokio::test]
 async fn a_lease_reported_as_held_has_time_left() {
     let node = node_with(concurrency(1)).await;
@@ -109,12 +109,12 @@ async fn get_with_wait_ms_returns_on_the_grant_or_the_timeout() {
         let (client, path) = (client.clone(), path.clone());
         tokio::spawn(async move { client.get(&format!("{path}?wait_ms=30000")).await })
     };
-    // Meanwhile the other is sent.
+    // This poll gives the long poll above time to arrive.
     client.get(&format!("{path}?wait_ms=200")).await.is(200);
     client.release(&held.id()).await.is(200);
     let granted = look.await.unwrap();
     assert_eq!((granted.is(200).id(), granted.str("state")), (place.id(), "held"));
-    // One that does not wait is answered at once.
+    // A poll of a lease that is no longer waiting returns at once.
     assert_eq!(client.get(&format!("{path}?wait_ms=30000")).await.is(200).str("state"), "held");
 }
 
@@ -170,7 +170,7 @@ async fn release_is_idempotent() {
         assert_eq!(client.post(&path, used).await.is(200).body, first.body);
     }
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 60);
-    // With nothing at all: no body, no content type.
+    // A release needs neither a body nor a content type.
     assert_eq!(client.call(reqwest::Method::POST, &path, &[], None).await.is(200).body, first.body);
 }
 
@@ -189,7 +189,7 @@ async fn release_of_a_waiting_lease_cancels_it() {
     }
     assert_eq!(client.lease(&second.id()).await.u64("position"), 1);
 
-    // A call that is held open for it is answered, too.
+    // The release also ends a long poll for that lease.
     let call = open_call(client, json!({})).await;
     let id = client.leases("r", "waiting").await[1]["id"].as_str().unwrap().to_owned();
     client.release(&id).await.is(200);
@@ -245,7 +245,7 @@ async fn extend_sets_a_new_deadline() {
         assert!(extended.log_index() > lease.log_index());
     }
 
-    // It outlives its first deadline.
+    // An extended lease outlives its first deadline.
     let short = client.granted("r", json!({"ttl_ms": 500})).await;
     let other = client.granted("r", json!({"ttl_ms": 1000})).await;
     client.extend(&short.id(), json!({"ttl_ms": 30000})).await.is(200);
@@ -324,7 +324,7 @@ async fn a_waiter_is_granted_once_expiry_and_refill_free_capacity() {
     }))
     .await;
     let client = &node.client;
-    // Both the expiry of the lease and the filling of the bucket have to come.
+    // The waiter needs both the first lease to expire and the bucket to refill.
     let start = Instant::now();
     client.granted("r", json!({"ttl_ms": 300})).await;
     let next = client.granted("r", json!({"wait_ms": 60000})).await;

@@ -1,4 +1,4 @@
-//! A limit that changes while callers come and go: no decision after it follows the old one.
+//! Changing a limit under load. No decision after the change uses the old limit.
 
 use std::collections::BTreeMap;
 
@@ -8,17 +8,17 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 const CALLERS: usize = 32;
-/// Turns that callers take before and after each change.
+/// The number of grants to wait for before and after each change.
 const TURNS: usize = 300;
 
-/// One lease: at which log entries it was granted and released.
+/// The log indexes at which one lease was granted and released.
 #[derive(Debug, Clone, Copy)]
 struct Held {
     granted: u64,
     released: u64,
 }
 
-/// Acquires and releases until told to stop.
+/// Acquires and releases in a loop, until `stop` is set.
 async fn caller(
     client: Client,
     stop: watch::Receiver<bool>,
@@ -26,7 +26,7 @@ async fn caller(
 ) {
     while !*stop.borrow() {
         let lease = client.granted("r", json!({"wait_ms": 60_000})).await;
-        // Long enough that all slots are in use.
+        // Hold the lease long enough to keep all slots in use.
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         let released = client.release(&lease.id()).await;
         let held = Held { granted: lease.log_index(), released: released.is(200).log_index() };
@@ -41,7 +41,7 @@ async fn set_quota(client: &Client, limit: &str, quota: u64) -> u64 {
     patched.u64("effective_index")
 }
 
-/// How many are held after each log entry that grants something.
+/// Returns the number of held leases after each log entry that has a grant, by log index.
 fn held_after_grants(all: &[Held]) -> BTreeMap<u64, i64> {
     let mut changes: BTreeMap<u64, (i64, bool)> = BTreeMap::new();
     for held in all {
@@ -74,7 +74,7 @@ async fn no_decision_after_the_change_follows_the_old_quota() {
         callers.spawn(caller(client.clone(), stopped.clone(), send.clone()));
     }
     let mut all = Vec::new();
-    // From each of these indexes on, at most so many are held.
+    // Each quota, by the log index at which it took effect.
     let mut quotas = BTreeMap::from([(0, 20)]);
     for quota in [5, 12, 1, 20] {
         for _ in 0..TURNS {
@@ -92,11 +92,11 @@ async fn no_decision_after_the_change_follows_the_old_quota() {
     }
     callers.join_all().await;
 
-    // By the index of the change that set the quota: the most that were held under it.
+    // The most leases held under each quota, by the log index at which it took effect.
     let mut most: BTreeMap<u64, i64> = BTreeMap::new();
     for (index, held) in held_after_grants(&all) {
         let (since, quota) = quotas.range(..index).next_back().unwrap();
-        // At the very index of a change stand decisions before it and decisions after it.
+        // The entry of a change can also contain decisions from before and after the change.
         let allowed = quotas.get(&index).map_or(*quota, |new| *quota.max(new));
         assert!(
             held <= allowed,
@@ -186,7 +186,7 @@ async fn a_lowered_rate_limit_counts_earlier_usage() {
         all.push(grants.recv().await.unwrap());
     }
     let index = set_quota(client, "tpm", 100).await;
-    // They end when they are refused.
+    // Each client stops at its first rejection.
     let ended = tokio::time::timeout(std::time::Duration::from_secs(60), callers.join_all()).await;
     stop.send_replace(true);
     ended.expect("every caller is refused");
@@ -196,7 +196,7 @@ async fn a_lowered_rate_limit_counts_earlier_usage() {
     assert!(all.iter().all(|grant| *grant <= index), "nothing was granted after {index}");
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], all.len());
 
-    // Raised to a little more than was used, it admits exactly that little.
+    // With a quota of 3 above the usage, the limit admits exactly 3 more requests.
     set_quota(client, "tpm", u64::try_from(all.len()).unwrap() + 3).await;
     for _ in 0..3 {
         client.granted("r", json!({})).await;

@@ -1,10 +1,10 @@
-//! The API's part on metrics.
+//! `GET /metrics`.
 
 use crate::harness::{NodeInside, concurrency, eventually, rate};
 use futures::future::join_all;
 use serde_json::json;
 
-/// The samples of a metric: labels and value.
+/// Returns the labels and the value of each sample of a metric.
 pub fn samples<'a>(text: &'a str, name: &str) -> Vec<(&'a str, f64)> {
     let lines = text
         .lines()
@@ -64,7 +64,7 @@ async fn metrics_have_their_names_and_no_ids() {
         assert!(!text.contains(tail), "an id is in the metrics");
     }
 
-    // What is gone does not linger.
+    // A deleted resource disappears from the metrics.
     client.delete("/v1/resources/r").await.is(204);
     eventually("the resource is gone from the metrics", || async {
         (!client.get("/metrics").await.text.contains(r)).then_some(())
@@ -72,14 +72,14 @@ async fn metrics_have_their_names_and_no_ids() {
     .await;
 }
 
-/// Creates resources, many at once.
+/// Creates the resources, 50 at a time.
 async fn create_all(node: &NodeInside, names: &[String]) {
     for names in names.chunks(50) {
         join_all(names.iter().map(|name| node.client.create(name, concurrency(1)))).await;
     }
 }
 
-/// The metrics, once this sample is among them.
+/// Waits until a sample has this name and these labels, and returns all metrics.
 async fn metrics_with(node: &NodeInside, name: &str, labels: &[&str]) -> String {
     eventually(&format!("{name} has {labels:?}"), || async {
         let text = node.client.get("/metrics").await.is(200).text.clone();
@@ -137,7 +137,7 @@ async fn metrics_show_decision_and_disk_latency() {
     assert!(grown("ratequeue_entry_commands_count") <= 50.0);
     assert!(grown("ratequeue_log_durable_seconds_count") >= 1.0);
     assert!(grown("ratequeue_log_fsyncs_total") >= 1.0);
-    // An entry waits for at least one fsync, and its commands for the entry.
+    // An entry waits for at least one fsync, and each command waits for its entry.
     let fsync = grown("ratequeue_log_fsync_seconds_total") / grown("ratequeue_log_fsyncs_total");
     assert!(fsync > 0.0 && fsync < 10.0, "{fsync}");
     assert!(grown("ratequeue_decision_seconds_sum") > 0.0);
@@ -156,7 +156,8 @@ async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
     let text =
         metrics_with(&node, "ratequeue_acquires_total", &[busy, "outcome=\"granted\""]).await;
 
-    // The busy one is there, in counters and gauges, the pinned one too, and the rest by name.
+    // The busy resource has counters and gauges, and the pinned resource is listed too. The
+    // remaining places are filled in name order.
     let pinned = "resource=\"zzz-pinned\"";
     assert_eq!(sample(&text, "ratequeue_held", &[pinned]), 0.0);
     assert!(!text.contains("not-there"));
@@ -173,7 +174,8 @@ async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
     assert_eq!(sample(&text, "ratequeue_metrics_resources_left_out", &["group=\"local\""]), 6.0);
     assert_eq!(sample(&text, "ratequeue_metrics_resources_left_out", &["group=\"global\""]), 0.0);
 
-    // It stays when as many others as there is room for, with earlier names, become active too.
+    // The busy resource stays listed when enough others with earlier names become active to fill
+    // every place.
     for names in idle.chunks(50) {
         join_all(names.iter().map(|name| client.granted(name, json!({})))).await;
         client.acquire("zzz-busy", json!({})).await.problem(429, "limit-exceeded");
@@ -189,7 +191,7 @@ async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
     .await;
     assert_eq!(sample(&text, "ratequeue_acquires_total", &[busy, granted]), 1.0);
     assert_eq!(sample(&text, "ratequeue_acquires_total", &[other, granted]), 5.0);
-    // The pinned one comes on top.
+    // The pinned resource is listed in addition to the 1,000 busiest.
     assert_eq!(sample(&text, "ratequeue_acquires_total", &[pinned, granted]), 0.0);
     assert_eq!(samples(&text, "ratequeue_acquires_total").len(), 5 * (1_000 + 1 + 1));
     assert_eq!(samples(&text, "ratequeue_held").len(), 1_000 + 1 + 1);

@@ -1,11 +1,11 @@
-//! The description of the API: as it is checked in, and with every call and code.
+//! The OpenAPI document matches the checked-in file, and lists the routes and error codes.
 
 use std::path::Path;
 
 use crate::harness::NodeInside;
 use serde_json::{Value, json};
 
-/// Every code of the contract.
+/// The error codes that the document must list.
 const CODES: [&str; 27] = [
     "bad-request",
     "unauthenticated",
@@ -48,7 +48,7 @@ async fn the_served_openapi_document_matches_the_checked_in_file() {
     assert!(served.body["info"]["title"].as_str().is_some_and(|title| title == "RateQueue"));
 }
 
-/// Every reference in a document.
+/// Collects every `$ref` in a document.
 fn references<'a>(value: &'a Value, found: &mut Vec<&'a str>) {
     match value {
         Value::Object(map) => {
@@ -110,7 +110,7 @@ async fn the_openapi_document_has_every_route_and_error_code() {
         assert!(description.pointer(pointer).is_some(), "{reference} leads nowhere");
     }
 
-    // The one enum of codes is there, as they stand in bodies.
+    // The `ErrorCode` enum lists each code, spelled as in response bodies.
     let codes = description["components"]["schemas"]["ErrorCode"]["enum"].as_array().unwrap();
     for code in CODES {
         assert!(codes.contains(&json!(code)), "{code} is not among {codes:?}");

@@ -1,9 +1,9 @@
-//! Calls that the tests of leases make, and what their answers have.
+//! Request helpers and expected response fields, shared by the lease tests.
 
 use crate::harness::{Answer, Client, NodeInside, eventually};
 use serde_json::{Value, json};
 
-/// The fields of a lease that is held.
+/// The fields of a held lease.
 pub const GRANTED: [&str; 9] = [
     "id",
     "resource",
@@ -15,14 +15,14 @@ pub const GRANTED: [&str; 9] = [
     "log_index",
     "granted_ago_ms",
 ];
-/// The fields of one that waits.
+/// The fields of a waiting lease.
 pub const WAITING: [&str; 6] =
     ["id", "resource", "state", "position", "load_ahead", "retry_after_ms"];
-/// What a view of a lease shows on top.
+/// The additional fields in the response to a get or an extend.
 pub const VIEW: [&str; 3] = ["load", "priority", "metadata"];
 
-/// Whether this is a time to live, less what passed until the answer was on its way: never more, on
-/// a slow machine less.
+/// Returns true if `left_ms` is `ttl_ms` minus the time that the response took. It is never above
+/// the TTL, but may be up to 4 s below it on a slow machine.
 pub fn just_under(left_ms: u64, ttl_ms: u64) -> bool {
     (ttl_ms.saturating_sub(4_000)..=ttl_ms).contains(&left_ms)
 }
@@ -34,8 +34,8 @@ pub async fn node_with(limits: Value) -> NodeInside {
     node
 }
 
-/// Starts a call that is held open, and returns once its lease is in the queue. `body` must make it
-/// wait.
+/// Starts an acquire as a long poll, and returns once its lease is in the queue. The request in
+/// `body` must be one that has to wait.
 pub async fn open_call(client: &Client, mut body: Value) -> tokio::task::JoinHandle<Answer> {
     let before = client.stats("r").await["queue_depth"].as_u64().unwrap();
     if body["wait_ms"].is_null() {

@@ -1,4 +1,4 @@
-//! The API's part on resources: put, patch, get, list, delete.
+//! Resource routes: put, patch, get, list and delete.
 
 use crate::harness::{Answer, Client, NodeInside, concurrency, eventually, rate};
 use reqwest::Method;
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 const KEY: &str = "Idempotency-Key";
 
-/// The example of the documentation.
+/// A resource like the example in the documentation.
 fn example() -> Value {
     json!({
         "placement": "local",
@@ -275,7 +275,7 @@ async fn lists_page_through_all_resources_in_name_order() {
         }
         assert_eq!(collected, sorted, "in pages of {limit}");
     }
-    // What a form sends for a field that was left empty.
+    // An HTML form sends an empty parameter for a field that was left blank.
     client.get("/v1/resources?limit=100&cursor=").await.is(200);
 }
 
@@ -295,7 +295,7 @@ async fn delete_returns_204_and_then_404() {
     client.get("/v1/resources/r/leases").await.problem(404, "resource-not-found");
     client.acquire("r", json!({})).await.problem(404, "resource-not-found");
 
-    // Under a name that is free again the old key still means the old delete.
+    // A retry with the old key must not delete a new resource of the same name.
     client.create("r", concurrency(1)).await;
     delete_with(client, "r", &[(KEY, "d")]).await.is(204);
     client.get("/v1/resources/r").await.is(200);
@@ -322,8 +322,8 @@ async fn delete_rejects_waiters_and_drops_held_leases() {
     client.release(&held.id()).await.problem(404, "lease-not-found");
     client.lease(&held.id()).await.problem(404, "lease-not-found");
 
-    // Fencing tokens go on rising under the name, and the old lease has no part in the new
-    // resource.
+    // A new resource of the same name continues the rising fencing tokens, and the old lease does
+    // not affect it.
     client.create("r", concurrency(1)).await;
     let next = client.granted("r", json!({})).await;
     assert!(next.u64("fencing_token") > held.u64("fencing_token"));
@@ -373,7 +373,7 @@ async fn every_name_in_the_grammar_is_allowed() {
         let got = node.client.get(&format!("/v1/resources/{name}")).await;
         assert_eq!(got.is(200).str("name"), name);
     }
-    // The same name, with every character escaped.
+    // The same name, with its punctuation percent-encoded.
     let escaped = node.client.get("/v1/resources/a%2Eb%5Fc%3Ad%2DE9").await;
     assert_eq!(escaped.is(200).str("name"), "a.b_c:d-E9");
 }

@@ -1,4 +1,4 @@
-//! Series, what the head of a queue waits for, and the page that shows both.
+//! Time series, the limits that block the head of a queue, and the dashboard that shows both.
 
 use serde_json::{Value, json};
 
@@ -23,7 +23,7 @@ async fn stats_show_when_the_head_of_the_queue_fits_a_full_rate_limit() {
     assert_eq!((&head["load"], &head["priority"]), (&json!(50), &json!(1)));
     assert_eq!(head["needs"], json!({"tpm": 50}));
 
-    // The same beside the series of those that are asked for by name.
+    // The series response also has the queue heads, but only of resources requested by name.
     let series = node.client.get("/v1/stats?range=1m&resource=r,idle").await.is(200).body.clone();
     assert_eq!(series["heads"]["r"]["violated"], json!(["tpm"]), "{}", series["heads"]);
     assert_eq!(series["heads"].as_object().unwrap().len(), 1);

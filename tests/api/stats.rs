@@ -1,4 +1,4 @@
-//! The API's part on stats.
+//! `GET /v1/resources/{name}/stats`.
 
 use crate::harness::{NodeInside, concurrency, eventually};
 use serde_json::json;
@@ -38,7 +38,8 @@ async fn stats_show_the_queue_and_the_usage_of_each_limit() {
     client.waiting("r", json!({"load": 4})).await;
     client.release(&held.id()).await.is(200);
     client.acquire("r", json!({"load": 1})).await.problem(429, "limit-exceeded");
-    // Of the queue the 3 was granted. A millionth of a unit has come back since, and does not show.
+    // The waiter with load 3 has been granted. Since then the bucket has refilled only millionths
+    // of a unit, which do not show.
     let stats = client.stats("r").await;
     assert_eq!([&stats["queue_depth"], &stats["queue_load"], &stats["held"]], [1, 4, 2]);
     let tpm = json!({"quota": 10, "capacity": 10, "used": 9, "reserved": 0, "remaining": 1, "utilization": 0.9,

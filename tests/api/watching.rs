@@ -1,4 +1,4 @@
-//! The API's part on watching: the cluster, health, and what frames every answer.
+//! The cluster view, the health checks, and the headers that every response has.
 
 use crate::harness::{NodeInside, concurrency, eventually, rate};
 use reqwest::Method;
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 #[tokio::test]
 async fn the_cluster_view_shows_regions_nodes_and_groups() {
     let node = NodeInside::start().await;
-    // The first thing that a new leader does is to raise the level.
+    // A new leader first raises the feature level.
     let view = eventually("the level is raised", || async {
         let view = node.client.get("/v1/cluster").await;
         view.is(200);
@@ -73,7 +73,7 @@ async fn every_response_names_the_serving_node_and_the_leader() {
     }
 }
 
-/// Refusals are decisions too: they have their place in the log.
+/// A rejection is also a decision, so it has a log index too.
 #[tokio::test]
 async fn every_write_response_has_its_log_index() {
     let node = NodeInside::start().await;
@@ -90,7 +90,8 @@ async fn every_write_response_has_its_log_index() {
     let stale = [("If-Match", "\"9\"")];
     let key = [("Idempotency-Key", "k")];
 
-    // Without a key of its caller an unknown name is answered by a read.
+    // These need idempotency keys. Without one, a read returns the 404 for an unknown name, and a
+    // read has no log index.
     let (patch, delete) = ([("Idempotency-Key", "p")], [("Idempotency-Key", "d")]);
     for (method, path, headers, body, status) in [
         (Method::PUT, "/v1/resources/r", &[][..], limits.clone(), 200),
