@@ -1,4 +1,4 @@
-//! Bodies that are no JSON or too large, and values of calls for leases.
+//! Bodies that are not JSON or are too large, and invalid values in lease requests.
 
 use reqwest::Method;
 use serde_json::json;
@@ -50,7 +50,7 @@ async fn rejects_invalid_acquire_bodies() {
     }
 
     unchanged(client, &before).await;
-    // What lies just inside the bounds is taken.
+    // Values exactly at the bounds are accepted.
     let most = json!({"load": 0, "wait_ms": MONTH_MS, "hold_ms": 30000, "priority": 9, "ttl_ms": MONTH_MS});
     client.acquire("r", most).await.is(200);
 }
@@ -163,7 +163,7 @@ async fn rejects_oversized_bodies() {
     unchanged(client, &before).await;
 }
 
-/// Of two values with one name only one would count.
+/// If duplicate keys were accepted, one of the two values would be silently ignored.
 #[tokio::test]
 async fn rejects_duplicate_json_keys() {
     let (node, before) = node().await;

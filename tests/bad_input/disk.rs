@@ -1,5 +1,5 @@
-//! A full disk: nothing new is granted, what is held can be given back, and it goes on when there
-//! is room again.
+//! On a full disk a node grants nothing new, but still releases leases. It recovers when space is
+//! freed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,10 +10,10 @@ use serde_json::json;
 use crate::harness::{Start, Tree, concurrency, eventually};
 
 const MIB: u64 = 1024 * 1024;
-/// Below so much the node counts its disk as full.
+/// The node treats its disk as full below this many free bytes.
 const FREE_MIN: u64 = 64 * MIB;
 
-/// A small file system of its own, unmounted when dropped.
+/// A small, dedicated file system, unmounted when dropped.
 struct SmallDisk {
     path: PathBuf,
     _tree: Tree,
@@ -43,7 +43,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: a node that is being killed may still have files open.
+        // Unmount lazily, because a node that is being killed may still have files open.
         let _ = Command::new("umount").arg("-l").arg(&self.path).status();
     }
 }
@@ -53,7 +53,7 @@ fn free(path: &Path) -> u64 {
     stat.f_bavail * stat.f_frsize
 }
 
-/// Fills the disk until only so much is left.
+/// Fills the disk until `left` bytes are free, and returns the path of the filler file.
 fn fill(path: &Path, left: u64) -> PathBuf {
     let file = path.join("filler");
     let bytes = free(path).checked_sub(left).expect("there is more room than that");
@@ -89,7 +89,7 @@ async fn a_full_disk_rejects_new_work_and_recovers() {
     let more = json!({"limits": concurrency(2)});
     client.put("/v1/resources/new", more.clone()).await.problem(507, "storage-full");
     client.acquire("r", json!({"wait_ms": 60000})).await.problem(507, "storage-full");
-    // What gives something back, and what only looks, goes on.
+    // Releases and reads still work.
     client.release(&first.id()).await.is(200);
     assert_eq!(client.lease(&second.id()).await.is(200).str("state"), "held");
     assert_eq!(client.stats("r").await["held"], 1);
@@ -102,7 +102,8 @@ async fn a_full_disk_rejects_new_work_and_recovers() {
     })
     .await;
     granted.is(200);
-    // Its name is claimed in the other group, which looks at the disk by itself, a moment later.
+    // The name is reserved in the global group, which checks the disk separately and may recover a
+    // moment later.
     let created = eventually("names are claimed again", || async {
         let answer = client.put("/v1/resources/new", more.clone()).await;
         (answer.status != 507).then_some(answer)
@@ -133,7 +134,7 @@ async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
     }
 
     let filler = fill(&disk.path, 0);
-    // A release may now fail, or end the node: but what it answered stays true.
+    // A release may now fail or stop the node, but every acknowledged release must survive.
     for id in &held[10..50] {
         let path = format!("/v1/leases/{id}/release");
         let answer = client.try_call(reqwest::Method::POST, &path, &[], Some(json!({}))).await;
@@ -144,7 +145,7 @@ async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
     }
 
     fs::remove_file(filler).unwrap();
-    // It either lives on, or has ended and is started again.
+    // The node has either survived or exited. Restart it in both cases.
     if client
         .try_call(reqwest::Method::GET, "/readyz", &[], None)
         .await

@@ -1,4 +1,4 @@
-//! Content types, idempotency keys and conditions.
+//! Content types, idempotency keys and conditional headers.
 
 use reqwest::Method;
 use serde_json::json;
@@ -33,7 +33,8 @@ async fn accepts_only_json_content_types() {
     }
 }
 
-/// The problem carries an id that the server has made up, to find the call by.
+/// Asserts that the error has a request id that the server generated, by which the request can be
+/// traced.
 #[track_caller]
 fn has_made_up_id(answer: &Answer) {
     let id = answer.str("request_id");

@@ -1,4 +1,5 @@
-//! Ids, keys and loads that the group itself refuses.
+//! Lease ids, idempotency keys and loads that are well-formed enough to reach the group, which
+//! rejects them.
 
 use serde_json::json;
 
@@ -31,7 +32,7 @@ async fn a_forged_or_truncated_lease_id_is_404() {
     let id = held.id();
     let digits = id.strip_prefix("local.").unwrap();
 
-    // One digit changed: in the part that counts, and in the part that is checked.
+    // Changes one digit of the id. The cases below cover both its sequence number and its hash.
     let flip = |at: usize| {
         let mut bytes = digits.as_bytes().to_vec();
         bytes[at] = if bytes[at] == b'0' { b'1' } else { b'0' };

@@ -65,7 +65,7 @@ async fn rejects_invalid_query_parameters() {
         ("/v1/resources/r/leases?cursor=held.x", &["cursor"]),
         ("/v1/resources/r/leases?cursor=held.1.2", &["cursor"]),
         ("/v1/resources/r/leases?cursor=waiting.256.1", &["cursor"]),
-        // A page of another list.
+        // A cursor that belongs to the list of the other state.
         ("/v1/resources/r/leases?state=waiting&cursor=held.1", &["cursor"]),
         ("/v1/resources/r/leases?state=held&cursor=waiting.5.1", &["cursor"]),
     ] {

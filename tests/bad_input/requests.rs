@@ -1,4 +1,4 @@
-//! What the tests of calls share that are refused at the edge: the log does not grow.
+//! Helpers for requests that the HTTP layer rejects, and that must therefore add no log entry.
 
 use reqwest::Method;
 use serde_json::Value;
@@ -8,7 +8,7 @@ use crate::harness::{Answer, Client, Node, concurrency};
 pub const ACQUIRE: &str = "/v1/resources/r/acquire";
 pub const MONTH_MS: u64 = 2_678_400_000;
 
-/// A node with one resource, and what its group was like then.
+/// Starts a node with one resource. Also returns its group's status, for [`unchanged`].
 pub async fn node() -> (Node, Value) {
     let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;
@@ -16,7 +16,7 @@ pub async fn node() -> (Node, Value) {
     (node, group)
 }
 
-/// Nothing has changed, and nothing was put into the log.
+/// Asserts that the group's state and log are the same as in `before`.
 pub async fn unchanged(client: &Client, before: &Value) {
     let after = client.group().await;
     for field in ["applied_index", "last_log_index", "digest"] {

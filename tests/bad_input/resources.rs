@@ -1,4 +1,4 @@
-//! Resources with values that are wrong, or that make no sense together.
+//! Resource definitions with invalid or inconsistent values.
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::requests::{MONTH_MS, node, unchanged};
 use crate::harness::concurrency;
 
-/// A body, and words of the refusal.
+/// An invalid body, and the words that its error must contain.
 type Wrong = (Value, &'static [&'static str]);
 
 fn limit(field: &str, value: Value) -> Value {
@@ -75,7 +75,7 @@ fn wrong_resources() -> Vec<Wrong> {
     ]
 }
 
-/// Bodies that a patch may have, and a put may not.
+/// Bodies that are valid in a patch, but not in a put.
 fn incomplete_resources() -> [Wrong; 4] {
     [
         (json!({}), &["limits"]),

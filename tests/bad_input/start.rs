@@ -1,4 +1,5 @@
-//! Flags, files, folders and ports with which a node does not start. Each says what to do.
+//! Flags, files, directories and ports that keep a node from starting. Each error says how to fix
+//! the problem.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +7,7 @@ use std::process::Output;
 
 use crate::harness::{Node, Start, Tree, bare_client, concurrency, run};
 
-/// It ended with this code, said these words, and printed nothing to standard output.
+/// Asserts the exit code, that stderr contains `words` and no panic, and that stdout is empty.
 #[track_caller]
 fn failed(output: &Output, code: i32, words: &[&str]) {
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -85,7 +86,7 @@ async fn rejects_a_corrupt_identity_file() {
 #[tokio::test]
 async fn rejects_a_purged_log_without_its_checkpoints() {
     let mut node = Node::start().await;
-    // A copy takes a checkpoint, after which the log is purged up to the one before.
+    // Each copy writes a checkpoint, after which the log is purged up to the previous checkpoint.
     let copy = format!("{}/v1/cluster/groups/local/copy", node.url());
     for name in ["a", "b", "c", "d", "e"] {
         node.client.create(name, concurrency(1)).await;
@@ -167,7 +168,8 @@ async fn rejects_invalid_flags() {
         (&["resource", "apply"], &["FILE"]),
         (&["completions", "tcsh"], &["tcsh", "bash"]),
     ] {
-        // Every other code below 64 is that of the command that it runs.
+        // `acquire` reports usage errors with 64, because lower codes belong to the command that it
+        // runs.
         let code = if args[0] == "acquire" { 64 } else { 2 };
         failed(&run(args, &[]).await, code, words);
     }

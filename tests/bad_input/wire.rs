@@ -1,4 +1,4 @@
-//! Bytes that are no HTTP, too much of it, or not all of it.
+//! Malformed, oversized and incomplete HTTP requests, sent as raw bytes.
 
 use std::time::Duration;
 
@@ -9,15 +9,15 @@ use tokio::net::TcpStream;
 use crate::harness::{Client, Node, concurrency};
 
 const DEADLINE: Duration = Duration::from_secs(30);
-/// How soon a body that is too large is refused.
+/// The time within which an oversized body must be rejected.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
 async fn connect(client: &Client) -> TcpStream {
     TcpStream::connect(client.address()).await.unwrap()
 }
 
-/// Sends bytes and reads what comes until the server closes. A server that closes early is no
-/// failure of the test.
+/// Sends bytes, and reads until the server closes the connection. I/O errors are ignored, because
+/// the server may close it early.
 async fn send(client: &Client, bytes: &[u8]) -> String {
     let mut stream = connect(client).await;
     let _ = stream.write_all(bytes).await;
@@ -47,11 +47,11 @@ async fn malformed_http_is_rejected_and_the_connection_closed() {
     ] {
         let answer = send(client, bytes).await;
         let shown = String::from_utf8_lossy(bytes);
-        // The first bytes of another protocol may also be answered by closing the connection.
+        // The server may also close the connection without a response, as for another protocol.
         assert!(answer.is_empty() || answer.starts_with("HTTP/1.1 4"), "{shown:?} got {answer:?}");
     }
 
-    // It begins as HTTP/2 does, and is none: that is answered in its own way, and closed too.
+    // A corrupt HTTP/2 preface gets no HTTP/1.1 response, but its connection is closed too.
     send(client, b"PRI * HTTP/2.0\r\n\r\nXX\r\n\r\n").await;
 
     let after = client.group().await;
@@ -70,14 +70,15 @@ async fn rejects_oversized_or_too_many_headers() {
     let long = format!("GET /{} HTTP/1.1\r\nhost: x\r\n\r\n", "x".repeat(1024 * 1024));
     for (request, statuses) in [(large, [431, 400]), (many, [431, 400]), (long, [414, 431])] {
         let answer = send(client, request.as_bytes()).await;
-        // A sender that is cut off in the middle may not get to see it.
+        // A client that is disconnected while it is still sending may not receive the response.
         let seen = statuses.iter().any(|status| answer.starts_with(&format!("HTTP/1.1 {status}")));
         assert!(seen || answer.is_empty(), "{answer}");
     }
     client.get("/healthz").await.is(200);
 }
 
-/// hyper refuses a head by itself; its answer has what every answer has.
+/// hyper rejects these heads before any handler runs. The response must still have the usual
+/// headers and problem body.
 #[tokio::test]
 async fn a_rejected_request_head_gets_a_problem_response() {
     let node = Node::start().await;
@@ -128,7 +129,7 @@ async fn half_a_request_does_nothing() {
     client.create("r", concurrency(1)).await;
     let before = client.group().await;
 
-    // Broken off in the head, and in the body.
+    // Requests that end within the head, and within the body.
     for half in [
         "POST /v1/resources/r/acqui",
         "POST /v1/resources/r/acquire HTTP/1.1\r\nhost: x\r\n",
@@ -172,7 +173,7 @@ async fn slow_senders_do_not_block_other_clients() {
     }
 
     client.granted("r", json!({})).await;
-    // The rest of one of them comes after all: it is a request like any other.
+    // A request that is completed late is handled like any other.
     let mut last = slow.pop().unwrap();
     last.write_all(b"ad\": 1}").await.unwrap();
     let mut got = [0; 1024];
@@ -193,7 +194,7 @@ async fn slow_an_incomplete_request_body_times_out() {
     assert!(answer.contains("bad-request"), "{answer}");
 }
 
-/// One answer: its head, and the body that the head announces.
+/// Reads one response: its head, and a body of the announced length.
 async fn one_answer(stream: &mut TcpStream) -> String {
     let mut got = Vec::new();
     loop {
@@ -233,7 +234,7 @@ async fn an_oversized_content_length_is_rejected_at_once() {
             "{answer}"
         );
 
-        // Nothing more comes, and that is said at once too.
+        // The server also closes its side of the connection at once.
         let end = tokio::time::timeout(AT_ONCE, stream.read(&mut [0])).await;
         assert_eq!(end.expect("the server closes its side").unwrap(), 0);
     }
@@ -256,7 +257,8 @@ async fn an_oversized_chunked_body_is_rejected_before_its_end() {
     assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
 }
 
-/// Who sends on for a while, and looks at the answer only then, is not cut off before.
+/// A client may send its whole body before it reads the response. The server must not close the
+/// connection before then.
 #[tokio::test]
 async fn a_client_that_keeps_sending_still_receives_the_413() {
     let node = Node::start().await;
