@@ -173,7 +173,7 @@ async fn acquire_keeps_the_lease_while_the_command_runs_longer_than_the_ttl() {
         eventually("it is held", || async { client.leases("r", "held").await.first().cloned() })
             .await;
 
-    // Nobody else gets the slot before the command ends, although its ttl is long over.
+    // No other client gets the slot before the command ends, although the TTL has long passed.
     let next = client.granted("r", json!({"wait_ms": 30_000})).await;
     assert!(next.u64("waited_ms") > 2000, "{}", next.text);
     let output = running.await.unwrap();
@@ -182,7 +182,7 @@ async fn acquire_keeps_the_lease_while_the_command_runs_longer_than_the_ttl() {
     assert_eq!(client.lease(lease["id"].as_str().unwrap()).await.str("state"), "released");
 }
 
-/// A process of the program that gets a signal once `ready` says so.
+/// Runs the CLI, sends it a signal once `ready` returns `Some`, and returns its output.
 async fn signalled<F>(
     client: &Client,
     args: &[&str],

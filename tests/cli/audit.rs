@@ -1,11 +1,13 @@
-//! The log of a stopped node: every decision, and whether every bound held.
+//! `log dump` and `verify-log`, which list a stopped node's decisions and check them against the
+//! limits.
 
 use serde_json::{Value, json};
 
 use super::{ended, node, said, text};
 use crate::harness::{Node, run};
 
-/// A node that has decided some things and was killed, so that it wrote no checkpoint at the end.
+/// Starts a node, makes some requests and kills it, so that it writes no final checkpoint. Also
+/// returns the lease ids.
 async fn stopped() -> (Node, Vec<String>) {
     let mut node = node().await;
     let client = &node.client;
@@ -106,7 +108,7 @@ async fn every_decision_of_a_stopped_node_is_dumped() {
     assert_eq!(words.lines().count(), decisions.len());
     assert!(words.contains(&format!("granted {}, token 1, after 0 ms", ids[0])), "{words}");
 
-    // Reading it has changed nothing.
+    // The dump has not changed the data directory.
     node.start_again().await;
     assert_eq!(node.client.lease(&ids[1]).await.is(200).str("state"), "held");
 }
@@ -181,7 +183,7 @@ async fn checks_the_decisions_before_the_checkpoint_of_a_clean_stop() {
     assert_eq!(grants().await, 3);
     assert_eq!(said(&run(&verify, &[]).await, 0, &[]), "");
 
-    // Each backup writes another. The replay then starts from the one before the last.
+    // Each backup writes another checkpoint. The replay then starts from the second newest.
     node.start_again().await;
     for quota in [3, 4] {
         let change = json!({"limits": {"slots": {"quota": quota}}});

@@ -1,4 +1,4 @@
-//! Measuring: every kind of call to a node, as fast as it answers and at a steady rate.
+//! `ratequeue bench`: each kind of request, at full speed and at a fixed rate.
 
 use std::process::Stdio;
 
@@ -11,7 +11,7 @@ use crate::harness::{Node, program, run};
 const SHORT: [&str; 7] =
     ["bench", "load", "--time", "300ms", "--warm-up", "50ms", "--connections=8"];
 
-/// The report of a measurement.
+/// Parses a JSON report, and checks that it has requests and ordered percentiles.
 fn report(text: &str) -> Value {
     let report: Value = serde_json::from_str(text).unwrap();
     let latency = &report["latency_us"];

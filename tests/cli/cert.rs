@@ -1,4 +1,4 @@
-//! `ratequeue cert`: what it writes, and what it does not overwrite.
+//! `ratequeue cert` writes certificates, and overwrites none without `--force`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -40,7 +40,7 @@ async fn three_commands_create_the_certificates_of_a_cluster() {
         assert_eq!(found, mode, "{name}");
     }
 
-    // Each is what a node would accept, and names who it is for.
+    // A node would accept each certificate, and each names its subject.
     for (id, own) in [(1, "node-1"), (2, "node-2")] {
         let at = |ending| certs.join(format!("{own}.{ending}"));
         let clients = Clients::Required(certs.join("ca.crt"));

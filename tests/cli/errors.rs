@@ -1,5 +1,5 @@
-//! What is said when it does not work: without a node, by what is no node, and in words of the
-//! command line.
+//! CLI errors: unreachable nodes, servers that are not RateQueue, and messages that use CLI terms
+//! instead of HTTP details.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -12,8 +12,8 @@ use super::resources::FILE;
 use super::{against, ended, node, said, text};
 use crate::harness::{Node, NodeInside, concurrency, program, run};
 
-/// Far less than the 10 s that a call is repeated for, and much more than the second that a dead
-/// node costs: the machine is shared.
+/// Well below the retry timeout of 10 s. It is also well above the second that a dead node costs,
+/// because the machine is shared.
 const SOON: Duration = Duration::from_secs(5);
 
 #[tokio::test]
@@ -49,7 +49,7 @@ async fn an_unreachable_server_is_reported_promptly() {
     assert!(start.elapsed() < SOON, "a dead node has cost {:?}", start.elapsed());
 }
 
-/// What answers is no RateQueue.
+/// The URL points to some other HTTP server.
 #[tokio::test]
 async fn reports_a_server_that_is_not_ratequeue() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -98,7 +98,8 @@ async fn slow_a_failed_connection_reports_its_cause() {
     other.abort();
 }
 
-/// A node that has died, and one that accepts connections and says nothing, before one that lives.
+/// The first URL is a dead node, or one that accepts connections but never responds. The second URL
+/// is a healthy node.
 #[tokio::test]
 async fn one_dead_node_of_several_costs_about_a_second() {
     let node = node().await;

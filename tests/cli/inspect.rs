@@ -1,4 +1,4 @@
-//! Looking: stats, leases, all of one resource.
+//! Commands that inspect a cluster: `stats`, `lease` and `resource get`.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,5 @@
-//! `ratequeue acquire` interrupted at random instants, from before its first call to after its end:
-//! nothing is left behind.
+//! `ratequeue acquire` leaks no lease or process when it is interrupted at a random time, from
+//! before its first request until after its exit.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,29 +16,31 @@ use tokio::task::JoinSet;
 use super::text;
 use crate::harness::{Client, Node, concurrency, eventually, program_at_terminal};
 
-/// Which instants; printed, and the same each time unless `RATEQUEUE_SEED` says otherwise.
+/// The seed for the signals and their timing. It is printed, and `RATEQUEUE_SEED` overrides it.
 const SEED: u64 = 20_261_129;
 const RUNS: usize = 200;
-/// Processes at once: some wait while others hold.
+/// Concurrent processes. There are more than slots, so some wait while others hold a lease.
 const AT_ONCE: usize = 16;
 const SLOTS: u64 = 4;
-/// The last instant: by then most have ended. Early ones are more frequent.
+/// The longest delay before a signal, by which most processes have exited. Short delays are more
+/// frequent.
 const LAST: Duration = Duration::from_secs(4);
 
-/// How far a process was when it was interrupted.
+/// The stage that a process had reached when it was interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
-    /// It had no handlers yet: nothing was sent.
+    /// The process had no signal handlers yet, and had sent no request.
     Starting,
-    /// Its command did not run: it gave up.
+    /// The process gave up before it ran its command.
     BeforeTheCommand,
-    /// The signal ended its command.
+    /// The signal terminated the command.
     InTheCommand,
-    /// Its command had ended, or was not to be told.
+    /// The command succeeded: it had already ended, or the signal was SIGINT, which is not
+    /// forwarded.
     Done,
 }
 
-/// One process, interrupted after this time.
+/// Runs one `acquire`, signals it after the delay `after`, and returns the stage that it reached.
 async fn interrupted(client: &Client, note: &Path, sent: Signal, after: Duration) -> Stage {
     let script = format!("echo $$ >{}; exec sleep 0.15", note.display());
     let mut command = program_at_terminal();
@@ -52,7 +54,7 @@ async fn interrupted(client: &Client, note: &Path, sent: Signal, after: Duration
     tokio::time::sleep(after).await;
     if !ending.is_finished() {
         let pid = Pid::from_raw(i32::try_from(pid.unwrap()).unwrap()).unwrap();
-        // It may have ended in this moment.
+        // The process may have just exited.
         let _ = rustix::process::kill_process(pid, sent);
     }
     let output = tokio::time::timeout(Duration::from_secs(60), ending)
@@ -104,8 +106,7 @@ async fn nothing_is_left_behind_at_200_random_instants() {
         *stages.entry(stage).or_default() += 1;
     }
 
-    // Within the time that a granted lease has to be claimed; one that is left would be held for a
-    // minute.
+    // All leases must end within `claim_ms`. A leaked lease would stay held for a minute.
     let claim = Duration::from_millis(
         client.get("/v1/resources/r").await.body["queue"]["claim_ms"].as_u64().unwrap(),
     );
@@ -117,7 +118,7 @@ async fn nothing_is_left_behind_at_200_random_instants() {
         .await
         .unwrap_or_else(|_| panic!("something is left after {claim:?}: {stages:?}"));
     println!("{stages:?}");
-    // A run that hit one stage only has shown little.
+    // The run proves little unless the signals hit each of these stages.
     for stage in [Stage::BeforeTheCommand, Stage::InTheCommand, Stage::Done] {
         assert!(stages.contains_key(&stage), "none was interrupted {stage:?}: {stages:?}");
     }

@@ -32,7 +32,7 @@ pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// It ended with this code; gives what it printed.
+/// Asserts the exit code, and returns stdout.
 #[track_caller]
 pub fn ended(output: &Output, code: i32) -> String {
     assert_eq!(
@@ -45,7 +45,7 @@ pub fn ended(output: &Output, code: i32) -> String {
     text(&output.stdout)
 }
 
-/// Runs the program against a node.
+/// Runs the CLI against a node.
 pub async fn against(client: &Client, args: &[&str]) -> Output {
     run(args, &[("RATEQUEUE_URL", &client.url())]).await
 }
@@ -55,7 +55,7 @@ pub async fn cli(client: &Client, line: &str) -> Output {
     against(client, &line.split(' ').collect::<Vec<_>>()).await
 }
 
-/// Runs the program against a node, with this on its standard input.
+/// Runs the CLI against a node, with `input` on stdin.
 pub async fn fed(client: &Client, args: &[&str], input: &str) -> Output {
     let mut command = program();
     command.args(args).env("RATEQUEUE_URL", client.url());
@@ -69,7 +69,7 @@ pub async fn fed(client: &Client, args: &[&str], input: &str) -> Output {
     child.wait_with_output().await.unwrap()
 }
 
-/// It ended with this code and said these words to standard error; all that it said there.
+/// Asserts the exit code and that stderr contains each of `words`. Returns stderr.
 #[track_caller]
 pub fn said(output: &Output, code: i32, words: &[&str]) -> String {
     ended(output, code);

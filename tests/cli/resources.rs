@@ -1,4 +1,4 @@
-//! `ratequeue resource`: limits as files.
+//! `ratequeue resource`: applying files, and getting, listing and deleting resources.
 
 use serde_json::{Value, json};
 
@@ -33,7 +33,7 @@ async fn resource_apply_creates_and_updates_resources_from_a_file() {
         "{dry}"
     );
     assert!(dry.contains("  limits.tpm.quota: 90000\n"), "{dry}");
-    // What is not in the file is not shown as if it were.
+    // The output omits defaults that the file does not set.
     assert!(!dry.contains("->") && !dry.contains("cost") && !dry.contains("lease"), "{dry}");
     client.get("/v1/resources/openai").await.problem(404, "resource-not-found");
 

@@ -1,4 +1,4 @@
-//! Help, exit codes, completions, and what a server says when it starts.
+//! Help, exit codes, completions, and a server's start-up messages.
 
 use std::path::Path;
 use std::time::Duration;
@@ -31,7 +31,7 @@ async fn every_command_has_help() {
         vec!["lease", "release"],
     ]);
 
-    // Longer texts go on in lines that are indented further.
+    // Skip the continuation lines of long descriptions, which are indented further.
     let names: Vec<&str> = top
         .lines()
         .skip_while(|line| *line != "Commands:")
@@ -78,7 +78,7 @@ async fn prints_completions_and_the_openapi_document() {
     assert!(is_same, "docs/openapi.json is not what the types say: run make fix");
 }
 
-/// The codes are in the help, and in the documentation with the same words.
+/// The help and the documentation must describe each code in the same words.
 #[tokio::test]
 async fn exit_codes_are_in_the_help_and_in_the_documentation() {
     let documented = std::fs::read_to_string(

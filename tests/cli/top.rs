@@ -15,7 +15,7 @@ fn top(client: &Client) -> Terminal {
     Terminal::run(command, 80, 24)
 }
 
-/// A node with a resource `r` of one slot, which somebody holds.
+/// A node with a resource `r` whose only slot is held.
 async fn node_in_use() -> Node {
     let node = node().await;
     let held = json!({"ttl_ms": 600_000, "metadata": {"job": "42"}});
@@ -44,7 +44,7 @@ async fn shows_a_growing_queue_and_its_blocker() {
     terminal.shows(&format!("1 …{} 1 3 -", &id[id.len() - 9..])).await;
     terminal.shows("job=42").await;
 
-    // Another size, and back.
+    // Resize the terminal, and return to the list of resources.
     terminal.resize(100, 30);
     terminal.press(KEY_ESCAPE);
     terminal.shows("REJECTED").await;

@@ -1,4 +1,4 @@
-//! Calls that begin at the same time.
+//! The client batches requests that start at the same time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use tokio::net::TcpListener;
 
 use crate::harness::{NodeInside, Proxy, concurrency, eventually};
 
-/// A client of a node with the resource `r` of so many slots, and what stands between them.
+/// Starts a node whose resource `r` has `slots` slots, and a client that reaches it through a
+/// proxy.
 async fn client(slots: u64) -> (Client, Proxy, NodeInside) {
     let node = NodeInside::start().await;
     node.client.create("r", concurrency(slots)).await;
@@ -36,7 +37,7 @@ async fn concurrent_requests_are_batched() {
     for refused in refused {
         assert_eq!(refused.unwrap_err().code(), Some(ErrorCode::LimitExceeded));
     }
-    // 256 go in one.
+    // A batch holds at most 256 items.
     assert_eq!(proxy.calls(), 2);
 
     let all = ReleaseRequest::default();
@@ -62,8 +63,8 @@ async fn a_batch_is_sent_even_if_its_first_request_is_dropped() {
     assert!(proxy.calls() > 0);
 }
 
-/// A call that was given up is asked for again, to release what it has got. Before it is decided that
-/// would find nothing.
+/// The client retries a dropped acquire in order to release its lease. A retry that arrives before
+/// the batch is decided would find no lease.
 #[tokio::test]
 async fn a_dropped_request_is_not_retried_while_its_batch_is_in_flight() {
     let node = TcpListener::bind("127.0.0.1:0").await.unwrap();

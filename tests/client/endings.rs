@@ -1,4 +1,4 @@
-//! A report reaches the server or the log, however its release goes.
+//! A usage report reaches either the server or the client's log, whatever happens to its release.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Parts of a fake node: its port, and the requests that it gets. A server of HTTP would not break
-//! the protocol when it is told to.
+//! Building blocks for fake nodes, on raw sockets. An HTTP server library could not break the
+//! protocol on demand.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,7 +16,8 @@ pub fn conformance(file: &str) -> Vec<Value> {
     serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
 }
 
-/// A port and its URL. It refuses connections until it is given to [`listen`].
+/// Binds a port, and returns it with its URL. Connections are refused until the socket is passed to
+/// [`listen`].
 pub fn port() -> (TcpSocket, String) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -24,7 +25,8 @@ pub fn port() -> (TcpSocket, String) {
     (socket, url)
 }
 
-/// Serves each connection in a task. One that fails has been hung up.
+/// Serves each connection in a task. I/O errors are ignored: they mean that the client
+/// disconnected.
 pub fn listen<F>(socket: TcpSocket, serve: impl Fn(TcpStream) -> F + Send + 'static)
 where
     F: Future<Output = io::Result<()>> + Send + 'static,
@@ -41,13 +43,13 @@ where
 pub struct Request {
     pub method: String,
     pub path: String,
-    /// By their names in lower case.
+    /// The headers, by lowercase name.
     pub headers: BTreeMap<String, String>,
     pub body: Map<String, Value>,
 }
 
 impl Request {
-    /// The next one; none when the connection has ended.
+    /// Reads the next request. Returns `None` if the connection has closed.
     pub async fn read(stream: &mut BufReader<TcpStream>) -> io::Result<Option<Self>> {
         let mut first = String::new();
         stream.read_line(&mut first).await?;
@@ -67,7 +69,8 @@ impl Request {
         Ok(Some(Self { method: method.to_owned(), path: path.to_owned(), headers, body }))
     }
 
-    /// What all acquires of one call have in common: the key, and the body without `hold_ms`.
+    /// Returns the parts that all attempts of one acquire share: the idempotency key, and the body
+    /// without `hold_ms`.
     pub fn call(&self) -> (String, String) {
         let mut body = self.body.clone();
         body.remove("hold_ms");

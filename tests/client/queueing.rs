@@ -1,5 +1,5 @@
-//! `ratequeue acquire` and the Rust client in the queue: behind a proxy that cuts calls,
-//! interrupted, and without a node.
+//! `ratequeue acquire` and the Rust client while they wait in the queue: behind a proxy that closes
+//! idle connections, when interrupted, and during an outage.
 
 use std::process::{Output, Stdio};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::process::Child;
 
-/// How long giving up may take, with some room for a machine that is busy.
+/// The time that cancelling a wait may take, with a margin for a busy machine.
 const GIVE_UP_MAX: Duration = Duration::from_millis(1500);
 
 fn text(bytes: &[u8]) -> String {
@@ -46,7 +46,7 @@ fn signal(child: &Child, signal: Signal) {
     kill_process(pid, signal).unwrap();
 }
 
-/// It ends in time; gives its exit code and what it wrote.
+/// Waits up to 30 s for the process to exit. Returns its exit code, and its stdout and stderr.
 async fn ends(child: Child) -> (Option<i32>, String) {
     let output = tokio::time::timeout(Duration::from_secs(30), child.wait_with_output()).await;
     let Output { status, stdout, stderr } = output.expect("it ends").unwrap();
@@ -60,7 +60,7 @@ async fn is_queued(client: &Client) {
     .await;
 }
 
-/// Nobody waits, and so many leases are held.
+/// Returns true if the queue is empty and exactly `held` leases are held.
 async fn is_left(client: &Client, held: u64) -> bool {
     let stats = client.stats("r").await;
     stats["queue_depth"] == 0 && stats["held"] == held
@@ -70,7 +70,7 @@ fn patient(url: &str, patience: Duration) -> client::Client {
     client::Client::new(url, None, patience).unwrap()
 }
 
-/// The client of a program, with little patience for nodes that do not answer.
+/// A client with a retry timeout of only one second.
 fn impatient(url: &str) -> client::Client {
     patient(url, Duration::from_secs(1))
 }
@@ -190,7 +190,7 @@ async fn a_signal_before_the_first_response_releases_the_lease() {
             let proxy = Proxy::start(&node.url()).await;
             proxy.mute(true);
 
-            // The node has decided, and nobody was told: it waits, or holds the slot.
+            // The node queues or grants the request, but the proxy withholds the response.
             let child = acquire(&proxy.url(), &["r", "--wait", "60s", "--", "true"]);
             eventually("it is decided", || async {
                 (!is_left(&node.client, held).await).then_some(())
@@ -217,12 +217,12 @@ async fn a_signal_that_races_with_the_grant_leaks_no_lease() {
         let child = acquire(&node.url(), &["r", "--wait", "60s", "--", "true"]);
         is_queued(client).await;
 
-        // Both orders, and some time between them.
+        // Send the release and the signal in both orders, with and without a pause between them.
         let pause = Duration::from_millis(nth / 4 * 2);
         if nth % 4 < 2 {
             client.release(&holder).await.is(200);
             tokio::time::sleep(pause).await;
-            // It may have run the command and ended by now.
+            // The process may already have run its command and exited.
             if child.id().is_some() {
                 signal(&child, sent);
             }
@@ -255,8 +255,8 @@ async fn dropping_an_acquire_cancels_the_wait() {
     assert!(at.elapsed() < GIVE_UP_MAX, "{:?}", at.elapsed());
 }
 
-/// A server that leaves everybody in the queue for ever; gives its URL, and the paths that it was
-/// asked for.
+/// Starts a server that reports every acquire as waiting, forever. Returns its URL and the log of
+/// requested paths.
 async fn endless_line() -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -279,7 +279,7 @@ async fn endless_line() -> (String, Arc<Mutex<Vec<String>>>) {
                 let body = body.to_string();
                 let head = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\nconnection: close";
                 let answer = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-                // It may have hung up.
+                // The client may have disconnected.
                 let _ = stream.write_all(answer.as_bytes()).await;
             });
         }
@@ -301,7 +301,7 @@ async fn the_command_never_runs_without_the_lease() {
         Some("/v1/leases/local.1/release"),
         "the place is given up"
     );
-    // The server answers at once however long it was to hold the call.
+    // This server ignores `hold_ms` and responds at once, so the client must pause between polls.
     assert!(paths.len() < 60, "{} calls", paths.len());
 }
 
@@ -315,8 +315,8 @@ async fn a_client_without_long_polls_pauses_between_polls() {
     assert!((3..60).contains(&entries), "{entries} entries in the log");
 }
 
-/// Answers take a second, and the last one is believed for no longer than from when its call was
-/// sent.
+/// Responses take a second. The client must count the TTL from when it sent the request, not from
+/// when the response arrived.
 #[tokio::test]
 async fn the_ttl_counts_from_when_the_request_was_sent() {
     let node = Node::start().await;
@@ -331,7 +331,7 @@ async fn the_ttl_counts_from_when_the_request_was_sent() {
     let mut held = client.hold("r", &request, &key, |_| {}).await.unwrap();
     assert!(!held.is_lost() && sent.elapsed() > Duration::from_millis(900));
     proxy.mute(true);
-    // No task runs meanwhile, as in a process that gets no processor.
+    // Block the runtime so that no task runs, as in a process that gets no CPU time.
     std::thread::sleep(ttl.saturating_sub(sent.elapsed()));
     assert!(held.is_lost(), "it is trusted {:?} after its call was sent", sent.elapsed());
     tokio::time::timeout(Duration::from_millis(500), held.lost()).await.unwrap();
@@ -354,8 +354,8 @@ async fn a_lease_granted_late_in_a_long_poll_is_not_considered_lost() {
     held.release(&ReleaseRequest::default()).await.unwrap();
 }
 
-/// `ratequeue acquire` with a lease that the node ends in the middle of the command, which notes
-/// that it began and ended.
+/// Runs `script` under `ratequeue acquire`, and releases its lease once the script has created the
+/// file `READY`. Returns the exit code, the output, and the time from the release to the exit.
 async fn loses_its_lease(args: &[&str], script: &str) -> (Option<i32>, String, Duration) {
     let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;

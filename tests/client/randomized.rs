@@ -1,4 +1,5 @@
-//! Rows of the table of rules that are drawn, and what must hold of any of them.
+//! Random rows in the format of `sdk/conformance/rules.json`, and the invariants that hold for any
+//! row.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::rules::{Fake, call};
 
-/// All of a test are played at once, and each has up to ten descriptors.
+/// Rows per test. They all run concurrently, and each uses up to ten file descriptors.
 const ROWS: u64 = 80;
 const PATIENCE: Duration = Duration::from_secs(4);
 
@@ -20,13 +21,13 @@ const HELD: &str = "200 held";
 const WAITING: &str = "202 waiting";
 const RELEASED: &str = "200 released";
 const HANG: &str = "hang";
-/// Failures that may pass, after which nothing has happened.
+/// Transient failures that guarantee that the request had no effect.
 const NO_EFFECT: [&str; 3] = ["503 no-quorum", "429 too-many-requests", "507 storage-full"];
-/// Those after which it is not known.
+/// Failures that leave the request's effect unknown.
 const DOUBT: [&str; 7] =
     [HANG, "cut", "reset", "cut-body", "502 html", "503 made-up", "503 unknown-outcome"];
 
-/// One to three, of which the last stays.
+/// Returns one to three random failures. A fake node repeats the last one.
 fn failures(dice: &mut StdRng) -> Vec<&'static str> {
     (0..dice.random_range(1..4))
         .map(|_| {
@@ -40,7 +41,8 @@ fn had_no_effect(replies: &[String]) -> bool {
     replies.iter().all(|reply| NO_EFFECT.contains(&reply.as_str()))
 }
 
-/// Three nodes. Each is well, or fails in one way after another, or has the caller wait for ever.
+/// Generates a row of three nodes. Each node grants, keeps the client waiting forever, hangs, or
+/// plays a sequence of failures.
 fn draw(seed: u64) -> Value {
     let mut dice = StdRng::seed_from_u64(seed);
     let mut row = json!({"wait_ms": 100});
@@ -56,7 +58,7 @@ fn draw(seed: u64) -> Value {
     row
 }
 
-/// Plays a row; gives its outcome.
+/// Runs the row of this seed, checks the invariants, and returns its outcome.
 async fn check(seed: u64) -> String {
     let row = draw(seed);
     let (fake, urls) = Fake::start(&row);
@@ -71,7 +73,7 @@ async fn check(seed: u64) -> String {
     let says_so = seen.get("no_effect") == Some(&json!(true));
     assert!(had_no_effect(&replies) || !says_so, "a doubt stays: {story}");
 
-    // Each hang takes half of the time that is left.
+    // Each hang uses up half of the remaining retry timeout.
     let is_in_reach = count(WAITING) == 0 && count(HANG) <= 1;
     let one_is_well = ["a", "b", "c"].iter().any(|node| row[node]["acquire"][0] == HELD);
     assert!(outcome == "held" || !is_in_reach || !one_is_well, "one node is enough: {story}");
@@ -85,7 +87,7 @@ async fn an_acquire_reports_its_true_outcome_for_random_responses() {
     assert_eq!(outcomes.iter().collect::<BTreeSet<_>>().len(), 3, "every outcome has come");
 }
 
-/// Releases at three nodes, most of which fail; gives whether it ended in doubt.
+/// Sends a release to three nodes, most of which fail. Returns true if its effect is unknown.
 async fn check_release(seed: u64) -> bool {
     let mut dice = StdRng::seed_from_u64(seed);
     let mut row = json!({});

@@ -1,4 +1,4 @@
-//! The table of rules of `sdk/conformance`, run against the Rust client. See the README there.
+//! Runs the retry rules of `sdk/conformance` against the Rust client. See the README there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use tokio::net::{TcpSocket, TcpStream};
 use super::fake::{Request, conformance, listen, port};
 
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Nothing more is to come in this time.
+/// The time to wait for any further requests.
 const QUIET: Duration = Duration::from_millis(500);
 
-/// A request that a fake node got.
+/// A request that a fake node received.
 #[derive(Debug, Clone)]
 struct Seen {
     node: &'static str,
     kind: String,
     call: (String, String),
-    /// It came after the end of the call.
+    /// True if the request arrived after the acquire had failed.
     is_after: bool,
 }
 
@@ -38,16 +38,17 @@ pub struct Fake {
 struct State {
     seen: Vec<Seen>,
     asked: BTreeMap<(&'static str, String), usize>,
-    /// What each kind of request got from the row; acquires, while the call lasted.
+    /// The scripted replies that were sent, by kind of request. Acquires count only until
+    /// `is_over`.
     replies: BTreeMap<String, Vec<String>>,
-    /// The call has ended: from now on all nodes are well.
+    /// True once the acquire has failed. From then on, all nodes grant every acquire.
     is_over: bool,
-    /// Sockets that have a port and do not listen.
+    /// Bound sockets that do not listen, for the nodes that are down.
     refusing: Vec<TcpSocket>,
 }
 
 impl Fake {
-    /// Starts the nodes of a row; gives their URLs.
+    /// Starts the nodes of a row. Also returns their URLs, separated by commas.
     pub fn start(row: &Value) -> (Arc<Self>, String) {
         let fake = Arc::new(Self { row: row.clone(), state: Mutex::default() });
         let mut urls = Vec::new();
@@ -69,7 +70,7 @@ impl Fake {
         (fake, urls.join(","))
     }
 
-    /// How a node is to reply to a request.
+    /// Records a request, and returns the reply that the node must send.
     fn take(&self, node: &'static str, request: Request) -> String {
         let kind = request.path.rsplit('/').next().unwrap().to_owned();
         let mut state = self.state.lock();
@@ -91,7 +92,8 @@ impl Fake {
         self.state.lock().replies.get(kind).cloned().unwrap_or_default()
     }
 
-    /// The nodes that got such requests while the call lasted, or after it.
+    /// Returns the nodes that received requests of this kind, either before or after the acquire
+    /// failed.
     fn nodes(&self, kind: &str, is_after: bool) -> Vec<&'static str> {
         let state = self.state.lock();
         let seen = state.seen.iter().filter(|seen| seen.kind == kind && seen.is_after == is_after);
@@ -110,7 +112,7 @@ async fn serve(fake: Arc<Fake>, name: &'static str, stream: TcpStream) -> std::i
     Ok(())
 }
 
-/// Plays a reply; gives whether the connection goes on.
+/// Sends a reply. Returns true if the connection stays open.
 async fn play(
     stream: &mut BufReader<TcpStream>,
     reply: &str,
@@ -164,7 +166,8 @@ fn answer(reply: &str, ttl_ms: u64) -> String {
 
 fn outcome_of(error: &ClientError) -> Map<String, Value> {
     let code = if let ClientError::Problem(problem) = error {
-        // The text of a code that is not known is in the type of the problem.
+        // Take the code from the problem's `type`, which also preserves a code that the client does
+        // not know.
         problem.kind.rsplit('/').next().map(str::to_owned)
     } else {
         error.code().map(|code| code.as_str().to_owned())
@@ -183,7 +186,7 @@ fn outcome_of(error: &ClientError) -> Map<String, Value> {
     seen.as_object().unwrap().clone()
 }
 
-/// Makes the call of a row; gives what its caller sees.
+/// Performs the acquire of a row, and returns the result that the application sees.
 pub async fn call(row: &Value, fake: &Fake, urls: &str, patience: Duration) -> Map<String, Value> {
     let client = Client::new(urls, None, patience).unwrap();
     let request = AcquireRequest {
@@ -216,7 +219,7 @@ pub async fn call(row: &Value, fake: &Fake, urls: &str, patience: Duration) -> M
     tokio::time::sleep(Duration::from_millis(row["hold_ms"].as_u64().unwrap_or_default())).await;
     let mut seen = Map::new();
     seen.insert("outcome".to_owned(), json!(if held.is_lost() { "lost" } else { "held" }));
-    // It may have ended by itself.
+    // The lease may already have ended.
     let _ = held.release(&ReleaseRequest::default()).await;
     if row["again"] == json!(true) {
         let before = fake.nodes("acquire", false).len();
@@ -226,7 +229,7 @@ pub async fn call(row: &Value, fake: &Fake, urls: &str, patience: Duration) -> M
     seen
 }
 
-/// What is wrong with a row.
+/// Runs a row. Returns a description of the first mismatch, if there is one.
 async fn check(row: Value) -> Option<String> {
     let (fake, urls) = Fake::start(&row);
     let mut seen = call(&row, &fake, &urls, PATIENCE).await;

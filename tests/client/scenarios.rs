@@ -27,14 +27,14 @@ struct Fake {
 
 #[derive(Debug, Default)]
 struct Played {
-    /// How many steps were taken.
+    /// The number of steps taken so far.
     taken: usize,
     calls: BTreeSet<(String, String)>,
     wrong: Vec<String>,
 }
 
 impl Fake {
-    /// Starts the nodes; gives their URLs, and the ports of those that are down.
+    /// Starts the nodes. Also returns their URLs, and the sockets of the nodes that are down.
     fn start(scenario: &Value) -> (Arc<Self>, String, Vec<TcpSocket>) {
         let names: Vec<String> = serde_json::from_value(scenario["nodes"].clone()).unwrap();
         let (sockets, urls): (Vec<_>, Vec<_>) = names.iter().map(|_| port()).unzip();
@@ -59,7 +59,7 @@ impl Fake {
     async fn serve(self: Arc<Self>, node: String, stream: TcpStream) -> std::io::Result<()> {
         let mut stream = BufReader::new(stream);
         while let Some(request) = Request::read(&mut stream).await? {
-            // No client repeats a call after this.
+            // A request that matches no step gets a 400, which no client retries.
             let no_step = json!({"answer": {"status": 400, "body": "no step"}});
             let step = self.take(&node, &request).unwrap_or(&no_step);
             tokio::time::sleep(ms(&step["delay_ms"])).await;
@@ -71,7 +71,8 @@ impl Fake {
         Ok(())
     }
 
-    /// The step that a request takes: the last one again if that repeats, else the next.
+    /// Returns the step that matches a request: the previous step if it repeats, or else the next
+    /// one.
     fn take(&self, node: &str, request: &Request) -> Option<&Value> {
         let mut played = self.played.lock();
         if request.path.ends_with("/acquire") {
@@ -141,7 +142,7 @@ fn request_of(call: &Value) -> AcquireRequest {
     serde_json::from_value(request).unwrap()
 }
 
-/// An error in the words of a scenario.
+/// Converts an error to the format of a scenario's `expect`.
 fn failed(error: &ClientError) -> Value {
     let outcomes = [
         (ErrorCode::LimitExceeded, "rejected"),
@@ -166,7 +167,8 @@ fn failed(error: &ClientError) -> Value {
     }
 }
 
-/// Acquires and works; gives what the caller sees, and the lease if there is one.
+/// Acquires a lease and holds it for `hold_ms`. Returns the result that the application sees, and
+/// the lease if it was granted.
 async fn acquire(client: &Client, call: &Value) -> (Value, Option<Held>) {
     let mut request = client.request(text(&call["resource"])).options(request_of(call).into());
     if let Some(key) = call["key"].as_str() {
@@ -192,7 +194,7 @@ async fn acquire(client: &Client, call: &Value) -> (Value, Option<Held>) {
             (seen, None)
         }
         Err(_) => {
-            // The steps tell whether it was given up.
+            // Ignore the result: the scenario's steps check whether the wait was cancelled.
             let _ = acquisition.give_up().await;
             (json!({"outcome": "cancelled"}), None)
         }
@@ -202,7 +204,7 @@ async fn acquire(client: &Client, call: &Value) -> (Value, Option<Held>) {
     (seen, held)
 }
 
-/// What is wrong with a scenario.
+/// Runs a scenario, and returns its mismatches.
 async fn play(scenario: &Value) -> Vec<String> {
     let (fake, urls, _down) = Fake::start(scenario);
     let settings = &scenario["client"];
@@ -220,7 +222,7 @@ async fn play(scenario: &Value) -> Vec<String> {
     }
     for (held, used) in leases.into_iter().rev() {
         let used = serde_json::from_value(used.clone()).unwrap();
-        // It may have ended by itself.
+        // The lease may already have ended.
         let _ = held.release(&ReleaseRequest { used }).await;
     }
 
@@ -243,7 +245,8 @@ async fn passes_the_shared_scenarios() {
     let plays = scenarios.into_iter().map(|scenario| {
         tokio::spawn(async move {
             let wrong = play(&scenario).await;
-            // An exception that is no longer needed is wrong too.
+            // A scenario that passes despite an exception for Rust also fails: the exception is
+            // obsolete.
             let is_excepted = scenario["except"].get("rust").is_some();
             (wrong.is_empty() == is_excepted).then(|| (scenario["name"].clone(), wrong))
         })

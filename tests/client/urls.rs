@@ -1,4 +1,4 @@
-//! The URLs of nodes, as the client commands take them.
+//! Node URLs, as the CLI's client commands accept them.
 
 use std::time::{Duration, Instant};
 

@@ -101,7 +101,7 @@ async fn passes_upstream_failures_on_and_releases_their_leases() {
     let (_, (_, _kept_open)) = tokio::join!(silent, setup.upstream.next());
     let down = ProxyProcess::start(&setup.node.url(), NOWHERE, "llm/m", &[]).await;
     let body = rejected(down.get("/?key=provider-key"), 502, "upstream-failed", true).await;
-    // The error and the broken stream keep their input, and the timeout its whole load.
+    // The error and the broken stream are charged their input, and the timeout its whole load.
     assert_eq!(setup.tokens_used().await, 2 * 10 + 210 + 1);
     let text = format!("{body}{}{}", down.log(), setup.proxy.log());
     assert!(

@@ -39,7 +39,7 @@ async fn a_queued_request_falls_back_when_its_node_hangs_and_leases_resume_after
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_fails_when_the_leader_is_killed_under_load() {
-    // An address of this process's own, on which fixed ports are free.
+    // Use a loopback address that is derived from the process id, so that the fixed ports are free.
     let [.., high, low] = std::process::id().to_be_bytes();
     let (host, tree) = (format!("127.78.{high}.{low}"), Tree::new());
     let members = ["1", "2", "3"].map(|id| {
