@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::requests::{GRANTED, WAITING, becomes, just_under, keyed, node_with, open_call};
+use super::requests::{
+    GRANTED, WAITING, acquire_with_key, just_under, node_with, start_long_poll, wait_for_state,
+};
 use crate::harness::{Answer, concurrency, rate};
 
 #[tokio::test]
@@ -128,7 +130,7 @@ async fn a_long_poll_returns_when_its_lease_is_granted() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
-    let call = open_call(client, json!({"ttl_ms": 7000})).await;
+    let call = start_long_poll(client, json!({"ttl_ms": 7000})).await;
     client.release(&held.id()).await.is(200);
     let granted = call.await.unwrap();
     granted.is(200).has_fields(&GRANTED);
@@ -233,14 +235,14 @@ async fn an_expired_wait_is_429() {
     client.granted("r", json!({})).await;
     let body = json!({"wait_ms": 400});
     let start = Instant::now();
-    let out = keyed(client, "k", body.clone()).await;
+    let out = acquire_with_key(client, "k", body.clone()).await;
     out.problem(429, "wait-timeout");
     assert!(start.elapsed() >= Duration::from_millis(400));
     assert_eq!(out.body["violated"], json!(["slots"]));
     assert_eq!(out.header("retry-after"), Some("1"));
     assert!(out.u64("retry_after_ms") >= 1);
     // The ended lease is retained, so a retry gets the same error. It has also left the queue.
-    keyed(client, "k", body).await.problem(429, "wait-timeout");
+    acquire_with_key(client, "k", body).await.problem(429, "wait-timeout");
     assert_eq!(client.stats("r").await["queue_depth"], 0);
 
     // A wait above the resource's `max_wait_ms` is lowered to that maximum.
@@ -270,21 +272,21 @@ async fn a_full_queue_is_429() {
 async fn an_ended_lease_is_410_for_its_key() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
-    let released = keyed(client, "a", json!({})).await;
+    let released = acquire_with_key(client, "a", json!({})).await;
     client.release(&released.id()).await.is(200);
     let body = json!({"ttl_ms": 50});
-    let expired = keyed(client, "b", body.clone()).await;
+    let expired = acquire_with_key(client, "b", body.clone()).await;
 
-    becomes(client, &expired.id(), "expired").await;
+    wait_for_state(client, &expired.id(), "expired").await;
     client.granted("r", json!({})).await;
     let waiting = json!({"wait_ms": 60000, "hold_ms": 0});
-    let cancelled = keyed(client, "c", waiting.clone()).await;
+    let cancelled = acquire_with_key(client, "c", waiting.clone()).await;
     client.release(&cancelled.id()).await.is(200);
 
     for (key, body, state) in
         [("a", json!({}), "released"), ("b", body, "expired"), ("c", waiting, "cancelled")]
     {
-        let ended = keyed(client, key, body).await;
+        let ended = acquire_with_key(client, key, body).await;
         ended.problem(410, "lease-ended");
         assert_eq!(ended.str("state"), state);
         assert_eq!(ended.str("request_id"), key);
@@ -304,7 +306,7 @@ async fn a_load_that_can_never_fit_is_422() {
     client.granted("r", json!({"load": 5})).await;
 
     // Lowering a limit below a waiter's load rejects the waiter with the same error.
-    let call = open_call(client, json!({"load": 4})).await;
+    let call = start_long_poll(client, json!({"load": 4})).await;
     client.patch("/v1/resources/r", json!({"limits": {"slots": {"quota": 3}}})).await.is(200);
     call.await.unwrap().problem(422, "load-exceeds-capacity").says(&["slots"]);
 }
@@ -314,12 +316,12 @@ async fn the_same_key_means_the_same_lease() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let body = json!({"load": 1, "metadata": {"job": "42"}});
-    let first = keyed(client, "k", body.clone()).await;
+    let first = acquire_with_key(client, "k", body.clone()).await;
 
     let calls: Vec<_> = (0..8)
         .map(|_| {
             let (client, body) = (client.clone(), body.clone());
-            tokio::spawn(async move { keyed(&client, "k", body).await })
+            tokio::spawn(async move { acquire_with_key(&client, "k", body).await })
         })
         .collect();
 
@@ -342,7 +344,7 @@ async fn the_same_key_means_the_same_lease() {
     ] {
         let mut other = body.clone();
         other[field] = value;
-        let answer = keyed(client, "k", other).await;
+        let answer = acquire_with_key(client, "k", other).await;
         answer.problem(422, "idempotency-conflict");
         assert_eq!(answer.str("request_id"), "k");
     }
@@ -357,19 +359,19 @@ async fn all_long_polls_with_one_idempotency_key_get_the_grant() {
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
     let body = |hold_ms: u64| json!({"wait_ms": 60000, "hold_ms": hold_ms});
-    let place = keyed(client, "k", body(0)).await;
+    let place = acquire_with_key(client, "k", body(0)).await;
     place.is(202);
 
     // `hold_ms` is not part of a request's identity, so these requests do not conflict.
     let calls: Vec<_> = [20000, 25000, 30000]
         .map(|hold_ms| {
             let client = client.clone();
-            tokio::spawn(async move { keyed(&client, "k", body(hold_ms)).await })
+            tokio::spawn(async move { acquire_with_key(&client, "k", body(hold_ms)).await })
         })
         .into();
 
     // This poll gives the others time to arrive. The end of its `hold_ms` must not end them.
-    keyed(client, "k", body(200)).await.is(202);
+    acquire_with_key(client, "k", body(200)).await.is(202);
     client.release(&held.id()).await.is(200);
 
     for call in calls {
@@ -385,10 +387,10 @@ async fn a_rejected_request_is_decided_again_on_retry() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
-    keyed(client, "k", json!({})).await.problem(429, "limit-exceeded");
-    keyed(client, "k", json!({"load": 0})).await.problem(429, "limit-exceeded");
+    acquire_with_key(client, "k", json!({})).await.problem(429, "limit-exceeded");
+    acquire_with_key(client, "k", json!({"load": 0})).await.problem(429, "limit-exceeded");
     client.release(&held.id()).await.is(200);
-    keyed(client, "k", json!({})).await.is(200);
+    acquire_with_key(client, "k", json!({})).await.is(200);
 }
 
 #[tokio::test]

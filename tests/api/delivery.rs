@@ -6,12 +6,12 @@ use futures::future::join_all;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::requests::{keyed, node_with, open_call};
+use super::requests::{acquire_with_key, node_with, start_long_poll};
 use crate::harness::{NodeInside, concurrency, eventually, rate};
 
 /// Twenty waiters are granted over two seconds while their clients are not polling.
 #[tokio::test]
-async fn the_limit_holds_by_the_time_of_the_first_200() {
+async fn a_rate_limit_holds_when_grants_are_delivered_late() {
     let node = node_with(rate(10, 1000)).await;
     let client = &node.client;
     client.granted("r", json!({"load": 10})).await;
@@ -26,7 +26,7 @@ async fn the_limit_holds_by_the_time_of_the_first_200() {
     let polls = (0..20).map(async |n: usize| {
         let id = queued["items"][n]["id"].as_str().unwrap();
         let lease = match n % 2 {
-            0 => keyed(client, &format!("k{n}"), body(20_000)).await,
+            0 => acquire_with_key(client, &format!("k{n}"), body(20_000)).await,
             _ => client.get(&format!("/v1/leases/{id}?wait_ms=20000")).await,
         };
         assert_eq!(lease.is(200).str("state"), "held");
@@ -67,7 +67,7 @@ async fn revoking_a_key_ends_its_waiters_without_a_charge() {
     let key = admin.post("/v1/keys", json!({"name": "worker", "scopes": scopes})).await;
     let worker = admin.with_key(key.str("key"));
 
-    let open = open_call(&worker, json!({"load": 300})).await;
+    let open = start_long_poll(&worker, json!({"load": 300})).await;
     worker.waiting("r", json!({"load": 50})).await;
     let innocent = admin.waiting("r", json!({"load": 2})).await.id();
     let path = format!("/v1/leases/{innocent}?wait_ms=20000");
@@ -94,7 +94,9 @@ async fn skipped_waiters_are_listed_and_counted() {
     client.granted("r", json!({})).await;
     let waiter = client.clone();
     let request =
-        tokio::spawn(async move { keyed(&waiter, "k", json!({"wait_ms": 60_000})).await });
+        tokio::spawn(
+            async move { acquire_with_key(&waiter, "k", json!({"wait_ms": 60_000})).await },
+        );
     let has = async |field: &str| (client.stats("r").await[field] == 1).then_some(());
     eventually("it waits", || has("queue_depth")).await;
 

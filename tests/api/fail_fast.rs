@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::requests::open_call;
+use super::requests::start_long_poll;
 use crate::harness::billing::rest_of_day;
 use crate::harness::{NodeInside, concurrency, eventually};
 
@@ -25,7 +25,7 @@ async fn a_reserved_daily_quota_is_waited_for_and_a_spent_one_is_not() {
 
     let body = json!({"load": 60, "wait_ms": 600_000});
     let held = client.granted("r", json!({"load": 100})).await;
-    let waiter = open_call(client, body.clone()).await;
+    let waiter = start_long_poll(client, body.clone()).await;
     client.release_with(&held, json!({"used": 40})).await.is(200);
     client.release(&waiter.await.unwrap().is(200).id()).await.is(200);
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::metrics::samples;
-use super::requests::{becomes, node_with};
+use super::requests::{node_with, wait_for_state};
 use crate::harness::{Client, NodeInside, bare_client, concurrency, eventually, rate};
 
 const PAUSE: &str = "/v1/resources/r/pause";
@@ -46,7 +46,7 @@ async fn a_pause_queues_waiters_and_rejects_the_rest_until_it_is_resumed() {
     client.extend(&held.id(), json!({})).await.is(200);
 
     assert!(client.post(RESUME, json!({})).await.is(200).body.get("paused").is_none());
-    becomes(client, items[1]["id"].as_str().unwrap(), "held").await;
+    wait_for_state(client, items[1]["id"].as_str().unwrap(), "held").await;
     // A retry of the pause must not pause the resource again.
     client.keyed(PAUSE, "p", json!({"reason": "maintenance"})).await.is(200);
     client.granted("r", json!({})).await;
@@ -105,7 +105,7 @@ async fn usage_after_expiry_is_debited() {
     let node = node_with(rate(1000, HOUR_MS)).await;
     let client = &node.client;
     let id = client.granted("r", json!({"load": 0, "ttl_ms": 1})).await.id();
-    becomes(client, &id, "expired").await;
+    wait_for_state(client, &id, "expired").await;
     client.post(&release_path(&id), json!({"used": 1000})).await.problem(410, "lease-expired");
     assert_eq!(used(client, "tpm").await, 1000);
 }

@@ -4,7 +4,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::requests::{GRANTED, VIEW, WAITING, becomes, just_under, keyed, node_with, open_call};
+use super::requests::{
+    GRANTED, VIEW, WAITING, acquire_with_key, just_under, node_with, start_long_poll,
+    wait_for_state,
+};
 use crate::harness::{Answer, concurrency, eventually, rate};
 
 #[tokio::test]
@@ -61,14 +64,14 @@ async fn get_shows_expired_and_rejected_leases_and_wait_timeouts() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let expired = client.granted("r", json!({"ttl_ms": 50})).await;
-    let view = becomes(client, &expired.id(), "expired").await;
+    let view = wait_for_state(client, &expired.id(), "expired").await;
     assert!(view.u64("ended_index") > expired.log_index());
     client.granted("r", json!({})).await;
     let out = client.waiting("r", json!({"wait_ms": 50})).await;
-    becomes(client, &out.id(), "timed_out").await;
+    wait_for_state(client, &out.id(), "timed_out").await;
     let deleted = client.waiting("r", json!({})).await;
     client.delete("/v1/resources/r").await.is(204);
-    becomes(client, &deleted.id(), "rejected").await;
+    wait_for_state(client, &deleted.id(), "rejected").await;
 }
 
 /// A client that sees its lease as held must have some time left to act on it.
@@ -77,7 +80,7 @@ async fn a_lease_reported_as_held_has_time_left() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let key = "about-to-end";
-    let lease = keyed(client, key, json!({"ttl_ms": 1000})).await.is(200).id();
+    let lease = acquire_with_key(client, key, json!({"ttl_ms": 1000})).await.is(200).id();
     let mut looks = 0;
     loop {
         let seen = client.lease(&lease).await;
@@ -85,7 +88,7 @@ async fn a_lease_reported_as_held_has_time_left() {
             break;
         }
         assert_ne!(seen.u64("expires_in_ms"), 0, "{:?}", seen.body);
-        let repeated = keyed(client, key, json!({"ttl_ms": 1000})).await;
+        let repeated = acquire_with_key(client, key, json!({"ttl_ms": 1000})).await;
         assert!(repeated.status == 410 || repeated.u64("expires_in_ms") > 0, "{:?}", repeated.body);
         looks += 1;
     }
@@ -190,7 +193,7 @@ async fn release_of_a_waiting_lease_cancels_it() {
     assert_eq!(client.lease(&second.id()).await.u64("position"), 1);
 
     // The release also ends a long poll for that lease.
-    let call = open_call(client, json!({})).await;
+    let call = start_long_poll(client, json!({})).await;
     let id = client.leases("r", "waiting").await[1]["id"].as_str().unwrap().to_owned();
     client.release(&id).await.is(200);
     assert_eq!(call.await.unwrap().problem(410, "lease-ended").str("state"), "cancelled");
@@ -216,7 +219,7 @@ async fn leases_that_the_server_ended_are_not_released() {
     let client = &node.client;
     client.granted("r", json!({})).await;
     let out = client.waiting("r", json!({"wait_ms": 50})).await;
-    becomes(client, &out.id(), "timed_out").await;
+    wait_for_state(client, &out.id(), "timed_out").await;
     let answer = client.release(&out.id()).await;
     assert_eq!(answer.problem(410, "lease-ended").str("state"), "timed_out");
 }
@@ -249,7 +252,7 @@ async fn extend_sets_a_new_deadline() {
     let short = client.granted("r", json!({"ttl_ms": 500})).await;
     let other = client.granted("r", json!({"ttl_ms": 1000})).await;
     client.extend(&short.id(), json!({"ttl_ms": 30000})).await.is(200);
-    becomes(client, &other.id(), "expired").await;
+    wait_for_state(client, &other.id(), "expired").await;
     assert_eq!(client.lease(&short.id()).await.str("state"), "held");
 }
 

@@ -36,7 +36,7 @@ pub async fn node_with(limits: Value) -> NodeInside {
 
 /// Starts an acquire as a long poll, and returns once its lease is in the queue. The request in
 /// `body` must be one that has to wait.
-pub async fn open_call(client: &Client, mut body: Value) -> tokio::task::JoinHandle<Answer> {
+pub async fn start_long_poll(client: &Client, mut body: Value) -> tokio::task::JoinHandle<Answer> {
     let before = client.stats("r").await["queue_depth"].as_u64().unwrap();
     if body["wait_ms"].is_null() {
         body["wait_ms"] = json!(60_000);
@@ -52,12 +52,12 @@ pub async fn open_call(client: &Client, mut body: Value) -> tokio::task::JoinHan
     call
 }
 
-pub async fn keyed(client: &Client, key: &str, body: Value) -> Answer {
+pub async fn acquire_with_key(client: &Client, key: &str, body: Value) -> Answer {
     client.keyed("/v1/resources/r/acquire", key, body).await
 }
 
 /// Waits until a lease is in this state.
-pub async fn becomes(client: &Client, id: &str, state: &str) -> Answer {
+pub async fn wait_for_state(client: &Client, id: &str, state: &str) -> Answer {
     eventually(&format!("the lease is {state}"), || async {
         let lease = client.lease(id).await;
         (lease.is(200).str("state") == state).then_some(lease)

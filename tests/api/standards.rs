@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::json;
 
-use super::requests::{keyed, node_with};
+use super::requests::{acquire_with_key, node_with};
 use crate::harness::{concurrency, rate};
 
 #[tokio::test]
@@ -33,9 +33,9 @@ async fn if_match_takes_a_list_and_a_weak_tag_never_matches() {
 #[tokio::test]
 async fn a_quoted_idempotency_key_is_the_same_key() {
     let node = node_with(concurrency(9)).await;
-    let id = keyed(&node.client, "abc", json!({})).await.id();
-    assert_eq!(keyed(&node.client, "\"abc\"", json!({})).await.id(), id);
-    assert_ne!(keyed(&node.client, "\"abc", json!({})).await.id(), id);
+    let id = acquire_with_key(&node.client, "abc", json!({})).await.id();
+    assert_eq!(acquire_with_key(&node.client, "\"abc\"", json!({})).await.id(), id);
+    assert_ne!(acquire_with_key(&node.client, "\"abc", json!({})).await.id(), id);
 }
 
 #[tokio::test]

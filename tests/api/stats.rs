@@ -51,7 +51,7 @@ async fn stats_show_the_queue_and_the_usage_of_each_limit() {
 }
 
 #[tokio::test]
-async fn stats_show_the_last_seconds() {
+async fn stats_show_recent_throughput_and_wait_times() {
     let node = NodeInside::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;

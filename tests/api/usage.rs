@@ -242,7 +242,7 @@ async fn an_invalid_usage_names_its_cause_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_lane_that_gets_its_own_settings_is_warned_of_those_that_it_loses() {
+async fn giving_a_lane_its_own_settings_warns_about_lost_inherited_settings() {
     let node = node_with_tenants().await;
     let client = &node.client;
     let patch = async |lanes: Value| {

@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::json;
 
-use super::requests::{ACQUIRE, MONTH_MS, node, raw, unchanged};
+use super::requests::{ACQUIRE, MONTH_MS, assert_unchanged, node, raw};
 
 #[tokio::test]
 async fn rejects_invalid_acquire_bodies() {
@@ -49,7 +49,7 @@ async fn rejects_invalid_acquire_bodies() {
         client.acquire("r", body).await.problem(400, "bad-request").says(words);
     }
 
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
     // Values exactly at the bounds are accepted.
     let most = json!({"load": 0, "wait_ms": MONTH_MS, "hold_ms": 30000, "priority": 9, "ttl_ms": MONTH_MS});
     client.acquire("r", most).await.is(200);
@@ -96,7 +96,7 @@ async fn rejects_invalid_release_extend_and_get_requests() {
         .await
         .problem(400, "bad-request")
         .says(&["wait", "wait_ms"]);
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
 }
 
 #[tokio::test]
@@ -137,7 +137,7 @@ async fn rejects_bodies_that_are_not_json() {
 
     let deepest = "[".repeat(100_000);
     raw(client, Method::POST, ACQUIRE, deepest).await.problem(413, "body-too-large");
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
 }
 
 #[tokio::test]
@@ -160,7 +160,7 @@ async fn rejects_oversized_bodies() {
     }
 
     raw(client, Method::POST, ACQUIRE, text(1024 * 1024)).await.says(&["65536"]);
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
 }
 
 /// If duplicate keys were accepted, one of the two values would be silently ignored.
@@ -197,5 +197,5 @@ async fn rejects_duplicate_json_keys() {
         raw(client, method, path, body).await.problem(400, "bad-request").says(words);
     }
 
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
 }

@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::json;
 
-use super::requests::{ACQUIRE, node, unchanged};
+use super::requests::{ACQUIRE, assert_unchanged, node};
 use crate::harness::{Answer, concurrency};
 
 #[tokio::test]
@@ -23,7 +23,7 @@ async fn accepts_only_json_content_types() {
         answer.problem(415, "unsupported-media-type").says(&["application/json"]);
     }
 
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
     client.raw(Method::POST, ACQUIRE, &[], b"{\"load\":1}".to_vec()).await.is(200);
     for kind in
         ["application/json", "Application/JSON; charset=utf-8", "application/merge-patch+json"]
@@ -66,7 +66,7 @@ async fn rejects_invalid_idempotency_keys() {
     let answer = client.call(Method::POST, ACQUIRE, &twice, Some(json!({}))).await;
     answer.problem(400, "bad-request").says(&["Idempotency-Key", "once"]);
     has_made_up_id(&answer);
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
     client.keyed(ACQUIRE, &"~".repeat(128), json!({})).await.is(200);
 }
 
@@ -95,5 +95,5 @@ async fn rejects_invalid_conditional_headers() {
         answer.problem(400, "bad-request").says(words);
     }
 
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
 }

@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::json;
 
-use super::requests::{ACQUIRE, node, raw, unchanged};
+use super::requests::{ACQUIRE, assert_unchanged, node, raw};
 use crate::harness::{Node, concurrency};
 
 #[tokio::test]
@@ -30,7 +30,7 @@ async fn an_unknown_query_parameter_is_rejected_except_by_a_read_that_takes_none
     for path in ["/v1/resources/r/stats?_=1700000000", "/v1/resources/r?t=1", "/v1/cluster?fresh"] {
         client.get(path).await.is(200);
     }
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
     client.get("/healthz?verbose").await.is(200);
     client.post(&format!("{ACQUIRE}?"), json!({})).await.is(200);
 }
@@ -80,7 +80,7 @@ async fn null_and_floats_do_not_hide_mistakes() {
             .problem(400, "bad-request")
             .says(&[word]);
     }
-    unchanged(&node.client, &before).await;
+    assert_unchanged(&node.client, &before).await;
 }
 
 #[tokio::test]

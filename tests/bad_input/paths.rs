@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::json;
 
-use super::requests::{ACQUIRE, node, unchanged};
+use super::requests::{ACQUIRE, assert_unchanged, node};
 use crate::harness::concurrency;
 
 #[tokio::test]
@@ -38,7 +38,7 @@ async fn rejects_invalid_resource_names() {
         .await
         .problem(400, "bad-request")
         .says(&["1 to 256 characters"]);
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
 }
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn rejects_invalid_query_parameters() {
         client.get(path).await.problem(400, "bad-request").says(words);
     }
 
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
 }
 
 #[tokio::test]
@@ -122,5 +122,5 @@ async fn rejects_unknown_methods_and_paths() {
         }
     }
 
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
 }

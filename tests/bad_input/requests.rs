@@ -8,7 +8,7 @@ use crate::harness::{Answer, Client, Node, concurrency};
 pub const ACQUIRE: &str = "/v1/resources/r/acquire";
 pub const MONTH_MS: u64 = 2_678_400_000;
 
-/// Starts a node with one resource. Also returns its group's status, for [`unchanged`].
+/// Starts a node with one resource. Also returns its group's status, for [`assert_unchanged`].
 pub async fn node() -> (Node, Value) {
     let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;
@@ -17,7 +17,7 @@ pub async fn node() -> (Node, Value) {
 }
 
 /// Asserts that the group's state and log are the same as in `before`.
-pub async fn unchanged(client: &Client, before: &Value) {
+pub async fn assert_unchanged(client: &Client, before: &Value) {
     let after = client.group().await;
     for field in ["applied_index", "last_log_index", "digest"] {
         assert_eq!(after[field], before[field], "{field}");

@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::requests::{MONTH_MS, node, unchanged};
+use super::requests::{MONTH_MS, assert_unchanged, node};
 use crate::harness::concurrency;
 
 /// An invalid body, and the words that its error must contain.
@@ -102,7 +102,7 @@ async fn rejects_resources_with_invalid_types_or_values() {
         }
     }
 
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
 }
 
 #[tokio::test]
@@ -158,7 +158,7 @@ async fn rejects_inconsistent_resource_definitions() {
         .problem(422, "invalid-resource")
         .says(&["placement", "local"]);
 
-    unchanged(client, &before).await;
+    assert_unchanged(client, &before).await;
     client.put("/v1/resources/new", limits(16)).await.is(201);
     let more = json!({"limits": {"l16": {"kind": "concurrency", "quota": 1}}});
 

@@ -123,7 +123,7 @@ async fn garbage_after_a_request_does_not_affect_its_response() {
 }
 
 #[tokio::test]
-async fn half_a_request_does_nothing() {
+async fn a_truncated_request_has_no_effect() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 
-use super::{against, ended, held, node, said, signal, text};
+use super::{assert_exit, assert_stderr, held_count, node, run_cli, signal, text};
 use crate::harness::{Client, Node, eventually, program_at_terminal, run};
 
 #[tokio::test]
@@ -16,15 +16,15 @@ async fn acquire_passes_the_exit_code_on_and_releases() {
     let client = &node.client;
     for code in [0, 1, 7, 75, 255] {
         let script = format!("exit {code}");
-        let output = against(client, &["acquire", "r", "--", "sh", "-c", &script]).await;
-        ended(&output, code);
-        assert_eq!(held(client).await, 0, "the lease was released");
+        let output = run_cli(client, &["acquire", "r", "--", "sh", "-c", &script]).await;
+        assert_exit(&output, code);
+        assert_eq!(held_count(client).await, 0, "the lease was released");
     }
 
     let output =
-        against(client, &["acquire", "r", "--", "sh", "-c", "echo out; echo err >&2"]).await;
+        run_cli(client, &["acquire", "r", "--", "sh", "-c", "echo out; echo err >&2"]).await;
     assert_eq!(
-        (ended(&output, 0).as_str(), text(&output.stderr).as_str()),
+        (assert_exit(&output, 0).as_str(), text(&output.stderr).as_str()),
         ("out\n", "err\n"),
         "and nothing of ours"
     );
@@ -35,9 +35,9 @@ async fn acquire_exits_with_128_plus_the_signal_that_killed_the_command() {
     let node = node().await;
     for (signal, code) in [("KILL", 137), ("TERM", 143), ("SEGV", 139)] {
         let script = format!("kill -{signal} $$");
-        let output = against(&node.client, &["acquire", "r", "--", "sh", "-c", &script]).await;
-        ended(&output, code);
-        assert_eq!(held(&node.client).await, 0);
+        let output = run_cli(&node.client, &["acquire", "r", "--", "sh", "-c", &script]).await;
+        assert_exit(&output, code);
+        assert_eq!(held_count(&node.client).await, 0);
     }
 }
 
@@ -49,9 +49,9 @@ async fn acquire_exports_the_lease_to_the_command() {
     // While the command runs the lease is held.
     let url = client.url();
     let script = "echo $RATEQUEUE_LEASE_ID $RATEQUEUE_FENCING_TOKEN";
-    let first = ended(&against(client, &["acquire", "r", "--", "sh", "-c", script]).await, 0);
+    let first = assert_exit(&run_cli(client, &["acquire", "r", "--", "sh", "-c", script]).await, 0);
     let second =
-        ended(&run(&["acquire", "--url", &url, "r", "--", "sh", "-c", script], &[]).await, 0);
+        assert_exit(&run(&["acquire", "--url", &url, "r", "--", "sh", "-c", script], &[]).await, 0);
 
     let parse = |line: &str| {
         let (id, token) = line.trim().split_once(' ').unwrap();
@@ -78,7 +78,7 @@ async fn acquire_sends_the_load_and_priority_of_its_flags() {
     let script = "echo $RATEQUEUE_LEASE_ID";
     let shown = |output: Output| {
         let client = client.clone();
-        async move { client.lease(ended(&output, 0).trim()).await }
+        async move { client.lease(assert_exit(&output, 0).trim()).await }
     };
 
     let args = [
@@ -96,10 +96,10 @@ async fn acquire_sends_the_load_and_priority_of_its_flags() {
         script,
     ];
 
-    let lease = shown(against(client, &args).await).await;
+    let lease = shown(run_cli(client, &args).await).await;
     assert_eq!((&lease.body["load"], lease.u64("priority")), (&json!(20), 3));
     let args = ["acquire", "r", "--load", "input=12,output=8", "--", "sh", "-c", script];
-    let lease = shown(against(client, &args).await).await;
+    let lease = shown(run_cli(client, &args).await).await;
     assert_eq!(lease.body["load"], json!({"input": 12, "output": 8}));
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 40);
 }
@@ -115,8 +115,8 @@ async fn acquire_exits_with_75_when_the_wait_ran_out() {
 
     for (wait, words) in [("0", "limit-exceeded"), ("700ms", "wait-timeout")] {
         let output =
-            against(client, &[&["acquire", "r", "--wait", wait], &touch[..]].concat()).await;
-        ended(&output, 75);
+            run_cli(client, &[&["acquire", "r", "--wait", wait], &touch[..]].concat()).await;
+        assert_exit(&output, 75);
         assert!(text(&output.stderr).contains(words), "{}", text(&output.stderr));
     }
 
@@ -134,7 +134,7 @@ async fn acquire_waits_in_the_queue() {
     let waiting = {
         let client = client.clone();
         tokio::spawn(async move {
-            against(&client, &["acquire", "r", "--wait", "1m", "--", "echo", "mine"]).await
+            run_cli(&client, &["acquire", "r", "--wait", "1m", "--", "echo", "mine"]).await
         })
     };
 
@@ -145,9 +145,9 @@ async fn acquire_waits_in_the_queue() {
 
     client.release(&first.id()).await.is(200);
     let output = waiting.await.unwrap();
-    assert_eq!(ended(&output, 0), "mine\n");
+    assert_eq!(assert_exit(&output, 0), "mine\n");
     assert!(text(&output.stderr).contains("position 1 in the queue"), "{}", text(&output.stderr));
-    assert_eq!(held(client).await, 0);
+    assert_eq!(held_count(client).await, 0);
 }
 
 #[tokio::test]
@@ -166,7 +166,7 @@ async fn acquire_keeps_the_lease_while_the_command_runs_longer_than_the_ttl() {
             "-c",
             "sleep 3.5; echo $RATEQUEUE_LEASE_ID",
         ];
-        tokio::spawn(async move { against(&client, &args).await })
+        tokio::spawn(async move { run_cli(&client, &args).await })
     };
 
     let lease =
@@ -177,7 +177,7 @@ async fn acquire_keeps_the_lease_while_the_command_runs_longer_than_the_ttl() {
     let next = client.granted("r", json!({"wait_ms": 30_000})).await;
     assert!(next.u64("waited_ms") > 2000, "{}", next.text);
     let output = running.await.unwrap();
-    assert_eq!(ended(&output, 0).trim(), lease["id"]);
+    assert_eq!(assert_exit(&output, 0).trim(), lease["id"]);
     assert_eq!(text(&output.stderr), "", "the lease was never lost");
     assert_eq!(client.lease(lease["id"].as_str().unwrap()).await.str("state"), "released");
 }
@@ -218,8 +218,8 @@ async fn acquire_passes_sigterm_and_sighup_on_to_the_command() {
         let ready = || async { marker.exists().then_some(()) };
         let output =
             signalled(client, &["acquire", "r", "--", "sh", "-c", &script], sent, ready).await;
-        ended(&output, 9);
-        assert_eq!(held(client).await, 0, "the lease was released");
+        assert_exit(&output, 9);
+        assert_eq!(held_count(client).await, 0, "the lease was released");
     }
 }
 
@@ -232,7 +232,7 @@ async fn acquire_leaves_the_queue_on_a_signal() {
         let ready = || async { (client.stats("r").await["queue_depth"] == 1).then_some(()) };
         let output =
             signalled(client, &["acquire", "r", "--wait", "1m", "--", "true"], sent, ready).await;
-        ended(&output, code);
+        assert_exit(&output, code);
         assert_eq!(client.stats("r").await["queue_depth"], 0);
     }
 }
@@ -257,7 +257,7 @@ async fn under_nohup_acquire_outlives_its_terminal() {
     eventually("it runs", || async { marker.exists().then_some(()) }).await;
     signal(&child, Signal::HUP);
     let output = child.wait_with_output().await.unwrap();
-    assert_eq!(ended(&output, 0), "done\n");
+    assert_eq!(assert_exit(&output, 0), "done\n");
 }
 
 #[tokio::test]
@@ -278,10 +278,10 @@ async fn acquire_has_an_exit_code_and_a_message_for_each_failure() {
         (&["r", "--", "/no/such/program"], 127, &["/no/such/program", "cannot run"]),
         (&["r", "--", &folder], 126, &[&folder, "cannot run"]),
     ] {
-        said(&against(client, &[&["acquire"], args].concat()).await, code, words);
+        assert_stderr(&run_cli(client, &[&["acquire"], args].concat()).await, code, words);
     }
 
-    assert_eq!(held(client).await, 0);
+    assert_eq!(held_count(client).await, 0);
 }
 
 #[tokio::test]
@@ -290,8 +290,8 @@ async fn rejects_a_load_that_can_never_fit() {
     let client = &node.client;
     client.create("tpm", crate::harness::rate(60, 60_000)).await;
     let output =
-        against(client, &["acquire", "tpm", "--load", "61", "--wait", "1m", "--", "true"]).await;
-    said(&output, 65, &["load-exceeds-capacity", "60"]);
+        run_cli(client, &["acquire", "tpm", "--load", "61", "--wait", "1m", "--", "true"]).await;
+    assert_stderr(&output, 65, &["load-exceeds-capacity", "60"]);
 }
 
 #[tokio::test]
@@ -300,18 +300,18 @@ async fn a_quiet_acquire_prints_nothing_while_it_waits() {
     let client = &node.client;
     client.granted("r", json!({"ttl_ms": 1_000})).await;
     let output =
-        against(client, &["acquire", "r", "-q", "--wait", "30s", "--ttl", "20h", "--", "true"])
+        run_cli(client, &["acquire", "r", "-q", "--wait", "30s", "--ttl", "20h", "--", "true"])
             .await;
-    assert_eq!((ended(&output, 0).as_str(), text(&output.stderr).as_str()), ("", ""));
+    assert_eq!((assert_exit(&output, 0).as_str(), text(&output.stderr).as_str()), ("", ""));
 }
 
 #[tokio::test]
 async fn warns_when_the_ttl_is_capped() {
     let node = node().await;
-    let output = against(&node.client, &["acquire", "r", "--ttl", "2h", "--", "true"]).await;
-    said(&output, 0, &["900 s, not 2h", "the maximum for r"]);
-    let output = against(&node.client, &["acquire", "r", "--ttl", "14m", "--", "true"]).await;
-    assert_eq!(said(&output, 0, &[]), "");
+    let output = run_cli(&node.client, &["acquire", "r", "--ttl", "2h", "--", "true"]).await;
+    assert_stderr(&output, 0, &["900 s, not 2h", "the maximum for r"]);
+    let output = run_cli(&node.client, &["acquire", "r", "--ttl", "14m", "--", "true"]).await;
+    assert_eq!(assert_stderr(&output, 0, &[]), "");
 }
 
 #[tokio::test]
@@ -340,8 +340,8 @@ async fn a_command_that_cannot_start_is_refunded() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", crate::harness::rate(60, 3_600_000)).await;
-    ended(&against(client, &["acquire", "r", "--", "/no/such/program"]).await, 127);
+    assert_exit(&run_cli(client, &["acquire", "r", "--", "/no/such/program"]).await, 127);
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 0);
-    ended(&against(client, &["acquire", "r", "--", "sh", "-c", "exit 127"]).await, 127);
+    assert_exit(&run_cli(client, &["acquire", "r", "--", "sh", "-c", "exit 127"]).await, 127);
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 1);
 }

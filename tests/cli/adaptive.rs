@@ -8,11 +8,11 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
 use super::held::HeldNode;
-use super::{against, ended, fed, said};
+use super::{assert_exit, assert_stderr, run_cli, run_with_stdin};
 use crate::harness::{Client, Node, Terminal, program, program_in_session};
 
 async fn cli(client: &Client, line: &str) -> Output {
-    against(client, &line.split(' ').collect::<Vec<_>>()).await
+    run_cli(client, &line.split(' ').collect::<Vec<_>>()).await
 }
 
 async fn resource(client: &Client, name: &str) -> Value {
@@ -37,19 +37,25 @@ fn fallback_case(name: &str) -> Value {
 async fn flags_settings_and_files_switch_adaptive() {
     let node = Node::start().await;
     let client = &node.client;
-    ended(&cli(client, "resource create r --rate 100/1m --adaptive").await, 0);
-    assert!(ended(&cli(client, "resource get r").await, 0).contains("headroom 0%, adaptive\n"));
+    assert_exit(&cli(client, "resource create r --rate 100/1m --adaptive").await, 0);
+    assert!(
+        assert_exit(&cli(client, "resource get r").await, 0).contains("headroom 0%, adaptive\n")
+    );
     assert_eq!(
-        ended(&cli(client, "resource set r feedback.adaptive=false").await, 0),
+        assert_exit(&cli(client, "resource set r feedback.adaptive=false").await, 0),
         "r: changed\n  feedback.adaptive: true -> -\n"
     );
-    said(&cli(client, "resource set r feedback.adaptive=maybe").await, 2, &["feedback.adaptive"]);
+    assert_stderr(
+        &cli(client, "resource set r feedback.adaptive=maybe").await,
+        2,
+        &["feedback.adaptive"],
+    );
 
     let limits = "limits.rate = {kind = 'rate', quota = 100, window = '1m', cost = 'one'}";
     let apply = async |adaptive: bool| {
         let fields = format!("{limits}\nfeedback.adaptive = {adaptive}\n");
         let file = format!("[resources.r]\n{fields}[templates.t]\nmatch = 't:*'\n{fields}");
-        ended(&fed(client, &["resource", "apply", "-"], &file).await, 0)
+        assert_exit(&run_with_stdin(client, &["resource", "apply", "-"], &file).await, 0)
     };
     assert!(apply(false).await.ends_with("r: unchanged\n"));
     let unchanged = "template t: unchanged\nr: unchanged\n";
@@ -73,17 +79,17 @@ async fn set_rescales_the_bursts_of_both_preset_forms() {
         ("tpm.quota=60000", 10, 50_000),
         ("feedback.adaptive=true", 600, 50_000),
     ] {
-        ended(&cli(client, &format!("resource set r {settings}")).await, 0);
+        assert_exit(&cli(client, &format!("resource set r {settings}")).await, 0);
         let limits = resource(client, "r").await["limits"].take();
         assert_eq!([&limits["rpm"]["burst"], &limits["tpm"]["burst"]], [rpm, tpm], "{settings}");
     }
 }
 
 #[tokio::test]
-async fn a_template_without_numbers_shows_the_pace_and_never_its_ceiling() {
+async fn a_template_without_quotas_shows_the_pace_and_hides_the_open_quota() {
     let node = Node::start().await;
     let client = &node.client;
-    ended(&cli(client, "template create t --match m:* --preset openai").await, 0);
+    assert_exit(&cli(client, "template create t --match m:* --preset openai").await, 0);
     observe(client, "m:a", 30_000).await;
 
     let paced = "tpm at 30000 (the provider reports this limit)";
@@ -94,7 +100,7 @@ async fn a_template_without_numbers_shows_the_pace_and_never_its_ceiling() {
         ("template get t", &[" open ", "adaptive"]),
         ("template list", &[" open "]),
     ] {
-        let shown = ended(&cli(client, line).await, 0);
+        let shown = assert_exit(&cli(client, line).await, 0);
         assert!(words.iter().all(|word| shown.contains(word)), "{line}: {shown}");
         let longest_number = shown.split(|c: char| !c.is_ascii_digit()).map(str::len).max();
         assert!(longest_number < Some(7) && !shown.contains("warning"), "{line}: {shown}");
@@ -115,7 +121,7 @@ async fn a_template_without_numbers_shows_the_pace_and_never_its_ceiling() {
 async fn the_command_in_a_warning_corrects_the_quota() {
     let node = Node::start().await;
     let client = &node.client;
-    ended(&cli(client, "resource create r --preset openai --tpm 90000").await, 0);
+    assert_exit(&cli(client, "resource create r --preset openai --tpm 90000").await, 0);
     let mut tail = program();
     let tail = tail.args(["tail", "--url", &node.url()]).stdout(Stdio::piped());
     let mut tail = tail.spawn().unwrap();
@@ -130,12 +136,12 @@ async fn the_command_in_a_warning_corrects_the_quota() {
     let paced = async { while !lines.next_line().await.unwrap().unwrap().contains(line) {} };
     timeout(Duration::from_secs(10), paced).await.expect("tail shows the pace");
 
-    let shown = ended(&cli(client, "stats").await, 0);
+    let shown = assert_exit(&cli(client, "stats").await, 0);
     let command = shown.split('`').nth(1).unwrap().strip_prefix("ratequeue ").unwrap();
-    ended(&cli(client, command).await, 0);
+    assert_exit(&cli(client, command).await, 0);
     let tpm = resource(client, "r").await["limits"]["tpm"].take();
     assert_eq!([&tpm["quota"], &tpm["burst"]], [30_000, 30_000]);
-    let shown = ended(&cli(client, "stats").await, 0);
+    let shown = assert_exit(&cli(client, "stats").await, 0);
     assert!(!shown.contains("warning") && !shown.contains("paced"), "{shown}");
 }
 
@@ -145,13 +151,17 @@ async fn a_preset_falls_back_at_feature_level_4() {
     let client = &node.client;
     let warning = ["warning: ", "is not adaptive", "0.3.0"];
     let created = cli(client, "resource create r --preset openai --rpm 600").await;
-    said(&created, 0, &warning);
-    assert!(ended(&created, 0).contains("limits.rpm.burst: 10\n"));
+    assert_stderr(&created, 0, &warning);
+    assert!(assert_exit(&created, 0).contains("limits.rpm.burst: 10\n"));
     assert_eq!(resource(client, "r").await["limits"]["rpm"]["burst"], 10);
-    said(&cli(client, "template create t --match t:* --preset groq --rpm 5").await, 0, &warning);
+    assert_stderr(
+        &cli(client, "template create t --match t:* --preset groq --rpm 5").await,
+        0,
+        &warning,
+    );
     for line in ["resource create s --preset openai", "template create u --match u:* --preset groq"]
     {
-        said(&cli(client, line).await, 1, &["without quotas", "0.3.0", "--rpm"]);
+        assert_stderr(&cli(client, line).await, 1, &["without quotas", "0.3.0", "--rpm"]);
     }
 
     let mut case = fallback_case("anthropic");
@@ -162,22 +172,24 @@ async fn a_preset_falls_back_at_feature_level_4() {
         [(&["--dry-run"][..], "a: would be created"), (&[], "a: created"), (&[], "a: unchanged")]
     {
         let args = [&["resource", "apply", "-"], flags].concat();
-        let applied = fed(client, &args, &file.to_string()).await;
-        said(&applied, 0, &warning);
-        assert_eq!(ended(&applied, 0).matches(outcome).count(), 2, "{outcome}");
+        let applied = run_with_stdin(client, &args, &file.to_string()).await;
+        assert_stderr(&applied, 0, &warning);
+        assert_eq!(assert_exit(&applied, 0).matches(outcome).count(), 2, "{outcome}");
     }
     assert_eq!(resource(client, "a").await["limits"]["itpm"], case["fallback"]["limits"]["itpm"]);
 }
 
 #[tokio::test]
-async fn a_file_with_the_limits_of_a_packages_preset_keeps_their_bound() {
+async fn applying_preset_limits_without_adaptive_creates_a_sliding_window() {
     let node = Node::start().await;
     let rpm = json!({
         "kind": "rate", "algorithm": "token_bucket", "window_ms": 60_000, "cost": "one",
         "quota": 60, "burst": 60, "preset_burst": 60,
     });
     let file = json!({"resources": {"r": {"limits": {"rpm": rpm}}}}).to_string();
-    let apply = async || ended(&fed(&node.client, &["resource", "apply", "-"], &file).await, 0);
+    let apply = async || {
+        assert_exit(&run_with_stdin(&node.client, &["resource", "apply", "-"], &file).await, 0)
+    };
     apply().await;
     assert_eq!(resource(&node.client, "r").await["limits"]["rpm"]["algorithm"], "sliding_window");
     assert_eq!(apply().await, "r: unchanged\n");

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{ended, node, said, text};
+use super::{assert_exit, assert_stderr, node, text};
 use crate::harness::{Node, run};
 
 /// Starts a node, makes some requests and kills it, so that it writes no final checkpoint. Also
@@ -35,7 +35,7 @@ async fn stopped() -> (Node, Vec<String>) {
 async fn every_bound_of_a_stopped_node_is_verified() {
     let (node, _) = stopped().await;
     let data = node.data().to_str().unwrap();
-    let verified = ended(&run(&["verify-log", "--data", data], &[]).await, 0);
+    let verified = assert_exit(&run(&["verify-log", "--data", data], &[]).await, 0);
     for line in [
         "Group local: entries",
         "Group global: entries",
@@ -61,14 +61,14 @@ async fn every_bound_of_a_stopped_node_is_verified() {
     );
 
     let verdicts = run(&["verify-log", "--data", data, "--json", "--resource", "llm"], &[]).await;
-    let verdicts: Value = serde_json::from_str(&ended(&verdicts, 0)).unwrap();
+    let verdicts: Value = serde_json::from_str(&assert_exit(&verdicts, 0)).unwrap();
     assert_eq!(verdicts[0]["group"], "local");
     assert_eq!(
         (&verdicts[0]["breaches"], &verdicts[0]["limits"][1]["most"]),
         (&json!(0), &json!(2))
     );
     let none = run(&["verify-log", "--data", data, "--json", "--resource", "other"], &[]).await;
-    let none: Value = serde_json::from_str(&ended(&none, 0)).unwrap();
+    let none: Value = serde_json::from_str(&assert_exit(&none, 0)).unwrap();
     assert_eq!(none[0]["limits"], json!([]));
 }
 
@@ -77,7 +77,7 @@ async fn every_decision_of_a_stopped_node_is_dumped() {
     let (mut node, ids) = stopped().await;
     let data = node.data().to_str().unwrap().to_owned();
     let dump = ["log", "dump", "--data", &data, "--resource", "llm"];
-    let dumped = ended(&run(&[&dump[..], &["--json"]].concat(), &[]).await, 0);
+    let dumped = assert_exit(&run(&[&dump[..], &["--json"]].concat(), &[]).await, 0);
     let decisions: Vec<Value> =
         dumped.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let seen: Vec<(&str, Option<&str>)> = decisions
@@ -104,7 +104,7 @@ async fn every_decision_of_a_stopped_node_is_dumped() {
     assert_eq!(ended_one["refunded"]["rpm"], 10, "{ended_one}");
     assert!(decisions[1]["request"].is_string() && decisions[1]["load"] == 30, "{dumped}");
 
-    let words = ended(&run(&dump, &[]).await, 0);
+    let words = assert_exit(&run(&dump, &[]).await, 0);
     assert_eq!(words.lines().count(), decisions.len());
     assert!(words.contains(&format!("granted {}, token 1, after 0 ms", ids[0])), "{words}");
 
@@ -133,7 +133,7 @@ async fn usage_reports_and_pauses_are_dumped_and_verified() {
     node.kill().await;
 
     let source = ["--data", node.data().to_str().unwrap(), "--resource", "llm", "--json"];
-    let dumped = ended(&run(&[&["log", "dump"], &source[..]].concat(), &[]).await, 0);
+    let dumped = assert_exit(&run(&[&["log", "dump"], &source[..]].concat(), &[]).await, 0);
     let decisions: Vec<Value> =
         dumped.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let kinds: Vec<_> = decisions.iter().map(|line| line["decision"].as_str().unwrap()).collect();
@@ -141,7 +141,7 @@ async fn usage_reports_and_pauses_are_dumped_and_verified() {
     assert_eq!(decisions[3]["remaining_ms"], 50_000, "{dumped}");
     assert_eq!([&decisions[4]["units"]["tpm"], &decisions[5]["units"]["tpm"]], [20, 20]);
 
-    let verdicts = ended(&run(&[&["verify-log"], &source[..]].concat(), &[]).await, 0);
+    let verdicts = assert_exit(&run(&[&["verify-log"], &source[..]].concat(), &[]).await, 0);
     let verdicts: Value = serde_json::from_str(&verdicts).unwrap();
     // The resume has cleared the debit from `observed`.
     assert_eq!(verdicts[0]["limits"][0]["most"], 80, "{verdicts}");
@@ -151,18 +151,18 @@ async fn usage_reports_and_pauses_are_dumped_and_verified() {
 async fn rejects_a_directory_that_is_not_a_stopped_node() {
     let mut running = node().await;
     let data = running.data().to_str().unwrap().to_owned();
-    said(&run(&["verify-log", "--data", &data], &[]).await, 78, &["in use"]);
+    assert_stderr(&run(&["verify-log", "--data", &data], &[]).await, 78, &["in use"]);
     running.stop().await;
     let wrong = ["verify-log", "--data", &data, "--group", "mars"];
-    said(&run(&wrong, &[]).await, 2, &["not in the group mars", "local and global"]);
+    assert_stderr(&run(&wrong, &[]).await, 2, &["not in the group mars", "local and global"]);
 
     let folder = tempfile::tempdir().unwrap();
     let nowhere = folder.path().join("nowhere");
     let output = run(&["log", "dump", "--data", nowhere.to_str().unwrap()], &[]).await;
-    said(&output, 2, &["does not exist", "data directory of a node"]);
+    assert_stderr(&output, 2, &["does not exist", "data directory of a node"]);
     assert!(!nowhere.exists());
     let empty = run(&["log", "dump", "--data", folder.path().to_str().unwrap()], &[]).await;
-    said(&empty, 2, &["is not the data directory of"]);
+    assert_stderr(&empty, 2, &["is not the data directory of"]);
     assert!(text(&empty.stdout).is_empty());
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }
@@ -173,7 +173,7 @@ async fn checks_the_decisions_before_the_checkpoint_of_a_clean_stop() {
     let data = node.data().to_str().unwrap().to_owned();
     let verify = ["verify-log", "--data", &data];
     let grants = async || {
-        let verdicts = ended(&run(&[&verify[..], &["--json"]].concat(), &[]).await, 0);
+        let verdicts = assert_exit(&run(&[&verify[..], &["--json"]].concat(), &[]).await, 0);
         serde_json::from_str::<Value>(&verdicts).unwrap()[0]["limits"][0]["grants"].clone()
     };
 
@@ -181,7 +181,7 @@ async fn checks_the_decisions_before_the_checkpoint_of_a_clean_stop() {
     node.start_again().await;
     node.stop().await;
     assert_eq!(grants().await, 3);
-    assert_eq!(said(&run(&verify, &[]).await, 0, &[]), "");
+    assert_eq!(assert_stderr(&run(&verify, &[]).await, 0, &[]), "");
 
     // Each backup writes another checkpoint. The replay then starts from the second newest.
     node.start_again().await;
@@ -200,6 +200,6 @@ async fn warns_if_there_is_no_decision_to_check() {
     let mut node = Node::start().await;
     node.stop().await;
     let output = run(&["verify-log", "--data", node.data().to_str().unwrap()], &[]).await;
-    said(&output, 0, &["warning: found no decision"]);
-    assert!(ended(&output, 0).lines().all(|line| !line.contains("checkpoint")));
+    assert_stderr(&output, 0, &["warning: found no decision"]);
+    assert!(assert_exit(&output, 0).lines().all(|line| !line.contains("checkpoint")));
 }

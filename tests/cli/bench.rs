@@ -5,7 +5,7 @@ use std::process::Stdio;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use super::{against, ended, said};
+use super::{assert_exit, assert_stderr, run_cli};
 use crate::harness::{Node, program, run};
 
 const SHORT: [&str; 7] =
@@ -26,25 +26,28 @@ async fn measures_every_kind_of_request_and_deletes_its_resource() {
     let node = Node::start().await;
     for call in ["acquire", "release", "wait"] {
         let args = [&SHORT[..], &["--json", "--call", call]].concat();
-        let report = report(&ended(&against(&node.client, &args).await, 0));
+        let report = report(&assert_exit(&run_cli(&node.client, &args).await, 0));
         assert_eq!((&report["call"], &report["rate"]), (&call.into(), &Value::Null));
     }
-    let listed = ended(&against(&node.client, &["resource", "list"]).await, 0);
+    let listed = assert_exit(&run_cli(&node.client, &["resource", "list"]).await, 0);
     assert!(!listed.contains("bench"), "{listed}");
 
     let args = [&SHORT[..], &["--rate", "200"]].concat();
-    let shown = ended(&against(&node.client, &args).await, 0);
+    let shown = assert_exit(&run_cli(&node.client, &args).await, 0);
     assert!(shown.contains("8 connections") && shown.contains("p99.9"), "{shown}");
 }
 
 #[tokio::test]
 async fn sends_distinct_keys_to_an_existing_resource() {
     let node = Node::start().await;
-    ended(&against(&node.client, &["resource", "create", "a/b", "--concurrency", "1"]).await, 0);
+    assert_exit(
+        &run_cli(&node.client, &["resource", "create", "a/b", "--concurrency", "1"]).await,
+        0,
+    );
     // A repeated key would return the first lease instead of exhausting the limit.
     let args = [&SHORT[..], &["--resource", "a/b", "--idempotency-keys"]].concat();
-    said(&against(&node.client, &args).await, 1, &["status 429"]);
-    let listed = ended(&against(&node.client, &["resource", "list"]).await, 0);
+    assert_stderr(&run_cli(&node.client, &args).await, 1, &["status 429"]);
+    let listed = assert_exit(&run_cli(&node.client, &["resource", "list"]).await, 0);
     assert!(listed.contains("a/b"), "{listed}");
 }
 
@@ -57,7 +60,7 @@ async fn measures_the_null_server_as_a_baseline() {
     let url = url.trim_end_matches('.');
 
     let args = [&SHORT[..], &["--json", "--call", "null", "--rate", "500", "--url", url]].concat();
-    let report = report(&ended(&run(&args, &[]).await, 0));
+    let report = report(&assert_exit(&run(&args, &[]).await, 0));
     let calls = report["calls"].as_u64().unwrap();
     assert!((100..=151).contains(&calls), "500 a second for 0.3 s: {report}");
 }
@@ -66,14 +69,22 @@ async fn measures_the_null_server_as_a_baseline() {
 async fn fails_on_rejections_unreachable_servers_and_invalid_urls() {
     let node = Node::start().await;
     let args = [&SHORT[..], &["--call", "null"]].concat();
-    said(&against(&node.client, &args).await, 1, &["status 404", "resource-not-found"]);
+    assert_stderr(&run_cli(&node.client, &args).await, 1, &["status 404", "resource-not-found"]);
     let args = [&SHORT[..], &["--call", "redis", "--url", "redis://127.0.0.1:1"]].concat();
-    said(&run(&args, &[]).await, 1, &["127.0.0.1:1", "refused"]);
+    assert_stderr(&run(&args, &[]).await, 1, &["127.0.0.1:1", "refused"]);
     let args = [&SHORT[..], &["--url", "https://127.0.0.1:1"]].concat();
-    said(&run(&args, &[]).await, 2, &["--ca"]);
-    said(&run(&[&args[..], &["--ca", "missing.crt"]].concat(), &[]).await, 2, &["missing.crt"]);
-    said(&run(&[&args[..], &["--call", "etcd"]].concat(), &[]).await, 2, &["does not support TLS"]);
+    assert_stderr(&run(&args, &[]).await, 2, &["--ca"]);
+    assert_stderr(
+        &run(&[&args[..], &["--ca", "missing.crt"]].concat(), &[]).await,
+        2,
+        &["missing.crt"],
+    );
+    assert_stderr(
+        &run(&[&args[..], &["--call", "etcd"]].concat(), &[]).await,
+        2,
+        &["does not support TLS"],
+    );
     let args = [&SHORT[..], &["--call=redis", "--url=redis://:secret@127.0.0.1:1"]].concat();
-    let text = said(&run(&args, &[]).await, 2, &["user name or password"]);
+    let text = assert_stderr(&run(&args, &[]).await, 2, &["user name or password"]);
     assert!(!text.contains("secret"), "{text}");
 }

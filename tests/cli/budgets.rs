@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
 use super::held::HeldNode;
-use super::{cli, ended, fed, said};
+use super::{assert_exit, assert_stderr, cli, run_with_stdin};
 use crate::harness::{Client, Node, program};
 
 const TENANTS: &str = "template create tenants --match tenant:* --spend 0.01/month";
@@ -17,12 +17,13 @@ const LLM: &str = "resource create llm --preset openai --tpm 90k --budget tenant
 
 /// Checks the output of a command, with its columns separated by single spaces.
 async fn shows(client: &Client, line: &str, parts: &[&str]) {
-    let shown = ended(&cli(client, line).await, 0).split_whitespace().collect::<Vec<_>>().join(" ");
+    let shown =
+        assert_exit(&cli(client, line).await, 0).split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(parts.iter().all(|part| shown.contains(part)), "{line}: {shown}");
 }
 
 async fn apply(client: &Client, file: &str) -> Output {
-    fed(client, &["resource", "apply", "-"], file).await
+    run_with_stdin(client, &["resource", "apply", "-"], file).await
 }
 
 async fn resource(client: &Client, name: &str) -> Value {
@@ -56,11 +57,11 @@ async fn flags_keys_and_fields_define_the_same_resource() {
              resources:\n  llm: {{preset: openai, tpm: 90k, {settings}}}\n"
         );
         let applied = apply(client, &file).await;
-        assert_eq!(ended(&applied, 0), "template tenants: unchanged\nllm: unchanged\n");
-        assert_eq!(said(&applied, 0, &[]), "");
+        assert_eq!(assert_exit(&applied, 0), "template tenants: unchanged\nllm: unchanged\n");
+        assert_eq!(assert_stderr(&applied, 0, &[]), "");
     }
-    let printed = ended(&cli(client, "resource get llm --json").await, 0);
-    assert_eq!(ended(&apply(client, &printed).await, 0), "llm: unchanged\n");
+    let printed = assert_exit(&cli(client, "resource get llm --json").await, 0);
+    assert_eq!(assert_exit(&apply(client, &printed).await, 0), "llm: unchanged\n");
 }
 
 #[tokio::test]
@@ -79,7 +80,7 @@ async fn set_merges_prices_and_replaces_lists() {
     shows(client, line, &["10000 (0.01) -> 500000000 (500.00)", "- -> 20000000 (20.00)"]).await;
 
     // A limit may have the name of a setting.
-    ended(&cli(client, "resource set llm prices.kind=concurrency prices.quota=5").await, 0);
+    assert_exit(&cli(client, "resource set llm prices.kind=concurrency prices.quota=5").await, 0);
     shows(client, "resource set llm prices=null", &["limits.prices.quota: 5 -> -"]).await;
     assert_eq!(resource(client, "llm").await["prices"], llm["prices"]);
 }
@@ -98,7 +99,11 @@ async fn money_in_the_wrong_notation_is_explained() {
         ("--budget 100/month", "that budget's --spend"),
         ("--usage-days 401", "400"),
     ] {
-        said(&cli(client, &format!("resource create r --rate 1/s {flags}")).await, 2, &[cause]);
+        assert_stderr(
+            &cli(client, &format!("resource create r --rate 1/s {flags}")).await,
+            2,
+            &[cause],
+        );
     }
     for (setting, code, cause) in [
         ("prices: {input: 2.50}", 2, "line 4: resources.r.prices.input: prices are in millionths"),
@@ -120,13 +125,25 @@ async fn money_in_the_wrong_notation_is_explained() {
         ("budgets: ['tenant:{team}']", 1, "budgets"),
     ] {
         let file = format!("resources:\n  r:\n    rate: 1/s\n    {setting}\n");
-        said(&fed(client, &["resource", "apply", "--dry-run", "-"], &file).await, code, &[cause]);
+        assert_stderr(
+            &run_with_stdin(client, &["resource", "apply", "--dry-run", "-"], &file).await,
+            code,
+            &[cause],
+        );
     }
-    said(&cli(client, "resource set llm prices.input=3.00").await, 2, &["write 3000000"]);
-    said(&cli(client, "resource set-usage tenant:a spend_per_month=5").await, 0, &["write 5M"]);
+    assert_stderr(&cli(client, "resource set llm prices.input=3.00").await, 2, &["write 3000000"]);
+    assert_stderr(
+        &cli(client, "resource set-usage tenant:a spend_per_month=5").await,
+        0,
+        &["write 5M"],
+    );
     let decimal = cli(client, "resource set-usage tenant:a spend_per_month=12.50").await;
-    said(&decimal, 2, &["millionths: write 12500000 for 12.50"]);
-    said(&cli(client, "template set tenants spend_per_month.quota=200").await, 0, &["write 200M"]);
+    assert_stderr(&decimal, 2, &["millionths: write 12500000 for 12.50"]);
+    assert_stderr(
+        &cli(client, "template set tenants spend_per_month.quota=200").await,
+        0,
+        &["write 200M"],
+    );
 }
 
 #[tokio::test]
@@ -143,8 +160,8 @@ resources:
   z: {rate: 1/s}
 ";
     let applied = apply(&node.client, file).await;
-    assert_eq!(said(&applied, 0, &[]), "");
-    let shown = ended(&applied, 0);
+    assert_eq!(assert_stderr(&applied, 0, &[]), "");
+    let shown = assert_exit(&applied, 0);
     let order: Vec<_> = shown.lines().filter_map(|line| line.strip_suffix(": created")).collect();
     assert_eq!(order, ["template tenants", "tenant:big", "total", "z", "template models", "a"]);
 }
@@ -159,22 +176,26 @@ resources:
   plain: {rate: 1/s, budgets: [], prices: {}, usage_days: 0, queue: {fail_fast: false}}
 ";
     let warnings = ["paced is not adaptive and keeps no daily", "unpaced keeps no daily usage"];
-    said(&apply(&node.client, file).await, 0, &warnings);
+    assert_stderr(&apply(&node.client, file).await, 0, &warnings);
     let own = "{usage_days: 35, limits: {rpd: {kind: rate, quota: 5, period: day, cost: one}}}";
-    said(
+    assert_stderr(
         &apply(&node.client, &format!("resources:\n  own: {own}\n")).await,
         1,
         &["feature-not-enabled"],
     );
     let file = "resources:\n  r: {preset: openai, rpm: 60, budget: b}\n";
-    said(&fed(&node.client, &["resource", "apply", "--dry-run", "-"], file).await, 1, &["level 5"]);
+    assert_stderr(
+        &run_with_stdin(&node.client, &["resource", "apply", "--dry-run", "-"], file).await,
+        1,
+        &["level 5"],
+    );
 }
 
 #[tokio::test]
 async fn leases_events_and_errors_show_budgets_and_spend() {
     let node = start().await;
     let client = &node.client;
-    ended(&cli(client, "resource set llm feedback.adaptive=false tpm.burst=90k").await, 0);
+    assert_exit(&cli(client, "resource set llm feedback.adaptive=false tpm.burst=90k").await, 0);
     let mut tail = program();
     let mut tail =
         tail.args(["tail", "--url", &node.url()]).stdout(Stdio::piped()).spawn().unwrap();
@@ -189,9 +210,13 @@ async fn leases_events_and_errors_show_budgets_and_spend() {
     shows(client, "lease list llm", &["SPEND BUDGETS", "0.0075 tenant:acme"]).await;
     let acquire = "acquire llm --lane acme --load output=700 --wait 1m -- printenv RATEQUEUE_SPEND";
     let cause = "blocked by spend_per_month of the budget tenant:acme. Retry in about";
-    assert!(!said(&cli(client, acquire).await, 75, &[cause]).contains("--wait"));
+    assert!(!assert_stderr(&cli(client, acquire).await, 75, &[cause]).contains("--wait"));
 
-    said(&cli(client, &format!("lease release {id} --billed Input=1")).await, 2, &["--billed"]);
+    assert_stderr(
+        &cli(client, &format!("lease release {id} --billed Input=1")).await,
+        2,
+        &["--billed"],
+    );
     let release = format!("lease release {id} --billed input=200,cache_read=800,output=100");
     shows(client, &release, &["released, spend 0.0025"]).await;
     for command in ["resource usage", "resource get", "stats"] {
@@ -208,13 +233,17 @@ async fn leases_events_and_errors_show_budgets_and_spend() {
 async fn acquire_reports_shadow_budgets_and_early_rejections() {
     let node = Node::start().await;
     let client = &node.client;
-    ended(&cli(client, "template create users --match user:* --rate 1/h").await, 0);
+    assert_exit(&cli(client, "template create users --match user:* --rate 1/h").await, 0);
     let create = "resource create r --rate 2/h --fail-fast --shadow-budget user:{metadata.user}";
-    ended(&cli(client, create).await, 0);
+    assert_exit(&cli(client, create).await, 0);
     let acquire = "acquire r --metadata user=ann --wait 1m -- true";
-    assert_eq!(said(&cli(client, acquire).await, 0, &[]), "");
-    said(&cli(client, acquire).await, 0, &["shadow budget user:ann would have rejected"]);
-    said(&cli(client, acquire).await, 75, &["blocked by rate. It cannot be granted within"]);
+    assert_eq!(assert_stderr(&cli(client, acquire).await, 0, &[]), "");
+    assert_stderr(&cli(client, acquire).await, 0, &["shadow budget user:ann would have rejected"]);
+    assert_stderr(
+        &cli(client, acquire).await,
+        75,
+        &["blocked by rate. It cannot be granted within"],
+    );
 }
 
 #[tokio::test]
@@ -224,10 +253,10 @@ async fn a_limit_on_an_ordinary_dimension_named_spend_is_not_money() {
     let file =
         "resources:\n  ads: {limits: {daily: {kind: rate, quota: 5000, window: 1d, cost: spend}}}";
     let applied = apply(client, file).await;
-    assert_eq!(said(&applied, 0, &[]), "");
-    assert!(ended(&applied, 0).contains("quota: 5000\n"));
+    assert_eq!(assert_stderr(&applied, 0, &[]), "");
+    assert!(assert_exit(&applied, 0).contains("quota: 5000\n"));
     for line in ["resource set ads daily.quota=6000", "resource set-usage ads daily=120"] {
-        assert_eq!(said(&cli(client, line).await, 0, &[]), "");
+        assert_eq!(assert_stderr(&cli(client, line).await, 0, &[]), "");
     }
     for command in ["resource usage", "resource get", "stats"] {
         shows(client, &format!("{command} ads"), &[" 6000 ", " 120 5880"]).await;
@@ -246,15 +275,15 @@ async fn spend_is_rejected_with_a_preset_or_budgets() {
         "template set tenants --budget b",
         "resource set llm",
     ] {
-        said(&cli(client, &format!("{line} --spend 5/month")).await, 2, &steps);
+        assert_stderr(&cli(client, &format!("{line} --spend 5/month")).await, 2, &steps);
     }
     let file = |setting| format!("resources:\n  m: {{spend: 5/month, {setting}}}\n");
     for setting in ["preset: openai", "budget: b", "budgets: [b]", "shadow_budgets: [b]"] {
-        said(&apply(client, &file(setting)).await, 2, &steps);
+        assert_stderr(&apply(client, &file(setting)).await, 2, &steps);
     }
-    ended(&apply(client, &file("budgets: []")).await, 0);
+    assert_exit(&apply(client, &file("budgets: []")).await, 0);
     let line = "resource set llm budgets=null prices=null --spend 5/month";
-    said(&cli(client, line).await, 0, &["llm looks like a preset"]);
+    assert_stderr(&cli(client, line).await, 0, &["llm looks like a preset"]);
 }
 
 #[tokio::test]
@@ -266,19 +295,27 @@ async fn doubtful_prices_get_a_warning() {
         "resource set m/same --price input=1.25",
         "resource create plain --rate 1/s --price cached=1",
     ] {
-        assert_eq!(said(&cli(client, line).await, 0, &[]), "");
+        assert_eq!(assert_stderr(&cli(client, line).await, 0, &[]), "");
     }
     for target in ["resource set m/mini", "template set models"] {
         let lowered = cli(client, &format!("{target} --price input=0.15")).await;
-        said(&lowered, 0, &["cache_read (1250000 millionths) is above that of input (150000)"]);
+        assert_stderr(
+            &lowered,
+            0,
+            &["cache_read (1250000 millionths) is above that of input (150000)"],
+        );
     }
     let typo = ["the price ouput applies only"];
-    said(&cli(client, "resource create a --preset openai --price ouput=3").await, 0, &typo);
+    assert_stderr(
+        &cli(client, "resource create a --preset openai --price ouput=3").await,
+        0,
+        &typo,
+    );
     for setting in ["price: ouput=3", "prices: {ouput: 3M}"] {
         let file = format!("resources:\n  b: {{preset: openai, {setting}}}\n");
-        said(&apply(client, &file).await, 0, &typo);
+        assert_stderr(&apply(client, &file).await, 0, &typo);
     }
-    said(&cli(client, "template set models --price ouput=3").await, 0, &typo);
+    assert_stderr(&cli(client, "template set models --price ouput=3").await, 0, &typo);
 }
 
 #[tokio::test]
@@ -290,12 +327,15 @@ async fn a_price_for_a_single_unit_gets_a_warning() {
         "resource create a --rate 1/s --price input=0.000003",
         "resource set a --price input=0.000003",
     ] {
-        said(&cli(client, line).await, 0, &per_token);
+        assert_stderr(&cli(client, line).await, 0, &per_token);
     }
     let file = "resources:\n  b: {rate: 1/s, price: {input: 3e-06, output: 1.5e-05}}\n";
-    said(&apply(client, file).await, 0, &per_token);
-    said(&cli(client, "resource set a --price one=0.04").await, 0, &["write one=40000"]);
-    assert_eq!(said(&cli(client, "resource set a --price input=0.02,one=5").await, 0, &[]), "");
+    assert_stderr(&apply(client, file).await, 0, &per_token);
+    assert_stderr(&cli(client, "resource set a --price one=0.04").await, 0, &["write one=40000"]);
+    assert_eq!(
+        assert_stderr(&cli(client, "resource set a --price input=0.02,one=5").await, 0, &[]),
+        ""
+    );
 }
 
 #[tokio::test]
@@ -303,49 +343,57 @@ async fn a_new_cap_follows_the_other_caps_of_its_budget() {
     let node = Node::start().await;
     let client = &node.client;
     let monthly = "{kind: rate, quota: 50M, period: month, cost: spend, time_zone: Europe/Berlin}";
-    ended(
+    assert_exit(
         &apply(client, &format!("resources:\n  org: {{limits: {{monthly: {monthly}}}}}\n")).await,
         0,
     );
 
-    assert_eq!(said(&cli(client, "resource set org --spend 5/day").await, 0, &[]), "");
+    assert_eq!(assert_stderr(&cli(client, "resource set org --spend 5/day").await, 0, &[]), "");
     let org = resource(client, "org").await;
     assert_eq!(org["limits"]["spend_per_day"]["time_zone"], "Europe/Berlin");
     let raised = cli(client, "resource set org --spend 500/month").await;
-    said(&raised, 0, &["monthly still caps the same spend at 50.00"]);
+    assert_stderr(&raised, 0, &["monthly still caps the same spend at 50.00"]);
     for change in ["monthly.quota=600M", "monthly=null"] {
         let changed = cli(client, &format!("resource set org --spend 600/month {change}")).await;
-        assert_eq!(said(&changed, 0, &[]), "");
+        assert_eq!(assert_stderr(&changed, 0, &[]), "");
     }
 
-    ended(&cli(client, "resource create jp --spend 9/month --time-zone Asia/Tokyo").await, 0);
+    assert_exit(&cli(client, "resource create jp --spend 9/month --time-zone Asia/Tokyo").await, 0);
     for (change, name, zone) in [
         ("--spend 1/day spend_per_month=null", "spend_per_day", "Asia/Tokyo"),
         ("--spend 5/week spend_per_day.time_zone=Asia/Seoul", "spend_per_week", "Asia/Seoul"),
     ] {
-        ended(&cli(client, &format!("resource set jp {change}")).await, 0);
+        assert_exit(&cli(client, &format!("resource set jp {change}")).await, 0);
         assert_eq!(resource(client, "jp").await["limits"][name]["time_zone"], zone);
     }
 }
 
 #[tokio::test]
-async fn set_names_the_spelling_of_a_key_from_a_file() {
+async fn set_suggests_its_own_syntax_for_a_resource_file_key() {
     let node = start().await;
-    said(&cli(&node.client, "resource set llm fail_fast=true").await, 2, &["queue.fail_fast"]);
-    said(&cli(&node.client, "resource set llm budget=cap").await, 2, &["--budget"]);
+    assert_stderr(
+        &cli(&node.client, "resource set llm fail_fast=true").await,
+        2,
+        &["queue.fail_fast"],
+    );
+    assert_stderr(&cli(&node.client, "resource set llm budget=cap").await, 2, &["--budget"]);
 }
 
 #[tokio::test]
 async fn budget_flags_of_set_replace_their_own_list() {
     let node = start().await;
     let client = &node.client;
-    ended(&cli(client, "resource set llm --budget tenant:a --budget tenant:b").await, 0);
-    ended(&cli(client, "resource set llm --shadow-budget tenant:c").await, 0);
+    assert_exit(&cli(client, "resource set llm --budget tenant:a --budget tenant:b").await, 0);
+    assert_exit(&cli(client, "resource set llm --shadow-budget tenant:c").await, 0);
     let llm = resource(client, "llm").await;
     assert_eq!(llm["budgets"], json!(["tenant:a", "tenant:b"]));
     assert_eq!(llm["shadow_budgets"], json!(["tenant:c"]));
-    said(&cli(client, "resource set llm --budget a budgets=b").await, 2, &["more than once"]);
+    assert_stderr(
+        &cli(client, "resource set llm --budget a budgets=b").await,
+        2,
+        &["more than once"],
+    );
 
-    ended(&cli(client, "template create m --match m/* --rate 1/s --budget a").await, 0);
+    assert_exit(&cli(client, "template create m --match m/* --rate 1/s --budget a").await, 0);
     shows(client, "template set m --budget b", &[r#"budgets: ["a"] -> ["b"]"#]).await;
 }

@@ -7,7 +7,7 @@ use ratequeue_tls::{Certificates, Clients, Files, Role, Subject};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-use super::{ended, said};
+use super::{assert_exit, assert_stderr};
 use crate::harness::{Tree, run};
 
 const FILE: &str = r#"
@@ -28,12 +28,12 @@ async fn three_commands_create_the_certificates_of_a_cluster() {
         run(&[&["cert"], args, &["--dir", certs.to_str().unwrap()]].concat(), &[]).await
     };
 
-    said(&cert(&["node", "--cluster", file]).await, 2, &["ca.crt", "`ratequeue cert ca`"]);
-    let next = ended(&cert(&["ca", "--cluster", file]).await, 0);
+    assert_stderr(&cert(&["node", "--cluster", file]).await, 2, &["ca.crt", "`ratequeue cert ca`"]);
+    let next = assert_exit(&cert(&["ca", "--cluster", file]).await, 0);
     assert!(next.contains("ratequeue cert node") && next.contains("ca.key"), "{next}");
-    let next = ended(&cert(&["node", "--cluster", file]).await, 0);
+    let next = assert_exit(&cert(&["node", "--cluster", file]).await, 0);
     assert!(next.contains("--certs") && next.contains("RATEQUEUE_CA="), "{next}");
-    ended(&cert(&["client", "--name", "ci"]).await, 0);
+    assert_exit(&cert(&["client", "--name", "ci"]).await, 0);
 
     for (name, mode) in [("ca.key", 0o600), ("node-1.key", 0o600), ("client-ci.key", 0o600)] {
         let found = fs::metadata(certs.join(name)).unwrap().permissions().mode() & 0o777;
@@ -60,16 +60,20 @@ async fn nothing_is_overwritten_unless_it_is_forced() {
     };
     let read = |name: &str| fs::read_to_string(certs.join(name)).unwrap();
 
-    ended(&cert(&["ca", "--name", "dev"]).await, 0);
+    assert_exit(&cert(&["ca", "--name", "dev"]).await, 0);
     let (ca, key) = (read("ca.crt"), read("ca.key"));
-    said(&cert(&["ca", "--name", "dev"]).await, 1, &["ca.crt", "--force", "nothing was written"]);
+    assert_stderr(
+        &cert(&["ca", "--name", "dev"]).await,
+        1,
+        &["ca.crt", "--force", "nothing was written"],
+    );
     assert_eq!((read("ca.crt"), read("ca.key")), (ca.clone(), key));
-    ended(&cert(&["ca", "--name", "dev", "--force"]).await, 0);
+    assert_exit(&cert(&["ca", "--name", "dev", "--force"]).await, 0);
     assert_ne!(read("ca.crt"), ca);
 
     let file = tree.file("cluster.toml", FILE);
     let file = file.to_str().unwrap();
-    said(&cert(&["node", "--cluster", file]).await, 2, &["cluster demo", "cluster dev"]);
-    said(&cert(&["client", "--name", "a b"]).await, 2, &["1 to 63 characters"]);
-    said(&cert(&["ca", "--force", "--name", ""]).await, 2, &["1 to 63 characters"]);
+    assert_stderr(&cert(&["node", "--cluster", file]).await, 2, &["cluster demo", "cluster dev"]);
+    assert_stderr(&cert(&["client", "--name", "a b"]).await, 2, &["1 to 63 characters"]);
+    assert_stderr(&cert(&["ca", "--force", "--name", ""]).await, 2, &["1 to 63 characters"]);
 }

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::resources::FILE;
-use super::{against, ended, node, said, text};
+use super::{assert_exit, assert_stderr, node, run_cli, text};
 use crate::harness::{Node, NodeInside, concurrency, program, run};
 
 /// Well below the retry timeout of 10 s. It is also well above the second that a dead node costs,
@@ -43,7 +43,7 @@ async fn an_unreachable_server_is_reported_promptly() {
     }
 
     for (output, code) in running.join_all().await {
-        said(&output, code, &[&format!("cannot connect to {url}"), "Connection refused"]);
+        assert_stderr(&output, code, &[&format!("cannot connect to {url}"), "Connection refused"]);
     }
 
     assert!(start.elapsed() < SOON, "a dead node has cost {:?}", start.elapsed());
@@ -63,7 +63,7 @@ async fn reports_a_server_that_is_not_ratequeue() {
 
     let output = run(&["resource", "list"], &[("RATEQUEUE_URL", &url)]).await;
     other.abort();
-    ended(&output, 1);
+    assert_exit(&output, 1);
     let stderr = text(&output.stderr);
 
     assert!(
@@ -110,7 +110,7 @@ async fn one_dead_node_of_several_costs_about_a_second() {
         let urls = format!("{first},{}", node.url());
         for args in [&["resource", "list"][..], &["acquire", "r", "--", "true"]] {
             let start = Instant::now();
-            ended(&run(args, &[("RATEQUEUE_URL", &urls)]).await, 0);
+            assert_exit(&run(args, &[("RATEQUEUE_URL", &urls)]).await, 0);
             assert!(
                 start.elapsed() < Duration::from_millis(3_500),
                 "{first}, {args:?}: {:?}",
@@ -138,7 +138,7 @@ async fn error_messages_contain_no_http_details() {
         &["lease", "release", "local.1"],
         &["cluster", "transfer-leader", "--to", "7"],
     ] {
-        let output = against(client, args).await;
+        let output = run_cli(client, args).await;
         let said = text(&output.stderr);
         assert!(!output.status.success() && said.starts_with("ratequeue: "), "{args:?}: {said}");
         for word in ["PUT", "POST", "/v1/", "wait_ms", "request is malformed", "HTTP"] {
@@ -159,15 +159,15 @@ async fn lost_output_is_an_error_unless_the_pipe_was_closed() {
     let create_key = ["key", "create", "w", "--scope", "acquire"];
     for args in [&create_key[..], &["resource", "list"], &["openapi"], &["--help"]] {
         let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
-        said(&run_to(args, full.into()).await, 1, &["cannot write to standard output"]);
+        assert_stderr(&run_to(args, full.into()).await, 1, &["cannot write to standard output"]);
     }
     let (_, closed) = std::io::pipe().unwrap();
-    assert_eq!(said(&run_to(&["openapi"], closed.into()).await, 0, &[]), "");
+    assert_eq!(assert_stderr(&run_to(&["openapi"], closed.into()).await, 0, &[]), "");
 }
 
 #[tokio::test]
 async fn serve_suggests_the_commands_that_start_a_server() {
-    let stderr = said(&run(&["serve"], &[]).await, 2, &["'dev'", "'node'"]);
+    let stderr = assert_stderr(&run(&["serve"], &[]).await, 2, &["'dev'", "'node'"]);
     assert!(!stderr.contains("restore"), "{stderr}");
 }
 
@@ -175,18 +175,18 @@ async fn serve_suggests_the_commands_that_start_a_server() {
 async fn a_ca_with_a_plain_url_causes_one_warning() {
     let node = node().await;
     let directory = node.tree().path().join("certs").display().to_string();
-    ended(&run(&["cert", "ca", "--name", "dev", "--dir", &directory], &[]).await, 0);
+    assert_exit(&run(&["cert", "ca", "--name", "dev", "--dir", &directory], &[]).await, 0);
     let ca = format!("{directory}/ca.crt");
     for command in [&["resource", "list"], &["cluster", "status"]] {
-        let output = against(&node.client, &[command, &["--ca", &ca][..]].concat()).await;
-        assert_eq!(said(&output, 0, &[&node.url()]).matches("plain text").count(), 1);
+        let output = run_cli(&node.client, &[command, &["--ca", &ca][..]].concat()).await;
+        assert_eq!(assert_stderr(&output, 0, &[&node.url()]).matches("plain text").count(), 1);
     }
 }
 
 #[tokio::test]
 async fn a_missing_key_is_reported_once() {
     let node = NodeInside::with_keys().await;
-    let output = against(&node.client, &["resource", "list"]).await;
-    let message = said(&output, 1, &["(unauthenticated)", "--api-key", "key create"]);
+    let output = run_cli(&node.client, &["resource", "list"]).await;
+    let message = assert_stderr(&output, 1, &["(unauthenticated)", "--api-key", "key create"]);
     assert_eq!(message.matches("Missing or invalid API key").count(), 1, "{message}");
 }

@@ -4,8 +4,8 @@ use std::process::Stdio;
 
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use super::ended;
-use super::sharing::{apply, cli, fails, has};
+use super::assert_exit;
+use super::sharing::{apply, assert_contains, assert_fails, cli};
 use crate::harness::{Node, eventually, program, roomy, run};
 use serde_json::json;
 
@@ -16,26 +16,33 @@ async fn grants_are_set_by_flags_keys_and_files() {
     for (kind, name, more) in [("resource", "r", ""), ("template", "t", " --match u:*")] {
         let created =
             cli(client, &format!("{kind} create {name} --rate 100/1m --grants fast{more}")).await;
-        has(&created, &["grants: \"fast\"\n"]);
-        has(&cli(client, &format!("{kind} get {name}")).await, &["grants fast\n"]);
+        assert_contains(&created, &["grants: \"fast\"\n"]);
+        assert_contains(&cli(client, &format!("{kind} get {name}")).await, &["grants fast\n"]);
         let export = cli(client, &format!("{kind} get {name} --json")).await;
-        has(&apply(client, &export).await, &["unchanged"]);
+        assert_contains(&apply(client, &export).await, &["unchanged"]);
 
         let (off, on) = ("grants: \"fast\" -> \"committed\"", "grants: \"committed\" -> \"fast\"");
         let set = format!("{kind} set {name}");
-        has(&cli(client, &format!("{set} --grants committed")).await, &[off]);
-        has(&apply(client, &export).await, &[on]);
-        has(&cli(client, &format!("{set} grants=null")).await, &[off]);
-        fails(client, &format!("{set} --grants fast grants=fast"), 2, &["more than once"]).await;
-        fails(client, &format!("{set} grants=quick"), 2, &["committed", "fast"]).await;
-        fails(client, &set, 2, &["KEY=VALUE"]).await;
+        assert_contains(&cli(client, &format!("{set} --grants committed")).await, &[off]);
+        assert_contains(&apply(client, &export).await, &[on]);
+        assert_contains(&cli(client, &format!("{set} grants=null")).await, &[off]);
+        assert_fails(client, &format!("{set} --grants fast grants=fast"), 2, &["more than once"])
+            .await;
+        assert_fails(client, &format!("{set} grants=quick"), 2, &["committed", "fast"]).await;
+        assert_fails(client, &set, 2, &["KEY=VALUE"]).await;
     }
 
     let file = "resources:\n  f:\n    limits:\n      grants: {kind: concurrency, quota: 50}\n";
-    has(&apply(client, &format!("{file}    grants: fast\n")).await, &["grants: \"fast\""]);
-    has(&apply(client, file).await, &["grants: \"fast\" -> \"committed\""]);
+    assert_contains(
+        &apply(client, &format!("{file}    grants: fast\n")).await,
+        &["grants: \"fast\""],
+    );
+    assert_contains(&apply(client, file).await, &["grants: \"fast\" -> \"committed\""]);
     assert_eq!(apply(client, file).await, "f: unchanged\n");
-    has(&cli(client, "resource set f grants.quota=60").await, &["limits.grants.quota: 50 -> 60"]);
+    assert_contains(
+        &cli(client, "resource set f grants.quota=60").await,
+        &["limits.grants.quota: 50 -> 60"],
+    );
 }
 
 #[tokio::test]
@@ -46,7 +53,7 @@ async fn acquire_tells_the_command_whether_its_grant_is_fast() {
     let url = node.url();
     let exported = async |name| {
         let args = ["acquire", "--url", &url, name, "--", "sh", "-c", "echo $RATEQUEUE_FAST"];
-        ended(&run(&args, &[]).await, 0)
+        assert_exit(&run(&args, &[]).await, 0)
     };
 
     assert_eq!(exported("committed").await.trim(), "0");
@@ -75,14 +82,17 @@ async fn fast_leases_and_their_blocks_are_shown_and_verified() {
     tokio::select! { () = shown => {}, () = granting => {} }
 
     let id = client.granted_fast("r", json!({})).await.id();
-    has(&cli(client, &format!("lease get {id}")).await, &[" r held+fast "]);
-    has(&cli(client, "stats r").await, &[" slots=", ",units=", " fast grants/s"]);
-    has(&cli(client, "resource get r").await, &["reservations ", " slots="]);
+    assert_contains(&cli(client, &format!("lease get {id}")).await, &[" r held+fast "]);
+    assert_contains(&cli(client, "stats r").await, &[" slots=", ",units=", " fast grants/s"]);
+    assert_contains(&cli(client, "resource get r").await, &["reservations ", " slots="]);
 
     node.kill().await;
     let source = ["--data", node.data().to_str().unwrap(), "--resource", "r"];
-    let dump = ended(&run(&[&["log", "dump"], &source[..]].concat(), &[]).await, 0);
-    has(&dump, &[" opened by node 1: {\"load\": "]);
+    let dump = assert_exit(&run(&[&["log", "dump"], &source[..]].concat(), &[]).await, 0);
+    assert_contains(&dump, &[" opened by node 1: {\"load\": "]);
     assert!(dump.lines().any(|line| line.contains(&id) && line.ends_with(", fast")), "{dump}");
-    has(&ended(&run(&[&["verify-log"], &source[..]].concat(), &[]).await, 0), &["held"]);
+    assert_contains(
+        &assert_exit(&run(&[&["verify-log"], &source[..]].concat(), &[]).await, 0),
+        &["held"],
+    );
 }

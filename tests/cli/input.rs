@@ -7,7 +7,7 @@ use std::process::Output;
 use serde_json::{Value, json};
 
 use super::sharing::cli;
-use super::{against, ended, fed, node, said, text};
+use super::{assert_exit, assert_stderr, node, run_cli, run_with_stdin, text};
 use crate::harness::{Client, Node, Start, Tree, concurrency, run};
 
 const TOML: &str = "[resources.a.limits.tpm]\nkind = 'rate'\nquota = 900\nwindow_ms = 60000\n";
@@ -16,7 +16,7 @@ const YAML: &str =
 const JSON: &str = r#"{"resources": {"a": {"limits": {"tpm": {"kind": "rate", "quota": 900, "window_ms": 6e4}}}}}"#;
 
 async fn apply(client: &Client, path: &Path, flags: &[&str]) -> Output {
-    against(client, &[&["resource", "apply", path.to_str().unwrap()], flags].concat()).await
+    run_cli(client, &[&["resource", "apply", path.to_str().unwrap()], flags].concat()).await
 }
 
 fn utf16(text: &str) -> Vec<u8> {
@@ -26,7 +26,7 @@ fn utf16(text: &str) -> Vec<u8> {
 #[tokio::test]
 async fn every_form_of_a_resource_file_gives_the_same_resource() {
     let (node, tree) = (Node::start().await, Tree::new());
-    ended(&apply(&node.client, &tree.file("a.toml", TOML), &[]).await, 0);
+    assert_exit(&apply(&node.client, &tree.file("a.toml", TOML), &[]).await, 0);
     for (name, bytes) in [
         ("a.yaml", YAML.into()),
         ("a.YML", format!("---\n{YAML}---\n").replace('\n', "\r\n").into()),
@@ -40,7 +40,11 @@ async fn every_form_of_a_resource_file_gives_the_same_resource() {
     ] {
         let path = tree.path().join(name);
         fs::write(&path, bytes).unwrap();
-        assert_eq!(ended(&apply(&node.client, &path, &[]).await, 0), "a: unchanged\n", "{name}");
+        assert_eq!(
+            assert_exit(&apply(&node.client, &path, &[]).await, 0),
+            "a: unchanged\n",
+            "{name}"
+        );
     }
 }
 
@@ -62,7 +66,7 @@ async fn an_invalid_resource_file_is_reported_with_its_cause_and_line() {
     ] {
         let path = tree.path().join(name);
         fs::write(&path, bytes).unwrap();
-        said(&apply(&node.client, &path, &[]).await, 2, &[&[name], words].concat());
+        assert_stderr(&apply(&node.client, &path, &[]).await, 2, &[&[name], words].concat());
     }
 }
 
@@ -84,7 +88,7 @@ async fn a_directory_reports_skipped_entries() {
     tree.file("none.yml", "resources: {}");
 
     let output = apply(&node.client, tree.path(), &[]).await;
-    let warnings = said(
+    let warnings = assert_stderr(
         &output,
         0,
         &[
@@ -115,9 +119,9 @@ async fn a_directory_skips_the_yaml_of_other_tools_but_not_an_invalid_resource_f
     ] {
         let file = tree.file("other.yaml", other);
         let output = apply(&node.client, tree.path(), &[]).await;
-        said(&output, 0, &["skipped", "other.yaml: it is not a resource file"]);
+        assert_stderr(&output, 0, &["skipped", "other.yaml: it is not a resource file"]);
         assert!(text(&output.stdout).starts_with("a: "), "{other}");
-        said(&apply(&node.client, &file, &[]).await, 2, &["other.yaml"]);
+        assert_stderr(&apply(&node.client, &file, &[]).await, 2, &["other.yaml"]);
     }
     for invalid in [
         "resources:\n  b:\n    limts: {}\n",
@@ -130,7 +134,7 @@ async fn a_directory_skips_the_yaml_of_other_tools_but_not_an_invalid_resource_f
         "kind: Job\n---\nresources:\n  b: {limits: {}}\n",
     ] {
         tree.file("other.yaml", invalid);
-        said(&apply(&node.client, tree.path(), &[]).await, 2, &["other.yaml"]);
+        assert_stderr(&apply(&node.client, tree.path(), &[]).await, 2, &["other.yaml"]);
     }
 }
 
@@ -154,10 +158,10 @@ async fn a_dry_run_reaches_the_verdict_of_the_real_run() {
 
     let index = node.client.applied_index().await;
     let dry = apply(&node.client, &file, &["--dry-run"]).await;
-    said(&dry, 1, &words);
+    assert_stderr(&dry, 1, &words);
     assert_eq!(node.client.applied_index().await, index);
     let real = apply(&node.client, &file, &[]).await;
-    said(&real, 1, &words);
+    assert_stderr(&real, 1, &words);
     assert_eq!(text(&dry.stdout).replace("would be ", ""), text(&real.stdout));
 }
 
@@ -172,8 +176,9 @@ async fn a_large_apply_keeps_its_order_shares_log_entries_and_shows_progress() {
         names.iter().map(|name| json!({"name": name, "limits": concurrency(1)})).collect();
 
     let index = client.applied_index().await;
-    let output = fed(client, &["resource", "apply", "-"], &json!(file).to_string()).await;
-    said(&output, 0, &["20 of 200", "200 of 200"]);
+    let output =
+        run_with_stdin(client, &["resource", "apply", "-"], &json!(file).to_string()).await;
+    assert_stderr(&output, 0, &["20 of 200", "200 of 200"]);
     assert!(client.applied_index().await - index < 199);
     let printed = text(&output.stdout);
     let expected = names.iter().map(|name| match name.as_str() {
@@ -204,7 +209,11 @@ async fn every_file_has_a_size_limit() {
         ([&dev[..], &["--auth", "--admin-key-file", large]].concat(), "16 KiB"),
         ([&proxy[..], &["--upstream-ca", large]].concat(), "4 MiB"),
     ] {
-        said(&run(&args, &[("RATEQUEUE_URL", "127.0.0.1:1")]).await, 2, &["too large", limit]);
+        assert_stderr(
+            &run(&args, &[("RATEQUEUE_URL", "127.0.0.1:1")]).await,
+            2,
+            &["too large", limit],
+        );
     }
 }
 
@@ -217,7 +226,7 @@ async fn a_cluster_file_may_be_yaml_in_utf16() {
     for kind in ["ca", "node"] {
         let args =
             ["cert", kind, "--cluster", file.to_str().unwrap(), "--dir", dir.to_str().unwrap()];
-        ended(&run(&args, &[]).await, 0);
+        assert_exit(&run(&args, &[]).await, 0);
     }
     assert!(dir.join("node-7.crt").exists());
 }
@@ -235,9 +244,10 @@ async fn an_api_key_is_trimmed_and_an_invalid_one_is_not_printed() {
     let show = async |key: &str| {
         run(&["key", "show"], &[("RATEQUEUE_URL", &url), ("RATEQUEUE_API_KEY", key)]).await
     };
-    ended(&show(&format!(" {key}\n")).await, 0);
-    ended(&show(&format!("@{}\n", file.display())).await, 0);
-    let error = said(&show(&format!("{key}\n{key}")).await, 2, &["character 85 of the API key"]);
+    assert_exit(&show(&format!(" {key}\n")).await, 0);
+    assert_exit(&show(&format!("@{}\n", file.display())).await, 0);
+    let error =
+        assert_stderr(&show(&format!("{key}\n{key}")).await, 2, &["character 85 of the API key"]);
     assert!(!error.contains("2222"), "{error}");
 }
 
@@ -252,11 +262,11 @@ async fn a_blank_variable_is_unset_and_an_invalid_one_is_named() {
     for url in [address, format!("{url}/v1"), format!("{url},\n")] {
         let blank = [("RATEQUEUE_CA", ""), ("RATEQUEUE_API_KEY", " "), ("RATEQUEUE_CLUSTER", "")];
         let env = [&blank[..], &[("RATEQUEUE_URL", &url)]].concat();
-        ended(&run(&["resource", "list"], &env).await, 0);
-        ended(&run(&["cluster", "status"], &env).await, 0);
+        assert_exit(&run(&["resource", "list"], &env).await, 0);
+        assert_exit(&run(&["cluster", "status"], &env).await, 0);
     }
     let invalid = run(&["dev"], &[("RATEQUEUE_HTTP", "nowhere")]).await;
-    said(&invalid, 2, &["environment variable RATEQUEUE_HTTP"]);
+    assert_stderr(&invalid, 2, &["environment variable RATEQUEUE_HTTP"]);
 }
 
 #[tokio::test]
@@ -264,7 +274,7 @@ async fn flags_take_common_notations_and_reject_ambiguous_ones() {
     let node = Node::start().await;
     let client = &node.client;
     let create = ["resource", "create", "r", "--rate", "1,000 / 1h30m", "--max-wait", "2 min 5 s"];
-    ended(&against(client, &create).await, 0);
+    assert_exit(&run_cli(client, &create).await, 0);
     let resource = client.get("/v1/resources/r").await.body;
     let limit = &resource["limits"]["rate"];
     assert_eq!([&limit["quota"], &limit["window_ms"]], [1_000, 5_400_000]);
@@ -276,9 +286,17 @@ async fn flags_take_common_notations_and_reject_ambiguous_ones() {
         ("--load", "1,5", "an integer"),
         ("--load", "a=1,a=2", "given twice"),
     ] {
-        said(&against(client, &["acquire", "r", flag, value, "--", "true"]).await, 64, &[words]);
+        assert_stderr(
+            &run_cli(client, &["acquire", "r", flag, value, "--", "true"]).await,
+            64,
+            &[words],
+        );
     }
-    said(&against(client, &["resource", "set", "r", "rate.quota=2.000"]).await, 2, &["quota"]);
+    assert_stderr(
+        &run_cli(client, &["resource", "set", "r", "rate.quota=2.000"]).await,
+        2,
+        &["quota"],
+    );
 }
 
 #[tokio::test]
@@ -290,11 +308,11 @@ async fn control_and_bidirectional_characters_are_escaped() {
     let limits = json!({name: concurrency(1)["slots"]});
     let file = json!({"resources": {name: {"limits": limits}, "a": {"limits": limits}}});
     for output in [
-        fed(client, &["resource", "apply", "-"], &file.to_string()).await,
-        fed(client, &["resource", "apply", "-"], &json!({name: 1}).to_string()).await,
-        against(client, &["lease", "release", name]).await,
-        against(client, &["lease", "list", "r"]).await,
-        against(client, &["lease", "list", "r", "--json"]).await,
+        run_with_stdin(client, &["resource", "apply", "-"], &file.to_string()).await,
+        run_with_stdin(client, &["resource", "apply", "-"], &json!({name: 1}).to_string()).await,
+        run_cli(client, &["lease", "release", name]).await,
+        run_cli(client, &["lease", "list", "r"]).await,
+        run_cli(client, &["lease", "list", "r", "--json"]).await,
     ] {
         let printed = text(&output.stdout) + &text(&output.stderr);
         assert!(printed.contains("202e") && printed.contains("\\nb: unchanged"), "{printed}");
@@ -323,8 +341,8 @@ async fn a_file_takes_the_flags_of_create_as_keys() {
     ] {
         cli(&node.client, &format!("resource create {name} {flags}")).await;
         let file = format!("x-base: &base {{{keys}}}\nresources: {{{name}: *base}}");
-        let applied = fed(&node.client, &["resource", "apply", "-"], &file).await;
-        assert_eq!(ended(&applied, 0), format!("{name}: unchanged\n"));
+        let applied = run_with_stdin(&node.client, &["resource", "apply", "-"], &file).await;
+        assert_eq!(assert_exit(&applied, 0), format!("{name}: unchanged\n"));
     }
     let lease = node.client.granted("c", json!({"load": 7})).await;
     assert_eq!(lease.body["charged"], json!({"rate": 1, "load_rate": 7}));
@@ -333,12 +351,12 @@ async fn a_file_takes_the_flags_of_create_as_keys() {
     cli(&node.client, "resource set a feedback.adaptive=false").await;
     for off in ["adaptive: false", "feedback: {adaptive: false}"] {
         let file = format!("resources: {{a: {{preset: openai, rpm: 500, tpm: 90k, {off}}}}}");
-        let applied = fed(&node.client, &["resource", "apply", "-"], &file).await;
-        assert_eq!(ended(&applied, 0), "a: unchanged\n");
+        let applied = run_with_stdin(&node.client, &["resource", "apply", "-"], &file).await;
+        assert_eq!(assert_exit(&applied, 0), "a: unchanged\n");
     }
 
     let template = "templates: {t: {match: 'o/*', preset: openai}}";
-    ended(&fed(&node.client, &["resource", "apply", "-"], template).await, 0);
+    assert_exit(&run_with_stdin(&node.client, &["resource", "apply", "-"], template).await, 0);
     assert_eq!(node.client.get("/v1/templates/t").await.body["feedback"]["adaptive"], true);
 
     for (keys, words) in [
@@ -355,7 +373,11 @@ async fn a_file_takes_the_flags_of_create_as_keys() {
         ("preset: openai, limits: {tpm: {quota: 5}}", &["missing field `kind`"]),
     ] {
         let file = format!("resources:\n  z: {{{keys}}}");
-        said(&fed(&node.client, &["resource", "apply", "-"], &file).await, 2, words);
+        assert_stderr(
+            &run_with_stdin(&node.client, &["resource", "apply", "-"], &file).await,
+            2,
+            words,
+        );
     }
 }
 
@@ -363,12 +385,12 @@ async fn a_file_takes_the_flags_of_create_as_keys() {
 async fn a_dot_between_thousands_keeps_its_value_and_gets_a_warning() {
     let (node, tree) = (Node::start().await, Tree::new());
     let warning = "resources.a.limits.tpm.quota: 900.000 means 900. Write 900 or 900000";
-    ended(&apply(&node.client, &tree.file("a.toml", TOML), &[]).await, 0);
+    assert_exit(&apply(&node.client, &tree.file("a.toml", TOML), &[]).await, 0);
     for (name, file) in [("a.toml", TOML), ("a.yaml", YAML), ("a.json", JSON)] {
         for (quota, flags) in [("900.000", &[][..]), ("900.000", &["--dry-run"]), ("900.0", &[])] {
             let path = tree.file(name, &file.replace("900", quota));
             let output = apply(&node.client, &path, flags).await;
-            assert_eq!(ended(&output, 0), "a: unchanged\n");
+            assert_eq!(assert_exit(&output, 0), "a: unchanged\n");
             assert_eq!(text(&output.stderr).contains(warning), quota == "900.000", "{name}");
         }
     }
@@ -391,6 +413,10 @@ async fn a_file_that_needs_too_much_memory_is_an_error_and_not_an_abort() {
         let mut shell = tokio::process::Command::new("sh");
         shell.args(["-c", r#"ulimit -c 0 && ulimit -v 1000000 && exec "$@""#, "sh"]);
         shell.args([env!("CARGO_BIN_EXE_ratequeue"), "resource", "apply", "--url", &node.url()]);
-        said(&shell.arg(tree.file(name, &content)).output().await.unwrap(), code, &[words]);
+        assert_stderr(
+            &shell.arg(tree.file(name, &content)).output().await.unwrap(),
+            code,
+            &[words],
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{against, ended, node, said};
+use super::{assert_exit, assert_stderr, node, run_cli};
 use crate::harness::{Node, concurrency};
 
 /// The cells of each row of a table.
@@ -18,7 +18,7 @@ async fn stats_show_holders_waiters_and_usage() {
     client.granted("r", json!({"ttl_ms": 600_000})).await;
     client.acquire("r", json!({"wait_ms": 60_000, "hold_ms": 0})).await.is(202);
 
-    let table = ended(&against(client, &["stats"]).await, 0);
+    let table = assert_exit(&run_cli(client, &["stats"]).await, 0);
     let all = rows(&table);
     assert_eq!(all.len(), 3, "{table}");
     assert_eq!(all[0][..8].join(" "), "RESOURCE HELD WAITING OLDEST LIMIT QUOTA USED REMAINING");
@@ -29,15 +29,15 @@ async fn stats_show_holders_waiters_and_usage() {
         "{table}"
     );
 
-    let one = ended(&against(client, &["stats", "r", "--json"]).await, 0);
+    let one = assert_exit(&run_cli(client, &["stats", "r", "--json"]).await, 0);
     let one: Value = serde_json::from_str(&one).unwrap();
     assert_eq!(
         (&one["r"]["held"], &one["r"]["queue_depth"], one.as_object().unwrap().len()),
         (&json!(1), &json!(1), 1)
     );
 
-    let output = against(client, &["stats", "r", "none"]).await;
-    said(&output, 1, &["none: ", "resource-not-found", "1 of 2 could not be shown: none"]);
+    let output = run_cli(client, &["stats", "r", "none"]).await;
+    assert_stderr(&output, 1, &["none: ", "resource-not-found", "1 of 2 could not be shown: none"]);
     assert!(super::text(&output.stdout).contains("slots"), "the other is shown");
 }
 
@@ -52,15 +52,17 @@ async fn leases_are_listed_shown_and_released() {
         .id();
     let second = client.acquire("r", json!({"wait_ms": 60_000, "hold_ms": 0})).await.is(202).id();
 
-    let table = ended(&against(client, &["lease", "list", "r"]).await, 0);
+    let table = assert_exit(&run_cli(client, &["lease", "list", "r"]).await, 0);
     let all = rows(&table);
     assert_eq!(all.len(), 3, "{table}");
     assert_eq!(all[1][..7], [&first, "r", "held", "-", "1", "3", "1"], "{table}");
     assert!(all[1].contains(&"job=42"), "{table}");
     assert_eq!(all[2][..6], [&second, "r", "waiting", "1", "1", "5"], "{table}");
     for (state, id) in [("held", &first), ("waiting", &second)] {
-        let list =
-            ended(&against(client, &["lease", "list", "r", "--state", state, "--json"]).await, 0);
+        let list = assert_exit(
+            &run_cli(client, &["lease", "list", "r", "--state", state, "--json"]).await,
+            0,
+        );
         let list: Vec<Value> = serde_json::from_str(&list).unwrap();
         assert_eq!(
             list.iter().map(|lease| lease["id"].as_str().unwrap()).collect::<Vec<_>>(),
@@ -68,23 +70,23 @@ async fn leases_are_listed_shown_and_released() {
         );
     }
 
-    let shown = ended(&against(client, &["lease", "get", &first]).await, 0);
+    let shown = assert_exit(&run_cli(client, &["lease", "get", &first]).await, 0);
     assert_eq!(rows(&shown)[1][..3], [&first, "r", "held"], "{shown}");
     assert_eq!(
-        ended(&against(client, &["lease", "release", &second]).await, 0),
+        assert_exit(&run_cli(client, &["lease", "release", &second]).await, 0),
         format!("{second}: cancelled\n")
     );
     assert_eq!(
-        ended(&against(client, &["lease", "release", &first]).await, 0),
+        assert_exit(&run_cli(client, &["lease", "release", &first]).await, 0),
         format!("{first}: released\n")
     );
     assert_eq!(client.stats("r").await["held"], 0);
 
-    let shown = ended(&against(client, &["lease", "get", &first, "--json"]).await, 0);
+    let shown = assert_exit(&run_cli(client, &["lease", "get", &first, "--json"]).await, 0);
     let shown: Value = serde_json::from_str(&shown).unwrap();
     assert_eq!((&shown["id"], &shown["state"]), (&json!(first), &json!("released")));
-    let output = against(client, &["lease", "release", &first, "local.1"]).await;
-    said(
+    let output = run_cli(client, &["lease", "release", &first, "local.1"]).await;
+    assert_stderr(
         &output,
         1,
         &["local.1: ", "lease-not-found", "ratequeue lease list", "1 of 2 could not be released"],
@@ -99,7 +101,8 @@ async fn lease_release_reports_the_usage() {
         .create("t", json!({"tpm": {"kind": "rate", "quota": 100, "window_ms": 3_600_000}}))
         .await;
     let lease = client.granted("t", json!({"load": 30})).await.id();
-    let released = ended(&against(client, &["lease", "release", &lease, "--used", "10"]).await, 0);
+    let released =
+        assert_exit(&run_cli(client, &["lease", "release", &lease, "--used", "10"]).await, 0);
     assert_eq!(released, format!("{lease}: released, refunded tpm=20\n"));
 }
 
@@ -117,7 +120,7 @@ async fn more_leases_than_fit_on_a_page_are_listed() {
 
     let mut ids = acquiring.join_all().await;
     ids.sort();
-    let list = ended(&against(client, &["lease", "list", "many", "--json"]).await, 0);
+    let list = assert_exit(&run_cli(client, &["lease", "list", "many", "--json"]).await, 0);
     let list: Vec<Value> = serde_json::from_str(&list).unwrap();
     let mut listed: Vec<&str> = list.iter().map(|lease| lease["id"].as_str().unwrap()).collect();
     listed.sort_unstable();
@@ -139,7 +142,7 @@ async fn get_shows_all_of_a_resource() {
     client.put("/v1/resources/r", resource).await.is(201);
     client.granted("r", json!({"load": 5})).await;
 
-    let shown = ended(&against(client, &["resource", "get", "r"]).await, 0);
+    let shown = assert_exit(&run_cli(client, &["resource", "get", "r"]).await, 0);
     let lines: Vec<String> = rows(&shown).iter().map(|cells| cells.join(" ")).collect();
     for line in [
         "name r",

@@ -81,7 +81,7 @@ async fn interrupted(client: &Client, note: &Path, sent: Signal, after: Duration
 }
 
 #[tokio::test]
-async fn nothing_is_left_behind_at_200_random_instants() {
+async fn signals_at_200_random_times_leak_no_lease_or_process() {
     let seed =
         std::env::var("RATEQUEUE_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(SEED);
     println!("again: RATEQUEUE_SEED={seed}");

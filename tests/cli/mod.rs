@@ -34,7 +34,7 @@ pub fn text(bytes: &[u8]) -> String {
 
 /// Asserts the exit code, and returns stdout.
 #[track_caller]
-pub fn ended(output: &Output, code: i32) -> String {
+pub fn assert_exit(output: &Output, code: i32) -> String {
     assert_eq!(
         output.status.code(),
         Some(code),
@@ -46,17 +46,17 @@ pub fn ended(output: &Output, code: i32) -> String {
 }
 
 /// Runs the CLI against a node.
-pub async fn against(client: &Client, args: &[&str]) -> Output {
+pub async fn run_cli(client: &Client, args: &[&str]) -> Output {
     run(args, &[("RATEQUEUE_URL", &client.url())]).await
 }
 
-/// Like [`against`], with arguments that are separated by spaces.
+/// Like [`run_cli`], with arguments that are separated by spaces.
 pub async fn cli(client: &Client, line: &str) -> Output {
-    against(client, &line.split(' ').collect::<Vec<_>>()).await
+    run_cli(client, &line.split(' ').collect::<Vec<_>>()).await
 }
 
 /// Runs the CLI against a node, with `input` on stdin.
-pub async fn fed(client: &Client, args: &[&str], input: &str) -> Output {
+pub async fn run_with_stdin(client: &Client, args: &[&str], input: &str) -> Output {
     let mut command = program();
     command.args(args).env("RATEQUEUE_URL", client.url());
     let mut child = command
@@ -71,8 +71,8 @@ pub async fn fed(client: &Client, args: &[&str], input: &str) -> Output {
 
 /// Asserts the exit code and that stderr contains each of `words`. Returns stderr.
 #[track_caller]
-pub fn said(output: &Output, code: i32, words: &[&str]) -> String {
-    ended(output, code);
+pub fn assert_stderr(output: &Output, code: i32, words: &[&str]) -> String {
+    assert_exit(output, code);
     let said = text(&output.stderr);
     for word in words {
         assert!(said.contains(word), "it must say {word:?}, and says: {said}");
@@ -92,6 +92,6 @@ pub async fn node() -> Node {
     node
 }
 
-pub async fn held(client: &Client) -> Value {
+pub async fn held_count(client: &Client) -> Value {
     client.stats("r").await["held"].clone()
 }

@@ -7,11 +7,11 @@ use ratequeue_api::{AcquireRequest, Load};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use super::{against, ended, fed, node, said};
+use super::{assert_exit, assert_stderr, node, run_cli, run_with_stdin};
 use crate::harness::{Node, eventually, program};
 
 async fn cli(node: &Node, line: &str) -> Output {
-    against(&node.client, &line.split(' ').collect::<Vec<_>>()).await
+    run_cli(&node.client, &line.split(' ').collect::<Vec<_>>()).await
 }
 
 async fn resource(node: &Node, name: &str) -> Value {
@@ -29,16 +29,16 @@ async fn every_preset_is_accepted_and_survives_get_and_apply() {
         let preset = case["preset"].as_str().unwrap();
         let output = cli(&node, &format!("resource create r{n} --preset {preset}{flags}")).await;
         if case["resource"].is_null() {
-            said(&output, 2, &["--rpm"]);
+            assert_stderr(&output, 2, &["--rpm"]);
             continue;
         }
-        assert_eq!(said(&output, 0, &[]), "", "a preset causes no warning");
+        assert_eq!(assert_stderr(&output, 0, &[]), "", "a preset causes no warning");
 
         let file = json!({"resources": {format!("r{n}"): case["resource"]}}).to_string();
-        let printed = ended(&cli(&node, &format!("resource get r{n} --json")).await, 0);
+        let printed = assert_exit(&cli(&node, &format!("resource get r{n} --json")).await, 0);
         for input in [file, printed] {
-            let applied = fed(&node.client, &["resource", "apply", "-"], &input).await;
-            assert_eq!(ended(&applied, 0), format!("r{n}: unchanged\n"));
+            let applied = run_with_stdin(&node.client, &["resource", "apply", "-"], &input).await;
+            assert_eq!(assert_exit(&applied, 0), format!("r{n}: unchanged\n"));
         }
     }
 }
@@ -47,11 +47,15 @@ async fn every_preset_is_accepted_and_survives_get_and_apply() {
 async fn create_counts_requests_and_never_overwrites() {
     let node = Node::start().await;
     let created = cli(&node, "resource create p --rate 100/1m --concurrency 8 --max-wait 5m").await;
-    assert!(ended(&created, 0).starts_with("p: created\n"));
+    assert!(assert_exit(&created, 0).starts_with("p: created\n"));
     let lease = node.client.granted("p", json!({"load": 5000})).await;
     assert_eq!(lease.body["charged"], json!({"rate": 1, "concurrency": 1}));
 
-    said(&cli(&node, "resource create p --rate 5/s").await, 1, &["already exists", "resource set"]);
+    assert_stderr(
+        &cli(&node, "resource create p --rate 5/s").await,
+        1,
+        &["already exists", "resource set"],
+    );
     let kept = resource(&node, "p").await;
     assert_eq!(kept["limits"]["rate"]["quota"], 100);
     assert_eq!(kept["limits"]["rate"]["window_ms"], 60_000);
@@ -66,28 +70,31 @@ async fn create_counts_requests_and_never_overwrites() {
         ("--rate 1/0s", "100/1m"),
         ("--concurrency 0", "--concurrency"),
     ] {
-        said(&cli(&node, &format!("resource create q {flags}")).await, 2, &[word]);
+        assert_stderr(&cli(&node, &format!("resource create q {flags}")).await, 2, &[word]);
     }
 }
 
 #[tokio::test]
 async fn set_changes_only_what_it_names() {
     let node = Node::start().await;
-    ended(&cli(&node, "resource create r --preset openai --rpm 500 --tpm 90000").await, 0);
+    assert_exit(&cli(&node, "resource create r --preset openai --rpm 500 --tpm 90000").await, 0);
     let before = resource(&node, "r").await;
     let set = async |settings: &str| cli(&node, &format!("resource set r {settings}")).await;
 
     let burst = before["limits"]["tpm"]["burst"].as_u64().unwrap();
     assert_eq!(
-        ended(&set("tpm.quota=180000").await, 0),
+        assert_exit(&set("tpm.quota=180000").await, 0),
         format!(
             "r: changed\n  limits.tpm.burst: {burst} -> {}\n  limits.tpm.quota: 90000 -> 180000\n",
             burst * 2
         )
     );
-    ended(&set("tpm.burst=7").await, 0);
-    ended(&set("limits.tpm.quota=9 feedback.max_pause_ms=30s queue.max_wait_ms=null").await, 0);
-    ended(&set("rpm=null slots.kind=concurrency slots.quota=2").await, 0);
+    assert_exit(&set("tpm.burst=7").await, 0);
+    assert_exit(
+        &set("limits.tpm.quota=9 feedback.max_pause_ms=30s queue.max_wait_ms=null").await,
+        0,
+    );
+    assert_exit(&set("rpm=null slots.kind=concurrency slots.quota=2").await, 0);
     let after = resource(&node, "r").await;
     assert_eq!(after["limits"]["tpm"]["burst"], 7, "a burst that the user set is kept");
     assert_eq!(after["feedback"]["max_pause_ms"], 30_000);
@@ -103,7 +110,7 @@ async fn set_changes_only_what_it_names() {
         ("tpm.quota=1 tpm=null", 2, &["more than once"]),
         ("tmp.quota=5", 1, &["tmp", "slots, tpm"]),
     ] {
-        said(&set(settings).await, code, words);
+        assert_stderr(&set(settings).await, code, words);
     }
     assert_eq!(resource(&node, "r").await, after);
 }
@@ -115,31 +122,39 @@ async fn shows_the_warnings_of_the_server() {
         rpm = { kind = 'rate', quota = 9, window_ms = 60000 }\n\
         [resources.d.limits]\n\
         itpm = { kind = 'rate', quota = 9, window_ms = 60000, cost = 'input' }";
-    said(&fed(&node.client, &["resource", "apply", "-"], file).await, 0, &["warning: ", "rpm"]);
-    said(&cli(&node, "acquire d --load inptu=5 -- true").await, 0, &["warning: ", "input"]);
+    assert_stderr(
+        &run_with_stdin(&node.client, &["resource", "apply", "-"], file).await,
+        0,
+        &["warning: ", "rpm"],
+    );
+    assert_stderr(
+        &cli(&node, "acquire d --load inptu=5 -- true").await,
+        0,
+        &["warning: ", "input"],
+    );
 }
 
 #[tokio::test]
 async fn pauses_and_resumes() {
     let node = node().await;
-    let paused = against(&node.client, &["resource", "pause", "r", "--reason", "a b"]).await;
-    assert_eq!(ended(&paused, 0), "r: paused until resumed (manual: a b)\n");
+    let paused = run_cli(&node.client, &["resource", "pause", "r", "--reason", "a b"]).await;
+    assert_eq!(assert_exit(&paused, 0), "r: paused until resumed (manual: a b)\n");
     for line in ["resource get r", "resource list", "stats"] {
-        let shown = ended(&cli(&node, line).await, 0);
+        let shown = assert_exit(&cli(&node, line).await, 0);
         assert!(shown.contains("until resumed (manual: a b)"), "{line}: {shown}");
     }
-    said(&cli(&node, "acquire r -- true").await, 75, &["paused", "--wait"]);
+    assert_stderr(&cli(&node, "acquire r -- true").await, 75, &["paused", "--wait"]);
 
-    let printed = ended(&cli(&node, "resource get r --json").await, 0);
-    let applied = fed(&node.client, &["resource", "apply", "-"], &printed).await;
-    assert_eq!(ended(&applied, 0), "r: unchanged\n");
+    let printed = assert_exit(&cli(&node, "resource get r --json").await, 0);
+    let applied = run_with_stdin(&node.client, &["resource", "apply", "-"], &printed).await;
+    assert_eq!(assert_exit(&applied, 0), "r: unchanged\n");
 
-    assert_eq!(ended(&cli(&node, "resource resume r").await, 0), "r: resumed\n");
-    ended(&cli(&node, "acquire r -- true").await, 0);
-    let timed = ended(&cli(&node, "resource pause r --for 1h --json").await, 0);
+    assert_eq!(assert_exit(&cli(&node, "resource resume r").await, 0), "r: resumed\n");
+    assert_exit(&cli(&node, "acquire r -- true").await, 0);
+    let timed = assert_exit(&cli(&node, "resource pause r --for 1h --json").await, 0);
     let remaining = serde_json::from_str::<Value>(&timed).unwrap()["paused"]["remaining_ms"].take();
     assert!((3_500_000..=3_600_000).contains(&remaining.as_u64().unwrap()), "{timed}");
-    said(&cli(&node, "resource pause none").await, 1, &["resource-not-found"]);
+    assert_stderr(&cli(&node, "resource pause none").await, 1, &["resource-not-found"]);
 }
 
 #[tokio::test]
@@ -166,7 +181,7 @@ async fn a_report_of_the_rust_client_shows_in_stats_top_and_tail() {
     assert_eq!(remaining().await, 300);
 
     let shows = async |line: &str, words: &[&str]| {
-        let shown = ended(&cli(&node, line).await, 0);
+        let shown = assert_exit(&cli(&node, line).await, 0);
         words.iter().all(|word| shown.contains(word)).then_some(())
     };
     let words = ["(provider returned 429)", "r: provider 429s in the last 10s: 1"];

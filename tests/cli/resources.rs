@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{against, ended, fed, said, text};
+use super::{assert_exit, assert_stderr, run_cli, run_with_stdin, text};
 use crate::harness::{Node, Tree, concurrency, rate};
 
 pub const FILE: &str = "
@@ -27,7 +27,8 @@ async fn resource_apply_creates_and_updates_resources_from_a_file() {
     let client = &node.client;
     let file = node.tree().file("limits.toml", FILE);
     let path = file.to_str().unwrap();
-    let dry = ended(&against(client, &["resource", "apply", "-f", path, "--dry-run"]).await, 0);
+    let dry =
+        assert_exit(&run_cli(client, &["resource", "apply", "-f", path, "--dry-run"]).await, 0);
     assert!(
         dry.contains("openai: would be created") && dry.contains("plain: would be created"),
         "{dry}"
@@ -37,7 +38,7 @@ async fn resource_apply_creates_and_updates_resources_from_a_file() {
     assert!(!dry.contains("->") && !dry.contains("cost") && !dry.contains("lease"), "{dry}");
     client.get("/v1/resources/openai").await.problem(404, "resource-not-found");
 
-    let applied = ended(&against(client, &["resource", "apply", "-f", path]).await, 0);
+    let applied = assert_exit(&run_cli(client, &["resource", "apply", "-f", path]).await, 0);
     assert!(applied.contains("openai: created") && applied.contains("plain: created"), "{applied}");
     let plain = client.get("/v1/resources/plain").await;
     assert_eq!(
@@ -46,13 +47,14 @@ async fn resource_apply_creates_and_updates_resources_from_a_file() {
     );
 
     let index = client.applied_index().await;
-    let again = ended(&against(client, &["resource", "apply", "-f", path]).await, 0);
+    let again = assert_exit(&run_cli(client, &["resource", "apply", "-f", path]).await, 0);
     assert_eq!(again, "openai: unchanged\nplain: unchanged\n");
     assert_eq!(client.applied_index().await, index, "and nothing was sent");
 
     node.tree()
         .file("limits.toml", &FILE.replace("90000", "120000").replace("max_waiting = 5", ""));
-    let dry = ended(&against(client, &["resource", "apply", "-f", path, "--dry-run"]).await, 0);
+    let dry =
+        assert_exit(&run_cli(client, &["resource", "apply", "-f", path, "--dry-run"]).await, 0);
     let expected = [
         "openai: would be changed",
         "  limits.tpm.quota: 90000 -> 120000",
@@ -61,7 +63,7 @@ async fn resource_apply_creates_and_updates_resources_from_a_file() {
     ];
     assert_eq!(dry.lines().collect::<Vec<_>>(), expected);
     assert_eq!(client.applied_index().await, index);
-    let changed = ended(&against(client, &["resource", "apply", "-f", path]).await, 0);
+    let changed = assert_exit(&run_cli(client, &["resource", "apply", "-f", path]).await, 0);
     assert!(changed.contains("openai: changed") && !changed.contains("would"), "{changed}");
     assert_eq!(client.get("/v1/resources/openai").await.body["limits"]["tpm"]["quota"], 120_000);
 }
@@ -72,7 +74,7 @@ async fn resource_apply_accepts_a_directory() {
     let client = &node.client;
     let tree = Tree::new();
     let folder = tree.path().to_str().unwrap();
-    ended(&against(client, &["resource", "apply", "-f", folder]).await, 2);
+    assert_exit(&run_cli(client, &["resource", "apply", "-f", folder]).await, 2);
     tree.file("a.toml", FILE);
 
     tree.file(
@@ -81,7 +83,7 @@ async fn resource_apply_accepts_a_directory() {
     );
 
     tree.file("notes.txt", "not looked at");
-    let applied = ended(&against(client, &["resource", "apply", "-f", folder]).await, 0);
+    let applied = assert_exit(&run_cli(client, &["resource", "apply", "-f", folder]).await, 0);
     for name in ["openai", "plain", "from-json"] {
         assert!(applied.contains(&format!("{name}: created")), "{applied}");
         client.get(&format!("/v1/resources/{name}")).await.is(200);
@@ -98,8 +100,8 @@ async fn resource_apply_accepts_a_directory() {
     ] {
         tree.file(name, content);
         let index = client.applied_index().await;
-        let output = against(client, &["resource", "apply", "-f", folder]).await;
-        ended(&output, 2);
+        let output = run_cli(client, &["resource", "apply", "-f", folder]).await;
+        assert_exit(&output, 2);
         for word in words {
             assert!(text(&output.stderr).contains(word), "{word}: {}", text(&output.stderr));
         }
@@ -107,8 +109,8 @@ async fn resource_apply_accepts_a_directory() {
     }
 
     tree.file("c.toml", "[resources.bad]\nlimits = {}\n");
-    let output = against(client, &["resource", "apply", "-f", folder]).await;
-    ended(&output, 1);
+    let output = run_cli(client, &["resource", "apply", "-f", folder]).await;
+    assert_exit(&output, 1);
 
     assert!(
         text(&output.stderr).contains("bad: ") && text(&output.stderr).contains("1 to 16"),
@@ -122,8 +124,8 @@ async fn resource_apply_continues_after_an_invalid_resource_and_summarizes() {
     let client = &node.client;
     let bad = "[resources.aa]\nlimits = {}\n[resources.zz]\nplacement = 'mars'\nlimits = {}\n";
     let file = node.tree().file("limits.toml", &format!("{bad}{FILE}"));
-    let output = against(client, &["resource", "apply", file.to_str().unwrap()]).await;
-    said(&output, 1, &["aa: ", "1 to 16", "zz: ", "2 of 4 could not be applied: aa, zz"]);
+    let output = run_cli(client, &["resource", "apply", file.to_str().unwrap()]).await;
+    assert_stderr(&output, 1, &["aa: ", "1 to 16", "zz: ", "2 of 4 could not be applied: aa, zz"]);
     assert!(
         text(&output.stdout).contains("openai: created")
             && text(&output.stdout).contains("plain: created")
@@ -136,41 +138,46 @@ async fn resource_apply_reads_standard_input_as_toml_and_as_json() {
     let node = Node::start().await;
     let client = &node.client;
     for args in [&["resource", "apply", "-f", "-"][..], &["resource", "apply", "-"]] {
-        let applied = ended(&fed(client, args, FILE).await, 0);
+        let applied = assert_exit(&run_with_stdin(client, args, FILE).await, 0);
         assert!(applied.contains("plain: "), "{applied}");
     }
 
     let json = json!({"resources": {"j": {"limits": concurrency(3)}}}).to_string();
     assert!(
-        ended(&fed(client, &["resource", "apply", "-"], &json).await, 0).contains("j: created")
+        assert_exit(&run_with_stdin(client, &["resource", "apply", "-"], &json).await, 0)
+            .contains("j: created")
     );
 
-    said(
-        &fed(client, &["resource", "apply", "-"], "[resource.x]").await,
+    assert_stderr(
+        &run_with_stdin(client, &["resource", "apply", "-"], "[resource.x]").await,
         2,
         &["standard input", "`resources`"],
     );
-    said(&against(client, &["resource", "apply"]).await, 2, &["FILE"]);
+    assert_stderr(&run_cli(client, &["resource", "apply"]).await, 2, &["FILE"]);
 }
 
 #[tokio::test]
 async fn the_json_output_of_get_and_list_can_be_applied() {
     let node = Node::start().await;
     let client = &node.client;
-    ended(&fed(client, &["resource", "apply", "-"], FILE).await, 0);
+    assert_exit(&run_with_stdin(client, &["resource", "apply", "-"], FILE).await, 0);
     let before = client.get("/v1/resources").await.body["items"].clone();
-    let list = ended(&against(client, &["resource", "list", "--json"]).await, 0);
-    let one = ended(&against(client, &["resource", "get", "openai", "--json"]).await, 0);
+    let list = assert_exit(&run_cli(client, &["resource", "list", "--json"]).await, 0);
+    let one = assert_exit(&run_cli(client, &["resource", "get", "openai", "--json"]).await, 0);
 
     let unchanged = "openai: unchanged\nplain: unchanged\n";
-    assert_eq!(ended(&fed(client, &["resource", "apply", "-"], &list).await, 0), unchanged);
-    ended(&against(client, &["resource", "delete", "openai", "plain"]).await, 0);
+    assert_eq!(
+        assert_exit(&run_with_stdin(client, &["resource", "apply", "-"], &list).await, 0),
+        unchanged
+    );
+    assert_exit(&run_cli(client, &["resource", "delete", "openai", "plain"]).await, 0);
     assert!(
-        ended(&fed(client, &["resource", "apply", "-f", "-"], &one).await, 0)
+        assert_exit(&run_with_stdin(client, &["resource", "apply", "-f", "-"], &one).await, 0)
             .starts_with("openai: created\n")
     );
     let file = node.tree().file("all.json", &list);
-    let applied = ended(&against(client, &["resource", "apply", file.to_str().unwrap()]).await, 0);
+    let applied =
+        assert_exit(&run_cli(client, &["resource", "apply", file.to_str().unwrap()]).await, 0);
     assert!(applied.starts_with("openai: unchanged\nplain: created\n"), "{applied}");
 
     let fields = |list: &Value| {
@@ -184,9 +191,17 @@ async fn the_json_output_of_get_and_list_can_be_applied() {
     assert_eq!(fields(&client.get("/v1/resources").await.body["items"]), fields(&before));
 
     let twice = format!("[{one},{one}]");
-    said(&fed(client, &["resource", "apply", "-"], &twice).await, 2, &["openai is defined twice"]);
+    assert_stderr(
+        &run_with_stdin(client, &["resource", "apply", "-"], &twice).await,
+        2,
+        &["openai is defined twice"],
+    );
     let wrong = one.replace("\"quota\": 20", "\"quota\": -1");
-    said(&fed(client, &["resource", "apply", "-"], &wrong).await, 2, &["openai: ", "-1"]);
+    assert_stderr(
+        &run_with_stdin(client, &["resource", "apply", "-"], &wrong).await,
+        2,
+        &["openai: ", "-1"],
+    );
 }
 
 #[tokio::test]
@@ -198,16 +213,16 @@ async fn resource_apply_rejects_oversized_directories_and_duplicate_names() {
         tree.file(&format!("{number}.txt"), "");
     }
     tree.file("last.toml", FILE);
-    let output = against(client, &["resource", "apply", "-f", tree.path().to_str().unwrap()]).await;
-    ended(&output, 2);
+    let output = run_cli(client, &["resource", "apply", "-f", tree.path().to_str().unwrap()]).await;
+    assert_exit(&output, 2);
     assert!(text(&output.stderr).contains("more than 10000 entries"), "{}", text(&output.stderr));
 
     let limits = concurrency(1);
     let twice =
         format!(r#"{{"resources":{{"a":{{"limits":{limits}}},"a":{{"limits":{limits}}}}}}}"#);
     let file = tree.file("twice.json", &twice);
-    let output = against(client, &["resource", "apply", "-f", file.to_str().unwrap()]).await;
-    ended(&output, 2);
+    let output = run_cli(client, &["resource", "apply", "-f", file.to_str().unwrap()]).await;
+    assert_exit(&output, 2);
     assert!(text(&output.stderr).contains("a is given twice"), "{}", text(&output.stderr));
     assert_eq!(client.get("/v1/resources").await.body["items"], json!([]));
 }
@@ -218,7 +233,7 @@ async fn resource_get_list_and_delete() {
     let client = &node.client;
     client.create("b", rate(60, 60000)).await;
     client.create("a", concurrency(5)).await;
-    let table = ended(&against(client, &["resource", "list"]).await, 0);
+    let table = assert_exit(&run_cli(client, &["resource", "list"]).await, 0);
     let rows: Vec<Vec<&str>> =
         table.lines().map(|line| line.split_whitespace().collect()).collect();
     let titles = "RESOURCE PLACEMENT VERSION LIMIT KIND ALGORITHM QUOTA WINDOW BURST COST TRUE-UP";
@@ -227,27 +242,29 @@ async fn resource_get_list_and_delete() {
     assert_eq!(rows[2].join(" "), "b local 1 tpm rate sliding_window 60 1m - load both");
     assert_eq!(rows.len(), 3);
 
-    let list: Value =
-        serde_json::from_str(&ended(&against(client, &["resource", "list", "--json"]).await, 0))
-            .unwrap();
+    let list: Value = serde_json::from_str(&assert_exit(
+        &run_cli(client, &["resource", "list", "--json"]).await,
+        0,
+    ))
+    .unwrap();
     assert_eq!(list, client.get("/v1/resources").await.body["items"]);
-    let one: Value = serde_json::from_str(&ended(
-        &against(client, &["resource", "get", "a", "--json"]).await,
+    let one: Value = serde_json::from_str(&assert_exit(
+        &run_cli(client, &["resource", "get", "a", "--json"]).await,
         0,
     ))
     .unwrap();
     assert_eq!(one, client.get("/v1/resources/a").await.body);
 
-    let missing = against(client, &["resource", "get", "none"]).await;
-    ended(&missing, 1);
+    let missing = run_cli(client, &["resource", "get", "none"]).await;
+    assert_exit(&missing, 1);
     assert!(text(&missing.stderr).contains("none"));
     assert_eq!(
-        ended(&against(client, &["resource", "delete", "a", "b"]).await, 0),
+        assert_exit(&run_cli(client, &["resource", "delete", "a", "b"]).await, 0),
         "a: deleted\nb: deleted\n"
     );
     assert_eq!(client.get("/v1/resources").await.body["items"], json!([]));
-    ended(&against(client, &["resource", "delete", "a"]).await, 1);
-    let list = ended(&against(client, &["resource", "list", "--json"]).await, 0);
+    assert_exit(&run_cli(client, &["resource", "delete", "a"]).await, 1);
+    let list = assert_exit(&run_cli(client, &["resource", "list", "--json"]).await, 0);
     assert_eq!(list.trim(), "[]");
 }
 
@@ -262,7 +279,7 @@ async fn more_resources_than_fit_on_a_page_are_listed() {
             .spawn(async move { drop(client.create(&format!("r{n:04}"), concurrency(1)).await) });
     }
     creating.join_all().await;
-    let list = ended(&against(client, &["resource", "list", "--json"]).await, 0);
+    let list = assert_exit(&run_cli(client, &["resource", "list", "--json"]).await, 0);
     let list: Vec<Value> = serde_json::from_str(&list).unwrap();
     assert_eq!(list.len(), 601);
     assert_eq!(list[600]["name"], "r0600");

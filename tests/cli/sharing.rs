@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::held::HeldNode;
-use super::{against, ended, fed, node, said, text};
+use super::{assert_exit, assert_stderr, node, run_cli, run_with_stdin, text};
 use crate::harness::{Client, Node, concurrency, eventually, program, run};
 
 const FILE: &str = "
@@ -28,31 +28,34 @@ resources:
 
 /// Runs a command line that has no quotes, and returns its output with single spaces.
 pub async fn cli(client: &Client, line: &str) -> String {
-    let output = ended(&against(client, &line.split(' ').collect::<Vec<_>>()).await, 0);
+    let output = assert_exit(&run_cli(client, &line.split(' ').collect::<Vec<_>>()).await, 0);
     output
         .lines()
         .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n")
         .collect()
 }
 
-pub async fn fails(client: &Client, line: &str, code: i32, words: &[&str]) {
-    said(&against(client, &line.split(' ').collect::<Vec<_>>()).await, code, words);
+pub async fn assert_fails(client: &Client, line: &str, code: i32, words: &[&str]) {
+    assert_stderr(&run_cli(client, &line.split(' ').collect::<Vec<_>>()).await, code, words);
 }
 
 #[track_caller]
-pub fn has(output: &str, parts: &[&str]) {
+pub fn assert_contains(output: &str, parts: &[&str]) {
     for part in parts {
         assert!(output.contains(part), "{part:?} is missing from:\n{output}");
     }
 }
 
 pub async fn apply(client: &Client, file: &str) -> String {
-    ended(&fed(client, &["resource", "apply", "-"], file).await, 0)
+    assert_exit(&run_with_stdin(client, &["resource", "apply", "-"], file).await, 0)
 }
 
 async fn node_with_file() -> Node {
     let node = Node::start().await;
-    has(&apply(&node.client, FILE).await, &["template users: created", "shared: created"]);
+    assert_contains(
+        &apply(&node.client, FILE).await,
+        &["template users: created", "shared: created"],
+    );
     node
 }
 
@@ -62,9 +65,12 @@ async fn a_file_defines_lanes_calendar_limits_and_templates() {
     let client = &node.client;
     assert_eq!(apply(client, FILE).await, "template users: unchanged\nshared: unchanged\n");
     let get = cli(client, "resource get shared").await;
-    has(&get, &["rpd rate fixed_window 1000 day@Europe/Berlin", "month@UTC", "resets rpd in "]);
-    has(&get, &["chat 4 - tpm=20000 - 0 0\n", "* 1 tpm=45000 - 100 - -\n"]);
-    has(&cli(client, "stats shared").await, &["shared: rpd resets in "]);
+    assert_contains(
+        &get,
+        &["rpd rate fixed_window 1000 day@Europe/Berlin", "month@UTC", "resets rpd in "],
+    );
+    assert_contains(&get, &["chat 4 - tpm=20000 - 0 0\n", "* 1 tpm=45000 - 100 - -\n"]);
+    assert_contains(&cli(client, "stats shared").await, &["shared: rpd resets in "]);
 
     let changed = FILE.replace("weight: 4, ", "").replace("quota: 2}", "quota: 3}");
     let expected = "template users: changed\n  limits.slots.quota: 2 -> 3\n\
@@ -81,8 +87,8 @@ async fn printed_lists_apply_back_and_keep_instances_attached() {
     assert_eq!(apply(client, &templates).await, "template users: unchanged\n");
 
     let resources = cli(client, "resource list --json").await;
-    let output = fed(client, &["resource", "apply", "-"], &resources).await;
-    said(&output, 0, &["skipped listed instances of templates: 1"]);
+    let output = run_with_stdin(client, &["resource", "apply", "-"], &resources).await;
+    assert_stderr(&output, 0, &["skipped listed instances of templates: 1"]);
     assert_eq!(text(&output.stdout), "shared: unchanged\n");
 
     let same = json!({"resources": {"user:1": {"limits": concurrency(2)}}}).to_string();
@@ -117,10 +123,10 @@ async fn a_dry_run_rejects_what_the_real_run_rejects() {
     let mut printed = Vec::new();
     for flags in [&["--dry-run"][..], &[]] {
         let args = [&["resource", "apply", "-"], flags].concat();
-        let output = fed(&node.client, &args, &file.to_string()).await;
-        let errors = said(&output, 1, &["lanes.a.max.tpm", "limits.d.time_zone", "match"]);
+        let output = run_with_stdin(&node.client, &args, &file.to_string()).await;
+        let errors = assert_stderr(&output, 1, &["lanes.a.max.tpm", "limits.d.time_zone", "match"]);
         let summary = errors.lines().last().unwrap().to_owned();
-        has(
+        assert_contains(
             &summary,
             &["9 of 12", "template no-star, template over, template taken, template users"],
         );
@@ -133,8 +139,8 @@ async fn a_dry_run_rejects_what_the_real_run_rejects() {
 async fn a_dry_run_knows_the_feature_level() {
     let node = HeldNode::start(3).await;
     let client = &node.client;
-    let output = fed(client, &["resource", "apply", "-", "--dry-run"], FILE).await;
-    said(&output, 1, &["feature level", "2 of 2"]);
+    let output = run_with_stdin(client, &["resource", "apply", "-", "--dry-run"], FILE).await;
+    assert_stderr(&output, 1, &["feature level", "2 of 2"]);
 }
 
 #[tokio::test]
@@ -150,9 +156,12 @@ async fn create_and_set_take_lanes_and_calendar_limits() {
 
     let set =
         cli(client, "resource set r lanes.a.b=c.weight=2 lanes.*=null lanes.n.max.rate=9").await;
-    has(&set, &["lanes.a.b=c.weight: 4 -> 2", "lanes.*.max.rate: 50 -> -", "n.max.rate: - -> 9"]);
+    assert_contains(
+        &set,
+        &["lanes.a.b=c.weight: 4 -> 2", "lanes.*.max.rate: 50 -> -", "n.max.rate: - -> 9"],
+    );
     let set = cli(client, "resource set r rate.period=hour per_day.window=12h").await;
-    has(&set, &["rate.period: - -> \"hour\"", "per_day.window_ms: - -> 43200000"]);
+    assert_contains(&set, &["rate.period: - -> \"hour\"", "per_day.window_ms: - -> 43200000"]);
 
     for (line, code, word) in [
         ("resource set r lanes.n.wieght=2", 2, "max_waiting"),
@@ -163,7 +172,7 @@ async fn create_and_set_take_lanes_and_calendar_limits() {
         ("resource create s --rate 1/s --lane a,weight=0", 2, "1 to 1000"),
         ("resource create s --rate 1/s --lane a,weight=1 --lane a,weight=2", 2, "twice"),
     ] {
-        fails(client, line, code, &[word]).await;
+        assert_fails(client, line, code, &[word]).await;
     }
 }
 
@@ -173,7 +182,7 @@ async fn the_gemini_preset_resets_at_pacific_midnight() {
     cli(&node.client, "resource create gemini --preset gemini --rpm 10 --rpd 250").await;
     cli(&node.client, "resource set gemini rpd.quota=500").await;
     let list = cli(&node.client, "resource list").await;
-    has(&list, &["rpd rate fixed_window 500 day@America/Los_Angeles - one"]);
+    assert_contains(&list, &["rpd rate fixed_window 500 day@America/Los_Angeles - one"]);
 }
 
 #[tokio::test]
@@ -181,15 +190,21 @@ async fn templates_are_created_changed_listed_and_deleted() {
     let node = node().await;
     let client = &node.client;
     let create = "template create users --match user:* --concurrency 1";
-    has(&cli(client, create).await, &["users: created", "match: \"user:*\""]);
-    fails(client, create, 1, &["already exists", "template set"]).await;
+    assert_contains(&cli(client, create).await, &["users: created", "match: \"user:*\""]);
+    assert_fails(client, create, 1, &["already exists", "template set"]).await;
     client.granted("user:1", json!({})).await;
     client.create("user:vip", concurrency(9)).await;
 
-    has(&cli(client, "template set users concurrency.quota=2").await, &["quota: 1 -> 2"]);
-    has(&cli(client, "template get users").await, &["match user:*\n", "instances 1\n"]);
-    has(&cli(client, "template list").await, &["users user:* local 1 concurrency concurrency - 2"]);
-    has(&cli(client, "resource get user:1").await, &["template users\n"]);
+    assert_contains(
+        &cli(client, "template set users concurrency.quota=2").await,
+        &["quota: 1 -> 2"],
+    );
+    assert_contains(&cli(client, "template get users").await, &["match user:*\n", "instances 1\n"]);
+    assert_contains(
+        &cli(client, "template list").await,
+        &["users user:* local 1 concurrency concurrency - 2"],
+    );
+    assert_contains(&cli(client, "resource get user:1").await, &["template users\n"]);
     for (filter, names) in
         [("--prefix user:", &["user:1", "user:vip"][..]), ("--template users", &["user:1"])]
     {
@@ -202,17 +217,17 @@ async fn templates_are_created_changed_listed_and_deleted() {
     }
 
     let set = cli(client, "resource set user:new concurrency.quota=7").await;
-    has(&set, &["user:new: changed", "quota: 2 -> 7", "template: \"users\" -> -"]);
-    fails(client, "resource set other concurrency.quota=7", 1, &["not found"]).await;
+    assert_contains(&set, &["user:new: changed", "quota: 2 -> 7", "template: \"users\" -> -"]);
+    assert_fails(client, "resource set other concurrency.quota=7", 1, &["not found"]).await;
 
     let url = node.url();
     let env = [("RATEQUEUE_URL", &*url), ("RATEQUEUE_COMPLETE", "fish")];
     let completed = run(&["--", "ratequeue", "template", "delete", "us"], &env).await;
-    assert_eq!(ended(&completed, 0).trim(), "users");
+    assert_eq!(assert_exit(&completed, 0).trim(), "users");
 
-    fails(client, "template delete users", 1, &["template-in-use", "--force"]).await;
+    assert_fails(client, "template delete users", 1, &["template-in-use", "--force"]).await;
     assert_eq!(cli(client, "template delete users --force").await, "users: deleted\n");
-    fails(client, "template get users", 1, &["not found", "template list"]).await;
+    assert_fails(client, "template get users", 1, &["not found", "template list"]).await;
 }
 
 #[tokio::test]
@@ -224,18 +239,22 @@ async fn lanes_appear_in_leases_stats_and_events() {
     assert!(!cli(client, "lease list r").await.contains("LANE"));
     let id = client.granted("r", json!({"lane": "batch", "load": 3})).await.id();
 
-    has(
+    assert_contains(
         &cli(client, "lease list r").await,
         &["RESOURCE LANE STATE", "r default held", "r batch held"],
     );
-    has(&cli(client, &format!("lease get {id}")).await, &["r batch held"]);
+    assert_contains(&cli(client, &format!("lease get {id}")).await, &["r batch held"]);
     let listed: Value =
         serde_json::from_str(&cli(client, "lease list r --lane batch --json").await).unwrap();
     assert_eq!((listed.as_array().unwrap().len(), &listed[0]["lane"]), (1, &json!("batch")));
-    has(&cli(client, "stats r").await, &["LANE WEIGHT HELD WAITING GRANTED", "r batch 1 1 0 "]);
-    fails(client, "acquire r --lane batch -- true", 75, &["lane:concurrency"]).await;
+    assert_contains(
+        &cli(client, "stats r").await,
+        &["LANE WEIGHT HELD WAITING GRANTED", "r batch 1 1 0 "],
+    );
+    assert_fails(client, "acquire r --lane batch -- true", 75, &["lane:concurrency"]).await;
     // Encoded, these 43 characters are 129.
-    fails(client, &format!("acquire r --lane {} -- true", ",".repeat(43)), 64, &["--lane"]).await;
+    assert_fails(client, &format!("acquire r --lane {} -- true", ",".repeat(43)), 64, &["--lane"])
+        .await;
 
     let mut tail = program();
     tail.args(["tail", "r", "--lane", "chat", "--url", &node.url()]).stdout(Stdio::piped());
@@ -249,7 +268,7 @@ async fn lanes_appear_in_leases_stats_and_events() {
         }
     };
     tokio::select! {
-        line = lines.next_line() => has(&line.unwrap().unwrap(), &[" lane chat "]),
+        line = lines.next_line() => assert_contains(&line.unwrap().unwrap(), &[" lane chat "]),
         () = cause => panic!("no event arrived"),
     }
 }
@@ -259,23 +278,29 @@ async fn an_id_is_shown_as_text_and_found_in_either_form() {
     let node = Node::start().await;
     let client = &node.client;
     let file = "templates: {t: {match: 'u:*', rate: 9/1h, lanes: {a|1: {max: {rate: 5}}, é*: {}}}}";
-    ended(&fed(client, &["resource", "apply", "-"], file).await, 0);
+    assert_exit(&run_with_stdin(client, &["resource", "apply", "-"], file).await, 0);
     cli(client, "template set t lanes.b|2.weight=2").await;
-    has(&cli(client, "template get t").await, &["a|1 1 rate=5", "b|2 2", "é* 1"]);
+    assert_contains(&cli(client, "template get t").await, &["a|1 1 rate=5", "b|2 2", "é* 1"]);
     cli(client, "resource create r --rate 9/1h --lane c|3,weight=3").await;
     assert_eq!(client.get("/v1/resources/r").await.body["lanes"]["c%7C3"]["weight"], 3);
 
     client.granted("u:m%25C3%25BC", json!({"lane": "a%7C1"})).await;
     for (name, lane) in [("u:mü", "a|1"), ("u:m%C3%BC", "a%7C1")] {
-        has(&cli(client, &format!("lease list {name} --lane {lane}")).await, &["a|1 held"]);
+        assert_contains(
+            &cli(client, &format!("lease list {name} --lane {lane}")).await,
+            &["a|1 held"],
+        );
         let usage = cli(client, &format!("resource usage {name} --lane {lane}")).await;
-        has(&usage, &["a|1 max.rate 5 1 4"]);
-        has(&cli(client, &format!("stats {name}")).await, &["u:m%C3%BC a|1 1 1 0"]);
-        has(&cli(client, &format!("resource get {name}")).await, &["a|1 1 rate=5"]);
-        has(&cli(client, &format!("resource list --prefix {name}")).await, &["u:m%C3%BC"]);
+        assert_contains(&usage, &["a|1 max.rate 5 1 4"]);
+        assert_contains(&cli(client, &format!("stats {name}")).await, &["u:m%C3%BC a|1 1 1 0"]);
+        assert_contains(&cli(client, &format!("resource get {name}")).await, &["a|1 1 rate=5"]);
+        assert_contains(
+            &cli(client, &format!("resource list --prefix {name}")).await,
+            &["u:m%C3%BC"],
+        );
     }
-    fails(client, "resource pause u:mü", 2, &["its name is u:m%C3%BC"]).await;
-    fails(client, "stats u:*", 2, &["it has '*'"]).await;
+    assert_fails(client, "resource pause u:mü", 2, &["its name is u:m%C3%BC"]).await;
+    assert_fails(client, "stats u:*", 2, &["it has '*'"]).await;
 }
 
 #[tokio::test]
@@ -290,15 +315,15 @@ async fn a_pool_exports_the_granting_resource_to_the_command() {
     assert_eq!(cli(client, &format!("acquire r,s {winner}")).await, "s\n");
 
     let lease = client.granted("s", json!({})).await.id();
-    fails(client, "acquire r s -- true", 75, &["--wait"]).await;
-    fails(client, "acquire r none -- true", 65, &["none"]).await;
+    assert_fails(client, "acquire r s -- true", 75, &["--wait"]).await;
+    assert_fails(client, "acquire r none -- true", 65, &["none"]).await;
     let mut waiting = program();
     waiting.args(format!("acquire r s --wait 1m --url {} {winner}", node.url()).split(' '));
     let waiting = waiting.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let is_queued = async || (client.stats("s").await["queue_depth"] == 1).then_some(());
     eventually("the request waits", is_queued).await;
     client.release(&lease).await.is(200);
-    assert_eq!(ended(&waiting.wait_with_output().await.unwrap(), 0), "s\n");
+    assert_eq!(assert_exit(&waiting.wait_with_output().await.unwrap(), 0), "s\n");
 }
 
 #[tokio::test]
@@ -317,13 +342,21 @@ async fn lane_prefixes_work_in_flags_settings_and_files() {
         for _ in 0..max {
             client.granted("r", json!({"lane": lane})).await;
         }
-        fails(client, &format!("acquire r --lane {lane} --wait 0s -- true"), 75, &["lane:rate"])
-            .await;
+        assert_fails(
+            client,
+            &format!("acquire r --lane {lane} --wait 0s -- true"),
+            75,
+            &["lane:rate"],
+        )
+        .await;
     }
-    has(&cli(client, "resource get r").await, &["pro:a 1 rate=2 ", "pro:v1.2:c 1 rate=3 "]);
-    has(&cli(client, "stats r").await, &["r pro:b max.rate 2 2 0\n"]);
-    let weighted = against(client, &["resource", "set", "r", "lanes.pro:a.weight=3"]).await;
-    said(&weighted, 0, &["loses", "max.rate=2"]);
+    assert_contains(
+        &cli(client, "resource get r").await,
+        &["pro:a 1 rate=2 ", "pro:v1.2:c 1 rate=3 "],
+    );
+    assert_contains(&cli(client, "stats r").await, &["r pro:b max.rate 2 2 0\n"]);
+    let weighted = run_cli(client, &["resource", "set", "r", "lanes.pro:a.weight=3"]).await;
+    assert_stderr(&weighted, 0, &["loses", "max.rate=2"]);
 }
 
 #[tokio::test]
@@ -331,19 +364,22 @@ async fn usage_is_shown_and_set() {
     let node = node_with_file().await;
     let client = &node.client;
     let set = cli(client, "resource set-usage shared tpm=45k --lane acme").await;
-    has(&set, &["tpm 90000 0 90000 -\n", "acme max.tpm 45000 45000 0\n"]);
+    assert_contains(&set, &["tpm 90000 0 90000 -\n", "acme max.tpm 45000 45000 0\n"]);
     cli(client, "resource set-usage shared rpd=10 tpm=500").await;
     let chat = cli(client, "resource usage shared --lane chat").await;
-    has(&chat, &["rpd 1000 10 990 ", "chat reserve.tpm 20000 0 20000\n"]);
-    has(&cli(client, "resource usage user:new --lane a").await, &["slots 2 0 2", "no max"]);
+    assert_contains(&chat, &["rpd 1000 10 990 ", "chat reserve.tpm 20000 0 20000\n"]);
+    assert_contains(
+        &cli(client, "resource usage user:new --lane a").await,
+        &["slots 2 0 2", "no max"],
+    );
 
-    fails(client, "resource set-usage shared tpm", 2, &["LIMIT=N"]).await;
-    fails(client, "resource set-usage shared tpm=1 tpm=2", 2, &["more than once"]).await;
-    fails(client, "resource set-usage shared rpm=1", 1, &["rpm is not a limit"]).await;
+    assert_fails(client, "resource set-usage shared tpm", 2, &["LIMIT=N"]).await;
+    assert_fails(client, "resource set-usage shared tpm=1 tpm=2", 2, &["more than once"]).await;
+    assert_fails(client, "resource set-usage shared rpm=1", 1, &["rpm is not a limit"]).await;
 }
 
 #[tokio::test]
-async fn stats_lead_with_the_use_of_a_buckets_quota() {
+async fn stats_show_a_token_buckets_usage_against_its_quota() {
     let node = Node::start().await;
     let client = &node.client;
     let bucket = json!({"kind": "rate", "algorithm": "token_bucket", "quota": 90_000,
@@ -354,5 +390,5 @@ async fn stats_lead_with_the_use_of_a_buckets_quota() {
         Some(cli(client, "stats r").await).filter(|stats| stats.contains(" tpm 90000 500 600 "))
     })
     .await;
-    has(&stats, &["r: tpm grants at most its burst of 600 at once"]);
+    assert_contains(&stats, &["r: tpm grants at most its burst of 600 at once"]);
 }

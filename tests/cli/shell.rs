@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-use super::{ended, said, text};
+use super::{assert_exit, assert_stderr, text};
 use crate::harness::{Client, Node, Start, Terminal, Tree, concurrency, run};
 
 #[tokio::test]
 async fn every_command_has_help() {
-    let top = ended(&run(&["--help"], &[]).await, 0);
+    let top = assert_exit(&run(&["--help"], &[]).await, 0);
     let mut commands =
         vec![vec!["resource", "apply"], vec!["resource", "get"], vec!["resource", "list"]];
     commands.extend([
@@ -48,24 +48,25 @@ async fn every_command_has_help() {
     commands.extend(names.into_iter().filter(|name| *name != "help").map(|name| vec![name]));
     for mut args in commands {
         args.push("--help");
-        let help = ended(&run(&args, &[]).await, 0);
+        let help = assert_exit(&run(&args, &[]).await, 0);
         assert!(help.contains("Usage: ratequeue") && help.lines().count() > 3, "{args:?}: {help}");
     }
 
-    assert!(ended(&run(&["--version"], &[]).await, 0).starts_with("ratequeue "));
+    assert!(assert_exit(&run(&["--version"], &[]).await, 0).starts_with("ratequeue "));
     let nothing = run(&[], &[]).await;
-    ended(&nothing, 2);
+    assert_exit(&nothing, 2);
     assert!(text(&nothing.stderr).contains("Usage"), "{}", text(&nothing.stderr));
 
     // An API key in the environment is not shown.
-    let help = ended(&run(&["acquire", "--help"], &[("RATEQUEUE_API_KEY", "hidden")]).await, 0);
+    let help =
+        assert_exit(&run(&["acquire", "--help"], &[("RATEQUEUE_API_KEY", "hidden")]).await, 0);
     assert!(help.contains("RATEQUEUE_API_KEY") && !help.contains("hidden"), "{help}");
 }
 
 #[tokio::test]
 async fn prints_completions_and_the_openapi_document() {
     for shell in ["bash", "zsh", "fish"] {
-        let script = ended(&run(&["completions", shell], &[]).await, 0);
+        let script = assert_exit(&run(&["completions", shell], &[]).await, 0);
         assert!(
             script.contains("ratequeue") && script.contains("RATEQUEUE_COMPLETE"),
             "{shell}: {script}"
@@ -73,7 +74,7 @@ async fn prints_completions_and_the_openapi_document() {
     }
     let documented =
         std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/openapi.json"));
-    let description = ended(&run(&["openapi"], &[]).await, 0);
+    let description = assert_exit(&run(&["openapi"], &[]).await, 0);
     let is_same = description == documented.unwrap();
     assert!(is_same, "docs/openapi.json is not what the types say: run make fix");
 }
@@ -87,7 +88,7 @@ async fn exit_codes_are_in_the_help_and_in_the_documentation() {
     .unwrap();
 
     for (args, codes) in [(&["--help"][..], 4), (&["acquire", "--help"], 11)] {
-        let help = ended(&run(args, &[]).await, 0);
+        let help = assert_exit(&run(args, &[]).await, 0);
         let (_, table) = help.split_once("Exit codes:\n").unwrap();
         let rows: Vec<(&str, &str)> =
             table.lines().map_while(|line| line.strip_prefix("  ")?.split_once("  ")).collect();
@@ -98,7 +99,7 @@ async fn exit_codes_are_in_the_help_and_in_the_documentation() {
         }
     }
 
-    let help = ended(&run(&["acquire", "--help"], &[]).await, 0);
+    let help = assert_exit(&run(&["acquire", "--help"], &[]).await, 0);
     assert!(
         help.contains("RATEQUEUE_LEASE_ID") && help.contains("RATEQUEUE_FENCING_TOKEN"),
         "{help}"
@@ -152,7 +153,7 @@ async fn rejects_a_misspelled_log_filter() {
     for filter in ["inof", "foo", "warn,bar"] {
         let args = ["dev", "--http", "127.0.0.1:0", "--data", data.to_str().unwrap()];
         let output = run(&args, &[("RATEQUEUE_LOG", filter)]).await;
-        said(&output, 2, &["RATEQUEUE_LOG", filter, "is not a log level", "TARGET=LEVEL"]);
+        assert_stderr(&output, 2, &["RATEQUEUE_LOG", filter, "is not a log level", "TARGET=LEVEL"]);
     }
 }
 

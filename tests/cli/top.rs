@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{against, ended, node, said};
+use super::{assert_exit, assert_stderr, node, run_cli};
 use crate::harness::{Client, Node, Terminal, program_in_session, run};
 
 const KEY_ENTER: &str = "\r";
@@ -113,7 +113,11 @@ async fn shows_an_unresponsive_node_and_keeps_the_last_data() {
 async fn without_a_terminal_top_needs_once_or_json() {
     let node = node_in_use().await;
     let client = &node.client;
-    said(&against(client, &["top"]).await, 2, &["needs a terminal", "ratequeue stats", "--once"]);
+    assert_stderr(
+        &run_cli(client, &["top"]).await,
+        2,
+        &["needs a terminal", "ratequeue stats", "--once"],
+    );
 
     client.waiting("r", json!({})).await;
     client.create("unused", json!({"slots": {"kind": "concurrency", "quota": 1}})).await;
@@ -124,7 +128,7 @@ async fn without_a_terminal_top_needs_once_or_json() {
     };
     crate::harness::eventually("the last second has the queue", is_counted).await;
 
-    let table = ended(&against(client, &["top", "--once"]).await, 0);
+    let table = assert_exit(&run_cli(client, &["top", "--once"]).await, 0);
     let rows: Vec<Vec<&str>> =
         table.lines().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(
@@ -134,12 +138,12 @@ async fn without_a_terminal_top_needs_once_or_json() {
     );
     assert_eq!(rows[1][..3], ["r", "1", "1"], "{table}");
 
-    let seen = ended(&against(client, &["top", "--json"]).await, 0);
+    let seen = assert_exit(&run_cli(client, &["top", "--json"]).await, 0);
     let seen: Value = serde_json::from_str(&seen).unwrap();
     assert_eq!(seen["resources"]["r"]["queue_depth"], 1, "{seen}");
     assert_eq!(seen["resources"]["r"]["utilization"], 1.0, "{seen}");
     assert_eq!((&seen["leaders"]["local"], &seen["total"]["held"]), (&json!(1), &json!(1)));
 
     let nobody = run(&["top", "--once"], &[("RATEQUEUE_URL", "http://127.0.0.1:1")]).await;
-    said(&nobody, 1, &["cannot connect to"]);
+    assert_stderr(&nobody, 1, &["cannot connect to"]);
 }

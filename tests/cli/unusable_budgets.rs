@@ -2,19 +2,23 @@
 
 use serde_json::{Value, json};
 
-use super::{cli, ended, fed, said};
+use super::{assert_exit, assert_stderr, cli, run_with_stdin};
 use crate::harness::{Client, Node, Proxy};
 
 async fn dry_run(client: &Client, file: &Value) -> String {
-    said(&fed(client, &["resource", "apply", "--dry-run", "-"], &file.to_string()).await, 0, &[])
+    assert_stderr(
+        &run_with_stdin(client, &["resource", "apply", "--dry-run", "-"], &file.to_string()).await,
+        0,
+        &[],
+    )
 }
 
 async fn apply(client: &Client, file: &Value) {
-    ended(&fed(client, &["resource", "apply", "-"], &file.to_string()).await, 0);
+    assert_exit(&run_with_stdin(client, &["resource", "apply", "-"], &file.to_string()).await, 0);
 }
 
 #[tokio::test]
-async fn the_reports_agree_with_acquires() {
+async fn dry_run_and_doctor_report_exactly_the_unusable_budgets() {
     let node = Node::start().await;
     let client = &node.client;
     let budgets = [
@@ -47,7 +51,8 @@ async fn the_reports_agree_with_acquires() {
     let before = dry_run(client, &file).await;
     assert!(before.contains("its placement is global, not local"), "{before}");
     apply(client, &file).await;
-    let reports = [before, dry_run(client, &file).await, ended(&cli(client, "doctor").await, 0)];
+    let reports =
+        [before, dry_run(client, &file).await, assert_exit(&cli(client, "doctor").await, 0)];
     let mut rejected = 0;
     for name in names {
         let path = format!("/v1/resources/{name}/acquire");
@@ -88,7 +93,7 @@ async fn slow_a_check_that_cannot_finish_is_reported() {
         proxy.fail_requests_with(failing);
         let client = Client::new(proxy.url());
         let (planned, doctor) = tokio::join!(dry_run(&client, file), cli(&client, "doctor"));
-        for report in [planned, ended(&doctor, 0)] {
+        for report in [planned, assert_exit(&doctor, 0)] {
             assert!(report.contains("could not check") && report.contains("503"), "{report}");
         }
     };

@@ -3,21 +3,25 @@
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use super::{cli, ended, said};
+use super::{assert_exit, assert_stderr, cli};
 use crate::harness::{Client, Node};
 
 async fn usage(client: &Client, flags: &str) -> String {
-    ended(&cli(client, &format!("usage --from 2020-01-01 {flags}")).await, 0)
+    assert_exit(&cli(client, &format!("usage --from 2020-01-01 {flags}")).await, 0)
 }
 
 #[tokio::test]
 async fn usage_is_filtered_summed_and_exported() {
     let node = Node::start().await;
     let client = &node.client;
-    said(&cli(client, "usage").await, 0, &["no usage found", "usage_days", "tenant, use --lane"]);
+    assert_stderr(
+        &cli(client, "usage").await,
+        0,
+        &["no usage found", "usage_days", "tenant, use --lane"],
+    );
     for resource in ["a --price input=2.50,output=10", "b"] {
         let create = format!("resource create {resource} --load-rate 1M/h --usage-days 2");
-        ended(&cli(client, &create).await, 0);
+        assert_exit(&cli(client, &create).await, 0);
     }
     for (resource, lane) in [("a", "M%C3%BCller"), ("b", "M%C3%BCller"), ("b", "=1+1")] {
         let body = json!({"lane": lane, "load": {"input": 3_000, "output": 1_000}});
@@ -45,14 +49,14 @@ async fn usage_is_filtered_summed_and_exported() {
     let filtered = usage(client, "--prefix b* --lane Müller --by resource --csv").await;
     assert_eq!(filtered.lines().skip(1).collect::<Vec<_>>(), ["b,1,0,400,,300,100,"]);
     assert_eq!(usage(client, "--to 2020-01-31 --json").await, "[]\n");
-    said(&cli(client, "usage --from 01/02/2026").await, 1, &["from"]);
+    assert_stderr(&cli(client, "usage --from 01/02/2026").await, 1, &["from"]);
 }
 
 #[tokio::test]
 async fn usage_reads_every_page() {
     let node = Node::start().await;
     let client = &node.client;
-    ended(&cli(client, "resource create r --rate 1M/h --usage-days 2").await, 0);
+    assert_exit(&cli(client, "resource create r --rate 1M/h --usage-days 2").await, 0);
     join_all((0..5).map(async |batch| {
         let item = |n| json!({"resource": "r", "lane": format!("{batch}-{n}")});
         let items: Vec<_> = (0..210).map(item).collect();
@@ -72,7 +76,7 @@ async fn usage_reads_every_page() {
 async fn a_total_needs_only_prices_and_shows_its_estimated_part() {
     let node = Node::start().await;
     let client = &node.client;
-    ended(&cli(client, "resource create r --rate 1M/h --price load=1000000").await, 0);
+    assert_exit(&cli(client, "resource create r --rate 1M/h --price load=1000000").await, 0);
     for report in [json!({"used": 2}), json!({})] {
         let lease = client.granted("r", json!({"lane": "0042", "load": 5})).await;
         client.release_with(&lease, report).await.is(200);
@@ -83,9 +87,13 @@ async fn a_total_needs_only_prices_and_shows_its_estimated_part() {
          0042  2       1          7     7.00   -           5.00\n"
     );
     let csv = cli(client, "usage --from 2020-01-01 --by lane --csv").await;
-    assert!(ended(&csv, 0).ends_with("\n0042,2,1,7,7.000000,5.000000\n"));
-    said(&csv, 0, &["the lane 0042 as a number"]);
-    said(&cli(client, "usage --from 2020-01-01").await, 0, &["warning", "only monthly rows"]);
+    assert!(assert_exit(&csv, 0).ends_with("\n0042,2,1,7,7.000000,5.000000\n"));
+    assert_stderr(&csv, 0, &["the lane 0042 as a number"]);
+    assert_stderr(
+        &cli(client, "usage --from 2020-01-01").await,
+        0,
+        &["warning", "only monthly rows"],
+    );
 }
 
 #[tokio::test]
@@ -93,14 +101,26 @@ async fn a_dot_between_thousands_and_the_loss_of_budgets_get_warnings() {
     let node = Node::start().await;
     let client = &node.client;
     let create = async |flags: &str| cli(client, &format!("template create {flags}")).await;
-    said(&create("all --match t:* --spend 1.000/month").await, 0, &["means 1.00", "write 1000"]);
+    assert_stderr(
+        &create("all --match t:* --spend 1.000/month").await,
+        0,
+        &["means 1.00", "write 1000"],
+    );
     assert!(
         create("pro --match t:pro:* --spend 0.125/day --spend 1.50/month").await.stderr.is_empty()
     );
-    said(&create("new --match t:* --spend 9/month").await, 1, &["resets the usage and pauses"]);
+    assert_stderr(
+        &create("new --match t:* --spend 9/month").await,
+        1,
+        &["resets the usage and pauses"],
+    );
     for tenant in ["t:globex", "t:pro:acme"] {
-        ended(&cli(client, &format!("resource pause {tenant}")).await, 0);
+        assert_exit(&cli(client, &format!("resource pause {tenant}")).await, 0);
     }
     assert!(cli(client, "template delete pro").await.stderr.is_empty());
-    said(&cli(client, "template delete all").await, 0, &["usage and pauses of its instances (2)"]);
+    assert_stderr(
+        &cli(client, "template delete all").await,
+        0,
+        &["usage and pauses of its instances (2)"],
+    );
 }

@@ -117,7 +117,7 @@ async fn a_lost_report_is_logged_with_its_lane_and_amounts() {
 }
 
 #[tokio::test]
-async fn an_older_server_gets_the_whole_bill_without_the_mark() {
+async fn an_older_server_gets_all_billed_usage_without_the_estimated_flag() {
     let setup = Setup::start(None);
     let report = Report::default().billed([("cache_write", 1), ("cache_write_1h", 2)]).estimated();
     setup.hold("priced").await.release_with(&report).await.unwrap();

@@ -71,7 +71,7 @@ impl Request {
 
     /// Returns the parts that all attempts of one acquire share: the idempotency key, and the body
     /// without `hold_ms`.
-    pub fn call(&self) -> (String, String) {
+    pub fn identity(&self) -> (String, String) {
         let mut body = self.body.clone();
         body.remove("hold_ms");
         (self.headers["idempotency-key"].clone(), Value::Object(body).to_string())

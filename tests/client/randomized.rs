@@ -11,7 +11,7 @@ use ratequeue_api::ReleaseRequest;
 use ratequeue_api::client::{Client, ClientError};
 use serde_json::{Value, json};
 
-use super::rules::{Fake, call};
+use super::rules::{Fake, run_acquire};
 
 /// Rows per test. They all run concurrently, and each uses up to ten file descriptors.
 const ROWS: u64 = 80;
@@ -62,7 +62,7 @@ fn draw(seed: u64) -> Value {
 async fn check(seed: u64) -> String {
     let row = draw(seed);
     let (fake, urls) = Fake::start(&row);
-    let seen = call(&row, &fake, &urls, PATIENCE).await;
+    let seen = run_acquire(&row, &fake, &urls, PATIENCE).await;
     let (outcome, replies) = (seen["outcome"].as_str().unwrap(), fake.replies("acquire"));
     let count = |wanted: &str| replies.iter().filter(|reply| *reply == wanted).count();
     let story = format!("seed {seed}: {row} gave {replies:?} and {seen:?}");

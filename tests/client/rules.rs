@@ -75,7 +75,7 @@ impl Fake {
         let kind = request.path.rsplit('/').next().unwrap().to_owned();
         let mut state = self.state.lock();
         let is_after = state.is_over;
-        state.seen.push(Seen { node, kind: kind.clone(), call: request.call(), is_after });
+        state.seen.push(Seen { node, kind: kind.clone(), call: request.identity(), is_after });
 
         let script = self.row[node][&kind].as_array().filter(|_| !(is_after && kind == "acquire"));
         let Some(script) = script else {
@@ -187,7 +187,12 @@ fn outcome_of(error: &ClientError) -> Map<String, Value> {
 }
 
 /// Performs the acquire of a row, and returns the result that the application sees.
-pub async fn call(row: &Value, fake: &Fake, urls: &str, patience: Duration) -> Map<String, Value> {
+pub async fn run_acquire(
+    row: &Value,
+    fake: &Fake,
+    urls: &str,
+    patience: Duration,
+) -> Map<String, Value> {
     let client = Client::new(urls, None, patience).unwrap();
     let request = AcquireRequest {
         wait_ms: row["wait_ms"].as_u64().unwrap_or_default(),
@@ -232,7 +237,7 @@ pub async fn call(row: &Value, fake: &Fake, urls: &str, patience: Duration) -> M
 /// Runs a row. Returns a description of the first mismatch, if there is one.
 async fn check(row: Value) -> Option<String> {
     let (fake, urls) = Fake::start(&row);
-    let mut seen = call(&row, &fake, &urls, PATIENCE).await;
+    let mut seen = run_acquire(&row, &fake, &urls, PATIENCE).await;
 
     let expect = row["expect"].as_object().unwrap();
     let asked = fake.nodes("acquire", false);

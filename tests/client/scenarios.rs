@@ -76,7 +76,7 @@ impl Fake {
     fn take(&self, node: &str, request: &Request) -> Option<&Value> {
         let mut played = self.played.lock();
         if request.path.ends_with("/acquire") {
-            played.calls.insert(request.call());
+            played.calls.insert(request.identity());
             if request.body["hold_ms"].as_u64().is_none_or(|hold_ms| hold_ms > HOLD_MS_MAX) {
                 played.wrong.push(format!("{request:?} is held open for too long"));
             }

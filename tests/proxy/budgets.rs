@@ -89,7 +89,7 @@ async fn an_exhausted_budget_is_named_and_ignored_headers_cannot_avoid_it() {
 }
 
 #[tokio::test]
-async fn a_missing_or_small_budget_says_nothing_about_the_resource() {
+async fn a_rejection_by_a_budget_is_not_attributed_to_the_resource() {
     let (node, upstream) = (Node::start().await, Upstream::start().await);
     let (client, flags) = (&node.client, ["--on-unavailable", "allow"]);
     let tokens = |quota| json!({"t": {"kind": "rate", "quota": quota, "window_ms": 3_600_000}});
@@ -171,7 +171,7 @@ async fn a_stopped_stream_is_billed_an_estimate_and_its_limits_keep_the_reservat
 }
 
 #[tokio::test]
-async fn a_request_that_is_cancelled_before_it_leaves_costs_nothing() {
+async fn a_request_that_is_cancelled_before_it_is_sent_costs_nothing() {
     let setup = start(1_000_000, &[]).await;
     // The upstream never completes the TLS handshake.
     let silent = Upstream::start().await;

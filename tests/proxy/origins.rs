@@ -41,7 +41,7 @@ async fn only_the_allowed_origins_use_the_quota() {
 }
 
 #[tokio::test]
-async fn without_the_flag_a_page_is_served_with_one_warning() {
+async fn cross_origin_requests_are_forwarded_by_default_with_one_warning() {
     let setup = Setup::start(&[]).await;
     assert_forwarded(&setup, setup.proxy.chat()).await;
     assert!(!setup.proxy.log().contains("--allowed-origin"));

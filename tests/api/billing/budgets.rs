@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::api::requests::{becomes, keyed, open_call};
+use crate::api::requests::{acquire_with_key, start_long_poll, wait_for_state};
 use crate::harness::billing::cap;
 use crate::harness::{NodeInside, concurrency, rate};
 
@@ -19,7 +19,7 @@ async fn a_grant_charges_its_budget_once_and_a_rejection_charges_nothing() {
     let node = tenants(cap(100, "load")).await;
     let client = &node.client;
     for _ in 0..2 {
-        let lease = keyed(client, "same", json!({"lane": "acme", "load": 8})).await;
+        let lease = acquire_with_key(client, "same", json!({"lane": "acme", "load": 8})).await;
         assert_eq!(lease.is(200).body["budgets"], json!({"tenant:acme": {"cap": 8}}));
         assert_eq!(client.lease(&lease.id()).await.body["budgets"], lease.body["budgets"]);
     }
@@ -92,19 +92,19 @@ async fn a_waiter_gets_the_error_of_the_budget_that_rejects_it_at_its_turn() {
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
     let body = json!({"lane": "acme", "wait_ms": 60_000, "hold_ms": 0});
-    let polled = keyed(client, "polled", body.clone()).await.is(202).id();
-    let open = open_call(client, json!({"lane": "acme"})).await;
+    let polled = acquire_with_key(client, "polled", body.clone()).await.is(202).id();
+    let open = start_long_poll(client, json!({"lane": "acme"})).await;
     client.granted("tenant:acme", json!({"load": 10})).await;
     client.release(&held.id()).await.is(200);
 
-    becomes(client, &polled, "rejected").await;
-    for rejected in [open.await.unwrap(), keyed(client, "polled", body).await] {
+    wait_for_state(client, &polled, "rejected").await;
+    for rejected in [open.await.unwrap(), acquire_with_key(client, "polled", body).await] {
         rejected.blames("tenant:acme", 429, "limit-exceeded");
         assert!(rejected.u64("retry_after_ms") > 3_000_000);
     }
 
     let held = client.granted("r", json!({})).await;
-    let open = open_call(client, json!({})).await;
+    let open = start_long_poll(client, json!({})).await;
     client.patch("/v1/resources/r", json!({"budgets": ["gone"]})).await.is(200);
     client.release(&held.id()).await.is(200);
     open.await.unwrap().blames("gone", 404, "resource-not-found").says(&["placement local"]);
@@ -120,7 +120,7 @@ async fn an_exhausted_tenant_with_1000_waiters_blocks_no_other() {
         client.post("/v1/acquire:batch", json!({"items": items})).await.is(200);
     }
     assert_eq!(client.stats("r").await["queue_depth"], 1_000);
-    let other = open_call(client, json!({"lane": "other"})).await;
+    let other = start_long_poll(client, json!({"lane": "other"})).await;
     client.granted("tenant:acme", json!({"load": 10})).await;
     client.release(&held.id()).await.is(200);
 
@@ -130,7 +130,7 @@ async fn an_exhausted_tenant_with_1000_waiters_blocks_no_other() {
 }
 
 #[tokio::test]
-async fn five_calls_to_a_paused_resource_charge_no_budget() {
+async fn rejections_by_a_paused_resource_charge_no_budget() {
     let node = tenants(rate(100, 60_000)).await;
     let client = &node.client;
     client.post("/v1/resources/r/pause", json!({})).await.is(200);

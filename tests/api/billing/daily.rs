@@ -65,7 +65,7 @@ async fn rows_are_filtered_and_paged_across_groups() {
 }
 
 #[tokio::test]
-async fn months_and_the_days_that_they_do_not_include_count_each_lease_once() {
+async fn monthly_and_daily_rows_together_count_each_lease_once() {
     let (day, node) = (stable_day().await, NodeInside::start().await);
     let (client, priced) = (&node.client, json!({"load": 1_000_000}));
     for (name, placement, change) in [

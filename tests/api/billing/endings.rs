@@ -135,7 +135,7 @@ async fn the_senders_own_extend_keeps_the_charge_only_if_it_reported_usage() {
 }
 
 #[tokio::test]
-async fn a_repeated_acquire_names_its_expired_lease() {
+async fn a_retried_acquire_names_its_expired_lease() {
     let node = priced().await;
     let client = &node.client;
     let mut body = json!({"load": {"input": 100}, "ttl_ms": 1_000});
