@@ -20,7 +20,11 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    fn mount() -> Self {
+    /// Returns `None` if the tests that need a mount are turned off.
+    fn mount() -> Option<Self> {
+        if std::env::var_os("RATEQUEUE_TEST_NO_MOUNT").is_some_and(|set| set == "1") {
+            return None;
+        }
         let tree = Tree::new();
         let path = tree.path().join("disk");
         fs::create_dir(&path).unwrap();
@@ -37,7 +41,7 @@ impl SmallDisk {
              RATEQUEUE_TEST_NO_MOUNT=1 to leave this test out",
             String::from_utf8_lossy(&mounted.stderr)
         );
-        Self { path, _tree: tree }
+        Some(Self { path, _tree: tree })
     }
 }
 
@@ -65,10 +69,7 @@ fn fill(path: &Path, left: u64) -> PathBuf {
 
 #[tokio::test]
 async fn a_full_disk_rejects_new_work_and_recovers() {
-    if std::env::var_os("RATEQUEUE_TEST_NO_MOUNT").is_some_and(|set| set == "1") {
-        return;
-    }
-    let disk = SmallDisk::mount();
+    let Some(disk) = SmallDisk::mount() else { return };
     let node = Start::dev().data(&disk.path.join("data")).run().await;
     let client = &node.client;
     client.create("r", concurrency(3)).await;
@@ -115,11 +116,7 @@ async fn a_full_disk_rejects_new_work_and_recovers() {
 
 #[tokio::test]
 async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
-    if std::env::var_os("RATEQUEUE_TEST_NO_MOUNT").is_some_and(|set| set == "1") {
-        return;
-    }
-
-    let disk = SmallDisk::mount();
+    let Some(disk) = SmallDisk::mount() else { return };
     let mut node = Start::dev().data(&disk.path.join("data")).run().await;
     let client = node.client.clone();
     client.create("r", concurrency(300)).await;
@@ -168,7 +165,7 @@ async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
 
 #[tokio::test]
 async fn the_queue_continues_below_the_reserve_and_reads_end_on_a_full_disk() {
-    let disk = SmallDisk::mount();
+    let Some(disk) = SmallDisk::mount() else { return };
     let node = Start::dev().data(&disk.path.join("data")).run().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;

@@ -366,7 +366,7 @@ async fn a_creation_completes_after_its_client_disconnects() {
             let answer =
                 cluster.at(1).put(&format!("/v1/resources/gone-{nth}"), other.clone()).await;
             let is_half_made =
-                answer.status == 409 && answer.str("detail").contains("just being created");
+                answer.status == 409 && answer.str("detail").contains("is being created in");
             (!is_half_made).then_some(answer)
         })
         .await;

@@ -115,14 +115,8 @@ async fn heals(cluster: &Cluster) {
 fn failed_for_a_reason(history: &History) {
     // A request that was in flight when the partition began may time out in the client before the
     // node returns `unknown-outcome`.
-    let reasons = [
-        "no-quorum",
-        "unknown-outcome",
-        "outcome unknown",
-        "outcome unknown",
-        "lease-ended",
-        "lease-expired",
-    ];
+    let reasons =
+        ["no-quorum", "unknown-outcome", "outcome unknown", "lease-ended", "lease-expired"];
     let reason = |text: &String| reasons.iter().any(|code| text.contains(code));
     let other = history.failures.iter().find(|failure| !reason(failure));
     assert!(other.is_none(), "{other:?}");
