@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::requests::{
     GRANTED, WAITING, acquire_with_key, just_under, node_with, start_long_poll, wait_for_state,
 };
-use crate::harness::{Answer, concurrency, rate};
+use crate::harness::{ApiResponse, concurrency, rate};
 
 #[tokio::test]
 async fn a_grant_has_the_documented_fields_and_headers() {
@@ -89,7 +89,7 @@ async fn charged_lists_each_limit_that_was_charged() {
     let none = node.client.granted("r", json!({"load": {"input_tokens": 0, "others": 0}})).await;
     assert_eq!(none.body["charged"], json!({"calls": 1}));
     let scalar = node.client.acquire("r", json!({"load": 7})).await;
-    scalar.problem(400, "bad-request").says(&["input_tokens"]);
+    scalar.problem(400, "bad-request").assert_detail(&["input_tokens"]);
 }
 
 #[tokio::test]
@@ -114,7 +114,7 @@ async fn a_request_still_waiting_after_hold_ms_gets_202_with_its_position() {
     assert!(start.elapsed() >= Duration::from_millis(300), "it was held open");
     third.is(202).has_fields(&WAITING);
     assert_eq!(third.str("state"), "waiting");
-    let place = |answer: &Answer| (answer.u64("position"), answer.u64("load_ahead"));
+    let place = |answer: &ApiResponse| (answer.u64("position"), answer.u64("load_ahead"));
 
     assert_eq!([place(&first), place(&second), place(&third)], [(1, 0), (2, 3), (3, 7)]);
     assert!((1..=1000).contains(&third.u64("retry_after_ms")), "only concurrency blocks");
@@ -153,7 +153,7 @@ async fn a_request_that_cannot_wait_gets_429_with_the_violated_limits() {
     let client = &node.client;
     let held = client.granted("r", json!({"load": 10})).await;
     let both = client.acquire("r", json!({"load": 1})).await;
-    both.problem(429, "limit-exceeded").says(&["tpm", "slots"]);
+    both.problem(429, "limit-exceeded").assert_detail(&["tpm", "slots"]);
     assert_eq!(both.body["violated"], json!(["slots", "tpm"]));
     assert_eq!(both.body["resource"], "r");
     let retry = both.u64("retry_after_ms");
@@ -302,13 +302,13 @@ async fn a_load_that_can_never_fit_is_422() {
     .await;
     let client = &node.client;
     let bucket = client.acquire("r", json!({"load": 6, "wait_ms": 60000})).await;
-    bucket.problem(422, "load-exceeds-capacity").says(&["tpm", "6", "5"]);
+    bucket.problem(422, "load-exceeds-capacity").assert_detail(&["tpm", "6", "5"]);
     client.granted("r", json!({"load": 5})).await;
 
     // Lowering a limit below a waiter's load rejects the waiter with the same error.
     let call = start_long_poll(client, json!({"load": 4})).await;
     client.patch("/v1/resources/r", json!({"limits": {"slots": {"quota": 3}}})).await.is(200);
-    call.await.unwrap().problem(422, "load-exceeds-capacity").says(&["slots"]);
+    call.await.unwrap().problem(422, "load-exceeds-capacity").assert_detail(&["slots"]);
 }
 
 #[tokio::test]
@@ -350,7 +350,10 @@ async fn the_same_key_means_the_same_lease() {
     }
 
     client.create("s", concurrency(1)).await;
-    client.keyed("/v1/resources/s/acquire", "k", body).await.problem(422, "idempotency-conflict");
+    client
+        .post_idempotent("/v1/resources/s/acquire", "k", body)
+        .await
+        .problem(422, "idempotency-conflict");
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::metrics::sample;
-use crate::harness::{self, Answer, NodeInside, concurrency, eventually};
+use crate::harness::{self, ApiResponse, InProcessNode, concurrency, eventually};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const RESOURCES: [&str; 2] = ["a", "b"];
@@ -60,7 +60,7 @@ async fn call(client: harness::Client, resource: &str, seed: u64) -> Figures {
 }
 
 /// Releases a held or waiting lease, and counts the outcome.
-async fn give_back(client: &harness::Client, got: &Answer, seen: &mut Figures) {
+async fn give_back(client: &harness::Client, got: &ApiResponse, seen: &mut Figures) {
     assert!(got.status == 200 || got.status == 202, "{}", got.text);
     tokio::time::sleep(Duration::from_millis(1)).await;
     let released = client.release(&got.id()).await;
@@ -204,7 +204,7 @@ fn agrees(source: &str, resource: &str, counted: &Figures, seen: &Figures) {
 
 #[tokio::test]
 async fn clients_events_stats_series_and_metrics_agree() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     for resource in RESOURCES {
         client.create(resource, concurrency(SLOTS)).await;

@@ -3,21 +3,21 @@
 use serde_json::{Value, json};
 
 use super::requests::GRANTED;
-use crate::harness::{Answer, Client, NodeInside, concurrency};
+use crate::harness::{ApiResponse, Client, InProcessNode, concurrency};
 
 const ACQUIRE: &str = "/v1/acquire:batch";
 const RELEASE: &str = "/v1/release:batch";
 
-fn items(answer: &Answer) -> &[Value] {
+fn items(answer: &ApiResponse) -> &[Value] {
     answer.is(200).body["items"].as_array().unwrap()
 }
 
-fn statuses(answer: &Answer) -> Vec<u64> {
+fn statuses(answer: &ApiResponse) -> Vec<u64> {
     items(answer).iter().map(|item| item["status"].as_u64().unwrap()).collect()
 }
 
-async fn node() -> NodeInside {
-    let node = NodeInside::start().await;
+async fn node() -> InProcessNode {
+    let node = InProcessNode::start().await;
     node.client.create("two", concurrency(2)).await;
     node.client.create("one", concurrency(1)).await;
     node
@@ -36,7 +36,7 @@ async fn each_item_gets_its_own_result_in_order() {
         {"resource": "two", "key": "mine"},
         "two",
     ]});
-    let answer = node.client.keyed(ACQUIRE, "job", asked).await;
+    let answer = node.client.post_idempotent(ACQUIRE, "job", asked).await;
     assert_eq!(statuses(&answer), [200, 200, 429, 404, 400, 400, 200, 400]);
 
     let items = items(&answer);
@@ -62,16 +62,17 @@ async fn the_same_key_means_the_same_leases() {
     let node = node().await;
     let client = &node.client;
     let asked = json!({"items": [{"resource": "two"}, {"resource": "two", "key": "mine"}]});
-    let first = client.keyed(ACQUIRE, "job", asked.clone()).await;
-    let again = client.keyed(ACQUIRE, "job", asked).await;
-    let ids =
-        |answer: &Answer| items(answer).iter().map(|item| item["id"].clone()).collect::<Vec<_>>();
+    let first = client.post_idempotent(ACQUIRE, "job", asked.clone()).await;
+    let again = client.post_idempotent(ACQUIRE, "job", asked).await;
+    let ids = |answer: &ApiResponse| {
+        items(answer).iter().map(|item| item["id"].clone()).collect::<Vec<_>>()
+    };
     assert_eq!(ids(&first), ids(&again));
     let full = client.post(ACQUIRE, json!({"items": [{"resource": "two", "key": "late"}]})).await;
     assert_eq!((statuses(&full), &items(&full)[0]["request_id"]), (vec![429], &json!("late")));
     // A single acquire with an item's key also returns that item's lease.
     for (key, item) in [("job#0", 0), ("mine", 1)] {
-        let alone = client.keyed("/v1/resources/two/acquire", key, json!({})).await;
+        let alone = client.post_idempotent("/v1/resources/two/acquire", key, json!({})).await;
         assert_eq!(alone.is(200).body["id"], ids(&first)[item], "{key}");
     }
 }
@@ -94,7 +95,7 @@ async fn an_item_that_may_wait_is_queued_and_returns_at_once() {
     assert_eq!((statuses(&again)[1], &items(&again)[1]["id"]), (202, &waiting["id"]));
     node.client.release(held["id"].as_str().unwrap()).await.is(200);
     let alone = json!({"wait_ms": 60_000});
-    let granted = node.client.keyed("/v1/resources/one/acquire", "second", alone).await;
+    let granted = node.client.post_idempotent("/v1/resources/one/acquire", "second", alone).await;
     assert_eq!(json!(granted.is(200).id()), waiting["id"]);
 }
 
@@ -104,17 +105,25 @@ async fn rejects_oversized_and_malformed_batches() {
     let of = |n: usize| json!({"items": vec![json!({"resource": "nowhere"}); n]});
     let full = node.client.post(ACQUIRE, of(256)).await;
     assert_eq!(statuses(&full), [404; 256]);
-    node.client.post(ACQUIRE, of(257)).await.problem(400, "bad-request").says(&["257", "256"]);
-    node.client.post(ACQUIRE, json!({})).await.problem(400, "bad-request").says(&["items"]);
+    node.client
+        .post(ACQUIRE, of(257))
+        .await
+        .problem(400, "bad-request")
+        .assert_detail(&["257", "256"]);
+    node.client
+        .post(ACQUIRE, json!({}))
+        .await
+        .problem(400, "bad-request")
+        .assert_detail(&["items"]);
     let long = "x".repeat(125);
-    let refused = node.client.keyed(ACQUIRE, &long, json!({"items": []})).await;
-    refused.problem(400, "bad-request").says(&["124"]);
+    let refused = node.client.post_idempotent(ACQUIRE, &long, json!({"items": []})).await;
+    refused.problem(400, "bad-request").assert_detail(&["124"]);
     assert!(statuses(&node.client.post(RELEASE, json!({"items": []})).await).is_empty());
 }
 
 #[tokio::test]
 async fn each_item_counts_against_the_rate_limit_of_the_api_key() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     node.client.create("a", concurrency(100)).await;
     let body = json!({"name": "slow", "scopes": [{"action": "acquire"}], "requests_per_s": 3});
     let made = node.client.post("/v1/keys", body).await;
@@ -126,7 +135,7 @@ async fn each_item_counts_against_the_rate_limit_of_the_api_key() {
 
 #[tokio::test]
 async fn polls_do_not_count_against_the_rate_limit_of_the_api_key() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     node.client.create("a", concurrency(1)).await;
     node.client.granted("a", json!({})).await;
     let body = json!({"name": "slow", "scopes": [{"action": "acquire"}], "requests_per_s": 1});
@@ -135,7 +144,7 @@ async fn polls_do_not_count_against_the_rate_limit_of_the_api_key() {
     let mut rejected = 0;
     for nth in 0..10 {
         let poll = json!({"wait_ms": 60_000, "hold_ms": 0});
-        slow.keyed("/v1/resources/a/acquire", "k", poll).await.is(202);
+        slow.post_idempotent("/v1/resources/a/acquire", "k", poll).await.is(202);
         assert_eq!(
             statuses(&slow.post(ACQUIRE, json!({"items": [item("k"), item("k")]})).await),
             [202, 202]
@@ -148,7 +157,7 @@ async fn polls_do_not_count_against_the_rate_limit_of_the_api_key() {
 
 #[tokio::test]
 async fn each_item_needs_the_scope_of_a_single_request() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     for name in ["a1", "b1"] {
         admin.create(name, concurrency(2)).await;

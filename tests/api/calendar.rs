@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::NodeInside;
+use crate::harness::InProcessNode;
 
 const MONTH_MS_MAX: u64 = (31 * 24 + 1) * 3_600_000;
 
@@ -14,7 +14,7 @@ fn limits(fields: Value) -> Value {
 
 #[tokio::test]
 async fn a_calendar_limit_is_enforced_and_reports_its_reset() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let created = client.put("/v1/resources/r", limits(json!({"period": "month"}))).await;
     let expected = json!({
@@ -43,7 +43,7 @@ async fn a_calendar_limit_is_enforced_and_reports_its_reset() {
 
 #[tokio::test]
 async fn invalid_calendar_limits_are_rejected_by_field() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let mars = json!({"period": "day", "time_zone": "Mars/Olympus"});
     for (fields, status, field) in [
@@ -55,11 +55,13 @@ async fn invalid_calendar_limits_are_rejected_by_field() {
         (json!({"period": "day", "algorithm": "token_bucket"}), 422, "limits.calls."),
         (json!({"window_ms": 1_000, "time_zone": "UTC"}), 422, "limits.calls.time_zone"),
     ] {
-        client.put("/v1/resources/r", limits(fields)).await.is(status).says(&[field]);
+        client.put("/v1/resources/r", limits(fields)).await.is(status).assert_detail(&[field]);
     }
     client.get("/v1/resources/r").await.problem(404, "resource-not-found");
 
     client.put("/v1/resources/r", limits(json!({"period": "day"}))).await.is(201);
     let patched = client.patch("/v1/resources/r", json!({"limits": {"calls": mars}})).await;
-    patched.problem(422, "invalid-resource").says(&["limits.calls.time_zone", "Mars/Olympus"]);
+    patched
+        .problem(422, "invalid-resource")
+        .assert_detail(&["limits.calls.time_zone", "Mars/Olympus"]);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Client, NodeInside, concurrency, eventually, rate};
+use crate::harness::{Client, InProcessNode, concurrency, eventually, rate};
 
 async fn blocked_by(client: &Client, state: &str) -> Vec<Value> {
     client.leases("r", state).await.iter().map(|lease| lease["blocked_by"].clone()).collect()
@@ -12,7 +12,7 @@ async fn blocked_by(client: &Client, state: &str) -> Vec<Value> {
 
 #[tokio::test]
 async fn a_timeout_and_a_waiter_name_the_pause() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     let held = client.granted("r", json!({})).await;
@@ -21,19 +21,19 @@ async fn a_timeout_and_a_waiter_name_the_pause() {
     let release = format!("/v1/leases/{}/release", held.id());
     client.post(&release, json!({"outcome": "throttled", "retry_after_ms": 60_000})).await.is(200);
     let throttled = time_out().await;
-    throttled.problem(429, "wait-timeout").says(&["429 from the provider"]);
+    throttled.problem(429, "wait-timeout").assert_detail(&["429 from the provider"]);
     assert_eq!(throttled.body["violated"], json!(["pause:throttled"]));
 
     client.post("/v1/resources/r/pause", json!({})).await.is(200);
     let manual = time_out().await;
-    assert_eq!(manual.says(&["is paused"]).body["violated"], json!(["pause:manual"]));
+    assert_eq!(manual.assert_detail(&["is paused"]).body["violated"], json!(["pause:manual"]));
     client.waiting("r", json!({})).await;
     assert_eq!(blocked_by(client, "waiting").await, [json!(["pause:manual"])]);
 }
 
 #[tokio::test]
 async fn each_listed_waiter_has_its_own_cause() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let resource =
         json!({"limits": rate(100, 3_600_000), "lanes": {"trial": {"max": {"tpm": 10}}}});
@@ -48,19 +48,22 @@ async fn each_listed_waiter_has_its_own_cause() {
     assert_eq!(client.stats("r").await["head_lane"], "chat");
 
     let capped = client.acquire("r", json!({"lane": "trial", "wait_ms": 20})).await;
-    capped.problem(429, "wait-timeout").says(&["lane has reached its max", "lane:tpm"]);
+    capped.problem(429, "wait-timeout").assert_detail(&["lane has reached its max", "lane:tpm"]);
 }
 
 #[tokio::test]
 async fn a_timeout_and_a_waiter_name_the_reserves_of_other_lanes() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let resource =
         json!({"limits": rate(100, 3_600_000), "lanes": {"vip": {"reserve": {"tpm": 50}}}});
     client.put("/v1/resources/r", resource).await.is(201);
     client.granted("r", json!({"load": 50})).await;
     let timeout = client.acquire("r", json!({"wait_ms": 20})).await;
-    assert_eq!(timeout.says(&["reserved for other lanes"]).body["violated"], json!(["tpm"]));
+    assert_eq!(
+        timeout.assert_detail(&["reserved for other lanes"]).body["violated"],
+        json!(["tpm"])
+    );
 
     client.waiting("r", json!({})).await;
     assert_eq!(blocked_by(client, "waiting").await, [json!(["tpm", "queue:reserved"])]);
@@ -70,12 +73,16 @@ async fn a_timeout_and_a_waiter_name_the_reserves_of_other_lanes() {
 
 #[tokio::test]
 async fn a_deferred_lease_is_counted_and_named() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", rate(100, 1_000)).await;
     let retry = async || {
         client
-            .keyed("/v1/resources/r/acquire", "late", json!({"wait_ms": 60_000, "hold_ms": 0}))
+            .post_idempotent(
+                "/v1/resources/r/acquire",
+                "late",
+                json!({"wait_ms": 60_000, "hold_ms": 0}),
+            )
             .await
     };
     retry().await.is(200);
@@ -94,7 +101,7 @@ async fn a_deferred_lease_is_counted_and_named() {
 
 #[tokio::test]
 async fn the_total_counts_the_request_of_a_pool_once() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     for name in ["a", "b", "c"] {
         client.create(name, concurrency(1)).await;

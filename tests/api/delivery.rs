@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::requests::{acquire_with_key, node_with, start_long_poll};
-use crate::harness::{NodeInside, concurrency, eventually, rate};
+use crate::harness::{InProcessNode, concurrency, eventually, rate};
 
 /// Twenty waiters are granted over two seconds while their clients are not polling.
 #[tokio::test]
@@ -44,11 +44,11 @@ async fn a_late_grant_in_a_batch_waits_again_while_the_resource_is_paused() {
     let client = &node.client;
     let batch = json!({"items": [{"resource": "r"}, {"resource": "r"}]});
     // The response to this request is considered lost.
-    let lost = client.keyed("/v1/acquire:batch", "lost", batch.clone()).await.body;
+    let lost = client.post_idempotent("/v1/acquire:batch", "lost", batch.clone()).await.body;
     sleep(Duration::from_millis(400)).await;
     client.post("/v1/resources/r/pause", json!({})).await.is(200);
 
-    let retried = client.keyed("/v1/acquire:batch", "lost", batch).await.body;
+    let retried = client.post_idempotent("/v1/acquire:batch", "lost", batch).await.body;
     for n in 0..2 {
         let item = &retried["items"][n];
         assert_eq!((&item["status"], &item["id"]), (&json!(202), &lost["items"][n]["id"]));
@@ -58,7 +58,7 @@ async fn a_late_grant_in_a_batch_waits_again_while_the_resource_is_paused() {
 
 #[tokio::test]
 async fn revoking_a_key_ends_its_waiters_without_a_charge() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     let limits = json!({"slots": concurrency(1)["slots"], "tpm": rate(1000, 3_600_000)["tpm"]});
     admin.create("r", limits).await;
@@ -86,7 +86,7 @@ async fn revoking_a_key_ends_its_waiters_without_a_charge() {
 
 #[tokio::test]
 async fn skipped_waiters_are_listed_and_counted() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client
         .put("/v1/resources/r", json!({"limits": concurrency(1), "queue": {"claim_ms": 0}}))

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use crate::harness::{Answer, Client, NodeInside, concurrency, eventually, rate};
+use crate::harness::{ApiResponse, Client, InProcessNode, concurrency, eventually, rate};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
@@ -15,7 +15,7 @@ const CLAIM: Duration = Duration::from_millis(1_500);
 /// The extra delay that a disconnect may cause for the next waiter.
 const MARGIN: Duration = Duration::from_secs(1);
 
-fn call(client: &Client, key: Option<&'static str>, body: Value) -> JoinHandle<Answer> {
+fn call(client: &Client, key: Option<&'static str>, body: Value) -> JoinHandle<ApiResponse> {
     let client = client.clone();
     tokio::spawn(async move {
         let headers: Vec<_> = key.into_iter().map(|key| ("Idempotency-Key", key)).collect();
@@ -24,7 +24,7 @@ fn call(client: &Client, key: Option<&'static str>, body: Value) -> JoinHandle<A
 }
 
 /// Starts a long poll and waits until it joins the queue. Returns its task and its lease id.
-async fn in_queue(client: &Client, key: Option<&'static str>) -> (JoinHandle<Answer>, String) {
+async fn in_queue(client: &Client, key: Option<&'static str>) -> (JoinHandle<ApiResponse>, String) {
     let before = client.leases("r", "waiting").await.len();
     let call = call(client, key, json!({"wait_ms": 60_000, "hold_ms": 30_000}));
     let last = eventually("it is in the queue", || async {
@@ -45,15 +45,15 @@ async fn create(client: &Client, resource: Value) {
 
 /// Starts a node whose resource has one slot and a `claim_ms` of [`CLAIM`]. Also returns the id of
 /// the lease that holds the slot.
-async fn node() -> (NodeInside, String) {
-    let node = NodeInside::start().await;
+async fn node() -> (InProcessNode, String) {
+    let node = InProcessNode::start().await;
     let resource = json!({"limits": concurrency(1), "queue": {"claim_ms": CLAIM.as_millis()}});
     create(&node.client, resource).await;
     let held = node.client.granted("r", json!({"ttl_ms": 900_000})).await.id();
     (node, held)
 }
 
-async fn release(client: &Client, id: &str) -> Answer {
+async fn release(client: &Client, id: &str) -> ApiResponse {
     client.call(Method::POST, &format!("/v1/leases/{id}/release"), &[], None).await
 }
 
@@ -111,7 +111,7 @@ async fn a_disconnected_waiter_with_a_key_delays_the_next_by_at_most_claim_ms() 
     let cost = freed.elapsed();
     assert!(cost >= CLAIM / 2 && cost < CLAIM + MARGIN, "it cost the next one {cost:?}");
     assert_eq!(client.lease(id).await.is(200).str("state"), "lapsed");
-    let again = client.keyed(ACQUIRE, "dead", json!({"wait_ms": 60_000})).await;
+    let again = client.post_idempotent(ACQUIRE, "dead", json!({"wait_ms": 60_000})).await;
     assert_eq!(again.problem(410, "lease-ended").str("state"), "lapsed");
     release(client, id).await.problem(410, "lease-ended");
 }
@@ -126,7 +126,7 @@ async fn a_client_that_reconnects_in_time_gets_its_grant() {
     release(client, &held).await.is(200);
     eventually("it is granted", || async { client.leases("r", "held").await.first().cloned() })
         .await;
-    let back = client.keyed(ACQUIRE, "back", json!({"wait_ms": 60_000})).await;
+    let back = client.post_idempotent(ACQUIRE, "back", json!({"wait_ms": 60_000})).await;
     assert_eq!(back.is(200).id(), id);
     stays_held(client, &id).await;
 }
@@ -168,7 +168,8 @@ async fn a_duplicate_request_that_disconnects_does_not_release_the_lease() {
     let (node, held) = node().await;
     let client = &node.client;
     release(client, &held).await.is(200);
-    let id = client.keyed(ACQUIRE, "shared", json!({"ttl_ms": 60_000})).await.is(200).id();
+    let id =
+        client.post_idempotent(ACQUIRE, "shared", json!({"ttl_ms": 60_000})).await.is(200).id();
     for delay_us in (0..60).map(|n| n * 100) {
         let second = call(client, Some("shared"), json!({"ttl_ms": 60_000}));
         tokio::time::sleep(Duration::from_micros(delay_us)).await;
@@ -199,7 +200,7 @@ async fn disconnected_requests_without_a_key_leave_no_lease() {
 /// A lapsed lease is refunded, because its work never ran.
 #[tokio::test]
 async fn a_lapsed_lease_costs_no_tokens() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let mut limits = concurrency(1);
     limits["tpm"] = rate(100, 600_000)["tpm"].clone();

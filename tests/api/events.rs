@@ -227,12 +227,20 @@ async fn a_stream_interrupted_before_its_first_event_loses_nothing() {
 #[tokio::test]
 async fn rejects_invalid_filters_and_cursors() {
     let node = node_with(concurrency(1)).await;
-    node.client.get("/v1/events?kinds=grant").await.problem(400, "bad-request").says(&["granted"]);
+    node.client
+        .get("/v1/events?kinds=grant")
+        .await
+        .problem(400, "bad-request")
+        .assert_detail(&["granted"]);
     node.client.get("/v1/events?resource=a%20b").await.problem(400, "bad-request");
     node.client.get("/v1/events?resource=nobody").await.problem(404, "resource-not-found");
     let mars = node.client.get("/v1/events?region=mars").await;
-    mars.problem(400, "bad-request").says(&["mars", "local", "global"]);
-    node.client.get("/v1/events?since=1").await.problem(400, "bad-request").says(&["since"]);
+    mars.problem(400, "bad-request").assert_detail(&["mars", "local", "global"]);
+    node.client
+        .get("/v1/events?since=1")
+        .await
+        .problem(400, "bad-request")
+        .assert_detail(&["since"]);
 
     for id in ["7", "local:1", "local:x:1"] {
         let request = bare_client().get(format!("{}/v1/events", node.url()));

@@ -4,11 +4,11 @@ use serde_json::json;
 
 use super::requests::start_long_poll;
 use crate::harness::billing::rest_of_day;
-use crate::harness::{NodeInside, concurrency, eventually};
+use crate::harness::{InProcessNode, concurrency, eventually};
 
 #[tokio::test]
 async fn a_reserved_daily_quota_is_waited_for_and_a_spent_one_is_not() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let zone = if rest_of_day().as_secs() > 3_600 { "UTC" } else { "Asia/Tokyo" };
     let limits = json!({"day": {"kind": "rate", "quota": 100, "period": "day", "time_zone": zone}});
@@ -30,7 +30,7 @@ async fn a_reserved_daily_quota_is_waited_for_and_a_spent_one_is_not() {
     client.release(&waiter.await.unwrap().is(200).id()).await.is(200);
 
     let rejected = client.acquire("r", body.clone()).await;
-    rejected.problem(429, "limit-exceeded").says(&["within its wait", "day"]);
+    rejected.problem(429, "limit-exceeded").assert_detail(&["within its wait", "day"]);
     assert!(rejected.u64("retry_after_ms") > 600_000);
     client.patch("/v1/resources/r", json!({"queue": {"fail_fast": false}})).await.is(200);
     client.waiting("r", body).await;
@@ -38,7 +38,7 @@ async fn a_reserved_daily_quota_is_waited_for_and_a_spent_one_is_not() {
 
 #[tokio::test]
 async fn a_pause_rejects_only_the_waits_that_it_outlasts() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client
         .define(
@@ -51,7 +51,7 @@ async fn a_pause_rejects_only_the_waits_that_it_outlasts() {
         .acquire("r", json!({"wait_ms": 60_000}))
         .await
         .problem(429, "paused")
-        .says(&["longer than"]);
-    client.acquire("r", json!({})).await.problem(429, "paused").says(&["wait_ms is 0"]);
+        .assert_detail(&["longer than"]);
+    client.acquire("r", json!({})).await.problem(429, "paused").assert_detail(&["wait_ms is 0"]);
     client.waiting("r", json!({"wait_ms": 180_000})).await;
 }

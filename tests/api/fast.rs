@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use crate::harness::{Client, NodeInside, concurrency, eventually, rate};
+use crate::harness::{Client, InProcessNode, concurrency, eventually, rate};
 
 const HOUR_MS: u64 = 3_600_000;
 const ACQUIRE: &str = "/v1/resources/r/acquire";
 
-async fn fast_node(limits: Value) -> NodeInside {
-    let node = NodeInside::start().await;
+async fn fast_node(limits: Value) -> InProcessNode {
+    let node = InProcessNode::start().await;
     let created = node.client.create_fast("r", json!({"limits": limits})).await;
     assert_eq!(created.str("grants"), "fast");
     node
@@ -71,8 +71,11 @@ async fn a_retry_gets_the_lease_of_its_fast_grant() {
     let (client, attempts) = (&node.client, Cell::new(0));
     eventually("a grant is fast", || async {
         let key = format!("job-{}", attempts.replace(attempts.get() + 1));
-        let first = client.keyed(ACQUIRE, &key, json!({})).await;
-        assert_eq!(client.keyed(ACQUIRE, &key, json!({})).await.is(200).id(), first.is(200).id());
+        let first = client.post_idempotent(ACQUIRE, &key, json!({})).await;
+        assert_eq!(
+            client.post_idempotent(ACQUIRE, &key, json!({})).await.is(200).id(),
+            first.is(200).id()
+        );
         (first.body["fast"] == true).then_some(())
     })
     .await;
@@ -131,7 +134,7 @@ async fn the_instances_of_a_fast_template_are_fast() {
 
 #[tokio::test]
 async fn only_its_api_key_can_release_a_fast_grant() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     node.client.create_fast("r", json!({"limits": concurrency(1_000)})).await;
     let (owner, other) = (key_for_r(&node.client).await, key_for_r(&node.client).await);
     let id = owner.granted_fast("r", json!({})).await.id();
@@ -143,7 +146,7 @@ async fn only_its_api_key_can_release_a_fast_grant() {
 
 #[tokio::test]
 async fn an_administrator_can_release_a_fast_grant_at_once() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     node.client.create_fast("r", json!({"limits": concurrency(1_000)})).await;
     let owner = key_for_r(&node.client).await;
     for _ in 0..20 {
@@ -154,7 +157,7 @@ async fn an_administrator_can_release_a_fast_grant_at_once() {
 
 #[tokio::test]
 async fn a_resource_that_cannot_be_fast_says_why() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let limit = |quota, window_ms| json!({"kind": "rate", "quota": quota, "window_ms": window_ms});
     let slots = |quota| json!({"kind": "concurrency", "quota": quota});
     let cases = [
@@ -174,7 +177,7 @@ async fn a_resource_that_cannot_be_fast_says_why() {
         assert_eq!(stats.body["limits"]["b"]["warning"], Value::Null);
 
         client.create_fast(&format!("{name}b"), json!({"limits": {"b": enough}})).await;
-        client.granted_fast_alone(&format!("{name}b"), json!({})).await;
+        client.granted_fast_refunding_others(&format!("{name}b"), json!({})).await;
     }
 }
 
@@ -204,9 +207,9 @@ async fn settings_that_blocks_cannot_reserve_are_rejected() {
         json!({"lanes": {"a": {"reserve": {"tpm": 10}}}}),
     ] {
         let response = client.patch("/v1/resources/r", change).await;
-        response.problem(422, "invalid-resource").says(&["grants"]);
+        response.problem(422, "invalid-resource").assert_detail(&["grants"]);
     }
     let response = client.patch("/v1/resources/r", json!({"grants": "quick"})).await;
-    response.is(400).says(&["grants", "committed", "fast"]);
+    response.is(400).assert_detail(&["grants", "committed", "fast"]);
     assert_eq!(client.get("/v1/resources/r").await.is(200).u64("version"), 1);
 }

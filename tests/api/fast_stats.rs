@@ -7,18 +7,18 @@ use ratequeue_api::event::EventType;
 use serde_json::json;
 
 use super::metrics::{sample, samples};
-use crate::harness::{NodeInside, concurrency, eventually, roomy};
+use crate::harness::{InProcessNode, concurrency, eventually, large_limits};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn stats_and_events_show_fast_grants() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let typed = Client::new(&node.url(), None, PATIENCE).unwrap();
     let mut events = typed.events_of_kinds(&EventsRequest::default(), &[EventType::Granted]);
     assert!(matches!(events.next_detail().await.unwrap(), StreamMessage::Ready(_)));
-    node.client.create_fast("r", roomy()).await;
-    let lease = node.client.granted_fast_alone("r", json!({"load": 7})).await;
+    node.client.create_fast("r", large_limits()).await;
+    let lease = node.client.granted_fast_refunding_others("r", json!({"load": 7})).await;
 
     let stats = eventually("the grant is settled", || async {
         let stats = node.client.stats("r").await;
@@ -46,15 +46,15 @@ async fn stats_and_events_show_fast_grants() {
 
 #[tokio::test]
 async fn metrics_count_fast_grants_by_resource_or_template() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
-    client.create_fast("r", roomy()).await;
+    client.create_fast("r", large_limits()).await;
     client.create("plain", concurrency(1)).await;
     let template = json!({"match": "user:*", "grants": "fast", "limits": concurrency(100)});
     client.put("/v1/templates/users", template).await.is(201);
     client.granted("plain", json!({})).await;
     for name in ["r", "user:1", "user:2"] {
-        client.granted_fast_alone(name, json!({})).await;
+        client.granted_fast_refunding_others(name, json!({})).await;
     }
     client.granted("r", json!({"load": 0})).await;
     eventually("the last instance is tracked", || async {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::metrics::samples;
 use super::requests::{node_with, wait_for_state};
-use crate::harness::{Client, NodeInside, bare_client, concurrency, eventually, rate};
+use crate::harness::{Client, InProcessNode, bare_client, concurrency, eventually, rate};
 
 const PAUSE: &str = "/v1/resources/r/pause";
 const RESUME: &str = "/v1/resources/r/resume";
@@ -31,7 +31,7 @@ async fn a_pause_queues_waiters_and_rejects_the_rest_until_it_is_resumed() {
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
 
-    let paused = client.keyed(PAUSE, "p", json!({"reason": "maintenance"})).await;
+    let paused = client.post_idempotent(PAUSE, "p", json!({"reason": "maintenance"})).await;
     assert_eq!(paused.is(200).body["paused"], json!({"reason": "maintenance", "cause": "manual"}));
     assert_eq!(paused.u64("version"), 1);
     assert_eq!(client.stats("r").await["paused"], paused.body["paused"]);
@@ -48,7 +48,7 @@ async fn a_pause_queues_waiters_and_rejects_the_rest_until_it_is_resumed() {
     assert!(client.post(RESUME, json!({})).await.is(200).body.get("paused").is_none());
     wait_for_state(client, items[1]["id"].as_str().unwrap(), "held").await;
     // A retry of the pause must not pause the resource again.
-    client.keyed(PAUSE, "p", json!({"reason": "maintenance"})).await.is(200);
+    client.post_idempotent(PAUSE, "p", json!({"reason": "maintenance"})).await.is(200);
     client.granted("r", json!({})).await;
 
     let timed = client.post(PAUSE, json!({"for_ms": 200})).await;
@@ -66,7 +66,7 @@ async fn bad_pauses_and_reports_are_rejected_with_their_cause() {
         (json!({"reason": "x".repeat(257)}), "reason"),
         (json!({"until": 1}), "until"),
     ] {
-        client.post(PAUSE, body).await.problem(400, "bad-request").says(&[word]);
+        client.post(PAUSE, body).await.problem(400, "bad-request").assert_detail(&[word]);
     }
     client.post("/v1/resources/none/pause", json!({})).await.problem(404, "resource-not-found");
 
@@ -79,8 +79,12 @@ async fn bad_pauses_and_reports_are_rejected_with_their_cause() {
         (json!({"observed": {"tpm": {"remaining": -1}}}), "remaining"),
         (json!({"observed": {"tpm": {"remaining": 1, "reset": 1}}}), "reset"),
     ] {
-        client.extend(&id, body.clone()).await.problem(400, "bad-request").says(&[word]);
-        client.post(&release_path(&id), body).await.problem(400, "bad-request").says(&[word]);
+        client.extend(&id, body.clone()).await.problem(400, "bad-request").assert_detail(&[word]);
+        client
+            .post(&release_path(&id), body)
+            .await
+            .problem(400, "bad-request")
+            .assert_detail(&[word]);
     }
     assert_eq!(client.lease(&id).await.str("state"), "held");
 }
@@ -136,7 +140,7 @@ async fn a_misspelled_dimension_keeps_its_charge_and_is_reported_everywhere() {
 
 #[tokio::test]
 async fn a_request_limit_without_a_cost_gets_a_warning() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let limit = &rate(400, 60_000)["tpm"];
     let created = client.create("r", json!({"rpm": limit, "tpm": limit})).await;
@@ -146,7 +150,7 @@ async fn a_request_limit_without_a_cost_gets_a_warning() {
         .acquire("r", json!({"load": 401}))
         .await
         .problem(422, "load-exceeds-capacity")
-        .says(&["cost"]);
+        .assert_detail(&["cost"]);
 
     for (patch, has_warning) in [
         (json!({"rpm": {"quota": 500}}), false),
@@ -161,7 +165,7 @@ async fn a_request_limit_without_a_cost_gets_a_warning() {
 
 #[tokio::test]
 async fn a_cost_that_reads_like_a_unit_gets_a_warning() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     for (cost, advice) in [
         ("requests", Some(r#""cost": "one""#)),
         ("tokens", Some(r#""cost": "load""#)),
@@ -209,7 +213,7 @@ async fn a_limit_whose_dimension_no_load_names_gets_a_warning() {
 
 #[tokio::test]
 async fn a_patch_that_sets_a_quota_without_its_burst_gets_a_warning() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let bucket = json!({
         "kind": "rate", "algorithm": "token_bucket", "quota": 90_000, "window_ms": 60_000, "burst": 3600,
     });
@@ -236,7 +240,7 @@ async fn a_patch_that_sets_a_quota_without_its_burst_gets_a_warning() {
 
 #[tokio::test]
 async fn new_settings_are_stored_and_hidden_inside_a_limit_at_their_default() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let tpm = json!({
         "kind": "rate", "algorithm": "token_bucket", "quota": 1000, "window_ms": HOUR_MS,
@@ -256,7 +260,11 @@ async fn new_settings_are_stored_and_hidden_inside_a_limit_at_their_default() {
     assert_eq!(patched.is(200).body["feedback"], json!({"max_pause_ms": 0, "headroom_percent": 4}));
     assert!(patched.body["limits"]["tpm"].get("overdraft").is_none());
     let too_much = json!({"feedback": {"headroom_percent": 51}});
-    client.patch("/v1/resources/r", too_much).await.problem(400, "bad-request").says(&["0 to 50"]);
+    client
+        .patch("/v1/resources/r", too_much)
+        .await
+        .problem(400, "bad-request")
+        .assert_detail(&["0 to 50"]);
 }
 
 /// Reads an event stream up to the first event of this kind.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::{Client, NodeInside, concurrency, eventually, until};
+use crate::harness::{Client, InProcessNode, concurrency, eventually, sleep_until};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
@@ -13,15 +13,15 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 const GIVEN_UP: Duration = Duration::from_secs(25);
 
 /// Starts a long poll, which stays open until it gets a response or is aborted.
-fn attached(client: &Client, key: &str) -> JoinHandle<crate::harness::Answer> {
+fn attached(client: &Client, key: &str) -> JoinHandle<crate::harness::ApiResponse> {
     let (client, key) = (client.clone(), key.to_owned());
     tokio::spawn(async move {
-        client.keyed(ACQUIRE, &key, json!({"wait_ms": 60_000, "hold_ms": 30_000})).await
+        client.post_idempotent(ACQUIRE, &key, json!({"wait_ms": 60_000, "hold_ms": 30_000})).await
     })
 }
 
 /// Starts a long poll and waits until it joins the queue. Returns its task and its lease id.
-async fn in_queue(client: &Client, key: &str) -> (JoinHandle<crate::harness::Answer>, String) {
+async fn in_queue(client: &Client, key: &str) -> (JoinHandle<crate::harness::ApiResponse>, String) {
     let before = client.leases("r", "waiting").await.len();
     let call = attached(client, key);
     let last = eventually("it is in the queue", || async {
@@ -36,8 +36,8 @@ async fn state(client: &Client, id: &str) -> Option<Value> {
     waiting.iter().find(|lease| lease["id"] == id).cloned()
 }
 
-async fn node() -> NodeInside {
-    let node = NodeInside::start().await;
+async fn node() -> InProcessNode {
+    let node = InProcessNode::start().await;
     node.client.create("r", concurrency(1)).await;
     node.client.granted("r", json!({"ttl_ms": 900_000})).await;
     node
@@ -53,7 +53,7 @@ async fn a_disconnected_waiter_is_cancelled_unless_it_reconnects() {
     let (away, away_id) = in_queue(client, "away").await;
 
     // Let the long polls run for a while, so that their last keepalive may be some seconds old.
-    until(Instant::now() + Duration::from_millis(4500)).await;
+    sleep_until(Instant::now() + Duration::from_millis(4500)).await;
     for call in [&gone, &back, &looking, &away] {
         call.abort();
     }
@@ -62,17 +62,19 @@ async fn a_disconnected_waiter_is_cancelled_unless_it_reconnects() {
     // One client keeps polling by its idempotency key, and another by its lease id.
     let asking = async {
         for _ in 0..4 {
-            until(Instant::now() + Duration::from_secs(5)).await;
-            let again =
-                client.keyed(ACQUIRE, "back", json!({"wait_ms": 60_000, "hold_ms": 0})).await;
+            sleep_until(Instant::now() + Duration::from_secs(5)).await;
+            let again = client
+                .post_idempotent(ACQUIRE, "back", json!({"wait_ms": 60_000, "hold_ms": 0}))
+                .await;
             assert_eq!(again.is(202).id(), back_id);
             assert_eq!(client.lease(&looking_id).await.is(200).str("state"), "waiting");
         }
     };
     // A third client reconnects only once, late in the keepalive period.
     let returning = async {
-        until(hung_up + KEEPALIVE - Duration::from_secs(4)).await;
-        let again = client.keyed(ACQUIRE, "away", json!({"wait_ms": 60_000, "hold_ms": 0})).await;
+        sleep_until(hung_up + KEEPALIVE - Duration::from_secs(4)).await;
+        let again =
+            client.post_idempotent(ACQUIRE, "away", json!({"wait_ms": 60_000, "hold_ms": 0})).await;
         assert!(hung_up.elapsed() < KEEPALIVE, "the test itself was too slow");
         assert_eq!(again.is(202).id(), away_id, "it came back within {KEEPALIVE:?}");
     };
@@ -87,7 +89,8 @@ async fn a_disconnected_waiter_is_cancelled_unless_it_reconnects() {
     assert!(given_up < GIVEN_UP, "{given_up:?}");
 
     assert_eq!(client.lease(&gone_id).await.is(200).str("state"), "cancelled");
-    let again = client.keyed(ACQUIRE, "gone", json!({"wait_ms": 60_000, "hold_ms": 0})).await;
+    let again =
+        client.post_idempotent(ACQUIRE, "gone", json!({"wait_ms": 60_000, "hold_ms": 0})).await;
     assert_eq!(again.problem(410, "lease-ended").str("state"), "cancelled");
     assert_eq!(state(client, &back_id).await.unwrap()["position"], 1, "those behind have moved up");
 }
@@ -104,7 +107,7 @@ async fn a_connected_waiter_keeps_its_position() {
         tokio::spawn(async move { client.get(&path).await })
     };
     let start = Instant::now();
-    until(start + Duration::from_secs(21)).await;
+    sleep_until(start + Duration::from_secs(21)).await;
     let line = client.leases("r", "waiting").await;
     assert_eq!(line.len(), 2, "both still wait");
 

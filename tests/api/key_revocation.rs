@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::harness::{Client, NodeInside, bare_client, concurrency, eventually};
+use crate::harness::{Client, InProcessNode, bare_client, concurrency, eventually};
 
 /// Creates a key with this scope on every resource. Returns its id and its secret.
 async fn key(admin: &Client, action: &str) -> (String, String) {
@@ -24,7 +24,7 @@ async fn revoke(admin: &Client, id: &str) {
 
 #[tokio::test]
 async fn a_key_revoked_while_the_body_is_sent_is_rejected() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let (id, key) = key(&node.client, "cluster").await;
     let body = r#"{"name": "thief", "scopes": [{"action": "cluster"}]}"#;
     let head = format!(
@@ -47,7 +47,7 @@ async fn a_key_revoked_while_the_body_is_sent_is_rejected() {
 
 #[tokio::test]
 async fn an_event_stream_ends_when_its_key_is_revoked() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let (id, key) = key(&node.client, "read").await;
     let url = format!("{}/v1/events", node.url());
     let stream = bare_client().get(url).bearer_auth(key).send().await.unwrap();
@@ -59,7 +59,7 @@ async fn an_event_stream_ends_when_its_key_is_revoked() {
 
 #[tokio::test]
 async fn a_waiter_gets_no_grant_after_its_key_is_revoked() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     admin.create("r", concurrency(1)).await;
     let held = admin.granted("r", json!({})).await.id();
@@ -81,7 +81,7 @@ async fn a_waiter_gets_no_grant_after_its_key_is_revoked() {
 /// The grant of a disconnected client must lapse, even if a read-only key polls its lease.
 #[tokio::test]
 async fn a_read_only_key_does_not_claim_a_grant() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     let short = json!({"limits": concurrency(1), "queue": {"claim_ms": 1_000}});
     admin.put("/v1/resources/r", short).await.is(201);
@@ -89,7 +89,7 @@ async fn a_read_only_key_does_not_claim_a_grant() {
     let caller = admin.clone();
     let call = tokio::spawn(async move {
         let body = json!({"wait_ms": 60_000, "ttl_ms": 600_000});
-        caller.keyed("/v1/resources/r/acquire", "job-1", body).await
+        caller.post_idempotent("/v1/resources/r/acquire", "job-1", body).await
     });
     let waits = async || admin.leases("r", "waiting").await.pop();
     let gone = eventually("it waits", waits).await["id"].as_str().unwrap().to_owned();
@@ -109,11 +109,11 @@ async fn a_read_only_key_does_not_claim_a_grant() {
 
 #[tokio::test]
 async fn the_last_permanent_admin_key_cannot_be_revoked() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     let own = admin.get("/v1/keys/self").await.str("id").to_owned();
     let refused = admin.delete(&format!("/v1/keys/{own}")).await;
-    refused.problem(403, "forbidden").says(&["Create another one first"]);
+    refused.problem(403, "forbidden").assert_detail(&["Create another one first"]);
     let expiring = json!({"name": "k", "scopes": [{"action": "cluster"}], "expires_in_ms": 1_000});
     let expiring = admin.with_key(admin.post("/v1/keys", expiring).await.str("key"));
     let has_expired = async || (expiring.get("/v1/keys/self").await.status == 401).then_some(());
@@ -130,7 +130,7 @@ async fn the_last_permanent_admin_key_cannot_be_revoked() {
 /// browser's access to the node.
 #[tokio::test]
 async fn rejects_cross_origin_requests() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     node.client.create("r", concurrency(1)).await;
     let acquire = async |headers: &[(&str, &str)]| {
         node.client.call(Method::POST, "/v1/resources/r/acquire", headers, None).await

@@ -6,7 +6,7 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Client, NodeInside, bare_client, eventually};
+use crate::harness::{ApiResponse, Client, InProcessNode, bare_client, eventually};
 
 /// The page with the table of scopes. A unit test keeps that table equal to the routes.
 const API: &str = include_str!("../../docs/reference/api-keys.md");
@@ -20,7 +20,11 @@ struct Caller {
     scopes: Vec<(&'static str, &'static str)>,
 }
 
-async fn create(admin: &Client, scopes: &[(&str, &str)], expires_in_ms: Option<u64>) -> Answer {
+async fn create(
+    admin: &Client,
+    scopes: &[(&str, &str)],
+    expires_in_ms: Option<u64>,
+) -> ApiResponse {
     let scopes: Vec<Value> = scopes
         .iter()
         .map(|(action, pattern)| json!({"action": action, "resources": [pattern]}))
@@ -107,7 +111,7 @@ fn refusal(needs: &str, caller: &Caller) -> Option<u16> {
 
 #[tokio::test]
 async fn every_route_enforces_its_documented_scope() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     admin.create("a1", json!({"slots": {"kind": "concurrency", "quota": 1000}})).await;
     let callers = callers(admin).await;
@@ -184,7 +188,7 @@ async fn of_lease(
 
 #[tokio::test]
 async fn a_key_has_its_own_leases_and_idempotency_keys() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     admin.create("openai-eu", json!({"slots": {"kind": "concurrency", "quota": 10}})).await;
     admin.create("azure", json!({"slots": {"kind": "concurrency", "quota": 10}})).await;
@@ -195,10 +199,10 @@ async fn a_key_has_its_own_leases_and_idempotency_keys() {
     let (one, other) = (worker().await, worker().await);
 
     let path = "/v1/resources/openai-eu/acquire";
-    let mine = one.keyed(path, "job-1", json!({})).await;
+    let mine = one.post_idempotent(path, "job-1", json!({})).await;
     mine.is(200);
-    assert_eq!(one.keyed(path, "job-1", json!({})).await.body["id"], mine.body["id"]);
-    let theirs = other.keyed(path, "job-1", json!({})).await;
+    assert_eq!(one.post_idempotent(path, "job-1", json!({})).await.body["id"], mine.body["id"]);
+    let theirs = other.post_idempotent(path, "job-1", json!({})).await;
     theirs.is(200);
     assert_ne!(theirs.body["id"], mine.body["id"], "another key, another request");
 
@@ -217,7 +221,7 @@ async fn a_key_has_its_own_leases_and_idempotency_keys() {
 
 #[tokio::test]
 async fn lists_series_and_events_show_only_readable_resources() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     for name in ["a1", "a2", "b1", "c1"] {
         admin.create(name, json!({"slots": {"kind": "concurrency", "quota": 10}})).await;
@@ -250,7 +254,7 @@ async fn lists_series_and_events_show_only_readable_resources() {
 
 #[tokio::test]
 async fn a_rotated_secret_stays_valid_until_the_overlap_ends() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     let made = create(admin, &[("read", "*")], None).await;
     let (id, old) = (text(&made.body["id"]), admin.with_key(&text(&made.body["key"])));
@@ -275,7 +279,7 @@ async fn a_rotated_secret_stays_valid_until_the_overlap_ends() {
 
 #[tokio::test]
 async fn a_key_is_limited_to_its_request_rate() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let body = json!({"name": "slow", "scopes": [{"action": "read"}], "requests_per_s": 3});
     let made = node.client.post("/v1/keys", body).await;
     let slow = node.client.with_key(&text(&made.body["key"]));
@@ -294,7 +298,7 @@ async fn a_key_is_limited_to_its_request_rate() {
 
 #[tokio::test]
 async fn metrics_can_be_open_to_all() {
-    let node = NodeInside::with_open_metrics().await;
+    let node = InProcessNode::with_open_metrics().await;
     let nobody = Client::new(node.url());
     nobody.get("/metrics").await.is(200);
     nobody.get("/v1/resources").await.problem(401, "unauthenticated");
@@ -302,7 +306,7 @@ async fn metrics_can_be_open_to_all() {
 
 #[tokio::test]
 async fn a_throttled_key_keeps_and_releases_its_leases() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     node.client.create("r", json!({"slots": {"kind": "concurrency", "quota": 100}})).await;
     let body = json!({"name": "slow", "scopes": [{"action": "acquire"}], "requests_per_s": 1});
     let worker = node.client.with_key(node.client.post("/v1/keys", body).await.str("key"));
@@ -324,7 +328,7 @@ async fn a_throttled_key_keeps_and_releases_its_leases() {
 
 #[tokio::test]
 async fn an_unsupported_method_is_405_for_any_key() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let worker =
         node.client.with_key(create(&node.client, &[("acquire", "*")], None).await.str("key"));
     let response = worker.get("/v1/resources/r/acquire").await;
@@ -333,7 +337,7 @@ async fn an_unsupported_method_is_405_for_any_key() {
 
 #[tokio::test]
 async fn the_stream_limit_of_a_key_is_named() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let made = create(&node.client, &[("read", "*")], None).await;
     let (http, mut streams) = (bare_client(), Vec::new());
     for _ in 0..192 {
@@ -341,12 +345,12 @@ async fn the_stream_limit_of_a_key_is_named() {
         streams.push(request.send().await.unwrap().error_for_status().unwrap());
     }
     let rejected = node.client.with_key(made.str("key")).get("/v1/events").await;
-    rejected.problem(429, "too-many-requests").says(&["API key has 192 event streams"]);
+    rejected.problem(429, "too-many-requests").assert_detail(&["API key has 192 event streams"]);
 }
 
 #[tokio::test]
 async fn accepts_a_key_in_the_x_api_key_header() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let made = create(&node.client, &[("read", "*")], None).await;
     let (client, key) = (Client::new(node.url()), made.str("key"));
     let bearer = format!("Bearer {key}");

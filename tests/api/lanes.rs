@@ -6,12 +6,12 @@ use ratequeue_api::client::{self, EventsRequest, StreamMessage};
 use serde_json::{Value, json};
 
 use super::metrics::{sample, samples};
-use crate::harness::{Client, NodeInside, concurrency, eventually, rate};
+use crate::harness::{Client, InProcessNode, concurrency, eventually, rate};
 
 const HOUR_MS: u64 = 3_600_000;
 
-async fn node_with_lanes(limits: Value, lanes: Value) -> NodeInside {
-    let node = NodeInside::start().await;
+async fn node_with_lanes(limits: Value, lanes: Value) -> InProcessNode {
+    let node = InProcessNode::start().await;
     node.client.put("/v1/resources/r", json!({"limits": limits, "lanes": lanes})).await.is(201);
     node
 }
@@ -122,21 +122,25 @@ async fn invalid_lanes_are_rejected_by_field() {
         (json!({"b c": {}}), 400, "lanes.b c"),
     ] {
         let put = json!({"limits": rate(100, HOUR_MS), "lanes": lanes});
-        client.put("/v1/resources/r", put).await.is(status).says(&[field]);
-        client.patch("/v1/resources/r", json!({"lanes": lanes})).await.is(status).says(&[field]);
+        client.put("/v1/resources/r", put).await.is(status).assert_detail(&[field]);
+        client
+            .patch("/v1/resources/r", json!({"lanes": lanes}))
+            .await
+            .is(status)
+            .assert_detail(&[field]);
     }
     let lower = json!({"limits": {"tpm": {"quota": 59}}});
     client
         .patch("/v1/resources/r", lower)
         .await
         .problem(422, "invalid-resource")
-        .says(&["reserve"]);
+        .assert_detail(&["reserve"]);
     for lane in ["", "*", "a b", &"x".repeat(129)] {
         client
             .acquire("r", json!({"lane": lane}))
             .await
             .problem(400, "bad-request")
-            .says(&["lane"]);
+            .assert_detail(&["lane"]);
     }
     assert_eq!(client.get("/v1/resources/r").await.body, before);
     assert_eq!(client.stats("r").await["held"], 0);

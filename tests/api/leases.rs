@@ -8,7 +8,7 @@ use super::requests::{
     GRANTED, VIEW, WAITING, acquire_with_key, just_under, node_with, start_long_poll,
     wait_for_state,
 };
-use crate::harness::{Answer, concurrency, eventually, rate};
+use crate::harness::{ApiResponse, concurrency, eventually, rate};
 
 #[tokio::test]
 async fn get_shows_the_lease_in_each_state() {
@@ -16,7 +16,7 @@ async fn get_shows_the_lease_in_each_state() {
     let client = &node.client;
     let asked =
         json!({"load": 7, "priority": 3, "metadata": {"job": "42", "": "x"}, "ttl_ms": 5000});
-    let same = |view: &Answer| {
+    let same = |view: &ApiResponse| {
         let shown =
             (view.body["load"].clone(), view.u64("priority"), view.body["metadata"].clone());
         assert_eq!(shown, (json!(7), 3, json!({"job": "42", "": "x"})));

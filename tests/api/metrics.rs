@@ -1,6 +1,6 @@
 //! `GET /metrics`.
 
-use crate::harness::{NodeInside, concurrency, eventually, rate};
+use crate::harness::{InProcessNode, concurrency, eventually, rate};
 use futures::future::join_all;
 use serde_json::json;
 
@@ -28,10 +28,10 @@ pub fn sample(text: &str, name: &str, labels: &[&str]) -> f64 {
 
 #[tokio::test]
 async fn metrics_have_their_names_and_no_ids() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", concurrency(2)).await;
-    let held = client.keyed("/v1/resources/r/acquire", "secret-key", json!({})).await;
+    let held = client.post_idempotent("/v1/resources/r/acquire", "secret-key", json!({})).await;
     client.granted("r", json!({})).await;
     client.waiting("r", json!({})).await;
 
@@ -73,14 +73,14 @@ async fn metrics_have_their_names_and_no_ids() {
 }
 
 /// Creates the resources, 50 at a time.
-async fn create_all(node: &NodeInside, names: &[String]) {
+async fn create_all(node: &InProcessNode, names: &[String]) {
     for names in names.chunks(50) {
         join_all(names.iter().map(|name| node.client.create(name, concurrency(1)))).await;
     }
 }
 
 /// Waits until a sample has this name and these labels, and returns all metrics.
-async fn metrics_with(node: &NodeInside, name: &str, labels: &[&str]) -> String {
+async fn metrics_with(node: &InProcessNode, name: &str, labels: &[&str]) -> String {
     eventually(&format!("{name} has {labels:?}"), || async {
         let text = node.client.get("/metrics").await.is(200).text.clone();
         let found = samples(&text, name)
@@ -93,7 +93,7 @@ async fn metrics_with(node: &NodeInside, name: &str, labels: &[&str]) -> String 
 
 #[tokio::test]
 async fn metrics_show_remaining_capacity_refunds_and_debits() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", rate(100, 600_000)).await;
     for (load, used) in [(30, 10), (5, 8), (20, 20)] {
@@ -118,7 +118,7 @@ async fn metrics_show_remaining_capacity_refunds_and_debits() {
 
 #[tokio::test]
 async fn metrics_show_decision_and_disk_latency() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", concurrency(100)).await;
     let of = ["group=\"local\""];
@@ -145,7 +145,7 @@ async fn metrics_show_decision_and_disk_latency() {
 
 #[tokio::test]
 async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
-    let node = NodeInside::pinning(&["zzz-pinned", "not-there"]).await;
+    let node = InProcessNode::pinning(&["zzz-pinned", "not-there"]).await;
     let client = &node.client;
     let idle: Vec<String> = (0..1_004).map(|n| format!("idle-{n:04}")).collect();
     create_all(&node, &idle).await;
@@ -200,7 +200,7 @@ async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
 
 #[tokio::test]
 async fn metrics_list_the_busiest_and_the_fullest_instances_of_each_template() {
-    let node = NodeInside::pinning(&["user:pinned"]).await;
+    let node = InProcessNode::pinning(&["user:pinned"]).await;
     let client = &node.client;
     for name in ["user", "vendor"] {
         client
@@ -242,7 +242,7 @@ async fn metrics_list_the_busiest_and_the_fullest_instances_of_each_template() {
 
 #[tokio::test]
 async fn metrics_list_a_budget_that_runs_out_before_saturated_instances() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let limits = json!({
         "hour": {"kind": "rate", "quota": 100, "window_ms": 3_600_000, "cost": "input"},
         "day": {"kind": "rate", "quota": 100, "window_ms": 86_400_000, "cost": "output"},
@@ -261,7 +261,7 @@ async fn metrics_list_a_budget_that_runs_out_before_saturated_instances() {
 
 #[tokio::test]
 async fn metrics_list_low_budgets_beside_exhausted_ones_and_other_templates() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     for name in ["tenant", "user"] {
         let template = json!({"match": format!("{name}:*"), "limits": rate(1_000, 86_400_000)});
         node.client.define(name, template).await;

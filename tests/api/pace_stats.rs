@@ -8,7 +8,7 @@ use ratequeue_limiter::caps::OPEN_QUOTA;
 use serde_json::{Value, json};
 
 use super::metrics::samples;
-use crate::harness::{Client, NodeInside, bare_client, eventually};
+use crate::harness::{Client, InProcessNode, bare_client, eventually};
 
 async fn put(client: &Client, name: &str, quota: u64, adaptive: bool) {
     let tpm =
@@ -31,7 +31,7 @@ async fn tpm(client: &Client, name: &str) -> Value {
 
 #[tokio::test]
 async fn utilization_is_relative_to_the_pace() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     put(client, "r", 90_000, true).await;
     let fields: Vec<String> = tpm(client, "r").await.as_object().unwrap().keys().cloned().collect();
@@ -64,7 +64,7 @@ async fn utilization_is_relative_to_the_pace() {
 
 #[tokio::test]
 async fn a_quota_that_differs_by_more_than_a_tenth_is_a_warning() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     for (quota, advice) in [
         (899, Some("Unless it is meant as a share")),
@@ -88,7 +88,7 @@ async fn a_quota_that_differs_by_more_than_a_tenth_is_a_warning() {
 
 #[tokio::test]
 async fn a_quota_is_open_only_on_an_adaptive_resource() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     for (name, adaptive, open) in [("adaptive", true, json!(true)), ("plain", false, Value::Null)] {
         put(&node.client, name, OPEN_QUOTA, adaptive).await;
         let stats = tpm(&node.client, name).await;
@@ -98,7 +98,7 @@ async fn a_quota_is_open_only_on_an_adaptive_resource() {
 
 #[tokio::test]
 async fn a_debit_shows_until_a_resume() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", crate::harness::rate(1000, 3_600_000)).await;
     assert_eq!(observe(client, "r", 100, 300, 1000).await["debited"], 600);
@@ -109,7 +109,7 @@ async fn a_debit_shows_until_a_resume() {
 
 #[tokio::test]
 async fn a_paced_event_reports_each_change() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     put(&node.client, "r", 90_000, true).await;
     let patience = Duration::from_secs(10);
     let reader = client::Client::new(&node.url(), None, patience).unwrap();
@@ -130,7 +130,7 @@ async fn a_paced_event_reports_each_change() {
 
 #[tokio::test]
 async fn a_pace_that_rises_without_feedback_has_a_warning() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let open = |cost| json!({"kind": "rate", "algorithm": "token_bucket", "quota": OPEN_QUOTA, "window_ms": 60_000, "cost": cost});
     let limits = json!({"rpm": open("one"), "tpm": open("load")});

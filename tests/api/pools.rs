@@ -2,16 +2,16 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Client, NodeInside, concurrency, eventually};
+use crate::harness::{ApiResponse, Client, InProcessNode, concurrency, eventually};
 
-async fn node_with_two() -> NodeInside {
-    let node = NodeInside::start().await;
+async fn node_with_two() -> InProcessNode {
+    let node = InProcessNode::start().await;
     node.client.create("a", concurrency(1)).await;
     node.client.create("b", concurrency(1)).await;
     node
 }
 
-async fn any_of(client: &Client, names: Value) -> Answer {
+async fn any_of(client: &Client, names: Value) -> ApiResponse {
     client.post("/v1/acquire", json!({"any_of": names})).await
 }
 
@@ -43,11 +43,11 @@ async fn a_waiter_keeps_its_id_and_is_charged_once() {
     let (a, b) = (client.granted("a", json!({})).await, client.granted("b", json!({})).await);
     let body =
         |hold_ms| json!({"any_of": ["a", "b"], "wait_ms": 60_000, "hold_ms": hold_ms, "lane": "x"});
-    let waiting = client.keyed("/v1/acquire", "job", body(0)).await;
+    let waiting = client.post_idempotent("/v1/acquire", "job", body(0)).await;
     assert_eq!(waiting.is(202).body["any_of"], json!(["a", "b"]));
     assert_eq!(queue_depths(client).await, [1, 1]);
 
-    let poll = client.keyed("/v1/acquire", "job", body(30_000));
+    let poll = client.post_idempotent("/v1/acquire", "job", body(30_000));
     let (held, _) = tokio::join!(poll, async { client.release(&b.id()).await });
     assert_eq!((held.is(200).id(), held.str("resource")), (waiting.id(), "b"));
     assert_eq!(held.str("lane"), "x");
@@ -67,11 +67,14 @@ async fn a_waiter_outlasts_the_deletion_of_one_resource() {
     client.granted("a", json!({})).await;
     let b = client.granted("b", json!({})).await;
     let body = json!({"any_of": ["a", "b"], "wait_ms": 60_000, "hold_ms": 0});
-    let waiting = client.keyed("/v1/acquire", "job", body.clone()).await;
+    let waiting = client.post_idempotent("/v1/acquire", "job", body.clone()).await;
     client.delete("/v1/resources/a").await.is(204);
-    assert_eq!(client.keyed("/v1/acquire", "job", body.clone()).await.is(202).id(), waiting.id());
+    assert_eq!(
+        client.post_idempotent("/v1/acquire", "job", body.clone()).await.is(202).id(),
+        waiting.id()
+    );
     client.release(&b.id()).await.is(200);
-    assert_eq!(client.keyed("/v1/acquire", "job", body).await.is(200).id(), waiting.id());
+    assert_eq!(client.post_idempotent("/v1/acquire", "job", body).await.is(200).id(), waiting.id());
 }
 
 #[tokio::test]
@@ -115,11 +118,11 @@ async fn invalid_pools_are_rejected_by_field() {
 
     let many: Vec<_> = (0..17).map(|n| format!("r{n}")).collect();
     for names in [json!([]), json!(["a"]), json!(["a", "a"]), json!(["a", "b c"]), json!(many)] {
-        any_of(client, names).await.problem(400, "bad-request").says(&["any_of"]);
+        any_of(client, names).await.problem(400, "bad-request").assert_detail(&["any_of"]);
     }
     for names in [["a", "g"], ["g", "a"]] {
         let mixed = any_of(client, json!(names)).await;
-        mixed.problem(422, "placement-mismatch").says(&["any_of", "local", "global"]);
+        mixed.problem(422, "placement-mismatch").assert_detail(&["any_of", "local", "global"]);
     }
     for names in [["a", "typo"], ["typo", "a"]] {
         let unknown = any_of(client, json!(names)).await;
@@ -130,7 +133,7 @@ async fn invalid_pools_are_rejected_by_field() {
 
 #[tokio::test]
 async fn a_key_needs_every_resource_of_a_pool() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     for name in ["a1", "a2", "b"] {
         admin.create(name, concurrency(9)).await;

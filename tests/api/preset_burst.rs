@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::NodeInside;
+use crate::harness::InProcessNode;
 
 const PATH: &str = "/v1/resources/r";
 
@@ -32,7 +32,7 @@ fn bucket(burst: Option<u64>) -> Value {
 
 #[tokio::test]
 async fn only_a_presets_own_burst_becomes_a_window_in_a_put_or_a_patch() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.put(PATH, edited(&json!({}))).await.is(201);
     for (edits, is_bounded) in [
@@ -58,7 +58,7 @@ async fn only_a_presets_own_burst_becomes_a_window_in_a_put_or_a_patch() {
 
 #[tokio::test]
 async fn a_patch_can_still_set_the_burst() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.put(PATH, edited(&json!({}))).await.is(201);
     for (change, expected, warns) in [
@@ -74,7 +74,7 @@ async fn a_patch_can_still_set_the_burst() {
 
 #[tokio::test]
 async fn turning_the_pace_off_warns_about_a_full_burst() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.put(PATH, edited(&json!({}))).await.is(201);
     for (burst, warns) in [(6000, true), (100, false)] {

@@ -1,6 +1,6 @@
 //! Request helpers and expected response fields, shared by the lease tests.
 
-use crate::harness::{Answer, Client, NodeInside, eventually};
+use crate::harness::{ApiResponse, Client, InProcessNode, eventually};
 use serde_json::{Value, json};
 
 /// The fields of a held lease.
@@ -28,15 +28,18 @@ pub fn just_under(left_ms: u64, ttl_ms: u64) -> bool {
 }
 
 /// A node with one resource, `r`.
-pub async fn node_with(limits: Value) -> NodeInside {
-    let node = NodeInside::start().await;
+pub async fn node_with(limits: Value) -> InProcessNode {
+    let node = InProcessNode::start().await;
     node.client.create("r", limits).await;
     node
 }
 
 /// Starts an acquire as a long poll, and returns once its lease is in the queue. The request in
 /// `body` must be one that has to wait.
-pub async fn start_long_poll(client: &Client, mut body: Value) -> tokio::task::JoinHandle<Answer> {
+pub async fn start_long_poll(
+    client: &Client,
+    mut body: Value,
+) -> tokio::task::JoinHandle<ApiResponse> {
     let before = client.stats("r").await["queue_depth"].as_u64().unwrap();
     if body["wait_ms"].is_null() {
         body["wait_ms"] = json!(60_000);
@@ -52,12 +55,12 @@ pub async fn start_long_poll(client: &Client, mut body: Value) -> tokio::task::J
     call
 }
 
-pub async fn acquire_with_key(client: &Client, key: &str, body: Value) -> Answer {
-    client.keyed("/v1/resources/r/acquire", key, body).await
+pub async fn acquire_with_key(client: &Client, key: &str, body: Value) -> ApiResponse {
+    client.post_idempotent("/v1/resources/r/acquire", key, body).await
 }
 
 /// Waits until a lease is in this state.
-pub async fn wait_for_state(client: &Client, id: &str, state: &str) -> Answer {
+pub async fn wait_for_state(client: &Client, id: &str, state: &str) -> ApiResponse {
     eventually(&format!("the lease is {state}"), || async {
         let lease = client.lease(id).await;
         (lease.is(200).str("state") == state).then_some(lease)

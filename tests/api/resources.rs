@@ -1,6 +1,6 @@
 //! Resource routes: put, patch, get, list and delete.
 
-use crate::harness::{Answer, Client, NodeInside, concurrency, eventually, rate};
+use crate::harness::{ApiResponse, Client, InProcessNode, concurrency, eventually, rate};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -21,21 +21,31 @@ fn example() -> Value {
     })
 }
 
-async fn put_with(client: &Client, name: &str, headers: &[(&str, &str)], body: Value) -> Answer {
+async fn put_with(
+    client: &Client,
+    name: &str,
+    headers: &[(&str, &str)],
+    body: Value,
+) -> ApiResponse {
     client.call(Method::PUT, &format!("/v1/resources/{name}"), headers, Some(body)).await
 }
 
-async fn patch_with(client: &Client, name: &str, headers: &[(&str, &str)], body: Value) -> Answer {
+async fn patch_with(
+    client: &Client,
+    name: &str,
+    headers: &[(&str, &str)],
+    body: Value,
+) -> ApiResponse {
     client.call(Method::PATCH, &format!("/v1/resources/{name}"), headers, Some(body)).await
 }
 
-async fn delete_with(client: &Client, name: &str, headers: &[(&str, &str)]) -> Answer {
+async fn delete_with(client: &Client, name: &str, headers: &[(&str, &str)]) -> ApiResponse {
     client.call(Method::DELETE, &format!("/v1/resources/{name}"), headers, None).await
 }
 
 #[tokio::test]
 async fn put_creates_then_replaces_and_shows_the_resource() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let created = node.client.put("/v1/resources/r", example()).await;
     created.is(201);
     let mut expected = example();
@@ -62,7 +72,7 @@ async fn put_creates_then_replaces_and_shows_the_resource() {
 
 #[tokio::test]
 async fn omitted_fields_get_their_defaults() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let bucket =
         json!({"kind": "rate", "algorithm": "token_bucket", "quota": 10, "window_ms": 1000});
     let limits = json!({
@@ -92,7 +102,7 @@ async fn omitted_fields_get_their_defaults() {
 
 #[tokio::test]
 async fn if_none_match_creates_only() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let only = [("If-None-Match", "*")];
     put_with(&node.client, "r", &only, json!({"limits": concurrency(1)})).await.is(201);
     let again = put_with(&node.client, "r", &only, json!({"limits": concurrency(2)})).await;
@@ -103,7 +113,7 @@ async fn if_none_match_creates_only() {
 
 #[tokio::test]
 async fn if_match_guards_put_patch_and_delete() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     let quota = |n: u64| json!({"limits": concurrency(n)});
@@ -117,7 +127,7 @@ async fn if_match_guards_put_patch_and_delete() {
     patch_with(client, "r", &[("If-Match", "\"2\"")], patch(5))
         .await
         .problem(412, "version-conflict")
-        .says(&["3"]);
+        .assert_detail(&["3"]);
     let got = client.get("/v1/resources/r").await;
     assert_eq!((got.u64("version"), &got.body["limits"]["slots"]["quota"]), (3, &json!(4)));
 
@@ -132,7 +142,7 @@ async fn if_match_guards_put_patch_and_delete() {
 
 #[tokio::test]
 async fn get_shows_the_resource_with_its_etag() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let created = node.client.put("/v1/resources/r", example()).await;
     let got = node.client.get("/v1/resources/r").await;
     got.is(200);
@@ -140,13 +150,13 @@ async fn get_shows_the_resource_with_its_etag() {
     assert_eq!(got.header("etag"), Some("\"1\""));
     assert_eq!(got.header("ratequeue-log-index"), None, "a read has no index");
     let unknown = node.client.get("/v1/resources/unknown").await;
-    unknown.problem(404, "resource-not-found").says(&["unknown"]);
+    unknown.problem(404, "resource-not-found").assert_detail(&["unknown"]);
     assert_eq!(unknown.body["resource"], "unknown");
 }
 
 #[tokio::test]
 async fn patch_is_a_json_merge_patch() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.put("/v1/resources/r", example()).await.is(201);
     let patched =
@@ -189,16 +199,16 @@ async fn patch_is_a_json_merge_patch() {
 
 #[tokio::test]
 async fn an_invalid_patch_changes_nothing() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let created = client.create("r", concurrency(1)).await;
     let last = client.patch("/v1/resources/r", json!({"limits": {"slots": null}})).await;
-    last.problem(422, "invalid-resource").says(&["limits", "1 to 16"]);
+    last.problem(422, "invalid-resource").assert_detail(&["limits", "1 to 16"]);
     let kind =
         client.patch("/v1/resources/r", json!({"limits": {"slots": {"window_ms": 5}}})).await;
-    kind.problem(422, "invalid-resource").says(&["limits.slots.window_ms"]);
+    kind.problem(422, "invalid-resource").assert_detail(&["limits.slots.window_ms"]);
     let new = client.patch("/v1/resources/r", json!({"limits": {"new": {"quota": 5}}})).await;
-    new.problem(422, "invalid-resource").says(&["limits.new.kind"]);
+    new.problem(422, "invalid-resource").assert_detail(&["limits.new.kind"]);
     let unknown =
         client.patch("/v1/resources/unknown", json!({"limits": {"slots": {"quota": 5}}})).await;
     unknown.problem(404, "resource-not-found");
@@ -207,7 +217,7 @@ async fn an_invalid_patch_changes_nothing() {
 
 #[tokio::test]
 async fn placement_cannot_be_changed() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     let body = json!({"placement": "global", "limits": concurrency(2)});
@@ -216,14 +226,14 @@ async fn placement_cannot_be_changed() {
         .put("/v1/resources/r", body)
         .await
         .problem(409, "placement-conflict")
-        .says(&["lives in local"]);
+        .assert_detail(&["lives in local"]);
 
     let body = json!({"placement": "us-east-1", "limits": concurrency(2)});
     client
         .put("/v1/resources/r", body)
         .await
         .problem(422, "invalid-resource")
-        .says(&["one of local, global"]);
+        .assert_detail(&["one of local, global"]);
 
     for placement in ["global", "us-east-1"] {
         let body = json!({"placement": placement});
@@ -231,7 +241,7 @@ async fn placement_cannot_be_changed() {
             .patch("/v1/resources/r", body)
             .await
             .problem(409, "placement-conflict")
-            .says(&["lives in local"]);
+            .assert_detail(&["lives in local"]);
     }
 
     client
@@ -242,7 +252,7 @@ async fn placement_cannot_be_changed() {
 
 #[tokio::test]
 async fn lists_page_through_all_resources_in_name_order() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let empty = client.get("/v1/resources").await;
     assert_eq!(empty.is(200).body, json!({"items": [], "next_cursor": null}));
@@ -252,7 +262,7 @@ async fn lists_page_through_all_resources_in_name_order() {
         client.create(name, concurrency(1)).await;
     }
     let all = client.get("/v1/resources").await;
-    let found = |answer: &Answer| -> Vec<String> {
+    let found = |answer: &ApiResponse| -> Vec<String> {
         let items = answer.body["items"].as_array().unwrap();
         items.iter().map(|item| item["name"].as_str().unwrap().to_owned()).collect()
     };
@@ -281,7 +291,7 @@ async fn lists_page_through_all_resources_in_name_order() {
 
 #[tokio::test]
 async fn delete_returns_204_and_then_404() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     let first = delete_with(client, "r", &[(KEY, "d")]).await;
@@ -303,7 +313,7 @@ async fn delete_returns_204_and_then_404() {
 
 #[tokio::test]
 async fn delete_rejects_waiters_and_drops_held_leases() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     let held = client.granted("r", json!({})).await;
@@ -333,7 +343,7 @@ async fn delete_rejects_waiters_and_drops_held_leases() {
 
 #[tokio::test]
 async fn retrying_a_change_with_its_key_returns_the_same_response() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let (put, patch) = ([(KEY, "put")], [(KEY, "patch")]);
     let body = json!({"limits": concurrency(1)});
@@ -357,17 +367,17 @@ async fn retrying_a_change_with_its_key_returns_the_same_response() {
     patch_with(client, "r", &put, change.clone()).await.problem(422, "idempotency-conflict");
     delete_with(client, "r", &put).await.problem(422, "idempotency-conflict");
     client
-        .keyed("/v1/resources/r/acquire", "put", json!({}))
+        .post_idempotent("/v1/resources/r/acquire", "put", json!({}))
         .await
         .problem(422, "idempotency-conflict");
-    client.keyed("/v1/resources/r/acquire", "lease", json!({})).await.is(200);
+    client.post_idempotent("/v1/resources/r/acquire", "lease", json!({})).await.is(200);
     put_with(client, "r", &[(KEY, "lease")], body).await.problem(422, "idempotency-conflict");
     assert_eq!(client.get("/v1/resources/r").await.u64("version"), 2);
 }
 
 #[tokio::test]
 async fn every_name_in_the_grammar_is_allowed() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     for name in ["A", "0", "a.b_c:d-E9", &"x".repeat(128)] {
         node.client.create(name, rate(1, 1000)).await;
         let got = node.client.get(&format!("/v1/resources/{name}")).await;
@@ -380,7 +390,7 @@ async fn every_name_in_the_grammar_is_allowed() {
 
 #[tokio::test]
 async fn changing_a_limit_keeps_its_usage() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", rate(10, 3_600_000)).await;
     client.granted("r", json!({"load": 6})).await;
@@ -394,7 +404,7 @@ async fn changing_a_limit_keeps_its_usage() {
 
 #[tokio::test]
 async fn queue_is_reserved_only_as_the_name_of_a_new_limit() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let limit = json!({"kind": "rate", "quota": 9, "window_ms": 60_000, "cost": "queue"});
     client.create("r", json!({"jobs": limit})).await;
@@ -403,13 +413,13 @@ async fn queue_is_reserved_only_as_the_name_of_a_new_limit() {
 
     client.patch("/v1/resources/r", json!({"limits": {"queue": null}})).await.is(200);
     let create = client.patch("/v1/resources/r", json!({"limits": {"queue": limit}})).await;
-    create.problem(400, "bad-request").says(&["limits.queue"]);
+    create.problem(400, "bad-request").assert_detail(&["limits.queue"]);
 }
 
 #[tokio::test]
 async fn an_unknown_path_gets_a_hint() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     for (path, hint) in [("/v1/resources/r/", "trailing slash"), ("/v1/resources/a/b", "%2F")] {
-        node.client.get(path).await.problem(404, "not-found").says(&[hint]);
+        node.client.get(path).await.problem(404, "not-found").assert_detail(&[hint]);
     }
 }

@@ -48,7 +48,7 @@ async fn ranges_are_bounded_and_after_ms_returns_only_new_buckets() {
         ("range=1m&step=5", "step"),
     ] {
         let answer = node.client.get(&format!("/v1/stats?{query}")).await;
-        answer.problem(400, "bad-request").says(&[words]);
+        answer.problem(400, "bad-request").assert_detail(&[words]);
     }
 
     let global = json!({"placement": "global", "limits": concurrency(1)});

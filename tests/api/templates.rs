@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::metrics::{sample, samples};
-use crate::harness::{Client, NodeInside, concurrency, eventually, rate};
+use crate::harness::{Client, InProcessNode, concurrency, eventually, rate};
 
 const USERS: &str = "/v1/templates/users";
 const HOUR_MS: u64 = 3_600_000;
@@ -13,8 +13,8 @@ fn template(pattern: &str, limits: Value) -> Value {
     json!({"match": pattern, "limits": limits})
 }
 
-async fn node_with_users(limits: Value) -> NodeInside {
-    let node = NodeInside::start().await;
+async fn node_with_users(limits: Value) -> InProcessNode {
+    let node = InProcessNode::start().await;
     node.client.put(USERS, template("user:*", limits)).await.is(201);
     node
 }
@@ -77,13 +77,13 @@ async fn a_template_in_use_is_deleted_only_by_force() {
     let node = node_with_users(concurrency(1)).await;
     let client = &node.client;
     client.granted("user:1", json!({})).await;
-    client.delete(USERS).await.problem(409, "template-in-use").says(&["force=true"]);
+    client.delete(USERS).await.problem(409, "template-in-use").assert_detail(&["force=true"]);
     client.delete(&format!("{USERS}?force=true")).await.is(204);
 
     for response in
         [client.get(USERS).await, client.patch(USERS, json!({})).await, client.delete(USERS).await]
     {
-        response.problem(404, "template-not-found").says(&["users"]);
+        response.problem(404, "template-not-found").assert_detail(&["users"]);
     }
     for name in ["user:1", "user:2"] {
         client.acquire(name, json!({})).await.problem(404, "resource-not-found");
@@ -121,7 +121,7 @@ async fn lists_filter_by_prefix_and_template() {
     }
     assert_eq!(client.get("/v1/templates?limit=1").await.str("next_cursor"), "teams");
     for field in ["prefix", "template"] {
-        client.get(&format!("/v1/resources?{field}=a*")).await.is(400).says(&[field]);
+        client.get(&format!("/v1/resources?{field}=a*")).await.is(400).assert_detail(&[field]);
     }
 }
 
@@ -135,12 +135,15 @@ async fn invalid_templates_change_nothing() {
     };
 
     for pattern in ["user:", "*user", "a*b*", "a**", "a b*", ""] {
-        put("new", pattern).await.problem(422, "invalid-resource").says(&["match"]);
+        put("new", pattern).await.problem(422, "invalid-resource").assert_detail(&["match"]);
     }
     let bare = client.put("/v1/templates/new", json!({"limits": concurrency(1)})).await;
-    bare.problem(400, "bad-request").says(&["match"]);
-    put("new", "user:*").await.problem(409, "template-conflict").says(&["match", "users"]);
-    put("users", "other:*").await.problem(409, "template-conflict").says(&["match cannot"]);
+    bare.problem(400, "bad-request").assert_detail(&["match"]);
+    put("new", "user:*").await.problem(409, "template-conflict").assert_detail(&["match", "users"]);
+    put("users", "other:*")
+        .await
+        .problem(409, "template-conflict")
+        .assert_detail(&["match cannot"]);
 
     let global = json!({"placement": "global", "limits": concurrency(1)});
     client.put("/v1/resources/user:1", global).await.problem(409, "placement-conflict");
@@ -151,7 +154,7 @@ async fn invalid_templates_change_nothing() {
 
 #[tokio::test]
 async fn an_override_has_the_placement_of_its_template() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let global = json!({"match": "user:*", "placement": "global", "limits": concurrency(1)});
     client.put(USERS, global).await.is(201);
@@ -161,7 +164,7 @@ async fn an_override_has_the_placement_of_its_template() {
 
 #[tokio::test]
 async fn a_key_must_cover_every_name_of_a_template() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     admin.put(USERS, template("user:*", concurrency(1))).await.is(201);
     let key = async |pattern: &str| {
@@ -266,7 +269,7 @@ async fn an_instance_is_put_with_its_version() {
         client.call(Method::PUT, &path, &[("if-match", tag)], Some(body)).await
     };
 
-    put("user:1", "\"2\"").await.problem(412, "version-conflict").says(&["version 1"]);
+    put("user:1", "\"2\"").await.problem(412, "version-conflict").assert_detail(&["version 1"]);
     put("user:unused", "*").await.problem(412, "version-conflict");
     assert_eq!(put("user:1", "\"1\"").await.is(201).body.get("template"), None);
     assert_eq!(client.stats("user:1").await["limits"]["tpm"]["remaining"], 46);

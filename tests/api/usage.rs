@@ -6,7 +6,7 @@ use ratequeue_api::client::{self, EventsRequest, StreamMessage};
 use serde_json::{Value, json};
 
 use super::metrics::{sample, samples};
-use crate::harness::{Client, NodeInside, eventually};
+use crate::harness::{Client, InProcessNode, eventually};
 
 const USAGE: &str = "/v1/resources/r/usage";
 
@@ -24,8 +24,8 @@ fn monthly() -> Value {
     })
 }
 
-async fn node_with_tenants() -> NodeInside {
-    let node = NodeInside::start().await;
+async fn node_with_tenants() -> InProcessNode {
+    let node = InProcessNode::start().await;
     node.client.put("/v1/resources/r", monthly()).await.is(201);
     node
 }
@@ -42,7 +42,7 @@ fn part(quota: u64, used: u64) -> Value {
 
 #[tokio::test]
 async fn a_token_bucket_reports_the_usage_of_its_last_window() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let bucket = |cost, quota, burst| {
         json!({"kind": "rate", "algorithm": "token_bucket", "window_ms": 60_000, "cost": cost,
@@ -106,7 +106,11 @@ async fn the_ceilings_and_reserves_of_any_lane_can_be_read() {
         assert!(usage.body["resets_in_ms"]["month"].is_u64());
     }
     assert_eq!(client.get(USAGE).await.is(200).body.get("lane"), None);
-    client.get(&format!("{USAGE}?lane=pro:*")).await.problem(400, "bad-request").says(&["lane"]);
+    client
+        .get(&format!("{USAGE}?lane=pro:*"))
+        .await
+        .problem(400, "bad-request")
+        .assert_detail(&["lane"]);
 
     assert_eq!(client.stats("r").await["lane_limits"]["pro:a+b"]["max"], part(5_000, 300));
     let metrics = client.get("/metrics").await.text;
@@ -165,7 +169,7 @@ async fn leases_are_listed_by_lane() {
 
 #[tokio::test]
 async fn an_unused_instance_has_usage_but_is_not_created() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let mut template = monthly();
     template["match"] = json!("t:*");
@@ -189,7 +193,8 @@ async fn an_administrator_undoes_a_report_that_spent_the_month() {
         spend(client, "acme", 10, report).await;
         let waiter = client.waiting("r", json!({"lane": "vip", "load": 100})).await;
 
-        let set = async || client.keyed(USAGE, "fix", json!({"used": {"month": 10}})).await;
+        let set =
+            async || client.post_idempotent(USAGE, "fix", json!({"used": {"month": 10}})).await;
         assert_eq!(set().await.is(200).body["limits"]["month"]["used"], 110);
         assert_eq!(client.lease(&waiter.id()).await.str("state"), "held");
         assert_eq!(set().await.is(200).body["limits"]["month"]["used"], 110, "it applies once");
@@ -235,7 +240,7 @@ async fn an_invalid_usage_names_its_cause_and_changes_nothing() {
         (json!({"used": {"month": 1}, "lane": "free"}), "no max for the lane free"),
         (json!({"used": {"month": 1}, "lane": "*"}), "lane"),
     ] {
-        client.post(USAGE, body).await.problem(400, "bad-request").says(&[cause]);
+        client.post(USAGE, body).await.problem(400, "bad-request").assert_detail(&[cause]);
     }
     assert_eq!(client.stats("r").await["limits"]["month"]["used"], 0);
     client.post(USAGE, json!({"used": {"month": 1_000_000}})).await.is(200);

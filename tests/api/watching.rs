@@ -1,12 +1,12 @@
 //! The cluster view, the health checks, and the headers that every response has.
 
-use crate::harness::{NodeInside, concurrency, eventually, rate};
+use crate::harness::{InProcessNode, concurrency, eventually, rate};
 use reqwest::Method;
 use serde_json::{Value, json};
 
 #[tokio::test]
 async fn the_cluster_view_shows_regions_nodes_and_groups() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     // A new leader first raises the feature level.
     let view = eventually("the level is raised", || async {
         let view = node.client.get("/v1/cluster").await;
@@ -35,14 +35,14 @@ async fn the_cluster_view_shows_regions_nodes_and_groups() {
 
 #[tokio::test]
 async fn a_running_node_is_healthy_and_ready() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     assert_eq!(node.client.get("/healthz").await.is(200).text, "alive\n");
     assert_eq!(node.client.get("/readyz").await.is(200).text, "ready\n");
 }
 
 #[tokio::test]
 async fn every_response_names_the_serving_node_and_the_leader() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", rate(1, 60000)).await;
     let lease = client.granted("r", json!({})).await.id();
@@ -76,13 +76,14 @@ async fn every_response_names_the_serving_node_and_the_leader() {
 /// A rejection is also a decision, so it has a log index too.
 #[tokio::test]
 async fn every_write_response_has_its_log_index() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let limits = json!({"limits": concurrency(1)});
     let mut last = client.put("/v1/resources/r", limits.clone()).await.log_index();
     let held = client.granted("r", json!({})).await;
-    let ended =
-        client.keyed("/v1/resources/r/acquire", "k", json!({"wait_ms": 60000, "hold_ms": 0})).await;
+    let ended = client
+        .post_idempotent("/v1/resources/r/acquire", "k", json!({"wait_ms": 60000, "hold_ms": 0}))
+        .await;
 
     client.release(&ended.id()).await.is(200);
     let acquire = "/v1/resources/r/acquire";

@@ -46,7 +46,7 @@ async fn rejects_invalid_acquire_bodies() {
         (json!("x"), &["invalid"]),
         (json!(5), &["invalid"]),
     ] {
-        client.acquire("r", body).await.problem(400, "bad-request").says(words);
+        client.acquire("r", body).await.problem(400, "bad-request").assert_detail(words);
     }
 
     assert_unchanged(client, &before).await;
@@ -76,26 +76,26 @@ async fn rejects_invalid_release_extend_and_get_requests() {
         (&extend, json!({"ttl_ms": -5}), &["ttl_ms", "1 to 2678400000"]),
         (&extend, json!({"ttl_ms": MONTH_MS + 1}), &["ttl_ms", "1 to 2678400000"]),
     ] {
-        client.post(path, body).await.problem(400, "bad-request").says(words);
+        client.post(path, body).await.problem(400, "bad-request").assert_detail(words);
     }
 
     client
         .get(&format!("/v1/leases/{lease}?wait_ms=30001"))
         .await
         .problem(400, "bad-request")
-        .says(&["wait_ms", "30000"]);
+        .assert_detail(&["wait_ms", "30000"]);
 
     client
         .get(&format!("/v1/leases/{lease}?wait_ms=-1"))
         .await
         .problem(400, "bad-request")
-        .says(&["wait_ms"]);
+        .assert_detail(&["wait_ms"]);
 
     client
         .get(&format!("/v1/leases/{lease}?wait=1"))
         .await
         .problem(400, "bad-request")
-        .says(&["wait", "wait_ms"]);
+        .assert_detail(&["wait", "wait_ms"]);
     assert_unchanged(client, &before).await;
 }
 
@@ -159,7 +159,7 @@ async fn rejects_oversized_bodies() {
         raw(client, Method::PUT, "/v1/resources/r", text(bytes)).await.problem(status, code);
     }
 
-    raw(client, Method::POST, ACQUIRE, text(1024 * 1024)).await.says(&["65536"]);
+    raw(client, Method::POST, ACQUIRE, text(1024 * 1024)).await.assert_detail(&["65536"]);
     assert_unchanged(client, &before).await;
 }
 
@@ -194,7 +194,7 @@ async fn rejects_duplicate_json_keys() {
         (Method::POST, ACQUIRE, r#"{"load":{"d":1,"d":2}}"#, &["load", "d is given twice"]),
         (Method::POST, ACQUIRE, r#"{"wait_ms":1,"wait_ms":2}"#, &["duplicate", "wait_ms"]),
     ] {
-        raw(client, method, path, body).await.problem(400, "bad-request").says(words);
+        raw(client, method, path, body).await.problem(400, "bad-request").assert_detail(words);
     }
 
     assert_unchanged(client, &before).await;

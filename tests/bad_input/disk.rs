@@ -7,7 +7,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::harness::{Start, Tree, concurrency, eventually};
+use crate::harness::{Start, TestDir, concurrency, eventually};
 
 const MIB: u64 = 1024 * 1024;
 /// The node treats its disk as full below this many free bytes.
@@ -16,7 +16,7 @@ const FREE_MIN: u64 = 64 * MIB;
 /// A small, dedicated file system, unmounted when dropped.
 struct SmallDisk {
     path: PathBuf,
-    _tree: Tree,
+    _tree: TestDir,
 }
 
 impl SmallDisk {
@@ -25,7 +25,7 @@ impl SmallDisk {
         if std::env::var_os("RATEQUEUE_TEST_NO_MOUNT").is_some_and(|set| set == "1") {
             return None;
         }
-        let tree = Tree::new();
+        let tree = TestDir::new();
         let path = tree.path().join("disk");
         fs::create_dir(&path).unwrap();
 
@@ -86,7 +86,7 @@ async fn a_full_disk_rejects_new_work_and_recovers() {
         None
     })
     .await;
-    full.problem(507, "storage-full").says(&["disk"]);
+    full.problem(507, "storage-full").assert_detail(&["disk"]);
     let more = json!({"limits": concurrency(2)});
     client.put("/v1/resources/new", more.clone()).await.problem(507, "storage-full");
     client.acquire("r", json!({"wait_ms": 60000})).await.problem(507, "storage-full");
@@ -150,7 +150,7 @@ async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
     {
         node.kill().await;
     } else {
-        assert_eq!(node.ended().await.code(), Some(1), "a node whose disk failed ends");
+        assert_eq!(node.wait_for_exit().await.code(), Some(1), "a node whose disk failed ends");
     }
 
     node.start_again().await;
@@ -171,7 +171,7 @@ async fn the_queue_continues_below_the_reserve_and_reads_end_on_a_full_disk() {
     client.create("r", concurrency(1)).await;
     let holder = client.granted("r", json!({})).await.id();
     let body = json!({"wait_ms": 60_000, "hold_ms": 0, "ttl_ms": 4_000});
-    let poll = || client.keyed("/v1/resources/r/acquire", "waiter", body.clone());
+    let poll = || client.post_idempotent("/v1/resources/r/acquire", "waiter", body.clone());
     let waiter = poll().await.is(202).id();
 
     let filler = fill(&disk.path, FREE_MIN / 2);

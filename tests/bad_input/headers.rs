@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::requests::{ACQUIRE, assert_unchanged, node};
-use crate::harness::{Answer, concurrency};
+use crate::harness::{ApiResponse, concurrency};
 
 #[tokio::test]
 async fn accepts_only_json_content_types() {
@@ -20,7 +20,7 @@ async fn accepts_only_json_content_types() {
     ] {
         let answer =
             client.raw(Method::POST, ACQUIRE, &[("content-type", kind)], b"{}".to_vec()).await;
-        answer.problem(415, "unsupported-media-type").says(&["application/json"]);
+        answer.problem(415, "unsupported-media-type").assert_detail(&["application/json"]);
     }
 
     assert_unchanged(client, &before).await;
@@ -36,7 +36,7 @@ async fn accepts_only_json_content_types() {
 /// Asserts that the error has a request id that the server generated, by which the request can be
 /// traced.
 #[track_caller]
-fn has_made_up_id(answer: &Answer) {
+fn has_made_up_id(answer: &ApiResponse) {
     let id = answer.str("request_id");
     assert!(id.starts_with("made-") && id.len() == 37, "{}\nanswered {}", answer.call, answer.text);
 }
@@ -57,17 +57,19 @@ async fn rejects_invalid_idempotency_keys() {
         ] {
             let answer =
                 client.call(method, path, &[("Idempotency-Key", key)], Some(json!({}))).await;
-            answer.problem(400, "bad-request").says(&["Idempotency-Key", "1 to 128 visible ASCII"]);
+            answer
+                .problem(400, "bad-request")
+                .assert_detail(&["Idempotency-Key", "1 to 128 visible ASCII"]);
             has_made_up_id(&answer);
         }
     }
 
     let twice = [("Idempotency-Key", "a"), ("Idempotency-Key", "a")];
     let answer = client.call(Method::POST, ACQUIRE, &twice, Some(json!({}))).await;
-    answer.problem(400, "bad-request").says(&["Idempotency-Key", "once"]);
+    answer.problem(400, "bad-request").assert_detail(&["Idempotency-Key", "once"]);
     has_made_up_id(&answer);
     assert_unchanged(client, &before).await;
-    client.keyed(ACQUIRE, &"~".repeat(128), json!({})).await.is(200);
+    client.post_idempotent(ACQUIRE, &"~".repeat(128), json!({})).await.is(200);
 }
 
 #[tokio::test]
@@ -80,7 +82,7 @@ async fn rejects_invalid_conditional_headers() {
         for method in [Method::PUT, Method::PATCH, Method::DELETE] {
             let body = (method != Method::DELETE).then(|| limits.clone());
             let answer = client.call(method, "/v1/resources/r", &[("If-Match", tag)], body).await;
-            answer.problem(400, "bad-request").says(&["If-Match", "ETag"]);
+            answer.problem(400, "bad-request").assert_detail(&["If-Match", "ETag"]);
         }
     }
 
@@ -92,7 +94,7 @@ async fn rejects_invalid_conditional_headers() {
     ] {
         let answer =
             client.call(Method::PUT, "/v1/resources/r", headers, Some(limits.clone())).await;
-        answer.problem(400, "bad-request").says(words);
+        answer.problem(400, "bad-request").assert_detail(words);
     }
 
     assert_unchanged(client, &before).await;

@@ -18,7 +18,7 @@ async fn an_unknown_resource_is_404_on_every_route() {
         client.get("/v1/resources/none/stats").await,
         client.get("/v1/resources/none/leases?state=waiting").await,
     ] {
-        answer.problem(404, "resource-not-found").says(&["none"]);
+        answer.problem(404, "resource-not-found").assert_detail(&["none"]);
         assert_eq!(answer.body["resource"], "none");
     }
 }
@@ -80,31 +80,38 @@ async fn rejected_requests_do_not_change_the_state() {
     });
     client.create("r", limits).await;
     let load = json!({"load": {"tokens": 1}});
-    let held = client.keyed("/v1/resources/r/acquire", "k", load.clone()).await;
+    let held = client.post_idempotent("/v1/resources/r/acquire", "k", load.clone()).await;
     let before = client.stats("r").await;
     let leases = client.leases("r", "held").await;
 
     let scalar = client.acquire("r", json!({"load": 1})).await;
-    scalar.problem(400, "bad-request").says(&["tokens", "map"]);
-    client.acquire("r", json!({})).await.problem(400, "bad-request").says(&["tokens", "map"]);
+    scalar.problem(400, "bad-request").assert_detail(&["tokens", "map"]);
+    client
+        .acquire("r", json!({}))
+        .await
+        .problem(400, "bad-request")
+        .assert_detail(&["tokens", "map"]);
     client
         .acquire("r", json!({"load": {"tokens": 11}}))
         .await
         .problem(422, "load-exceeds-capacity")
-        .says(&["tokens", "10"]);
+        .assert_detail(&["tokens", "10"]);
     client.acquire("r", load.clone()).await.problem(429, "limit-exceeded");
     for (path, body) in [
         ("/v1/resources/r/acquire", json!({"load": {"tokens": 2}})),
         ("/v1/resources/r/acquire", json!({"load": {"tokens": 1}, "priority": 4})),
     ] {
-        client.keyed(path, "k", body).await.problem(422, "idempotency-conflict");
+        client.post_idempotent(path, "k", body).await.problem(422, "idempotency-conflict");
     }
     let after = client.stats("r").await;
     for field in ["queue_depth", "queue_load", "held", "limits"] {
         assert_eq!(after[field], before[field], "{field}");
     }
     assert_eq!(client.leases("r", "held").await.len(), leases.len());
-    assert_eq!(client.keyed("/v1/resources/r/acquire", "k", load).await.is(200).id(), held.id());
+    assert_eq!(
+        client.post_idempotent("/v1/resources/r/acquire", "k", load).await.is(200).id(),
+        held.id()
+    );
 }
 
 #[tokio::test]

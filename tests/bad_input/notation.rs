@@ -24,7 +24,11 @@ async fn an_unknown_query_parameter_is_rejected_except_by_a_read_that_takes_none
                 assert_eq!(client.call(Method::HEAD, &path, &[], None).await.status, expected);
                 continue;
             }
-            client.call(method, &path, &[], None).await.problem(400, "bad-request").says(&["load"]);
+            client
+                .call(method, &path, &[], None)
+                .await
+                .problem(400, "bad-request")
+                .assert_detail(&["load"]);
         }
     }
     for path in ["/v1/resources/r/stats?_=1700000000", "/v1/resources/r?t=1", "/v1/cluster?fresh"] {
@@ -78,7 +82,7 @@ async fn null_and_floats_do_not_hide_mistakes() {
         raw(&node.client, Method::POST, ACQUIRE, body)
             .await
             .problem(400, "bad-request")
-            .says(&[word]);
+            .assert_detail(&[word]);
     }
     assert_unchanged(&node.client, &before).await;
 }
@@ -110,6 +114,12 @@ async fn a_trailing_slash_is_named() {
     let node = Node::start().await;
     for path in ["/v1/resources/", "/v1/resources/r/acquire/", "/v1/keys/"] {
         let response = node.client.post(path, json!({})).await;
-        assert!(!response.problem(404, "not-found").says(&["trailing slash"]).text.contains("%2F"));
+        assert!(
+            !response
+                .problem(404, "not-found")
+                .assert_detail(&["trailing slash"])
+                .text
+                .contains("%2F")
+        );
     }
 }

@@ -24,20 +24,22 @@ async fn rejects_invalid_resource_names() {
             client.get(&format!("{path}/stats")).await,
             client.get(&format!("{path}/leases")).await,
         ] {
-            answer.problem(400, "bad-request").says(&["resource name", "1 to 256 characters"]);
+            answer
+                .problem(400, "bad-request")
+                .assert_detail(&["resource name", "1 to 256 characters"]);
         }
     }
 
     // Not UTF-8 at all.
     for path in ["/v1/resources/%FF", "/v1/resources/a%C3/stats"] {
-        client.get(path).await.problem(400, "bad-request").says(&["UTF-8"]);
+        client.get(path).await.problem(400, "bad-request").assert_detail(&["UTF-8"]);
     }
 
     client
         .post("/v1/resources//acquire", json!({}))
         .await
         .problem(400, "bad-request")
-        .says(&["1 to 256 characters"]);
+        .assert_detail(&["1 to 256 characters"]);
     assert_unchanged(client, &before).await;
 }
 
@@ -69,7 +71,7 @@ async fn rejects_invalid_query_parameters() {
         ("/v1/resources/r/leases?state=waiting&cursor=held.1", &["cursor"]),
         ("/v1/resources/r/leases?state=held&cursor=waiting.5.1", &["cursor"]),
     ] {
-        client.get(path).await.problem(400, "bad-request").says(words);
+        client.get(path).await.problem(400, "bad-request").assert_detail(words);
     }
 
     assert_unchanged(client, &before).await;
@@ -118,7 +120,7 @@ async fn rejects_unknown_methods_and_paths() {
                 .call(method, path, &[], None)
                 .await
                 .problem(404, "not-found")
-                .says(&["/openapi.json"]);
+                .assert_detail(&["/openapi.json"]);
         }
     }
 

@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::Value;
 
-use crate::harness::{Answer, Client, Node, concurrency};
+use crate::harness::{ApiResponse, Client, Node, concurrency};
 
 pub const ACQUIRE: &str = "/v1/resources/r/acquire";
 pub const MONTH_MS: u64 = 2_678_400_000;
@@ -24,6 +24,11 @@ pub async fn assert_unchanged(client: &Client, before: &Value) {
     }
 }
 
-pub async fn raw(client: &Client, method: Method, path: &str, body: impl Into<Vec<u8>>) -> Answer {
+pub async fn raw(
+    client: &Client,
+    method: Method,
+    path: &str,
+    body: impl Into<Vec<u8>>,
+) -> ApiResponse {
     client.raw(method, path, &[("content-type", "application/json")], body.into()).await
 }

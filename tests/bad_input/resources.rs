@@ -98,7 +98,7 @@ async fn rejects_resources_with_invalid_types_or_values() {
         for method in methods {
             let answer =
                 client.call(method.clone(), "/v1/resources/r", &[], Some(body.clone())).await;
-            answer.problem(400, "bad-request").says(words);
+            answer.problem(400, "bad-request").assert_detail(words);
         }
     }
 
@@ -146,7 +146,7 @@ async fn rejects_inconsistent_resource_definitions() {
             .put("/v1/resources/r", body.clone())
             .await
             .problem(422, "invalid-resource")
-            .says(words);
+            .assert_detail(words);
         let new = client.put("/v1/resources/new", body).await;
         assert_eq!(new.problem(422, "invalid-resource").body["resource"], "new");
     }
@@ -156,7 +156,7 @@ async fn rejects_inconsistent_resource_definitions() {
         .put("/v1/resources/new", elsewhere)
         .await
         .problem(422, "invalid-resource")
-        .says(&["placement", "local"]);
+        .assert_detail(&["placement", "local"]);
 
     assert_unchanged(client, &before).await;
     client.put("/v1/resources/new", limits(16)).await.is(201);
@@ -166,5 +166,5 @@ async fn rejects_inconsistent_resource_definitions() {
         .patch("/v1/resources/new", more)
         .await
         .problem(422, "invalid-resource")
-        .says(&["limits", "1 to 16"]);
+        .assert_detail(&["limits", "1 to 16"]);
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-use crate::harness::{Node, Start, Tree, bare_client, concurrency, run};
+use crate::harness::{Node, Start, TestDir, bare_client, concurrency, run};
 
 /// Asserts the exit code, that stderr contains `words` and no panic, and that stdout is empty.
 #[track_caller]
@@ -25,7 +25,7 @@ async fn dev(data: &Path) -> Output {
 
 #[tokio::test]
 async fn a_foreign_directory_is_rejected_and_left_unchanged() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     tree.file("photos/holiday.jpg", "not ours");
     let folder = tree.path().join("photos");
     failed(
@@ -40,7 +40,7 @@ async fn a_foreign_directory_is_rejected_and_left_unchanged() {
 
 #[tokio::test]
 async fn rejects_a_file_as_the_data_directory() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let file = tree.file("data", "x");
     let output = dev(&file).await;
     assert!(matches!(output.status.code(), Some(1 | 78)), "{output:?}");
@@ -123,7 +123,7 @@ async fn rejects_the_directory_of_another_node() {
 #[tokio::test]
 async fn a_port_in_use_is_reported_with_the_flag_to_change() {
     let node = Node::start().await;
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let (address, data) = (node.client.address(), tree.path().join("data"));
     let output = run(&["dev", "--http", &address, "--data", data.to_str().unwrap()], &[]).await;
     failed(&output, 1, &[&address, "in use", "--http"]);
@@ -193,7 +193,7 @@ fn cluster(name: &str, id: u64) -> String {
 
 #[tokio::test]
 async fn rejects_invalid_cluster_files() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let good = cluster("demo", 1);
     for (text, words) in [
         (good.replace("nodes", "nodse"), &["line 3", "nodse", "`nodes`"][..]),

@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use super::{assert_exit, assert_stderr};
-use crate::harness::{Tree, run};
+use crate::harness::{TestDir, run};
 
 const FILE: &str = r#"
 name = "demo"
@@ -21,7 +21,7 @@ nodes = [
 
 #[tokio::test]
 async fn three_commands_create_the_certificates_of_a_cluster() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let file = tree.file("cluster.toml", FILE);
     let (file, certs) = (file.to_str().unwrap(), tree.path().join("certs"));
     let cert = async |args: &[&str]| {
@@ -53,7 +53,7 @@ async fn three_commands_create_the_certificates_of_a_cluster() {
 
 #[tokio::test]
 async fn nothing_is_overwritten_unless_it_is_forced() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let certs = tree.path().join("certs");
     let cert = async |args: &[&str]| {
         run(&[&["cert"], args, &["--dir", certs.to_str().unwrap()]].concat(), &[]).await

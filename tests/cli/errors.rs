@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 
 use super::resources::FILE;
 use super::{assert_exit, assert_stderr, node, run_cli, text};
-use crate::harness::{Node, NodeInside, concurrency, program, run};
+use crate::harness::{InProcessNode, Node, concurrency, program, run};
 
 /// Well below the retry timeout of 10 s. It is also well above the second that a dead node costs,
 /// because the machine is shared.
@@ -185,7 +185,7 @@ async fn a_ca_with_a_plain_url_causes_one_warning() {
 
 #[tokio::test]
 async fn a_missing_key_is_reported_once() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let output = run_cli(&node.client, &["resource", "list"]).await;
     let message = assert_stderr(&output, 1, &["(unauthenticated)", "--api-key", "key create"]);
     assert_eq!(message.matches("Missing or invalid API key").count(), 1, "{message}");

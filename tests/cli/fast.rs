@@ -6,7 +6,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::assert_exit;
 use super::sharing::{apply, assert_contains, assert_fails, cli};
-use crate::harness::{Node, eventually, program, roomy, run};
+use crate::harness::{Node, eventually, large_limits, program, run};
 use serde_json::json;
 
 #[tokio::test]
@@ -48,8 +48,8 @@ async fn grants_are_set_by_flags_keys_and_files() {
 #[tokio::test]
 async fn acquire_tells_the_command_whether_its_grant_is_fast() {
     let node = Node::start().await;
-    node.client.put("/v1/resources/committed", roomy()).await.is(201);
-    node.client.create_fast("fast", roomy()).await;
+    node.client.put("/v1/resources/committed", large_limits()).await.is(201);
+    node.client.create_fast("fast", large_limits()).await;
     let url = node.url();
     let exported = async |name| {
         let args = ["acquire", "--url", &url, name, "--", "sh", "-c", "echo $RATEQUEUE_FAST"];
@@ -69,7 +69,7 @@ async fn acquire_tells_the_command_whether_its_grant_is_fast() {
 async fn fast_leases_and_their_blocks_are_shown_and_verified() {
     let mut node = Node::start().await;
     let client = &node.client;
-    client.create_fast("r", roomy()).await;
+    client.create_fast("r", large_limits()).await;
     let mut tail = program();
     tail.args(["tail", "--kinds", "granted", "--url", &node.url()]).stdout(Stdio::piped());
     let mut tail = tail.spawn().unwrap();

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::sharing::cli;
 use super::{assert_exit, assert_stderr, node, run_cli, run_with_stdin, text};
-use crate::harness::{Client, Node, Start, Tree, concurrency, run};
+use crate::harness::{Client, Node, Start, TestDir, concurrency, run};
 
 const TOML: &str = "[resources.a.limits.tpm]\nkind = 'rate'\nquota = 900\nwindow_ms = 60000\n";
 const YAML: &str =
@@ -25,7 +25,7 @@ fn utf16(text: &str) -> Vec<u8> {
 
 #[tokio::test]
 async fn every_form_of_a_resource_file_gives_the_same_resource() {
-    let (node, tree) = (Node::start().await, Tree::new());
+    let (node, tree) = (Node::start().await, TestDir::new());
     assert_exit(&apply(&node.client, &tree.file("a.toml", TOML), &[]).await, 0);
     for (name, bytes) in [
         ("a.yaml", YAML.into()),
@@ -50,7 +50,7 @@ async fn every_form_of_a_resource_file_gives_the_same_resource() {
 
 #[tokio::test]
 async fn an_invalid_resource_file_is_reported_with_its_cause_and_line() {
-    let (node, tree) = (Node::start().await, Tree::new());
+    let (node, tree) = (Node::start().await, TestDir::new());
     let slot = r#"{"kind": "concurrency", "quota": 1}"#;
     let twice = format!("{{\"name\": \"a\", \"limits\": {{\"s\": {slot},\n\"s\": {slot}}}}}");
     let comma = "[\n{\"name\": \"a\",\n\"limits\": {},}\n]";
@@ -72,7 +72,7 @@ async fn an_invalid_resource_file_is_reported_with_its_cause_and_line() {
 
 #[tokio::test]
 async fn a_directory_reports_skipped_entries() {
-    let (node, tree) = (Node::start().await, Tree::new());
+    let (node, tree) = (Node::start().await, TestDir::new());
     // The layout of a mounted ConfigMap.
     for directory in ["..data", "sub"] {
         fs::create_dir(tree.path().join(directory)).unwrap();
@@ -104,7 +104,7 @@ async fn a_directory_reports_skipped_entries() {
 
 #[tokio::test]
 async fn a_directory_skips_the_yaml_of_other_tools_but_not_an_invalid_resource_file() {
-    let (node, tree) = (Node::start().await, Tree::new());
+    let (node, tree) = (Node::start().await, TestDir::new());
     tree.file("a.toml", TOML);
     for other in [
         "configMapGenerator:\n- name: limits\n  files: [a.toml]\n",
@@ -140,7 +140,7 @@ async fn a_directory_skips_the_yaml_of_other_tools_but_not_an_invalid_resource_f
 
 #[tokio::test]
 async fn a_dry_run_reaches_the_verdict_of_the_real_run() {
-    let (node, tree) = (node().await, Tree::new());
+    let (node, tree) = (node().await, TestDir::new());
     let rate = |name: &str| json!({name: {"kind": "rate", "quota": 1}});
     let resources = json!({
         "good": {"limits": concurrency(1)},
@@ -193,7 +193,7 @@ async fn a_large_apply_keeps_its_order_shares_log_entries_and_shows_progress() {
 
 #[tokio::test]
 async fn every_file_has_a_size_limit() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let large = tree.path().join("large.toml");
     fs::File::create(&large).unwrap().set_len(1 << 30).unwrap();
     let (large, data) = (large.to_str().unwrap(), tree.path().join("data"));
@@ -219,7 +219,7 @@ async fn every_file_has_a_size_limit() {
 
 #[tokio::test]
 async fn a_cluster_file_may_be_yaml_in_utf16() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let (file, dir) = (tree.path().join("cluster.yaml"), tree.path().join("certs"));
     let yaml = "name: demo\nregions:\n  eu:\n    nodes:\n    - {id: 7, http: 'a:1', peer: 'a:2'}\n";
     fs::write(&file, utf16(yaml)).unwrap();
@@ -233,7 +233,7 @@ async fn a_cluster_file_may_be_yaml_in_utf16() {
 
 #[tokio::test]
 async fn an_api_key_is_trimmed_and_an_invalid_one_is_not_printed() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let key = format!("rq_{}_{}", "1".repeat(16), "2".repeat(64));
     let file = tree.path().join("key");
     fs::write(&file, utf16(&format!("{key}\r\n"))).unwrap();
@@ -383,7 +383,7 @@ async fn a_file_takes_the_flags_of_create_as_keys() {
 
 #[tokio::test]
 async fn a_dot_between_thousands_keeps_its_value_and_gets_a_warning() {
-    let (node, tree) = (Node::start().await, Tree::new());
+    let (node, tree) = (Node::start().await, TestDir::new());
     let warning = "resources.a.limits.tpm.quota: 900.000 means 900. Write 900 or 900000";
     assert_exit(&apply(&node.client, &tree.file("a.toml", TOML), &[]).await, 0);
     for (name, file) in [("a.toml", TOML), ("a.yaml", YAML), ("a.json", JSON)] {
@@ -398,7 +398,7 @@ async fn a_dot_between_thousands_keeps_its_value_and_gets_a_warning() {
 
 #[tokio::test]
 async fn a_file_that_needs_too_much_memory_is_an_error_and_not_an_abort() {
-    let (node, tree) = (Node::start().await, Tree::new());
+    let (node, tree) = (Node::start().await, TestDir::new());
     let numbered = |n, line: fn(usize) -> String| (0..n).map(line).collect::<String>();
     let resources =
         |n| numbered(n, |n| format!("[resources.r{n}.limits.s]\nkind='concurrency'\nquota=1\n"));

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{assert_exit, assert_stderr, run_cli, run_with_stdin, text};
-use crate::harness::{Node, Tree, concurrency, rate};
+use crate::harness::{Node, TestDir, concurrency, rate};
 
 pub const FILE: &str = "
 [resources.openai.limits.tpm]
@@ -72,7 +72,7 @@ async fn resource_apply_creates_and_updates_resources_from_a_file() {
 async fn resource_apply_accepts_a_directory() {
     let node = Node::start().await;
     let client = &node.client;
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let folder = tree.path().to_str().unwrap();
     assert_exit(&run_cli(client, &["resource", "apply", "-f", folder]).await, 2);
     tree.file("a.toml", FILE);
@@ -208,7 +208,7 @@ async fn the_json_output_of_get_and_list_can_be_applied() {
 async fn resource_apply_rejects_oversized_directories_and_duplicate_names() {
     let node = Node::start().await;
     let client = &node.client;
-    let tree = Tree::new();
+    let tree = TestDir::new();
     for number in 0..=10_000 {
         tree.file(&format!("{number}.txt"), "");
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::process::Command;
 
 use super::{assert_exit, assert_stderr, text};
-use crate::harness::{Client, Node, Start, Terminal, Tree, concurrency, run};
+use crate::harness::{Client, Node, Start, Terminal, TestDir, concurrency, run};
 
 #[tokio::test]
 async fn every_command_has_help() {
@@ -148,7 +148,7 @@ async fn bash_completes_commands_flags_and_resource_names() {
 
 #[tokio::test]
 async fn rejects_a_misspelled_log_filter() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let data = tree.path().join("data");
     for filter in ["inof", "foo", "warn,bar"] {
         let args = ["dev", "--http", "127.0.0.1:0", "--data", data.to_str().unwrap()];
@@ -159,7 +159,7 @@ async fn rejects_a_misspelled_log_filter() {
 
 #[tokio::test]
 async fn an_insecure_server_warns_and_prints_a_usable_url() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let data = tree.path().join("data");
     let stderr = tree.path().join("stderr");
     let mut command = super::program();

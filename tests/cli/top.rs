@@ -51,7 +51,7 @@ async fn shows_a_growing_queue_and_its_blocker() {
     assert!(terminal.lines()[29].contains("q quit"), "{}", terminal.lines().join("\n"));
 
     terminal.press("q");
-    assert_eq!(terminal.ended().await.code(), Some(0));
+    assert_eq!(terminal.wait_for_exit().await.code(), Some(0));
     terminal.is_restored().await;
 }
 
@@ -94,7 +94,7 @@ async fn the_terminal_is_restored_on_every_exit() {
         let mut terminal = top(&node.client);
         terminal.shows("q quit").await;
         end(&mut terminal);
-        assert_eq!(terminal.ended().await.code(), Some(0), "{name}");
+        assert_eq!(terminal.wait_for_exit().await.code(), Some(0), "{name}");
         terminal.is_restored().await;
     }
 }

@@ -12,12 +12,12 @@ use ratequeue_api::{AcquireRequest, ErrorCode, ReleaseRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::harness::{NodeInside, Proxy, concurrency, eventually};
+use crate::harness::{InProcessNode, Proxy, concurrency, eventually};
 
 /// Starts a node whose resource `r` has `slots` slots, and a client that reaches it through a
 /// proxy.
-async fn client(slots: u64) -> (Client, Proxy, NodeInside) {
-    let node = NodeInside::start().await;
+async fn client(slots: u64) -> (Client, Proxy, InProcessNode) {
+    let node = InProcessNode::start().await;
     node.client.create("r", concurrency(slots)).await;
     let proxy = Proxy::start(&node.client.url()).await;
     (Client::new(&proxy.url(), None, Duration::from_secs(30)).unwrap(), proxy, node)

@@ -8,14 +8,14 @@ use ratequeue_api::daily::UsageFilter;
 use ratequeue_api::{ErrorCode, Load, ResourceDetail, ResourceUpdate};
 use serde_json::json;
 
-use crate::harness::{NodeInside, concurrency, rate};
+use crate::harness::{InProcessNode, concurrency, rate};
 
 const HOUR_MS: u64 = 3_600_000;
 const WAIT: Duration = Duration::from_secs(60);
 
 /// Starts a node on which each tenant can afford two requests.
-async fn start(slots: u64) -> (NodeInside, Client) {
-    let node = NodeInside::start().await;
+async fn start(slots: u64) -> (InProcessNode, Client) {
+    let node = InProcessNode::start().await;
     let client = Client::new(&node.url(), None, Duration::from_secs(30)).unwrap();
     for (name, quota, cost) in [("tenant", 15_000, "spend"), ("user", 1, "one")] {
         let cap = json!({"kind": "rate", "quota": quota, "window_ms": HOUR_MS, "cost": cost});

@@ -5,12 +5,12 @@ use std::time::Duration;
 use ratequeue_api::client::Client;
 use serde_json::json;
 
-use crate::harness::{Node, roomy};
+use crate::harness::{Node, large_limits};
 
 #[tokio::test]
 async fn the_client_builder_sends_its_settings_and_returns_the_whole_lease() {
     let node = Node::start().await;
-    node.client.put("/v1/resources/r", roomy()).await.is(201);
+    node.client.put("/v1/resources/r", large_limits()).await.is(201);
     let client = Client::new(&node.url(), None, Duration::from_secs(20)).unwrap();
     let request = client.request("r").load(3).lane("a").priority(2).metadata("job", "7").key("k");
     let request = request.ttl(Duration::from_secs(30)).wait(Duration::from_secs(1));

@@ -8,11 +8,11 @@ use ratequeue_api::client::{Client, Report};
 use ratequeue_api::{AcquireRequest, ErrorCode};
 use serde_json::json;
 
-use crate::harness::{NodeInside, Start, Tree, concurrency, eventually, run};
+use crate::harness::{InProcessNode, Start, TestDir, concurrency, eventually, run};
 
 #[tokio::test]
 async fn rereads_the_key_file_after_a_rotation_and_keeps_its_lease() {
-    let (node, tree) = (NodeInside::with_keys().await, Tree::new());
+    let (node, tree) = (InProcessNode::with_keys().await, TestDir::new());
     node.client.create("r", concurrency(1)).await;
     let key =
         node.client.post("/v1/keys", json!({"name": "w", "scopes": [{"action": "acquire"}]})).await;
@@ -33,7 +33,7 @@ async fn rereads_the_key_file_after_a_rotation_and_keeps_its_lease() {
 
 #[tokio::test]
 async fn a_waiter_keeps_its_position_when_its_secret_expires() {
-    let (node, tree) = (NodeInside::with_keys().await, Tree::new());
+    let (node, tree) = (InProcessNode::with_keys().await, TestDir::new());
     node.client.create("r", concurrency(1)).await;
     let holder = node.client.granted("r", json!({})).await.id();
     let key =
@@ -59,7 +59,7 @@ async fn a_waiter_keeps_its_position_when_its_secret_expires() {
     assert_eq!(queued["id"], held.unwrap().lease().id);
 }
 
-async fn certificates(tree: &Tree, name: &str) -> PathBuf {
+async fn certificates(tree: &TestDir, name: &str) -> PathBuf {
     let directory = tree.path().join(name);
     for args in [&["ca", "--name", "dev"][..], &["node", "--id", "1"]] {
         let output =
@@ -71,7 +71,7 @@ async fn certificates(tree: &Tree, name: &str) -> PathBuf {
 
 #[tokio::test]
 async fn rereads_the_ca_file_when_a_certificate_is_untrusted() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let (old, new) = (certificates(&tree, "old").await, certificates(&tree, "new").await);
     let node = Start::dev().certs(&new).run().await;
     let client = Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();

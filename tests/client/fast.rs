@@ -8,7 +8,7 @@ use ratequeue_api::client::{Client, Held, Report};
 use ratequeue_api::{AcquireRequest, LeaseDetail, Load, ReleaseRequest};
 use serde_json::json;
 
-use crate::harness::{NodeInside, eventually, roomy};
+use crate::harness::{InProcessNode, eventually, large_limits};
 
 async fn hold(client: &Client) -> Held {
     let request = AcquireRequest { load: Load::One(10), ..AcquireRequest::default() };
@@ -17,8 +17,8 @@ async fn hold(client: &Client) -> Held {
 
 #[tokio::test]
 async fn flush_waits_for_background_releases() {
-    let node = NodeInside::start().await;
-    node.client.create_fast("r", roomy()).await;
+    let node = InProcessNode::start().await;
+    node.client.create_fast("r", large_limits()).await;
     let warnings = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&warnings);
     let client = Client::new(&node.url(), None, Duration::from_secs(30)).unwrap();

@@ -5,7 +5,7 @@ use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::harness::{Client, Cut, Node, Proxy, concurrency, eventually, program, until};
+use crate::harness::{Client, Cut, Node, Proxy, concurrency, eventually, program, sleep_until};
 use parking_lot::Mutex;
 use ratequeue_api::client;
 use ratequeue_api::{AcquireRequest, LeaseState, ReleaseRequest};
@@ -87,7 +87,7 @@ async fn a_waiter_survives_a_proxy_with_a_three_second_idle_timeout() {
     let begin = Instant::now();
 
     let child = acquire(&proxy.url(), &["r", "--wait", "60s", "--", "echo", "mine"]);
-    until(begin + Duration::from_secs(8)).await;
+    sleep_until(begin + Duration::from_secs(8)).await;
     node.client.release(&holder).await.is(200);
     let (code, output) = ends(child).await;
 
@@ -115,7 +115,7 @@ async fn is_repeated_after(cut: Cut) {
     let (client, key) = (impatient(&proxy.url()), client::Client::new_key());
     let waiting =
         tokio::spawn(async move { client.acquire("r", &waits(60_000, 3_000), &key, |_| {}).await });
-    until(begin + Duration::from_secs(5)).await;
+    sleep_until(begin + Duration::from_secs(5)).await;
     assert_eq!(node.client.stats("r").await["queue_depth"], 1, "{cut:?}");
     node.client.release(&holder).await.is(200);
 
@@ -137,7 +137,7 @@ async fn a_waiter_survives_an_outage_longer_than_the_retry_timeout() {
     node.kill().await;
     tokio::time::sleep(Duration::from_millis(2_500)).await;
     node.start_again().await;
-    proxy.moved(node.url());
+    proxy.set_url(node.url());
     node.client.release(&holder).await.is(200);
 
     let lease = waiting.await.unwrap().unwrap();

@@ -11,15 +11,15 @@ use ratequeue_api::{
 };
 use serde_json::json;
 
-use crate::harness::{NodeInside, concurrency};
+use crate::harness::{InProcessNode, concurrency};
 
-fn client(node: &NodeInside) -> Client {
+fn client(node: &InProcessNode) -> Client {
     Client::new(&node.url(), None, Duration::from_secs(30)).unwrap()
 }
 
 #[tokio::test]
 async fn a_pool_request_keeps_its_lane_in_a_batch_and_in_the_queue() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     node.client.create("a", concurrency(1)).await;
     node.client.create("b", concurrency(1)).await;
     let (client, pool) = (client(&node), ["a", "b"]);
@@ -40,7 +40,7 @@ async fn a_pool_request_keeps_its_lane_in_a_batch_and_in_the_queue() {
 
 #[tokio::test]
 async fn a_template_is_created_used_and_deleted() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = client(&node);
     let mut resource = ResourceConfig::default();
     resource.limits.insert("slots".to_owned(), LimitConfig::new(Kind::Concurrency, 1));

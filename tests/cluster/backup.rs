@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, GLOBAL, assert_success};
-use crate::harness::{Answer, Client, concurrency, eventually, run};
+use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
 use crate::turn::Turn;
 
 const US: &str = "us";
@@ -32,7 +32,7 @@ pub async fn restore(cluster: &Cluster, id: u64, backup: &str) -> Output {
     cli(cluster, "", &args).await
 }
 
-async fn hold(admin: &Client) -> Vec<Answer> {
+async fn hold(admin: &Client) -> Vec<ApiResponse> {
     let mut held = Vec::new();
     for (name, _) in PLACES {
         for _ in 0..HELD {
@@ -74,9 +74,9 @@ async fn limits(admin: &Client) -> BTreeMap<String, Value> {
 /// The leases and fencing tokens that were issued before the cluster was destroyed.
 struct Given {
     /// The leases that are in the backup.
-    held: Vec<Answer>,
+    held: Vec<ApiResponse>,
     /// The leases that were granted after the backup.
-    late: Vec<Answer>,
+    late: Vec<ApiResponse>,
     /// The highest fencing token.
     highest: u64,
 }
@@ -92,10 +92,10 @@ impl Given {
         }
         for lease in &self.late {
             let gone = admin.release(&lease.id()).await;
-            gone.problem(404, "lease-not-found").says(&["backup", "restored"]);
+            gone.problem(404, "lease-not-found").assert_detail(&["backup", "restored"]);
         }
 
-        let before = self.held.iter().chain(&self.late).map(Answer::log_index).max().unwrap();
+        let before = self.held.iter().chain(&self.late).map(ApiResponse::log_index).max().unwrap();
         self.late = hold(admin).await;
         for lease in &self.late {
             assert!(lease.u64("fencing_token") > self.highest);

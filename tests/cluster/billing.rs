@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 use crate::backup::{lose_everything, restore};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success};
 use crate::harness::billing::{cap, stable_day};
-use crate::harness::{Answer, Client, concurrency, eventually, run};
+use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
 use crate::regions::{EU, US, local_regions};
 use crate::turn::Turn;
 
 /// Retries a request with one key at each node in turn, until it is decided.
-async fn decide(nodes: &[Client], path: &str, key: &str, body: &Value) -> Answer {
+async fn decide(nodes: &[Client], path: &str, key: &str, body: &Value) -> ApiResponse {
     let (mut nodes, headers) = (nodes.iter().cycle(), [("Idempotency-Key", key)]);
     eventually("a node decides", || {
         let sent = nodes.next().unwrap().try_call(Method::POST, path, &headers, Some(body.clone()));
@@ -45,7 +45,7 @@ async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover
             let lease =
                 decide(&nodes, &path, &key, &json!({"lane": "acme", "wait_ms": 60_000})).await;
             if lease.status != 200 {
-                lease.blames("tenant:acme", 429, "limit-exceeded");
+                lease.assert_budget_problem("tenant:acme", 429, "limit-exceeded");
                 return;
             }
             assert!(delivered.borrow_mut().insert(lease.id()));
@@ -58,7 +58,7 @@ async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover
         }
     };
     join_all((0..50).map(work)).await;
-    cluster.node_mut(leader).ended().await;
+    cluster.node_mut(leader).wait_for_exit().await;
 
     assert_eq!(delivered.borrow().len(), 100);
     assert_eq!(cluster.at(follower).cap_used("tenant:acme").await, 100);
@@ -81,7 +81,7 @@ async fn usage_and_open_bills_survive_a_repeated_release_a_failover_and_a_restor
     let defined = node.define("r", resource).await;
     let body = json!({"lane": "acme", "load": 4_000, "ttl_ms": 600_000});
     let (first, second) = (node.granted("r", body.clone()).await, node.granted("r", body).await);
-    let release = async |lease: &Answer, ended: u64| {
+    let release = async |lease: &ApiResponse, ended: u64| {
         assert_eq!(node.release_with(lease, json!({"used": 400})).await.is(200).u64("spend"), 800);
         let row = json!({
             "day": day, "resource": "r", "lane": "acme", "leases": ended, "used": 400 * ended,
@@ -146,8 +146,8 @@ async fn budgets_are_regional_and_usage_spans_all_regions() {
     node.define("b:us", json!({"limits": cap(9, "spend"), "placement": US})).await;
     node.acquire("r", json!({"lane": "eu"}))
         .await
-        .blames("b:eu", 404, "resource-not-found")
-        .says(&[US]);
+        .assert_budget_problem("b:eu", 404, "resource-not-found")
+        .assert_detail(&[US]);
     let item =
         json!({"id": node.granted("r", json!({"lane": "us"})).await.id(), "billed": {"input": 1}});
     let batch = node.post("/v1/release:batch", json!({"items": [item]})).await;
@@ -203,7 +203,7 @@ async fn the_settings_need_level_5_but_a_release_and_a_read_of_usage_do_not() {
     cluster.node_mut(2).stop().await;
     cluster.node_mut(2).level_max = None;
     cluster.node_mut(2).start().await;
-    eventually("the level rises", || async { node.is_at_the_level().await.then_some(()) }).await;
+    eventually("the level rises", || async { node.is_at_max_level().await.then_some(()) }).await;
     for body in settings {
         node.put("/v1/resources/r", body).await.is(200);
     }

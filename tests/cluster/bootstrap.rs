@@ -45,13 +45,13 @@ async fn a_node_reports_that_it_is_not_bootstrapped() {
     node.get("/readyz")
         .await
         .problem(503, "no-quorum")
-        .says(&["not part of a cluster", "ratequeue cluster init"]);
+        .assert_detail(&["not part of a cluster", "ratequeue cluster init"]);
 
     let body = json!({"limits": concurrency(1)});
     node.put("/v1/resources/a", body)
         .await
         .problem(503, "no-quorum")
-        .says(&["ratequeue cluster init"]);
+        .assert_detail(&["ratequeue cluster init"]);
 
     node.acquire("a", json!({})).await.problem(503, "no-quorum");
     node.get("/v1/resources/a").await.problem(503, "no-quorum");
@@ -364,7 +364,7 @@ async fn the_cluster_recovers_after_all_nodes_crash_at_once() {
     }
 
     for member in cluster.members.values_mut() {
-        member.ended().await;
+        member.wait_for_exit().await;
     }
 
     cluster.start().await;

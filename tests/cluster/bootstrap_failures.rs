@@ -7,7 +7,7 @@ use tokio::process::Command;
 
 use crate::bootstrap::{assert_not_bootstrapped, assert_one_cluster, cluster_ids};
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure};
-use crate::harness::{Answer, concurrency, eventually, run};
+use crate::harness::{ApiResponse, concurrency, eventually, run};
 use crate::member::Member;
 use crate::turn::Turn;
 
@@ -15,7 +15,12 @@ use crate::turn::Turn;
 const FOUNDINGS_MAX: usize = 5;
 
 /// Adopts a node over HTTP, as `cluster init` and `cluster add-node` do.
-async fn adopt(cluster: &Cluster, id: u64, cluster_id: &str, founding: Option<Value>) -> Answer {
+async fn adopt(
+    cluster: &Cluster,
+    id: u64,
+    cluster_id: &str,
+    founding: Option<Value>,
+) -> ApiResponse {
     let mut body = json!({"name": cluster.name, "cluster_id": cluster_id, "node": id, "region": cluster.region_of(id)});
     if let Some(founding) = founding {
         body["founding"] = founding;

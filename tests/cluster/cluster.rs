@@ -12,7 +12,7 @@ use ratequeue_api::client;
 use serde_json::Value;
 
 use crate::addresses::{Addresses, loopback};
-use crate::harness::{Client, Tree, eventually, run};
+use crate::harness::{Client, TestDir, eventually, run};
 use crate::load::History;
 use crate::member::Member;
 
@@ -42,7 +42,7 @@ pub struct Cluster {
     /// The CA certificate, if the cluster uses TLS.
     ca: Option<PathBuf>,
     ip: IpAddr,
-    tree: Tree,
+    tree: TestDir,
 }
 
 impl Cluster {
@@ -64,7 +64,7 @@ impl Cluster {
 
     /// Writes a cluster file with exactly these nodes, without starting them.
     pub fn of(name: &str, ip: IpAddr, nodes: Vec<NodeSpec>) -> Self {
-        let tree = Tree::new();
+        let tree = TestDir::new();
         let file = tree.path().join("cluster.toml");
         let member =
             |(id, _, place, within)| (id, Member::new(id, place, &file, tree.path(), within));
@@ -128,7 +128,7 @@ impl Cluster {
         for member in self.members.values() {
             member.ready().await;
             if one_version {
-                let is_raised = || async { member.client.is_at_the_level().await.then_some(()) };
+                let is_raised = || async { member.client.is_at_max_level().await.then_some(()) };
                 eventually("the level is raised", is_raised).await;
             }
         }
@@ -185,7 +185,7 @@ impl Cluster {
         self.write();
     }
 
-    pub fn tree(&self) -> &Tree {
+    pub fn tree(&self) -> &TestDir {
         &self.tree
     }
 

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 
 use crate::cluster::Cluster;
-use crate::harness::{Answer, Client, concurrency, eventually, until};
+use crate::harness::{ApiResponse, Client, concurrency, eventually, sleep_until};
 use crate::regions::{AP, EU, US, local_regions};
 use crate::turn::Turn;
 
@@ -21,7 +21,7 @@ async fn in_queue(
     leads: &Client,
     node: &Client,
     key: Option<&'static str>,
-) -> JoinHandle<Result<Answer, reqwest::Error>> {
+) -> JoinHandle<Result<ApiResponse, reqwest::Error>> {
     let before = leads.leases("r", "waiting").await.len();
     let caller = node.clone();
     let call = tokio::spawn(async move {
@@ -100,7 +100,7 @@ async fn a_client_that_dies_before_its_batch_response_holds_nothing() {
     };
     held(1, EU, 1).await;
     // The test cannot observe the requests to the suspended nodes, so allow time to send them.
-    until(Instant::now() + Duration::from_millis(200)).await;
+    sleep_until(Instant::now() + Duration::from_millis(200)).await;
     // The client disconnects while the other region's response is in flight.
     cluster.node(1).suspend();
     cluster.node(2).signal(Signal::CONT);

@@ -51,7 +51,10 @@ async fn encoded_names_need_level_5_wherever_they_appear() {
         for (path, body) in &acquires {
             // The node holds a block, but must not make a fast grant that it could never settle.
             node.granted_fast("fast", json!({})).await;
-            node.post(path, body.clone()).await.problem(400, "bad-request").says(&["level 5"]);
+            node.post(path, body.clone())
+                .await
+                .problem(400, "bad-request")
+                .assert_detail(&["level 5"]);
         }
         let batch = json!({"items": [{"resource": "r", "lane": NAME}, {"resource": "r"}]});
         let items = &node.post("/v1/acquire:batch", batch).await.body["items"];
@@ -62,7 +65,7 @@ async fn encoded_names_need_level_5_wherever_they_appear() {
     cluster.node_mut(3).level_max = None;
     cluster.node_mut(3).start().await;
     for id in [1, 2] {
-        let is_raised = || async { cluster.at(id).is_at_the_level().await.then_some(()) };
+        let is_raised = || async { cluster.at(id).is_at_max_level().await.then_some(()) };
         eventually("the level rises", is_raised).await;
     }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::cluster::Cluster;
-use crate::harness::{Answer, Client, concurrency, eventually, until};
+use crate::harness::{ApiResponse, Client, concurrency, eventually, sleep_until};
 use crate::turn::Turn;
 
 /// Longer than an abandoned waiter stays queued: 15 s, or 28 s after a leader election.
@@ -18,14 +18,14 @@ const LONG_WAIT: Duration = Duration::from_secs(29);
 struct Waiting {
     key: &'static str,
     id: String,
-    call: JoinHandle<Result<Answer, reqwest::Error>>,
+    call: JoinHandle<Result<ApiResponse, reqwest::Error>>,
 }
 
 /// Spawns an acquire with an idempotency key, which long-polls at `node` until it is granted.
 fn acquire_and_wait(
     node: &Client,
     key: &'static str,
-) -> JoinHandle<Result<Answer, reqwest::Error>> {
+) -> JoinHandle<Result<ApiResponse, reqwest::Error>> {
     let node = node.clone();
     tokio::spawn(async move {
         let body = json!({"wait_ms": 120_000, "hold_ms": 30_000});
@@ -78,7 +78,7 @@ async fn queue() -> (Cluster, String) {
     (cluster, holder)
 }
 
-fn names_leader(answer: &Answer, cluster: &Cluster, leader: u64, asked: u64) {
+fn names_leader(answer: &ApiResponse, cluster: &Cluster, leader: u64, asked: u64) {
     assert_eq!(
         answer.header("ratequeue-leader"),
         Some(cluster.node(leader).url().as_str()),
@@ -135,14 +135,14 @@ async fn the_same_key_is_the_same_lease_at_every_node() {
     let cluster = Cluster::formed(3).await;
     cluster.at(2).create("queue", concurrency(5)).await;
     let path = "/v1/resources/queue/acquire";
-    let first = cluster.at(1).keyed(path, "same", json!({})).await.is(200).id();
+    let first = cluster.at(1).post_idempotent(path, "same", json!({})).await.is(200).id();
 
     for asked in [2, 3, 1] {
-        let answer = cluster.at(asked).keyed(path, "same", json!({})).await;
+        let answer = cluster.at(asked).post_idempotent(path, "same", json!({})).await;
         assert_eq!(answer.is(200).id(), first);
         cluster
             .at(asked)
-            .keyed(path, "same", json!({"load": 2}))
+            .post_idempotent(path, "same", json!({"load": 2}))
             .await
             .problem(422, "idempotency-conflict");
     }
@@ -180,7 +180,7 @@ async fn a_waiter_at_a_follower_keeps_its_position_while_it_is_connected() {
     ];
 
     let gone = cluster.at(followers[0]).waiting("queue", json!({})).await.id();
-    until(begun + LONG_WAIT).await;
+    sleep_until(begun + LONG_WAIT).await;
     let node = cluster.at(followers[1]);
 
     assert_eq!(
@@ -216,7 +216,7 @@ async fn a_waiter_whose_node_dies_keeps_its_position_by_retrying_at_another() {
 
     for (key, id, position) in [("third", &third.id, 3), ("first", &first.id, 1)] {
         let body = json!({"wait_ms": 120_000, "hold_ms": 0});
-        let again = node.keyed("/v1/resources/queue/acquire", key, body).await;
+        let again = node.post_idempotent("/v1/resources/queue/acquire", key, body).await;
         assert_eq!((again.is(202).id(), again.u64("position")), (id.clone(), position));
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, REGION};
-use crate::harness::{concurrency, eventually, until};
+use crate::harness::{concurrency, eventually, sleep_until};
 use crate::turn::Turn;
 
 /// Longer than any of the leader's periodic timers, such as its 5 s tick.
@@ -32,7 +32,7 @@ async fn an_idle_cluster_writes_nothing() {
             cluster.assert_converged_in(group, &[1, 2, 3]).await;
         }
         let before = all(&cluster, "last_log_index").await;
-        until(Instant::now() + MEASURED).await;
+        sleep_until(Instant::now() + MEASURED).await;
         let after = all(&cluster, "last_log_index").await;
         (all(&cluster, "term").await == terms).then_some((before, after))
     })

@@ -4,12 +4,12 @@
 use serde_json::json;
 
 use crate::cluster::{Cluster, REGION, assert_success};
-use crate::harness::{Answer, Client, eventually};
+use crate::harness::{ApiResponse, Client, eventually};
 use crate::netns::Cut;
 use crate::partition::network;
 use crate::turn::Turn;
 
-async fn create(admin: &Client) -> Answer {
+async fn create(admin: &Client) -> ApiResponse {
     let scopes = json!([{"action": "read"}]);
     let made = admin.post("/v1/keys", json!({"name": "reader", "scopes": scopes})).await;
     made.is(201);
@@ -75,7 +75,7 @@ async fn invalid_keys_get_401_without_a_quorum() {
     let mut cluster = Cluster::configured(3);
     let key = cluster.start_with_keys().await;
     let admin = cluster.at(1).with_key(&key);
-    eventually("the level is raised", async || admin.is_at_the_level().await.then_some(())).await;
+    eventually("the level is raised", async || admin.is_at_max_level().await.then_some(())).await;
     let (revoked, rotated) = (create(&admin).await, create(&admin).await);
     admin.delete(&format!("/v1/keys/{}", revoked.str("id"))).await.is(204);
     let rotate = format!("/v1/keys/{}/rotate", rotated.str("id"));

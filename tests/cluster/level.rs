@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success};
-use crate::harness::{Answer, LEVEL, concurrency, eventually, until};
+use crate::harness::{ApiResponse, LEVEL, concurrency, eventually, sleep_until};
 use crate::turn::Turn;
 
 /// The node that simulates an older version by supporting only level 1.
@@ -35,7 +35,7 @@ async fn hangs_up(cluster: &Cluster, id: u64) {
     call.abort();
 }
 
-async fn put_claimed(cluster: &Cluster, id: u64) -> Answer {
+async fn put_claimed(cluster: &Cluster, id: u64) -> ApiResponse {
     cluster.at(id).put("/v1/resources/claimed", claimed()).await
 }
 
@@ -53,7 +53,7 @@ async fn the_level_rises_once_the_last_member_supports_it() {
         }
     }
     // The leader has the newer version, so it knows the feature and names the node that blocks it.
-    put_claimed(&cluster, 1).await.problem(503, "feature-not-enabled").says(&["Node 3"]);
+    put_claimed(&cluster, 1).await.problem(503, "feature-not-enabled").assert_detail(&["Node 3"]);
 
     let named = json!({"limits": concurrency(1)});
     for id in [1, 2, OLD] {
@@ -96,7 +96,7 @@ async fn the_level_rises_once_the_last_member_supports_it() {
     cluster.node_mut(OLD).stop().await;
     cluster.node_mut(OLD).level_max = Some(1);
     cluster.node_mut(OLD).spawn();
-    assert_eq!(cluster.node_mut(OLD).ended().await.code(), Some(78));
+    assert_eq!(cluster.node_mut(OLD).wait_for_exit().await.code(), Some(78));
     assert!(cluster.node(OLD).log().contains("feature level"), "{}", cluster.node(OLD).log());
     cluster.node_mut(OLD).level_max = None;
     cluster.node_mut(OLD).start().await;
@@ -128,7 +128,7 @@ async fn a_node_that_does_not_support_the_level_cannot_join_or_restart() {
     cluster.node_mut(OLD).stop().await;
     cluster.node_mut(OLD).level_max = Some(1);
     cluster.node_mut(OLD).spawn();
-    assert_eq!(cluster.node_mut(OLD).ended().await.code(), Some(78));
+    assert_eq!(cluster.node_mut(OLD).wait_for_exit().await.code(), Some(78));
     let log = cluster.node(OLD).log();
     assert!(log.contains("start it without --feature-level-max"), "{log}");
     cluster.node_mut(OLD).level_max = None;
@@ -176,7 +176,7 @@ async fn an_upgraded_region_can_be_rolled_back_while_another_is_not_upgraded() {
     };
 
     restart(&mut cluster, 1, None).await;
-    until(Instant::now() + Duration::from_millis(1_500)).await;
+    sleep_until(Instant::now() + Duration::from_millis(1_500)).await;
     assert_eq!(levels_at(&cluster, 1).await, [2, 2]);
     restart(&mut cluster, 1, Some(2)).await;
 

@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use tokio::process::{Child, Command};
 
 use crate::addresses::Addresses;
-use crate::harness::{Answer, Client, eventually, has_no_key};
+use crate::harness::{ApiResponse, Client, assert_no_api_key, eventually};
 
 /// The path of the binary under test.
 pub const CURRENT: &str = env!("CARGO_BIN_EXE_ratequeue");
@@ -56,7 +56,7 @@ pub struct Member {
 impl Drop for Member {
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            has_no_key("the log of a node", &self.log());
+            assert_no_api_key("the log of a node", &self.log());
         }
     }
 }
@@ -178,7 +178,7 @@ impl Member {
     }
 
     /// Sends a GET request. Returns `None` if the node is unreachable or does not respond in time.
-    pub async fn try_get(&self, path: &str) -> Option<Answer> {
+    pub async fn try_get(&self, path: &str) -> Option<ApiResponse> {
         let answer = self.client.try_call(Method::GET, path, &[], None);
         tokio::time::timeout(Duration::from_secs(10), answer).await.ok()?.ok()
     }
@@ -212,14 +212,14 @@ impl Member {
     /// Sends SIGKILL and waits for the process to exit.
     pub async fn kill(&mut self) {
         self.signal(Signal::KILL);
-        self.ended().await;
+        self.wait_for_exit().await;
     }
 
     /// Sends SIGTERM and asserts a clean exit.
     pub async fn stop(&mut self) {
         self.signal(Signal::TERM);
         assert_eq!(
-            self.ended().await.code(),
+            self.wait_for_exit().await.code(),
             Some(0),
             "SIGTERM is a clean end for node {}",
             self.id
@@ -227,7 +227,7 @@ impl Member {
     }
 
     /// Waits for the process to exit.
-    pub async fn ended(&mut self) -> ExitStatus {
+    pub async fn wait_for_exit(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("the node runs");
         let ended = tokio::time::timeout(END_WITHIN, child.wait()).await;
         ended.unwrap_or_else(|_| panic!("node {} does not end", self.id)).unwrap()

@@ -210,7 +210,12 @@ async fn add_node_rejects_an_id_that_is_taken() {
     stranger.node_mut(1).kill().await;
     std::fs::rename(data, &cluster.node(4).data).unwrap();
     cluster.node_mut(4).spawn();
-    assert_eq!(cluster.node_mut(4).ended().await.code(), Some(78), "{}", cluster.node(4).log());
+    assert_eq!(
+        cluster.node_mut(4).wait_for_exit().await.code(),
+        Some(78),
+        "{}",
+        cluster.node(4).log()
+    );
 
     // Try an empty node that has the id of a member.
     let taken = cluster.follower().await;
@@ -301,7 +306,7 @@ async fn slow_a_node_that_is_far_behind_catches_up() {
         member.signal(Signal::TERM);
     }
     for member in cluster.members.values_mut() {
-        assert_eq!(member.ended().await.code(), Some(0));
+        assert_eq!(member.wait_for_exit().await.code(), Some(0));
         member.args = ["--checkpoint-interval", "1m"].map(str::to_owned).to_vec();
     }
     cluster.start().await;

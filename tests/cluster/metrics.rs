@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::harness::{concurrency, eventually, rate, roomy};
+use crate::harness::{concurrency, eventually, large_limits, rate};
 use crate::turn::Turn;
 
 /// Returns the values of the samples whose name and labels start with `sample`.
@@ -89,7 +89,7 @@ async fn busy_nodes_export_exactly_the_documented_metrics() {
     let template = json!({"match": "user:*", "limits": rate(1_000, 600_000)});
     client.put("/v1/templates/users", template).await.is(201);
     client.granted("user:1", json!({})).await;
-    client.create_fast("fast", roomy()).await;
+    client.create_fast("fast", large_limits()).await;
     client.granted_fast("fast", json!({})).await;
     for used in [5, 15] {
         let lease = client.granted("r", json!({"load": 10, "lane": "batch"})).await;

@@ -17,7 +17,7 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 
 use crate::cluster::{Cluster, REGION, assert_success};
-use crate::harness::{Answer, concurrency, eventually};
+use crate::harness::{ApiResponse, concurrency, eventually};
 use crate::member::Member;
 use crate::netns::Network;
 use crate::turn::Turn;
@@ -158,7 +158,7 @@ impl Named {
     /// Returns the leader's URL, with its host name, as node `id` reports it.
     async fn leader(&self, id: u64) -> String {
         let lease = self.cluster.at(id).acquire("named", json!({})).await;
-        let leader = |answer: &Answer| answer.header("ratequeue-leader").map(str::to_owned);
+        let leader = |answer: &ApiResponse| answer.header("ratequeue-leader").map(str::to_owned);
         leader(&lease).expect("a leader is named")
     }
 }

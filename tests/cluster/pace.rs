@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, assert_success};
-use crate::harness::{Answer, Client, eventually, rate, run};
+use crate::harness::{ApiResponse, Client, eventually, rate, run};
 use crate::turn::Turn;
 
 const DAY_MS: u64 = 86_400_000;
@@ -14,8 +14,8 @@ fn adaptive() -> Value {
     json!({"limits": {"tpm": limit(60_000), "tpd": limit(DAY_MS)}, "feedback": {"adaptive": true}})
 }
 
-async fn post(client: &Client, path: &str, body: Value) -> Answer {
-    client.decided(Method::POST, path, &[], Some(body)).await
+async fn post(client: &Client, path: &str, body: Value) -> ApiResponse {
+    client.send_with_retry(Method::POST, path, &[], Some(body)).await
 }
 
 /// Sends an observation of `tpm` in a release, a batch release or an extend of a lease. Returns the
@@ -37,7 +37,7 @@ async fn assert_feedback_holds(client: &Client) {
     assert_eq!((&tpm["remaining"], &tpd["remaining"]), (&json!(600), &json!(50)), "{limits}");
     assert_eq!((&tpm["pace"], &tpm["pace_cause"]), (&json!(600), &json!("provider_limit")));
     let acquire = post(client, "/v1/resources/r/acquire", json!({"load": 51})).await;
-    acquire.problem(429, "limit-exceeded").says(&["tpd"]);
+    acquire.problem(429, "limit-exceeded").assert_detail(&["tpd"]);
 }
 
 #[tokio::test]
@@ -47,7 +47,7 @@ async fn the_pace_and_a_debit_survive_a_failover_and_a_restart() {
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let client = cluster.at(follower).clone();
     for path in ["/v1/resources/r", "/v1/resources/brief"] {
-        client.decided(Method::PUT, path, &[], Some(adaptive())).await.is(201);
+        client.send_with_retry(Method::PUT, path, &[], Some(adaptive())).await.is(201);
     }
     let reports = [
         (

@@ -7,7 +7,7 @@ use futures::StreamExt;
 use rustix::process::Signal;
 
 use crate::cluster::Cluster;
-use crate::harness::until;
+use crate::harness::sleep_until;
 use crate::load::{Grant, Limits, Load};
 use crate::turn::Turn;
 
@@ -45,7 +45,7 @@ async fn timed_a_paused_leader_makes_no_stale_grants() {
     cluster.node(leader).suspend();
     load.wait_for_grants(20).await;
     let went_on = Instant::now();
-    until(paused + PAUSE).await;
+    sleep_until(paused + PAUSE).await;
     let woken = Instant::now();
     cluster.node(leader).signal(Signal::CONT);
     cluster.node(leader).ready().await;

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success, stderr, stdout};
-use crate::harness::{Answer, Client, concurrency, eventually, run};
+use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
 use crate::turn::Turn;
 
 const TTL_MS: u64 = 600_000;
@@ -52,7 +52,7 @@ async fn create(client: &Client, name: &str, placement: &str, slots: u64) {
     client.put(&format!("/v1/resources/{name}"), resource).await.is(201);
 }
 
-async fn hold(client: &Client, name: &str) -> Answer {
+async fn hold(client: &Client, name: &str) -> ApiResponse {
     client.granted(name, json!({"ttl_ms": TTL_MS})).await
 }
 
@@ -63,7 +63,7 @@ async fn resources(client: &Client) -> Vec<[Value; 3]> {
     items.iter().map(|item| ["name", "placement", "limits"].map(|key| item[key].clone())).collect()
 }
 
-async fn assert_held(client: &Client, leases: &[Answer]) {
+async fn assert_held(client: &Client, leases: &[ApiResponse]) {
     for lease in leases {
         let now = client.lease(&lease.id()).await;
         assert_eq!(now.is(200).str("state"), "held");

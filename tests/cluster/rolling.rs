@@ -77,6 +77,6 @@ async fn a_leader_exits_cleanly_on_sigint() {
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     cluster.node(leader).signal(Signal::INT);
-    assert_eq!(cluster.node_mut(leader).ended().await.code(), Some(0));
+    assert_eq!(cluster.node_mut(leader).wait_for_exit().await.code(), Some(0));
     assert_ne!(cluster.leader().await, leader);
 }

@@ -6,23 +6,25 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, assert_success};
-use crate::harness::{Answer, Client, concurrency, eventually, rate, run};
+use crate::harness::{ApiResponse, Client, concurrency, eventually, rate, run};
 use crate::regions::{EU, US, local_regions};
 use crate::turn::Turn;
 
 const LONG_MS: u64 = 600_000;
 
-async fn put(client: &Client, path: &str, body: Value) -> Answer {
+async fn put(client: &Client, path: &str, body: Value) -> ApiResponse {
     // The groups of a new cluster reach the newest feature level one after the other.
     eventually("the feature level has risen", || async {
-        let response = client.decided(Method::PUT, path, &[], Some(body.clone())).await;
+        let response = client.send_with_retry(Method::PUT, path, &[], Some(body.clone())).await;
         (response.body["code"] != "feature-not-enabled").then_some(response)
     })
     .await
 }
 
-async fn pool(client: &Client, key: &str, body: Value) -> Answer {
-    client.decided(Method::POST, "/v1/acquire", &[("Idempotency-Key", key)], Some(body)).await
+async fn pool(client: &Client, key: &str, body: Value) -> ApiResponse {
+    client
+        .send_with_retry(Method::POST, "/v1/acquire", &[("Idempotency-Key", key)], Some(body))
+        .await
 }
 
 /// Creates a resource with one slot, which is held, and three lanes with waiters of unequal loads.

@@ -10,14 +10,16 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, REGION, assert_success, stdout};
-use crate::harness::{Answer, Client, Start, Tree, concurrency, eventually, run, until};
+use crate::harness::{
+    ApiResponse, Client, Start, TestDir, concurrency, eventually, run, sleep_until,
+};
 use crate::turn::Turn;
 
 /// Syncs block while a file of this name exists in the test's directory.
 const STALLED: &str = "stalled";
 
 /// Builds the disk fault shim, and returns the environment variables that load it into a node.
-fn stallable(tree: &Tree) -> Vec<(&'static str, String)> {
+fn stallable(tree: &TestDir) -> Vec<(&'static str, String)> {
     let folder = tree.path().to_str().unwrap().to_owned();
     let library = format!("{folder}/shim.so");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/chaos/shim.c");
@@ -26,8 +28,8 @@ fn stallable(tree: &Tree) -> Vec<(&'static str, String)> {
     vec![("LD_PRELOAD", library), ("DISK_FAULTS", folder)]
 }
 
-async fn acquire(node: &Client, key: &str) -> Answer {
-    node.keyed("/v1/resources/r/acquire", key, json!({"ttl_ms": 600_000})).await
+async fn acquire(node: &Client, key: &str) -> ApiResponse {
+    node.post_idempotent("/v1/resources/r/acquire", key, json!({"ttl_ms": 600_000})).await
 }
 
 #[tokio::test]
@@ -49,7 +51,7 @@ async fn a_written_command_is_unknown_and_an_unwritten_one_has_no_effect() {
 
     fs::remove_file(stall).unwrap();
     let held = eventually("the disk is back", || async {
-        Some(acquire(node, "written").await).filter(Answer::is_success)
+        Some(acquire(node, "written").await).filter(ApiResponse::is_success)
     })
     .await;
     let all = node.leases("r", "held").await;
@@ -108,7 +110,7 @@ async fn slow_follower_disks_delay_requests_without_losing_the_quorum() {
     let probes = [1, 2, 3].map(async |id| {
         while Instant::now() < end {
             cluster.at(id).get("/readyz").await.is(200);
-            until(Instant::now() + Duration::from_millis(100)).await;
+            sleep_until(Instant::now() + Duration::from_millis(100)).await;
         }
     });
     tokio::join!(futures::future::join_all(acquires), futures::future::join_all(probes));

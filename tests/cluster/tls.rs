@@ -15,7 +15,7 @@ use ratequeue_tls::{Certificates, Clients, Files, PortTls};
 use serde_json::json;
 
 use crate::cluster::{Cluster, assert_failure, assert_success};
-use crate::harness::{Tree, concurrency, eventually, run};
+use crate::harness::{TestDir, concurrency, eventually, run};
 use crate::member::Member;
 use crate::turn::Turn;
 
@@ -71,7 +71,7 @@ async fn three_nodes_share_one_certificate_with_the_file_names_of_a_tls_secret()
     let unlisted = cluster.configure_node(4);
     unlisted.enable_tls(&certs);
     unlisted.spawn();
-    assert_eq!(unlisted.ended().await.code(), Some(2));
+    assert_eq!(unlisted.wait_for_exit().await.code(), Some(2));
     assert!(
         unlisted.log().contains("node/3, not of ratequeue://test/node/4"),
         "{}",
@@ -185,7 +185,7 @@ impl Service for Nothing {
 
 /// Connects to a node as node 2, with an optional certificate and CA bundle, and returns the error.
 async fn refused_by(node: &Member, stranger: Option<(&Issued, &str)>) -> String {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let tls = stranger.map(|(issued, believed)| {
         let cert = tree.file("crt", &issued.certificate);
         let key = tree.file("key", &issued.key);

@@ -26,5 +26,5 @@ async fn top_fails_over_when_its_only_configured_node_dies() {
     assert!(!terminal.lines().join("\n").contains("No response"), "{:?}", terminal.lines());
 
     terminal.press("q");
-    assert_eq!(terminal.ended().await.code(), Some(0));
+    assert_eq!(terminal.wait_for_exit().await.code(), Some(0));
 }

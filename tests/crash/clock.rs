@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::harness::{Answer, Client, Node, Start, eventually, until};
+use crate::harness::{ApiResponse, Client, Node, Start, eventually, sleep_until};
 use serde_json::json;
 
 /// The lease TTL and the rate window.
@@ -112,7 +112,7 @@ async fn create(client: &Client) {
     client.create("bucket", json!({"rpm": bucket})).await;
 }
 
-fn ms(answer: &Answer, field: &str) -> Duration {
+fn ms(answer: &ApiResponse, field: &str) -> Duration {
     Duration::from_millis(answer.u64(field))
 }
 
@@ -169,7 +169,7 @@ async fn nothing_happens(jumps: [i64; 2]) {
     })
     .await;
     assert!(start.elapsed() < TIME + LATE);
-    until(start + TIME).await;
+    sleep_until(start + TIME).await;
     assert_eq!(client.lease(&kept.id()).await.str("state"), "held");
     assert!(client.lease(&kept.id()).await.u64("expires_in_ms") > 900_000 - 60_000);
     client.release(&expiring.id()).await.problem(410, "lease-expired");

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::harness::{Answer, Client, Node, concurrency, eventually, until};
+use crate::harness::{ApiResponse, Client, Node, concurrency, eventually, sleep_until};
 use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ async fn node_with(slots: u64) -> Node {
 }
 
 /// Retries a request across crashes and restarts until it gets a final response.
-async fn until_answered(client: &Client, path: &str, key: &str, body: &Value) -> Answer {
+async fn until_answered(client: &Client, path: &str, key: &str, body: &Value) -> ApiResponse {
     let start = Instant::now();
     loop {
         let answer = client
@@ -141,7 +141,8 @@ async fn two_hundred_clients_are_granted_in_order_across_crashes() {
     let (mut turns, mut seen) = (JoinSet::new(), Vec::new());
     for number in 0..CALLERS {
         // Wait for each response before starting the next client, so that the queue order is known.
-        let place = node.client.keyed(ACQUIRE, &format!("caller-{number}"), body(0)).await;
+        let place =
+            node.client.post_idempotent(ACQUIRE, &format!("caller-{number}"), body(0)).await;
         if number < SLOTS {
             place.is(200);
         } else {
@@ -201,7 +202,7 @@ async fn a_crash_keeps_leases_the_queue_and_idempotency_keys() {
     let client = node.client.clone();
     let keyed = |key: String| {
         let client = client.clone();
-        async move { client.keyed(ACQUIRE, &key, body(0)).await }
+        async move { client.post_idempotent(ACQUIRE, &key, body(0)).await }
     };
 
     let mut leases = Vec::new();
@@ -246,7 +247,8 @@ async fn resources_and_idempotency_records_survive_a_crash() {
     };
     let created = put(limits.clone()).await;
     created.is(201);
-    let lease = client.keyed("/v1/resources/s/acquire", "done", json!({"load": 60})).await;
+    let lease =
+        client.post_idempotent("/v1/resources/s/acquire", "done", json!({"load": 60})).await;
     let path = format!("/v1/leases/{}/release", lease.id());
     let released = client.post(&path, json!({"used": 40})).await;
     let deleted = client.call(Method::PUT, "/v1/resources/t", &[], Some(limits.clone())).await;
@@ -269,10 +271,11 @@ async fn resources_and_idempotency_records_survive_a_crash() {
         assert_eq!((again.status, &again.body), (201, &created.body));
         put(json!({"limits": concurrency(1)})).await.problem(422, "idempotency-conflict");
         client.call(Method::DELETE, "/v1/resources/t", &delete, None).await.is(204);
-        let ended = client.keyed("/v1/resources/s/acquire", "done", json!({"load": 60})).await;
+        let ended =
+            client.post_idempotent("/v1/resources/s/acquire", "done", json!({"load": 60})).await;
         assert_eq!(ended.problem(410, "lease-ended").str("state"), "released");
         client
-            .keyed("/v1/resources/s/acquire", "done", json!({"load": 61}))
+            .post_idempotent("/v1/resources/s/acquire", "done", json!({"load": 61}))
             .await
             .problem(422, "idempotency-conflict");
         assert_eq!(client.post(&path, json!({"used": 40})).await.is(200).body, released.body);
@@ -302,7 +305,7 @@ async fn log_index_and_fencing_tokens_keep_rising() {
         let ran = known.elapsed();
 
         // Downtime does not count against a lease's TTL.
-        until(Instant::now() + Duration::from_secs(1)).await;
+        sleep_until(Instant::now() + Duration::from_secs(1)).await;
         let back = Instant::now();
         node.start_again().await;
         assert!(client.applied_index().await >= index);
@@ -318,12 +321,12 @@ async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
     for signal in [Signal::TERM, Signal::INT] {
         let mut node = node_with(1).await;
         let client = node.client.clone();
-        client.keyed(ACQUIRE, "holder", body(0)).await.is(200);
+        client.post_idempotent(ACQUIRE, "holder", body(0)).await.is(200);
         let calls: Vec<_> = (0..5)
             .map(|number| {
                 let client = client.clone();
                 tokio::spawn(async move {
-                    client.keyed(ACQUIRE, &format!("k{number}"), body(30_000)).await
+                    client.post_idempotent(ACQUIRE, &format!("k{number}"), body(30_000)).await
                 })
             })
             .collect();
@@ -346,10 +349,13 @@ async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
 
         node.signal(signal);
         for call in calls {
-            call.await.unwrap().problem(503, "shutting-down").says(&["same Idempotency-Key"]);
+            call.await
+                .unwrap()
+                .problem(503, "shutting-down")
+                .assert_detail(&["same Idempotency-Key"]);
         }
         look.await.unwrap().problem(503, "shutting-down");
-        assert_eq!(node.ended().await.code(), Some(0));
+        assert_eq!(node.wait_for_exit().await.code(), Some(0));
 
         node.start_again().await;
         assert_eq!(lists(&client).await, before);
@@ -396,7 +402,7 @@ async fn no_acknowledged_lease_is_lost_or_duplicated() {
         let unknown = writers.join_all().await;
         node.start_again().await;
         for key in unknown {
-            let answer = node.client.keyed(ACQUIRE, &key, body(0)).await;
+            let answer = node.client.post_idempotent(ACQUIRE, &key, body(0)).await;
             acknowledged.lock().push((key, answer.is(200).id()));
         }
     }
@@ -409,6 +415,6 @@ async fn no_acknowledged_lease_is_lost_or_duplicated() {
     assert_eq!(unique.len(), acknowledged.len());
 
     for (key, id) in acknowledged.iter().step_by(17) {
-        assert_eq!(node.client.keyed(ACQUIRE, key, body(0)).await.is(200).id(), *id);
+        assert_eq!(node.client.post_idempotent(ACQUIRE, key, body(0)).await.is(200).id(), *id);
     }
 }

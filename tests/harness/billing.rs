@@ -6,7 +6,7 @@ use ratequeue_api::path::segment;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::http::{Answer, Client};
+use super::http::{ApiResponse, Client};
 
 const DAY_S: u64 = 86_400;
 
@@ -36,22 +36,22 @@ pub async fn stable_day() -> String {
 
 impl Client {
     /// Creates a resource, or a template if the definition has a `match`.
-    pub async fn define(&self, name: &str, body: Value) -> Answer {
+    pub async fn define(&self, name: &str, body: Value) -> ApiResponse {
         let kind = if body["match"].is_null() { "resources" } else { "templates" };
         let path = format!("/v1/{kind}/{}", segment(name));
-        self.decided(Method::PUT, &path, &[], Some(body)).await.is(201).clone()
+        self.send_with_retry(Method::PUT, &path, &[], Some(body)).await.is(201).clone()
     }
 
     /// Releases a lease with a report.
-    pub async fn release_with(&self, lease: &Answer, report: Value) -> Answer {
+    pub async fn release_with(&self, lease: &ApiResponse, report: Value) -> ApiResponse {
         let path = format!("/v1/leases/{}/release", lease.id());
-        self.decided(Method::POST, &path, &[], Some(report)).await
+        self.send_with_retry(Method::POST, &path, &[], Some(report)).await
     }
 
     /// Returns the usage of a budget's [`cap`].
     pub async fn cap_used(&self, budget: &str) -> u64 {
         let path = format!("/v1/resources/{}/usage", segment(budget));
-        let usage = self.decided(Method::GET, &path, &[], None).await;
+        let usage = self.send_with_retry(Method::GET, &path, &[], None).await;
         usage.is(200).body["limits"]["cap"]["used"].as_u64().unwrap()
     }
 
@@ -60,7 +60,7 @@ impl Client {
         let (mut rows, mut cursor) = (Vec::new(), String::new());
         loop {
             let path = format!("/v1/usage?{query}&cursor={}", segment(&cursor));
-            let page = self.decided(Method::GET, &path, &[], None).await;
+            let page = self.send_with_retry(Method::GET, &path, &[], None).await;
             assert!(page.is(200).body["unreachable"].is_null(), "{}", page.text);
             rows.extend_from_slice(page.body["items"].as_array().unwrap());
             let Some(next) = page.body["next_cursor"].as_str() else { return rows };
@@ -75,7 +75,7 @@ impl Client {
     }
 }
 
-impl Answer {
+impl ApiResponse {
     /// Asserts a success with one warning for each of these texts, in order.
     #[track_caller]
     pub fn warns(&self, texts: &[&str]) -> &Self {
@@ -88,8 +88,8 @@ impl Answer {
 
     /// Asserts a problem that a budget caused.
     #[track_caller]
-    pub fn blames(&self, budget: &str, status: u16, code: &str) -> &Self {
-        assert_eq!(self.problem(status, code).says(&[budget]).str("budget"), budget);
+    pub fn assert_budget_problem(&self, budget: &str, status: u16, code: &str) -> &Self {
+        assert_eq!(self.problem(status, code).assert_detail(&[budget]).str("budget"), budget);
         let retry_after =
             self.body["retry_after_ms"].as_u64().map(|ms| ms.div_ceil(1_000).to_string());
         assert_eq!(retry_after.is_some(), status == 429, "{}", self.text);

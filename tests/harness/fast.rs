@@ -3,10 +3,10 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{Answer, Client, eventually};
+use super::{ApiResponse, Client, eventually};
 
 /// A definition with 1,000 `slots`, and 100,000 `units` that do not refill during a test.
-pub fn roomy() -> Value {
+pub fn large_limits() -> Value {
     json!({"limits": {
         "slots": {"kind": "concurrency", "quota": 1_000},
         "units": {"kind": "rate", "quota": 100_000, "window_ms": 3_600_000},
@@ -15,11 +15,11 @@ pub fn roomy() -> Value {
 
 impl Client {
     /// Creates a fast resource from the rest of its definition.
-    pub async fn create_fast(&self, name: &str, mut body: Value) -> Answer {
+    pub async fn create_fast(&self, name: &str, mut body: Value) -> ApiResponse {
         body["grants"] = json!("fast");
         let path = format!("/v1/resources/{name}");
         let created = eventually("the feature level has risen", || async {
-            let response = self.decided(Method::PUT, &path, &[], Some(body.clone())).await;
+            let response = self.send_with_retry(Method::PUT, &path, &[], Some(body.clone())).await;
             (response.body["code"] != "feature-not-enabled").then_some(response)
         });
         let created = created.await;
@@ -28,16 +28,16 @@ impl Client {
     }
 
     /// Acquires until a grant is fast, and releases the others.
-    pub async fn granted_fast(&self, resource: &str, body: Value) -> Answer {
+    pub async fn granted_fast(&self, resource: &str, body: Value) -> ApiResponse {
         self.until_fast(resource, body, json!({})).await
     }
 
     /// Like [`Client::granted_fast`], and refunds the others.
-    pub async fn granted_fast_alone(&self, resource: &str, body: Value) -> Answer {
+    pub async fn granted_fast_refunding_others(&self, resource: &str, body: Value) -> ApiResponse {
         self.until_fast(resource, body, json!({"used": 0})).await
     }
 
-    async fn until_fast(&self, resource: &str, body: Value, release: Value) -> Answer {
+    async fn until_fast(&self, resource: &str, body: Value, release: Value) -> ApiResponse {
         eventually("a grant is fast", || async {
             let lease = self.granted(resource, body.clone()).await;
             if lease.body["fast"] == true {

@@ -10,7 +10,7 @@ use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::openapi;
-use super::secrets::has_no_key;
+use super::secrets::assert_no_api_key;
 use super::wait::eventually;
 
 /// Longer than the server's longest long poll.
@@ -28,7 +28,7 @@ pub struct Client {
 
 /// A response, with a description of its request in `call`.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct ApiResponse {
     pub call: String,
     pub status: u16,
     pub headers: HeaderMap,
@@ -81,7 +81,7 @@ impl Client {
         self.url().split_once("://").unwrap().1.to_owned()
     }
 
-    pub fn moved(&self, url: String) {
+    pub fn set_url(&self, url: String) {
         *self.url.lock() = url;
     }
 
@@ -92,7 +92,7 @@ impl Client {
         path: &str,
         headers: &[(&str, &str)],
         body: Option<Value>,
-    ) -> Result<Answer, reqwest::Error> {
+    ) -> Result<ApiResponse, reqwest::Error> {
         let mut request = self.http.request(method.clone(), format!("{}{path}", self.url()));
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -104,7 +104,7 @@ impl Client {
             headers.iter().map(|(name, value)| format!(" {name}: {value:?}")).collect();
         let body = body.map_or_else(String::new, |body| format!(" {body}"));
         let shown = format!("{method} {path}{headers}{body}");
-        Answer::of(shown, &method, path, request.send().await?).await
+        ApiResponse::of(shown, &method, path, request.send().await?).await
     }
 
     pub async fn call(
@@ -113,7 +113,7 @@ impl Client {
         path: &str,
         headers: &[(&str, &str)],
         body: Option<Value>,
-    ) -> Answer {
+    ) -> ApiResponse {
         let shown = format!("{method} {path}");
         self.try_call(method, path, headers, body)
             .await
@@ -127,7 +127,7 @@ impl Client {
         path: &str,
         headers: &[(&str, &str)],
         body: Vec<u8>,
-    ) -> Answer {
+    ) -> ApiResponse {
         let mut request =
             self.http.request(method.clone(), format!("{}{path}", self.url())).body(body);
         for (name, value) in headers {
@@ -135,45 +135,45 @@ impl Client {
         }
         let call = format!("{method} {path}");
         let answer = request.send().await.unwrap_or_else(|error| panic!("{call}: {error:?}"));
-        Answer::of(call.clone(), &method, path, answer)
+        ApiResponse::of(call.clone(), &method, path, answer)
             .await
             .unwrap_or_else(|error| panic!("{call}: {error:?}"))
     }
 
-    pub async fn get(&self, path: &str) -> Answer {
+    pub async fn get(&self, path: &str) -> ApiResponse {
         self.call(Method::GET, path, &[], None).await
     }
 
-    pub async fn delete(&self, path: &str) -> Answer {
+    pub async fn delete(&self, path: &str) -> ApiResponse {
         self.call(Method::DELETE, path, &[], None).await
     }
 
-    pub async fn put(&self, path: &str, body: Value) -> Answer {
+    pub async fn put(&self, path: &str, body: Value) -> ApiResponse {
         self.call(Method::PUT, path, &[], Some(body)).await
     }
 
-    pub async fn patch(&self, path: &str, body: Value) -> Answer {
+    pub async fn patch(&self, path: &str, body: Value) -> ApiResponse {
         self.call(Method::PATCH, path, &[], Some(body)).await
     }
 
-    pub async fn post(&self, path: &str, body: Value) -> Answer {
+    pub async fn post(&self, path: &str, body: Value) -> ApiResponse {
         self.call(Method::POST, path, &[], Some(body)).await
     }
 
     /// A POST with an idempotency key.
-    pub async fn keyed(&self, path: &str, key: &str, body: Value) -> Answer {
+    pub async fn post_idempotent(&self, path: &str, key: &str, body: Value) -> ApiResponse {
         self.call(Method::POST, path, &[("Idempotency-Key", key)], Some(body)).await
     }
 
     /// Sends a request and retries it on `no-quorum`, as clients do. On a busy machine, a leader
     /// can briefly lose contact with its followers.
-    pub async fn decided(
+    pub async fn send_with_retry(
         &self,
         method: Method,
         path: &str,
         headers: &[(&str, &str)],
         body: Option<Value>,
-    ) -> Answer {
+    ) -> ApiResponse {
         eventually("a quorum decides", || async {
             let answer = self.call(method.clone(), path, headers, body.clone()).await;
             (answer.body["code"] != "no-quorum").then_some(answer)
@@ -182,31 +182,32 @@ impl Client {
     }
 
     /// Creates a resource with these limits and the default bounds.
-    pub async fn create(&self, name: &str, limits: Value) -> Answer {
+    pub async fn create(&self, name: &str, limits: Value) -> ApiResponse {
         let path = format!("/v1/resources/{name}");
-        let answer = self.decided(Method::PUT, &path, &[], Some(json!({ "limits": limits }))).await;
+        let answer =
+            self.send_with_retry(Method::PUT, &path, &[], Some(json!({ "limits": limits }))).await;
         answer.is(201);
         answer
     }
 
-    pub async fn acquire(&self, resource: &str, body: Value) -> Answer {
+    pub async fn acquire(&self, resource: &str, body: Value) -> ApiResponse {
         self.post(&format!("/v1/resources/{resource}/acquire"), body).await
     }
 
-    async fn acquired(&self, resource: &str, body: Value) -> Answer {
+    async fn acquired(&self, resource: &str, body: Value) -> ApiResponse {
         let path = format!("/v1/resources/{resource}/acquire");
-        self.decided(Method::POST, &path, &[], Some(body)).await
+        self.send_with_retry(Method::POST, &path, &[], Some(body)).await
     }
 
     /// Acquires a lease, and asserts that it is granted.
-    pub async fn granted(&self, resource: &str, body: Value) -> Answer {
+    pub async fn granted(&self, resource: &str, body: Value) -> ApiResponse {
         let answer = self.acquired(resource, body).await;
         answer.is(200);
         answer
     }
 
     /// Acquires a lease, and asserts that it is queued.
-    pub async fn waiting(&self, resource: &str, mut body: Value) -> Answer {
+    pub async fn waiting(&self, resource: &str, mut body: Value) -> ApiResponse {
         body["hold_ms"] = json!(0);
         if body["wait_ms"].is_null() {
             body["wait_ms"] = json!(60_000);
@@ -216,21 +217,28 @@ impl Client {
         answer
     }
 
-    pub async fn lease(&self, id: &str) -> Answer {
-        self.decided(Method::GET, &format!("/v1/leases/{id}"), &[], None).await
+    pub async fn lease(&self, id: &str) -> ApiResponse {
+        self.send_with_retry(Method::GET, &format!("/v1/leases/{id}"), &[], None).await
     }
 
-    pub async fn release(&self, id: &str) -> Answer {
-        self.decided(Method::POST, &format!("/v1/leases/{id}/release"), &[], Some(json!({}))).await
+    pub async fn release(&self, id: &str) -> ApiResponse {
+        self.send_with_retry(
+            Method::POST,
+            &format!("/v1/leases/{id}/release"),
+            &[],
+            Some(json!({})),
+        )
+        .await
     }
 
-    pub async fn extend(&self, id: &str, body: Value) -> Answer {
-        self.decided(Method::POST, &format!("/v1/leases/{id}/extend"), &[], Some(body)).await
+    pub async fn extend(&self, id: &str, body: Value) -> ApiResponse {
+        self.send_with_retry(Method::POST, &format!("/v1/leases/{id}/extend"), &[], Some(body))
+            .await
     }
 
     pub async fn stats(&self, resource: &str) -> Value {
         let path = format!("/v1/resources/{resource}/stats");
-        let answer = self.decided(Method::GET, &path, &[], None).await;
+        let answer = self.send_with_retry(Method::GET, &path, &[], None).await;
         answer.is(200);
         answer.body
     }
@@ -238,7 +246,7 @@ impl Client {
     /// Returns all leases of a resource that are in `state`.
     pub async fn leases(&self, resource: &str, state: &str) -> Vec<Value> {
         let path = format!("/v1/resources/{resource}/leases?state={state}&limit=1000");
-        let answer = self.decided(Method::GET, &path, &[], None).await;
+        let answer = self.send_with_retry(Method::GET, &path, &[], None).await;
         answer.is(200);
         assert!(answer.body["next_cursor"].is_null(), "more than one page");
         answer.body["items"].as_array().unwrap().clone()
@@ -246,7 +254,7 @@ impl Client {
 
     /// Returns true if the node's groups are at the highest feature level. A new leader first
     /// appends an entry that raises the level.
-    pub async fn is_at_the_level(&self) -> bool {
+    pub async fn is_at_max_level(&self) -> bool {
         let Ok(view) = self.try_call(Method::GET, "/v1/cluster", &[], None).await else {
             return false;
         };
@@ -270,7 +278,7 @@ impl Client {
     }
 }
 
-impl Answer {
+impl ApiResponse {
     async fn of(
         call: String,
         method: &Method,
@@ -281,7 +289,7 @@ impl Answer {
         openapi::check(method.as_str(), path, status.as_u16(), &headers);
         let text = String::from_utf8_lossy(&answer.bytes().await?).into_owned();
         if !path.starts_with("/v1/keys") {
-            has_no_key(&call, &text);
+            assert_no_api_key(&call, &text);
         }
         let body = serde_json::from_str(&text).unwrap_or_default();
         Ok(Self { call, status: status.as_u16(), headers, text, body })
@@ -314,7 +322,7 @@ impl Answer {
 
     /// Asserts that the problem's `detail` contains each of these words.
     #[track_caller]
-    pub fn says(&self, words: &[&str]) -> &Self {
+    pub fn assert_detail(&self, words: &[&str]) -> &Self {
         let detail = self.body["detail"].as_str().unwrap_or_default();
         for word in words {
             assert!(detail.contains(word), "{}\nexpected {word:?} in {detail:?}", self.call);

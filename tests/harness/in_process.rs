@@ -19,14 +19,14 @@ use super::wait::eventually;
 /// A single node like `ratequeue dev`, with its own data directory and threads. Dropping it stops
 /// it cleanly.
 #[derive(Debug)]
-pub struct NodeInside {
+pub struct InProcessNode {
     pub client: Client,
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
     _directory: TempDir,
 }
 
-impl NodeInside {
+impl InProcessNode {
     /// Starts a node and waits until it is ready.
     pub async fn start() -> Self {
         Self::with(|options| options).await
@@ -63,7 +63,7 @@ impl NodeInside {
         let client = key.map_or_else(|| client.clone(), |key| client.with_key(key.expose()));
         let node = Self { client, stop: Some(stop), thread: Some(thread), _directory: directory };
         let client = &node.client;
-        eventually("it is ready", async || client.is_at_the_level().await.then_some(())).await;
+        eventually("it is ready", async || client.is_at_max_level().await.then_some(())).await;
         node
     }
 
@@ -72,7 +72,7 @@ impl NodeInside {
     }
 }
 
-impl Drop for NodeInside {
+impl Drop for InProcessNode {
     fn drop(&mut self) {
         drop(self.stop.take());
         let ended = self.thread.take().map(JoinHandle::join);

@@ -16,11 +16,13 @@ mod secrets;
 mod terminal;
 mod wait;
 
-pub use fast::roomy;
-pub use http::{Answer, Client, LEVEL, bare_client, concurrency, rate};
-pub use in_process::NodeInside;
-pub use node::{Node, Start, Tree, program, program_at_terminal, program_in_session, run, url_in};
+pub use fast::large_limits;
+pub use http::{ApiResponse, Client, LEVEL, bare_client, concurrency, rate};
+pub use in_process::InProcessNode;
+pub use node::{
+    Node, Start, TestDir, program, program_at_terminal, program_in_session, run, url_in,
+};
 pub use proxy::{Cut, Proxy};
-pub use secrets::{has_no_key, key_in};
+pub use secrets::{assert_no_api_key, key_in};
 pub use terminal::Terminal;
-pub use wait::{eventually, until};
+pub use wait::{eventually, sleep_until};

@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use super::http::Client;
-use super::secrets::has_no_key;
+use super::secrets::assert_no_api_key;
 
 /// The time that a process may take to start or to exit on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -25,9 +25,9 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// A temporary directory that is removed when its last clone is dropped.
 #[derive(Debug, Clone)]
-pub struct Tree(Arc<TempDir>);
+pub struct TestDir(Arc<TempDir>);
 
-impl Tree {
+impl TestDir {
     pub fn new() -> Self {
         Self(Arc::new(tempfile::tempdir().unwrap()))
     }
@@ -49,7 +49,7 @@ impl Tree {
 #[derive(Debug, Clone)]
 pub struct Start {
     /// Holds all files of this node.
-    tree: Tree,
+    tree: TestDir,
     pub data: PathBuf,
     args: Vec<String>,
     env: Vec<(String, String)>,
@@ -67,7 +67,7 @@ impl Start {
 
     /// Runs another command, with `--http` and `--data` appended.
     pub fn with(args: &[&str]) -> Self {
-        let tree = Tree::new();
+        let tree = TestDir::new();
         let data = tree.path().join("data");
         Self {
             tree,
@@ -101,7 +101,7 @@ impl Start {
         self.env("RATEQUEUE_CERTS", certs.to_str().unwrap())
     }
 
-    pub fn tree(&self) -> &Tree {
+    pub fn tree(&self) -> &TestDir {
         &self.tree
     }
 
@@ -233,7 +233,7 @@ impl Node {
         &self.start.data
     }
 
-    pub fn tree(&self) -> &Tree {
+    pub fn tree(&self) -> &TestDir {
         &self.start.tree
     }
 
@@ -270,7 +270,7 @@ impl Node {
     }
 
     /// Waits for the process to exit.
-    pub async fn ended(&mut self) -> ExitStatus {
+    pub async fn wait_for_exit(&mut self) -> ExitStatus {
         let ended = tokio::time::timeout(DEADLINE, self.child.wait()).await;
         ended.expect("the node exits in time").unwrap()
     }
@@ -278,7 +278,7 @@ impl Node {
     /// Sends SIGTERM and asserts a clean exit.
     pub async fn stop(&mut self) {
         self.signal(Signal::TERM);
-        assert_eq!(self.ended().await.code(), Some(0), "the node exits cleanly on SIGTERM");
+        assert_eq!(self.wait_for_exit().await.code(), Some(0), "the node exits cleanly on SIGTERM");
     }
 
     /// Restarts the node in the same directory. Its clients follow it to the new port.
@@ -286,7 +286,7 @@ impl Node {
         assert!(self.child.id().is_none(), "the node still runs");
         let (child, stdout, url) = self.start.spawn().await;
         (self.child, self.stdout) = (child, stdout);
-        self.client.moved(url);
+        self.client.set_url(url);
         self.ready().await;
     }
 
@@ -295,7 +295,7 @@ impl Node {
         loop {
             let answer = self.client.try_call(reqwest::Method::GET, "/readyz", &[], None).await;
             if answer.is_ok_and(|answer| answer.status == 200)
-                && self.client.is_at_the_level().await
+                && self.client.is_at_max_level().await
             {
                 return;
             }
@@ -313,7 +313,7 @@ impl Drop for Node {
         // The process may have exited already.
         let _ = self.child.start_kill();
         if !std::thread::panicking() {
-            has_no_key("the log of a node", &self.stderr());
+            assert_no_api_key("the log of a node", &self.stderr());
         } else {
             eprintln!("--- stderr of the node ---\n{}--- end ---", self.stderr());
         }

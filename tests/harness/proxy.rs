@@ -71,7 +71,7 @@ impl Proxy {
     }
 
     /// Forwards new connections to the node at this URL.
-    pub fn moved(&self, node: String) {
+    pub fn set_url(&self, node: String) {
         *self.shared.node.lock() = node;
     }
 

@@ -16,6 +16,6 @@ pub fn key_in(text: &str) -> Option<&str> {
 
 /// Checks that a text has no API key in it.
 #[track_caller]
-pub fn has_no_key(what: &str, text: &str) {
+pub fn assert_no_api_key(what: &str, text: &str) {
     assert_eq!(key_in(text), None, "an API key in {what}");
 }

@@ -92,7 +92,7 @@ impl Terminal {
     }
 
     /// Waits for the program to exit.
-    pub async fn ended(&mut self) -> ExitStatus {
+    pub async fn wait_for_exit(&mut self) -> ExitStatus {
         let ended = tokio::time::timeout(DEADLINE, self.child.wait()).await;
         ended.expect("the program exits in time").unwrap()
     }

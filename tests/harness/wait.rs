@@ -28,6 +28,6 @@ where
 }
 
 /// Sleeps until this instant.
-pub async fn until(at: Instant) {
+pub async fn sleep_until(at: Instant) {
     tokio::time::sleep_until(at.into()).await;
 }

@@ -8,7 +8,7 @@ use std::process::Output;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::json;
 
-use crate::harness::{Node, Start, Tree, concurrency, eventually, program, roomy, run};
+use crate::harness::{Node, Start, TestDir, concurrency, eventually, large_limits, program, run};
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
@@ -27,7 +27,7 @@ async fn back_up(node: &Node, to: &str) -> Output {
 
 /// Checks that these bytes are exactly a backup with one resource.
 async fn assert_backup(bytes: &[u8]) {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let file = tree.path().join("backup");
     for (length, is_valid) in [(bytes.len(), true), (bytes.len() - 1, false)] {
         fs::write(&file, &bytes[..length]).unwrap();
@@ -95,7 +95,7 @@ async fn dev_starts_from_a_backup_restored_through_a_pipe_without_a_cluster_file
 
 #[tokio::test]
 async fn dev_never_drops_the_region_of_another_backup() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let nodes = r#"nodes = [{ id = 1, http = "127.0.0.1:1", peer = "127.0.0.1:2" }]"#;
     let file = tree.file("eu.toml", &format!("name = \"one\"\n[regions.eu]\n{nodes}\n"));
     let this_node = ["--cluster", text(&file), "--id", "1"];
@@ -270,8 +270,9 @@ async fn an_offline_backup_rejects_directories_of_different_clusters() {
 #[tokio::test]
 async fn a_restored_block_stays_reserved_until_it_is_written_off() {
     let node = Node::start().await;
-    node.client.create_fast("r", roomy()).await;
-    let settled = node.client.granted_fast_alone("r", json!({"load": 5, "ttl_ms": 600_000})).await;
+    node.client.create_fast("r", large_limits()).await;
+    let settled =
+        node.client.granted_fast_refunding_others("r", json!({"load": 5, "ttl_ms": 600_000})).await;
     node.client.lease(&settled.id()).await.is(200);
     let (backup, start) = (node.tree().path().join("backup"), Start::dev());
     assert_exit(&back_up(&node, text(&backup)).await, 0, "");
@@ -297,6 +298,6 @@ async fn a_restored_block_stays_reserved_until_it_is_written_off() {
         client.get("/metrics").await.text.contains(&counted).then_some(())
     })
     .await;
-    let next = client.granted_fast_alone("r", json!({})).await;
+    let next = client.granted_fast_refunding_others("r", json!({})).await;
     assert!(next.u64("fencing_token") > settled.u64("fencing_token"));
 }

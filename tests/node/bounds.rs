@@ -130,7 +130,7 @@ async fn health_checks_succeed_while_all_connections_are_busy() {
         (answer.status != 200).then_some(answer)
     })
     .await;
-    refused.problem(429, "too-many-requests").says(&["connection limit"]);
+    refused.problem(429, "too-many-requests").assert_detail(&["connection limit"]);
     assert_eq!(refused.header("retry-after"), Some("1"));
     assert_eq!(refused.header("ratequeue-served-by"), Some("1"));
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::harness::{Start, Tree, concurrency, run};
+use crate::harness::{Start, TestDir, concurrency, run};
 use serde_json::json;
 
 fn configs() -> PathBuf {
@@ -17,7 +17,7 @@ async fn every_file_parses() {
     files.retain(|file| file.extension().is_some_and(|kind| kind == "toml"));
     assert!(files.iter().any(|file| file.ends_with("one-node.toml")), "{files:?}");
     for file in files {
-        let tree = Tree::new();
+        let tree = TestDir::new();
         let data = tree.path().join("data");
         let (file, data) = (file.to_str().unwrap(), data.to_str().unwrap());
         let output = run(&["node", "--cluster", file, "--id", "999999", "--data", data], &[]).await;

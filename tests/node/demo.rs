@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::harness::{Node, Start, Tree, concurrency, eventually};
+use crate::harness::{Node, Start, TestDir, concurrency, eventually};
 
 #[tokio::test]
 async fn the_demo_runs_three_tenants_and_leaves_no_trace() {
@@ -13,7 +13,7 @@ async fn the_demo_runs_three_tenants_and_leaves_no_trace() {
         let mut tar = std::process::Command::new("tar");
         tar.args(["-cf", "-", "-C"]).arg(own.data()).arg(".").output().unwrap().stdout
     };
-    let (before, temporary) = (contents(), Tree::new());
+    let (before, temporary) = (contents(), TestDir::new());
     assert!(!before.is_empty());
 
     let start = Start::with(&["dev", "--demo"]).data(own.data());

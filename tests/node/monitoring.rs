@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::json;
 
 use super::secrets::started;
-use crate::harness::{Client, Node, Start, Tree, concurrency, run};
+use crate::harness::{Client, Node, Start, TestDir, concurrency, run};
 
 const DAY_S: f64 = 86_400.0;
 
@@ -22,7 +22,7 @@ async fn an_expiring_certificate_or_ca_is_a_warning_and_a_metric() {
     for (ca_days, node_days, expiring, flags) in
         [("400", "1", "http", false), ("400", "1", "http", true), ("1", "400", "http_ca", false)]
     {
-        let tree = Tree::new();
+        let tree = TestDir::new();
         let at = |name: &str| tree.path().join(name).to_str().unwrap().to_owned();
         let (dir, ca, cert, key) = (at(""), at("ca.crt"), at("node-1.crt"), at("node-1.key"));
         for args in

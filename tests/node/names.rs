@@ -17,7 +17,7 @@ async fn node() -> Node {
     let node = Node::start().await;
     // A new leader rejects such names until it has raised the feature level.
     eventually("it is at its level", || async {
-        node.client.is_at_the_level().await.then_some(())
+        node.client.is_at_max_level().await.then_some(())
     })
     .await;
     node
@@ -62,7 +62,7 @@ async fn every_route_accepts_a_percent_encoded_name() {
         client.delete(&path).await.is(204);
         let gone = client.get(&path).await;
         assert_eq!(gone.problem(404, "resource-not-found").body["resource"], name);
-        gone.says(&[name]);
+        gone.assert_detail(&[name]);
     }
 }
 
@@ -167,7 +167,7 @@ async fn an_invalid_name_is_rejected_with_its_cause() {
             .client
             .call(Method::PUT, &format!("/v1/resources/{path}"), &[], Some(limits.clone()))
             .await;
-        refused.problem(status, code).says(&[words]);
+        refused.problem(status, code).assert_detail(&[words]);
     }
 
     let longest = "/".repeat(256);
@@ -196,7 +196,7 @@ async fn an_unknown_name_adds_no_log_entry_without_an_idempotency_key() {
     }
 
     assert_eq!(indexes().await, before);
-    let keyed = node.client.keyed("/v1/resources/nobody/acquire", "k", json!({})).await;
+    let keyed = node.client.post_idempotent("/v1/resources/nobody/acquire", "k", json!({})).await;
     keyed.problem(404, "resource-not-found");
     assert!(indexes().await > before);
 }

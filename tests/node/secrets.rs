@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
-use crate::harness::{Client, Start, Tree, concurrency, eventually, key_in, run, url_in};
+use crate::harness::{Client, Start, TestDir, concurrency, eventually, key_in, run, url_in};
 
 fn files(folder: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
@@ -51,7 +51,7 @@ async fn an_api_key_is_in_no_log_metric_file_or_error() {
     let (mut node, url, key) = started(&start).await;
     let nobody = Client::new(url);
     let admin = nobody.with_key(&key);
-    eventually("it is ready", async || admin.is_at_the_level().await.then_some(())).await;
+    eventually("it is ready", async || admin.is_at_max_level().await.then_some(())).await;
 
     admin.create("r", concurrency(1)).await;
     admin.granted("r", json!({})).await;
@@ -68,7 +68,7 @@ async fn an_api_key_is_in_no_log_metric_file_or_error() {
         .delete(&format!("/v1/keys/{other}"))
         .await
         .problem(404, "not-found")
-        .says(&["only its id"]);
+        .assert_detail(&["only its id"]);
     let revoked =
         run(&["key", "revoke", &other, "--url", &admin.url(), "--api-key", &key], &[]).await;
     let expected = format!("{} revoked\n", made.str("id"));
@@ -118,7 +118,7 @@ async fn a_retry_finds_its_lease_after_keys_are_enabled() {
     let made = node.client.post("/v1/keys", json!({"name": "k", "scopes": scopes})).await;
     let acquire = async |url| {
         let client = Client::new(url).with_key(made.str("key"));
-        client.keyed("/v1/resources/r/acquire", "job-1", json!({})).await.is(200).id()
+        client.post_idempotent("/v1/resources/r/acquire", "job-1", json!({})).await.is(200).id()
     };
     let first = acquire(node.url()).await;
     node.stop().await;
@@ -130,7 +130,7 @@ async fn a_retry_finds_its_lease_after_keys_are_enabled() {
 
 #[tokio::test]
 async fn the_first_key_may_come_from_a_file() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let [key, later] = ['a', 'b'].map(|digit| {
         format!("rq_{}_{}", digit.to_string().repeat(16), digit.to_string().repeat(64))
     });

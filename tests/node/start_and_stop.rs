@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::harness::{
-    Client, Node, Start, Terminal, Tree, concurrency, eventually, program, program_in_session,
+    Client, Node, Start, Terminal, TestDir, concurrency, eventually, program, program_in_session,
     url_in,
 };
 use reqwest::Method;
@@ -68,10 +68,10 @@ async fn health_checks_succeed_while_the_data_directory_is_opened() {
     client.get("/healthz").await.is(200);
     for path in ["/readyz", "/startupz", "/v1/resources", "/v1/cluster", "/metrics", "/none"] {
         let answer = client.get(path).await;
-        answer.problem(503, "no-quorum").says(&["opening its data directory"]);
+        answer.problem(503, "no-quorum").assert_detail(&["opening its data directory"]);
         assert_eq!(answer.header("ratequeue-served-by"), Some("1"), "{path}");
     }
-    let refused = client.keyed("/v1/resources/r/acquire", "mine", json!({})).await;
+    let refused = client.post_idempotent("/v1/resources/r/acquire", "mine", json!({})).await;
     assert_eq!(refused.problem(503, "no-quorum").str("request_id"), "mine");
 
     fs::write(&pipe, identity).unwrap();
@@ -127,7 +127,7 @@ async fn a_node_that_stops_is_unready_before_it_closes() {
     let lease = fresh().granted("r", json!({})).await;
     fresh().release(&lease.id()).await.is(200);
     fresh().get("/healthz").await.is(200);
-    assert_eq!(node.ended().await.code(), Some(0));
+    assert_eq!(node.wait_for_exit().await.code(), Some(0));
 }
 
 #[tokio::test]
@@ -142,7 +142,7 @@ async fn a_second_signal_stops_a_draining_node_at_once() {
     .await;
 
     node.signal(Signal::INT);
-    assert_eq!(timeout(PROMPT, node.ended()).await.expect("at once").code(), Some(130));
+    assert_eq!(timeout(PROMPT, node.wait_for_exit()).await.expect("at once").code(), Some(130));
     node.start_again().await;
 
     assert_eq!(
@@ -201,7 +201,7 @@ async fn a_node_begins_with_little_memory() {
 /// A name other than `localhost` may resolve to any address, so it counts as exposed.
 #[tokio::test]
 async fn a_node_that_listens_on_a_name_requires_keys() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     // The resolver maps this name to 127.0.0.1 on every machine.
     let name = "0x7f000001";
     let mut command = program();
@@ -240,11 +240,11 @@ async fn the_commands_in_the_startup_banner_work() {
 
 #[tokio::test]
 async fn a_node_in_a_terminal_stops_on_sighup() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let mut command = program_in_session();
     command.args(["dev", "--http", "127.0.0.1:0", "--data"]).arg(tree.path().join("data"));
     let mut terminal = Terminal::run(command, 200, 50);
     terminal.shows("Ctrl-C stops it").await;
     terminal.signal(Signal::HUP);
-    assert_eq!(terminal.ended().await.code(), Some(0));
+    assert_eq!(terminal.wait_for_exit().await.code(), Some(0));
 }

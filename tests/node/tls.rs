@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::harness::{Client, Node, Start, Tree, concurrency, eventually, run};
+use crate::harness::{Client, Node, Start, TestDir, concurrency, eventually, run};
 
 /// The deadline for an operation that other clients must not delay.
 const PROMPT: Duration = Duration::from_secs(5);
@@ -21,7 +21,7 @@ const BEGUN: [u8; 3] = [0x16, 3, 1];
 const STOPPED: usize = 400;
 
 /// Creates a CA and a certificate for `ratequeue dev`, and returns their directory.
-async fn certify(tree: &Tree, force: bool) -> PathBuf {
+async fn certify(tree: &TestDir, force: bool) -> PathBuf {
     let certs = tree.path().join("certs");
     for what in [["ca", "--name", "dev"], ["node", "--id", "1"]] {
         let mut args = vec!["cert"];
@@ -42,7 +42,7 @@ async fn start(certs: &Path) -> Node {
 
 #[tokio::test]
 async fn reloaded_certificates_apply_to_new_connections() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let certs = certify(&tree, false).await;
     let node = start(&certs).await;
     let held_open = node.client.clone();
@@ -67,7 +67,7 @@ async fn reloaded_certificates_apply_to_new_connections() {
 
 #[tokio::test]
 async fn bench_uses_tls_and_verifies_the_certificate() {
-    let (tree, other) = (Tree::new(), Tree::new());
+    let (tree, other) = (TestDir::new(), TestDir::new());
     let certs = certify(&tree, false).await;
     let node = start(&certs).await;
     let url = node.url();
@@ -87,7 +87,7 @@ async fn bench_uses_tls_and_verifies_the_certificate() {
 
 #[tokio::test]
 async fn stalled_handshakes_do_not_lock_out_other_clients() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let certs = certify(&tree, false).await;
     let node = Start::dev().certs(&certs).after("ulimit -n 256").run().await;
     let address = node.client.address();
@@ -115,7 +115,7 @@ async fn stalled_handshakes_do_not_lock_out_other_clients() {
 
 #[tokio::test]
 async fn an_expired_certificate_is_reported_to_clients_and_in_the_log() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let certs = certify(&tree, false).await;
     let read = |name: &str| std::fs::read_to_string(certs.join(name)).unwrap();
     let authority = Authority::read(&read("ca.crt"), &read("ca.key")).unwrap();
@@ -146,7 +146,7 @@ async fn an_expired_certificate_is_reported_to_clients_and_in_the_log() {
 
 #[tokio::test]
 async fn plain_http_on_a_tls_port_gets_an_error_that_suggests_https() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let certs = certify(&tree, false).await;
     let node = start(&certs).await;
 
@@ -155,7 +155,7 @@ async fn plain_http_on_a_tls_port_gets_an_error_that_suggests_https() {
     answer.is(400);
     assert!(answer.text.contains("takes TLS only: ask https://127.0.0.1"), "{}", answer.text);
 
-    let other = certify(&Tree::new(), false).await;
+    let other = certify(&TestDir::new(), false).await;
     let (ca, url) = (certs.join("ca.crt"), node.url());
     let list = ["resource", "list", "--url", &url];
     let output = run(&[&list[..], &["--ca", ca.to_str().unwrap()]].concat(), &[]).await;
@@ -176,7 +176,7 @@ async fn plain_http_on_a_tls_port_gets_an_error_that_suggests_https() {
 
 #[tokio::test]
 async fn sighup_reloads_the_certificates_and_the_node_keeps_running() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let certs = certify(&tree, false).await;
     let node = start(&certs).await;
 
@@ -193,7 +193,7 @@ async fn sighup_reloads_the_certificates_and_the_node_keeps_running() {
 
 #[tokio::test]
 async fn errors_never_quote_a_private_key() {
-    let tree = Tree::new();
+    let tree = TestDir::new();
     let certs = certify(&tree, false).await;
     let key = std::fs::read_to_string(certs.join("node-1.key")).unwrap();
     let path = |path: PathBuf| path.display().to_string();

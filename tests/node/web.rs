@@ -146,7 +146,7 @@ async fn a_node_without_keys_serves_no_data_to_foreign_pages() {
     let get = async |path, header| node.client.call(Method::GET, path, &[header], None).await;
     for path in ["/v1/resources", "/v1/cluster/groups/local/copy", "/metrics", "/v1/events"] {
         let rebound = get(path, ("host", "page.example:7600")).await;
-        rebound.problem(403, "forbidden").says(&["Host", "--public-origin"]);
+        rebound.problem(403, "forbidden").assert_detail(&["Host", "--public-origin"]);
         get(path, ("sec-fetch-site", "cross-site")).await.problem(403, "forbidden");
     }
     for host in ["127.0.0.1", "[::1]:1", "localhost:1", "rq.localhost", "rq", "Box.example:7600"] {
@@ -184,7 +184,7 @@ async fn the_public_origin_counts_as_the_nodes_own() {
     patch(&[("origin", public)]).await.is(200);
     patch(&[("host", "rq.example")]).await.is(200);
     let foreign = patch(&[("origin", "https://other.example"), ("host", "rq.example")]).await;
-    foreign.problem(403, "forbidden").says(&["--public-origin", "--cors-origin"]);
+    foreign.problem(403, "forbidden").assert_detail(&["--public-origin", "--cors-origin"]);
 }
 
 #[tokio::test]

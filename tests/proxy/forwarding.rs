@@ -5,7 +5,7 @@ use serde_json::json;
 use super::setup::{
     CHAT, NOWHERE, ProxyProcess, Setup, USAGE, Upstream, in_time, rejected, send, stats_at,
 };
-use crate::harness::{Node, Start, Tree, concurrency, run};
+use crate::harness::{Node, Start, TestDir, concurrency, run};
 
 #[tokio::test]
 async fn forwards_messages_unchanged_and_charges_the_usage() {
@@ -173,7 +173,7 @@ async fn stays_below_the_base_url_and_needs_no_lease_without_a_model() {
 
 #[tokio::test]
 async fn verifies_the_certificate_of_the_upstream() {
-    let (trusted, other) = (Tree::new(), Tree::new());
+    let (trusted, other) = (TestDir::new(), TestDir::new());
     for (tree, words) in
         [(&trusted, "ca --name dev"), (&trusted, "node --id 1"), (&other, "ca --name dev")]
     {

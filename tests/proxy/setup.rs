@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Child;
 use tokio::task::JoinHandle;
 
-use crate::harness::{Client, Node, Tree, bare_client, eventually, program, url_in};
+use crate::harness::{Client, Node, TestDir, bare_client, eventually, program, url_in};
 
 /// A privileged port on which nothing listens.
 pub const NOWHERE: &str = "http://127.0.0.1:1";
@@ -28,14 +28,14 @@ pub async fn in_time<T>(future: impl Future<Output = T>) -> T {
 
 pub struct ProxyProcess {
     child: Child,
-    tree: Tree,
+    tree: TestDir,
     http: reqwest::Client,
     pub url: String,
 }
 
 impl ProxyProcess {
     pub async fn start(nodes: &str, upstream: &str, resource: &str, flags: &[&str]) -> Self {
-        let tree = Tree::new();
+        let tree = TestDir::new();
         let mut child = program()
             .args(["proxy", "--listen", "127.0.0.1:0", "--upstream", upstream])
             .args(["--resource", resource])

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::setup::{NOWHERE, ProxyProcess, Setup, USAGE, Upstream, rejected, send, stats_at};
-use crate::harness::{Client, Tree, eventually, program, run};
+use crate::harness::{Client, TestDir, eventually, program, run};
 
 #[tokio::test]
 async fn deny_rejects_once_the_cluster_stays_unavailable() {
@@ -41,7 +41,7 @@ async fn a_queued_request_falls_back_when_its_node_hangs_and_leases_resume_after
 async fn no_request_fails_when_the_leader_is_killed_under_load() {
     // Use a loopback address that is derived from the process id, so that the fixed ports are free.
     let [.., high, low] = std::process::id().to_be_bytes();
-    let (host, tree) = (format!("127.78.{high}.{low}"), Tree::new());
+    let (host, tree) = (format!("127.78.{high}.{low}"), TestDir::new());
     let members = ["1", "2", "3"].map(|id| {
         format!("{{ id = {id}, http = \"{host}:1100{id}\", peer = \"{host}:1200{id}\" }}")
     });

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use crate::harness::{Client, Node, concurrency, eventually, rate, until};
+use crate::harness::{Client, Node, concurrency, eventually, rate, sleep_until};
 use serde_json::json;
 
 const MEASURED: Duration = Duration::from_secs(5);
@@ -85,14 +85,14 @@ async fn an_idle_node_does_nothing() {
     // Writes that continue after the last response must not count as idle activity.
     eventually("the work has come to rest", || async {
         let before = Used::of(&idle);
-        until(Instant::now() + Duration::from_millis(500)).await;
+        sleep_until(Instant::now() + Duration::from_millis(500)).await;
         (Used::of(&idle).since(before).wakeups < WAKEUPS_MAX / 10).then_some(())
     })
     .await;
 
     let index = idle.client.applied_index().await;
     let before = Used::of(&idle);
-    until(Instant::now() + MEASURED).await;
+    sleep_until(Instant::now() + MEASURED).await;
     let used = Used::of(&idle).since(before);
     let group = idle.client.group().await;
     let indexes = (&group["applied_index"], &group["last_log_index"]);

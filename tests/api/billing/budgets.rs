@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 
 use crate::api::requests::{acquire_with_key, start_long_poll, wait_for_state};
 use crate::harness::billing::cap;
-use crate::harness::{NodeInside, concurrency, rate};
+use crate::harness::{InProcessNode, concurrency, rate};
 
 /// A node with a resource `r`, on which each tenant may use a load of 10.
-async fn tenants(limits: Value) -> NodeInside {
-    let node = NodeInside::start().await;
+async fn tenants(limits: Value) -> InProcessNode {
+    let node = InProcessNode::start().await;
     node.client.define("tenants", json!({"match": "tenant:*", "limits": cap(10, "load")})).await;
     node.client.define("r", json!({"limits": limits, "budgets": ["tenant:{lane}"]})).await;
     node
@@ -24,7 +24,7 @@ async fn a_grant_charges_its_budget_once_and_a_rejection_charges_nothing() {
         assert_eq!(client.lease(&lease.id()).await.body["budgets"], lease.body["budgets"]);
     }
     let over = client.acquire("r", json!({"lane": "acme", "load": 3, "wait_ms": 60_000})).await;
-    over.blames("tenant:acme", 429, "limit-exceeded");
+    over.assert_budget_problem("tenant:acme", 429, "limit-exceeded");
     assert_eq!((over.str("resource"), &over.body["violated"]), ("r", &json!(["cap"])));
     assert!(over.u64("retry_after_ms") > 3_000_000);
 
@@ -37,7 +37,7 @@ async fn a_grant_charges_its_budget_once_and_a_rejection_charges_nothing() {
 
 #[tokio::test]
 async fn each_fault_has_the_same_error_alone_in_a_batch_and_in_a_pool() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     for name in ["r", "other"] {
         client
@@ -76,8 +76,12 @@ async fn each_fault_has_the_same_error_alone_in_a_batch_and_in_a_pool() {
         let (mut item, mut pool) = (body.clone(), body.clone());
         (item["resource"], pool["any_of"]) = (json!("r"), json!(["r", "other"]));
         let alone = client.acquire("r", body).await;
-        alone.blames(budget, status, code).says(&[words]);
-        client.post("/v1/acquire", pool).await.blames(budget, status, code).says(&[words]);
+        alone.assert_budget_problem(budget, status, code).assert_detail(&[words]);
+        client
+            .post("/v1/acquire", pool)
+            .await
+            .assert_budget_problem(budget, status, code)
+            .assert_detail(&[words]);
         let batch = client.post("/v1/acquire:batch", json!({"items": [item]})).await;
         for field in ["status", "code", "budget", "violated", "resource"] {
             assert_eq!(batch.body["items"][0][field], alone.body[field], "{}", batch.text);
@@ -99,7 +103,7 @@ async fn a_waiter_gets_the_error_of_the_budget_that_rejects_it_at_its_turn() {
 
     wait_for_state(client, &polled, "rejected").await;
     for rejected in [open.await.unwrap(), acquire_with_key(client, "polled", body).await] {
-        rejected.blames("tenant:acme", 429, "limit-exceeded");
+        rejected.assert_budget_problem("tenant:acme", 429, "limit-exceeded");
         assert!(rejected.u64("retry_after_ms") > 3_000_000);
     }
 
@@ -107,7 +111,10 @@ async fn a_waiter_gets_the_error_of_the_budget_that_rejects_it_at_its_turn() {
     let open = start_long_poll(client, json!({})).await;
     client.patch("/v1/resources/r", json!({"budgets": ["gone"]})).await.is(200);
     client.release(&held.id()).await.is(200);
-    open.await.unwrap().blames("gone", 404, "resource-not-found").says(&["placement local"]);
+    open.await
+        .unwrap()
+        .assert_budget_problem("gone", 404, "resource-not-found")
+        .assert_detail(&["placement local"]);
 }
 
 #[tokio::test]
@@ -152,6 +159,10 @@ async fn a_shadow_budget_counts_and_can_then_be_enforced() {
         assert_eq!(client.granted("r", json!({"load": 6})).await.body["over_budget"], over);
     }
     client.patch("/v1/resources/r", json!({"budgets": ["tenant:{lane}"]})).await.is(200);
-    client.acquire("r", json!({})).await.blames("tenant:default", 429, "limit-exceeded");
+    client.acquire("r", json!({})).await.assert_budget_problem(
+        "tenant:default",
+        429,
+        "limit-exceeded",
+    );
     assert_eq!(client.cap_used("tenant:default").await, 12);
 }

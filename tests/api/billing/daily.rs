@@ -5,7 +5,7 @@ use ratequeue_api::path::segment;
 use serde_json::{Value, json};
 
 use crate::harness::billing::{prices, stable_day};
-use crate::harness::{Client, NodeInside, eventually, rate};
+use crate::harness::{Client, InProcessNode, eventually, rate};
 
 async fn use_once(client: &Client, resource: &str, lane: &str) {
     let lease = client.granted(&segment(resource).to_string(), json!({"lane": lane})).await;
@@ -23,7 +23,7 @@ async fn names(client: &Client, query: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn a_row_sums_released_and_expired_leases_and_outlives_its_resource() {
-    let (day, node) = (stable_day().await, NodeInside::start().await);
+    let (day, node) = (stable_day().await, InProcessNode::start().await);
     let client = &node.client;
     client.define("r", kept("local")).await;
     client.patch("/v1/resources/r", json!({"prices": prices()})).await.is(200);
@@ -45,7 +45,7 @@ async fn a_row_sums_released_and_expired_leases_and_outlives_its_resource() {
 
 #[tokio::test]
 async fn rows_are_filtered_and_paged_across_groups() {
-    let (day, node) = (stable_day().await, NodeInside::start().await);
+    let (day, node) = (stable_day().await, InProcessNode::start().await);
     let (client, long, mut all) = (&node.client, "z".repeat(256), Vec::new());
     for (name, placement) in [("a/1", "local"), ("a/2", "global"), (&long, "local")] {
         client.define(name, kept(placement)).await;
@@ -66,7 +66,7 @@ async fn rows_are_filtered_and_paged_across_groups() {
 
 #[tokio::test]
 async fn monthly_and_daily_rows_together_count_each_lease_once() {
-    let (day, node) = (stable_day().await, NodeInside::start().await);
+    let (day, node) = (stable_day().await, InProcessNode::start().await);
     let (client, priced) = (&node.client, json!({"load": 1_000_000}));
     for (name, placement, change) in [
         ("a", "local", json!({"prices": priced})),
@@ -100,7 +100,7 @@ async fn monthly_and_daily_rows_together_count_each_lease_once() {
 
 #[tokio::test]
 async fn a_key_reads_only_the_rows_of_its_resources() {
-    let (_, node) = (stable_day().await, NodeInside::with_keys().await);
+    let (_, node) = (stable_day().await, InProcessNode::with_keys().await);
     let lanes: Vec<_> = (0..70).map(|n| n.to_string()).collect();
     for (name, count) in [("a", 70), ("b", 2), ("c", 70), ("d1", 1), ("e", 1)] {
         node.client.define(name, kept("local")).await;
@@ -114,7 +114,7 @@ async fn a_key_reads_only_the_rows_of_its_resources() {
 
 #[tokio::test]
 async fn a_bad_parameter_is_named() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     for query in [
         "from=2026-02-29",
         "from=2026-1-1",
@@ -138,6 +138,6 @@ async fn a_bad_parameter_is_named() {
             .get(&format!("/v1/usage?{query}"))
             .await
             .problem(400, "bad-request")
-            .says(&[name]);
+            .assert_detail(&[name]);
     }
 }

@@ -3,14 +3,14 @@
 use serde_json::{Value, json};
 
 use crate::harness::billing::{cap, stable_day};
-use crate::harness::{Client, NodeInside, concurrency, eventually};
+use crate::harness::{Client, InProcessNode, concurrency, eventually};
 
 const ACQUIRE: &str = "/v1/resources/r/acquire";
 
 /// A node with one slot on `r`, where a request costs 1,000 and a unit of input costs 1.
-async fn priced() -> NodeInside {
+async fn priced() -> InProcessNode {
     stable_day().await;
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     node.client.create("money", cap(1_000_000, "spend")).await;
     let prices = json!({"one": 1_000_000_000, "input": 1_000_000, "cache_write": 2_000_000});
     let body =
@@ -76,7 +76,7 @@ async fn unused_excludes_a_report_and_does_not_undo_an_extend() {
         ("outcome", json!("failed")),
     ] {
         let invalid = client.release_with(&lease, json!({"unused": true, field: value})).await;
-        invalid.problem(400, "bad-request").says(&["unused", field]);
+        invalid.problem(400, "bad-request").assert_detail(&["unused", field]);
     }
     client.extend(&lease.id(), json!({})).await.is(200);
     assert_eq!(client.release_with(&lease, json!({"unused": true})).await.str("state"), "released");
@@ -88,8 +88,8 @@ async fn a_grant_from_the_queue_is_charged_only_if_a_poll_delivered_it() {
     let node = priced().await;
     let client = &node.client;
     let holder = client.granted("r", request(60_000)).await;
-    client.keyed(ACQUIRE, "gone", request(200)).await.is(202);
-    let waiter = client.keyed(ACQUIRE, "polls", request(2_000)).await;
+    client.post_idempotent(ACQUIRE, "gone", request(200)).await.is(202);
+    let waiter = client.post_idempotent(ACQUIRE, "polls", request(2_000)).await;
     let path = format!("/v1/leases/{}?wait_ms=30000", waiter.is(202).id());
     let (polled, _) =
         tokio::join!(client.get(&path), client.release_with(&holder, json!({"unused": true})));
@@ -102,7 +102,7 @@ async fn a_grant_that_another_key_may_have_used_is_charged() {
     let node = priced().await;
     let (admin, owner) = (&node.client, node.client.scoped("acquire", &["*"]).await);
     let holder = admin.granted("r", request(60_000)).await;
-    let waiter = owner.keyed(ACQUIRE, "k", request(2_000)).await;
+    let waiter = owner.post_idempotent(ACQUIRE, "k", request(2_000)).await;
     admin.release_with(&holder, json!({"unused": true})).await.is(200);
     assert_eq!(admin.get(&format!("/v1/leases/{}", waiter.id())).await.str("state"), "held");
     assert_eq!(totals(admin).await, [1, 1, 1_100, 1_100]);
@@ -124,7 +124,11 @@ async fn the_senders_own_extend_keeps_the_charge_only_if_it_reported_usage() {
             (json!({"extended": true, "unused": false}), "extended"),
             (json!({"extended": true, "unused": true, "counted": 0}), "counted"),
         ] {
-            client.release_with(&timely, body).await.problem(400, "bad-request").says(&[field]);
+            client
+                .release_with(&timely, body)
+                .await
+                .problem(400, "bad-request")
+                .assert_detail(&[field]);
         }
         for _ in 0..2 {
             client.release_with(&late, unused.clone()).await.problem(410, "lease-expired");
@@ -139,13 +143,13 @@ async fn a_retried_acquire_names_its_expired_lease() {
     let node = priced().await;
     let client = &node.client;
     let mut body = json!({"load": {"input": 100}, "ttl_ms": 1_000});
-    let lost = client.keyed(ACQUIRE, "k", body.clone()).await;
+    let lost = client.post_idempotent(ACQUIRE, "k", body.clone()).await;
     assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
 
-    let again = client.keyed(ACQUIRE, "k", body.clone()).await;
+    let again = client.post_idempotent(ACQUIRE, "k", body.clone()).await;
     assert_eq!(again.problem(410, "lease-ended").str("lease"), lost.id());
     assert_eq!(again.body.get("violated"), None);
     (body["resource"], body["key"]) = (json!("r"), json!("k"));
-    let batch = client.keyed("/v1/acquire:batch", "b", json!({"items": [body]})).await;
+    let batch = client.post_idempotent("/v1/acquire:batch", "b", json!({"items": [body]})).await;
     assert_eq!(batch.body["items"][0]["lease"], lost.id());
 }

@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::NodeInside;
+use crate::harness::InProcessNode;
 use crate::harness::billing::cap;
 
 const R: &str = "/v1/resources/team:r";
@@ -20,14 +20,17 @@ fn template(pattern: &str, budgets: &[&str]) -> Value {
 
 #[tokio::test]
 async fn only_a_changed_entry_needs_the_scope_on_its_names() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let team = node.client.scoped("resources", &["team:*", "tenant:a*"]).await;
     let both = node.client.scoped("resources", &["team:*", "tenant:*"]).await;
     for (path, with, without) in [
         (R, resource(&[TENANT]), resource(&[])),
         (TEMPLATE, template("team:*", &[TENANT]), template("team:*", &[])),
     ] {
-        team.put(path, with.clone()).await.problem(403, "forbidden").says(&[TENANT, "`resources`"]);
+        team.put(path, with.clone())
+            .await
+            .problem(403, "forbidden")
+            .assert_detail(&[TENANT, "`resources`"]);
         both.put(path, with.clone()).await.is(201);
         team.put(path, without).await.is(403);
         for patch in [
@@ -50,7 +53,7 @@ async fn only_a_changed_entry_needs_the_scope_on_its_names() {
 
 #[tokio::test]
 async fn an_override_or_a_narrower_template_escapes_no_budget() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let (admin, team) = (&node.client, node.client.scoped("resources", &["team:*"]).await);
     admin.define("tenants", template("tenant:*", &[])).await;
     admin.define("team", template("team:*", &[TENANT])).await;
@@ -66,13 +69,13 @@ async fn an_override_or_a_narrower_template_escapes_no_budget() {
     }
     for path in [R, "/v1/templates/narrow"] {
         admin.patch(path, json!({"budgets": [TENANT, "extra"]})).await.is(200);
-        team.delete(path).await.is(403).says(&["extra"]);
+        team.delete(path).await.is(403).assert_detail(&["extra"]);
     }
 }
 
 #[tokio::test]
 async fn a_put_cannot_drop_a_budget_that_is_added_at_the_same_time() {
-    let node = NodeInside::with_keys().await;
+    let node = InProcessNode::with_keys().await;
     let (admin, team) = (&node.client, node.client.scoped("resources", &["team:*"]).await);
     for _ in 0..20 {
         assert!(admin.put(R, resource(&[])).await.is_success());

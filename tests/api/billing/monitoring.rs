@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 
 use crate::api::metrics::{sample, samples};
 use crate::harness::billing::{cap, prices};
-use crate::harness::{NodeInside, concurrency, eventually};
+use crate::harness::{InProcessNode, concurrency, eventually};
 
 /// A node with a priced resource `r`, on which each tenant may spend 10,000.
-async fn priced() -> NodeInside {
-    let node = NodeInside::start().await;
+async fn priced() -> InProcessNode {
+    let node = InProcessNode::start().await;
     let mut limits = cap(10_000, "spend");
     limits["cap"]["algorithm"] = json!("token_bucket");
     node.client.define("tenants", json!({"match": "tenant:*", "limits": limits})).await;
@@ -32,7 +32,7 @@ fn used() -> Value {
 }
 
 /// Returns the metrics once they have a line.
-async fn metrics_with(node: &NodeInside, line: &str) -> String {
+async fn metrics_with(node: &InProcessNode, line: &str) -> String {
     let read =
         || async { Some(node.client.get("/metrics").await.text).filter(|it| it.contains(line)) };
     eventually(line, read).await
@@ -108,7 +108,7 @@ async fn metrics_and_statistics_show_actual_usage_and_budgets() {
 
 #[tokio::test]
 async fn clients_cannot_add_series_without_bound() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     node.client.create("r", concurrency(1)).await;
     for name in (0..20).map(|n| format!("n{n}")) {
         let lease = node.client.granted("r", json!({"lane": name, "load": {&name: 1}})).await;

@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 use crate::harness::billing::{cap, prices};
-use crate::harness::{Answer, Client, NodeInside, rate};
+use crate::harness::{ApiResponse, Client, InProcessNode, rate};
 
 /// A node with a priced resource `r` and its budget `money`.
-async fn priced(limits: Value) -> NodeInside {
-    let node = NodeInside::start().await;
+async fn priced(limits: Value) -> InProcessNode {
+    let node = InProcessNode::start().await;
     node.client.create("money", cap(1_000_000, "spend")).await;
     node.client
         .define("r", json!({"limits": limits, "budgets": ["money"], "prices": prices()}))
@@ -15,7 +15,7 @@ async fn priced(limits: Value) -> NodeInside {
     node
 }
 
-async fn chat(client: &Client) -> Answer {
+async fn chat(client: &Client) -> ApiResponse {
     client.granted("r", json!({"load": {"input": 1_000, "output": 500}, "wait_ms": 10_000})).await
 }
 
@@ -70,10 +70,10 @@ async fn an_unpriced_load_is_rejected_and_an_unpriced_report_warns() {
             .acquire("r", json!({"load": load}))
             .await
             .problem(400, "bad-request")
-            .says(&["load", word]);
+            .assert_detail(&["load", word]);
     }
     let huge = client.acquire("r", json!({"load": {"output": 1_u64 << 52}})).await;
-    huge.problem(422, "load-exceeds-capacity").says(&["spend"]);
+    huge.problem(422, "load-exceeds-capacity").assert_detail(&["spend"]);
 
     let lease = chat(client).await;
     for billed in [
@@ -84,7 +84,7 @@ async fn an_unpriced_load_is_rejected_and_an_unpriced_report_warns() {
         json!({"a": 1_u64 << 53, "b": 1}),
     ] {
         let released = client.release_with(&lease, json!({"billed": billed})).await;
-        released.problem(400, "bad-request").says(&["billed"]);
+        released.problem(400, "bad-request").assert_detail(&["billed"]);
     }
     client.extend(&lease.id(), json!({"used": {"images": 1}})).await.warns(&["prices.images"]);
     client.extend(&lease.id(), json!({})).await.warns(&[]);
@@ -118,7 +118,9 @@ async fn the_name_and_the_cost_mark_a_limit_as_money() {
         assert_eq!(stats["limits"][name]["counts_spend"] == true, is_money, "{name}");
     }
     let rejected = client.acquire("r", json!({"load": {"output": 600}})).await;
-    rejected.blames("money", 422, "load-exceeds-capacity").says(&["at most 5000", "millionths"]);
+    rejected
+        .assert_budget_problem("money", 422, "load-exceeds-capacity")
+        .assert_detail(&["at most 5000", "millionths"]);
 }
 
 #[tokio::test]
@@ -127,7 +129,7 @@ async fn counted_units_correct_the_limits_but_not_the_spend() {
     let client = &node.client;
     let lease = chat(client).await;
     let invalid = client.release_with(&lease, json!({"counted": -1})).await;
-    invalid.problem(400, "bad-request").says(&["counted"]);
+    invalid.problem(400, "bad-request").assert_detail(&["counted"]);
 
     let report = json!({"used": {"input": 1_000, "output": 800}, "counted": 1_000});
     let released = client.release_with(&lease, report).await;
@@ -138,7 +140,7 @@ async fn counted_units_correct_the_limits_but_not_the_spend() {
 
 #[tokio::test]
 async fn a_misspelled_dimension_in_counted_gets_a_warning() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     node.client.create("r", cap(90_000, "input")).await;
     let report = json!({"used": {"input": 5}, "counted": {"inptu": 5}});
     let released = node.client.release_with(&chat(&node.client).await, report).await;
@@ -147,7 +149,7 @@ async fn a_misspelled_dimension_in_counted_gets_a_warning() {
 
 #[tokio::test]
 async fn counted_units_apply_to_all_windows_unless_the_release_names_the_longest() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let per = |ms: u64| json!({"kind": "rate", "quota": 90_000, "window_ms": ms});
     client.create("r", json!({"tpm": per(60_000), "tpd": per(86_400_000)})).await;
@@ -159,7 +161,7 @@ async fn counted_units_apply_to_all_windows_unless_the_release_names_the_longest
     let lease = chat(client).await;
     report["counted_window_ms"] = json!(-1);
     let invalid = client.release_with(&lease, report.clone()).await;
-    invalid.problem(400, "bad-request").says(&["counted_window_ms"]);
+    invalid.problem(400, "bad-request").assert_detail(&["counted_window_ms"]);
     report["counted_window_ms"] = json!(60_000);
     let released = client.release_with(&lease, report).await;
     assert_eq!(released.body["refunded"], json!({"tpm": 500, "tpd": 1_400}));

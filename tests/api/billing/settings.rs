@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use crate::harness::billing::{cap, prices};
-use crate::harness::{NodeInside, concurrency};
+use crate::harness::{InProcessNode, concurrency};
 
 const R: &str = "/v1/resources/r";
 
@@ -14,7 +14,7 @@ fn limited(mut settings: Value) -> Value {
 
 #[tokio::test]
 async fn settings_round_trip_and_are_omitted_at_their_defaults() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let settings = json!({
         "budgets": ["b", "a:{lane}"], "shadow_budgets": ["u:{metadata.user}"], "prices": prices(),
@@ -41,7 +41,7 @@ async fn settings_round_trip_and_are_omitted_at_their_defaults() {
 
 #[tokio::test]
 async fn a_bad_setting_names_its_field_and_changes_nothing() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let before = client.define("r", limited(json!({}))).await;
     let many: Map<_, _> = (0..17).map(|n| (format!("d{n}"), json!(1))).collect();
@@ -69,18 +69,18 @@ async fn a_bad_setting_names_its_field_and_changes_nothing() {
     }
     for (settings, status, field) in cases {
         let code = if status == 400 { "bad-request" } else { "invalid-resource" };
-        client.patch(R, settings.clone()).await.problem(status, code).says(&[field]);
+        client.patch(R, settings.clone()).await.problem(status, code).assert_detail(&[field]);
         let mut body = limited(settings);
-        client.put(R, body.clone()).await.problem(status, code).says(&[field]);
+        client.put(R, body.clone()).await.problem(status, code).assert_detail(&[field]);
         body["match"] = json!("t:*");
-        client.put("/v1/templates/t", body).await.problem(status, code).says(&[field]);
+        client.put("/v1/templates/t", body).await.problem(status, code).assert_detail(&[field]);
     }
     assert_eq!(client.get(R).await.body, before.body);
 }
 
 #[tokio::test]
 async fn a_definition_warns_about_budgets_that_cannot_work() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.define("tenants", json!({"match": "tenant:*", "limits": cap(5, "spend")})).await;
     client.create("team:a", cap(5, "one")).await;
@@ -107,7 +107,7 @@ async fn a_definition_warns_about_budgets_that_cannot_work() {
 
 #[tokio::test]
 async fn a_change_warns_if_a_spending_cap_can_no_longer_be_a_budget() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     client.define("tenants", json!({"match": "tenant:*", "limits": cap(5, "spend")})).await;
 
@@ -121,7 +121,7 @@ async fn a_change_warns_if_a_spending_cap_can_no_longer_be_a_budget() {
 
 #[tokio::test]
 async fn a_put_warns_about_the_prices_and_lane_settings_that_it_drops() {
-    let node = NodeInside::start().await;
+    let node = InProcessNode::start().await;
     let client = &node.client;
     let limits = json!({"tpm": {"kind": "rate", "quota": 100, "window_ms": 60_000}});
     let lane = |settings: Value| json!({"a": settings});

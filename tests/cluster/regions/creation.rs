@@ -10,7 +10,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::{AP, ENTRY_NODES, EU, REGIONS, US, local_regions, nine_nodes};
 use crate::cluster::{Cluster, GLOBAL};
-use crate::harness::{Answer, concurrency, eventually};
+use crate::harness::{ApiResponse, concurrency, eventually};
 use crate::turn::Turn;
 
 const RACERS: usize = 50;
@@ -34,7 +34,9 @@ async fn one_of_many_racing_creations_wins() {
             }
             let name = name.clone();
             async move {
-                client.decided(Method::PUT, &name, &[("If-None-Match", "*")], Some(body)).await
+                client
+                    .send_with_retry(Method::PUT, &name, &[("If-None-Match", "*")], Some(body))
+                    .await
             }
         });
         let answers = join_all(racers).await;
@@ -100,7 +102,8 @@ async fn an_interrupted_creation_is_completed_or_rolled_back() {
     eventually("the node that is left knows that it is alone", || async {
         // The idempotency key forces a proposal, because the region may have a record of it.
         // Without a key, a read rejects the unknown name.
-        let answer = cluster.at(4).keyed("/v1/resources/none/acquire", "none", json!({})).await;
+        let answer =
+            cluster.at(4).post_idempotent("/v1/resources/none/acquire", "none", json!({})).await;
         (answer.body["code"] == "no-quorum").then_some(())
     })
     .await;
@@ -126,7 +129,9 @@ async fn an_interrupted_creation_is_completed_or_rolled_back() {
     let moved = eventually("the name is free", || async {
         let answer = cluster.at(8).put("/v1/resources/moved", put(AP)).await;
         if answer.status != 201 {
-            answer.problem(409, "placement-conflict").says(&["is being created in us-east-1"]);
+            answer
+                .problem(409, "placement-conflict")
+                .assert_detail(&["is being created in us-east-1"]);
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         (answer.status == 201).then_some(answer)
@@ -142,7 +147,7 @@ async fn an_interrupted_creation_is_completed_or_rolled_back() {
         &[("Idempotency-Key", "moved")],
         Some(put(US)),
     );
-    late.await.problem(409, "placement-conflict").says(&["lives in ap-south-1"]);
+    late.await.problem(409, "placement-conflict").assert_detail(&["lives in ap-south-1"]);
 }
 
 /// The global leader's region is lost while names are being reserved.
@@ -190,7 +195,7 @@ async fn creations_survive_the_loss_of_the_global_leader() {
     }
 }
 
-async fn put_again(cluster: &Cluster, at: u64, name: &str, key: &str, body: Value) -> Answer {
+async fn put_again(cluster: &Cluster, at: u64, name: &str, key: &str, body: Value) -> ApiResponse {
     cluster
         .at(at)
         .call(
@@ -253,7 +258,7 @@ async fn a_retried_change_does_not_affect_a_later_resource_of_the_same_name() {
     let _turn = Turn::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let path = "/v1/resources/moved";
-    let said = |answer: Answer| {
+    let said = |answer: ApiResponse| {
         (answer.status, answer.body["placement"].clone(), answer.body["limits"].clone())
     };
 
@@ -270,7 +275,7 @@ async fn a_retried_change_does_not_affect_a_later_resource_of_the_same_name() {
             let change = async move |door| {
                 let mut headers = vec![("Idempotency-Key", key.as_str())];
                 headers.extend(condition);
-                cluster.at(door).decided(method.clone(), path, &headers, body.clone()).await
+                cluster.at(door).send_with_retry(method.clone(), path, &headers, body.clone()).await
             };
             let first = change(1).await;
             first.is(status);

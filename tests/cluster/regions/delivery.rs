@@ -75,7 +75,7 @@ async fn grants_made_while_a_follower_is_stopped_are_not_delivered_together() {
         // Just after it continues, the follower may fail to reach the leader. A client retries.
         let acquire = async || {
             let body = json!({"wait_ms": 60_000});
-            let response = client.keyed("/v1/resources/r/acquire", &key, body).await;
+            let response = client.post_idempotent("/v1/resources/r/acquire", &key, body).await;
             (response.status != 503).then_some(response)
         };
         eventually("it is granted", acquire).await.is(200);

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::wan::{GLOBAL_ELECTION_MAX_MS, ROUND_TRIP_MS, Wan};
 use super::{ENTRY_NODES, REGIONS};
 use crate::cluster::{Cluster, GLOBAL};
-use crate::harness::{Answer, concurrency, eventually};
+use crate::harness::{ApiResponse, concurrency, eventually};
 use crate::load::{History, Limits, Load, median};
 use crate::turn::Turn;
 
@@ -55,7 +55,7 @@ async fn global_load(cluster: &Cluster) -> Load {
 }
 
 /// Asserts that a request promptly fails with `no-quorum`, and returns its latency.
-async fn refused(answer: impl Future<Output = Answer>) -> Duration {
+async fn refused(answer: impl Future<Output = ApiResponse>) -> Duration {
     let begun = Instant::now();
     let answer = answer.await;
     answer.problem(503, "no-quorum");

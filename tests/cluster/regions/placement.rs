@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use super::{AP, ENTRY_NODES, EU, REGIONS, US, nine_nodes};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, stdout};
-use crate::harness::{Answer, concurrency, eventually, run};
+use crate::harness::{ApiResponse, concurrency, eventually, run};
 use crate::turn::Turn;
 
-async fn place(cluster: &Cluster, at: u64, name: &str, placement: &str) -> Answer {
+async fn place(cluster: &Cluster, at: u64, name: &str, placement: &str) -> ApiResponse {
     let body = json!({"placement": placement, "limits": concurrency(2)});
     let answer = cluster.at(at).put(&format!("/v1/resources/{name}"), body).await;
     assert_eq!(answer.is(201).str("placement"), placement);
@@ -63,9 +63,11 @@ async fn every_lease_operation_works_from_another_region() {
         place(&cluster, 1, &name, placement).await;
         let (here, far) = (cluster.at(4), cluster.at(8));
         let key = format!("key-{placement}");
-        let held = here.keyed(&format!("/v1/resources/{name}/acquire"), &key, json!({})).await;
+        let held =
+            here.post_idempotent(&format!("/v1/resources/{name}/acquire"), &key, json!({})).await;
         let id = held.is(200).id();
-        let again = far.keyed(&format!("/v1/resources/{name}/acquire"), &key, json!({})).await;
+        let again =
+            far.post_idempotent(&format!("/v1/resources/{name}/acquire"), &key, json!({})).await;
         assert_eq!(
             again.is(200).id(),
             id,
@@ -127,7 +129,7 @@ async fn an_acquire_can_wait_in_the_queue_of_another_region() {
         let path = format!("/v1/resources/{placement}/acquire");
         let waiting = tokio::spawn({
             let (client, path) = (cluster.at(5).clone(), path.clone());
-            async move { client.keyed(&path, "waits", json!({"wait_ms": 60_000})).await }
+            async move { client.post_idempotent(&path, "waits", json!({"wait_ms": 60_000})).await }
         });
         eventually("it is in the queue", || async {
             (cluster.at(1).leases(placement, "waiting").await.len() == 1).then_some(())
@@ -170,7 +172,9 @@ async fn a_waiter_in_another_region_is_notified_when_its_node_stops() {
 
     let path = "/v1/resources/r/acquire";
     let call =
-        tokio::spawn(async move { there.keyed(path, "k", json!({"wait_ms": 600_000})).await });
+        tokio::spawn(
+            async move { there.post_idempotent(path, "k", json!({"wait_ms": 600_000})).await },
+        );
     eventually("it is in the queue", || async {
         (cluster.at(1).leases("r", "waiting").await.len() == 1).then_some(())
     })
@@ -179,7 +183,7 @@ async fn a_waiter_in_another_region_is_notified_when_its_node_stops() {
     cluster.node_mut(4).stop().await;
     call.await.unwrap().problem(503, "shutting-down");
     cluster.at(7).release(&held).await.is(200);
-    cluster.at(5).keyed(path, "k", json!({"wait_ms": 600_000})).await.is(200);
+    cluster.at(5).post_idempotent(path, "k", json!({"wait_ms": 600_000})).await.is(200);
 }
 
 #[tokio::test]
@@ -223,7 +227,9 @@ async fn a_name_has_one_placement_and_conflicts_report_it() {
         .await;
     nowhere.problem(404, "resource-not-found");
     let refused = cluster.at(4).put("/v1/resources/r", unknown).await;
-    refused.problem(422, "invalid-resource").says(&["ap-south-1, eu-west-1, us-east-1, global"]);
+    refused
+        .problem(422, "invalid-resource")
+        .assert_detail(&["ap-south-1, eu-west-1, us-east-1, global"]);
 
     // Without a placement, a PUT creates the resource in the receiving node's region, or replaces
     // it in the region that owns it.
@@ -236,14 +242,14 @@ async fn a_name_has_one_placement_and_conflicts_report_it() {
     for (door, placement) in [(1, EU), (4, EU), (7, GLOBAL), (5, AP)] {
         let body = json!({"placement": placement, "limits": concurrency(3)});
         let refused = cluster.at(door).put("/v1/resources/r", body).await;
-        refused.problem(409, "placement-conflict").says(&[
+        refused.problem(409, "placement-conflict").assert_detail(&[
             "lives in us-east-1",
             "Delete it",
             placement,
         ]);
         let refused =
             cluster.at(door).patch("/v1/resources/r", json!({"placement": placement})).await;
-        refused.problem(409, "placement-conflict").says(&["lives in us-east-1"]);
+        refused.problem(409, "placement-conflict").assert_detail(&["lives in us-east-1"]);
     }
     let new = [("If-None-Match", "*")];
     for door in ENTRY_NODES {
@@ -358,7 +364,7 @@ async fn the_list_has_the_resources_of_all_regions_in_name_order() {
     assert_eq!((&page.is(200).body["unreachable"], items(&page)), (&json!([AP]), owned(&rest)));
 }
 
-fn items(page: &Answer) -> Vec<(String, String)> {
+fn items(page: &ApiResponse) -> Vec<(String, String)> {
     let text = |item: &Value, field: &str| item[field].as_str().unwrap().to_owned();
     let items = page.is(200).body["items"].as_array().unwrap();
     items.iter().map(|item| (text(item, "name"), text(item, "placement"))).collect()
