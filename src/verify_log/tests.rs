@@ -233,7 +233,7 @@ fn random_history(level: u32, seed: u64, feedback: bool) -> (Group, Vec<Decision
 /// Pauses, observations and small bursts keep the limits from filling up, so these histories are
 /// separate from those that must reach every bound.
 #[test]
-fn feedback_and_recharges_hold_every_bound() {
+fn slow_feedback_and_recharges_hold_every_bound() {
     [LEVEL_FEEDBACK, LEVEL_MAX].into_iter().for_each(assert_feedback_holds_every_bound);
 }
 
@@ -247,7 +247,7 @@ fn assert_feedback_holds_every_bound(level: u32) {
 }
 
 #[test]
-fn the_limiters_decisions_satisfy_every_bound() {
+fn slow_the_limiters_decisions_satisfy_every_bound() {
     assert_bounds_are_reached_and_hold(LEVEL_KEYS, 300);
     // Level 4 also debits the usage of expired leases, so fewer histories fill the slots.
     assert_bounds_are_reached_and_hold(LEVEL_MAX, 400);

@@ -169,7 +169,7 @@ fn run_to_completion(cluster: &mut Cluster) {
 }
 
 #[test]
-fn membership_changes_never_reduce_fault_tolerance_unasked() {
+fn slow_membership_changes_never_reduce_fault_tolerance_unasked() {
     let enough = ["added", "removed", "removed with shrink", "replaced", "lost", "half way"];
     sequences("membership_changes_never", &enough, |random, seen| {
         let mut cluster = Cluster::new(random);

@@ -17,7 +17,7 @@ const SHAPES: [Shape; 5] =
     [Shape::Preset, Shape::OpenPreset, Shape::PacedPreset, Shape::Buckets, Shape::Windows];
 
 #[test]
-fn saturated_lanes_cause_no_breach() {
+fn slow_saturated_lanes_cause_no_breach() {
     let mut closest: BTreeMap<&str, u64> = BTreeMap::new();
     let seeds = std::env::var("RATEQUEUE_FAIRNESS_SEEDS").map_or(30, |text| text.parse().unwrap());
     for seed in 1..=seeds {
