@@ -254,5 +254,5 @@ fn level_5_replays_as_it_did_in_its_release() {
 /// The sum was computed by the rules of release 0.4.0.
 #[test]
 fn level_6_replays_as_it_did_in_its_release() {
-    assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_NOISE), 0);
+    assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_NOISE), 2_888_818_903_337_653_527);
 }

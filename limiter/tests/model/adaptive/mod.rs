@@ -256,6 +256,10 @@ impl Run {
         }
 
         self.state.check().map_err(|broken| broken.to_string())?;
+        // If a lease expired before the group knew any date, its late report goes to today's row. With
+        // the steps of level 6, that can be a row without spend, which the next entry then rolls up.
+        let is_late_report = applied.outcomes == [Err(core::Refusal::LeaseExpired)];
+        let leaves_work = leaves_work || (is_late_report && self.level == core::LEVEL_ENDINGS);
         let due = self.state.next_due();
         ensure(
             self.state.defects() == 0 && (due.is_none_or(|due| due > stamp) || leaves_work),
