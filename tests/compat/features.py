@@ -29,6 +29,7 @@ TIMES = {"queue": {"max_wait_ms": DAY_MS}, "lease": {"default_ttl_ms": DAY_MS, "
 WAIT = {"wait_ms": DAY_MS, "hold_ms": 0}
 DAILY = {"kind": "rate", "quota": 1000, "window_ms": DAY_MS}
 BUCKET = {"kind": "rate", "algorithm": "token_bucket", "quota": 100, "burst": 10, "window_ms": DAY_MS}
+EXPIRING = {"load": {"input": 40}, "lane": "late", "ttl_ms": 1000}
 SLOT = {"kind": "concurrency", "quota": 1}
 _BILL_FIELDS = ("budgets", "over_budget", "spend")
 _LEASE_FIELDS = ("id", "resource", "state", "load", "charged", "fencing_token", "lane", "any_of", "fast", *_BILL_FIELDS)
@@ -96,8 +97,11 @@ def populate(binary: Path, node: Node, place: str) -> None:
         "openai",
     )
     run(binary, *create, "--url", node.url).check_returncode()
-    for step in (_usage, _lanes, _templates, _calendars, _pools, _paces, _budgets, _tiers, _pauses, _fast_grants):
+    for step in (_usage, _lanes, _templates, _calendars, _pools, _paces, _budgets, _tiers, _endings, _counted):
         step(resources)
+    # Last, because these last only for seconds.
+    _pauses(resources)
+    _fast_grants(resources)
 
 
 def _usage(resources: Resources) -> None:
@@ -191,6 +195,30 @@ def _tiers(resources: Resources) -> None:
     resources.node.ok("PUT", path, {"match": resources.name("user:trial:*"), "limits": {"day": DAILY}, **TIMES})
     resources.acquire("user:trial:auth0%7C1", load=10)
     resources.node.ok("DELETE", path)
+
+
+def _endings(resources: Resources) -> None:
+    """Ends leases in each way that a bill distinguishes, on a resource that has only monthly rows."""
+    prices = {"input": 1_000_000, "cache_write": 2_000_000, "cache_write_1h": 3_000_000}
+    resources.put("endings", {"day": DAILY, "slot": SLOT}, prices=prices, budgets=[resources.name("tenant:{lane}")])
+    request = {"load": {"input": 100}, "lane": "ends"}
+    for report in (
+        {"used": {"input": 10}, "billed": {"cache_write_1h": 10}},
+        {"used": {"input": 20}, "estimated": True},
+        {"unused": True},
+    ):
+        resources.report(resources.acquire("endings", **request), "release", **report)
+    # The first lease expires and awaits its report. The second is granted from the queue, and is not claimed.
+    resources.node.ok("POST", f"{resources.path('endings')}/acquire", EXPIRING, key=resources.name("expired"))
+    queued = resources.acquire("endings", **request, **WAIT)
+    until(lambda: [lease["id"] for lease in resources.leases("endings", "held")] == [queued["id"]])
+
+
+def _counted(resources: Resources) -> None:
+    """Uses a count that applies only to short windows, and a preset's bucket without its feedback."""
+    resources.put("counted", {"day": DAILY, "week": {**DAILY, "window_ms": 7 * DAY_MS}})
+    resources.report(resources.acquire("counted", load=500), "release", used=50, counted=400, counted_window_ms=DAY_MS)
+    resources.put("edited", {"rpm": {**BUCKET, "window_ms": 60_000, "burst": 100, "preset_burst": 100}})
 
 
 def _pauses(resources: Resources) -> None:

@@ -63,6 +63,7 @@ def record_data(binary: Path, out: Path) -> dict[str, Any]:
                 "month_ends_at": time.time() + resets_in_ms / 1000,
                 "recorded_at": time.time(),
                 "daily_usage": node.ok("GET", "/v1/usage")["items"],
+                "monthly_usage": node.ok("GET", "/v1/usage?period=month")["items"],
                 "secrets": secrets,
                 "metrics": sorted(set(surface.metrics(node.ok("GET", "/metrics")))),
             }
@@ -77,6 +78,7 @@ def record_data(binary: Path, out: Path) -> dict[str, Any]:
 def record_traffic(binary: Path, data: Path) -> None:
     """Writes a second data directory, whose long log would slow down the tests of the first."""
     with tempfile.TemporaryDirectory() as scratch, serve(binary, data) as node:
+        features.wait_for_highest_level(node)
         traffic.send(node, TRAFFIC_S[0])
         run(binary, "backup", "--url", node.url, "--to", Path(scratch, "discarded")).check_returncode()
         traffic.send(node, TRAFFIC_S[1])

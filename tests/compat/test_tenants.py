@@ -38,14 +38,15 @@ def test_a_month_includes_the_days_before_the_upgrade_and_survives_a_restore(rel
     path = "/v1/usage?period=month&from=2020-01-01"
     days = [row for row in release.facts["daily_usage"] if "spend" in row]
     assert days
+    # 0.3.0 has no monthly rows. Its estimated spend is unknown, and so absent.
+    from_days = [row | {"day": row["day"][:8] + "01", "month": row["day"][:7]} for row in days]
     with serve(BINARY, release.directory / "data") as node:
         wait_for_highest_level(node)
         node.ok("PUT", "/v1/resources/next-entry", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
         months = node.ok("GET", path)["items"]
         backup = run(BINARY, "backup", "--url", node.url, "--to", tmp_path / "backup")
         assert backup.returncode == 0, backup.stderr
-    # The estimated spend is unknown, and so absent.
-    assert months == [row | {"day": row["day"][:8] + "01", "month": row["day"][:7]} for row in days]
+    assert months == release.facts.get("monthly_usage", from_days)
 
     this_node = ("--cluster", ROOT / "cluster-configs/one-node.toml", "--id", "1")
     restored = run(BINARY, "restore", "--from", tmp_path / "backup", "--data", tmp_path / "data", *this_node)

@@ -4,7 +4,7 @@
     tests/compat/traffic.py URL SECONDS
 
 Two versions that apply the resulting log must reach the same state. Most windows last only a few seconds, so that a
-short run has many cuts, plateaus and probes. Needs feature level 5.
+short run has many cuts, plateaus and probes. Needs feature level 5, and sends the reports of level 6 where it can.
 """
 
 from __future__ import annotations
@@ -96,12 +96,37 @@ def scenarios() -> dict[str, tuple[Json, Provider | None]]:
     }
 
 
-def job(node: Node, resource: str, lane: str, provider: Provider | None, chance: random.Random, began: float) -> None:
+def reports(load: Json, used: Json, level: int) -> list[Json]:
+    """Returns the ways in which a release can report its usage at this feature level."""
+    earlier: list[Json] = [
+        {},
+        {"used": used},
+        {"used": {f"{name}_tokens": units for name, units in used.items()}},
+        {"used": used, "billed": {**used, "input": 10, "cache_read": load["input"] - 10}},
+        {"used": used, "counted": load},
+        {"used": {"output": 0}, "outcome": "failed"},
+    ]
+    if level < 6:
+        return earlier
+    return [
+        *earlier,
+        {"used": used, "estimated": True},
+        {"used": used, "counted": load, "counted_window_ms": WINDOW_MS},
+        {"used": used, "billed": {**used, "input": 10, "cache_write_1h": load["input"] - 10}},
+    ]
+
+
+def job(
+    node: Node, level: int, resource: str, lane: str, provider: Provider | None, chance: random.Random, began: float
+) -> None:
     load = {"input": chance.randint(20, 200), "output": 50}
     wait_ms = chance.choice((0, 300, 5000, 5000, 5000))
     request: Json = {"load": load, "wait_ms": wait_ms, "ttl_ms": 2000}
     if resource != "traffic:fast":
         request |= {"lane": lane, "priority": chance.choice((0, 5, 5, 5, 5)), "metadata": {"user": chance.choice("ab")}}
+    # A few workers stop polling, and leave their grant unclaimed.
+    if level >= 6 and chance.random() < 0.03:
+        request["hold_ms"] = 0
     status, lease = node.request("POST", f"/v1/resources/{resource}/acquire", request)
     if status not in (200, 202, 410, 429, 503):
         raise RuntimeError(f"an acquire of {resource} returned {status}: {lease}")
@@ -111,23 +136,22 @@ def job(node: Node, resource: str, lane: str, provider: Provider | None, chance:
     if status != 200 or chance.random() < 0.02:
         return
     used = {"input": load["input"], "output": chance.randint(0, 100)}
-    reports: list[Json] = [
-        {},
-        {"used": used},
-        {"used": {f"{name}_tokens": units for name, units in used.items()}},
-        {"used": used, "billed": {**used, "input": 10, "cache_read": load["input"] - 10}},
-        {"used": used, "counted": load},
-        {"used": {"output": 0}, "outcome": "failed"},
-    ]
     steps = [("extend", {"used": used})] if chance.random() < 0.1 else []
-    for action, body in (*steps, ("release", chance.choice(reports) | feedback)):
+    release = chance.choice(reports(load, used, level)) | feedback
+    if level >= 6 and chance.random() < 0.03:
+        release = {"unused": True}
+    # A few reports arrive after the lease has expired.
+    if level >= 6 and chance.random() < 0.02:
+        time.sleep(2)
+    for action, body in (*steps, ("release", release)):
         status, result = node.request("POST", f"/v1/leases/{lease['id']}/{action}", body)
         if status not in (200, 410, 503):
             raise RuntimeError(f"{action} on {resource} returned {status}: {result}")
 
 
 def send(node: Node, seconds: float) -> None:
-    """Puts the resources, and keeps them busy. The last jobs can take six seconds longer."""
+    """Puts the resources, and keeps them busy. The last jobs can take eight seconds longer."""
+    level = min(group["feature_level"] for group in node.ok("GET", "/v1/cluster")["groups"].values())
     caps = {"spend_per_window": rate(2500, cost="spend", algorithm="sliding_window")}
     node.ok("PUT", "/v1/templates/traffic", {"match": "traffic:tenant:*", "limits": caps})
     workers = []
@@ -139,7 +163,7 @@ def send(node: Node, seconds: float) -> None:
     def work(resource: str, lane: str, provider: Provider | None) -> None:
         chance = random.Random(f"{resource} {lane}")
         while time.monotonic() < began + seconds:
-            job(node, resource, lane, provider, chance, began)
+            job(node, level, resource, lane, provider, chance, began)
 
     with ThreadPoolExecutor(len(workers)) as pool:
         for future in [pool.submit(work, *worker) for worker in workers]:
