@@ -102,7 +102,7 @@ test-docs: ## Run the manual's quick examples
 	sdk/python/install.sh
 	$(PYTEST_DOCS) -m 'not slow'
 
-test-ci: ## Test the CI schedules, the build scripts and this list
+test-ci: ## Test the CI schedules, the build scripts and this list; run it after test-rust
 	scripts/venv.sh
 	$(PYTEST) tests/ci
 

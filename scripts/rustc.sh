@@ -1,13 +1,17 @@
 #!/bin/sh
 # Cargo runs the compiler through this script for the workspace's own crates: see .cargo/config.toml.
-#
-# A profile gives a package's tests the optimization level of its library. Most tests run for less
-# time than optimizing them takes, so this script turns it off for test binaries with debug assertions.
-# The two that compute for minutes are the exceptions.
-case ${CARGO_CRATE_NAME:-} in
-  model | simulations) exec "$@" ;;
-esac
+# It changes only the development build, in two ways that a profile cannot express. The reasons are in
+# docs/internals/decisions/0080-one-development-build.md.
 case " $* " in
-  *" --test "*"debug-assertions=on "* | *"debug-assertions=on"*" --test "*) exec "$@" -C opt-level=0 ;;
+  *"debug-assertions=on "*) ;;
+  *) exec "$@" ;;
 esac
-exec "$@"
+
+# Optimizing a test binary takes longer than running it. The two exceptions compute for minutes.
+case "${CARGO_CRATE_NAME:-} $* " in
+  "model "* | "simulations "*) ;;
+  *" --test "*) exec "$@" -C opt-level=0 ;;
+esac
+
+# By default, rustc runs ThinLTO within each optimized crate.
+exec "$@" -C lto=off

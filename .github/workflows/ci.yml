@@ -19,9 +19,9 @@ jobs:
       matrix:
         include:
           - name: lint
-            targets: lint lint-extra lint-dependencies test-ci
+            targets: lint lint-extra lint-dependencies
           - name: rust
-            targets: debug-build test-rust test-rust-timed test-rust-slow
+            targets: debug-build test-rust test-rust-timed test-rust-slow test-ci
           - name: clients
             targets: >-
               debug-build test-python test-python-timed test-python-slow test-typescript test-typescript-slow

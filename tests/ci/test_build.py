@@ -1,5 +1,6 @@
 """The compiler wrapper, the link that `make run` starts, and `make help`."""
 
+import json
 import re
 import shutil
 
@@ -62,6 +63,20 @@ def test_the_quick_path_has_the_latest_build_after_either_command(package):
         built = run(*command, cwd=package, CARGO_TARGET_DIR="target")
         assert built.returncode == 0, built.stderr
         assert run(package / "target/quick/ratequeue").stdout == f"{number}\n"
+
+
+def test_the_tests_reuse_every_library_of_the_server():
+    """Fails if a profile or a feature makes the two commands compile different libraries."""
+
+    def libraries(*command):
+        built = run("cargo", *command, "--locked", "--message-format", "json")
+        assert built.returncode == 0, built.stderr
+        units = [json.loads(line) for line in built.stdout.splitlines()]
+        return {file for unit in units for file in unit.get("filenames", []) if file.endswith(".rlib")}
+
+    server = libraries("build")
+    assert len(server) > 100
+    assert server - libraries("test", "--workspace", "--no-run", "--test", "compat") == set()
 
 
 def test_help_lists_every_target_that_a_person_runs():
