@@ -108,8 +108,9 @@ def test_ci_runs_exactly_the_commands_of_the_first_three_tiers():
 
 
 def test_the_hosted_jobs_together_run_exactly_the_first_three_tiers():
-    jobs = re.findall(r"^ {12}targets:(?: >-)?(.*(?:\n {14}.*)*)", (ROOT / ".github/workflows/ci.yml").read_text(), re.M)
-    hosted = run("make", "--dry-run", "setup-system", *" ".join(jobs).split())
+    workflow = (ROOT / ".github/workflows/ci.yml").read_text()
+    jobs = re.findall(r"^ {12}targets:(?: >-)?(.*(?:\n {14}.*)*)", workflow, re.M)
+    hosted = run("make", "--dry-run", "setup-system", *set(" ".join(jobs).split()))
     tiers = run("make", "--dry-run", "lint", "test", "test-system")
     assert (len(jobs), hosted.returncode) == (4, 0), hosted.stderr
     assert commands(hosted.stdout.splitlines()) == commands(tiers.stdout.splitlines())
