@@ -11,6 +11,7 @@ releases/RELEASE.excluded.toml has the commit, and the tests that cannot pass. A
 if it uses a private name, or asserts a result that the changelog lists as corrected, such as a preset
 without a field that the correction adds. Anything else is a break, and must be fixed. An entry is a
 file, or FILE::TEST. A Python test name is a prefix; a TypeScript one may contain *.
+`separate` lists the Python files that fail after certain others, and so need a process of their own.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ def restore_preset_cases(package: Path) -> None:
     data.write_text(json.dumps(released | json.loads(data.read_text())))
 
 
-def python(package: Path, environment: dict[str, str], skipped: list[str]) -> list[str]:
+def python(package: Path, environment: dict[str, str], skipped: list[str], separate: list[str]) -> list[str]:
     """Runs the quick tests in today's virtual environment. Returns the failures."""
     subprocess.run([ROOT / "sdk/python/install.sh"], check=True)
     replace_sources(package)
@@ -51,8 +52,10 @@ def python(package: Path, environment: dict[str, str], skipped: list[str]) -> li
     command = [str(ROOT / "sdk/python/.venv/bin/python"), "-m", "pytest", "-p", "no:cacheprovider", "-m", "not slow"]
     command += ["--numprocesses", "2", "--dist", "loadfile", "--tb", "short"]
     command += [f"--{'deselect' if '::' in test else 'ignore'}=tests/{test}" for test in skipped]
-    done = subprocess.run(command, cwd=package, env=environment | {"PYTHONPATH": str(package / "src")})
-    return [f"pytest exited with {done.returncode}"] if done.returncode else []
+    runs = [[f"--ignore=tests/{file}" for file in separate], *([f"tests/{file}"] for file in separate)]
+    environment = environment | {"PYTHONPATH": str(package / "src")}
+    codes = [subprocess.run([*command, *files], cwd=package, env=environment).returncode for files in runs]
+    return [f"pytest exited with {code}" for code in codes if code]
 
 
 def typescript(package: Path, environment: dict[str, str], skipped: list[str]) -> list[str]:
@@ -83,7 +86,7 @@ def typescript(package: Path, environment: dict[str, str], skipped: list[str]) -
     return failures
 
 
-SUITES = {"python": python, "typescript": typescript}
+SUITES = ("python", "typescript")
 
 
 def run_suite(release: str, suite: str) -> list[str]:
@@ -96,7 +99,12 @@ def run_suite(release: str, suite: str) -> list[str]:
         subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
         # A copy, so that a concurrent build cannot replace it.
         environment = ENVIRONMENT | {"RATEQUEUE_BIN": shutil.copy(BINARY, directory), "LANGSMITH_TRACING": "false"}
-        return [f"{release}: {each}" for each in SUITES[suite](Path(directory, "sdk", suite), environment, skipped)]
+        package = Path(directory, "sdk", suite)
+        if suite == "python":
+            failures = python(package, environment, skipped, excluded.get("separate", []))
+        else:
+            failures = typescript(package, environment, skipped)
+        return [f"{release}: {each}" for each in failures]
 
 
 def main() -> int:
