@@ -43,12 +43,12 @@ _LIMITS = {"slots": {"kind": "concurrency", "quota": QUOTA},
            "total": {"kind": "rate", "quota": 1_000_000, "window_ms": 3_600_000, "cost": "one"}}
 
 
-def build(commit: str) -> Path:
+def build(commit: str, is_optimized: bool = False) -> Path:
     """The program of a commit. Its libraries are those of every other build, as far as they are the same."""
     git = ["git", "-C", str(ROOT)]
     name = subprocess.run([*git, "rev-parse", "--short=12", f"{commit}^{{commit}}"], check=True, capture_output=True,
                           text=True).stdout.strip()
-    program, tree = ROOT / "target" / "upgrade" / name, ROOT / "target" / "upgrade" / "tree"
+    program, tree = ROOT / "target" / "upgrade" / (f"{name}-optimized" if is_optimized else name), ROOT / "target" / "upgrade" / "tree"
     if program.exists():
         return program
     print(f"upgrade: building {name}", flush=True)
@@ -59,7 +59,8 @@ def build(commit: str) -> Path:
     subprocess.run(["tar", "-x", "-m", "-C", str(tree)], input=archive, check=True)
     target = ROOT / "target" / "upgrade" / "build"
     cargo = [os.environ.get("CARGO", "cargo"), "build", "--locked", "--bin", "ratequeue", "--target-dir", str(target)]
-    subprocess.run(cargo, cwd=tree, check=True, env={**os.environ, "CARGO_PROFILE_DEV_DEBUG": "false"})
+    level = {"CARGO_PROFILE_DEV_OPT_LEVEL": "2"} if is_optimized else {}
+    subprocess.run(cargo, cwd=tree, check=True, env={**os.environ, "CARGO_PROFILE_DEV_DEBUG": "false", **level})
     shutil.copy2(target / "debug" / "ratequeue", program)
     return program
 

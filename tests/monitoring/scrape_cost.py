@@ -1,6 +1,7 @@
 """Compares the series and the CPU time of `/metrics` with 100,000 tenants against release 0.3.0.
 
-`make test-monitoring` runs it. It builds the release, unless its argument names a debug build of it.
+`make test-monitoring` runs it. It builds the release at the optimization level of today's development
+build, unless its argument names such a binary.
 It fails if a scrape takes over twice the CPU time, lists too many tenants, or too few of those
 whose budget is low or exhausted.
 """
@@ -59,7 +60,7 @@ def measure(binary: Path) -> tuple[str, float]:
 
 
 def main() -> None:
-    release = Path(sys.argv[1]) if sys.argv[1:] else build("1a4e3413")
+    release = Path(sys.argv[1]) if sys.argv[1:] else build("1a4e3413", is_optimized=True)
     # Both run at once, so that other load on the machine affects them alike.
     with ThreadPoolExecutor() as pool:
         (_, old), (text, new) = pool.map(measure, [release, BINARY])
