@@ -130,6 +130,8 @@ struct Run {
     tenants: Option<Tenants>,
     /// The feature level at the start.
     level: u32,
+    /// True once a lease has ended before the group knew any date.
+    has_undated_end: bool,
     tally: Tally,
 }
 
@@ -176,6 +178,7 @@ impl Run {
             places: BTreeMap::new(),
             requests: BTreeMap::new(),
             salts: BTreeMap::new(),
+            has_undated_end: false,
             tally: Tally::new(),
         }
     }
@@ -258,8 +261,11 @@ impl Run {
         self.state.check().map_err(|broken| broken.to_string())?;
         // If a lease expired before the group knew any date, its late report goes to today's row. With
         // the steps of level 6, that can be a row without spend, which the next entry then rolls up.
+        self.has_undated_end |= !self.state.periods().contains_key(&core::Calendar::UTC_DAYS)
+            && applied.events.iter().any(|event| matches!(event.kind, EventKind::Ended { .. }));
         let is_late_report = applied.outcomes == [Err(core::Refusal::LeaseExpired)];
-        let leaves_work = leaves_work || (is_late_report && self.level == core::LEVEL_ENDINGS);
+        let leaves_work = leaves_work
+            || (is_late_report && self.has_undated_end && self.level == core::LEVEL_ENDINGS);
         let due = self.state.next_due();
         ensure(
             self.state.defects() == 0 && (due.is_none_or(|due| due > stamp) || leaves_work),
