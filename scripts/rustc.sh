@@ -2,6 +2,11 @@
 # Cargo runs the compiler through this script for the workspace's own crates: see .cargo/config.toml.
 # It changes only the development build, in two ways that a profile cannot express. The reasons are in
 # docs/internals/decisions/0080-one-development-build.md.
+# Cargo does not notice an edit of this file, so run `cargo clean` after one.
+
+# A wrapper such as sccache takes this script for the compiler, and asks for its version.
+case $1 in -*) exec rustc "$@" ;; esac
+
 case " $* " in
   *"debug-assertions=on "*) ;;
   *) exec "$@" ;;

@@ -54,6 +54,11 @@ def test_a_release_build_optimizes_its_tests(package):
     assert set(levels(package, "--release").values()) == {"3"}
 
 
+def test_the_wrapper_reports_the_version_of_the_compiler():
+    """sccache asks for it, and stops the build without it."""
+    assert run("scripts/rustc.sh", "-vV").stdout == run("rustc", "-vV").stdout != ""
+
+
 def test_the_quick_path_has_the_latest_build_after_either_command(package):
     commands = [["scripts/build.sh"], ["cargo", "build", "--profile", "quick"], ["scripts/build.sh"]]
     with (package / "Cargo.toml").open("a") as manifest:
