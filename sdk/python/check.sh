@@ -5,6 +5,7 @@
 #   check.sh test    the quick tests; needs no privileges
 #   check.sh slow    the tests marked slow; also needs redis-server, and Node.js for pyright
 #   check.sh timed   the tests marked timed; needs an otherwise idle machine
+#   check.sh order reverse|SEED  the quick tests in one process, in reverse or shuffled by a number
 #   check.sh frameworks    install() with the real frameworks, which it installs into .venv-frameworks
 #   check.sh differential  programs with and without install(), on the oldest and newest libraries and with OpenTelemetry
 #
@@ -51,6 +52,14 @@ timed_tests() {
   .venv/bin/python -m pytest -p no:cacheprovider -m timed --numprocesses 2 --dist loadgroup "$@"
 }
 
+# One process, so that every file meets the state that the files before it leave behind. Files stay in one piece.
+reordered_tests() {
+  local order=(--random-order-bucket module --random-order-seed "$1")
+  [ "$1" != reverse ] || order=(--reverse)
+  echo "Python test order: $1"
+  .venv/bin/python -m pytest -p no:cacheprovider -m "not slow and not timed" "${order[@]}" "${@:2}"
+}
+
 framework_tests() {
   local uv=(.venv/bin/uv --quiet)
   "${uv[@]}" venv --allow-existing --python .venv/bin/python .venv-frameworks
@@ -69,6 +78,11 @@ differential_tests() {
   done
 }
 
+usage() {
+  echo "usage: check.sh [lint | test | slow | timed | order reverse|SEED | frameworks | differential] [pytest arguments]" >&2
+  exit 2
+}
+
 stage=${1:-all}
 [ $# -eq 0 ] || shift
 case $stage in
@@ -76,8 +90,9 @@ case $stage in
   test) copy_server; ./install.sh; quick_tests "$@" ;;
   slow) copy_server; ./install.sh; slow_tests "$@" ;;
   timed) copy_server; ./install.sh; timed_tests "$@" ;;
+  order) [[ ${1:-} =~ ^(reverse|[0-9]+)$ ]] || usage; copy_server; ./install.sh; reordered_tests "$@" ;;
   frameworks) copy_server; ./install.sh; framework_tests "$@" ;;
   differential) copy_server; ./install.sh; differential_tests "$@" ;;
   all) copy_server; ./install.sh; lint; quick_tests; slow_tests; timed_tests ;;
-  *) echo "usage: check.sh [lint | test | slow | timed | frameworks | differential] [pytest arguments]" >&2; exit 2 ;;
+  *) usage ;;
 esac
