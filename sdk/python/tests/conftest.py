@@ -6,11 +6,11 @@ import gc
 import itertools
 import signal
 import tempfile
-import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Callable, cast
 
+import process_state
 import provider
 import pytest
 from cluster import Cluster
@@ -38,15 +38,9 @@ def pytest_collection_finish() -> None:
 
 
 @pytest.fixture(autouse=True)
-def collected(request: pytest.FixtureRequest) -> Iterator[None]:
-    """What a test leaves open warns in that test, under its filters, and not in a later one."""
+def isolated() -> Iterator[None]:
     yield
-    if request.node.get_closest_marker("filterwarnings"):
-        # A thread that has released a dropped lease holds the connections of its client for a moment longer.
-        for thread in threading.enumerate():
-            if thread.name == "ratequeue-beat":
-                thread.join(10)
-    gc.collect()
+    process_state.reset()
 
 
 @pytest.fixture

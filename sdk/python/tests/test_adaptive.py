@@ -20,7 +20,7 @@ from waiting import eventually
 import ratequeue
 import ratequeue.aio as rq
 from ratequeue import _definitions
-from ratequeue._core import flows, log
+from ratequeue._core import flows
 from ratequeue._core.feedback import checked
 from ratequeue.testing import Node
 
@@ -157,9 +157,8 @@ def level_4(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster
 
 @pytest.mark.parametrize("older", ["released", "level_4"])
 def test_a_preset_falls_back_on_an_older_cluster(
-    older: str, request: pytest.FixtureRequest, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    older: str, request: pytest.FixtureRequest, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(log, "_warned", {})
     preset: Any = {**ratequeue.presets.openai(rpm=600, tpm=100_000), "lanes": {"a": {"weight": 2}}}
     with ratequeue.Client(request.getfixturevalue(older).url) as client:
         for view in (

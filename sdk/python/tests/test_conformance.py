@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import json
+import re
 import threading
 import time
 from collections.abc import Iterator, Mapping
@@ -14,6 +16,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, Optional
 
+import process_state
 import pytest
 from cluster import nowhere
 
@@ -29,6 +32,7 @@ HELD_BY_DEFAULT = 30_000
 PLAYS_MAX = 4
 """Scenarios at a time. They share one interpreter, and some count in tenths of a second."""
 Plays = dict[tuple[str, str], Future[None]]
+_numbers = itertools.count()
 ERRORS = {
     ratequeue.Rejected: "rejected",
     ratequeue.WaitTimeout: "wait-timeout",
@@ -299,7 +303,13 @@ def play_sync(scenario: dict[str, Any], fake: Fake) -> list[Seen]:
     return [seen for _, seen in todo]
 
 
+def with_unique_ids(scenario: dict[str, Any]) -> Any:
+    """Renames leases such as ``g.1``. Concurrent scenarios share the outbox, which identifies a release by its lease id."""
+    return json.loads(re.sub(r"\b(g|eu|us)\.\d\b", rf"\g<0>-{next(_numbers)}", json.dumps(scenario)))
+
+
 def check(scenario: dict[str, Any], kind: str) -> None:
+    scenario = with_unique_ids(scenario)
     fake = Fake(scenario)
     began = time.monotonic()
     try:
@@ -327,6 +337,12 @@ def plays(request: pytest.FixtureRequest) -> Iterator[Plays]:
     pool = ThreadPoolExecutor(PLAYS_MAX)
     yield {(each["scenario"]["name"], each["kind"]): pool.submit(check, **each) for each in chosen}
     pool.shutdown(cancel_futures=True)
+    process_state.reset()
+
+
+@pytest.fixture(autouse=True)
+def isolated() -> None:
+    """Disables the reset after each test, which would interrupt the scenarios that are still playing."""
 
 
 @pytest.mark.parametrize("kind", ["sync", "async"])

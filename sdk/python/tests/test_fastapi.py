@@ -11,7 +11,6 @@ from fastapi.responses import StreamingResponse
 from openai import OpenAI
 
 import ratequeue
-from ratequeue._core import log
 from ratequeue._wrap import context
 
 MANUAL = Path(__file__).parents[3] / "docs" / "clients" / "frameworks.md"
@@ -73,8 +72,7 @@ def steps():
         yield
 
 
-def test_a_block_that_ends_in_another_context_warns_once(monkeypatch, caplog):
-    monkeypatch.setattr(log, "_warned", {})
+def test_a_block_that_ends_in_another_context_warns_once(caplog):
     for generator in [steps(), steps()] * 2:
         contextvars.copy_context().run(next, generator, None)
     assert caplog.text.count("another context") == 1

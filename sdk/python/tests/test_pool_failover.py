@@ -14,17 +14,11 @@ from test_wrap_pool import BROKEN, THROTTLED, pooled, requests, short_backoff  #
 from waiting import eventually
 
 import ratequeue
-from ratequeue._core import log
 from ratequeue._wrap import health
 
 FAULTS = {"hung": {"end": "hang"}, "500": BROKEN, "401": {"status": 401}}
 HEALTHY = {"output": 20, "latency_s": 0, "token_s": 0}
 SLOT = {"limits": {"slots": {"kind": "concurrency", "quota": 1}}}
-
-
-@pytest.fixture(autouse=True)
-def fresh_warnings(monkeypatch):
-    monkeypatch.setattr(log, "_warned", {})
 
 
 @pytest.fixture

@@ -175,7 +175,6 @@ def parameters():
 def test_wire(integration, traits, case, setup, request, monkeypatch, caplog):
     case = {**SUITE["defaults"], **case}
     expect = next((case["differs"][each] for each in traits if each in case.get("differs", {})), case)["expect"]
-    monkeypatch.setattr(log, "_warned", {})
     if case.get("read") == "abandon":
         monkeypatch.setattr(idle, "READ_AHEAD_AFTER", 0)
         monkeypatch.setattr(idle, "IDLE_MAX", 0.5)

@@ -29,7 +29,6 @@ from waiting import eventually
 
 import ratequeue
 from ratequeue import _usage
-from ratequeue._core import log
 from ratequeue.httpx_transport import RateQueueTransport
 from ratequeue.requests_adapter import RateQueueAdapter
 
@@ -315,9 +314,8 @@ def test_a_response_that_the_transport_has_already_read(setup: NewSetup) -> None
 
 @each_library
 def test_a_malformed_response_keeps_the_charge_and_logs_once(
-    kind: Any, setup: NewSetup, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    kind: Any, setup: NewSetup, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(log, "_warned", {})
     bodies = ["<html>", {"usage": "none"}, {"usage": {"prompt_tokens": -1, "completion_tokens": 2**70}}]
     s = setup(script=[{"status": 200, "headers": {"x-ratelimit-remaining-tokens": "many"}, "body": b} for b in bodies])
     with s.wrap(kind()) as http:
