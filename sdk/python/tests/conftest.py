@@ -18,9 +18,10 @@ from nodes import AuthNode, TlsNode, with_auth, with_tls
 from setups import NewSetup, Setup
 
 import ratequeue
-from ratequeue.testing import Node, ratequeue_node
+from ratequeue.testing import Node
+from ratequeue.testing import ratequeue_node as shared_node
 
-__all__ = ["ratequeue_node"]
+__all__ = ["shared_node"]
 
 # In the background, and under nohup, the children of the tests would ignore them.
 signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -41,6 +42,14 @@ def pytest_collection_finish() -> None:
 def isolated() -> Iterator[None]:
     yield
     process_state.reset()
+
+
+@pytest.fixture
+def ratequeue_node(request: pytest.FixtureRequest, shared_node: Node) -> Node:
+    """The node of the whole session, or a new one for a test that is marked ``own_node``."""
+    if request.node.get_closest_marker("own_node"):
+        return cast(Node, request.getfixturevalue("own_node"))
+    return shared_node
 
 
 @pytest.fixture

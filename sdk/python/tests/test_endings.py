@@ -233,7 +233,7 @@ def fail_releases(seen):
     return problem(503, "no-quorum") if seen.action.startswith("release") else None
 
 
-@pytest.mark.parametrize("bound", [None, "RETRY_FOR", "DUE_MAX"])
+@pytest.mark.parametrize("bound", [pytest.param(None, marks=pytest.mark.own_node), "RETRY_FOR", "DUE_MAX"])
 def test_a_report_outlives_an_outage_and_its_event_loop_or_is_logged(bound, priced, gate, monkeypatch, caplog):
     monkeypatch.setattr(resender, "INTERVAL", 0.05)
     if bound:

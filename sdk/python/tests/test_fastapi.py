@@ -46,6 +46,7 @@ def recipe(setup, monkeypatch):
         yield s, call
 
 
+@pytest.mark.own_node
 @pytest.mark.parametrize("path", ["answer", "blocking"])
 def test_the_recipe_charges_each_tenant_for_its_own_streams(recipe, path, caplog):
     s, call = recipe
