@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import gc
 import logging
+import os
 import pickle
 from collections.abc import Iterator
 from typing import Any, Callable
+from unittest.mock import patch
 
 import celery
 import httpx
 import provider
 import pytest
 import requests
+from celery.contrib.testing.app import setup_default_app
 from celery.contrib.testing.worker import start_worker
 from cluster import nowhere
 from waiting import eventually
@@ -37,11 +40,13 @@ def api() -> Iterator[provider.Account]:
 
 
 @pytest.fixture
-def logging_kept() -> Iterator[None]:
-    """Restores logging: a worker of Celery takes it over for good."""
+def worker_app() -> Iterator[celery.Celery]:
+    """An app for a worker in this process. Restores what the worker changes: logging, the environment and the default app."""
     root = logging.getLogger()
     level, handlers = root.level, list(root.handlers)
-    yield
+    app = celery.Celery("test", broker="memory://", backend="cache+memory://", set_as_current=False)
+    with patch.dict(os.environ), setup_default_app(app):
+        yield app
     root.handlers[:] = handlers
     root.setLevel(level)
 
@@ -228,7 +233,7 @@ def test_adapters_survive_pickling(
 
 def test_celery(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=1)
-    app = celery.Celery("test", broker="memory://", backend="cache+memory://")
+    app = celery.Celery("test", broker="memory://", backend="cache+memory://", set_as_current=False)
     ran: list[tuple[int, Any]] = []
 
     class Limited(RateQueueTask, celery.Task):  # type: ignore[misc]
@@ -237,7 +242,7 @@ def test_celery(client: ratequeue.Client, make: Make) -> None:
         ratequeue_retries_max = 2
         ratequeue_client = client
 
-    @app.task(base=Limited, bind=True)  # type: ignore[untyped-decorator]
+    @app.task(base=Limited, bind=True, shared=False)  # type: ignore[untyped-decorator]
     def work(task: Any, text: str) -> str:
         assert ratequeue.current_lease().resource == name
         ran.append((task.request.retries, held(client, name)))
@@ -255,11 +260,9 @@ def test_celery(client: ratequeue.Client, make: Make) -> None:
     assert ran == [(0, 1), (0, 1)]
 
 
-@pytest.mark.usefixtures("logging_kept")
 @pytest.mark.slow
-def test_celery_waits_as_often_as_it_takes(client: ratequeue.Client, make: Make) -> None:
-    name = make(slots=1)
-    app = celery.Celery("test", broker="memory://", backend="cache+memory://")
+def test_celery_waits_as_often_as_it_takes(client: ratequeue.Client, make: Make, worker_app: celery.Celery) -> None:
+    name, app = make(slots=1), worker_app
     tries: list[str] = []
     ran: list[int] = []
     holders: list[ratequeue.Lease] = []
@@ -276,7 +279,7 @@ def test_celery_waits_as_often_as_it_takes(client: ratequeue.Client, make: Make)
         ratequeue_timeout = 0
         ratequeue_client = client
 
-    @app.task(base=Limited, bind=True, name="waits", max_retries=1, default_retry_delay=0)  # type: ignore[untyped-decorator]
+    @app.task(base=Limited, bind=True, shared=False, name="waits", max_retries=1, default_retry_delay=0)  # type: ignore[untyped-decorator]
     def work(task: Any, text: str) -> str:
         ran.append(task.request.retries)
         if len(ran) < 2:

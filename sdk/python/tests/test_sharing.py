@@ -76,8 +76,8 @@ def test_every_integration_uses_its_lane(client, make, mock):
     def work(tenant):
         assert ratequeue.current_lease().lane == tenant
 
-    app = celery.Celery("lanes", broker="memory://", backend="cache+memory://")
-    app.task(base=Limited)(work).apply(args=("celery",)).get()
+    app = celery.Celery("lanes", broker="memory://", backend="cache+memory://", set_as_current=False)
+    app.task(base=Limited, shared=False)(work).apply(args=("celery",)).get()
     client.limited(name, lane=lambda tenant: tenant)(work)(tenant="decorator")
     RateQueueRateLimiter(name, client=client, lane="langchain").acquire()
     with httpx.Client(transport=RateQueueTransport(name, client=client, lane="transport")) as http:
