@@ -2,6 +2,7 @@
 # Checks the TypeScript client. Needs Node.js 20 or later, and python3 for the mock provider.
 #   lint   format, lint and types
 #   test   the quick tests
+#   order reverse|SEED [NAME...]  the quick tests, or test/NAME.test.ts, in reverse or shuffled by a number
 #   slow   leader loss under load, and one program with and without install
 #   versions  that program on the oldest SDKs, and beside OpenTelemetry and msw
 #   package  the packed tarball on Node.js, Deno and Bun
@@ -57,6 +58,16 @@ test)
   # One file at a time: the backlog tests keep two cores busy, and the scenarios have short deadlines.
   node --test --test-reporter=dot --test-concurrency=1 --test-timeout=120000 build/test/*.test.js
   ;;
+order)
+  [[ ${2:-} =~ ^(reverse|[0-9]+)$ ]] || fail "usage: check.sh order reverse|SEED [NAME...]" 2
+  require_binary
+  build
+  files=()
+  for name in "${@:3}"; do files+=("build/test/$name.test.js"); done
+  [ $# -gt 2 ] || files=(build/test/*.test.js)
+  echo "TypeScript test order: $2"
+  RATEQUEUE_TEST_ORDER=$2 node --import ./build/test/order/register.js build/test/order/run.js "${files[@]}"
+  ;;
 slow)
   require_binary
   build
@@ -80,5 +91,5 @@ bench)
   build
   install bench/peers
   ;;
-*) fail "usage: check.sh lint|test|slow|versions|package|prepare|build|bench" 2 ;;
+*) fail "usage: check.sh lint|test|order|slow|versions|package|prepare|build|bench" 2 ;;
 esac
