@@ -1,4 +1,4 @@
-/** `rq.install` with the real SDK packages. The tests share the global `fetch`, so they run in order. */
+/** `rq.install` with the real SDK packages. The tests share the global `fetch`, so they run one at a time. */
 
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
@@ -52,8 +52,8 @@ test("the longest prefix wins, by origin and whole segments", async (t) => {
 test("a second call replaces the same URL only, and uninstall restores fetch", async (t) => {
   const { rq, leases, provider } = await setUp(t, "first", "second", "other");
   const [a, b] = [`${provider.url}/a`, `${provider.url}/b`];
-  const older = rq.install({ [a]: "first", [b]: "other" }, openai);
-  const newer = rq.install({ [`${a}/`]: "second" }, openai);
+  using older = rq.install({ [a]: "first", [b]: "other" }, openai);
+  using newer = rq.install({ [`${a}/`]: "second" }, openai);
   const kept = globalThis.fetch;
   const both = () => Promise.all([send(a, kept), send(b, kept)]).then(leases);
   assert.deepEqual(await both(), [0, 1, 1]);
@@ -83,9 +83,13 @@ test("a request takes one lease per resource, and the settings of rq.fetch win",
 
 test("a wrapper around the global fetch survives, and nothing is limited twice", async (t) => {
   const { rq, leases, provider } = await setUp(t, "stacked");
-  t.after(() => Object.assign(globalThis, { fetch: native }));
   const first = rq.install({ [provider.url]: "stacked" });
   const inner = globalThis.fetch;
+  t.after(() => {
+    // Restoring the native function directly would leave the replacement counted as still in place.
+    globalThis.fetch = inner;
+    first.uninstall();
+  });
   const wrapper = t.mock.fn<Fetch>((input, init) => inner(input, init));
   globalThis.fetch = wrapper;
   first.uninstall();

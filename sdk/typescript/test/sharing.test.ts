@@ -97,7 +97,8 @@ describe("lanes", () => {
 });
 
 test("templates", async (t) => {
-  const { rq } = connect(t, url);
+  // Its own node, because it lists all templates.
+  const { rq } = connect(t, (await startNode()).url);
   const template = { ...ONE_SLOT, match: "user+1:*" };
   assert.equal((await rq.templates.put("users/a", template, { createOnly: true })).match, "user+1:*");
   await assert.rejects(rq.templates.put("other", template), api.Conflict);
