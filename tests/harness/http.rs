@@ -17,7 +17,7 @@ use super::wait::eventually;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The highest feature level.
-pub const LEVEL: u64 = 6;
+pub const LEVEL: u64 = ratequeue_limiter::LEVEL_MAX as u64;
 
 /// A client of one node. It follows the node to its new port after a restart.
 #[derive(Debug, Clone)]
