@@ -130,7 +130,9 @@ struct Run {
     tenants: Option<Tenants>,
     /// The feature level at the start.
     level: u32,
-    /// True once a lease has ended before the group knew any date.
+    /// True once the leader has reported a date.
+    has_date: bool,
+    /// True once a lease has ended before that.
     has_undated_end: bool,
     tally: Tally,
 }
@@ -178,6 +180,7 @@ impl Run {
             places: BTreeMap::new(),
             requests: BTreeMap::new(),
             salts: BTreeMap::new(),
+            has_date: false,
             has_undated_end: false,
             tally: Tally::new(),
         }
@@ -251,6 +254,7 @@ impl Run {
             core::Command::BeginPeriod(begin) => begin.calendar == core::Calendar::UTC_DAYS,
             _ => false,
         };
+        self.has_date |= leaves_work && matches!(command, core::Command::BeginPeriod(_));
         let applied = self.state.apply(self.index, stamp, vec![command.clone()]);
         if let Some(twins) = &mut self.twins {
             let other = twins.apply(stamp, vec![command])?;
@@ -261,9 +265,9 @@ impl Run {
         self.state.check().map_err(|broken| broken.to_string())?;
         // If a lease expired before the group knew any date, its late report goes to today's row. With
         // the steps of level 6, that can be a row without spend, which the next entry then rolls up.
-        self.has_undated_end |= !self.state.periods().contains_key(&core::Calendar::UTC_DAYS)
+        self.has_undated_end |= !self.has_date
             && applied.events.iter().any(|event| matches!(event.kind, EventKind::Ended { .. }));
-        let is_late_report = applied.outcomes == [Err(core::Refusal::LeaseExpired)];
+        let is_late_report = applied.outcomes == [Err(Refusal::LeaseExpired)];
         let leaves_work = leaves_work
             || (is_late_report && self.has_undated_end && self.level == core::LEVEL_ENDINGS);
         let due = self.state.next_due();
