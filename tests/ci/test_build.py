@@ -77,7 +77,8 @@ def test_the_tests_reuse_every_library_of_the_server():
         built = run("cargo", *command, "--locked", "--message-format", "json")
         assert built.returncode == 0, built.stderr
         units = [json.loads(line) for line in built.stdout.splitlines()]
-        return {file for unit in units for file in unit.get("filenames", []) if file.endswith(".rlib")}
+        # The name of the metadata has the unit's hash. That of the library loses it when it is copied out of deps/.
+        return {file for unit in units for file in unit.get("filenames", []) if file.endswith(".rmeta")}
 
     server = libraries("build")
     assert len(server) > 100
