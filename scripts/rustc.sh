@@ -12,10 +12,12 @@ case " $* " in
   *) exec "$@" ;;
 esac
 
-# Optimizing a test binary takes longer than running it. The two exceptions compute for minutes.
+# Optimizing a test binary takes longer than running it. The two exceptions compute for minutes, and
+# would take 1.4 to 1.8 times as long without ThinLTO in them and in the limiter.
 case "${CARGO_CRATE_NAME:-} $* " in
-  "model "* | "simulations "*) ;;
+  "model "* | "simulations "*) exec "$@" ;;
   *" --test "*) exec "$@" -C opt-level=0 ;;
+  "ratequeue_limiter "*) exec "$@" ;;
 esac
 
 # By default, rustc runs ThinLTO within each optimized crate.
