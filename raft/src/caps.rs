@@ -44,10 +44,6 @@ pub const SLOW_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// slow fsync before it is proposed and for two more before it is committed.
 pub const FORWARD_COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a follower waits for openraft's response to a heartbeat before it assumes that the
-/// response is stuck behind an fsync.
-pub const HEARTBEAT_FSYNC_WAIT: Duration = Duration::from_millis(5);
-
 /// Shortest time between two log messages about invariant violations in one group.
 pub const VIOLATION_LOG_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -48,12 +48,6 @@ impl Timing {
         self.election_max.min(Self::default().election_max).mul_f32(0.9)
     }
 
-    /// Returns by how much an acknowledgement may be misdated. The other half of the read lease's
-    /// margin covers clock drift.
-    pub(crate) fn ack_error_max(&self) -> Duration {
-        self.election_max.saturating_sub(self.read_lease()) / 2
-    }
-
     /// Returns how many entries may be in flight. Each takes a round trip, so distant members need
     /// more to keep commands from queueing.
     pub(crate) fn entries_in_flight(&self) -> usize {

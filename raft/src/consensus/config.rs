@@ -31,7 +31,7 @@ pub(crate) fn config(
         max_in_snapshot_log_to_keep: u64::MAX,
         // Prefer the log to a snapshot for as long as it has the entries.
         replication_lag_threshold: u64::MAX,
-        backoff: caps::BACKOFF.to_owned(),
+        backoff: Some(caps::BACKOFF.to_owned()),
         max_payload_entries: caps::REPLICATE_ENTRIES_MAX,
         max_append_entries: Some(caps::APPEND_ENTRIES_MAX),
         api_channel_size: Some(caps::CORE_REQUESTS_MAX),

@@ -14,7 +14,6 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::caps;
 use crate::consensus::reversion::OwnEntries;
-use crate::consensus::transfer::NewestLeader;
 use crate::format::entry::{to_raft, to_stored};
 use crate::format::types::{LeaderId, RaftEntry, RaftLogId, RaftVote, Types, raft_id, stored_id};
 use crate::replica::clock::LogClock;
@@ -27,7 +26,6 @@ pub(crate) struct Log {
     clock: Arc<LogClock>,
     measures: Arc<Measures>,
     own: OwnEntries,
-    newest_leader: NewestLeader,
     /// One permit for each byte that may be appended before a sync completes.
     unsynced: Arc<Semaphore>,
 }
@@ -39,13 +37,8 @@ impl Log {
         measures: Arc<Measures>,
         own: OwnEntries,
     ) -> Self {
-        let stored = store.state().vote.map(|vote| to_raft_vote(vote).leader_id);
         let unsynced = Arc::new(Semaphore::new(caps::UNSYNCED_BYTES_MAX as usize));
-        Self { store, clock, measures, own, newest_leader: NewestLeader::new(stored), unsynced }
-    }
-
-    pub fn newest_leader(&self) -> NewestLeader {
-        self.newest_leader.clone()
+        Self { store, clock, measures, own, unsynced }
     }
 
     /// Reads entries. Those on disk are read on another thread, so that they delay no heartbeat.
@@ -137,9 +130,6 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
-        if vote.committed {
-            self.newest_leader.record(vote.leader_id);
-        }
         let vote = Vote {
             term: vote.leader_id.term,
             node: vote.leader_id.node_id,

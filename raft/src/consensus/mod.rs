@@ -4,15 +4,12 @@ pub(crate) mod commit_notice;
 pub(crate) mod config;
 pub(crate) mod error;
 pub(crate) mod fetch;
-pub(crate) mod holdoff;
 pub(crate) mod log;
 pub(crate) mod network;
-mod pending;
 pub(crate) mod receive;
 pub(crate) mod reversion;
 pub(crate) mod snapshot;
 pub(crate) mod state_machine;
-pub(crate) mod transfer;
 
 #[cfg(test)]
 mod tests;

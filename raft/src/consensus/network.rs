@@ -12,8 +12,8 @@ use openraft::base::{BoxFuture, BoxStream as RaftStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::mpsc;
@@ -21,19 +21,17 @@ use tokio::time::Instant;
 
 use crate::caps;
 use crate::consensus::commit_notice::HeldNotice;
-use crate::consensus::holdoff::VoteHoldoff;
-use crate::consensus::pending::PendingAppends;
 use crate::consensus::reversion::Acknowledged;
 use crate::consensus::snapshot::{self, SnapshotData};
 use crate::failure_streak::FailureStreak;
-use crate::format::types::{RaftLogId, RaftVote, Snapshot, Types, without_later_commit};
+use crate::format::types::{RaftVote, Snapshot, Types};
 use crate::format::wire::{Request, Response};
 use crate::node::{Address, NodeId};
 use crate::replica::forwarders::Forwarders;
 use crate::transport::{self, Channel, Responses, Target, Transport, TransportError};
 
 type Append = AppendEntriesRequest<Types>;
-type AppendItem = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type AppendItem = Result<AppendResult<Types>, RPCError<Types>>;
 
 /// Creates the clients of one group.
 pub(crate) struct Network {
@@ -41,10 +39,6 @@ pub(crate) struct Network {
     pub transport: Arc<dyn Transport>,
     /// An append stream without progress for this long is abandoned.
     pub timeout: Duration,
-    /// An acknowledgement that openraft would misdate by more than this is skipped.
-    pub ack_error_max: Duration,
-    /// Delays this node's vote requests after a restart.
-    pub holdoff: VoteHoldoff,
     pub forwarders: Arc<Forwarders>,
 }
 
@@ -53,8 +47,6 @@ pub(crate) struct Peer {
     target: Target,
     transport: Arc<dyn Transport>,
     timeout: Duration,
-    ack_error_max: Duration,
-    holdoff: VoteHoldoff,
     /// Sends each request separately on the control channel, so that heartbeats bypass entries.
     heartbeats: bool,
     acknowledged: Acknowledged,
@@ -69,8 +61,6 @@ impl Network {
             target,
             transport: Arc::clone(&self.transport),
             timeout: self.timeout,
-            ack_error_max: self.ack_error_max,
-            holdoff: self.holdoff,
             heartbeats,
             acknowledged: Acknowledged::default(),
             failures: FailureStreak::default(),
@@ -97,10 +87,6 @@ fn rpc_error(error: TransportError) -> RPCError<Types> {
         TransportError::Broken(why) => broken(why),
         TransportError::Overloaded => broken("the peer's send queue is full"),
     }
-}
-
-fn last_log_id(append: &Append) -> Option<RaftLogId> {
-    append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id)
 }
 
 fn broken(why: impl ToString) -> RPCError<Types> {
@@ -170,10 +156,6 @@ impl Peer {
         request: Request,
         option: &RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let agreed = matches!(&request, Request::Vote(vote) | Request::PreVote(vote) if vote.leadership_transfer);
-        if let Some(left) = self.holdoff.left().filter(|_| !agreed) {
-            tokio::time::sleep(left).await;
-        }
         let response = self.call(request, option.hard_ttl()).await?;
         if let Response::Vote(vote) = response { Ok(vote) } else { Err(unexpected(&response)) }
     }
@@ -182,17 +164,8 @@ impl Peer {
 impl RaftNetworkV2<Types> for Peer {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(
-        &mut self,
-        rpc: Append,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let result = self.call_append(rpc, option.hard_ttl()).await?;
-        Ok(match result {
-            Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+    async fn append_entries(&mut self, rpc: Append, option: RPCOption) -> AppendItem {
+        self.call_append(rpc, option.hard_ttl()).await
     }
 
     fn stream_append<'s, S>(
@@ -228,7 +201,6 @@ impl RaftNetworkV2<Types> for Peer {
                 follower: self.target.node,
                 forwarders: Arc::clone(&self.forwarders),
                 responses: Some(responses),
-                pending: PendingAppends::new(self.ack_error_max),
                 owed: VecDeque::new(),
                 moved: Instant::now(),
                 timeout: self.timeout,
@@ -311,7 +283,6 @@ struct Exchange<S> {
     forwarders: Arc<Forwarders>,
     /// `None` after the last response.
     responses: Option<Responses>,
-    pending: PendingAppends,
     /// The sizes of the frames that await a response, oldest first.
     owed: VecDeque<usize>,
     moved: Instant,
@@ -340,28 +311,20 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
                 Step::Answer(None) => return None,
                 Step::Answer(Some(Ok(frame))) => {
                     self.owed.pop_front();
-                    let is_misdated = self.pending.pop_is_misdated();
                     match Response::decode(frame) {
-                        Ok(Response::Append(Ok(_))) if is_misdated => {
-                            self.moved = Instant::now();
-                            continue;
-                        }
                         Ok(Response::Append(result)) => Ok(result),
                         Ok(other) => Err(unexpected(&other)),
                         Err(error) => Err(broken(error)),
                     }
                 }
                 Step::Answer(Some(Err(error))) => Err(rpc_error(error)),
-                Step::Append(Some(append)) => {
-                    self.pending.record_sent(last_log_id(&append), Instant::now());
-                    match Request::Append(without_later_commit(append)).encode() {
-                        Ok(frame) => {
-                            self.ready = Some(frame);
-                            continue;
-                        }
-                        Err(error) => Err(broken(error)),
+                Step::Append(Some(append)) => match Request::Append(append).encode() {
+                    Ok(frame) => {
+                        self.ready = Some(frame);
+                        continue;
                     }
-                }
+                    Err(error) => Err(broken(error)),
+                },
                 Step::Append(None) => {
                     self.frames = None;
                     continue;
@@ -425,7 +388,6 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
     fn pace(&mut self, append: Option<Append>) -> Step {
         let Some(append) = append else { return Step::Append(self.held.take()) };
         let now = Instant::now();
-        self.pending.record_created(last_log_id(&append), now);
         if !append.entries.is_empty() {
             self.held.record_entries(now);
             return Step::Append(Some(append));

@@ -9,7 +9,7 @@
 //!   was the leader   it receives an entry that it had proposed       OwnEntries
 //! ```
 
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendError, AppendResult};
 
 use crate::format::types::{RaftLogId, Types};
 use crate::node::NodeId;
@@ -21,7 +21,7 @@ pub(crate) struct Acknowledged(pub Option<RaftLogId>);
 
 impl Acknowledged {
     /// Records the follower's response, and warns if it reveals a loss.
-    pub fn record(&mut self, follower: &Target, answer: &StreamAppendResult<Types>) {
+    pub fn record(&mut self, follower: &Target, answer: &AppendResult<Types>) {
         if let Some(lost) = self.lost(answer) {
             tracing::warn!(
                 group = follower.group,
@@ -34,14 +34,14 @@ impl Acknowledged {
     }
 
     /// Returns the acknowledged entry that a response denies, once per loss.
-    fn lost(&mut self, answer: &StreamAppendResult<Types>) -> Option<RaftLogId> {
+    fn lost(&mut self, answer: &AppendResult<Types>) -> Option<RaftLogId> {
         match answer {
             Ok(matching) => {
                 self.0 = self.0.max(*matching);
                 None
             }
-            Err(StreamAppendError::Conflict(denied)) => self.0.take_if(|last| *denied <= *last),
-            Err(StreamAppendError::HigherVote(_)) => None,
+            Err(AppendError::Conflict { log_id, .. }) => self.0.take_if(|last| *log_id <= *last),
+            Err(AppendError::HigherVote(_)) => None,
         }
     }
 }
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn only_a_conflict_at_an_acknowledged_entry_is_a_loss() {
-        let denies = |index| Err(StreamAppendError::Conflict(id(index)));
+        let denies = |index| Err(AppendError::Conflict { log_id: id(index), hint: None });
         let mut acknowledged = Acknowledged::default();
         assert_eq!(acknowledged.lost(&denies(9)), None, "a new leader looks for the end");
         assert_eq!(acknowledged.lost(&Ok(Some(id(5)))), None);

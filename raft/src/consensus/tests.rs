@@ -88,7 +88,7 @@ fn heartbeat(leader: LeaderId, leader_commit: Option<RaftLogId>) -> Request {
 /// Requests a vote for node 3, to which [`FIRST`] has transferred leadership.
 async fn grants_transfer(group: &Group) -> bool {
     let mut request = VoteRequest::new(RaftVote::new(2, 3), Some(RaftLogId::new(FIRST, 1)));
-    request.leadership_transfer = true;
+    request.leadership_transfer_from = Some(RaftVote { leader_id: FIRST, committed: true });
     matches!(send(group, &Request::Vote(request)).await, Response::Vote(vote) if vote.vote_granted)
 }
 

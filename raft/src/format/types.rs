@@ -4,9 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 use openraft::impls::{BoxedErrorSource, InlineBatch, TokioRuntime, leader_id_adv};
-use openraft::raft::AppendEntriesRequest;
 use openraft::raft::responder::Responder;
-use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
+use openraft::{ChangeMembers, EntryPayload, OptionalSend, RaftTypeConfig};
 use ratequeue_limiter::Outcome;
 use ratequeue_storage::LogId;
 
@@ -22,11 +21,11 @@ pub(crate) type LeaderId = leader_id_adv::LeaderId<u64, NodeId>;
 pub(crate) type RaftLogId = openraft::LogId<LeaderId>;
 pub(crate) type RaftVote = openraft::impls::Vote<LeaderId>;
 pub(crate) type RaftEntry = openraft::Entry<LeaderId, Payload>;
-pub(crate) type Payload = EntryPayload<Data, NodeId, Address>;
+pub(crate) type Payload = EntryPayload<Data, RaftMembership>;
 pub(crate) type RaftMembership = openraft::Membership<NodeId, Address>;
-pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, NodeId, Address>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, NodeId, Address>;
-pub(crate) type Snapshot<D> = openraft::Snapshot<LeaderId, NodeId, Address, D>;
+pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, RaftMembership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, RaftMembership>;
+pub(crate) type Snapshot<D> = openraft::Snapshot<LeaderId, RaftMembership, D>;
 
 impl RaftTypeConfig for Types {
     type D = Data;
@@ -36,6 +35,8 @@ impl RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = RaftVote;
+    type Membership = RaftMembership;
+    type MembershipEdit = ChangeMembers<NodeId, Address>;
     type Payload = Payload;
     type Entry = RaftEntry;
     type AsyncRuntime = TokioRuntime;
@@ -97,17 +98,4 @@ pub(crate) fn stored_id(id: &RaftLogId) -> LogId {
 /// Converts a stored log id to openraft's form.
 pub(crate) fn raft_id(id: LogId) -> RaftLogId {
     RaftLogId::new(LeaderId { term: id.term, node_id: id.node }, id.index)
-}
-
-/// Removes a commit index that belongs to a later term than the request.
-///
-/// A replication stream of openraft that is descheduled while its node loses and regains leadership
-/// can combine the old term's entries with the new term's commit index. A follower still in the old
-/// term would then apply entries that were never committed. Both ends check, because either may run
-/// an older release.
-pub(crate) fn without_later_commit(
-    mut request: AppendEntriesRequest<Types>,
-) -> AppendEntriesRequest<Types> {
-    request.leader_commit.take_if(|commit| commit.leader_id > request.vote.leader_id);
-    request
 }

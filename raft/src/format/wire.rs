@@ -30,9 +30,7 @@
 mod tests;
 
 use bytes::Bytes;
-use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use openraft::raft::{TransferLeaderError, TransferLeaderRequest};
 use ratequeue_storage::{Entry, Record};
 
@@ -68,7 +66,7 @@ pub(crate) struct TransferRejected(pub String);
 #[derive(Debug)]
 pub(crate) enum Response {
     Vote(VoteResponse<Types>),
-    Append(StreamAppendResult<Types>),
+    Append(AppendResult<Types>),
     TransferLeader(Result<(), TransferRejected>),
     Snapshot(RaftVote),
     Refused(String),
@@ -111,11 +109,8 @@ impl Request {
     pub fn decode(frame: Bytes) -> Result<Self, WireError> {
         let (kind, mut body) = open(frame)?;
         let request = match kind {
-            1 | 2 => {
-                let mut vote = VoteRequest::new(body.vote()?, body.option_id()?);
-                vote.leadership_transfer = body.flag()?;
-                if kind == 1 { Self::Vote(vote) } else { Self::PreVote(vote) }
-            }
+            1 => Self::Vote(decode_vote(&mut body)?),
+            2 => Self::PreVote(decode_vote(&mut body)?),
             3 => Self::Append(decode_append(&mut body)?),
             4 => {
                 let (from, to, last) = (body.vote()?, body.u64()?, body.option_id()?);
@@ -187,11 +182,11 @@ impl Response {
                 out = FrameWriter::new(17);
                 out.option_id(matching.as_ref());
             }
-            Self::Append(Err(StreamAppendError::Conflict(id))) => {
+            Self::Append(Err(AppendError::Conflict { log_id, hint: _ })) => {
                 out = FrameWriter::new(18);
-                out.id(id);
+                out.id(log_id);
             }
-            Self::Append(Err(StreamAppendError::HigherVote(vote))) => {
+            Self::Append(Err(AppendError::HigherVote(vote))) => {
                 out = FrameWriter::new(19);
                 out.vote(vote);
             }
@@ -223,8 +218,8 @@ impl Response {
                 Self::Vote(VoteResponse { vote, vote_granted: granted, last_log_id: last })
             }
             17 => Self::Append(Ok(body.option_id()?)),
-            18 => Self::Append(Err(StreamAppendError::Conflict(body.id()?))),
-            19 => Self::Append(Err(StreamAppendError::HigherVote(body.vote()?))),
+            18 => Self::Append(Err(AppendError::Conflict { log_id: body.id()?, hint: None })),
+            19 => Self::Append(Err(AppendError::HigherVote(body.vote()?))),
             20 => Self::TransferLeader(Ok(())),
             21 => Self::Snapshot(body.vote()?),
             22 => Self::Refused(String::from_utf8_lossy(&body.bytes()?).into_owned()),
@@ -245,8 +240,18 @@ fn encode_vote(kind: u8, vote: &VoteRequest<Types>) -> Bytes {
     let mut out = FrameWriter::new(kind);
     out.vote(&vote.vote);
     out.option_id(vote.last_log_id.as_ref());
-    out.u8(u8::from(vote.leadership_transfer));
+    out.u8(u8::from(vote.leadership_transfer_from.is_some()));
     out.finish()
+}
+
+/// A leadership transfer overrides only the lease of the leader that started it. The frame does not
+/// name that leader, but its last log id does: the target campaigns only once it has that leader's
+/// whole log, and a leader's log ends with an entry of its own.
+fn decode_vote(body: &mut FrameReader) -> Result<VoteRequest<Types>, WireError> {
+    let (vote, last_log_id, is_transfer) = (body.vote()?, body.option_id()?, body.flag()?);
+    let leader = last_log_id.filter(|_| is_transfer).map(|id| id.leader_id);
+    let leadership_transfer_from = leader.map(|leader_id| RaftVote { leader_id, committed: true });
+    Ok(VoteRequest { vote, last_log_id, leadership_transfer_from })
 }
 
 fn encode_append(append: &AppendEntriesRequest<Types>) -> std::io::Result<Bytes> {

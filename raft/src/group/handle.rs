@@ -242,8 +242,8 @@ impl Group {
 
     /// Handles a frame that another member sent with [`Transport::call`].
     pub async fn receive(&self, frame: Bytes) -> Bytes {
-        let Inner { raft, replica, slots, holdoff, newest_leader, .. } = &*self.inner;
-        receive::one(raft, replica, slots, *holdoff, newest_leader, frame).await
+        let Inner { raft, replica, slots, .. } = &*self.inner;
+        receive::one(raft, replica, slots, frame).await
     }
 
     /// Handles the frames that another member sends with [`Transport::stream`]. They must arrive in
@@ -260,8 +260,7 @@ impl Group {
             }
             Channel::Forward | Channel::Call => Box::pin(futures::stream::empty()),
             Channel::Bulk => {
-                let Inner { raft, log, slots, .. } = &*self.inner;
-                receive::snapshot(raft.clone(), log.clone(), Arc::clone(slots), frames)
+                receive::snapshot(self.inner.raft.clone(), Arc::clone(&self.inner.slots), frames)
             }
         }
     }

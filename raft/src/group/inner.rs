@@ -9,9 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::checkpoint::slots::Slots;
 use crate::checkpoint::thread::Checkpointer;
-use crate::consensus::holdoff::VoteHoldoff;
 use crate::consensus::state_machine::Raft;
-use crate::consensus::transfer::NewestLeader;
 use crate::group::options::LevelCeiling;
 use crate::health::Health;
 use crate::propose::gather::Gather;
@@ -35,8 +33,6 @@ pub(crate) struct Inner {
     pub drained: watch::Sender<bool>,
     pub timing: Timing,
     pub transport: Arc<dyn Transport>,
-    pub holdoff: VoteHoldoff,
-    pub newest_leader: NewestLeader,
     pub ceiling: LevelCeiling,
     /// Aborted when the last handle is dropped.
     pub tasks: Mutex<JoinSet<()>>,

@@ -18,12 +18,10 @@ use crate::checkpoint::slots::Slots;
 use crate::checkpoint::thread::Checkpointer;
 use crate::consensus::config::config;
 use crate::consensus::fetch::Sources;
-use crate::consensus::holdoff::VoteHoldoff;
 use crate::consensus::log::Log;
 use crate::consensus::network::Network;
 use crate::consensus::reversion::OwnEntries;
 use crate::consensus::state_machine::{Applier, Raft};
-use crate::consensus::transfer::NewestLeader;
 use crate::error::{FormError, OpenError};
 use crate::format::membership::check_size;
 use crate::format::types::Types;
@@ -93,29 +91,25 @@ async fn start(options: &GroupOptions, group: GroupName) -> Result<Start, OpenEr
 async fn consensus(
     options: &GroupOptions,
     config: Arc<openraft::Config>,
-    holdoff: VoteHoldoff,
     replica: &Arc<Replica>,
     slots: &Arc<Slots>,
     log: &LogStore,
     health: &watch::Sender<Health>,
-) -> Result<(Raft, NewestLeader), OpenError> {
+) -> Result<Raft, OpenError> {
     let group = options.name.clone();
     let applier = Applier::new(Arc::clone(replica), Arc::clone(slots), log.clone(), health.clone());
     let own = OwnEntries::new(replica.group.clone(), replica.node);
     let log_adapter =
         Log::new(log.clone(), Arc::clone(&replica.clock), Arc::clone(&replica.measures), own);
-    let newest_leader = log_adapter.newest_leader();
     let network = Network {
         group: group.clone(),
         transport: Arc::clone(&options.transport),
         timeout: options.timing.election_max * caps::APPEND_TIMEOUT_ELECTIONS,
-        ack_error_max: options.timing.ack_error_max(),
-        holdoff,
         forwarders: Arc::clone(&replica.forwarders),
     };
 
     let raft = Raft::new(options.node, config, network, log_adapter, applier).await;
-    raft.map(|raft| (raft, newest_leader)).map_err(|error| match &*health.borrow() {
+    raft.map_err(|error| match &*health.borrow() {
         Health::Outdated(detail) => OpenError::Outdated { group, detail: detail.clone() },
         Health::Running | Health::Stopped | Health::Failed(_) => {
             OpenError::Io { group, detail: error.to_string() }
@@ -178,12 +172,7 @@ impl Group {
         )
         .map_err(|error| io(error.to_string()))?;
 
-        let holdoff = match log.state().vote {
-            Some(_) => VoteHoldoff::for_a_voter(options.timing.election_max),
-            None => VoteHoldoff::none(),
-        };
-        let (raft, newest_leader) =
-            consensus(&options, config, holdoff, &replica, &slots, &log, &health).await?;
+        let raft = consensus(&options, config, &replica, &slots, &log, &health).await?;
 
         let (queue, commands) = mpsc::channel(caps::COMMANDS_WAITING_MAX);
         let space = Arc::new(Space::new(options.log_dir, Arc::clone(&replica), Arc::clone(&slots)));
@@ -200,8 +189,6 @@ impl Group {
             drained: watch::Sender::new(false),
             timing: options.timing,
             transport: options.transport,
-            holdoff,
-            newest_leader,
             ceiling: options.level_ceiling,
             tasks: Mutex::new(JoinSet::new()),
             checkpointer: Mutex::new(Some(checkpointer)),
@@ -252,7 +239,10 @@ impl Group {
         let ids: BTreeSet<NodeId> = voters.keys().copied().collect();
         match self.inner.raft.initialize(voters).await {
             Ok(()) => Ok(()),
-            Err(RaftError::APIError(InitializeError::NotInMembers(_))) => Err(FormError::NotAVoter),
+            // A set of voters is invalid only if it is empty.
+            Err(RaftError::APIError(
+                InitializeError::NotInMembers(_) | InitializeError::InvalidMembership(_),
+            )) => Err(FormError::NotAVoter),
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
                 let current = self.status().voters.into_keys().collect();
                 if ids == current {

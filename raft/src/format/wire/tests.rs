@@ -33,7 +33,7 @@ fn entries() -> Vec<RaftEntry> {
 /// Returns a named example of every kind of frame.
 fn frames() -> Vec<(&'static str, Bytes)> {
     let mut transfer = VoteRequest::new(vote(false), None);
-    transfer.leadership_transfer = true;
+    transfer.leadership_transfer_from = Some(vote(true));
     let append = AppendEntriesRequest {
         vote: vote(true),
         prev_log_id: Some(id(6)),
@@ -43,6 +43,7 @@ fn frames() -> Vec<(&'static str, Bytes)> {
 
     let transfer_leadership = TransferLeaderRequest::new(vote(true), 5, Some(id(9)));
     let records = vec![Record { kind: 2, id: 4, value: vec![1, 2, 3] }];
+    let conflict = AppendError::Conflict { log_id: id(6), hint: None };
     let answered = VoteResponse { vote: vote(true), vote_granted: true, last_log_id: Some(id(1)) };
 
     vec![
@@ -58,8 +59,8 @@ fn frames() -> Vec<(&'static str, Bytes)> {
         ("snapshot ends", SnapshotFrame::End { chunks: 2 }.encode()),
         ("vote answered", Response::Vote(answered).encode()),
         ("append done", Response::Append(Ok(Some(id(9)))).encode()),
-        ("append conflicts", Response::Append(Err(StreamAppendError::Conflict(id(6)))).encode()),
-        ("higher vote", Response::Append(Err(StreamAppendError::HigherVote(vote(false)))).encode()),
+        ("append conflicts", Response::Append(Err(conflict)).encode()),
+        ("higher vote", Response::Append(Err(AppendError::HigherVote(vote(false)))).encode()),
         ("handed over", Response::TransferLeader(Ok(())).encode()),
         ("snapshot installed", Response::Snapshot(vote(true)).encode()),
         ("refused", Response::Refused("why".to_owned()).encode()),
@@ -94,7 +95,6 @@ fn frames_have_their_golden_bytes() {
 fn frames_read_back() {
     let said: BTreeMap<&str, String> =
         frames().iter().map(|(name, frame)| (*name, read(frame).unwrap())).collect();
-    assert!(said["pre-vote"].contains("leadership_transfer: true"), "{}", said["pre-vote"]);
     assert!(said["append"].contains("membership"), "{}", said["append"]);
     assert!(said["refused"].contains("why"));
     let Request::Append(append) = Request::decode(frames()[2].1.clone()).unwrap() else {
@@ -114,6 +114,16 @@ fn frames_read_back() {
             .iter()
             .all(|entry| !matches!(&entry.payload, EntryPayload::Normal(data) if data.own))
     );
+}
+
+#[test]
+fn a_vote_request_reads_back_with_the_leader_that_started_its_transfer() {
+    for leadership_transfer_from in [None, Some(vote(true))] {
+        let (vote, last_log_id) = (RaftVote::new(4, 5), Some(id(9)));
+        let sent = VoteRequest { vote, last_log_id, leadership_transfer_from };
+        let received = Request::decode(Request::Vote(sent.clone()).encode().unwrap()).unwrap();
+        assert!(matches!(&received, Request::Vote(vote) if *vote == sent), "{received:?}");
+    }
 }
 
 #[test]
