@@ -41,6 +41,7 @@ use crate::{Address, SubmitError};
 struct AnyStart {
     log: Log,
     first: Arc<AtomicU64>,
+    slots: Arc<Slots>,
 }
 
 impl AnyStart {
@@ -129,6 +130,13 @@ impl RaftLogStorage<Types> for AnyStart {
     }
 
     async fn purge(&mut self, log_id: RaftLogId) -> Result<(), io::Error> {
+        // The suite purges past the newest checkpoint, which no group does, and then asks for a new
+        // one while it pins the old. The background write of the second slot must be over by then,
+        // or the pinned slot would become the spare one.
+        let has_one_slot = || self.slots.newest_intact().is_some_and(|it| it.header.sequence == 1);
+        while self.log.get_log_state().await?.last_purged_log_id.is_some() && has_one_slot() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
         self.log.purge(log_id).await
     }
 }
@@ -178,7 +186,7 @@ impl StoreBuilder<Types, AnyStart, Applier, (Checkpointer, TempDir)> for Builder
 
         let applier = Applier::new(
             Arc::clone(&replica),
-            slots,
+            Arc::clone(&slots),
             log.clone(),
             watch::Sender::new(Health::Running),
         );
@@ -191,6 +199,7 @@ impl StoreBuilder<Types, AnyStart, Applier, (Checkpointer, TempDir)> for Builder
                 OwnEntries::new(replica.group.clone(), replica.node),
             ),
             first: Arc::default(),
+            slots,
         };
         Ok(((checkpointer, dir), log, applier))
     }

@@ -1,7 +1,8 @@
 //! Membership changes and leadership transfers. They run on the leader, one at a time.
 //!
 //! A node joins as a learner and becomes a voter only after it has caught up, so a majority always
-//! has the log. Voter changes use joint consensus (Raft dissertation, section 4.3).
+//! has the log. A change of several voters uses joint consensus (Raft dissertation, section 4.3).
+//! Adding or removing one takes a single entry, once the leader has committed an entry of its term.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -309,7 +310,8 @@ impl Group {
                 ChangeError::Submit(proposal::not_leader(&forward, self.node()))
             }
             RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                ChangeMembershipError::InProgress(_),
+                ChangeMembershipError::InProgress(_)
+                | ChangeMembershipError::UncommittedLeaderLog(_),
             )) => ChangeError::InProgress,
             RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
                 ChangeError::Refused(error.to_string())

@@ -88,10 +88,12 @@ async fn a_change_of_voters_completes_after_its_request_is_dropped() {
 
     let before = group.status().last_log_index.unwrap();
     let (sender, left) = tokio::sync::oneshot::channel::<()>();
-    let there = group.clone();
+    let (there, replaced) = (group.clone(), cluster.followers(leader)[0]);
 
     tokio::spawn(async move {
-        let change = there.change_voters(VoterChange { add: [4].into(), ..VoterChange::default() });
+        // Adding or removing a single voter would take only one step.
+        let (add, remove) = ([4].into(), [replaced].into());
+        let change = there.change_voters(VoterChange { add, remove, ..VoterChange::default() });
         // Drop the request when the first step is in the log, but not yet committed.
         let first = async {
             while there.status().last_log_index.unwrap() == before {
