@@ -145,6 +145,7 @@ test-sim: ## Test the chaos checker, and run a few simulations
 	scripts/sim/selftest.py
 	scripts/sim/run --binary target/debug/ratequeue
 	scripts/sim/run --scenario steps --seeds 1 --twice --binary target/debug/ratequeue
+	scripts/distance/sweep.py --seeds 4 --binary target/debug/ratequeue
 
 lint-dependencies: ## Check the licenses and sources of the dependencies
 	scripts/check/deny.sh
@@ -194,7 +195,7 @@ test-release: setup-system ## Test the packages, the npm tarball on Node.js, Den
 ##@ Tier 4: long runs
 
 # .github/workflows/nightly.yml runs each of these targets as a job.
-NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace billing sim fuzz members chaos-night mutants
+NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace test-distance billing sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -247,6 +248,9 @@ test-released-clients: debug-build ## Run each release's client tests against th
 
 test-pace: setup-test ## Run the pace beside no limiter, against SEEDS=500 simulated providers and workloads
 	RATEQUEUE_PACE_SEED=$(or $(SEED),10000) RATEQUEUE_PACE_SEEDS=$(or $(SEEDS),500) $(CARGO) test --workspace --locked --test simulations pace::sweep -- --show-output
+
+test-distance: debug-build ## Run SEEDS=200 simulated workloads across distant regions, beside their round trips
+	scripts/distance/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),200) --binary target/debug/ratequeue
 
 billing: debug-build ## Compare the bill with a provider's ledger, under every ending and fault: SEEDS=20
 	sdk/python/install.sh

@@ -219,6 +219,9 @@ class Simulated(Stage):
             if region in regions or other in regions:
                 _machine.machine_cut(source, target, 1)
 
+    def cut_link(self, one: int, other: int) -> None:
+        self.cut(*((source, target) for source, here, target, there in self._nodes_apart() if {here, there} == {one, other}))
+
     def set_rtt(self, rtt_ms: float) -> float:
         before, self._rtt_ms = self._rtt_ms, rtt_ms
         for source, _, target, _ in self._nodes_apart():
