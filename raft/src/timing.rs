@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use ratequeue_limiter::caps::LATE_MS_MIN;
+
 use crate::caps;
 
 /// Heartbeat and election timing. Must be equal on all members.
@@ -46,6 +48,12 @@ impl Timing {
     /// cannot have elected another leader, even if its nodes use the shortest timeouts.
     pub(crate) fn read_lease(&self) -> Duration {
         self.election_max.min(Self::default().election_max).mul_f32(0.9)
+    }
+
+    /// Returns the age up to which a grant is not late, if its path has this many round trips.
+    pub(crate) fn late_after_ms(&self, round_trips: u32) -> u64 {
+        let path_ms = u64::try_from((self.round_trip * round_trips).as_millis());
+        path_ms.unwrap_or(u64::MAX).saturating_add(LATE_MS_MIN)
     }
 
     /// Returns how many entries may be in flight. Each takes a round trip, so distant members need

@@ -56,6 +56,23 @@ pub fn of_definition<'a>(
     all
 }
 
+/// Warns about each rate limit whose window is within `margin_ms`, the age that the distance between
+/// regions allows a grant at its delivery.
+pub fn short_windows(spec: &ResourceSpec, margin_ms: Option<u64>) -> Vec<String> {
+    let warnings = spec.limits.iter().filter_map(|(name, limit)| {
+        let (window_ms, margin_ms) = (limit.rule.window_ms()?, margin_ms?);
+        (margin_ms >= window_ms).then(|| {
+            format!(
+                "Limit \"{name}\" has a window of {window_ms} ms, but a grant of a global resource \
+                 can reach its client up to {margin_ms} ms after it was charged. The provider may \
+                 see the grants of several windows together. Leave headroom, use a longer window, \
+                 or place the resource in one region."
+            )
+        })
+    });
+    warnings.collect()
+}
+
 /// Warns if cached input costs more than other input, as after a patch that lowers only the latter.
 fn expensive_cache(spec: &ResourceSpec) -> Option<String> {
     let cached = spec.prices.get("cache_read")?;

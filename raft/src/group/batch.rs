@@ -1,14 +1,13 @@
 //! Submits several commands to the leader in one frame. A command that fails is retried
 //! individually.
 
-use std::time::Instant;
-
 use futures::future::join_all;
 use ratequeue_limiter::Command;
 
 use crate::error::SubmitError;
-use crate::group::forward::{ForwardReply, ForwardRequest, on_arrival};
+use crate::group::forward::{ForwardReply, ForwardRequest};
 use crate::group::handle::Group;
+use crate::group::path::Path;
 use crate::node::NodeId;
 use crate::propose::proposal::Applied;
 
@@ -23,7 +22,11 @@ impl Group {
         let budget = self.retry_budget();
         let first = match self.leader() {
             Some(leader) if leader != self.node() => self.submit_all_to(leader, &commands).await,
-            Some(_) | None => self.submit_all_local(commands.clone()).await,
+            Some(_) | None => {
+                let mut results = self.submit_all_local(commands.clone()).await;
+                results.iter_mut().for_each(|result| self.allow_for_command(result, Path::Local));
+                results
+            }
         };
 
         if first.iter().all(Result::is_ok) {
@@ -43,13 +46,12 @@ impl Group {
             return join_all(commands.iter().map(|command| self.submit_once(command))).await;
         }
 
-        let sent = Instant::now();
         let mut results = match self.ask(leader, &request).await {
             Ok(ForwardReply::SubmittedAll(results)) if results.len() == commands.len() => results,
             Ok(_) => vec![Err(SubmitError::UnknownOutcome); commands.len()],
             Err(error) => vec![Err(error); commands.len()],
         };
-        results.iter_mut().for_each(|result| on_arrival(result, sent.elapsed()));
+        results.iter_mut().for_each(|result| self.on_arrival(result));
         results
     }
 }

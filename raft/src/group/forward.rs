@@ -7,12 +7,13 @@
 //! A long poll waits on this node's replica, not at the leader, so a leader change does not
 //! interrupt it.
 
+use std::slice;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ratequeue_codec::{self as codec, schema};
 use ratequeue_limiter::{
-    Command, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FIRST, LeaseId, LeaseView, NO_CALL, Phase,
+    Command, Grant, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FIRST, LeaseId, LeaseView, NO_CALL, Phase,
 };
 use ratequeue_link::CallRefused;
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::caps;
 use crate::error::SubmitError;
 use crate::group::handle::Group;
+use crate::group::path::Path;
 use crate::node::NodeId;
 use crate::propose::proposal::Applied;
 use crate::propose::space::DiskPressure;
@@ -63,6 +65,21 @@ pub(super) enum ForwardReply {
     LeaseRead(Box<Result<LeaseRead, SubmitError>>),
     DiskPressure(bool),
     SubmittedAll(Vec<Result<Applied, SubmitError>>),
+}
+
+impl ForwardReply {
+    fn for_each_grant(&mut self, mut edit: impl FnMut(&mut Grant)) {
+        let results = match self {
+            Self::Submitted(result) => slice::from_mut(result.as_mut()),
+            Self::SubmittedAll(results) => results.as_mut_slice(),
+            Self::LeaseRead(result) => {
+                let views = result.iter_mut().filter_map(|read| read.view.as_mut());
+                return views.filter_map(time_left::grant).for_each(edit);
+            }
+            Self::ReadIndex(_) | Self::DiskPressure(_) => return,
+        };
+        results.iter_mut().flatten().filter_map(time_left::grant_of).for_each(&mut edit);
+    }
 }
 
 /// Decides how long a request is retried after each kind of error.
@@ -150,7 +167,11 @@ impl Group {
                 Err(SubmitError::FeatureNotEnabled { behind: None })
             }
             Some(leader) if leader != self.node() => self.submit_to(leader, command).await,
-            Some(_) | None => self.submit_local(command.clone()).await,
+            Some(_) | None => {
+                let mut result = self.submit_local(command.clone()).await;
+                self.allow_for_command(&mut result, Path::Local);
+                result
+            }
         }
     }
 
@@ -236,16 +257,24 @@ impl Group {
     }
 
     async fn submit_to(&self, leader: NodeId, command: &Command) -> Result<Applied, SubmitError> {
-        let sent = Instant::now();
         match self.ask(leader, &ForwardRequest::Submit(Box::new(command.clone()))).await? {
             ForwardReply::Submitted(mut result) => {
-                on_arrival(&mut result, sent.elapsed());
+                self.on_arrival(&mut result);
                 *result
             }
             ForwardReply::ReadIndex(_)
             | ForwardReply::LeaseRead(_)
             | ForwardReply::DiskPressure(_)
             | ForwardReply::SubmittedAll(_) => Err(SubmitError::UnknownOutcome),
+        }
+    }
+
+    /// Adapts the leader's result for the client of this node.
+    pub(super) fn on_arrival(&self, result: &mut Result<Applied, SubmitError>) {
+        self.allow_for_command(result, Path::Forwarded);
+        // A stopping leader transfers leadership, so retry with the next one.
+        if let Err(error @ SubmitError::ShuttingDown) = result {
+            *error = SubmitError::NotLeader { leader: None };
         }
     }
 
@@ -267,7 +296,9 @@ impl Group {
         leader: NodeId,
         request: &ForwardRequest,
     ) -> Result<ForwardReply, SubmitError> {
-        let reply = self.call_leader(leader, request).await?;
+        let sent = Instant::now();
+        let mut reply = self.call_leader(leader, request).await?;
+        reply.for_each_grant(|grant| time_left::age(grant, sent.elapsed()));
         match &reply {
             ForwardReply::Submitted(result) => self.note_reply(result.as_ref().as_ref().err()),
             ForwardReply::ReadIndex(result) => self.note_reply(result.as_ref().err()),
@@ -338,9 +369,10 @@ impl Group {
     /// # Errors
     /// The frame cannot be decoded, so it had no effect.
     pub async fn receive_forwarded(&self, frame: Bytes) -> Result<Bytes, CallRefused> {
+        let arrived = Instant::now();
         let request = codec::decode(schema::FORWARD_QUESTION, &frame)
             .map_err(|error| CallRefused(error.to_string()))?;
-        let reply = match request {
+        let mut reply = match request {
             ForwardRequest::Submit(command) => {
                 ForwardReply::Submitted(Box::new(self.submit_local(*command).await))
             }
@@ -355,6 +387,11 @@ impl Group {
                 ForwardReply::SubmittedAll(self.submit_all_local(commands).await)
             }
         };
+
+        // A node that supports only the first level would not subtract the duration of its call.
+        if self.level() >= LEVEL_CALLERS {
+            reply.for_each_grant(|grant| time_left::rewind(grant, arrived.elapsed()));
+        }
 
         // The command may have been decided, so an oversized reply must not look like a rejection.
         // The link would turn it into one.
@@ -388,12 +425,17 @@ impl Group {
     pub async fn read_lease(&self, lease: LeaseId) -> Result<LeaseRead, SubmitError> {
         let mut budget = self.retry_budget();
         loop {
-            let result = match self.leader() {
-                Some(leader) if leader != self.node() => self.read_lease_at(leader, lease).await,
-                Some(_) | None => self.read_lease_local(lease).await,
+            let (result, path) = match self.leader() {
+                Some(leader) if leader != self.node() => {
+                    (self.read_lease_at(leader, lease).await, Path::Forwarded)
+                }
+                Some(_) | None => (self.read_lease_local(lease).await, Path::Local),
             };
             match result {
-                Ok(lease_read) => return Ok(lease_read),
+                Ok(mut lease_read) => {
+                    self.allow_for_read(&mut lease_read, path);
+                    return Ok(lease_read);
+                }
                 // A lost read has no effect.
                 Err(SubmitError::UnknownOutcome) => {
                     budget.after(SubmitError::NotLeader { leader: None })?
@@ -431,18 +473,10 @@ impl Group {
             return Ok(self.lease_read(lease));
         }
 
-        let sent = Instant::now();
         match self.ask(leader, &request).await? {
             ForwardReply::LeaseRead(result) => match *result {
                 Err(SubmitError::ShuttingDown) => Err(SubmitError::NotLeader { leader: None }),
-                Err(error) => Err(error),
-                Ok(mut lease_read) => {
-                    lease_read
-                        .view
-                        .iter_mut()
-                        .for_each(|view| time_left::take_off_view(view, sent.elapsed()));
-                    Ok(lease_read)
-                }
+                result => result,
             },
             ForwardReply::Submitted(_)
             | ForwardReply::ReadIndex(_)
@@ -456,16 +490,6 @@ impl Group {
             let (call, claimed) = state.caller(lease).unwrap_or((NO_CALL, true));
             LeaseRead { view: state.lease(lease, now), call, claimed }
         })
-    }
-}
-
-/// Adjusts the leader's result for its time in transit.
-pub(super) fn on_arrival(result: &mut Result<Applied, SubmitError>, transit: Duration) {
-    match result {
-        Ok(applied) => time_left::take_off(&mut applied.outcome, transit),
-        // A stopping leader transfers leadership, so retry with the next one.
-        Err(error @ SubmitError::ShuttingDown) => *error = SubmitError::NotLeader { leader: None },
-        Err(_) => {}
     }
 }
 

@@ -83,7 +83,7 @@ impl Group {
         // The responder is dropped unused only if the proposer is gone.
         let mut applied = answered.await.unwrap_or(Err(SubmitError::UnknownOutcome))?;
         // Account for the time since the entry's timestamp.
-        time_left::show(&mut applied.outcome, self.inner.replica.clock.now());
+        time_left::show(&mut applied, self.inner.replica.clock.now());
         Ok(applied)
     }
 
@@ -106,7 +106,7 @@ impl Group {
         let mut results = answered.await.unwrap_or_else(unknown);
         let now = self.inner.replica.clock.now();
         for applied in results.iter_mut().flatten() {
-            time_left::show(&mut applied.outcome, now);
+            time_left::show(applied, now);
         }
         results
     }

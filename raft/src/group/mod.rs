@@ -11,6 +11,7 @@ mod lifecycle;
 mod members;
 mod open;
 pub(crate) mod options;
+mod path;
 mod periods;
 mod raise;
 pub(crate) mod status;

@@ -128,10 +128,10 @@ async fn the_reported_time_left_never_exceeds_the_actual_time_left() {
             // The leader was read slightly after the response, so add the time in between.
             let left_then = left_then + u64::try_from(answered.elapsed().as_millis()).unwrap() + 1;
             assert!(told <= left_then, "node {node}: told {told} ms, and {left_then} ms were left");
-            // A follower cannot know when the leader responded, so it also subtracts the whole
-            // round trip.
-            let took = u64::try_from((answered - asked).as_millis()).unwrap() + 2;
-            assert!(told + 2 * took >= 2_000, "node {node}: told {told} ms after {took} ms");
+            // A follower cannot know when the leader responded, so it subtracts its whole call. That
+            // contains the commit, which must not be subtracted twice. Three steps round up.
+            let took = u64::try_from((answered - asked).as_millis()).unwrap() + 4;
+            assert!(told + took >= 2_000, "node {node}: told {told} ms after {took} ms");
         }
     }
 }

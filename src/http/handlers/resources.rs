@@ -113,6 +113,7 @@ pub async fn put_with(
         let without_cost = body.limits.iter().filter(|(_, limit)| limit.cost.is_none());
         let spec = &put.resource.spec;
         let mut warnings = warnings::of_definition(spec, without_cost.map(|(name, _)| name));
+        warnings.extend(warnings::short_windows(spec, group.distance_margin_ms()));
         warnings.extend(warnings::lost_window_bounds(before.as_deref(), spec));
         warnings.extend(warnings::lost_lane_settings(before.as_deref(), spec));
         warnings.extend(budget_warnings::dropped(before.as_deref(), &put.resource));
@@ -188,6 +189,7 @@ pub async fn patch_with(
         });
         let mut warnings = warnings::of_definition(&view.spec, without_cost);
         warnings.extend(warnings::unscaled_bursts(&view.spec, &patch.patch));
+        warnings.extend(warnings::short_windows(&view.spec, group.distance_margin_ms()));
         warnings.extend(of_bursts.unwrap_or_default());
         warnings.extend(warnings::lost_window_bounds(before.as_deref(), &view.spec));
         if body.lanes.is_some() {

@@ -91,6 +91,13 @@ impl Wan {
         net(&["cut", "--tag", &self.tag, &number.to_string()]).unwrap();
     }
 
+    /// Drops the packets between two regions. Both still reach the third.
+    pub fn cut_link(&self, regions: [&str; 2]) {
+        let number = |region| REGIONS.iter().position(|name| *name == region).unwrap() + 1;
+        let [one, other] = regions.map(|region| number(region).to_string());
+        net(&["cut-link", "--tag", &self.tag, &one, &other]).unwrap();
+    }
+
     /// Partitions all regions from each other.
     pub fn cut_all(&self) {
         net(&["cut", "--tag", &self.tag, "all"]).unwrap();
