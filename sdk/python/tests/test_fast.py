@@ -150,6 +150,23 @@ def test_the_caller_waits(
 
 
 @pytest.mark.usefixtures("no_lag_bound")
+def test_observed_limits_join_the_next_batch_when_every_sender_is_busy(
+    ratequeue_node: Node, gate: Gateway, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(releases, "SENDERS_MAX", 1)
+    with ratequeue.Client(gate.url) as client:
+        held = [fast_acquire(client, name) for _ in range(3)]
+        with stalled(gate) as arrived:
+            for block, lease in held:
+                lease.feedback(observed={"slots": {"remaining": 100}}, defer=True)
+                leave(block)
+                assert arrived.wait(10)
+            assert {state(ratequeue_node, lease.id) for _, lease in held} == {"held"}
+    [batch] = gate.bodies("release:batch")
+    assert [(item["id"], "observed" in item) for item in batch["items"]] == [(lease.id, True) for _, lease in held[1:]]
+
+
+@pytest.mark.usefixtures("no_lag_bound")
 def test_failures_are_logged_and_spare_the_other_leases(
     ratequeue_node: Node, gate: Gateway, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:

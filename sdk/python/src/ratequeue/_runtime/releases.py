@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 PENDING_MAX = 2 * wire.BATCH_ITEMS_MAX
 """Number of unfinished releases of a runner. Beyond it, callers wait for their own releases."""
 LAG_MAX = 1.0
-"""Age in seconds of a group's oldest unfinished release, beyond which callers also wait."""
+"""Time in seconds for which a group's batch may be in flight. Beyond it, callers also wait."""
 SENDERS_MAX = 8
 """Number of concurrent senders. Each takes a connection, and in the blocking client a thread."""
 BATCH_INTERVAL = 0.02
@@ -61,11 +61,12 @@ class _Traffic:
 
 
 class _Sender:
-    def __init__(self, subject: tuple[str, bool]) -> None:
+    def __init__(self, subject: tuple[str, bool], now: float) -> None:
         self.subject = subject
         """The Raft group, and whether the releases wait for a batch."""
-        self.pending: dict[Release, float] = {}
-        """The time at which each release was added. It stays here while in flight, so that an interrupted flow can restart."""
+        self.pending: dict[Release, None] = {}
+        """The releases in order. Each stays here while in flight, so that an interrupted flow can restart."""
+        self.sent_at = now
 
 
 class BackgroundReleases:
@@ -85,18 +86,19 @@ class BackgroundReleases:
                 self._traffic.store(lease.resource, traffic := _Traffic())
             subject = (wire.lease_subject(lease.id), traffic.may_wait(runner, release, now))
             running = self._by_subject.get(subject)
-            oldest = next(iter(running.pending.values()), now) if running else now
-            if sum([len(sender.pending) for sender in self._senders]) >= PENDING_MAX or now - oldest > LAG_MAX:
+            lag = now - running.sent_at if running else 0.0
+            if sum([len(sender.pending) for sender in self._senders]) >= PENDING_MAX or lag > LAG_MAX:
                 return False
-            # Observed limits get stale, so they do not wait for the request in flight.
-            if running is not None and not release.feedback.observed:
-                running.pending[release] = now
+            # Observed limits get stale, so they wait for the request in flight only if no sender is free.
+            is_full = len(self._senders) >= SENDERS_MAX
+            if running is not None and (is_full or not release.feedback.observed):
+                running.pending[release] = None
                 return True
-            if len(self._senders) >= SENDERS_MAX:
+            if is_full:
                 return False
 
-            sender = _Sender(subject)
-            sender.pending[release] = now
+            sender = _Sender(subject, now)
+            sender.pending[release] = None
 
             def send() -> Flow[None]:
                 return self._send(runner, sender)
@@ -144,6 +146,7 @@ class BackgroundReleases:
     def _next_batch(self, runner: Runner, sender: _Sender) -> Optional[list[Release]]:
         with self._lock:
             if sender.pending:
+                sender.sent_at = runner.core.clock()
                 return first_batch(sender.pending)
             self._remove(runner, sender)
             return None
