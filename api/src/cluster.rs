@@ -310,9 +310,44 @@ pub struct ChangeAnswer {
 pub struct TransferLeaderRequest {
     /// The group name.
     pub group: String,
-    /// The new leader. Defaults to the most up-to-date voter.
+    /// The new leader. Defaults to the best other voter that is not drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
+}
+
+/// Keeps leadership from being moved to a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DrainRequest {
+    /// The id of the node that receives the request.
+    pub node: u64,
+}
+
+/// The result of a drain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DrainAnswer {
+    /// The time for which the node is ineligible unless it restarts, in milliseconds.
+    pub ineligible_ms: u64,
+}
+
+/// The links between the regions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LinksView {
+    /// The links from each region that responded, ordered by `from` and `to`.
+    pub items: Vec<LinkView>,
+}
+
+/// The link from one region to another, as a node of the first sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LinkView {
+    /// The region that reports the link.
+    pub from: String,
+    /// The other region.
+    pub to: String,
+    /// True if a node of the other region responds.
+    pub reachable: bool,
+    /// The latest round trip in milliseconds, or `null` if there was no response.
+    pub round_trip_ms: Option<u64>,
 }
 
 /// The result of a leadership transfer.

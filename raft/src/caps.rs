@@ -145,7 +145,7 @@ pub const CHECKPOINT_ATTEMPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long a graceful shutdown waits for entries in flight.
 pub const SHUTDOWN_DRAIN: Duration = Duration::from_secs(2);
 
-/// Timeout of a leadership transfer.
+/// Timeout of a leadership transfer, beyond its round trips.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Members of a group. Keeps the membership within one log entry and the link's connection limit.

@@ -8,7 +8,7 @@ use ratequeue_raft::NodeId;
 
 use super::book::{AddressBook, Change, Entry, moved};
 use super::survey::{RegionReport, ask, ask_all};
-use super::votes::update_voters;
+use super::votes::{per_region, rebalance_voters};
 use super::{Refused, STEP_PAUSE, checks, global_voters};
 use crate::config::GLOBAL;
 use crate::node::{Member, Node};
@@ -186,9 +186,7 @@ impl Admission<'_> {
         if self.book.changes().next().is_some() {
             return Ok(self.progress());
         }
-        if let Some(progress) =
-            update_voters(self.node, self.member, &self.book, None, false).await?
-        {
+        if let Some(progress) = rebalance_voters(self.node, self.member, &self.book).await? {
             return Ok(in_progress(progress));
         }
         let voters: Vec<NodeId> = self.member.global.status().voters.into_keys().collect();
@@ -269,8 +267,7 @@ impl Admission<'_> {
         }
 
         let rest = self.book.without(id);
-        let wanted =
-            global_voters(rest.nodes(), self.node.options.cluster.global.voters_per_region);
+        let wanted = global_voters(rest.nodes(), per_region(self.node, self.member, &rest));
         let voters =
             ask_all(self.node, rest.nodes().filter(|node| wanted.contains(&node.id))).await;
 

@@ -20,7 +20,7 @@ use ratequeue_raft::{Address, Group, NodeId};
 use super::Refused;
 use super::book::{AddressBook, Change, Entry};
 use super::survey::ask_all;
-use super::votes::update_voters;
+use super::votes::rebalance_voters;
 use crate::config::GLOBAL;
 use crate::node::peer_calls::PeerError;
 use crate::node::regions::{address, is_founding};
@@ -291,7 +291,7 @@ pub async fn complete(
         member.global.add_learners(missing).await?;
         return Ok(Some("the remaining nodes are being added".to_owned()));
     }
-    if let Some(progress) = update_voters(node, member, book, None, false).await? {
+    if let Some(progress) = rebalance_voters(node, member, book).await? {
         return Ok(Some(progress));
     }
 

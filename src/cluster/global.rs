@@ -4,13 +4,12 @@
 use ratequeue_api::cluster::GroupView;
 use ratequeue_raft::NodeId;
 
-use super::LAG_MAX;
 use super::Refused;
 use super::book::{AddressBook, Change, Entry};
 use super::bootstrap;
-use super::finish_joint;
 use super::survey::RegionReport;
 use super::votes::update_voters;
+use super::{catching_up, finish_joint};
 use crate::node::{Member, Node};
 
 /// Takes the next step in the global group, and returns what it is waiting for.
@@ -77,17 +76,8 @@ async fn join(
         return Ok(Some(progress));
     }
 
-    let status = group.status();
-    let follower = status.progress.get(&id).filter(|progress| progress.matched.is_some());
-    match follower.map(|progress| progress.lag) {
-        _ if id == group.node() => {}
-        Some(lag) if lag <= LAG_MAX => {}
-        Some(lag) => return Ok(Some(format!("node {id} is {lag} entries behind in group global"))),
-        None => {
-            return Ok(Some(format!(
-                "node {id} has not responded to the leader of group global yet"
-            )));
-        }
+    if let Some(progress) = catching_up(group, id).filter(|_| id != group.node()) {
+        return Ok(Some(progress));
     }
 
     let rest = replaces.map_or_else(|| book.clone(), |old| book.without(old));

@@ -18,6 +18,7 @@ mod book;
 pub mod bootstrap;
 mod checks;
 mod global;
+pub mod leader;
 mod region;
 mod survey;
 pub mod view;
@@ -237,7 +238,23 @@ async fn step(node: &Node, member: &Member) -> Result<Option<String>, Refused> {
     let own = region::step(member).await?;
     let _one_at_a_time = node.changes.writing.lock().await;
     let all = global::step(node, member).await?;
-    Ok(all.or(own))
+    // On a node that leads both groups, the global step would only quote the previous progress.
+    Ok(own.or(all))
+}
+
+/// Describes how far a new member is behind in a group that this node leads, unless it has caught up.
+fn catching_up(group: &Group, id: NodeId) -> Option<String> {
+    let (name, status) = (group.name(), group.status());
+    let lag =
+        status.progress.get(&id).and_then(|progress| progress.matched.and(Some(progress.lag)));
+    Some(match (lag, group.snapshot_progress(id)) {
+        (Some(..=LAG_MAX), _) => return None,
+        (_, Some(chunks)) => {
+            format!("node {id} has received {chunks} chunks of a snapshot of group {name}")
+        }
+        (Some(lag), None) => format!("node {id} is {lag} entries behind in group {name}"),
+        (None, None) => format!("node {id} has not responded to the leader of group {name} yet"),
+    })
 }
 
 /// Completes a joint voter change that an earlier leader left unfinished.

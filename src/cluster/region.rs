@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ratequeue_raft::{Group, NodeId, VoterChange};
 
 use super::book::{AddressBook, Change, Entry};
-use super::{LAG_MAX, Refused, finish_joint};
+use super::{Refused, catching_up, finish_joint};
 use crate::node::Member;
 use crate::node::regions::address;
 
@@ -127,21 +127,8 @@ async fn join(
         if !status.learners.contains_key(&id) {
             group.add_learners([(id, address(&entry.node))].into()).await?;
         }
-        match status
-            .progress
-            .get(&id)
-            .filter(|progress| progress.matched.is_some())
-            .map(|progress| progress.lag)
-        {
-            Some(lag) if lag <= LAG_MAX => {}
-            Some(lag) => {
-                return Ok(Some(format!("node {id} is {lag} entries behind in group {name}")));
-            }
-            None => {
-                return Ok(Some(format!(
-                    "node {id} has not responded to the leader of group {name} yet"
-                )));
-            }
+        if let Some(progress) = catching_up(group, id) {
+            return Ok(Some(progress));
         }
     }
 

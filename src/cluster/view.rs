@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::join_all;
 use ratequeue_api::cluster::{
     ChangeKind, ChangeView, ClusterView, DiskView, FilesView, FollowerView, GroupReport, GroupView,
-    NodeReport, NodeStanding, NodeView, NodesView, RegionView, Role, RoomView,
+    LinkView, LinksView, NodeReport, NodeStanding, NodeView, NodesView, RegionView, Role, RoomView,
 };
 use ratequeue_raft::{DiskPressure, Group, NodeId, NodeRole};
 
@@ -163,7 +164,7 @@ pub async fn nodes(node: &Node, own: NodeReport) -> NodesView {
         };
         NodeStanding { node: id, region, http, peer, reachable: report.is_some(), error, report }
     });
-    let mut items = futures::future::join_all(asking).await;
+    let mut items = join_all(asking).await;
     items.sort_by_key(|standing| standing.node);
     NodesView { items }
 }
@@ -177,6 +178,29 @@ async fn ask(node: &Node, other: &NodeView) -> Result<NodeReport, PeerError> {
         Ok(Err(error)) => Err(error),
         Err(_elapsed) => Err(PeerError::Refused("no response".to_owned())),
     }
+}
+
+/// Returns the links from this node's region, and from each region that responds.
+pub async fn links(node: &Node) -> LinksView {
+    let Some(member) = node.member() else { return LinksView::default() };
+    let within = response_timeout(node);
+    let asking = member.regions.others().into_iter().map(async |region| {
+        let asking = member.regions.call_region(&region, &PeerCall::View, within);
+        let answer = tokio::time::timeout(within, asking).await.ok()?.ok()?;
+        if let PeerAnswer::View(view) = answer { Some((region, view.regions)) } else { None }
+    });
+    let mut views: BTreeMap<_, _> = join_all(asking).await.into_iter().flatten().collect();
+    views.insert(node.options.region.clone(), regions(node));
+
+    let mut items = Vec::new();
+    for (from, regions) in views {
+        for (to, RegionView { reachable, round_trip_ms, .. }) in regions {
+            if to != from {
+                items.push(LinkView { from: from.clone(), to, reachable, round_trip_ms });
+            }
+        }
+    }
+    LinksView { items }
 }
 
 /// Returns the changes in progress that this node knows of.

@@ -3,11 +3,15 @@
 use std::collections::BTreeSet;
 
 use ratequeue_api::cluster::NodeView;
-use ratequeue_raft::{NodeId, VoterChange, tolerated_losses};
+use ratequeue_limiter::LEVEL_REGIONS;
+use ratequeue_raft::{NodeId, Transport, VoterChange, tolerated_losses};
 
 use super::Refused;
 use super::book::AddressBook;
-use crate::node::{Member, Node, VOTERS_OF_LARGE_REGION, VOTERS_OF_ONE_REGION, global_voters};
+use crate::node::{
+    Member, Node, VOTERS_OF_LARGE_REGION, VOTERS_OF_ONE_REGION, full_per_region, global_voters,
+    kept_per_region,
+};
 
 /// Returns the new voters when `without` leaves, or `None` to keep `now`. They are kept if a change
 /// would reduce fault tolerance, unless one of them must leave.
@@ -40,6 +44,32 @@ pub fn must_spread<'a>(
     now.len() == VOTERS_OF_LARGE_REGION && voting.len() == 1 && regions.len() > 1
 }
 
+/// Returns the voters per region for a node that joins or leaves. `book` has the nodes that stay.
+pub fn per_region(node: &Node, member: &Member, book: &AddressBook) -> Option<u32> {
+    let now = member.global.status().voters.into_keys().collect();
+    node.options.cluster.global.voters_per_region.or_else(|| kept_per_region(&now, book.nodes()))
+}
+
+/// Recomputes the global voters for a bootstrap or a rebalance. Only those raise the number of voters
+/// per region, and only without older nodes, which would not recognize such a bootstrap as theirs.
+pub async fn rebalance_voters(
+    node: &Node,
+    member: &Member,
+    book: &AddressBook,
+) -> Result<Option<String>, Refused> {
+    // A restored group may not have raised its level yet.
+    let supports_full = |id: NodeId| {
+        let level = member.regions.peers().and_then(|peers| peers.feature_level(id));
+        let level = if id == node.options.id { Some(node.options.level_max) } else { level };
+        level.max(Some(member.global.level())) >= Some(LEVEL_REGIONS)
+    };
+    let full =
+        full_per_region(book.nodes()).filter(|_| book.nodes().all(|of| supports_full(of.id)));
+    let configured = node.options.cluster.global.voters_per_region;
+    let per_region = configured.or(full).or_else(|| per_region(node, member, book));
+    change_voters(member, book, per_region, None, false).await
+}
+
 /// Recomputes the global voters, excluding `without`. Keeps the current ones if the change would
 /// reduce fault tolerance, unless one of them must leave.
 pub async fn update_voters(
@@ -49,9 +79,18 @@ pub async fn update_voters(
     without: Option<NodeId>,
     shrink: bool,
 ) -> Result<Option<String>, Refused> {
+    change_voters(member, book, per_region(node, member, book), without, shrink).await
+}
+
+async fn change_voters(
+    member: &Member,
+    book: &AddressBook,
+    per_region: Option<u32>,
+    without: Option<NodeId>,
+    shrink: bool,
+) -> Result<Option<String>, Refused> {
     let group = &member.global;
     let now: BTreeSet<NodeId> = group.status().voters.into_keys().collect();
-    let per_region = node.options.cluster.global.voters_per_region;
     let Some(wanted) = next_voters(&now, book.nodes(), per_region, without) else {
         return Ok(None);
     };

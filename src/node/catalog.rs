@@ -110,6 +110,15 @@ impl Member {
         Ok(self.claim_of(name).map(Home::of).or_else(|| self.locate_reserved(name)))
     }
 
+    /// Returns the name under which metrics count a resource of another region, and that region. An
+    /// instance is counted under the `match` of its template.
+    pub fn metric_labels(&self, name: &ResourceName) -> Option<(String, String)> {
+        let claim =
+            self.global.read(|state| state.claim(name).or_else(|| state.prefix_claim(name)))?;
+        let label = claim.pattern.as_ref().map_or(name.as_str(), |pattern| pattern.as_str());
+        Some((label.to_owned(), claim.placement.to_string()))
+    }
+
     fn here(&self) -> Home {
         Home { placement: self.region.name().to_owned(), claim: None }
     }

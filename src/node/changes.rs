@@ -20,13 +20,13 @@ impl Changes {
         self.progress.lock().clone()
     }
 
-    /// Updates the progress, and logs it if it has changed.
+    /// Updates the progress, and logs it if more than its numbers has changed.
     pub fn show(&self, progress: Option<String>) {
         let mut shown = self.progress.lock();
-        if *shown == progress {
-            return;
-        }
-        if let Some(progress) = &progress {
+        let words = |text: &String| text.replace(|c: char| c.is_ascii_digit(), "");
+        if let Some(progress) = &progress
+            && shown.as_ref().map(words) != Some(words(progress))
+        {
             tracing::info!(progress, "membership change");
         }
         *shown = progress;

@@ -1,6 +1,7 @@
 //! A node's lifecycle, its two groups, the catalog, and requests between nodes.
 
 mod bootstrap;
+pub mod candidacy;
 pub mod catalog;
 pub mod changes;
 pub mod descriptors;
@@ -37,14 +38,17 @@ pub use error::{Ended, ShutdownError, StartError};
 pub use member::{Member, NoRegion};
 pub use options::{DEV_REGION, NodeOptions, Origin, WebOptions};
 pub use voters::{
-    VOTERS_OF_LARGE_REGION, VOTERS_OF_ONE_REGION, global_voters, initial_voters, possible_voters,
+    VOTERS_OF_LARGE_REGION, VOTERS_OF_ONE_REGION, full_per_region, global_voters, initial_voters,
+    kept_per_region, possible_voters,
 };
 
 use crate::auth::keyring::Keyring;
 use crate::config::GLOBAL;
 use crate::telemetry::fast::FastCounters;
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::relayed::RelayedGrants;
 use crate::telemetry::stats::Stats;
+use candidacy::Candidacy;
 use changes::Changes;
 use holders::Holders;
 use regions::{Regions, address};
@@ -84,9 +88,11 @@ pub struct Node {
     pub scrapes: SlowReadQueue,
     pub metrics: Metrics,
     pub fast: FastCounters,
+    pub relayed: RelayedGrants,
     /// Permits for event streams.
     pub event_streams: Arc<Semaphore>,
     pub changes: Changes,
+    pub candidacy: Candidacy,
     pub keyring: Keyring,
     pub forming: bootstrap::BootstrapRequest,
     /// The bootstrap configuration, or `None` on a node that joins an existing cluster.
@@ -136,8 +142,10 @@ impl Node {
             scrapes: SlowReadQueue::new(SCRAPE_INTERVAL_MIN),
             metrics: Metrics::default(),
             fast: FastCounters::default(),
+            relayed: RelayedGrants::default(),
             event_streams: Arc::new(Semaphore::new(EVENT_STREAMS_MAX as usize)),
             changes: Changes::default(),
+            candidacy: Candidacy::default(),
             keyring,
             forming: bootstrap::BootstrapRequest::default(),
             may_wait: AtomicBool::new(bootstrap::is_restored(founding.as_ref())),
@@ -392,22 +400,6 @@ impl Node {
         tokio::select! {
             ended = Ended::of(&member.region) => ended,
             ended = Ended::of(&member.global) => ended,
-        }
-    }
-
-    /// Transfers leadership of this node's groups, to avoid an election timeout.
-    pub async fn transfer_leadership(&self) {
-        let Some(member) = self.member.get() else { return };
-        if member.regions.peers().is_none() {
-            return;
-        }
-        for group in member.groups() {
-            if group.is_leader()
-                && group.status().voters.len() > 1
-                && let Err(error) = group.transfer_leadership(None).await
-            {
-                tracing::warn!(group = group.name(), %error, "leadership transfer failed");
-            }
         }
     }
 

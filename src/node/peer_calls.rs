@@ -22,6 +22,7 @@ use ratequeue_limiter::{
 use ratequeue_raft::TransportError;
 use serde::{Deserialize, Serialize};
 
+use super::candidacy::Standing;
 use super::regions::{Regions, address};
 
 /// The number of a region's nodes that are tried in turn.
@@ -55,6 +56,10 @@ pub enum PeerCall {
     Usage(UsageQuery),
     /// Lists the region's usage by day or month, with its gaps. Needs feature level 6.
     UsageBy(UsagePeriod, UsageQuery),
+    /// Returns the node's fitness to lead. Needs feature level 7.
+    Standing,
+    /// Tells the node that an operator has made it a leader. Needs feature level 7.
+    Appoint { global_term: Option<u64> },
 }
 
 /// A query for one page of a list in name order.
@@ -113,6 +118,8 @@ pub enum PeerAnswer {
     Templates(RegionPage<TemplateView>),
     Usage(RegionPage<Level5Row>),
     UsageBy(GroupUsage),
+    Standing(Standing),
+    Appointed,
 }
 
 /// A page of a group's usage, and the days for which it may be incomplete.
@@ -324,6 +331,8 @@ impl PeerAnswer {
             | Self::Templates(_)
             | Self::Usage(_)
             | Self::UsageBy(_)
+            | Self::Standing(_)
+            | Self::Appointed
             | Self::Events(_)
             | Self::Report(_) => Ok(self),
         }

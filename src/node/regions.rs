@@ -7,7 +7,7 @@
 //! from the book, or from the cluster file until the book has them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use ratequeue_api::cluster::{NodeView, UnreachedNode};
@@ -24,6 +24,8 @@ const PING_AGAIN: Duration = Duration::from_millis(250);
 const UNREACHABLE_GRACE: Duration = Duration::from_millis(300);
 /// Timeout of a ping.
 const PING_LIMIT: Duration = Duration::from_secs(1);
+/// Rounds of pings whose round trips are retained. The shortest has the least noise.
+const ROUND_TRIPS_KEPT: usize = 5;
 /// Attempts of a probe.
 const REACH_ATTEMPTS: u32 = 2;
 /// Delay between those attempts.
@@ -55,6 +57,10 @@ pub struct Contact {
     pub silent: BTreeSet<NodeId>,
     /// All nodes are silent.
     pub lost: bool,
+    /// The last time at which the region was lost, unless it had never responded before.
+    pub lost_at: Option<Instant>,
+    /// The shortest round trip of each recent round that had a response, newest first.
+    recent: Vec<Duration>,
 }
 
 impl Contact {
@@ -73,13 +79,22 @@ impl Contact {
         let via = before(&|id| answered.contains_key(id))
             .or(nearest)
             .or(before(&|id| !silent.contains(id)));
+        let lost = silent.len() == answers.len();
+        let recent = answered.values().min().into_iter().chain(&self.recent);
         Self {
             via,
             round_trip: via.and_then(|id| answered.get(&id).copied()),
-            lost: silent.len() == answers.len(),
+            lost,
+            lost_at: (lost && !self.recent.is_empty()).then(Instant::now).or(self.lost_at),
+            recent: recent.copied().take(ROUND_TRIPS_KEPT).collect(),
             missed,
             silent,
         }
+    }
+
+    /// Returns the shortest recent round trip, unless the region is lost.
+    pub fn shortest_round_trip(&self) -> Option<Duration> {
+        self.recent.iter().min().copied().filter(|_| !self.lost)
     }
 }
 

@@ -10,6 +10,10 @@ pub const VOTERS_OF_ONE_REGION: usize = 3;
 /// The same if the region has at least this many nodes.
 pub const VOTERS_OF_LARGE_REGION: usize = 5;
 
+/// With this many regions of this many nodes, they all vote. Five of the nine voters are then left
+/// after the loss of a region and of any other node.
+const FULL: u32 = 3;
+
 /// Returns the global voters: the lowest ids of each region. `per_region` defaults to three for one
 /// region (five if it has that many nodes), two for two regions, and one otherwise. It is reduced
 /// if that keeps a single region from holding half of the votes.
@@ -39,21 +43,53 @@ pub fn global_voters<'a>(
     regions.into_values().flat_map(|ids| ids.into_iter().take(count)).collect()
 }
 
+/// Returns the voters per region that a bootstrap or a rebalance gives these members if the cluster
+/// file sets none, or `None` for the default of [`global_voters`].
+pub fn full_per_region<'a>(members: impl IntoIterator<Item = &'a NodeView>) -> Option<u32> {
+    let sizes = region_sizes(members);
+    (sizes.len() == FULL as usize && sizes.iter().all(|size| *size >= FULL)).then_some(FULL)
+}
+
+/// Returns the voters per region that a group across three regions or more has now. Adding,
+/// replacing and removing nodes keeps that number if the cluster file sets none.
+///
+/// `members` are the nodes that stay, so they may lack one of the voters `now`.
+pub fn kept_per_region<'a>(
+    now: &BTreeSet<NodeId>,
+    members: impl IntoIterator<Item = &'a NodeView>,
+) -> Option<u32> {
+    let members: Vec<&NodeView> = members.into_iter().collect();
+    let votes = region_sizes(members.iter().copied().filter(|node| now.contains(&node.id)));
+    let has_lost_voter = (votes.iter().sum::<u32>() as usize) < now.len();
+    let regions = region_sizes(members).len().min(votes.len() + usize::from(has_lost_voter));
+    votes.into_iter().max().filter(|_| regions >= FULL as usize)
+}
+
+fn region_sizes<'a>(nodes: impl IntoIterator<Item = &'a NodeView>) -> Vec<u32> {
+    let mut sizes: BTreeMap<&str, u32> = BTreeMap::new();
+    for node in nodes {
+        *sizes.entry(&node.region).or_default() += 1;
+    }
+    sizes.into_values().collect()
+}
+
 /// Returns the voters that the global group is formed with. Restored nodes each compute them, and
 /// must agree across versions. A restored single region therefore starts with at most three, and
 /// the last step of the bootstrap adds the others.
 pub fn initial_voters(founding: &Founding) -> BTreeSet<NodeId> {
-    let [fewest, all] = possible_voters(founding);
+    let [fewest, all, _] = possible_voters(founding);
     if founding.restored.is_some() { fewest } else { all }
 }
 
-/// Returns the smallest and the full set of voters that a bootstrap can end with. They differ for a
-/// single region of five nodes or more, to which releases up to 0.3.0 give three voters.
-pub fn possible_voters(founding: &Founding) -> [BTreeSet<NodeId>; 2] {
+/// Returns the sets of voters that a bootstrap can end with, smallest first. Releases up to 0.3.0
+/// give three voters to a single region of five nodes or more, and releases up to 0.4.0 give three
+/// voters to three regions of three nodes.
+pub fn possible_voters(founding: &Founding) -> [BTreeSet<NodeId>; 3] {
+    let full = founding.voters_per_region.or(full_per_region(&founding.nodes));
     let voters = global_voters(&founding.nodes, founding.voters_per_region);
     let regions: BTreeSet<&str> = founding.nodes.iter().map(|node| node.region.as_str()).collect();
     let fewest = if regions.len() > 1 { voters.len() } else { VOTERS_OF_ONE_REGION };
-    [voters.iter().copied().take(fewest).collect(), voters]
+    [voters.iter().copied().take(fewest).collect(), voters, global_voters(&founding.nodes, full)]
 }
 
 #[cfg(test)]
@@ -89,6 +125,35 @@ mod tests {
             assert_eq!(global_voters(&nodes(&counts), None), voters.into_iter().collect());
         }
         assert_eq!(global_voters(&nodes(&[3, 3]), Some(1)), [1, 11].into());
+    }
+
+    #[test]
+    fn three_regions_of_three_nodes_survive_the_loss_of_a_region_and_another_node() {
+        for counts in [[3, 3, 3], [5, 3, 4]] {
+            let members = nodes(&counts);
+            let voters = global_voters(&members, full_per_region(&members));
+            for (region, node) in (0..3).flat_map(|nth| members.iter().map(move |of| (nth, of))) {
+                let left = voters.iter().filter(|id| **id / 10 != region && **id != node.id);
+                assert!(left.count() * 2 > voters.len(), "{counts:?}: r{region}, {}", node.id);
+            }
+        }
+        for counts in [&[3, 3][..], &[3, 3, 2], &[3, 3, 3, 3]] {
+            assert_eq!(full_per_region(&nodes(counts)), None, "{counts:?}");
+        }
+    }
+
+    #[test]
+    fn a_replacement_keeps_the_number_of_voters() {
+        for per_region in 1..=3 {
+            for lost in nodes(&[3, 3, 3]) {
+                let mut members = nodes(&[3, 3, 3]);
+                let now = global_voters(&members, Some(per_region));
+                members.retain(|node| node.id != lost.id);
+                members.push(NodeView { id: 99, ..lost });
+                let after = global_voters(&members, kept_per_region(&now, &members));
+                assert_eq!(after.len(), now.len(), "{now:?} became {after:?}");
+            }
+        }
     }
 
     #[test]

@@ -121,6 +121,7 @@ impl Listening {
                     install_admin_key(&node),
                     async { node.joined().await.sweep().await },
                     cluster::drive(&node),
+                    cluster::leader::watch(&node),
                     cluster::advertise_address(&node)
                 )
             })
@@ -193,7 +194,7 @@ impl Running {
     /// If the state could not be saved. The next start recovers it from the log.
     pub async fn stop(self, drain: Duration) -> Result<(), ShutdownError> {
         self.node.leave();
-        tokio::join!(self.node.transfer_leadership(), tokio::time::sleep(drain));
+        tokio::join!(cluster::leader::leave(&self.node), tokio::time::sleep(drain));
         self.node.stop();
         self.server.close();
         // The server finishes in bounded time once the node is stopping.

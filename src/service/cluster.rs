@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use ratequeue_api::cluster::{
-    AdoptAnswer, AdoptRequest, ChangeAnswer, ChangeRequest, ClusterView, FormAnswer, NodeReport,
-    NodeView, NodesView,
+    AdoptAnswer, AdoptRequest, ChangeAnswer, ChangeRequest, ClusterView, FormAnswer, LinksView,
+    NodeReport, NodeView, NodesView,
 };
 use ratequeue_limiter::ResourceName;
 use ratequeue_raft::caps::MEMBERS_MAX;
@@ -19,6 +19,7 @@ use super::resources::exists_in;
 use crate::cluster;
 use crate::config::check_view;
 use crate::node::NotJoined;
+use crate::node::candidacy::DRAIN_TIME;
 
 /// Timeout of the readiness check in a report.
 const READY_WITHIN: Duration = Duration::from_secs(1);
@@ -39,6 +40,11 @@ impl Service {
     /// Collects the report of every node.
     pub async fn nodes(&self) -> NodesView {
         cluster::view::nodes(&self.node, self.report().await).await
+    }
+
+    /// Collects each region's view of its links to the others.
+    pub async fn links(&self) -> LinksView {
+        cluster::view::links(&self.node).await
     }
 
     /// Starts bootstrap unless the cluster exists, and returns its progress.
@@ -149,7 +155,29 @@ impl Service {
         group: &str,
         to: Option<NodeId>,
     ) -> Result<NodeId, ServiceError> {
-        Ok(self.group_here(group)?.transfer_leadership(to).await?)
+        let (node, group) = (Arc::clone(&self.node), self.group_here(group)?.clone());
+        // Spawned, so that the new leader learns of the choice even if the client disconnects.
+        let transferring = tokio::spawn(async move {
+            Ok::<_, NotJoined>(
+                cluster::leader::transfer(&node, node.joined_member()?, &group, to).await,
+            )
+        });
+        Ok(transferring.await.map_err(|_ended| Cause::ShuttingDown)???)
+    }
+
+    /// Keeps leadership from being moved to this node, and returns for how long.
+    ///
+    /// # Errors
+    /// The request is intended for another node.
+    pub fn drain(&self, node: NodeId) -> Result<Duration, ServiceError> {
+        let own = self.node_id();
+        if node != own {
+            return Err(
+                Cause::NotForThisNode(format!("This is node {own}, not node {node}.")).into()
+            );
+        }
+        self.node.candidacy.drain();
+        Ok(DRAIN_TIME)
     }
 
     /// Frees a name that is reserved for a local group, unless the resource exists. A peer asks for

@@ -37,6 +37,11 @@ impl<A: ApiHandler> PeerHandler for Dispatcher<A> {
                 PeerCall::Relay(call) => Ok(PeerAnswer::Relayed(relayed(&*api, call).await)),
                 PeerCall::Report => Ok(PeerAnswer::Report(service.report().await)),
                 PeerCall::View => Ok(PeerAnswer::View(service.cluster().await)),
+                PeerCall::Standing => Ok(PeerAnswer::Standing(service.node.standing())),
+                PeerCall::Appoint { global_term } => {
+                    service.node.candidacy.appoint(global_term);
+                    Ok(PeerAnswer::Appointed)
+                }
                 PeerCall::Change(request) => {
                     service.change_members(request).await.map(PeerAnswer::Change)
                 }

@@ -6,12 +6,14 @@ use crate::cluster::{Cluster, GLOBAL, REGION, assert_success, stdout};
 use crate::harness::run;
 use crate::turn::Turn;
 
-async fn voters(cluster: &Cluster) -> Value {
+/// Returns the voters of the global group.
+pub async fn voters(cluster: &Cluster) -> Value {
     let leader = cluster.leader_of(GLOBAL).await;
     cluster.groups_of(GLOBAL).await[&leader]["voters"].clone()
 }
 
-async fn advises_rebalance(cluster: &Cluster) -> bool {
+/// Returns true if `doctor` recommends a rebalance.
+pub async fn advises_rebalance(cluster: &Cluster) -> bool {
     let output = run(&["doctor", "--cluster", cluster.file.to_str().unwrap()], &[]).await;
     stdout(&output).contains("`ratequeue cluster rebalance`")
 }

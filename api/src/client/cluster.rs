@@ -44,6 +44,12 @@ impl Client {
         self.call_with::<(), _>(share, SILENT_NODE, Method::GET, path, None).await
     }
 
+    /// Returns the round trips and the broken links between the regions.
+    pub async fn links(&self) -> Result<cluster::LinksView, ClientError> {
+        let (share, path) = (TimeShare::Half, "/v1/cluster/links");
+        self.call_with::<(), _>(share, SILENT_NODE, Method::GET, path, None).await
+    }
+
     /// Streams a copy of one group's state, as frames with a 4-byte little-endian length prefix.
     pub async fn copy(&self, group: &str) -> Result<ByteStream, ClientError> {
         let url = self.nodes.first(None);
@@ -96,6 +102,14 @@ impl Client {
         request: &cluster::TransferLeaderRequest,
     ) -> Result<cluster::TransferLeaderAnswer, ClientError> {
         self.post("/v1/cluster/transfer-leader", request).await
+    }
+
+    /// Keeps leadership from being moved to a node. Must be sent to that node.
+    pub async fn drain(
+        &self,
+        request: &cluster::DrainRequest,
+    ) -> Result<cluster::DrainAnswer, ClientError> {
+        self.post("/v1/cluster/drain", request).await
     }
 
     async fn post<B: Serialize, A: DeserializeOwned>(

@@ -51,7 +51,7 @@ pub const LEVEL_NOISE: u32 = 6;
 pub const LEVEL_COUNTED_WINDOW: u32 = 6;
 /// Adds unused and estimated leases, and late reports that set the bill.
 pub const LEVEL_ENDINGS: u32 = 6;
-/// Adds the rules of version 0.5.0.
+/// Adds a global leader that moves to a better node, and nine global voters in three regions.
 pub const LEVEL_REGIONS: u32 = 7;
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u32 = LEVEL_REGIONS;

@@ -28,6 +28,7 @@ use crate::format::types::{RaftVote, Snapshot, Types};
 use crate::format::wire::{Request, Response};
 use crate::node::{Address, NodeId};
 use crate::replica::forwarders::Forwarders;
+use crate::replica::snapshots_sent::SnapshotsSent;
 use crate::transport::{self, Channel, Responses, Target, Transport, TransportError};
 
 type Append = AppendEntriesRequest<Types>;
@@ -40,6 +41,7 @@ pub(crate) struct Network {
     /// An append stream without progress for this long is abandoned.
     pub timeout: Duration,
     pub forwarders: Arc<Forwarders>,
+    pub snapshots_sent: Arc<SnapshotsSent>,
 }
 
 /// A client for one other member.
@@ -52,6 +54,7 @@ pub(crate) struct Peer {
     acknowledged: Acknowledged,
     failures: FailureStreak,
     forwarders: Arc<Forwarders>,
+    snapshots_sent: Arc<SnapshotsSent>,
 }
 
 impl Network {
@@ -65,6 +68,7 @@ impl Network {
             acknowledged: Acknowledged::default(),
             failures: FailureStreak::default(),
             forwarders: Arc::clone(&self.forwarders),
+            snapshots_sent: Arc::clone(&self.snapshots_sent),
         }
     }
 }
@@ -248,7 +252,9 @@ impl RaftNetworkV2<Types> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let sending = snapshot::send(vote, snapshot.snapshot, &self.target, &*self.transport);
+        let on_progress = |frames| self.snapshots_sent.record(self.target.node, frames);
+        let sending =
+            snapshot::send(vote, snapshot.snapshot, &self.target, &*self.transport, on_progress);
         // There is no overall timeout, which would cap the snapshot's size on a slow link. Sending
         // fails when it makes no progress.
         let answer = tokio::select! {
@@ -256,7 +262,10 @@ impl RaftNetworkV2<Types> for Peer {
             answer = sending => answer,
         };
         let error = match answer {
-            Ok(Response::Snapshot(vote)) => return Ok(SnapshotResponse::new(vote)),
+            Ok(Response::Snapshot(vote)) => {
+                self.snapshots_sent.finish(self.target.node);
+                return Ok(SnapshotResponse::new(vote));
+            }
             Ok(other) => unexpected(&other),
             // Always back off, because starting a snapshot is expensive.
             Err(why) => RPCError::Unreachable(Unreachable::from_string(why)),

@@ -108,12 +108,14 @@ pub(crate) fn decode_header(group: &GroupName, header: &[u8]) -> Result<Header, 
     Ok(Header { applied, membership, records, digest, sequence: 0, received: true })
 }
 
-/// Sends a stored snapshot and returns the response.
+/// Sends a stored snapshot and returns the response. `on_progress` gets the number of frames sent,
+/// about once a second.
 pub(crate) async fn send(
     vote: RaftVote,
     data: SnapshotData,
     target: &Target,
     transport: &dyn Transport,
+    on_progress: impl Fn(u64),
 ) -> Result<Response, SnapshotError> {
     let SnapshotData::Stored(pin) = data else {
         return Err(SnapshotError::NotStored);
@@ -136,7 +138,7 @@ pub(crate) async fn send(
             Some(Err(error)) => Err(error.into()),
             None => Err(SnapshotError::NoAnswer),
         },
-        () = sent.stuck() => Err(SnapshotError::Stuck),
+        () = sent.stuck(on_progress) => Err(SnapshotError::Stuck),
     };
 
     drop(responses);
@@ -169,11 +171,12 @@ impl SendProgress {
 
     /// Resolves when no frame was taken for too long, as with a hung peer. Never resolves after the
     /// last frame, because installing takes time.
-    async fn stuck(&self) {
+    async fn stuck(&self, on_progress: impl Fn(u64)) {
         let (mut seen, mut since) = (0, Instant::now());
         loop {
             tokio::time::sleep(caps::SNAPSHOT_STUCK / 10).await;
             let taken = self.frames.load(Ordering::Relaxed);
+            on_progress(taken);
             if taken != seen || self.all.load(Ordering::Relaxed) {
                 (seen, since) = (taken, Instant::now());
             }

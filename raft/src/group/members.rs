@@ -172,6 +172,12 @@ impl Group {
         self.add_learners([(node, address)].into()).await
     }
 
+    /// Returns the number of chunks that this leader has sent of a snapshot that `node` still needs.
+    #[must_use]
+    pub fn snapshot_progress(&self, node: NodeId) -> Option<u64> {
+        self.replica().snapshots_sent.frames(node)
+    }
+
     /// Finds a node that does not support the group's feature level, and returns its highest level.
     fn first_behind<'a>(
         &self,
@@ -279,7 +285,8 @@ impl Group {
 
         let stopped = |_| ChangeError::Submit(SubmitError::ShuttingDown);
         self.raft().trigger().transfer_leader(to).await.map_err(stopped)?;
-        self.led_by(to, caps::TRANSFER_TIMEOUT).await
+        // The target catches up, hears of the transfer, collects the votes, and announces itself.
+        self.led_by(to, caps::TRANSFER_TIMEOUT + self.timing().round_trip * 3).await
     }
 
     async fn led_by(&self, node: NodeId, within: Duration) -> Result<NodeId, ChangeError> {

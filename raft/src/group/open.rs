@@ -106,6 +106,7 @@ async fn consensus(
         transport: Arc::clone(&options.transport),
         timeout: options.timing.election_max * caps::APPEND_TIMEOUT_ELECTIONS,
         forwarders: Arc::clone(&replica.forwarders),
+        snapshots_sent: Arc::clone(&replica.snapshots_sent),
     };
 
     let raft = Raft::new(options.node, config, network, log_adapter, applier).await;

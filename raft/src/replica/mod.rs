@@ -9,6 +9,7 @@ pub(crate) mod forwarders;
 pub(crate) mod journal;
 pub(crate) mod measures;
 pub(crate) mod role;
+pub(crate) mod snapshots_sent;
 mod violations;
 
 use std::fmt;
@@ -30,6 +31,7 @@ use crate::replica::forwarders::Forwarders;
 use crate::replica::journal::{Journal, JournalEntry};
 use crate::replica::measures::Measures;
 use crate::replica::role::{LeaderContact, RoleWatch};
+use crate::replica::snapshots_sent::SnapshotsSent;
 use crate::replica::violations::ViolationLog;
 use crate::sync::RwLock;
 
@@ -76,6 +78,7 @@ pub(crate) struct Replica {
     pub roles: RoleWatch,
     pub leader_contact: LeaderContact,
     pub forwarders: Arc<Forwarders>,
+    pub snapshots_sent: Arc<SnapshotsSent>,
     pub due: Due,
     /// Notified when a calendar is added or reset.
     pub new_calendar: tokio::sync::Notify,
@@ -124,6 +127,7 @@ impl Replica {
             roles: RoleWatch::default(),
             leader_contact: LeaderContact::default(),
             forwarders: Arc::default(),
+            snapshots_sent: Arc::default(),
             due,
             new_calendar: tokio::sync::Notify::new(),
             advanced: tokio::sync::Notify::new(),

@@ -1,20 +1,25 @@
 //! `ratequeue cluster transfer-leader` and `drain`.
 
 use clap::Args;
-use ratequeue_api::cluster::TransferLeaderRequest;
+use ratequeue_api::ErrorCode;
+use ratequeue_api::cluster::{DrainRequest, TransferLeaderRequest};
+use ratequeue_limiter::LEVEL_REGIONS;
 
 use super::{NodeReport, Nodes, Target};
+use crate::cli::output::warn;
 use crate::cli::print;
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 
 /// Transfer leadership of a group to another node
+///
+/// The new leader of the global group stays until it fails or a region cannot reach it.
 #[derive(Debug, Args)]
 pub struct TransferLeader {
     /// Region name or `global` [default: the only region]
     #[arg(long, value_name = "G")]
     group: Option<String>,
-    /// ID of the new leader [default: the most up-to-date voter]
+    /// ID of the new leader [default: the best other voter]
     #[arg(long, value_name = "N")]
     to: Option<u64>,
     #[command(flatten)]
@@ -22,6 +27,8 @@ pub struct TransferLeader {
 }
 
 /// Transfer all leadership away from a node before stopping it
+///
+/// No leadership is moved to the node until it restarts or ten minutes pass.
 #[derive(Debug, Args)]
 pub struct Drain {
     /// Node ID
@@ -36,12 +43,10 @@ impl TransferLeader {
         let nodes = self.target.nodes().await?;
         let group = nodes.group_of(self.group.as_deref())?;
         let leader = nodes.leader(&group).await?;
-        if self.to == Some(leader.node.id) {
-            print(&format!("node {} already leads group {group}\n", leader.node.id));
-            return Ok(Exit::Done);
-        }
-        let next = transfer(&nodes, &group, leader.node.id, self.to).await?;
-        print(&format!("node {next} now leads group {group}\n"));
+        let from = leader.node.id;
+        let next = transfer(&nodes, &group, from, self.to).await?;
+        let leads = if next == from { "already leads" } else { "now leads" };
+        print(&format!("node {next} {leads} group {group}\n"));
         Ok(Exit::Done)
     }
 }
@@ -52,8 +57,22 @@ impl Drain {
         let region = nodes.region_of(self.id)?;
         let mut to = Vec::new();
 
+        // A node that is down leads nothing, and one of an earlier release has no such route.
+        if let Err(error) = nodes.client(self.id)?.drain(&DrainRequest { node: self.id }).await
+            && error.code() != Some(ErrorCode::NotFound)
+        {
+            warn(&format!("node {} may become a leader again: {error}", self.id));
+        }
+
         for group in [region, GLOBAL] {
-            let leader = nodes.leader(group).await?;
+            let leader = match nodes.leader(group).await {
+                // A region that is cut off from the others still needs maintenance.
+                Err(_) if group == GLOBAL && nodes.regions().len() > 1 => {
+                    warn("no leader of group global is reachable from here");
+                    continue;
+                }
+                leader => leader?,
+            };
             if leader.node.id == self.id {
                 let next = transfer(&nodes, group, self.id, None).await?;
                 to.push(format!("node {next} leads group {group}"));
@@ -76,7 +95,9 @@ async fn transfer(nodes: &Nodes, group: &str, from: u64, to: Option<u64>) -> Res
     let request = TransferLeaderRequest { group: group.to_owned(), to };
     let poll = async |leader: &NodeReport| {
         let id = leader.node.id;
-        if to.map_or(id != from, |to| id == to) {
+        // From level 7, a leader must be told that the operator wants it to stay.
+        let stays_unasked = leader.group(group).is_some_and(|of| of.feature_level < LEVEL_REGIONS);
+        if to.map_or(id != from, |to| id == to && stays_unasked) {
             return Ok(id);
         }
         leader.client.transfer_leader(&request).await.map(|response| response.leader)

@@ -219,10 +219,18 @@ impl Nodes {
         }
     }
 
+    /// Returns a client for one node.
+    pub fn client(&self, id: u64) -> Result<Client, Failed> {
+        client_of(&self.node(id)?.http, &self.access)
+    }
+
     /// Returns the region of a node.
     pub fn region_of(&self, id: u64) -> Result<&str, Failed> {
-        let node = self.nodes.iter().find(|node| node.id == id);
-        node.map(|node| node.region.as_str()).ok_or_else(|| {
+        Ok(&self.node(id)?.region)
+    }
+
+    fn node(&self, id: u64) -> Result<&NodeView, Failed> {
+        self.nodes.iter().find(|node| node.id == id).ok_or_else(|| {
             let ids: Vec<u64> = self.nodes.iter().map(|node| node.id).collect();
             let add = if self.source == FILE {
                 ". Add it there first"

@@ -8,8 +8,8 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use ratequeue_api::cluster::{
-    AdoptAnswer, AdoptRequest, ChangeAnswer, ChangeRequest, ClusterView, FormAnswer, NodesView,
-    TransferLeaderAnswer, TransferLeaderRequest,
+    AdoptAnswer, AdoptRequest, ChangeAnswer, ChangeRequest, ClusterView, DrainAnswer, DrainRequest,
+    FormAnswer, LinksView, NodesView, TransferLeaderAnswer, TransferLeaderRequest,
 };
 
 use crate::backup::framed;
@@ -34,6 +34,15 @@ pub async fn view(State(service): State<Service>) -> Response {
 )]
 pub async fn nodes(State(service): State<Service>) -> Response {
     json_response(&service.nodes().await)
+}
+
+/// List the links between the regions
+#[utoipa::path(
+    get, path = "/v1/cluster/links", tag = "monitoring",
+    responses((status = 200, description = "The links from each region that responded in time", body = LinksView))
+)]
+pub async fn links(State(service): State<Service>) -> Response {
+    json_response(&service.links().await)
 }
 
 /// Copy the state of a group
@@ -108,7 +117,8 @@ pub async fn change(
 
 /// Transfer leadership
 ///
-/// Send this to the current leader of the group.
+/// Send this to the current leader of the group. The new leader of the global group stays until it
+/// fails or a region cannot reach it.
 #[utoipa::path(
     post, path = "/v1/cluster/transfer-leader", tag = "cluster", request_body = TransferLeaderRequest,
     responses((status = 200, description = "The new leader", body = TransferLeaderAnswer),
@@ -120,4 +130,21 @@ pub async fn transfer_leader(
 ) -> Result<Response, Failure> {
     let leader = service.transfer_leader(&body.group, body.to).await?;
     Ok(json_response(&TransferLeaderAnswer { group: body.group, leader }))
+}
+
+/// Drain a node
+///
+/// Send this to the node itself. Leadership is not moved to it until it restarts or ten minutes
+/// pass, and any that it has or wins moves to another voter.
+#[utoipa::path(
+    post, path = "/v1/cluster/drain", tag = "cluster", request_body = DrainRequest,
+    responses((status = 200, description = "The node is ineligible", body = DrainAnswer),
+              (status = 400, description = "The request is intended for another node"))
+)]
+pub async fn drain(
+    State(service): State<Service>,
+    Json(body): Json<DrainRequest>,
+) -> Result<Response, Failure> {
+    let ineligible_ms = service.drain(body.node)?.as_secs() * 1000;
+    Ok(json_response(&DrainAnswer { ineligible_ms }))
 }

@@ -1,0 +1,181 @@
+#![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use ratequeue_raft::NodeId;
+
+use super::choice::{Reason, Survey};
+use crate::node::candidacy::Standing;
+
+const REGIONS: [&str; 3] = ["eu", "us", "ap"];
+const EU: usize = 0;
+const US: usize = 1;
+const AP: usize = 2;
+
+/// Three regions of three nodes: 1 to 3 in eu, 4 to 6 in us, and 7 to 9 in ap.
+#[derive(Debug, Clone)]
+struct World {
+    /// The round trip of the link that is opposite each region: us–ap, eu–ap and eu–us.
+    opposite_ms: [u64; 3],
+    /// The links that are cut, in the same order.
+    cut: [bool; 3],
+    voters: Vec<NodeId>,
+    ineligible: Vec<NodeId>,
+}
+
+fn region_of(node: NodeId) -> usize {
+    usize::try_from((node - 1) / 3).unwrap()
+}
+
+impl World {
+    fn new() -> Self {
+        let voters = (1..=9).collect();
+        Self { opposite_ms: [150, 120, 80], cut: [false; 3], voters, ineligible: Vec::new() }
+    }
+
+    fn random(rng: &mut StdRng) -> Self {
+        let mut cut = [false; 3];
+        cut[rng.random_range(0..3)] = rng.random();
+        Self {
+            opposite_ms: [(); 3].map(|()| rng.random_range(20..=500)),
+            cut,
+            voters: if rng.random() { vec![1, 4, 7] } else { (1..=9).collect() },
+            ineligible: (1..=9).filter(|_| rng.random_ratio(1, 5)).collect(),
+        }
+    }
+
+    fn link_ms(&self, from: usize, to: usize) -> Option<u64> {
+        if from == to {
+            return Some(0);
+        }
+        let opposite = 3 - from - to;
+        (!self.cut[opposite]).then_some(self.opposite_ms[opposite])
+    }
+
+    fn reaches_all(&self, node: NodeId) -> bool {
+        (0..3).all(|region| self.link_ms(region_of(node), region).is_some())
+    }
+
+    /// The sum of an acquire's time over the regions, in a network without a cut.
+    fn acquires_ms(&self, leader: NodeId) -> u64 {
+        let links = (0..3).filter_map(|region| self.link_ms(region_of(leader), region));
+        links.clone().sum::<u64>() + 3 * links.filter(|ms| *ms > 0).min().unwrap()
+    }
+
+    fn standing(&self, node: NodeId) -> Standing {
+        let link = |region| self.link_ms(region_of(node), region);
+        let others = (0..3).filter(|region| *region != region_of(node));
+        let round_trip = |region| Some((String::from(REGIONS[region]), link(region)?));
+        let round_trips = others.filter_map(round_trip);
+        Standing {
+            is_eligible: !self.ineligible.contains(&node),
+            is_steady: self.reaches_all(node),
+            round_trips: round_trips.map(|(name, ms)| (name, Duration::from_millis(ms))).collect(),
+            silent: (1..=9).filter(|other| link(region_of(*other)).is_none()).collect(),
+        }
+    }
+
+    fn survey(&self, leader: NodeId) -> Survey {
+        let responds = |node: &NodeId| self.link_ms(region_of(leader), region_of(*node)).is_some();
+        Survey {
+            leader,
+            regions: (1..=9).map(|node| (node, REGIONS[region_of(node)].to_owned())).collect(),
+            voters: self.voters.iter().copied().collect(),
+            lags: self.voters.iter().filter(|id| **id != leader).map(|id| (*id, 0)).collect(),
+            standings: (1..=9).filter(responds).map(|node| (node, self.standing(node))).collect(),
+        }
+    }
+
+    /// Follows the advice until there is none, and returns each leader in turn.
+    fn leaders(&self, first: NodeId) -> Vec<NodeId> {
+        let next = |leader: &NodeId| Some(self.survey(*leader).advice(false)?.0);
+        std::iter::successors(Some(first), next).take(10).collect()
+    }
+}
+
+#[test]
+fn a_leader_moves_only_for_a_clear_gain() {
+    let world = World::new();
+    assert_eq!(world.survey(8).advice(false), Some((1, Reason::Latency)));
+    assert_eq!(world.survey(4).advice(false), None);
+    assert_eq!(world.survey(2).advice(false), None);
+
+    let one_building = World { opposite_ms: [9, 1, 1], ..World::new() };
+    assert_eq!(one_building.survey(8).advice(false), None);
+}
+
+#[test]
+fn a_pinned_leader_moves_only_if_a_region_cannot_reach_it_or_it_is_ineligible() {
+    let mut world = World::new();
+    assert_eq!(world.survey(8).advice(true), None);
+    world.ineligible = vec![8];
+    assert_eq!(world.survey(8).advice(true), Some((1, Reason::Ineligible)));
+    (world.ineligible, world.cut[US]) = (Vec::new(), true);
+    assert_eq!(world.survey(8).advice(true), Some((4, Reason::Unreachable)));
+}
+
+#[test]
+fn a_leader_stays_when_a_whole_region_is_lost() {
+    let mut world = World::new();
+    (world.cut[EU], world.cut[US]) = (true, true);
+    assert_eq!(world.survey(1).advice(false), None);
+    assert_eq!(world.survey(5).advice(false), None);
+}
+
+#[test]
+fn a_leader_moves_if_only_the_connections_to_it_are_blocked() {
+    let mut survey = World::new().survey(1);
+    (4..=6).for_each(|node| survey.standings.get_mut(&node).unwrap().silent.extend(1..=3));
+    let (to, reason) = survey.advice(false).unwrap();
+    assert_eq!((region_of(to) == EU, reason), (false, Reason::Unreachable));
+}
+
+#[test]
+fn a_leader_does_not_return_over_a_link_that_failed_lately() {
+    let mut survey = World::new().survey(7);
+    (1..=6).for_each(|node| survey.standings.get_mut(&node).unwrap().is_steady = false);
+    assert_eq!(survey.advice(false), None);
+}
+
+#[test]
+fn a_busy_leader_does_not_move_within_its_region() {
+    let mut survey = World::new().survey(1);
+    survey.standings.get_mut(&1).unwrap().round_trips.values_mut().for_each(|time| *time *= 5);
+    assert_eq!(survey.advice(false), None);
+}
+
+#[test]
+fn the_successor_is_the_most_up_to_date_eligible_voter_of_the_best_region() {
+    let mut survey = World { ineligible: vec![2], ..World::new() }.survey(1);
+    assert_eq!(survey.successor(), Some(3));
+    survey.lags.remove(&3);
+    survey.lags.insert(4, 1);
+    assert_eq!(survey.successor(), Some(5));
+
+    let world = World { cut: [false, false, true], ..World::new() };
+    assert_eq!(world.survey(1).successor().map(region_of), Some(AP));
+}
+
+#[test]
+fn in_any_network_the_leader_settles_in_a_good_place_after_at_most_one_move() {
+    for seed in 0..5_000 {
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let world = World::random(rng);
+        let leaders = world.leaders(world.voters[rng.random_range(0..world.voters.len())]);
+        let (last, case) = (*leaders.last().unwrap(), format!("{world:?}: {leaders:?}"));
+        assert!(leaders.len() <= 2, "{case}");
+
+        let eligible = || world.voters.iter().filter(|node| !world.ineligible.contains(node));
+        assert!(leaders[1..].iter().all(|to| eligible().any(|node| node == to)), "{case}");
+        if eligible().any(|node| world.reaches_all(*node)) {
+            assert!(world.reaches_all(last) && !world.ineligible.contains(&last), "{case}");
+        }
+        if let Some(best_ms) = eligible().map(|node| world.acquires_ms(*node)).min()
+            && world.cut == [false; 3]
+        {
+            assert!(world.acquires_ms(last) <= (best_ms * 5 / 4).max(best_ms + 30), "{case}");
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! This node's fitness to lead, which `crate::cluster::leader` compares between nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use ratequeue_raft::{DiskPressure, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::Node;
+
+/// A drained node is ineligible for this long, unless it restarts first.
+pub const DRAIN_TIME: Duration = Duration::from_secs(600);
+/// A link that has failed counts as steady again after this long.
+const STEADY_AFTER: Duration = Duration::from_secs(60);
+
+/// A node's report to a leader that is looking for a better place.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Standing {
+    /// The node is not drained, stopping or short of disk.
+    pub is_eligible: bool,
+    /// It has not lost contact with a region lately.
+    pub is_steady: bool,
+    /// The shortest recent round trip to each other region that it reaches.
+    pub round_trips: BTreeMap<String, Duration>,
+    /// The nodes of other regions that do not respond to it.
+    pub silent: BTreeSet<NodeId>,
+}
+
+/// The operator's instructions about this node. A restart clears them.
+#[derive(Debug, Default)]
+pub struct Candidacy {
+    drained_at: Mutex<Option<Instant>>,
+    /// The term in which the operator made this node the global leader.
+    pinned_term: Mutex<Option<u64>>,
+}
+
+impl Candidacy {
+    /// Makes the node ineligible for [`DRAIN_TIME`].
+    pub fn drain(&self) {
+        *self.drained_at.lock() = Some(Instant::now());
+    }
+
+    /// Returns true while a drain lasts.
+    pub fn is_drained(&self) -> bool {
+        self.drained_at.lock().is_some_and(|at| at.elapsed() < DRAIN_TIME)
+    }
+
+    /// Records that the operator made this node a leader, which ends a drain. `global_term` is set
+    /// if the group is the global one.
+    pub fn appoint(&self, global_term: Option<u64>) {
+        *self.drained_at.lock() = None;
+        let mut pinned = self.pinned_term.lock();
+        *pinned = global_term.max(*pinned);
+    }
+
+    /// Returns true if the operator chose this node to lead the global group in `term`.
+    pub fn is_pinned(&self, term: u64) -> bool {
+        *self.pinned_term.lock() == Some(term)
+    }
+}
+
+impl Node {
+    /// Returns true if leadership may be moved to this node.
+    pub fn is_eligible(&self) -> bool {
+        let disk = self.member().and_then(|member| member.region.disk());
+        !self.is_leaving()
+            && !self.candidacy.is_drained()
+            && disk.is_none_or(|disk| disk.room == DiskPressure::Enough)
+    }
+
+    /// Returns this node's report on its fitness to lead.
+    pub fn standing(&self) -> Standing {
+        let mut standing =
+            Standing { is_eligible: self.is_eligible(), is_steady: true, ..Standing::default() };
+        let Some(member) = self.member() else { return standing };
+        for region in member.regions.others() {
+            let contact = member.regions.contact(&region);
+            standing.is_steady &= contact.lost_at.is_none_or(|at| at.elapsed() >= STEADY_AFTER);
+            standing.round_trips.extend(contact.shortest_round_trip().map(|time| (region, time)));
+            standing.silent.extend(contact.silent);
+        }
+        standing
+    }
+}

@@ -1,0 +1,57 @@
+//! The global voters of three regions with three nodes each.
+
+use serde_json::json;
+
+use super::{AP, REGIONS, US, nine_nodes};
+use crate::cluster::{Cluster, GLOBAL, assert_success};
+use crate::harness::{eventually, rate};
+use crate::turn::Turn;
+use crate::voters::{advises_rebalance, voters};
+
+#[tokio::test]
+async fn a_new_cluster_survives_the_loss_of_a_node_and_then_of_another_region() {
+    let _turn = Turn::shared();
+    let mut cluster = nine_nodes().await;
+    assert!(!advises_rebalance(&cluster).await);
+    let body = json!({"placement": GLOBAL, "limits": rate(1_000, 60_000)});
+    cluster.at(1).put("/v1/resources/world", body).await.is(201);
+
+    for id in [4].into_iter().chain(cluster.ids_in(AP)) {
+        cluster.node_mut(id).kill().await;
+    }
+    for node in [1, 5] {
+        let acquire = async || cluster.at(node).acquire("world", json!({})).await.status;
+        eventually("it is granted", async || (acquire().await == 200).then_some(())).await;
+    }
+
+    cluster.configure_node_in(US, 10).start().await;
+    for id in cluster.ids_in(AP) {
+        cluster.node_mut(id).start().await;
+    }
+    assert_success(&cluster.cli(&["replace-node", "--id", "4", "--with", "10"]).await);
+    assert_eq!(voters(&cluster).await, json!([1, 2, 3, 5, 6, 7, 8, 9, 10]));
+}
+
+#[tokio::test]
+async fn a_cluster_that_was_bootstrapped_with_an_older_node_keeps_its_voters_until_a_rebalance() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::configured_in(&REGIONS.map(|region| (region, 3)));
+    cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
+    cluster.write();
+    cluster.node_mut(4).level_max = Some(6);
+    cluster.start().await;
+    cluster.init().await;
+    assert_success(&cluster.cli(&["rebalance"]).await);
+    assert_eq!(voters(&cluster).await, json!([1, 4, 7]));
+
+    cluster.node_mut(4).kill().await;
+    cluster.configure_node_in(US, 10).start().await;
+    assert_success(&cluster.cli(&["replace-node", "--id", "4", "--with", "10"]).await);
+    cluster.remove_from_file(4);
+    assert_eq!(voters(&cluster).await, json!([1, 5, 7]));
+
+    assert!(advises_rebalance(&cluster).await);
+    assert_success(&cluster.cli(&["rebalance"]).await);
+    assert_eq!(voters(&cluster).await, json!([1, 2, 3, 5, 6, 7, 8, 9, 10]));
+    assert!(!advises_rebalance(&cluster).await);
+}
