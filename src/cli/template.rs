@@ -12,9 +12,10 @@ use super::messages::failed_or_unsupported;
 use super::output::{Failures, json, print, table, warn};
 use super::resource::definition::Definition;
 use super::resource::fallback::Fallback;
+use super::resource::regions::Regions;
 use super::resource::settings::Settings;
 use super::resource::view::{self, LIMIT_TITLES, limit_cells};
-use super::resource::{diff, incomplete, print_changes, print_update};
+use super::resource::{incomplete, print_changes, print_update};
 use super::{Server, resource_name};
 use crate::exit::{Exit, Failed};
 
@@ -146,9 +147,12 @@ impl Create {
         let (name, config) = (&self.name, self.definition.config()?);
         let client = self.server.client()?;
         let fallback = Fallback::prepare(&client, [&config]).await.map_err(failed)?;
+        let regions = Regions::fetch(&client, [&config]).await.map_err(failed)?;
         let create = async |config: &ResourceConfig| {
-            let config = TemplateConfig::new(&self.pattern, config.clone());
-            Ok((client.create_template(name, &config).await?, diff::created(&config)))
+            let template = TemplateConfig::new(&self.pattern, config.clone());
+            let created = client.create_template(name, &template).await?;
+            let fields = regions.created_template(&template, &created.base.placement);
+            Ok((created, fields))
         };
         let (created, fields) = fallback.send(name, &config, create).await.map_err(|error| {
             if error.code() != Some(ErrorCode::VersionConflict) {

@@ -14,6 +14,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ratequeue_api::caps::HOLD_MS_MAX;
 use ratequeue_api::path::segment;
+use ratequeue_limiter::ResourceName;
 use ratequeue_raft::{CallRefused, Calls, NodeId};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -54,6 +55,7 @@ pub struct RelayReply {
 #[derive(Debug)]
 struct LeaseTimes {
     id: String,
+    resource: Option<String>,
     expires_in_ms: Option<Number>,
     granted_ago_ms: Option<Number>,
 }
@@ -70,6 +72,7 @@ impl LeaseTimes {
         #[derive(Deserialize)]
         struct Fields<'a> {
             id: String,
+            resource: Option<String>,
             #[serde(borrow)]
             expires_in_ms: Option<&'a RawValue>,
             #[serde(borrow)]
@@ -81,9 +84,9 @@ impl LeaseTimes {
             let start = text.as_ptr().addr().checked_sub(body.as_ptr().addr())?;
             Some(Number { value: text.parse().ok()?, span: start..start + text.len() })
         };
-        let Fields { id, expires_in_ms: left, granted_ago_ms: ago } =
+        let Fields { id, resource, expires_in_ms: left, granted_ago_ms: ago } =
             serde_json::from_slice(body).ok()?;
-        Some(Self { id, expires_in_ms: number(left), granted_ago_ms: number(ago) })
+        Some(Self { id, resource, expires_in_ms: number(left), granted_ago_ms: number(ago) })
     }
 }
 
@@ -103,6 +106,12 @@ impl RelayReply {
     pub fn is_late(&self, node: &Node) -> bool {
         self.lease.as_ref().is_some_and(|lease| lease.granted_ago_ms.is_some())
             && self.age() > LATE_AFTER + node.options.cluster.round_trip()
+    }
+
+    /// Returns the resource of the lease in the reply, if the lease is held.
+    pub fn granted_resource(&self) -> Option<ResourceName> {
+        let lease = self.lease.as_ref().filter(|lease| lease.expires_in_ms.is_some())?;
+        ResourceName::new(lease.resource.as_deref()?).ok()
     }
 
     /// Returns true for a grant that has no time left after waiting on this node for `delay`.

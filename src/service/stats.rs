@@ -139,6 +139,7 @@ impl Service {
                 region: &node.options.region,
                 stats: &node.stats,
                 fast: &node.fast,
+                relayed: &node.relayed,
                 certificates: node.options.certificate_expiries(),
                 cluster,
             })

@@ -2,4 +2,5 @@
 
 pub mod fast;
 pub mod metrics;
+pub mod relayed;
 pub mod stats;

@@ -5,10 +5,11 @@ use std::time::Duration;
 use futures::TryStreamExt;
 use futures::future::join_all;
 use futures::io::AsyncBufReadExt;
-use ratequeue_api::client::Client;
+use parking_lot::Mutex;
 use ratequeue_limiter::caps::{MONTHLY_ROWS_MAX, USAGE_ROWS_MAX};
 use tokio::time::timeout;
 
+use super::distant::Grants;
 use super::findings::Finding;
 use crate::cli::cluster::NodeReport;
 use crate::telemetry::metrics::table::{
@@ -22,11 +23,12 @@ const TABLE_FULL_PERCENT: usize = 80;
 /// Time limit for reading a node's metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns a warning for each fault of a running node.
+/// Returns a warning for each fault of a running node, and for each resource in the wrong region.
 pub async fn faults(polled: &[NodeReport]) -> Vec<Finding> {
     let running = polled.iter().filter(|report| report.view.is_ok());
-    let checks = running.map(async |NodeReport { node, client, .. }| {
-        let found = timeout(METRICS_TIMEOUT, scan(node.id, client)).await;
+    let grants = Mutex::new(Grants::default());
+    let checks = running.map(async |report @ NodeReport { node, .. }| {
+        let found = timeout(METRICS_TIMEOUT, scan(report, &grants)).await;
         found.unwrap_or_else(|_| Err("its metrics timed out".to_owned())).unwrap_or_else(|why| {
             let text =
                 format!("could not check checkpoints, fast grants on node {}: {why}", node.id);
@@ -34,14 +36,19 @@ pub async fn faults(polled: &[NodeReport]) -> Vec<Finding> {
             vec![Finding::warning("skipped", text, advice)]
         })
     });
-    join_all(checks).await.concat()
+    let found = join_all(checks).await.concat();
+    [found, grants.into_inner().findings()].concat()
 }
 
-async fn scan(id: u64, client: &Client) -> Result<Vec<Finding>, String> {
+async fn scan(report: &NodeReport, grants: &Mutex<Grants>) -> Result<Vec<Finding>, String> {
+    let NodeReport { node, client, .. } = report;
     let text = client.metrics().await.map_err(|error| error.to_string())?;
     let lines = text.into_async_read().lines();
-    let found = lines.try_filter_map(async |line| Ok(fault(id, &line))).try_collect().await;
-    found.map_err(|error| error.to_string())
+    let found = lines.try_filter_map(async |line| {
+        grants.lock().read(&node.region, &line);
+        Ok(fault(node.id, &line))
+    });
+    found.try_collect().await.map_err(|error| error.to_string())
 }
 
 /// Returns the warning that one line of a node's metrics calls for.

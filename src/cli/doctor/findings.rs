@@ -7,10 +7,10 @@ use ratequeue_api::client::ClientError;
 use ratequeue_api::cluster::{ClusterView, GroupView, NodeReport, NodeView, NodesView, RoomView};
 use serde::Serialize;
 
+use super::voters;
 use crate::cli::backup::RECOVERY;
 use crate::cli::cluster::PollError;
 use crate::config::GLOBAL;
-use crate::node::VOTERS_OF_LARGE_REGION;
 
 /// Every acquire waits for an fsync, so clients notice anything slower.
 const FSYNC_SLOW_US: u64 = 5_000;
@@ -103,6 +103,11 @@ impl Finding {
 }
 
 impl NodeProbe {
+    /// Returns true if the node runs, but has not joined a cluster.
+    fn is_empty(&self) -> bool {
+        self.view.as_ref().is_ok_and(|view| view.cluster_id.is_none())
+    }
+
     /// Returns the node's own report.
     fn report(&self) -> Option<&NodeReport> {
         let items = &self.seen.as_ref().ok()?.items;
@@ -123,7 +128,14 @@ pub fn findings(probes: &[NodeProbe]) -> Vec<Finding> {
     }
 
     found.extend(groups(&states));
-    found.extend(too_few_global_voters(&states));
+    if let Some(GroupState { view: global, .. }) = states.get(GLOBAL) {
+        let nodes = probes.iter().map(|probe| &probe.node);
+        let members: Vec<_> = nodes.filter(|node| is_member(global, node.id)).collect();
+        // A cluster file may list only some of the members.
+        if !members.is_empty() && members.len() == global.voters.len() + global.learners.len() {
+            found.extend(voters::check(global, &members));
+        }
+    }
     let reports: Vec<(u64, &NodeReport)> = probes
         .iter()
         .filter_map(|probe| probe.report().map(|report| (probe.node.id, report)))
@@ -170,10 +182,24 @@ fn skipped(probes: &[NodeProbe], checks: &[&str]) -> Vec<Finding> {
     reasons.into_iter().filter_map(finding).collect()
 }
 
+fn is_member(group: &GroupView, id: u64) -> bool {
+    group.voters.contains(&id) || group.learners.contains(&id)
+}
+
 fn nodes(probes: &[NodeProbe], groups: &BTreeMap<&str, GroupState<'_>>) -> Vec<Finding> {
     let unreachable = |probe: &NodeProbe| {
-        let (id, region, why) = (probe.node.id, &probe.node.region, probe.view.as_ref().err()?);
-        let found = format!("node {id} is unreachable at {}: {why}", probe.node.http);
+        let (id, region) = (probe.node.id, &probe.node.region);
+        let (found, first) = match &probe.view {
+            Err(why) => (
+                format!("node {id} is unreachable at {}: {why}", probe.node.http),
+                "start the node or check its log",
+            ),
+            Ok(_) if probe.is_empty() && groups.values().any(|of| is_member(of.view, id)) => (
+                format!("node {id} is a member of the cluster, but its data directory is empty"),
+                "check that it was started with the right --data, and that the volume is mounted",
+            ),
+            Ok(_) => return None,
+        };
         // A membership change needs a quorum, so the remedy depends on what else is down.
         let remedy = if groups.is_empty() {
             format!(". If most nodes have lost their data, {RECOVERY}")
@@ -188,7 +214,7 @@ fn nodes(probes: &[NodeProbe], groups: &BTreeMap<&str, GroupState<'_>>) -> Vec<F
                 ". If all of region {region} is lost for good, run `ratequeue cluster remove-node --id {id}`"
             )
         };
-        Some(Finding::bad("nodes", found, format!("start the node or check its log{remedy}")))
+        Some(Finding::bad("nodes", found, format!("{first}{remedy}")))
     };
     let unreachable: Vec<Finding> = probes.iter().filter_map(unreachable).collect();
     if !unreachable.is_empty() {
@@ -275,30 +301,17 @@ fn groups(states: &BTreeMap<&str, GroupState<'_>>) -> Vec<Finding> {
     found
 }
 
-/// Warns if the only region tolerates two failures, but the global group does not.
-fn too_few_global_voters(states: &BTreeMap<&str, GroupState<'_>>) -> Option<Finding> {
-    let global = states.get(GLOBAL)?.view;
-    let (voters, nodes) = (global.voters.len(), global.voters.len() + global.learners.len());
-    let is_one_region = states.values().any(|state| state.view.voters.len() == nodes);
-    (is_one_region && nodes >= VOTERS_OF_LARGE_REGION && voters < VOTERS_OF_LARGE_REGION).then(|| {
-        let text = format!("{GLOBAL}: only {voters} of {nodes} nodes vote, so two failures can stop it");
-        let advice = "run `ratequeue cluster rebalance`, once all nodes run 0.4.0 or later without \
-             global.voters_per_region";
-        Finding::warning("groups", text, advice)
-    })
-}
-
 /// Finds nodes that respond to this command but cannot reach each other.
 fn links(probes: &[NodeProbe]) -> Vec<Finding> {
     // A node whose release has no reports fails the request for one, even over a working link.
     let responds = |id: u64| {
         let supports_reports = |other: &NodeProbe| other.seen != Err(NoReport::Unsupported);
-        probes
-            .iter()
-            .any(|other| other.node.id == id && other.view.is_ok() && supports_reports(other))
+        let mut same = probes.iter().filter(|other| other.node.id == id);
+        same.any(|other| other.view.is_ok() && !other.is_empty() && supports_reports(other))
     };
     let mut found = Vec::new();
-    for probe in probes {
+    // A node that has not joined a cluster has no peer link.
+    for probe in probes.iter().filter(|probe| !probe.is_empty()) {
         let standings = probe.seen.iter().flat_map(|seen| &seen.items);
         for other in standings.filter(|other| !other.reachable && responds(other.node)) {
             let why = other.error.as_deref().unwrap_or("no response");

@@ -1,11 +1,13 @@
 //! `ratequeue doctor`: collects a report from every node, which `findings` evaluates.
 
 mod budgets;
+mod distant;
 mod faults;
 mod findings;
 mod replication;
 #[cfg(test)]
 mod tests;
+mod voters;
 
 use std::time::Duration;
 

@@ -7,8 +7,10 @@ use ratequeue_api::cluster::{
 };
 use serde_json::json;
 
+use super::distant::Grants;
 use super::faults::fault;
 use super::findings::{DAY_MS, Finding, NoReport, NodeProbe, RENEW_MS, Verdict, findings};
+use super::voters;
 use crate::cli::cluster::PollError;
 
 fn report() -> NodeReport {
@@ -171,4 +173,67 @@ fn a_table_of_usage_gets_a_warning_at_80_percent() {
         assert_eq!(at(rows - 1), None);
         assert!(at(rows).unwrap().found.contains(&format!("table has {rows} of")));
     }
+}
+
+#[test]
+fn a_member_without_data_is_one_finding_and_no_broken_link() {
+    let wiped = reported(|nodes| {
+        let view = nodes[1].view.as_mut().unwrap();
+        (view.cluster_id, view.groups) = (None, BTreeMap::new());
+        for probe in nodes {
+            let own = probe.node.id;
+            let others = probe.seen.as_mut().unwrap().items.iter_mut();
+            others.for_each(|other| other.reachable = (own == 2) == (other.node == 2));
+        }
+    });
+    assert_eq!(wiped.matches("BAD").count(), 1, "{wiped}");
+    assert!(wiped.contains("data directory is empty") && wiped.contains("replace-node --id 2"));
+}
+
+#[test]
+fn the_global_voters_get_a_warning_only_if_others_would_survive_more() {
+    let all: Vec<u64> = (1..=9).collect();
+    for (regions, voting, expected) in [
+        ("aaa", &[1, 2, 3][..], None),
+        ("aaaaa", &[1, 2, 3], Some("two failures")),
+        ("aaaaaaa", &[1, 2, 3, 4, 5], None),
+        ("aaabbb", &[1, 2, 4, 5], Some("region a or b would")),
+        ("aaab", &[1, 2, 4], Some("region a would")),
+        ("aaabbbc", &[1, 4, 7], None),
+        ("aaabbbccc", &[1, 4, 7], Some("cluster rebalance")),
+        ("aaabbbccc", &all, None),
+    ] {
+        let probe = healthy().remove(0);
+        let node = |(region, id): (char, u64)| NodeView {
+            id,
+            region: region.into(),
+            ..probe.node.clone()
+        };
+        let members: Vec<NodeView> = regions.chars().zip(1..).map(node).collect();
+        let mut global = probe.view.unwrap().groups.remove("eu").unwrap();
+        global.voters = voting.to_vec();
+        let found = voters::check(&global, &members.iter().collect::<Vec<_>>());
+        let text = found.as_ref().map(Finding::lines);
+        assert_eq!(text.is_some(), expected.is_some(), "{regions}: {text:?}");
+        assert!(text.unwrap_or_default().contains(expected.unwrap_or_default()), "{found:?}");
+    }
+}
+
+#[test]
+fn a_resource_gets_a_warning_if_most_of_its_grants_are_relayed() {
+    let found = |total: u64, relayed: u64| {
+        let mut grants = Grants::default();
+        let granted = r#"ratequeue_acquires_total{resource="ai/*",outcome="granted"}"#;
+        let fetched = r#"ratequeue_relayed_grants_total{resource="ai/*",region="eu"}"#;
+        for region in ["us", "ap"] {
+            grants.read("eu", &format!("{granted} {total}"));
+            grants.read(region, &format!("{fetched} {relayed}"));
+        }
+        grants.findings().pop().map(|finding| finding.found)
+    };
+    assert_eq!(
+        found(100, 30).unwrap(),
+        "ai/* lives in eu, but 60 % of its grants went to ap and us"
+    );
+    assert_eq!([found(100, 25), found(8, 4), found(0, 30)], [None, None, None]);
 }

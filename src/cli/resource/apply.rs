@@ -15,6 +15,7 @@ use serde::Deserialize;
 use super::check::{Checker, rejection};
 use super::fallback::Fallback;
 use super::order::{self, Stage};
+use super::regions::Regions;
 use super::{diff, files, print_changes};
 use crate::cli::output::{Failures, warn};
 use crate::cli::progress::Progress;
@@ -33,7 +34,7 @@ const LOOKUPS_PER_PAGE: usize = 200;
 /// A `[templates.NAME]` table has the same fields and `match`. Durations may have a unit, as in
 /// `window = "1m"`. The flags of `create` work as keys, as in `preset = "openai"`. The `--json`
 /// output of `get` and `list` is accepted too. Budgets are written before the definitions that name
-/// them. If one definition fails, the others are still applied.
+/// them. If one definition fails, or its region is unreachable, the others are still applied.
 #[derive(Debug, Args)]
 pub struct Apply {
     /// Files, directories of .toml, .json and .yaml files, or - for standard input
@@ -57,6 +58,13 @@ enum Outcome {
     Changed(Vec<String>),
 }
 
+/// The reason why a definition was not applied.
+enum Failure {
+    Definition(ClientError),
+    /// No node responds, so that trying further definitions is pointless.
+    Cluster(ClientError),
+}
+
 impl Apply {
     pub async fn run(self) -> Result<Exit, Failed> {
         let paths: Vec<PathBuf> = self.paths.iter().chain(&self.file).cloned().collect();
@@ -72,8 +80,10 @@ impl Apply {
         let checker =
             if self.dry_run { Some(Checker::fetch(&client).await.map_err(failed)?) } else { None };
         let of_templates: Vec<_> = templates.values().map(|it| it.clone().into_parts().1).collect();
-        let fallback = Fallback::prepare(&client, resources.values().chain(&of_templates)).await;
-        let (applier, fallback) = (Applier { client, checker }, fallback.map_err(failed)?);
+        let configs = || resources.values().chain(&of_templates);
+        let fallback = Fallback::prepare(&client, configs()).await.map_err(failed)?;
+        let regions = Regions::fetch(&client, configs()).await.map_err(failed)?;
+        let applier = Applier { client, checker, regions };
         let mut report = Report::new(total, self.dry_run);
         let patterns = templates.values().map(|template| &template.pattern);
         let listed = resources.keys().chain(patterns).cloned().collect();
@@ -91,16 +101,18 @@ impl Apply {
     }
 }
 
-/// The only field that is needed from a listed or written resource.
+/// The only fields that are needed from a listed or written resource.
 #[derive(Deserialize)]
 struct Named {
     name: String,
+    placement: String,
 }
 
 struct Applier {
     client: Client,
     /// Replaces the writes in a dry run.
     checker: Option<Checker>,
+    regions: Regions,
 }
 
 impl Applier {
@@ -118,7 +130,7 @@ impl Applier {
                 let apply = async |config: &ResourceConfig| {
                     self.template(name, &TemplateConfig::new(&pattern, config.clone())).await
                 };
-                let outcome = fallback.send(&label, &config, apply).await;
+                let outcome = self.attempt(&config, fallback.send(&label, &config, apply)).await;
                 (label, outcome)
             });
             report.print(outcomes.buffered(CONCURRENCY)).await?;
@@ -129,9 +141,27 @@ impl Applier {
         let outcomes = stream::iter(resources).map(async |(name, wanted)| {
             let is_new = new.contains(name.as_str());
             let apply = async |config: &ResourceConfig| self.resource(name, config, is_new).await;
-            (name.clone(), fallback.send(name, wanted, apply).await)
+            (name.clone(), self.attempt(wanted, fallback.send(name, wanted, apply)).await)
         });
         report.print(outcomes.buffered(CONCURRENCY)).await
+    }
+
+    /// Applies one definition, unless its region is known to be lost.
+    async fn attempt(
+        &self,
+        config: &ResourceConfig,
+        apply: impl Future<Output = Result<Outcome, ClientError>>,
+    ) -> Result<Outcome, Failure> {
+        self.regions.require(config).map_err(Failure::Definition)?;
+        let error = match apply.await {
+            Err(error @ (ClientError::Unavailable(_) | ClientError::Foreign(..))) => error,
+            result => return result.map_err(Failure::Definition),
+        };
+        // A node that waits for a lost region looks like a dead node.
+        if !self.regions.check(&self.client).await && is_unreachable(&error) {
+            return Err(Failure::Cluster(error));
+        }
+        Err(Failure::Definition(self.regions.require(config).err().unwrap_or(error)))
     }
 
     /// Returns the names that the resource list lacks, which saves a lookup for each. The list may
@@ -146,7 +176,7 @@ impl Applier {
             let page = self.client.resources_as::<Named>(PAGE_ITEMS_MAX, cursor.as_deref()).await;
             // The lookups report any error.
             let Ok(page) = page else { break };
-            for Named { name } in page.items {
+            for Named { name, .. } in page.items {
                 names.remove(name.as_str());
                 last = name;
             }
@@ -168,25 +198,27 @@ impl Applier {
         // A name such as `..` would address another route.
         ResourceName::new(name).map_err(bad_name)?;
         let body = without_newer_defaults(wanted);
+        let created = |placement: &str| Outcome::Created(self.regions.created(wanted, placement));
         if is_probably_new {
             match self.client.create_resource::<Named>(name, &body).await {
                 Err(error) if error.code() == Some(ErrorCode::VersionConflict) => {}
-                created => return created.map(|_| Outcome::Created(diff::created(wanted))),
+                result => return result.map(|new| created(&new.placement)),
             }
         }
 
         let current: Option<ResourceDetail> = self.client.resource_as(name).await?;
-        let outcome = match current.as_ref().map(|current| diff::planned(current, &body)) {
-            Some(changes) if changes.is_empty() => return Ok(Outcome::Unchanged),
-            Some(changes) => Outcome::Changed(changes),
-            None => Outcome::Created(diff::created(wanted)),
-        };
-        if let Some(checker) = &self.checker {
-            checker.resource(name, &body, current.as_ref())?;
-        } else {
-            self.client.put_resource_as::<Named>(name, &body).await?;
+        let changes = current.as_ref().map(|current| {
+            self.regions.warn_if_elsewhere(name, wanted, &current.placement);
+            diff::planned(current, &body)
+        });
+        if changes.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(Outcome::Unchanged);
         }
-        Ok(outcome)
+        let placement = match &self.checker {
+            Some(checker) => checker.resource(name, &body, current.as_ref())?,
+            None => self.client.put_resource_as::<Named>(name, &body).await?.placement,
+        };
+        Ok(changes.map_or_else(|| created(&placement), Outcome::Changed))
     }
 
     async fn template(&self, name: &str, wanted: &TemplateConfig) -> Result<Outcome, ClientError> {
@@ -200,17 +232,20 @@ impl Applier {
             let detail = "This server has no templates: it needs version 0.2.";
             rejection(Problem::new(ErrorCode::NotFound, detail))
         })?;
-        let outcome = match current.as_ref().map(|current| diff::planned_template(current, body)) {
-            Some(changes) if changes.is_empty() => return Ok(Outcome::Unchanged),
-            Some(changes) => Outcome::Changed(changes),
-            None => Outcome::Created(diff::created(wanted)),
-        };
-        if let Some(checker) = &self.checker {
-            checker.template(name, body, current.as_ref()).await?;
-        } else {
-            self.client.put_template(name, body).await?;
+        let changes = current.as_ref().map(|current| {
+            let (label, placement) = (format!("template {name}"), &current.base.placement);
+            self.regions.warn_if_elsewhere(&label, &config, placement);
+            diff::planned_template(current, body)
+        });
+        if changes.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(Outcome::Unchanged);
         }
-        Ok(outcome)
+        let placement = match &self.checker {
+            Some(checker) => checker.template(name, body, current.as_ref()).await?,
+            None => self.client.put_template(name, body).await?.base.placement,
+        };
+        let created = || Outcome::Created(self.regions.created_template(wanted, &placement));
+        Ok(changes.map_or_else(created, Outcome::Changed))
     }
 }
 
@@ -262,7 +297,7 @@ impl Report {
     /// Prints each outcome. Stops at the first one for which no node responded.
     async fn print(
         &mut self,
-        outcomes: impl Stream<Item = (String, Result<Outcome, ClientError>)>,
+        outcomes: impl Stream<Item = (String, Result<Outcome, Failure>)>,
     ) -> Result<(), Failed> {
         let mut outcomes = std::pin::pin!(outcomes);
         let would = if self.dry_run { "would be " } else { "" };
@@ -278,8 +313,8 @@ impl Report {
                 Ok(Outcome::Changed(changes)) => {
                     print_changes(&name, &format!("{would}changed"), &changes);
                 }
-                Err(error) if is_unreachable(&error) => return Err(self.aborted(error)),
-                Err(error) => self.failures.say(&name, &failed(error)),
+                Err(Failure::Cluster(error)) => return Err(self.aborted(error)),
+                Err(Failure::Definition(error)) => self.failures.say(&name, &failed(error)),
             }
             self.left -= 1;
             self.progress.advance();
@@ -298,7 +333,7 @@ impl Report {
     }
 }
 
-/// Returns true if no node responded, so that trying further resources is pointless.
+/// Returns true if no node responded to a request.
 fn is_unreachable(error: &ClientError) -> bool {
     matches!(error, ClientError::Unavailable(_) if error.code().is_none())
         || matches!(error, ClientError::Foreign(..))

@@ -67,13 +67,13 @@ impl Checker {
         })
     }
 
-    /// Checks a resource that would replace `current`.
+    /// Checks a resource that would replace `current`, and returns its placement.
     pub fn resource(
         &self,
         name: &str,
         config: &ResourceConfig,
         current: Option<&ResourceDetail>,
-    ) -> Result<(), ClientError> {
+    ) -> Result<String, ClientError> {
         let mut config = config.clone();
         // Servers of the first feature level do not reserve this name.
         if self.level == LEVEL_FIRST
@@ -84,16 +84,17 @@ impl Checker {
         self.supports(validate::resource(name, &config).map_err(ClientError::Problem)?)?;
         let placement = self.placement(name, config.placement.as_deref(), current)?;
         self.planned.lock().insert(name, name, &placement, &config);
-        Ok(())
+        Ok(placement)
     }
 
-    /// Checks a template that would replace `current`. Later checks assume that it was applied.
+    /// Checks a template that would replace `current`, and returns its placement. Later checks assume
+    /// that it was applied.
     pub async fn template(
         &self,
         name: &str,
         config: &TemplateConfig,
         current: Option<&TemplateDetail>,
-    ) -> Result<(), ClientError> {
+    ) -> Result<String, ClientError> {
         self.supports(validate::template(name, config).map_err(ClientError::Problem)?)?;
         let conflict =
             |detail: String| rejection(Problem::named(Problem::TEMPLATE_CONFLICT, detail));
@@ -122,7 +123,7 @@ impl Checker {
         }
         let (pattern, config) = config.clone().into_parts();
         self.planned.lock().insert(&pattern, name, &placement, &config);
-        Ok(())
+        Ok(placement)
     }
 
     /// Describes the budgets that would be unusable after the checked changes. `listed` has the

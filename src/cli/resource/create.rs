@@ -5,7 +5,8 @@ use ratequeue_api::{ErrorCode, ResourceConfig, ResourceDetail};
 
 use super::definition::Definition;
 use super::fallback::Fallback;
-use super::{diff, print_changes};
+use super::print_changes;
+use super::regions::Regions;
 use crate::cli::output::{json, print};
 use crate::cli::{Server, failed, resource_name};
 use crate::exit::{Exit, Failed};
@@ -45,9 +46,11 @@ impl Create {
         let (name, config) = (&self.name, self.definition.config()?);
         let client = self.server.client()?;
         let fallback = Fallback::prepare(&client, [&config]).await.map_err(failed)?;
+        let regions = Regions::fetch(&client, [&config]).await.map_err(failed)?;
         let create = async |config: &ResourceConfig| {
             let created: ResourceDetail = client.create_resource(name, config).await?;
-            Ok((created, diff::created(config)))
+            let fields = regions.created(config, &created.placement);
+            Ok((created, fields))
         };
         let (created, fields) = fallback.send(name, &config, create).await.map_err(|error| {
             if error.code() != Some(ErrorCode::VersionConflict) {

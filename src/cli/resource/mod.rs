@@ -15,6 +15,7 @@ mod order;
 pub mod pace;
 mod pause;
 mod presets;
+pub mod regions;
 mod set;
 pub mod settings;
 mod shorthand;

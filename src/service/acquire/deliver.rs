@@ -80,6 +80,10 @@ impl Service {
             Routed::Local(decided) => decided,
             Routed::Relayed(reply) => {
                 remote.into_iter().for_each(RemoteLeaseGuard::commit);
+                let labels = |name| self.node.member()?.metric_labels(&name);
+                if let Some((resource, region)) = reply.granted_resource().and_then(labels) {
+                    self.node.relayed.record(resource, region);
+                }
                 return Ok(Routed::Relayed(reply));
             }
         };

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use ratequeue_raft::Group;
 
 use crate::telemetry::fast::FastCounters;
+use crate::telemetry::relayed::RelayedGrants;
 use crate::telemetry::stats::Stats;
 use exposition::{Exposition, MICROS};
 use instances::Listing;
@@ -33,6 +34,7 @@ pub struct Sources<'a> {
     pub region: &'a str,
     pub stats: &'a Stats,
     pub fast: &'a FastCounters,
+    pub relayed: &'a RelayedGrants,
     /// The role and the expiry, in Unix milliseconds, of each loaded certificate.
     pub certificates: Vec<(&'static str, u64)>,
     /// `None` until the node has joined a cluster.
@@ -103,6 +105,9 @@ impl Sources<'_> {
             out.set(&table::SETTLES_FAILING, &[group.name()], failing.as_secs_f64());
         }
         groups::expose_regions(&mut out, &cluster.regions);
+        for ((resource, region), grants) in self.relayed.counts() {
+            out.count(&table::RELAYED_GRANTS, &[&resource, &region], grants);
+        }
         out.count(&table::MOVED_ASIDE, &[], u64::from(cluster.moved_aside));
         out
     }

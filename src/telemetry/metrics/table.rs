@@ -1,7 +1,7 @@
 //! The definition of every metric. `make fix` copies this table to `docs/reference/metrics.md`.
 
 /// The label for the sum of whatever has no series of its own. It is not a valid name.
-pub(super) const OTHER: &str = "(other)";
+pub const OTHER: &str = "(other)";
 
 /// A metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -211,6 +211,8 @@ table! {
         "1 while a node of that region responds.";
     REGION_ROUND_TRIP: Gauge "ratequeue_region_round_trip_seconds", "seconds", ["region"],
         "Latest round trip to a node of that region.";
+    RELAYED_GRANTS: Counter "ratequeue_relayed_grants_total", "leases", ["resource", "region"],
+        "Grants that this node fetched for its clients from the region that owns the resource.";
 
     CERTIFICATE_EXPIRY: Gauge "ratequeue_certificate_expiry_timestamp_seconds", "seconds", ["certificate"],
         "Expiry of a loaded certificate in Unix seconds: http, peer, or the CA that a port trusts, http_ca or peer_ca.";

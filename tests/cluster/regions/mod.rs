@@ -7,9 +7,12 @@ mod delivery;
 mod fast_client;
 mod grow;
 mod keys;
+mod leader;
 mod loss;
 mod partition;
 mod placement;
+mod visibility;
+mod voters;
 mod wan;
 mod watching;
 

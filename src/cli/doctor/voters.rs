@@ -1,0 +1,44 @@
+//! Checks that the global group has the voters to survive what its regions survive.
+
+use std::collections::BTreeSet;
+
+use ratequeue_api::cluster::{GroupView, NodeView};
+
+use super::findings::Finding;
+use crate::config::GLOBAL;
+use crate::node::{VOTERS_OF_LARGE_REGION, full_per_region, global_voters};
+
+/// Returns a warning if other voters, or a third region, would make the group survive more.
+pub fn check(global: &GroupView, members: &[&NodeView]) -> Option<Finding> {
+    let (voters, nodes) = (global.voters.len(), members.len());
+    let regions: BTreeSet<&str> = members.iter().map(|node| node.region.as_str()).collect();
+    let rebalance = |version: &str| {
+        format!(
+            "run `ratequeue cluster rebalance`, once all nodes run {version} or later without \
+             global.voters_per_region"
+        )
+    };
+    let full = full_per_region(members.iter().copied());
+
+    let (risk, advice) = if regions.len() == 2 {
+        let decides = |region: &&str| {
+            let there = members.iter().filter(|node| node.region == *region);
+            there.filter(|node| global.voters.contains(&node.id)).count() * 2 >= voters
+        };
+        let needed = regions.into_iter().filter(decides).collect::<Vec<_>>().join(" or ");
+        let advice = "add a third region, even of one node. Until then, losing that region stops \
+             global resources and the creation of resources and keys";
+        (format!("the loss of region {needed} would stop it"), advice.to_owned())
+    } else if regions.len() == 1 && (voters + 1..=nodes).contains(&VOTERS_OF_LARGE_REGION) {
+        (
+            format!("only {voters} of {nodes} nodes vote, so two failures can stop it"),
+            rebalance("0.4.0"),
+        )
+    } else if full.is_some() && voters < global_voters(members.iter().copied(), full).len() {
+        let risk = "so the loss of a region and of one other node can stop it";
+        (format!("only {voters} of {nodes} nodes vote, {risk}"), rebalance("0.5.0"))
+    } else {
+        return None;
+    };
+    Some(Finding::warning("groups", format!("{GLOBAL}: {risk}"), advice))
+}

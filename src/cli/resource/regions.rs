@@ -1,0 +1,91 @@
+//! Tells the user of a cluster with several regions where a definition lives.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+use ratequeue_api::client::{Client, ClientError};
+use ratequeue_api::cluster::ClusterView;
+use ratequeue_api::{ErrorCode, Problem, ResourceConfig, TemplateConfig};
+
+use super::check::rejection;
+use super::diff;
+use crate::cli::output::warn;
+use crate::config::GLOBAL;
+
+/// The cluster's regions, as the contacted node sees them.
+#[derive(Debug, Default)]
+pub struct Regions {
+    /// The node's region, if the cluster has others too.
+    own: Option<String>,
+    /// The regions that were unreachable when a request failed.
+    lost: Mutex<BTreeSet<String>>,
+}
+
+impl Regions {
+    /// Asks a node for its region, unless each of the definitions names its placement.
+    pub async fn fetch<'a>(
+        client: &Client,
+        configs: impl IntoIterator<Item = &'a ResourceConfig>,
+    ) -> Result<Self, ClientError> {
+        if configs.into_iter().all(|config| config.placement.is_some()) {
+            return Ok(Self::default());
+        }
+        let ClusterView { regions, groups, .. } = match client.cluster().await {
+            // The request for the definition reports the error better.
+            Err(ClientError::Problem(_)) => return Ok(Self::default()),
+            view => view?,
+        };
+        let own = groups.into_keys().find(|group| group != GLOBAL).filter(|_| regions.len() > 1);
+        Ok(Self { own, ..Self::default() })
+    }
+
+    /// Lists the fields of a new resource, with the placement that was chosen for it.
+    pub fn created(&self, config: &ResourceConfig, placement: &str) -> Vec<String> {
+        diff::created(&self.placed(config.clone(), placement))
+    }
+
+    /// Like [`Regions::created`], for a template.
+    pub fn created_template(&self, template: &TemplateConfig, placement: &str) -> Vec<String> {
+        let (pattern, config) = template.clone().into_parts();
+        diff::created(&TemplateConfig::new(pattern, self.placed(config, placement)))
+    }
+
+    fn placed(&self, mut config: ResourceConfig, placement: &str) -> ResourceConfig {
+        if self.own.is_some() {
+            config.placement = Some(placement.to_owned());
+        }
+        config
+    }
+
+    /// Warns about a definition without a placement that exists in another region.
+    pub fn warn_if_elsewhere(&self, name: &str, config: &ResourceConfig, placement: &str) {
+        if let Some(own) = self.own.as_deref()
+            && config.placement.is_none()
+            && ![own, GLOBAL].contains(&placement)
+        {
+            warn(&format!(
+                "{name} lives in region {placement}, so workers in {own} wait for that region and \
+                 depend on it. Give each region its own name and `placement`, or set `placement` \
+                 to confirm this"
+            ));
+        }
+    }
+
+    /// Notes the regions that are unreachable now. Returns false if no node responds.
+    pub async fn check(&self, client: &Client) -> bool {
+        let Ok(view) = client.cluster().await else { return false };
+        let lost = view.regions.into_iter().filter(|(_, region)| !region.reachable);
+        *self.lost.lock() = lost.map(|(name, _)| name).collect();
+        true
+    }
+
+    /// Fails for a definition whose region was unreachable at the last check.
+    pub fn require(&self, config: &ResourceConfig) -> Result<(), ClientError> {
+        let lost = config.placement.as_ref().filter(|region| self.lost.lock().contains(*region));
+        lost.map_or(Ok(()), |region| {
+            let detail =
+                format!("Region {region} is unreachable. Apply the file again once it is back.");
+            Err(rejection(Problem::new(ErrorCode::NoQuorum, detail)))
+        })
+    }
+}
