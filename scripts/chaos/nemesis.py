@@ -150,6 +150,7 @@ def workload_of(scenario: Scenario, stage: Stage, clients: int) -> Workload:
         for region in stage.regions:
             resources += usual(region, f"{region}.", scenario.rate)[:2]
         resources.append(Resource("world", "global", {"slots": {"kind": "concurrency", "quota": 4}}))
+        resources.append(usual("global", "global.", scenario.rate / 4)[2])
     # The adaptive resources split the callers of the fresh one with it, so that the others stay saturated.
     split = [*adaptive_resources(scenario, stage), Resource(FRESH.name, stage.group, FRESH.limits)]
     resources += [*fast_resources(scenario, stage), *(replace(each, weight=1 / len(split)) for each in split)]

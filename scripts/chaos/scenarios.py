@@ -66,6 +66,7 @@ SCENARIOS = {each.name: each for each in (
     Scenario("versions", ("older_version", "kill_leader"), 8_000, has_older_node=True, faults_min=4),
     Scenario("regions", ("cut_region", "cut_regions", "kill_region", "distance", "global_leader"), 8_000,
              regions=THREE_REGIONS, rate=90.0),
+    Scenario("links", ("cut_link", "dead_voter"), 8_000, regions=THREE_REGIONS, rate=90.0),
     Scenario("sharing", ("kill_leader", "kill_all", "rolling_restart", "minority", "transfer_storm"), 10_000, rate=60.0,
              changes_leaders=True, has_sharing=True),
 )}
@@ -94,6 +95,7 @@ SIMULATED = {each.name: each for each in (
     Scenario("members", ("replace", "grow", "kill_leader"), 8_000, 2_000, strangers=12, rate=_RATE),
     Scenario("regions", ("cut_region", "cut_regions", "kill_region", "distance", "global_leader"), 8_000,
              regions=THREE_REGIONS, rate=_RATE),
+    Scenario("links", ("cut_link", "dead_voter"), 8_000, regions=THREE_REGIONS, rate=_RATE),
     Scenario("founding", ("moving_name", "global_leader"), 8_000, regions=THREE_REGIONS, rate=_RATE, has_rough_founding=True),
     Scenario("names", ("moving_name", "broken_creation", "long_region_cut"), 30_000, regions=THREE_REGIONS, nodes=1, rate=_RATE_QUIET, is_quiet=True,
              checkpoint_interval="1h"),

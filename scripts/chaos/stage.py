@@ -469,6 +469,10 @@ class Stage:
         """Each of them is cut off from every other region."""
         self.confirm(net.cut(self.tag, regions)["cut"] == regions, f"the regions {regions} are cut off")
 
+    def cut_link(self, one: int, other: int) -> None:
+        """Cuts the link between two regions. Both still reach the others."""
+        self.confirm(sorted((one, other)) in net.cut_link(self.tag, one, other)["cut_links"], "the link is cut")
+
     def set_rtt(self, rtt_ms: float) -> float:
         """From now on the round trip between regions takes so long; what it took before."""
         usual = float(net.status(self.tag)["rtt_ms"])

@@ -3,6 +3,7 @@
 
     net.py up --tag demo --regions 3 --nodes 3 --rtt-ms 80     makes it, prints where everything is (JSON)
     net.py cut --tag demo 3                                     region 3 is alone from now on; nobody is told
+    net.py cut-link --tag demo 1 2                              regions 1 and 2 lose only each other
     net.py heal --tag demo                                      all reach each other again
     net.py rtt --tag demo 150                                   another round trip between regions
     net.py status --tag demo                                    what the relay does
@@ -60,6 +61,15 @@ def cut(tag: str, regions: list[int]) -> dict[str, Any]:
     return control.ask(tag, do="cut", regions=regions)
 
 
+def cut_link(tag: str, one: int, other: int) -> dict[str, Any]:
+    """Cuts the link between two regions."""
+    plan = control.recall(tag)
+    if one == other or not {one, other} <= set(plan.region_numbers()):
+        raise Usage(f"a link joins two of the regions 1 to {plan.regions}")
+    network.cut_link(plan, one, other)
+    return control.ask(tag, do="cut", links=[[one, other]])
+
+
 def cut_all(tag: str) -> dict[str, Any]:
     """Cuts every region off from every other."""
     return cut(tag, list(control.recall(tag).region_numbers()))
@@ -95,7 +105,7 @@ def _parser() -> argparse.ArgumentParser:
     options = {}
     for name, text in (("up", "make a network"), ("cut", "cut regions off, silently"), ("heal", "end all cuts"),
                        ("rtt", "change the round trip"), ("status", "say what the relay does"),
-                       ("down", "take a network down")):
+                       ("cut-link", "cut the link between two regions, silently"), ("down", "take a network down")):
         options[name] = commands.add_parser(name, help=text)
         options[name].add_argument("--tag", required=True, help="name of the network: letters and digits, at most 12")
     options["up"].add_argument("--regions", type=int, default=3)
@@ -104,6 +114,7 @@ def _parser() -> argparse.ArgumentParser:
     options["up"].add_argument("--until-pid", type=int, default=0, metavar="PID",
                                help="take the network down by itself when this process is gone")
     options["cut"].add_argument("regions", nargs="+", metavar="REGION", help="numbers from 1, or: all")
+    options["cut-link"].add_argument("regions", nargs=2, type=int, metavar="REGION")
     options["rtt"].add_argument("ms", type=float)
     return parser
 
@@ -117,6 +128,8 @@ def _do(wish: argparse.Namespace) -> Any:
         if not all(region.isdecimal() for region in wish.regions):
             raise Usage("regions are numbers from 1, or the one word: all")
         return cut(wish.tag, [int(region) for region in wish.regions])
+    if wish.command == "cut-link":
+        return cut_link(wish.tag, *wish.regions)
     if wish.command == "rtt":
         return set_rtt(wish.tag, wish.ms)
     return {"heal": heal, "status": status, "down": down}[wish.command](wish.tag)

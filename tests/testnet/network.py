@@ -27,8 +27,11 @@ from system import ip
 _RULES = """
 table ip regions {{
   set cut {{ type ipv4_addr; flags interval; }}
+  chain links_before {{ }}
+  chain links_out {{ }}
   chain before {{
     type filter hook prerouting priority raw; policy accept;
+    iifname "p*" jump links_before
     iifname "p*" ip saddr @cut drop
     iifname "p*" ip daddr @cut drop
   }}
@@ -38,6 +41,7 @@ table ip regions {{
   }}
   chain out {{
     type filter hook output priority filter; policy accept;
+    oifname "p*" jump links_out
     oifname "p*" ip saddr @cut drop
     oifname "p*" ip daddr @cut drop
     oifname "p*" ct original ip daddr @cut drop
@@ -106,8 +110,18 @@ def cut(layout: Layout, regions: list[int]) -> None:
     system.nft(layout.router, f"add element ip regions cut {{ {subnets} }}")
 
 
+def cut_link(layout: Layout, one: int, other: int) -> None:
+    """Drops all packets between two regions. Both still reach the others."""
+    rules = []
+    for source, target in (map(names.peers_of, pair) for pair in ((one, other), (other, one))):
+        rules += [f"add rule ip regions links_before ip saddr {source} ip daddr {target} drop",
+                  f"add rule ip regions links_out ip saddr {source} ip daddr {target} drop",
+                  f"add rule ip regions links_out ip daddr {source} ct original ip daddr {target} drop"]
+    system.nft(layout.router, "\n".join(rules))
+
+
 def heal(layout: Layout) -> None:
-    system.nft(layout.router, "flush set ip regions cut")
+    system.nft(layout.router, "flush set ip regions cut\nflush chain ip regions links_before\nflush chain ip regions links_out")
 
 
 def take_down(tag: str) -> None:

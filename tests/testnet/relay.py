@@ -39,6 +39,7 @@ class Relay:
         self._rtt_ms = 0.0
         self._half_ns = 0
         self._cut: set[int] = set()
+        self._cut_links: set[frozenset[int]] = set()
         self._crossings: set[Crossing] = set()
         self._accepted = 0
         self.stopped = asyncio.Event()
@@ -62,8 +63,11 @@ class Relay:
                 continue
             crossing = Crossing(near, source, target, self._timetable, lambda: self._half_ns, self._crossings.discard)
             self._crossings.add(crossing)
-            if crossing.regions & self._cut:
+            if self._is_cut(crossing):
                 crossing.cut()
+
+    def _is_cut(self, crossing: Crossing) -> bool:
+        return bool(crossing.regions & self._cut) or frozenset(crossing.regions) in self._cut_links
 
     def obey(self, request: dict[str, Any]) -> dict[str, Any]:
         """Does what a request asks for and says how things are."""
@@ -72,19 +76,20 @@ class Relay:
             self._rtt_ms = float(request["ms"])
             self._half_ns = int(self._rtt_ms * 500_000)
         elif wish == "cut":
-            self._cut |= set(request["regions"])
-            for crossing in self._crossings:
-                if crossing.regions & self._cut:
-                    crossing.cut()
+            self._cut |= set(request.get("regions", ()))
+            self._cut_links |= set(map(frozenset, request.get("links", ())))
+            for crossing in filter(self._is_cut, self._crossings):
+                crossing.cut()
         elif wish == "heal":
-            for crossing in [each for each in self._crossings if each.regions & self._cut]:
+            for crossing in list(filter(self._is_cut, self._crossings)):
                 crossing.reset()
             self._cut.clear()
+            self._cut_links.clear()
         elif wish == "stop":
             self.stopped.set()
         elif wish != "status":
             return {"error": f"cannot do {wish!r}"}
-        return {"pid": os.getpid(), "rtt_ms": self._rtt_ms, "cut": sorted(self._cut),
+        return {"pid": os.getpid(), "rtt_ms": self._rtt_ms, "cut": sorted(self._cut), "cut_links": sorted(map(sorted, self._cut_links)),
                 "connections": len(self._crossings), "connections_total": self._accepted}
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

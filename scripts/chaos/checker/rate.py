@@ -29,6 +29,8 @@ _BEGINS_MAX = 4_096
 _LATE_MS = 250
 _LATE_PARTS_OF_WINDOW = 20
 _RECHARGES_MAX = 2
+# A grant of a global resource may also take four round trips. Clusters of several regions run with the default of 150 ms.
+_GLOBAL_LATE_MS = _LATE_MS + 4 * 150
 
 
 @dataclass
@@ -80,7 +82,8 @@ def delivery(world: World, merged: Merged) -> Check:
     ages = {lease.id: (call.age_ms + 1) * MS for pairs in first.values() for lease, call in pairs
             if recharges[lease.id] >= _RECHARGES_MAX or _hides_recharges(merged, lease, call)}
     for resource, limit, rule, bound in _sliding(world):
-        late = max(_LATE_MS, rule.window_ms // _LATE_PARTS_OF_WINDOW) * MS
+        is_global = any(lease.group == "global" for lease, _ in first.get(resource, ()))
+        late = max(_GLOBAL_LATE_MS if is_global else _LATE_MS, rule.window_ms // _LATE_PARTS_OF_WINDOW) * MS
         grants = [replace(_grant(lease, limit, rule), until=int(call.until),
                           since=int(max(lease.asked, world.margin.made_since(call) - max(late, ages.get(lease.id, 0)))))
                   for lease, call in first.get(resource, ())]
