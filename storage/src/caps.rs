@@ -50,8 +50,9 @@ pub const STATE_REMOVED_AGAIN_MAX: u32 = 100;
 /// Delay between sled batches, to keep checkpoints in the background.
 pub const STATE_BATCH_PAUSE: Duration = Duration::from_millis(2);
 
-/// Page cache of sled. It is small because records are read only at startup and for snapshots.
-pub const STATE_CACHE_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// Page cache of each sled database. It is small because records are read only at startup and for
+/// snapshots, and because sled counts a page by its size on disk, which is far less than in memory.
+pub const STATE_CACHE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Records per call of `StateStore::page`.
 pub const STATE_PAGE_RECORDS_MAX: usize = 4_096;
