@@ -159,7 +159,7 @@ pub const LANE_DEBT_REQUESTS: u64 = 1_000;
 pub const LANE_SPARE_DIVISOR: u64 = 10;
 /// Templates of one group.
 pub const TEMPLATES_MAX: usize = 10_000;
-/// Instances of one group. The rest of [`RESOURCES_MAX`] stays free for other resources.
+/// Instances and copies of one group. The rest of [`RESOURCES_MAX`] stays free for other resources.
 pub const INSTANCES_MAX: usize = 1_500_000;
 /// Template changes that have not been carried through to every instance's record yet.
 pub const TEMPLATE_CHANGES_MAX: usize = 256;
@@ -271,3 +271,13 @@ pub const CLOCK_SKEW_MS: u64 = 300_000;
 pub const CLOCK_JUMP_KEPT_MS: u64 = 3_600_000;
 /// The leader corrects the estimated end of a calendar period that is off by more milliseconds.
 pub const PERIOD_END_ERROR_MS: u64 = 1_000;
+/// Views or reported budgets in one command. [`SYNC_BYTES_MAX`] bounds it too.
+pub const SYNC_BUDGETS_MAX: usize = 2_000;
+/// The time for which a copy of a global budget outlives its last view or report, in microseconds.
+pub const COPY_KEPT_US: u64 = 60_000_000;
+/// A view has the next period if its replica has not seen that begin after this many milliseconds.
+pub const PERIOD_OVERDUE_MS: u64 = 5_000;
+/// Regions whose last report is retained. Beyond it, the one that has been silent longest is evicted.
+pub const RECEIPTS_MAX: usize = 512;
+/// Rows of usage that one command examines for deletion.
+pub const DELETE_ROWS_MAX: usize = 4_000;

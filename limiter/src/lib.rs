@@ -52,8 +52,12 @@ pub use model::command::{
     DeleteResource, Detach, Extend, FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource,
     Pause, PutClaimed, PutResource, Reattach, Recharge, Release, Resume, SetUsage, UnclaimName,
 };
+pub use model::copies::{
+    Amount, BudgetReport, BudgetView, ChargeBudgets, LimitView, Receipt, SyncBudgets,
+};
 pub use model::daily::{
-    GapCause, RowKind, UsageFilter, UsageGap, UsageKey, UsagePeriod, UsageRow, month_of,
+    DeleteUsage, DeletedUsage, GapCause, RowKind, UsageCursor, UsageFilter, UsageGap, UsageKey,
+    UsagePeriod, UsageRow, month_of,
 };
 pub use model::event::{
     BucketChange, BudgetEvent, Corrections, EndDetails, Event, EventKind, QueueCounts, Rejection,
@@ -65,9 +69,10 @@ pub use model::feedback::{
 pub use model::lane::{LaneAmounts, LaneSpec, LaneUsage};
 pub use model::lease_id::{BadLeaseId, LeaseId};
 pub use model::level::{
-    Features, LEVEL_BATCH, LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COUNTED_WINDOW, LEVEL_ENDINGS,
-    LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX, LEVEL_MONTHS,
-    LEVEL_NAMES, LEVEL_NOISE, LEVEL_PACE, LEVEL_REGIONS, LEVEL_SHARING,
+    Features, LEVEL_BATCH, LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_COUNTED_WINDOW,
+    LEVEL_DELETE_USAGE, LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FEES,
+    LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX, LEVEL_MONTHS, LEVEL_NAMES, LEVEL_NOISE, LEVEL_PACE,
+    LEVEL_REGIONS, LEVEL_SHARING,
 };
 pub use model::load::{BadLoad, Load};
 pub use model::name::{
@@ -92,6 +97,7 @@ pub use model::time::LogTime;
 pub use state::blocks::Block;
 pub use state::calendar::{Calendars, CurrentPeriod};
 pub use state::check::Broken;
+pub use state::copies::read::{LaterPeriod, QueueCursor};
 pub use state::daily::row::UsageRecord;
 pub use state::lanes::LaneRecord;
 pub use state::lease::LeaseRecord;

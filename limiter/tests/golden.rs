@@ -130,7 +130,7 @@ impl Script {
             "call" => {
                 let call = args.lookup("call").map_or(Ok(1), |arg| arg.value.parse())?;
                 let acquire = language::acquire(args, self.serial)?;
-                (acquire.request.to_string(), Command::Call(Call { acquire, call }))
+                (acquire.request.to_string(), Command::Call(Call::new(acquire, call)))
             }
             "tick" => ("tick".to_owned(), Command::Tick),
             "period" => {

@@ -46,6 +46,16 @@ fn period_at(calendar: &Calendar, now: Timestamp) -> Option<(Timestamp, Timestam
     Some((start(first)?, start(first.checked_add(length).ok()?)?))
 }
 
+/// Returns the number and the remaining milliseconds of the period that is current `overdue_ms` after
+/// the end of the period `number`. It needs no clock.
+#[must_use]
+pub fn later_period(calendar: &Calendar, number: i64, overdue_ms: u64) -> Option<(i64, u64)> {
+    let (_, ended) = period_at(calendar, Timestamp::from_second(number).ok()?)?;
+    let now = ended.checked_add(Duration::from_millis(overdue_ms)).ok()?;
+    let (start, end) = period_at(calendar, now)?;
+    Some((start.as_second(), u64::try_from(now.duration_until(end).as_millis()).ok()?))
+}
+
 /// The reports that would change the state, and the time until the next check.
 pub(crate) fn reports(
     state: &State,

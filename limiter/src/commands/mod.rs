@@ -5,6 +5,7 @@ pub(crate) mod api_key;
 pub(crate) mod block;
 pub(crate) mod calendar;
 pub(crate) mod change;
+pub(crate) mod copies;
 pub(crate) mod names;
 pub(crate) mod raise;
 pub(crate) mod recall;
@@ -20,7 +21,7 @@ pub(crate) mod waiter;
 pub(crate) mod write_off;
 
 use crate::caps;
-use crate::model::command::{Command, NO_CALL};
+use crate::model::command::{Call, Command, NO_CALL};
 use crate::model::event::Event;
 use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::time::LogTime;
@@ -76,6 +77,9 @@ impl State {
             "the work allowance never grows"
         );
 
+        if let Err(defect) = self.count_rejections(&entry) {
+            entry.note(defect);
+        }
         // Every ended lease has an event, so an entry can always evict more than it adds.
         if let Err(defect) = self.evict_old(now, entry.events.len()) {
             entry.note(defect);
@@ -108,7 +112,10 @@ impl State {
             Command::Fence(fence) => self.fence_claims(&fence),
             Command::PutClaimed(put) => self.put_claimed(entry, put),
             Command::RaiseLevel(level) => self.raise_level(level),
-            Command::Call(call) => self.acquire_or_recall(entry, call.acquire, call.call),
+            Command::Call(Call { acquire, call, views }) => {
+                self.load_views(entry, views)?;
+                self.acquire_or_recall(entry, acquire, call)
+            }
             Command::Reattach(attend) => self.reattach(entry, attend),
             Command::Detach(detach) => self.detach(entry, &detach),
             Command::ChangeKey(change) => self.change_key(entry, change),
@@ -120,6 +127,9 @@ impl State {
             Command::SyncBlocks(sync) => self.sync_blocks(entry, sync),
             Command::Adopt(adopt) => self.adopt(entry, adopt),
             Command::SetUsage(set) => self.set_usage(entry, &set),
+            Command::SyncBudgets(sync) => self.sync_budgets(entry, sync),
+            Command::ChargeBudgets(report) => self.charge_report(entry, report),
+            Command::DeleteUsage(delete) => Ok(Reply::UsageDeleted(self.delete_usage(&delete))),
         }
     }
 }

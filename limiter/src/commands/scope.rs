@@ -41,15 +41,6 @@ impl State {
         let heir = self.template_above(&resource.name, resource.pattern());
         heir.map_or(Ok(()), |heir| check(scope, &resource.spec, &heir.spec))
     }
-
-    /// The template that applies in the absence of a resource or of another template.
-    fn template_above(
-        &self,
-        name: &ResourceName,
-        pattern: Option<&NamePattern>,
-    ) -> Option<&Resource> {
-        pattern.map_or_else(|| self.template_for(name.as_str()), |pattern| self.heir_of(pattern))
-    }
 }
 
 /// Moving an entry to the other list counts as removing and adding it.

@@ -10,7 +10,7 @@ use crate::model::name::NamePattern;
 use crate::model::outcome::Refusal;
 use crate::model::spec::InvalidResource;
 use crate::state::calendar::Periods;
-use crate::state::resource::{Resource, Role};
+use crate::state::resource::Role;
 use crate::state::store::records::RecordKey;
 use crate::state::templates::{TemplateChange, eviction_time};
 use crate::state::violation::InvariantViolation;
@@ -69,13 +69,6 @@ impl State {
     pub(crate) fn periods_under(&self, pattern: &NamePattern) -> Periods {
         let template = self.template_for(pattern.prefix());
         template.map(|template| self.periods_of(&template.spec)).unwrap_or_default()
-    }
-
-    /// The template that takes over the instances when the one with this `match` is deleted.
-    pub(crate) fn heir_of(&self, pattern: &NamePattern) -> Option<&Resource> {
-        let (last, _) = pattern.prefix().char_indices().next_back()?;
-        self.template_for(pattern.prefix().get(..last)?)
-            .filter(|_| self.level().returns_instances())
     }
 
     /// Records the present state of a template for its instances to follow. `periods` are those

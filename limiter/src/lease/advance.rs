@@ -178,7 +178,7 @@ impl State {
         Ok(steps)
     }
 
-    fn remove_resource(&mut self, id: ResourceId) {
+    pub(crate) fn remove_resource(&mut self, id: ResourceId) {
         if let Some(resource) = self.records.resources.remove(id) {
             debug_assert!(
                 resource.live.timers.is_empty(),

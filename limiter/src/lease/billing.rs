@@ -173,12 +173,15 @@ impl State {
                 continue;
             }
             let mut made = Corrections::default();
-            for mut limit in self.records.edit_resource(budget.id)?.limits_mut() {
+            let record = self.records.edit_resource(budget.id)?;
+            let is_copy = record.copy().is_some();
+            for mut limit in record.limits_mut() {
                 if let Some(own) =
                     budget.limits.iter_mut().find(|own| own.charge.id == limit.counter.id)
                     && !(is_late && own.is_of_earlier_period(limit.counter))
                 {
-                    let (refunded, debited) = own.adjust(entry, &mut limit, adjustment, origin);
+                    let (refunded, debited) =
+                        own.adjust(entry, &mut limit, adjustment, origin, is_copy);
                     limit.list(refunded, &mut made.refunded);
                     limit.list(debited, &mut made.debited);
                 }
@@ -235,6 +238,7 @@ impl BudgetCharge {
         limit: &mut Limit<'_, &mut Counter>,
         adjustment: Adjustment<'_>,
         origin: Origin,
+        is_copy: bool,
     ) -> (u64, u64) {
         let (charge, now) = (&self.charge, entry.now);
         let age_us = now.since_us(origin.at);
@@ -250,7 +254,9 @@ impl BudgetCharge {
 
         if actual > self.counted && limit.spec.true_up != TrueUp::None {
             let excess = actual - self.counted;
-            let debited = limit.debit(excess, now);
+            // A copy has no cap on debt, because the global budget must learn the whole amount.
+            let debited =
+                if is_copy { limit.charge(excess, now).amount } else { limit.debit(excess, now) };
             (self.counted, self.dropped) = (actual, self.dropped + (excess - debited));
             entry.buckets.extend(limit.bucket_change(UsageChange::Charged(debited)));
             return (0, debited);

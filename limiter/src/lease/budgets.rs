@@ -83,7 +83,7 @@ impl State {
         self.quote(entry, id, &load, &lane, &metadata)
     }
 
-    /// Finds or instantiates a budget of a resource, and checks that it is eligible.
+    /// Finds or instantiates a budget of a resource, or else finds its copy, and checks that it is eligible.
     fn open_budget(
         &mut self,
         entry: &mut Entry,
@@ -100,7 +100,10 @@ impl State {
                 .map(|name| self.instantiate(entry, &name))
             {
                 Ok(Ok(id)) => id,
-                Ok(Err(Refusal::ResourceNotFound)) => return Ok(Err(BudgetFault::NotFound)),
+                Ok(Err(Refusal::ResourceNotFound)) => match self.usable_copy(name) {
+                    Some(copy) => copy,
+                    None => return Ok(Err(BudgetFault::NotFound)),
+                },
                 Ok(Err(Refusal::TooManyInstances | Refusal::TooManyResources)) => {
                     return Ok(Err(BudgetFault::TooManyInstances));
                 }
@@ -116,7 +119,7 @@ impl State {
     /// Brings the record of a budget up to date. Returns false if it has been deleted.
     ///
     /// A budget is reached while another resource advances, so its own advance has to follow later.
-    pub(super) fn reach_budget(
+    pub(crate) fn reach_budget(
         &mut self,
         entry: &mut Entry,
         id: ResourceId,
@@ -154,10 +157,10 @@ impl State {
         let amounts = Amounts { load: Some(&load), spend: quote.spend };
         for (id, is_over) in quote.budgets {
             let budget = self.records.edit_resource(id)?;
-            let name = budget.name.clone();
+            let (name, is_copy) = (budget.name.clone(), budget.copy().is_some());
             let limits = budget.limits_mut().map(|mut limit| {
                 let counted = amounts.units(&limit.spec.cost).unwrap_or(0);
-                let charge = if is_over {
+                let charge = if is_over && !is_copy {
                     // A debit has no mark of its own, so it takes that of an empty charge after it.
                     let amount = limit.debit(counted, entry.now);
                     Charge { amount, ..limit.charge(0, entry.now) }
@@ -191,7 +194,7 @@ impl State {
         if is_timed || budget.has_waiting() {
             self.touch(id);
         }
-        Ok(())
+        self.mark_changed(entry, id)
     }
 }
 

@@ -21,10 +21,19 @@ impl State {
         entry: &Entry,
         name: &ResourceName,
     ) -> Result<ResourceId, Refusal> {
-        let template = self.template_for(name.as_str()).ok_or(Refusal::ResourceNotFound)?;
-        if self.indexes.instances_len >= caps::INSTANCES_MAX {
+        if !self.has_instance_space() && self.template_for(name.as_str()).is_some() {
             return Err(Refusal::TooManyInstances);
         }
+        self.create_instance(entry, name)
+    }
+
+    /// Like [`State::instantiate`], without the bound on instances.
+    pub(crate) fn create_instance(
+        &mut self,
+        entry: &Entry,
+        name: &ResourceName,
+    ) -> Result<ResourceId, Refusal> {
+        let template = self.template_for(name.as_str()).ok_or(Refusal::ResourceNotFound)?;
         let (spec, version) = (template.spec.clone(), (template.version, template.effective_index));
         let id = self.create_resource(entry, name.clone(), self.role_under(template))?;
         let periods = self.periods_of(&spec);

@@ -101,10 +101,14 @@ impl State {
         for _ in 0..steps {
             let archived = &mut self.indexes.archived;
             let Some((at, seq)) = archived.first() else { break };
-            if now < at.after_us(caps::LATE_REPORT_US) && archived.len() <= caps::LATE_LEASES_MAX {
+            let is_early = now < at.after_us(caps::LATE_REPORT_US);
+            if is_early && archived.len() <= caps::LATE_LEASES_MAX {
                 break;
             }
             archived.pop_first();
+            if is_early && self.level().counts_lost_reports() {
+                self.count_early_eviction();
+            }
             self.evict(seq)?;
         }
         Ok(())

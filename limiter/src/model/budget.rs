@@ -98,7 +98,9 @@ impl Prices {
         let price = |name: &str| find_dimension(self, name).map(u128::from);
         let mut sum = price("one").unwrap_or(0);
         if let Load::Scalar(units @ 1..) = load {
-            sum += price("load").ok_or(Unpriced::Scalar)? * u128::from(*units);
+            let is_fee = level.frees_load_of_fees() && self.len() == 1 && price("one").is_some();
+            let price = price("load").or(is_fee.then_some(0));
+            sum += price.ok_or(Unpriced::Scalar)? * u128::from(*units);
         }
         for (name, units) in load.dimensions() {
             let price = match name.as_str() {

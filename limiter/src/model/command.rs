@@ -10,11 +10,14 @@ use crate::caps;
 use crate::model::api_key::{ApiKey, KeyId, SecretDigest};
 use crate::model::block::{Adopt, SyncBlocks};
 use crate::model::calendar::BeginPeriod;
+use crate::model::copies::{BudgetView, ChargeBudgets, SyncBudgets, validate_views};
+use crate::model::daily::DeleteUsage;
 use crate::model::feedback::Feedback;
 use crate::model::lease_id::LeaseId;
 use crate::model::level::{
-    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COUNTED_WINDOW, LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST,
-    LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_SHARING,
+    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_COUNTED_WINDOW, LEVEL_DELETE_USAGE,
+    LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS,
+    LEVEL_SHARING,
 };
 use crate::model::load::Load;
 use crate::model::name::{
@@ -78,6 +81,12 @@ pub enum Command {
     Adopt(Adopt),
     /// Replaces the usage of limits, or of a lane's ceilings.
     SetUsage(SetUsage),
+    /// Confirms and opens a region's reports, and updates its copies of global budgets.
+    SyncBudgets(SyncBudgets),
+    /// Adds a region's report to the global budgets.
+    ChargeBudgets(ChargeBudgets),
+    /// Deletes rows of usage.
+    DeleteUsage(DeleteUsage),
 }
 
 impl Command {
@@ -95,7 +104,8 @@ impl Command {
     /// [`OutOfBounds`] for the first invalid field.
     pub fn validate(&self) -> Result<(), OutOfBounds> {
         match self {
-            Self::Acquire(acquire) | Self::Call(Call { acquire, .. }) => acquire.validate(),
+            Self::Acquire(acquire) => acquire.validate(),
+            Self::Call(call) => call.acquire.validate().and_then(|()| validate_views(&call.views)),
             Self::Release(release) => release.validate(),
             Self::Extend(Extend { ttl_ms, used, feedback, .. }) => {
                 ttl_ms.map_or(Ok(()), TtlMs::check)?;
@@ -104,7 +114,10 @@ impl Command {
             Self::Pause(pause) => pause.validate(),
             Self::SyncBlocks(sync) => sync.validate(),
             Self::SetUsage(set) => set.validate(),
+            Self::SyncBudgets(sync) => validate_views(&sync.views),
+            Self::ChargeBudgets(report) => report.validate(),
             Self::Resume(_)
+            | Self::DeleteUsage(_)
             | Self::Adopt(_)
             | Self::BeginPeriod(_)
             | Self::Cancel(_)
@@ -138,11 +151,15 @@ impl Command {
             Self::Extend(extend) => extend.extension_level().max(extend.feedback.extension_level()),
             Self::DeleteResource(delete) => delete.extension_level(),
             Self::Acquire(acquire) => acquire.extension_level(),
-            Self::Call(call) => call.acquire.extension_level().max(LEVEL_CALLERS),
+            Self::Call(call) => {
+                call.acquire.extension_level().max(call.extension_level()).max(LEVEL_CALLERS)
+            }
             Self::Claim(claim) => claim.extension_level(),
             Self::BeginPeriod(_) => LEVEL_SHARING,
             Self::SyncBlocks(_) | Self::Adopt(_) => LEVEL_FAST,
             Self::SetUsage(_) => LEVEL_FAIRNESS,
+            Self::SyncBudgets(_) | Self::ChargeBudgets(_) => LEVEL_COPIES,
+            Self::DeleteUsage(_) => LEVEL_DELETE_USAGE,
             Self::Keepalive(_)
             | Self::Tick
             | Self::Unclaim(_)
@@ -199,6 +216,9 @@ impl Command {
             | Self::Tick
             | Self::RaiseLevel(_)
             | Self::Reattach(_)
+            | Self::SyncBudgets(_)
+            | Self::ChargeBudgets(_)
+            | Self::DeleteUsage(_)
             | Self::Detach(_) => LEVEL_FIRST,
         }
     }
@@ -230,6 +250,9 @@ impl Command {
             | Self::RaiseLevel(_)
             | Self::Reattach(_)
             | Self::Detach(_)
+            | Self::SyncBudgets(_)
+            | Self::ChargeBudgets(_)
+            | Self::DeleteUsage(_)
             | Self::ChangeKey(_) => None,
         }
     }
@@ -589,12 +612,23 @@ pub struct Recharge {
 pub const NO_CALL: u64 = 0;
 
 /// Requests a lease for a client whose disconnect may be reported later.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
     /// The request.
     pub acquire: Acquire,
     /// A random number that identifies this attempt. Never [`NO_CALL`].
     pub call: u64,
+    /// Views of the request's global budgets, which are loaded first.
+    pub views: Vec<BudgetView>,
+}
+stored!(Call: [acquire] call [] { 1: views since LEVEL_COPIES });
+
+impl Call {
+    /// A request without views.
+    #[must_use]
+    pub fn new(acquire: Acquire, call: u64) -> Self {
+        Self { acquire, call, views: Vec::new() }
+    }
 }
 
 /// Attaches a new client request to a lease, which keeps a waiter alive and claims a grant.

@@ -74,6 +74,38 @@ pub enum UsagePeriod {
     Auto,
 }
 
+/// Deletes the daily rows that pass a filter, and the rows of the months that it covers whole. One
+/// command takes a bounded step. It changes no limit and no budget.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteUsage {
+    /// The rows to delete.
+    pub filter: UsageFilter,
+    /// The position to continue from.
+    pub from: UsageCursor,
+}
+
+/// A position in the rows to delete: after a key of a table, or at its start.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UsageCursor {
+    /// In the monthly rows, which come first.
+    Months(Option<UsageKey>),
+    /// In the daily rows.
+    Days(Option<UsageKey>),
+}
+
+/// The result of one step of a deletion.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedUsage {
+    /// The number of daily rows.
+    pub daily_rows: u64,
+    /// The number of monthly rows.
+    pub monthly_rows: u64,
+    /// Their spend. A day that a deleted month includes does not count again.
+    pub spend: u64,
+    /// The position of the next step; `None` after the last.
+    pub next: Option<UsageCursor>,
+}
+
 /// A reason why rows may lack usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum GapCause {

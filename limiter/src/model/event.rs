@@ -13,7 +13,7 @@ use crate::model::spec::Cost;
 pub struct Event {
     /// The affected resource.
     pub resource: ResourceName,
-    /// The resource's counts after the event; `None` if it is deleted.
+    /// The resource's counts after the event; `None` if it is deleted, or is a regional copy.
     pub standing: Option<QueueCounts>,
     /// The lane of the request, for its queueing, grant, end or refusal; `None` for the default.
     pub lane: Option<LaneName>,
@@ -235,6 +235,33 @@ pub enum BudgetEvent {
         /// True for a shadow budget.
         is_shadow: bool,
     },
+    /// A copy has followed a view, or a global budget has received a region's report.
+    Synced {
+        /// The units in use afterwards, by calendar limit.
+        used: Vec<(LimitName, u64)>,
+        /// The requests that the reporting copy has rejected.
+        rejected: u64,
+    },
+}
+
+impl EventKind {
+    /// The budget that rejected a request, on its arrival or in the queue.
+    #[must_use]
+    pub fn rejecting_budget(&self) -> Option<&str> {
+        if let Self::Refused { budget, .. } = self {
+            return budget.as_deref();
+        }
+        let Self::Ended { state: LeaseState::Rejected, details, .. } = self else { return None };
+        details.as_ref()?.budget.as_deref()
+    }
+}
+
+impl Event {
+    /// Returns true if the event concerns a region's copy of a global budget.
+    #[must_use]
+    pub fn is_of_copy(&self) -> bool {
+        self.standing.is_none() && matches!(self.kind, EventKind::Budget(_))
+    }
 }
 
 /// The details of an end that most leases lack.

@@ -12,6 +12,7 @@
 //! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained; lanes, templates, calendar windows and pools; fast grants |
 //! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names; capped blocks, early and refunded write-offs, and recalls after a rejection; lanes that share the limit that binds, and lane settings by prefix; setting usage; instances that return to an enclosing template; budgets, prices, daily usage and early rejection |
 //! | 6 | Monthly usage and estimated spend; calendars that follow a corrected clock; noise that neither pauses nor cuts; following a bucket without numbers; loans from the headroom; reserves that heed `observed`; slot time shared from the first request; `counted_window_ms`; unused and estimated leases; late reports that set the bill; claims of queued grants |
+//! | 7 | A global leader that moves; regional copies of global budgets; deleting usage; a price per request that needs no other price |
 
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +54,12 @@ pub const LEVEL_COUNTED_WINDOW: u32 = 6;
 pub const LEVEL_ENDINGS: u32 = 6;
 /// Adds a global leader that moves to a better node, and nine global voters in three regions.
 pub const LEVEL_REGIONS: u32 = 7;
+/// Adds regional copies of global budgets.
+pub const LEVEL_COPIES: u32 = 7;
+/// Adds deleting rows of usage.
+pub const LEVEL_DELETE_USAGE: u32 = 7;
+/// Adds a price per request that needs no price for the load.
+pub const LEVEL_FEES: u32 = 7;
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u32 = LEVEL_REGIONS;
 
@@ -146,6 +153,12 @@ rules! {
     prices_long_cache_writes since 6;
     /// A reserve waits for an observed debit.
     reserves_heed_debits since 6;
+    /// If `one` is the only price, a scalar load is free.
+    frees_load_of_fees since 7;
+    /// An expired lease that is evicted before its late report counts as forgotten early.
+    counts_lost_reports since 7;
+    /// A late report finds a row that was undated at the expiry, also on a later day.
+    remembers_first_date since 7;
 }
 
 /// The record of the feature level. Absent until the level is first raised.

@@ -5,6 +5,7 @@ pub(crate) mod block;
 pub(crate) mod budget;
 pub(crate) mod calendar;
 pub(crate) mod command;
+pub(crate) mod copies;
 pub(crate) mod daily;
 pub(crate) mod event;
 pub(crate) mod feedback;

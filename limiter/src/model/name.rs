@@ -400,7 +400,7 @@ impl ResourceName {
     }
 
     /// The name under which the template of this name is stored and reserved. It starts with `*`,
-    /// so no client can write it, and it sorts before all other names.
+    /// so no client can write it.
     #[must_use]
     pub fn of_template(&self) -> Self {
         Self(format!("*{}", self.template_name()).into())

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::caps;
 use crate::model::api_key::ApiKey;
 use crate::model::budget::{Ineligible, Unpriced};
+use crate::model::daily::DeletedUsage;
 use crate::model::feedback::{PaceCause, PauseCause, PauseView};
 use crate::model::lease_id::LeaseId;
 use crate::model::level::{
@@ -64,6 +65,8 @@ pub enum Reply {
     Level(u32),
     /// An API key after a change, or before its revocation.
     Key(Arc<ApiKey>),
+    /// Rows of usage were deleted.
+    UsageDeleted(DeletedUsage),
 }
 
 /// A command that was refused.

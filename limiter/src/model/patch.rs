@@ -9,7 +9,8 @@ use crate::model::calendar::CalendarPeriod;
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::{LaneAmounts, LaneSpec};
 use crate::model::level::{
-    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE, LEVEL_SHARING,
+    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE,
+    LEVEL_SHARING,
 };
 use crate::model::name::{BudgetEntry, LaneKey, LimitName, PriceKey, ZoneName};
 use crate::model::spec::{
@@ -166,6 +167,8 @@ pub struct ResourcePatch {
     pub usage_days: Patch<u64>,
     /// `queue.fail_fast`, which a reset of `queue` also resets.
     pub fail_fast: Patch<bool>,
+    /// Whether regional resources may use this global budget.
+    pub regional_copies: Patch<bool>,
 }
 stored!(ResourcePatch: [] limits [queue, lease] {
     1: feedback since LEVEL_FEEDBACK,
@@ -176,6 +179,7 @@ stored!(ResourcePatch: [] limits [queue, lease] {
     6: prices since LEVEL_BUDGETS,
     7: usage_days since LEVEL_BUDGETS,
     8: fail_fast since LEVEL_BUDGETS,
+    9: regional_copies since LEVEL_COPIES,
 });
 
 impl ResourcePatch {
@@ -312,6 +316,7 @@ impl ResourceSpec {
         next.prices = prices.into();
         patch.usage_days.apply_or_default(&mut next.usage_days, 0);
         patch.fail_fast.apply_or_default(&mut next.fail_fast, false);
+        patch.regional_copies.apply_or_default(&mut next.regional_copies, false);
         next.validate()?;
         Ok(next)
     }

@@ -13,7 +13,7 @@ use crate::model::calendar::{Calendar, CalendarPeriod};
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::{self, LaneSpec};
 use crate::model::level::{
-    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING, Level,
+    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING, Level,
 };
 use crate::model::load::Load;
 use crate::model::name::{BudgetEntry, LaneKey, LaneName, LimitName, NamePattern, ZoneName};
@@ -46,6 +46,8 @@ pub struct ResourceSpec {
     pub usage_days: u64,
     /// `queue.fail_fast`: a request whose wait cannot succeed is rejected on arrival.
     pub fail_fast: bool,
+    /// Regional resources may use this global budget, through a copy in their region.
+    pub regional_copies: bool,
 }
 stored!(ResourceSpec: [] limits [queue, lease] {
     1: feedback since LEVEL_FEEDBACK,
@@ -56,6 +58,7 @@ stored!(ResourceSpec: [] limits [queue, lease] {
     6: prices since LEVEL_BUDGETS,
     7: usage_days since LEVEL_BUDGETS,
     8: fail_fast since LEVEL_BUDGETS,
+    9: regional_copies since LEVEL_COPIES,
 });
 
 /// The way in which a resource grants leases.
@@ -549,6 +552,25 @@ impl ResourceSpec {
         Ok(())
     }
 
+    /// Checks that regions can share the limits by adding up their usage.
+    fn validate_copies(&self) -> Result<(), InvalidResource> {
+        let rolling = self.limits.iter().find(|(_, limit)| limit.calendar().is_none());
+        let allowed = if let Some((name, _)) = rolling {
+            format!("needs calendar limits, but the limit {name} has no period")
+        } else if self.feedback.adaptive {
+            "cannot be combined with feedback.adaptive".to_owned()
+        } else if !self.lanes.is_empty() {
+            "is only for budgets, which cannot have lane settings".to_owned()
+        } else if self.grants == Grants::Fast {
+            "is only for budgets, which cannot have fast grants".to_owned()
+        } else if self.budget_entries().next().is_some() {
+            "is only for budgets, which cannot have budgets of their own".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(InvalidResource::new("regional_copies", allowed))
+    }
+
     /// Checks that a block can reserve everything that a grant needs.
     fn validate_fast(&self) -> Result<(), InvalidResource> {
         let mut limits = self.limits.iter();
@@ -657,6 +679,9 @@ impl ResourceSpec {
         }
 
         self.validate_billing()?;
+        if self.regional_copies {
+            self.validate_copies()?;
+        }
         if self.grants == Grants::Fast {
             self.validate_fast()?;
         }

@@ -53,6 +53,7 @@ impl State {
         self.check_templates()?;
         self.check_blocks()?;
         self.check_bills()?;
+        self.check_copies()?;
         self.check_daily_usage()?;
         self.check_calendars_counted()?;
         self.check_claims()
@@ -335,7 +336,7 @@ impl State {
     fn check_names(&self) -> Result<(), Broken> {
         let named = self.records.resources.iter().filter(|(_, resource)| !resource.deleted).count();
         let named = named + self.records.resources.count() - self.records.resources.iter().count();
-        ensure(self.indexes.names.len() == named, || {
+        ensure(self.indexes.names.len() + self.indexes.copies.names.len() == named, || {
             "the name index does not match the resources".to_owned()
         })?;
 

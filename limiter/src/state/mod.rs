@@ -7,6 +7,7 @@
 //! | `admission` | The terms of a request, whether it fits, and whose turn it is |
 //! | `lanes`, `templates`, `calendar` | Sharing a limit |
 //! | `bill`, `daily` | The spend and the budgets of a lease; usage by day and month |
+//! | `copies` | Regional copies of global budgets |
 //! | `feedback` | Pauses and the adaptive pace |
 //! | `blocks` | Capacity reserved for fast grants |
 //! | `names` | The catalog of resource names |
@@ -20,6 +21,7 @@ pub(crate) mod bill;
 pub(crate) mod blocks;
 pub(crate) mod calendar;
 pub(crate) mod check;
+pub(crate) mod copies;
 pub(crate) mod daily;
 pub(crate) mod feedback;
 pub(crate) mod lanes;
@@ -97,7 +99,7 @@ impl Entry {
 
     /// Records an event about a request in a lane.
     pub fn emit_in(&mut self, resource: &Resource, lane: Option<&LaneName>, kind: EventKind) {
-        let standing = (!resource.deleted).then(|| QueueCounts {
+        let standing = (!resource.deleted && resource.copy().is_none()).then(|| QueueCounts {
             queue_depth: resource.live.queue.total().count,
             queue_duplicates: resource.live.queue.duplicates(),
             held: u64::try_from(resource.live.held.len()).unwrap_or(u64::MAX),

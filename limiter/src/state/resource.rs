@@ -19,6 +19,7 @@ use crate::model::outcome::{Refusal, ResourceView};
 use crate::model::spec::{Cost, ResourceSpec};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
+use crate::state::copies::BudgetCopy;
 use crate::state::feedback::pause::{INDEFINITE, PauseState};
 use crate::state::lanes::LaneClock;
 use crate::state::lanes::standing::Fairness;
@@ -49,7 +50,7 @@ pub struct ResourceRecord {
     pub(crate) sharing: Option<Box<Sharing>>,
 }
 
-/// The state of a resource that only templates, instances, lanes and blocks need.
+/// The state of a resource that only templates, instances, copies, lanes and blocks need.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Sharing {
     pub role: Role,
@@ -59,7 +60,7 @@ pub(crate) struct Sharing {
 }
 stored!(Sharing: [role] lanes [] { 1: recalled_until since LEVEL_BLOCK_CAP });
 
-/// The relation of a resource to templates.
+/// The origin of the spec of a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Role {
     /// A resource with a spec of its own.
@@ -67,6 +68,8 @@ pub(crate) enum Role {
     Ordinary,
     Template(NamePattern),
     Instance(Instance),
+    /// A region's copy of a global budget.
+    Copy(Box<BudgetCopy>),
 }
 
 impl ResourceRecord {

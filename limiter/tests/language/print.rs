@@ -369,6 +369,7 @@ pub fn outcome(outcome: &Outcome) -> String {
         }
         Ok(Reply::Attended(view)) => format!("attended, {}", lease(view)),
         Ok(Reply::Level(level)) => format!("level {level}"),
+        Ok(Reply::UsageDeleted(deleted)) => format!("{deleted:?}"),
         Ok(Reply::Key(key)) => super::api_key::show(key),
         Ok(Reply::Fenced { fencing_token }) => format!("fenced, last token {fencing_token}"),
     }
@@ -478,6 +479,7 @@ impl Labels {
             BudgetEvent::Corrected { lease, corrections: made } => {
                 format!("{} corrected{}", self.of(*lease), corrected(&made.refunded, &made.debited))
             }
+            BudgetEvent::Synced { used, .. } => format!("synced to {}", amounts(used)),
             BudgetEvent::Over { entry, is_shadow } => {
                 format!("over the {}budget {entry}", if *is_shadow { "shadow " } else { "" })
             }

@@ -1,6 +1,8 @@
-//! The promises of lanes, templates and daily usage that take many leases to test.
+//! The promises of lanes, templates, copies and daily usage that take many leases or groups to test.
 
+mod copies;
 mod daily;
+mod deletion;
 mod isolation;
 mod lanes;
 mod many_lanes;

@@ -12,21 +12,21 @@ use super::{Group, slots, spec};
 
 const DAY_MS: u64 = 86_400_000;
 /// 2027-01-01.
-const JANUARY: i32 = 20_819;
-const DECEMBER: i32 = JANUARY - 31;
+pub(super) const JANUARY: i32 = 20_819;
+pub(super) const DECEMBER: i32 = JANUARY - 31;
 
 /// A group in which a unit costs 1.
-fn priced(level: u32, usage_days: u64) -> Group {
+pub(super) fn priced(level: u32, usage_days: u64) -> Group {
     let prices = BTreeMap::from([(PriceKey::new("load").unwrap(), caps::PRICE_UNITS)]).into();
     Group::at_level(level, &ResourceSpec { usage_days, prices, ..spec(slots(1, Cost::One), &[]) })
 }
 
-fn days(from: i32, to: i32) -> UsageFilter {
+pub(super) fn days(from: i32, to: i32) -> UsageFilter {
     UsageFilter { prefix: String::new(), lane: None, from, to }
 }
 
 impl Group {
-    fn begin_day(&mut self, day: i32) {
+    pub(super) fn begin_day(&mut self, day: i32) {
         self.now = LogTime(0).after_ms(u64::from(day.abs_diff(DECEMBER)) * DAY_MS);
         let (calendar, number) = (Calendar::UTC_DAYS, i64::from(day) * 86_400);
         let begin = BeginPeriod { calendar, number, remaining_ms: DAY_MS };
@@ -34,7 +34,7 @@ impl Group {
     }
 
     /// Runs a lease with a load of 10.
-    fn spend(&mut self, lane: &str, used: Option<u64>) {
+    pub(super) fn spend(&mut self, lane: &str, used: Option<u64>) {
         let acquire = Command::Acquire(self.wait(lane, 10));
         let Ok(Reply::Acquired(lease)) = self.decide(acquire) else { panic!("rejected") };
         self.decide(Command::Release(Release::new(lease.id, used.map(Load::Scalar)))).unwrap();

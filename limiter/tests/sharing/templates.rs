@@ -139,3 +139,17 @@ fn an_unused_instance_is_evicted_within_a_minute() {
         assert_eq!((group.state.resources_len(), group.state.next_due()), (0, None));
     }
 }
+
+#[test]
+fn lists_include_the_names_that_sort_before_templates() {
+    use std::ops::Bound;
+
+    let (mut group, names) = (Group::new(), ["%C3%A9", "%C3%BC", "+", "a"]);
+    for name in names.into_iter().chain(["t:*"]) {
+        let put = group.put(name, &spec(slots(1, Cost::One), &[]));
+        group.decide(put).unwrap();
+    }
+    let next = |from: Bound<&_>| group.state.resources(from, 1).pop().map(|view| view.name);
+    let pages = std::iter::successors(next(Bound::Unbounded), |name| next(Bound::Excluded(name)));
+    assert_eq!(Vec::from_iter(pages), names.map(resource));
+}

@@ -173,6 +173,11 @@ impl Group {
         self.inner.replica.read_now(read)
     }
 
+    /// Like [`Group::read_now`], and also passes the last log index that the state includes.
+    pub fn read_applied<R>(&self, read: impl FnOnce(&State, LogTime, u64) -> R) -> R {
+        self.inner.replica.read_applied(read)
+    }
+
     /// Subscribes to the events that this node applies after a log index, or from now on. The
     /// journal retains the last [`caps::JOURNAL_EVENTS_MAX`] events.
     #[must_use]

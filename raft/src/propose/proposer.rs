@@ -361,6 +361,9 @@ fn required_space(command: &Command) -> DiskPressure {
         | Command::Pause(_)
         | Command::Resume(_)
         | Command::SetUsage(_)
+        | Command::SyncBudgets(_)
+        | Command::ChargeBudgets(_)
+        | Command::DeleteUsage(_)
         | Command::BeginPeriod(_)
         | Command::ChangeKey(_)
         | Command::RaiseLevel(_) => DiskPressure::Low,

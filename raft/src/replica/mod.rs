@@ -215,9 +215,14 @@ impl Replica {
     }
 
     pub fn read_now<R>(&self, read: impl FnOnce(&State, LogTime) -> R) -> R {
+        self.read_applied(|state, now, _| read(state, now))
+    }
+
+    pub fn read_applied<R>(&self, read: impl FnOnce(&State, LogTime, u64) -> R) -> R {
         let now = self.clock.now();
         let machine = self.machine.read();
-        read(&machine.state, now.max(machine.state.now()))
+        let index = machine.applied.map_or(0, |id| id.index);
+        read(&machine.state, now.max(machine.state.now()), index)
     }
 
     /// Returns the feature level that this node has applied.

@@ -21,7 +21,7 @@ async fn slow_only_leases_with_an_attached_request_are_kept_alive() {
     let begun = Instant::now();
     let kept = acquired(&group, acquire("api", "kept")).await;
     let Command::Acquire(acquire) = acquire("api", "left") else { unreachable!() };
-    let left = acquired(&group, Command::Call(Call { acquire, call: 7 })).await;
+    let left = acquired(&group, Command::Call(Call::new(acquire, 7))).await;
     let mut events = group.events(None);
     let attachment = group.attach(kept.id, 0);
 

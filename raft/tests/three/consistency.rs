@@ -193,7 +193,7 @@ async fn a_grant_to_a_disconnected_client_is_unclaimed_until_it_reattaches() {
     let (l, f) = (cluster.group(leader), cluster.group(cluster.followers(leader)[0]));
     let a = acquired(l, acquire("api", "a")).await;
     let Command::Acquire(asked) = acquire("api", "b") else { panic!("no acquire") };
-    let b = view(f.submit(Command::Call(Call { acquire: asked, call: 7 })).await.unwrap().outcome);
+    let b = view(f.submit(Command::Call(Call::new(asked, 7))).await.unwrap().outcome);
     let gone = Command::Detach(Detach { calls: vec![(b.id, 7)], for_good: false });
     f.submit(gone.clone()).await.unwrap().outcome.unwrap();
     l.submit_local(release(a.id)).await.unwrap().outcome.unwrap();

@@ -89,7 +89,9 @@ impl State {
     ) {
         let BudgetFault::LimitExceeded(blocked) = &mut refusal.fault else { return };
         let estimate = || {
-            let (id, resource) = (self.find_named(&refusal.budget)?, self.current(resource)?);
+            let id =
+                self.find_named(&refusal.budget).or_else(|| self.find_copy(&refusal.budget))?;
+            let resource = self.current(resource)?;
             let prices = &resource.spec.prices;
             let amounts = Amounts::of_request(load, prices.spend(load, self.level()).ok(), prices);
             let fits_us = |limit: Limit<'_>| {

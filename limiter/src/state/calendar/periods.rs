@@ -27,7 +27,8 @@ impl ResourceRecord {
                 .take(PERIODS_SCANNED_MAX)
                 .any(|it| (it.generation, it.ends_at) == counted)
         };
-        if self.counters.iter().filter_map(Counter::period).all(is_current) {
+        if self.counters.iter().filter_map(Counter::period).all(is_current) || self.copy().is_some()
+        {
             return Vec::new();
         }
         let missed = self.limits().enumerate().filter_map(|(nth, limit)| {
@@ -119,7 +120,7 @@ impl State {
     pub(crate) fn check_calendars_counted(&self) -> Result<(), Broken> {
         let mut users = BTreeMap::new();
         for (_, resource) in self.records.resources.iter() {
-            if !resource.deleted && resource.instance().is_none() {
+            if !resource.deleted && resource.instance().is_none() && resource.copy().is_none() {
                 calendars_used(&resource.spec, self.level())
                     .for_each(|calendar| *users.entry(calendar).or_default() += 1);
             }

@@ -18,6 +18,7 @@
 //! - A month includes all of a daily row or none of it, so a total can combine both tables. The
 //!   exception is the daily overflow row, whose priced leases have monthly rows of their own.
 
+pub(crate) mod delete;
 pub(crate) mod gaps;
 pub(crate) mod index;
 pub(crate) mod months;

@@ -110,7 +110,7 @@ impl State {
         }
     }
 
-    /// Finds the row that took the usage of a day. An undated row may have moved to today.
+    /// Finds the row that took the usage of a day. An undated row may have been dated since.
     fn find_row(&self, key: &UsageKey, kind: RowKind, target: Target) -> Option<RowId> {
         let find = |day| {
             let (day, _) = days_of(kind, day);
@@ -120,7 +120,8 @@ impl State {
             };
             self.indexes.usage.keys(kind).get(&key).copied()
         };
-        find(key.day).or_else(|| find(self.today().filter(|_| key.day == UNDATED)?.0))
+        let date = self.records.meta.first_date.or(self.today().map(|(day, _)| day));
+        find(key.day).or_else(|| find(date.filter(|_| key.day == UNDATED)?))
     }
 
     /// Adds to a row, and returns its kind.
@@ -175,7 +176,7 @@ impl State {
         }
     }
 
-    fn remove_row(&mut self, id: RowId) -> Option<UsageRecord> {
+    pub(super) fn remove_row(&mut self, id: RowId) -> Option<UsageRecord> {
         let row = self.records.changes.remove(id.key(), self.records.usage.remove(id)?);
         self.indexes.usage.remove(id, &row);
         Some(row)
@@ -231,6 +232,10 @@ impl State {
 
     fn date_row(&mut self, id: RowId, day: i32) {
         let Some(row) = self.remove_row(id) else { return };
+        if self.level().remembers_first_date() {
+            self.records.changes.edit(RecordKey::Meta, &mut self.records.meta).first_date =
+                Some(day);
+        }
         let key = UsageKey { day: days_of(row.kind, day).0, ..row.key.clone() };
         let (id, target) = self.open_row(&key, row.kind, row.expiry);
         if row.kind == RowKind::DayInMonth {

@@ -16,6 +16,7 @@ use crate::collections::sums::Sums;
 use crate::model::ids::{BlockId, LeaseSeq, ResourceId};
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::time::LogTime;
+use crate::state::copies::CopyIndex;
 use crate::state::daily::index::UsageIndex;
 use crate::state::lease::{LeaseRecord, LeaseStage};
 use crate::state::resource::{Resource, ResourceRecord};
@@ -29,7 +30,7 @@ pub(crate) struct Indexes {
     pub claimed: BTreeMap<ResourceName, u64>,
     /// Released reservations that are still retained.
     pub past: PastClaimIndex,
-    /// Resources in name order, without deleted ones.
+    /// Resources in name order, without deleted ones and copies.
     pub names: BTreeMap<ResourceName, ResourceId>,
     /// The same by hash, for the acquire path.
     pub name_index: Index,
@@ -74,6 +75,7 @@ pub(crate) struct Indexes {
     /// The charges that leases can still correct, by budget.
     pub charged: Sums<ResourceId>,
     pub usage: UsageIndex,
+    pub copies: CopyIndex,
 }
 
 /// The times by which the resources without leases have nothing left that runs out. Calendar periods
@@ -116,12 +118,20 @@ impl Indexes {
 
     /// Lists a resource by its name and its role.
     pub fn add_resource(&mut self, id: ResourceId, record: &ResourceRecord) {
+        if let Some(copy) = record.copy() {
+            self.copies.names.insert(record.name.clone(), id);
+            return self.copies.list(id, copy);
+        }
         self.names.insert(record.name.clone(), id);
         self.name_index.insert(self.name_index.hash(record.name.as_str()), id.0);
         self.add_role(id, record);
     }
 
     pub fn remove_resource(&mut self, id: ResourceId, record: &ResourceRecord) {
+        if let Some(copy) = record.copy() {
+            self.copies.names.remove(&record.name);
+            return self.copies.unlist(id, copy);
+        }
         self.names.remove(&record.name);
         self.name_index.remove(self.name_index.hash(record.name.as_str()), id.0);
         self.remove_role(id, record);

@@ -11,13 +11,17 @@ use serde::{Deserialize, Serialize};
 use crate::collections::paged::Paged;
 use crate::model::api_key::ApiKey;
 use crate::model::ids::{BlockId, LaneId, LeaseSeq, ResourceId, RowId};
-use crate::model::level::{Features, LEVEL_BUDGETS, LEVEL_FEEDBACK, LEVEL_MONTHS, LEVEL_SHARING};
+use crate::model::level::{
+    Features, LEVEL_BUDGETS, LEVEL_COPIES, LEVEL_DELETE_USAGE, LEVEL_FEEDBACK, LEVEL_MONTHS,
+    LEVEL_SHARING,
+};
 use crate::model::name::RequestId;
 use crate::model::outcome::{Reply, ResourceView};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::blocks::Block;
 use crate::state::calendar::Calendars;
+use crate::state::copies::{Receipts, Reports};
 use crate::state::daily::gaps::Gaps;
 use crate::state::daily::row::UsageRecord;
 use crate::state::lanes::{Lane, LaneRecord};
@@ -407,6 +411,10 @@ pub struct Meta {
     /// The number of times that usage went to a daily overflow row.
     pub(crate) usage_overflow: u64,
     pub(crate) usage_gaps: Gaps,
+    pub(crate) reports: Reports,
+    pub(crate) receipts: Receipts,
+    /// The day to which undated usage was last moved.
+    pub(crate) first_date: Option<i32>,
 }
 stored!(Meta: [] now [leases_made, resources_made, requests_remembered, fencing_token, forgotten_early] {
     1: lanes_made since LEVEL_SHARING,
@@ -414,6 +422,9 @@ stored!(Meta: [] now [leases_made, resources_made, requests_remembered, fencing_
     3: rows_made since LEVEL_BUDGETS,
     4: usage_overflow since LEVEL_BUDGETS,
     5: usage_gaps since LEVEL_MONTHS,
+    6: reports since LEVEL_COPIES,
+    7: receipts since LEVEL_COPIES,
+    8: first_date since LEVEL_DELETE_USAGE,
 });
 
 /// The retained response to a change.

@@ -10,7 +10,9 @@ use crate::limit::{Counter, Limit, Usage};
 use crate::model::feedback::FeedbackSpec;
 use crate::model::ids::LeaseSeq;
 use crate::model::lane::LaneSpec;
-use crate::model::level::{LEVEL_BUDGETS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE, LEVEL_SHARING};
+use crate::model::level::{
+    LEVEL_BUDGETS, LEVEL_COPIES, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE, LEVEL_SHARING,
+};
 use crate::model::name::{BudgetEntry, LaneKey, LimitName, ResourceName};
 use crate::model::price::Prices;
 use crate::model::spec::{Grants, LeaseSpec, LimitSpec, QueueSpec, ResourceSpec};
@@ -32,6 +34,7 @@ struct Extended {
     prices: Prices,
     usage_days: u64,
     fail_fast: bool,
+    regional_copies: bool,
 }
 stored!(Extended: [] version [] {
     1: feedback since LEVEL_FEEDBACK,
@@ -45,6 +48,7 @@ stored!(Extended: [] version [] {
     9: prices since LEVEL_BUDGETS,
     10: usage_days since LEVEL_BUDGETS,
     11: fail_fast since LEVEL_BUDGETS,
+    12: regional_copies since LEVEL_COPIES,
 });
 
 /// The gates of a resource, by the id of their counter.
@@ -104,6 +108,7 @@ impl Serialize for ResourceRecord {
                 prices: self.spec.prices.clone(),
                 usage_days: self.spec.usage_days,
                 fail_fast: self.spec.fail_fast,
+                regional_copies: self.spec.regional_copies,
             },
             effective_index: self.effective_index,
             limits: LimitForms(self),
@@ -160,6 +165,7 @@ impl TryFrom<StoredResource> for ResourceRecord {
             prices,
             usage_days,
             fail_fast,
+            regional_copies,
         } = stored.extended;
         attach_gates(&mut counters, gates);
         Ok(Self {
@@ -180,6 +186,7 @@ impl TryFrom<StoredResource> for ResourceRecord {
                 prices,
                 usage_days,
                 fail_fast,
+                regional_copies,
             }),
             counters: counters.into(),
             limits_made: stored.limits_made,

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::model::ids::ResourceId;
-use crate::model::name::ResourceName;
+use crate::model::name::{NamePattern, ResourceName};
 use crate::model::spec::Cost;
 use crate::state::State;
 use crate::state::calendar::Periods;
@@ -34,6 +34,22 @@ impl State {
     /// The template with the longest `match` for a name.
     pub(crate) fn template_for(&self, name: &str) -> Option<&Resource> {
         self.records.resources.get(self.indexes.templates.longest(name)?.1)
+    }
+
+    /// The template that takes over the instances when the one with this `match` is deleted.
+    pub(crate) fn heir_of(&self, pattern: &NamePattern) -> Option<&Resource> {
+        let (last, _) = pattern.prefix().char_indices().next_back()?;
+        self.template_for(pattern.prefix().get(..last)?)
+            .filter(|_| self.level().returns_instances())
+    }
+
+    /// The template that applies in the absence of a resource or of another template.
+    pub(crate) fn template_above(
+        &self,
+        name: &ResourceName,
+        pattern: Option<&NamePattern>,
+    ) -> Option<&Resource> {
+        pattern.map_or_else(|| self.template_for(name.as_str()), |pattern| self.heir_of(pattern))
     }
 
     /// The first template change that a resource has yet to follow, with its number.

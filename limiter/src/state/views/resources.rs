@@ -12,8 +12,9 @@ use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::resource::ResourceRecord;
 
-/// The lowest name that is not a template's.
-const FIRST_NAME: &str = "+";
+/// The lowest name that sorts after those of templates. Only a name that starts with an escape sorts
+/// before them.
+const AFTER_TEMPLATES: &str = "+";
 
 impl State {
     /// The live leases of a resource. A packed instance has none.
@@ -35,15 +36,16 @@ impl State {
         prefix: &'a str,
         from: Bound<&ResourceName>,
     ) -> impl Iterator<Item = (&'a ResourceName, &'a ResourceId)> + use<'a> {
-        let from = match from {
-            Bound::Included(name) | Bound::Excluded(name) if !name.is_template() => {
-                from.map(ResourceName::as_str)
-            }
+        let from = from.map(ResourceName::as_str);
+        let rest = match from {
+            Bound::Included(name) | Bound::Excluded(name) if name >= AFTER_TEMPLATES => from,
             Bound::Included(_) | Bound::Excluded(_) | Bound::Unbounded => {
-                Bound::Included(FIRST_NAME)
+                Bound::Included(AFTER_TEMPLATES)
             }
         };
-        under(&self.indexes.names, prefix, from)
+        let escaped = under(&self.indexes.names, prefix, from);
+        let escaped = escaped.take_while(|(name, _)| name.as_str().starts_with('%'));
+        escaped.chain(under(&self.indexes.names, prefix, rest))
     }
 
     /// A resource or a template by name. O(log n).

@@ -353,7 +353,7 @@ pub fn command(
         }
         Command::Acquire(asked, 0) => core::Command::Acquire(acquire(asked, names)),
         Command::Acquire(asked, call) => {
-            core::Command::Call(core::Call { acquire: acquire(asked, names), call: *call })
+            core::Command::Call(core::Call::new(acquire(asked, names), *call))
         }
         Command::Reattach { request, call } => {
             core::Command::Reattach(core::Reattach { lease: lease_of(*request), call: *call })

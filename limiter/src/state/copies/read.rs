@@ -1,0 +1,279 @@
+//! The reads from which a node builds views, confirmations and reports.
+
+use std::ops::Bound;
+
+use crate::caps;
+use crate::collections::hash::stored_of;
+use crate::collections::prefixes::under;
+use crate::model::calendar::Calendar;
+use crate::model::command::{Acquire, Command, PutClaimed};
+use crate::model::copies::{BudgetView, ChargeBudgets, LimitView};
+use crate::model::ids::{LeaseSeq, ResourceId};
+use crate::model::name::{BudgetEntry, LaneName, Placement, ResourceName};
+use crate::model::numbers::Metadata;
+use crate::model::outcome::{ResourceUsage, ResourceView};
+use crate::model::patch::Patch;
+use crate::model::spec::ResourceSpec;
+use crate::model::time::LogTime;
+use crate::state::State;
+
+/// Returns the number and the remaining milliseconds of the period that is current some milliseconds
+/// after the end of another. The core knows no dates.
+pub type LaterPeriod = fn(&Calendar, i64, u64) -> Option<(i64, u64)>;
+
+/// A position in the queue of a resource, for [`State::waiter_budgets`].
+#[derive(Debug, Clone)]
+pub struct QueueCursor {
+    resource: ResourceId,
+    from: (u8, LeaseSeq),
+    entries: Vec<BudgetEntry>,
+}
+
+/// Reads in the global group.
+impl State {
+    /// The view of a budget at log time `at`. `index` is the last entry that was applied.
+    #[must_use]
+    pub fn budget_view(
+        &self,
+        name: &ResourceName,
+        index: u64,
+        at: LogTime,
+        later: LaterPeriod,
+    ) -> BudgetView {
+        let found = self.find_current(name).map(|(_, record)| record);
+        let template = || self.template_for(name.as_str()).filter(|_| self.has_instance_space());
+        let spec = found.as_ref().map(|record| &record.spec).or_else(|| Some(&template()?.spec));
+        let spec = spec.filter(|spec| spec.regional_copies);
+        let found = found.as_ref().filter(|_| spec.is_some());
+
+        let limits = spec.iter().flat_map(|spec| spec.limits.values()).enumerate();
+        let limits = limits.map(|(nth, limit)| {
+            let counter = found.and_then(|record| record.counters.get(nth));
+            let used = counter.map_or(0, |counter| counter.used(limit.rule, at));
+            let unknown = LimitView { period: None, is_predicted: false, ends_at: at, used };
+            let Some(calendar) = limit.calendar() else { return unknown };
+            let Some(current) = self.periods().get(&calendar) else { return unknown };
+            let overdue_ms = at.since_us(current.ends_at) / 1000;
+            let number = current.number.filter(|_| overdue_ms >= caps::PERIOD_OVERDUE_MS);
+            match number.and_then(|number| later(&calendar, number, overdue_ms)) {
+                Some((number, left_ms)) => LimitView {
+                    period: Some(number),
+                    is_predicted: true,
+                    ends_at: at.after_ms(left_ms),
+                    used: 0,
+                },
+                None => LimitView { period: current.number, ends_at: current.ends_at, ..unknown },
+            }
+        });
+        let paused_until = found.map(|record| record.paused_until()).filter(|until| *until > at);
+        BudgetView {
+            name: name.clone(),
+            index,
+            at,
+            spec: spec.cloned(),
+            paused_until: paused_until.unwrap_or_default(),
+            limits: limits.collect(),
+        }
+    }
+
+    /// Returns true if a template may create another instance, or a view another copy.
+    #[must_use]
+    pub fn has_instance_space(&self) -> bool {
+        self.indexes.instances_len + self.indexes.copies.names.len() < caps::INSTANCES_MAX
+    }
+
+    /// The number of a region's last report that has been applied, or 0.
+    #[must_use]
+    pub fn last_report_of(&self, region: &str) -> u64 {
+        self.records.meta.receipts.get(region).map_or(0, |(number, _)| *number)
+    }
+}
+
+/// Reads in a region.
+impl State {
+    /// The budgets of an acquire that this group does not define, so that they may be global.
+    #[must_use]
+    pub fn foreign_budgets(&self, acquire: &Acquire) -> Vec<ResourceName> {
+        let (mut names, lane) = (Vec::new(), acquire.lane.as_ref());
+        for member in acquire.members() {
+            let found = self.find_resource(member).and_then(|id| self.records.resources.get(id));
+            // An instance may be packed, or may have missed a change of its template.
+            let found = found.filter(|resource| resource.instance().is_none());
+            let Some(owner) = found.or_else(|| self.template_for(member.as_str())) else {
+                continue;
+            };
+            for (entry, _) in owner.spec.budget_entries() {
+                let lane = lane.cloned().unwrap_or(LaneName::DEFAULT);
+                let name = self.foreign_budget(entry, &lane, &acquire.metadata);
+                names.extend(name.filter(|name| !names.contains(name)));
+            }
+        }
+        names
+    }
+
+    fn foreign_budget(
+        &self,
+        entry: &BudgetEntry,
+        lane: &LaneName,
+        metadata: &Metadata,
+    ) -> Option<ResourceName> {
+        let name = entry.expand(lane, metadata).filter(|name| !self.defines(name))?;
+        ResourceName::new(&name).ok()
+    }
+
+    /// Returns true if a resource or a template of this group has the name.
+    #[must_use]
+    pub fn defines(&self, name: &str) -> bool {
+        self.find_named(name).is_some() || self.template_for(name).is_some()
+    }
+
+    /// The queues of the resources with budgets. O(resources with leases).
+    #[must_use]
+    pub fn queues_with_budgets(&self) -> Vec<QueueCursor> {
+        let busy = self.indexes.due.iter().map(|(_, id)| *id);
+        self.queues(busy, |spec| spec.budget_entries().map(|(entry, _)| entry.clone()).collect())
+    }
+
+    /// The queues that a change of a definition may give new budgets, with those budgets.
+    #[must_use]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "few commands change a definition")]
+    pub fn queues_changed_by(&self, command: &Command) -> Vec<QueueCursor> {
+        let of_spec = |spec: &ResourceSpec| [&spec.budgets[..], &spec.shadow_budgets].concat();
+        let pattern_of = |name| self.records.resources.get(self.find_resource(name)?)?.pattern();
+        let (name, pattern, entries) = match command {
+            Command::PutResource(put) | Command::PutClaimed(PutClaimed { put, .. }) => {
+                (&put.resource, put.pattern.as_ref(), of_spec(&put.spec))
+            }
+            Command::PatchResource(change) => {
+                let lists = [&change.patch.budgets, &change.patch.shadow_budgets].into_iter();
+                let set = lists.filter_map(|list| match list {
+                    Patch::Set(entries) => Some(entries.clone()),
+                    Patch::Keep | Patch::Reset => None,
+                });
+                (&change.resource, pattern_of(&change.resource), set.flatten().collect())
+            }
+            Command::DeleteResource(delete) => {
+                let pattern = pattern_of(&delete.resource);
+                let heir = self.template_above(&delete.resource, pattern);
+                (&delete.resource, pattern, heir.map(|it| of_spec(&it.spec)).unwrap_or_default())
+            }
+            _ => return Vec::new(),
+        };
+        let entries = |_: &ResourceSpec| entries.clone();
+        let Some(pattern) = pattern else { return self.queues(self.find_resource(name), entries) };
+        let instances = under(&self.indexes.busy, pattern.prefix(), Bound::Unbounded);
+        self.queues(instances.map(|(_, id)| *id), entries)
+    }
+
+    fn queues(
+        &self,
+        resources: impl IntoIterator<Item = ResourceId>,
+        entries: impl Fn(&ResourceSpec) -> Vec<BudgetEntry>,
+    ) -> Vec<QueueCursor> {
+        let queues = resources.into_iter().filter_map(|id| {
+            let resource = self.records.resources.get(id).filter(|it| it.live.queue.kept() > 0)?;
+            let entries = Some(entries(&resource.spec)).filter(|all| !all.is_empty())?;
+            Some(QueueCursor { resource: id, from: (0, LeaseSeq::FIRST), entries })
+        });
+        queues.collect()
+    }
+
+    /// The foreign budgets of up to `max` waiters, and the position to continue from, if any.
+    #[must_use]
+    pub fn waiter_budgets(
+        &self,
+        cursor: QueueCursor,
+        max: usize,
+    ) -> (Vec<ResourceName>, Option<QueueCursor>) {
+        let (priority, seq) = cursor.from;
+        let waiters = self.live(cursor.resource).queue.kept_from(priority, seq);
+        let mut waiters = waiters.filter_map(|seq| Some((seq, self.records.leases.get(seq)?)));
+        let mut names = Vec::new();
+        for (_, lease) in waiters.by_ref().take(max) {
+            let name = |entry| self.foreign_budget(entry, lease.lane(), &lease.metadata);
+            names.extend(cursor.entries.iter().filter_map(name));
+        }
+        let from = waiters.next().map(|(seq, lease)| (lease.priority, seq));
+        (names, from.map(|from| QueueCursor { from, ..cursor }))
+    }
+
+    /// Returns true if a view would create a copy, change it, or keep it from expiring soon.
+    /// `is_confirmed` means that the view comes with the confirmation of the open report.
+    #[must_use]
+    pub fn needs_view(&self, view: &BudgetView, is_confirmed: bool, now: LogTime) -> bool {
+        let found = self.find_copy(view.name.as_str());
+        let Some(resource) = found.and_then(|id| self.records.resources.get(id)) else {
+            return view.spec.is_some();
+        };
+        let mut record = (*resource.record).clone();
+        if is_confirmed {
+            record.leave_report(view.index);
+        }
+        let renewed = record.copy().map_or(now, |copy| copy.renewed);
+        let is_old = !is_confirmed && now.since_us(renewed) > caps::COPY_KEPT_US / 2;
+        record.follow(view, now) || (is_old && view.spec.is_some())
+    }
+
+    /// The number of the open report, if any.
+    #[must_use]
+    pub fn open_report(&self) -> Option<u64> {
+        let reports = self.records.meta.reports;
+        reports.opened.map(|_| reports.number)
+    }
+
+    /// The time for which the open report has been unconfirmed, or 0, in microseconds.
+    #[must_use]
+    pub fn report_age_us(&self, now: LogTime) -> u64 {
+        now.since_us(self.records.meta.reports.opened.unwrap_or(now))
+    }
+
+    /// The open report, as a command for the global group.
+    #[must_use]
+    pub fn report(&self, region: &Placement) -> Option<ChargeBudgets> {
+        let number = self.open_report()?;
+        let copies = self.indexes.copies.in_report.iter();
+        let budgets = copies.filter_map(|id| self.records.resources.get(*id)?.report()).collect();
+        Some(ChargeBudgets { region: region.clone(), number, budgets })
+    }
+
+    /// The budgets in the open report.
+    #[must_use]
+    pub fn reported_budgets(&self) -> Vec<ResourceName> {
+        let copies = self.indexes.copies.in_report.iter();
+        copies.filter_map(|id| self.records.resources.name(*id).cloned()).collect()
+    }
+
+    /// The entry of the oldest change to a copy that no report contains yet, if any.
+    #[must_use]
+    pub fn oldest_unreported(&self) -> Option<u64> {
+        self.indexes.copies.changed.first().map(|(index, _)| *index)
+    }
+
+    /// The names of all copies.
+    pub fn copies(&self) -> impl ExactSizeIterator<Item = &ResourceName> {
+        self.indexes.copies.names.keys()
+    }
+
+    /// The definition and the usage of a copy that requests can use.
+    #[must_use]
+    pub fn copy_of(&self, name: &ResourceName) -> Option<(ResourceView, ResourceUsage)> {
+        let (resource, now) =
+            (self.records.resources.get(self.usable_copy(name.as_str())?)?, self.now());
+        let limits = resource.limits().map(|limit| limit.view(now)).collect();
+        let usage = ResourceUsage { paused: resource.paused(now), limits, ..Default::default() };
+        Some((resource.view(now), usage))
+    }
+}
+
+impl BudgetView {
+    /// Removes from `views` as many as fit one command, and returns them.
+    pub fn take_batch(views: &mut Vec<Self>) -> Vec<Self> {
+        let mut bytes = 0;
+        let fitting = views.iter().rev().take(caps::SYNC_BUDGETS_MAX).take_while(|view| {
+            bytes += stored_of(view).bytes as usize;
+            bytes <= caps::SYNC_BYTES_MAX
+        });
+        let count = fitting.count();
+        views.split_off(views.len() - count)
+    }
+}

@@ -1,0 +1,203 @@
+//! A global budget with copies in three regions, whose nodes have replicas that lag.
+
+mod cases;
+mod random;
+
+use ratequeue_limiter::{
+    Acquire, Algorithm, BeginPeriod, BudgetEntry, BudgetView, Calendar, CalendarPeriod, Call,
+    ChargeBudgets, Command, Cost, LaneName, LeaseId, LimitDraft, Load, LogTime, Outcome, Placement,
+    Receipt, Refusal, Release, Reply, ResourceName, ResourceSpec, State, SyncBudgets, TtlMs,
+    ZoneName,
+};
+
+use super::{Group, rate, resource, slots, spec};
+
+const CAP: u64 = 100;
+const REGIONS: usize = 3;
+
+struct World {
+    global: Group,
+    /// The entries of the global group, for its replicas.
+    log: Vec<(LogTime, Command)>,
+    regions: Vec<Region>,
+    period: CalendarPeriod,
+    now: LogTime,
+}
+
+struct Region {
+    name: Placement,
+    group: Group,
+    /// Each node's replica of the global group.
+    replicas: [Group; 2],
+}
+
+fn budget(cap: u64, period: CalendarPeriod) -> ResourceSpec {
+    let limit = LimitDraft { period: Some(period), ..rate(Algorithm::FixedWindow, cap, 0) };
+    ResourceSpec { regional_copies: true, ..spec(limit, &[]) }
+}
+
+fn tenant(lane: &str) -> ResourceName {
+    resource(&format!("tenant:{lane}"))
+}
+
+/// The periods of these tests have their nominal length, and are numbered by their start in seconds.
+fn later(calendar: &Calendar, number: i64, overdue_ms: u64) -> Option<(i64, u64)> {
+    let length_ms = calendar.period.length_ms();
+    let skipped_s = (1 + overdue_ms / length_ms) * length_ms / 1000;
+    Some((number + i64::try_from(skipped_s).ok()?, length_ms - overdue_ms % length_ms))
+}
+
+impl Region {
+    fn new(nth: usize) -> Self {
+        let budgets = vec![BudgetEntry::new("tenant:{lane}").unwrap()];
+        Self {
+            name: Placement::new(&format!("region-{nth}")).unwrap(),
+            group: Group::with(&ResourceSpec { budgets, ..spec(slots(1 << 20, Cost::One), &[]) }),
+            replicas: [Group::new(), Group::new()],
+        }
+    }
+}
+
+impl World {
+    fn new(period: CalendarPeriod) -> Self {
+        let regions = (0..REGIONS).map(Region::new).collect();
+        let mut world =
+            Self { global: Group::new(), log: Vec::new(), regions, period, now: LogTime(0) };
+        let put = world.global.put("tenant:*", &budget(CAP, period));
+        world.commit(put).unwrap();
+        world.begin_period(world.number());
+        world.catch_up_all();
+        world
+    }
+
+    /// The number of the current period.
+    fn number(&self) -> i64 {
+        let length_ms = self.period.length_ms();
+        (self.now.0 / 1000 / length_ms * length_ms / 1000).try_into().unwrap()
+    }
+
+    fn begin_period(&mut self, number: i64) {
+        let (period, length_ms) = (self.period, self.period.length_ms());
+        let calendar = Calendar { period, zone: ZoneName::UTC };
+        let remaining_ms = length_ms - self.now.0 / 1000 % length_ms;
+        self.commit(Command::BeginPeriod(BeginPeriod { calendar, number, remaining_ms })).unwrap();
+    }
+
+    fn pass(&mut self, ms: u64) {
+        let before = self.number();
+        self.now = self.now.after_ms(ms);
+        if self.number() != before {
+            self.begin_period(self.number());
+        }
+    }
+
+    /// Applies a command in the global group. No replica has it yet.
+    fn commit(&mut self, command: Command) -> Outcome {
+        self.log.push((self.now, command.clone()));
+        self.global.now = self.now;
+        let outcome = self.global.decide(command);
+        self.global.state.check().unwrap();
+        outcome
+    }
+
+    /// Applies a command in a region.
+    fn decide(&mut self, region: usize, command: Command) -> Outcome {
+        let group = &mut self.regions[region].group;
+        group.now = self.now;
+        let outcome = group.decide(command);
+        group.state.check().unwrap();
+        assert_eq!(group.state.defects(), 0);
+        outcome
+    }
+
+    /// Gives a node's replica up to `entries` more of the global log.
+    fn catch_up(&mut self, (region, node): (usize, usize), entries: usize) {
+        let replica = &mut self.regions[region].replicas[node];
+        for (at, command) in self.log.iter().skip(replica.index.try_into().unwrap()).take(entries) {
+            replica.now = *at;
+            replica.apply(vec![command.clone()]);
+        }
+    }
+
+    fn catch_up_all(&mut self) {
+        (0..2 * REGIONS).for_each(|nth| self.catch_up((nth / 2, nth % 2), usize::MAX));
+    }
+
+    fn views(
+        &self,
+        (region, node): (usize, usize),
+        names: Vec<ResourceName>,
+        is_confirmed: bool,
+    ) -> Vec<BudgetView> {
+        let Region { group, replicas, .. } = &self.regions[region];
+        let Group { state, index, .. } = &replicas[node];
+        let views = names.iter().map(|name| state.budget_view(name, *index, self.now, later));
+        views.filter(|view| group.state.needs_view(view, is_confirmed, self.now)).collect()
+    }
+
+    /// Builds an acquire as a node does.
+    fn call(&mut self, at: (usize, usize), lane: &str, load: u64) -> Call {
+        let group = &mut self.regions[at.0].group;
+        let (lane, ttl_ms) = (LaneName::new(lane).ok(), TtlMs::new(900_000).ok());
+        let acquire = Acquire { lane, ttl_ms, ..group.acquire("api", load) };
+        let names = group.state.foreign_budgets(&acquire);
+        Call { views: self.views(at, names, false), ..Call::new(acquire, 1) }
+    }
+
+    fn submit(&mut self, region: usize, call: Call) -> Result<LeaseId, Refusal> {
+        let Reply::Acquired(lease) = self.decide(region, Command::Call(call))? else { panic!() };
+        Ok(lease.id)
+    }
+
+    fn acquire(&mut self, at: (usize, usize), lane: &str, load: u64) -> Result<LeaseId, Refusal> {
+        let call = self.call(at, lane, load);
+        self.submit(at.0, call)
+    }
+
+    fn release(&mut self, region: usize, lease: LeaseId, used: u64) {
+        let release = Release::new(lease, Some(Load::Scalar(used)));
+        self.decide(region, Command::Release(release)).unwrap();
+    }
+
+    /// Builds the command with which a region's leader confirms and opens reports.
+    fn sync(&self, at: (usize, usize)) -> SyncBudgets {
+        let Region { name, group, replicas } = &self.regions[at.0];
+        let Group { state, index, .. } = &replicas[at.1];
+        let receipt = Receipt { number: state.last_report_of(name.as_str()), index: *index };
+        let views = self.views(at, group.state.reported_budgets(), true);
+        SyncBudgets { receipt: Some(receipt), views }
+    }
+
+    fn report(&self, region: usize) -> Option<ChargeBudgets> {
+        self.regions[region].group.state.report(&self.regions[region].name)
+    }
+
+    /// Connects all regions until none has anything left to report. Returns the number of reports.
+    fn settle(&mut self) -> usize {
+        for reports in 0..100 {
+            self.catch_up_all();
+            for region in 0..REGIONS {
+                self.decide(region, Command::SyncBudgets(self.sync((region, 0)))).unwrap();
+            }
+            let open: Vec<_> = (0..REGIONS).filter_map(|region| self.report(region)).collect();
+            if open.is_empty() {
+                return reports;
+            }
+            open.into_iter().for_each(|it| _ = self.commit(Command::ChargeBudgets(it)).unwrap());
+        }
+        panic!("the regions keep reporting");
+    }
+
+    fn used(&self, lane: &str) -> u64 {
+        self.global.state.usage(&tenant(lane), self.now).map_or(0, |usage| usage.limits[0].used)
+    }
+
+    /// Rebuilds a region's state from its stored records.
+    fn restart(&mut self, region: usize) {
+        let state = &mut self.regions[region].group.state;
+        let stored = |record| postcard::from_bytes(&postcard::to_stdvec(&record).unwrap()).unwrap();
+        let mut rebuilt = State::from_records(state.to_records().map(stored)).unwrap();
+        assert_eq!(rebuilt.digest(), state.digest());
+        *state = rebuilt;
+    }
+}

@@ -1,0 +1,202 @@
+//! Random requests, while every message is delayed, lost or repeated. A ledger of the bills, which
+//! knows nothing of reports, judges each decision and the final usage.
+
+use std::collections::BTreeMap;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use ratequeue_limiter::{
+    BudgetFault, BudgetView, CalendarPeriod, Call, Command, LeaseId, Refusal, SyncBudgets,
+};
+
+use super::{CAP, REGIONS, World, tenant};
+
+const SEEDS: u64 = 120;
+const STEPS: usize = 700;
+/// The first tenants each use only the region with their number.
+const TENANTS: [&str; 5] = ["a", "b", "c", "roaming", "roving"];
+
+/// A tenant's spend in one period, by region: now, and at its highest.
+type Spend = [(u64, u64); REGIONS];
+
+struct Held {
+    region: usize,
+    lane: &'static str,
+    id: LeaseId,
+    load: u64,
+    period: i64,
+}
+
+enum Message {
+    Call(usize, &'static str, Call),
+    Sync(usize, SyncBudgets),
+    Report(Command),
+}
+
+struct Run {
+    world: World,
+    rng: StdRng,
+    in_flight: Vec<Message>,
+    held: Vec<Held>,
+    ledger: BTreeMap<(&'static str, i64), Spend>,
+    /// The latest period that a region has been shown for a tenant.
+    periods: BTreeMap<(usize, String), i64>,
+    /// The node whose replica is cut off, by region. 2 stands for both, and 3 for none.
+    cut_off: [usize; REGIONS],
+    seen: BTreeMap<&'static str, u32>,
+}
+
+impl Run {
+    fn step(&mut self) {
+        let at @ (region, node) = (self.rng.random_range(0..REGIONS), self.rng.random_range(0..2));
+        let is_connected = ![node, 2].contains(&self.cut_off[region]);
+        match self.rng.random_range(0..100) {
+            0..20 => {
+                let lane = TENANTS[[region, region, 3, 4][self.rng.random_range(0..4)]];
+                let call = self.world.call(at, lane, self.rng.random_range(1..25));
+                self.in_flight.push(Message::Call(region, lane, call));
+            }
+            20..30 if !self.held.is_empty() => self.release(),
+            30..42 => self.in_flight.push(Message::Sync(region, self.world.sync(at))),
+            42..52 if is_connected => {
+                let report = self.world.report(region).map(Command::ChargeBudgets);
+                self.in_flight.extend(report.map(Message::Report));
+            }
+            52..72 if is_connected => self.world.catch_up(at, self.rng.random_range(1..12)),
+            72..75 => self.world.pass(self.rng.random_range(0..8_000)),
+            75 => self.cut_off[region] = self.rng.random_range(0..6).min(3),
+            76 => self.world.restart(region),
+            77 if self.rng.random_ratio(1, 2) => {
+                (0..self.held.len()).for_each(|_| self.release());
+                self.world.pass(61_000);
+            }
+            _ => {}
+        }
+        while !self.in_flight.is_empty() && self.rng.random_ratio(2, 5) {
+            let nth = self.rng.random_range(0..self.in_flight.len());
+            let message = self.in_flight.swap_remove(nth);
+            self.deliver(message);
+        }
+    }
+
+    fn deliver(&mut self, message: Message) {
+        match message {
+            Message::Call(region, lane, call) => self.acquire(region, lane, call),
+            Message::Sync(region, sync) => {
+                let copies = self.world.regions[region].group.state.copies().len();
+                self.show(region, &sync.views);
+                self.world.decide(region, Command::SyncBudgets(sync)).unwrap();
+                if self.world.regions[region].group.state.copies().len() < copies {
+                    self.note("eviction");
+                }
+            }
+            Message::Report(_) if self.rng.random_ratio(1, 5) => {}
+            Message::Report(report) => drop(self.world.commit(report).unwrap()),
+        }
+    }
+
+    fn note(&mut self, what: &'static str) {
+        *self.seen.entry(what).or_default() += 1;
+    }
+
+    /// Records the periods in views that a region is about to load.
+    fn show(&mut self, region: usize, views: &[BudgetView]) {
+        for view in views {
+            let is_new = self.world.regions[region].group.state.copy_of(&view.name).is_none();
+            let shown = view.limits[0].period.unwrap();
+            let period = self.periods.entry((region, view.name.to_string())).or_insert(shown);
+            *period = if is_new { shown } else { shown.max(*period) };
+            if view.limits[0].is_predicted {
+                self.note("predicted period");
+            }
+        }
+    }
+
+    fn period_of(&self, region: usize, lane: &str) -> i64 {
+        self.periods[&(region, tenant(lane).to_string())]
+    }
+
+    fn acquire(&mut self, region: usize, lane: &'static str, call: Call) {
+        let load = call.acquire.load.total();
+        self.show(region, &call.views);
+        let result = self.world.submit(region, call);
+        let period = self.period_of(region, lane);
+        let spend = *self.ledger.entry((lane, period)).or_default();
+        let (own, _) = spend[region];
+        let others_most: u64 = (0..REGIONS).filter(|it| *it != region).map(|it| spend[it].1).sum();
+        match result {
+            Ok(id) => {
+                assert!(own + load <= CAP, "{lane} got {load} beside {own} in its own region");
+                self.count(region, lane, period, load.try_into().unwrap());
+                self.held.push(Held { region, lane, id, load, period });
+            }
+            Err(Refusal::Budget(refusal)) if refusal.fault == BudgetFault::NotFound => {
+                assert!(self.world.regions[region].group.state.copy_of(&tenant(lane)).is_none());
+                self.note("replica below the floor");
+            }
+            Err(refusal) => {
+                assert!(own + others_most + load > CAP, "{lane} beside {spend:?}: {refusal}");
+                self.note(if others_most == 0 { "exact rejection" } else { "shared rejection" });
+            }
+        }
+    }
+
+    fn release(&mut self) {
+        let nth = self.rng.random_range(0..self.held.len());
+        let Held { region, lane, id, load, period } = self.held.swap_remove(nth);
+        let used = self.rng.random_range(0..2 * load);
+        self.world.release(region, id, used);
+        // An excess counts when it is reported, and a refund only in the period of its charge.
+        let current = self.period_of(region, lane);
+        if used > load || current == period {
+            let [used, load] = [used, load].map(|units| i64::try_from(units).unwrap());
+            self.count(region, lane, current, used - load);
+        }
+    }
+
+    fn count(&mut self, region: usize, lane: &'static str, period: i64, units: i64) {
+        let (now, most) = &mut self.ledger.entry((lane, period)).or_default()[region];
+        *now = now.checked_add_signed(units).unwrap();
+        *most = (*most).max(*now);
+    }
+
+    /// Once all regions are connected, the global usage is the sum of the bills, and each knows it.
+    fn finish(&mut self) {
+        self.world.settle();
+        std::mem::take(&mut self.in_flight).into_iter().for_each(|message| self.deliver(message));
+        self.world.settle();
+        for lane in TENANTS {
+            let spend = self.ledger.get(&(lane, self.world.number())).copied().unwrap_or_default();
+            let billed: u64 = spend.iter().map(|(now, _)| now).sum();
+            assert_eq!(self.world.used(lane), billed, "the usage of {lane}");
+            for region in 0..REGIONS {
+                assert!(self.world.acquire((region, 1), lane, CAP + 1).is_err());
+                let copy = self.world.regions[region].group.state.copy_of(&tenant(lane));
+                assert_eq!(copy.unwrap().1.limits[0].used, billed, "{lane} in region {region}");
+            }
+        }
+    }
+}
+
+#[test]
+fn no_charge_is_lost_or_counted_twice_and_one_region_is_exact() {
+    let mut seen = BTreeMap::new();
+    for seed in 0..SEEDS {
+        println!("seed {seed}");
+        let period = if seed % 2 == 0 { CalendarPeriod::Minute } else { CalendarPeriod::Hour };
+        let mut run = Run {
+            world: World::new(period),
+            rng: StdRng::seed_from_u64(seed),
+            in_flight: Vec::new(),
+            held: Vec::new(),
+            ledger: BTreeMap::new(),
+            periods: BTreeMap::new(),
+            cut_off: [3; REGIONS],
+            seen,
+        };
+        (0..STEPS).for_each(|_| run.step());
+        run.finish();
+        seen = run.seen;
+    }
+    assert!(seen.len() == 5 && seen.values().all(|count| *count >= 10), "{seen:?}");
+}
