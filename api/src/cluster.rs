@@ -350,6 +350,25 @@ pub struct LinkView {
     pub round_trip_ms: Option<u64>,
 }
 
+/// The regions' reports to the global budgets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReportsView {
+    /// One for each region, in name order.
+    pub items: Vec<ReportView>,
+}
+
+/// The state of one region's reports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReportView {
+    /// The region.
+    pub region: String,
+    /// The age of its unconfirmed report in milliseconds: 0 without one, and `null` if the region
+    /// did not respond.
+    pub age_ms: Option<u64>,
+    /// True if the report is older than 10 s, or the region did not respond.
+    pub overdue: bool,
+}
+
 /// The result of a leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TransferLeaderAnswer {

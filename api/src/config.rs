@@ -84,6 +84,11 @@ macro_rules! with_definition {
             )]
             #[schema(minimum = 0, maximum = 400)]
             pub usage_days: Option<u64>,
+            /// Lets regional resources use this budget. Each region decides against its own copy,
+            /// and reports its charges in the background. Needs the placement `global`, and only
+            /// calendar limits.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub regional_copies: Option<bool>,
         }
     };
 }
@@ -122,6 +127,7 @@ macro_rules! move_definition {
             shadow_budgets: $from.shadow_budgets,
             prices: $from.prices,
             usage_days: $from.usage_days,
+            regional_copies: $from.regional_copies,
         }
     };
 }
@@ -411,10 +417,14 @@ with_fail_fast! {
         )]
         #[schema(value_type = Option<u64>, minimum = 0, maximum = 400)]
         pub usage_days: Option<Option<u64>>,
+        /// Lets regional resources use this global budget.
+        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+        #[schema(value_type = Option<bool>)]
+        pub regional_copies: Option<Option<bool>>,
     }
     QueuePatch => QueueUpdate,
     unchanged: placement, limits, lease, feedback, lanes, grants, budgets, shadow_budgets, prices,
-        usage_days
+        usage_days, regional_copies
 }
 
 /// A merge patch of one limit. The fields have the same meaning as in a limit.

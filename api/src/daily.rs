@@ -70,3 +70,17 @@ pub struct UsageFilter {
     /// Needs version 0.4.0.
     pub period: Option<String>,
 }
+
+/// The rows that one request has deleted, or that it would delete.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct UsageDeletion {
+    /// The number of daily rows.
+    pub daily_rows: u64,
+    /// The number of monthly rows.
+    pub monthly_rows: u64,
+    /// Their spend in millionths. A day that a deleted month includes does not count again.
+    pub spend: u64,
+    /// The `cursor` of the next request, or `null` after the last one.
+    pub next_cursor: Option<String>,
+}

@@ -344,6 +344,9 @@ with_fail_fast! {
         /// Days for which daily usage is kept. Absent when 0.
         #[serde(default, skip_serializing_if = "is_default")]
         pub usage_days: u64,
+        /// Regional resources may use this global budget. Absent when false.
+        #[serde(default, skip_serializing_if = "is_default")]
+        pub regional_copies: bool,
         /// The name of the template, if the resource is an instance of one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub template: Option<String>,
@@ -360,7 +363,7 @@ with_fail_fast! {
     }
     Queue => QueueDetail,
     unchanged: name, placement, limits, lease, feedback, lanes, grants, budgets, shadow_budgets,
-        prices, usage_days, template, paused, version, effective_index, warnings
+        prices, usage_days, regional_copies, template, paused, version, effective_index, warnings
 }
 
 /// A limit in a response.

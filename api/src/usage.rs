@@ -22,6 +22,9 @@ pub struct Usage {
     /// The ceilings and reserves of the lane, if the request names one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lane: Option<LaneLimits>,
+    /// The usage includes what the regions have reported of their copies. Absent when false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub regional_copies: bool,
 }
 
 /// The usage of a lane's ceilings and reserves.

@@ -215,7 +215,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The {{ $labels.table }} usage table of group {{ $labels.group }} is {{ $value | humanizePercentage }} full"
-          description: "A full table counts new rows as (other). Use fewer lanes, or lower usage_days for the daily table."
+          description: "A full table counts new rows as (other). Free rows with ratequeue usage delete, and use fewer lanes."
+
+      - alert: RateQueueBudgetReportOverdue
+        expr: ratequeue_budget_report_age_seconds > 10
+        labels: { severity: warning }
+        annotations:
+          summary: "Region {{ $labels.group }} has not reported to the global budgets for {{ $value | humanizeDuration }}"
+          description: "Until it reaches the global leader, this region and the others each grant what they last knew to remain."
 
       - alert: RateQueueDefect
         expr: ratequeue_defects_total > 0

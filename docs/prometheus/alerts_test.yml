@@ -274,8 +274,25 @@ tests:
           - exp_labels: { severity: warning, job: ratequeue, instance: a, group: eu, table: daily }
             exp_annotations:
               summary: "The daily usage table of group eu is 80% full"
-              description: "A full table counts new rows as (other). Use fewer lanes, or lower usage_days for the daily table."
+              description: "A full table counts new rows as (other). Free rows with ratequeue usage delete, and use fewer lanes."
           - exp_labels: { severity: warning, job: ratequeue, instance: a, group: eu, table: monthly }
             exp_annotations:
               summary: "The monthly usage table of group eu is 80% full"
-              description: "A full table counts new rows as (other). Use fewer lanes, or lower usage_days for the daily table."
+              description: "A full table counts new rows as (other). Free rows with ratequeue usage delete, and use fewer lanes."
+
+  - name: a region cannot report to the global budgets
+    interval: 1m
+    input_series:
+      - series: 'ratequeue_budget_report_age_seconds{job="ratequeue", instance="a", group="ap"}'
+        values: "0.4 10 70"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: RateQueueBudgetReportOverdue
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: RateQueueBudgetReportOverdue
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ratequeue, instance: a, group: ap }
+            exp_annotations:
+              summary: "Region ap has not reported to the global budgets for 1m 10s"
+              description: "Until it reaches the global leader, this region and the others each grant what they last knew to remain."

@@ -279,6 +279,10 @@ fn describe_budget(effect: &BudgetDecision) -> String {
         BudgetDecision::BudgetCorrected { lease, refunded, debited, .. } => {
             format!("corrected for {lease}: refunded {refunded:?}, debited {debited:?}")
         }
+        BudgetDecision::BudgetSynced { used } => {
+            let used = used.iter().map(|(limit, units)| format!(" {limit}={units}"));
+            format!("budget_synced{}", used.collect::<String>())
+        }
         BudgetDecision::OverBudget { entry, shadow } => {
             format!("over the {}budget {entry}", if *shadow { "shadow " } else { "" })
         }

@@ -14,6 +14,8 @@ use crate::service::Service;
 
 /// Characters of a path that are logged.
 const PATH_LEN_MAX: usize = 300;
+/// Characters of a query that are logged: enough for an encoded prefix and lane, and their dates.
+const QUERY_LEN_MAX: usize = 1_500;
 
 /// A response extension with the id of the object that the request created.
 #[derive(Debug, Clone)]
@@ -30,6 +32,8 @@ pub struct AuditRecord {
     via: Option<SocketAddr>,
     method: String,
     path: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    query: Option<String>,
     /// `None` if the client disconnected before the response.
     status: Option<u16>,
     /// The log index at which the request took effect.
@@ -56,6 +60,7 @@ impl AuditRecord {
             via: client.and(peer),
             method: parts.method.to_string(),
             path: parts.uri.path().chars().take(PATH_LEN_MAX).collect(),
+            query: parts.uri.query().map(|query| query.chars().take(QUERY_LEN_MAX).collect()),
             status: None,
             index: None,
             made: None,

@@ -126,6 +126,7 @@ fn spec_with(
         prices: billing::prices(&resource.prices)?.into(),
         usage_days: resource.usage_days.unwrap_or_default(),
         fail_fast: resource.queue.fail_fast.unwrap_or_default(),
+        regional_copies: resource.regional_copies.unwrap_or_default(),
         ..ResourceSpec::new(limits, queue, lease)
             .and_then(|spec| spec.with_feedback(feedback)?.with_lanes(lanes)?.with_grants(grants))
             .map_err(invalid)?
@@ -213,6 +214,7 @@ pub fn resource_patch(change: &ResourceUpdate) -> Result<ResourcePatch, Failure>
         prices: try_patch(&change.prices, billing::prices)?,
         usage_days: patch(change.usage_days, |days| days),
         fail_fast: patch(change.fail_fast, |is_on| is_on),
+        regional_copies: patch(change.regional_copies, |is_on| is_on),
     })
 }
 
@@ -249,6 +251,7 @@ pub fn settings(spec: &ResourceSpec) -> ResourceDetail {
         prices,
         usage_days,
         fail_fast,
+        regional_copies,
     } = spec;
     let mut resource = ResourceDetail::default();
     resource.limits = limits.iter().map(|(name, spec)| (name.to_string(), spec.into())).collect();
@@ -270,6 +273,7 @@ pub fn settings(spec: &ResourceSpec) -> ResourceDetail {
     resource.shadow_budgets = shadow_budgets.iter().map(ToString::to_string).collect();
     resource.prices = prices.iter().map(|(key, price)| (key.to_string(), *price)).collect();
     (resource.usage_days, resource.fail_fast) = (*usage_days, *fail_fast);
+    resource.regional_copies = *regional_copies;
     resource
 }
 

@@ -328,7 +328,8 @@ fn over_budget(BudgetRefusal { budget, fault }: &BudgetRefusal, group: Option<&G
             let placement = group.map_or("of the resource", Group::name);
             let detail = format!(
                 "Budget {budget} is not a resource and matches no template in the placement \
-    {placement}. A budget must have the same placement as its resource."
+    {placement}. A budget must have the same placement as its resource, or be global with \
+    regional_copies."
             );
             Failure::new(ErrorCode::ResourceNotFound, detail)
         }

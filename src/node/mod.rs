@@ -4,6 +4,7 @@ mod bootstrap;
 pub mod candidacy;
 pub mod catalog;
 pub mod changes;
+pub mod copies;
 pub mod descriptors;
 mod error;
 pub mod holders;

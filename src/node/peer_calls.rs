@@ -60,6 +60,9 @@ pub enum PeerCall {
     Standing,
     /// Tells the node that an operator has made it a leader. Needs feature level 7.
     Appoint { global_term: Option<u64> },
+    /// Returns the age of the region's unconfirmed report to the global budgets. Needs feature
+    /// level 7.
+    ReportAge,
 }
 
 /// A query for one page of a list in name order.
@@ -120,6 +123,7 @@ pub enum PeerAnswer {
     UsageBy(GroupUsage),
     Standing(Standing),
     Appointed,
+    ReportAge(Duration),
 }
 
 /// A page of a group's usage, and the days for which it may be incomplete.
@@ -333,6 +337,7 @@ impl PeerAnswer {
             | Self::UsageBy(_)
             | Self::Standing(_)
             | Self::Appointed
+            | Self::ReportAge(_)
             | Self::Events(_)
             | Self::Report(_) => Ok(self),
         }

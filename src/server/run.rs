@@ -120,6 +120,7 @@ impl Listening {
                     node.watch_regions(),
                     install_admin_key(&node),
                     async { node.joined().await.sweep().await },
+                    async { node.joined().await.sync_copies().await },
                     cluster::drive(&node),
                     cluster::leader::watch(&node),
                     cluster::advertise_address(&node)

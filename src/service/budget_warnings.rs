@@ -6,8 +6,9 @@ use ratequeue_limiter::{
     BudgetEntry, Ineligible, LogTime, ResourceFilter, ResourceName, ResourceSpec, ResourceView,
     SPEND, State,
 };
+use ratequeue_raft::Group;
 
-use super::{Decided, Routed};
+use super::{Decided, Routed, Service};
 use crate::node::slow_reads::PIECE;
 
 /// Warns about each budget that applied to a name `before` a put, and is now in neither list.
@@ -25,6 +26,17 @@ pub fn dropped(before: Option<&ResourceSpec>, after: &ResourceView) -> Vec<Strin
     dropped.map(warning).collect()
 }
 
+/// Warns if a put has left out the `regional_copies` that applied to a name before.
+pub fn dropped_copies(before: Option<&ResourceSpec>, after: &ResourceView) -> Option<String> {
+    (before?.regional_copies && !after.spec.regional_copies).then(|| {
+        format!(
+            "{} no longer has regional_copies, because a put replaces the whole definition. \
+             Regional resources that use it as a budget now reject their requests.",
+            after.name.template_name()
+        )
+    })
+}
+
 /// Warns if a definition limits spend, but has a setting that a budget must not have.
 pub fn ineligible_cap(view: &ResourceView) -> Option<String> {
     let (name, why) = (view.name.template_name(), view.spec.ineligible()?);
@@ -37,7 +49,11 @@ pub fn ineligible_cap(view: &ResourceView) -> Option<String> {
 }
 
 /// Warns about each missing or ineligible budget in the result of a put or patch.
-pub async fn unusable<T>(changed: &Routed<T>, view: fn(&T) -> &ResourceView) -> Vec<String> {
+pub async fn unusable<T>(
+    service: &Service,
+    changed: &Routed<T>,
+    view: fn(&T) -> &ResourceView,
+) -> Vec<String> {
     let Routed::Local(Decided { value, group, index, .. }) = changed else { return Vec::new() };
     let resource = view(value);
     // A follower may not have applied a budget that was created just before.
@@ -47,12 +63,16 @@ pub async fn unusable<T>(changed: &Routed<T>, view: fn(&T) -> &ResourceView) -> 
         return Vec::new();
     }
     let warning = |(entry, is_shadow)| {
-        let budgets = group.read_now(|state, now| candidates(state, entry, now));
+        let read = |group: &Group| group.read_now(|state, now| candidates(state, entry, now));
+        let (mut budgets, mut needs_copies) = (read(group), false);
+        if let Some(member) = service.node.member().filter(|_| budgets.is_empty()) {
+            (budgets, needs_copies) = (read(&member.global), true);
+        }
         let effect = if is_shadow { "are listed as over budget" } else { "are rejected" };
         let problem = if budgets.is_empty() {
             format!("has no resource or template in the placement {}", group.name())
         } else {
-            budgets.iter().find_map(|budget| ineligible(budget, resource))?
+            budgets.iter().find_map(|budget| ineligible(budget, resource, needs_copies))?
         };
         let name = resource.name.template_name();
         Some(format!("Budget \"{entry}\" of {name} {problem}. Requests that need it {effect}."))
@@ -74,9 +94,17 @@ fn candidates(state: &State, entry: &BudgetEntry, now: LogTime) -> Vec<ResourceV
     template.into_iter().chain(resources).filter(|view| view.name.as_str() != prefix).collect()
 }
 
-fn ineligible(budget: &ResourceView, resource: &ResourceView) -> Option<String> {
+fn ineligible(
+    budget: &ResourceView,
+    resource: &ResourceView,
+    needs_copies: bool,
+) -> Option<String> {
     let itself = (budget.name == resource.name).then_some(Ineligible::Itself);
-    let why = itself.or_else(|| budget.spec.ineligible_for(&resource.spec))?;
+    let why = if needs_copies && !budget.spec.regional_copies {
+        "it is global, and does not have regional_copies".to_owned()
+    } else {
+        itself.or_else(|| budget.spec.ineligible_for(&resource.spec))?.to_string()
+    };
     let kind = if budget.name.is_template() { "template" } else { "resource" };
     Some(format!("cannot use the {kind} {}, because {why}", budget.name.template_name()))
 }

@@ -23,6 +23,7 @@ use super::batch::{Decision, Submission};
 use super::error::ServiceError;
 use super::fast::Permit;
 use super::router::decided;
+use crate::node::Member;
 
 /// The time for which the disconnect of a fast grant waits for its settle. After that the lease
 /// runs to its deadline.
@@ -76,9 +77,10 @@ impl DisconnectGuard {
         Self { group: group.clone(), call: NO_CALL, can_retry: true, stage: Stage::Idle }
     }
 
-    /// Builds the command for an acquire by this request.
-    pub fn command(&self, acquire: &Acquire) -> Command {
-        Command::Call(Call { acquire: acquire.clone(), call: self.call })
+    /// Builds the command for an acquire by this request, with the views that its budgets need.
+    pub fn command(&self, member: &Member, acquire: &Acquire) -> Command {
+        let views = member.views_for(&self.group, acquire);
+        Command::Call(Call { acquire: acquire.clone(), call: self.call, views })
     }
 
     /// Takes responsibility for the lease that a decision has created, if any.

@@ -42,6 +42,7 @@ impl<A: ApiHandler> PeerHandler for Dispatcher<A> {
                     service.node.candidacy.appoint(global_term);
                     Ok(PeerAnswer::Appointed)
                 }
+                PeerCall::ReportAge => service.report_age().map(PeerAnswer::ReportAge),
                 PeerCall::Change(request) => {
                     service.change_members(request).await.map(PeerAnswer::Change)
                 }

@@ -24,7 +24,7 @@ use super::fast::await_holders;
 use super::relay::{REPLY_TIMEOUT, RelayError};
 use super::resources::exists_in;
 use super::router::{RequestKind, Router, not_relayed};
-use super::{Decided, RequestContext, Routed, Service, scoped};
+use super::{Decided, RequestContext, Routed, Service, copies, scoped};
 use crate::config::GLOBAL;
 use crate::node::Member;
 use crate::node::catalog::Home;
@@ -307,7 +307,8 @@ impl PutResourceFlow<'_> {
     async fn retained_here(&self, group: &Group) -> Result<Option<Routed<Put>>, ServiceError> {
         let command = PutClaimed { put: self.put.clone(), claim: 0, fencing_token: 0, scope: None };
         let applied =
-            scoped::submit(group, Command::PutClaimed(command), &self.context.caller).await?;
+            scoped::submit(self.member, group, Command::PutClaimed(command), &self.context.caller)
+                .await?;
         match applied.outcome {
             Ok(Reply::Put { created, resource }) => {
                 Ok(Some(here(group, Put { created, resource }, applied.index)))
@@ -324,6 +325,14 @@ impl PutResourceFlow<'_> {
         home: &Home,
         fresh: bool,
     ) -> Result<Round, ServiceError> {
+        if self.put.spec.regional_copies
+            && let Err(refusal) = copies::check_placement(group)
+        {
+            if fresh {
+                self.member.try_release_name(self.name()).await;
+            }
+            return Err(ServiceError::refused(self.name(), refusal));
+        }
         let claim = home.claim.as_ref();
         let command = PutClaimed {
             put: self.put.clone(),
@@ -333,7 +342,8 @@ impl PutResourceFlow<'_> {
         };
 
         let applied =
-            scoped::submit(group, Command::PutClaimed(command), &self.context.caller).await?;
+            scoped::submit(self.member, group, Command::PutClaimed(command), &self.context.caller)
+                .await?;
         match applied.outcome {
             Ok(Reply::Put { created, resource }) => {
                 if fresh && resource.effective_index != applied.index {

@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ratequeue_limiter::{
-    Action, Command, DeleteResource, Refusal, Reply, ResourceName, ResourceSpec, ResourceView,
+    Action, Command, DeleteResource, Patch, Refusal, Reply, ResourceName, ResourceSpec,
+    ResourceView,
 };
 use ratequeue_raft::{Applied, Group, SubmitError};
 
 use super::error::{Cause, ServiceError};
 use super::fast::await_holders;
 use super::router::{Handled, RequestKind, Router, decided};
-use super::{Caller, Decided, RequestContext, Routed, Service, scoped, templates};
-use crate::node::Node;
+use super::{Caller, Decided, RequestContext, Routed, Service, copies, scoped, templates};
+use crate::node::{Member, Node};
 
 /// Longest time that a delete waits for its name to be freed in the catalog.
 const FREE_NAME_WAIT: Duration = Duration::from_secs(1);
@@ -69,25 +70,36 @@ impl Service {
         context: &RequestContext,
     ) -> Result<Routed<Arc<ResourceView>>, ServiceError> {
         let router = Router::new(&self.node, context, RequestKind::Patch)?;
+        let member = self.node.joined_member()?;
         let change = async |group: Group| {
             templates::authorize(&group, resource, &context.caller, Action::Resources).await?;
             if let Some(wanted) = placement.filter(|wanted| *wanted != group.name()) {
                 return Err(placement_conflict(&group, resource, wanted).await);
             }
-            let changed = match (submit_change(&group, &command, &context.caller).await, &command) {
-                (Err(error), Command::PatchResource(patch)) if error.may_be_instance() => {
-                    // The local replica must have the template that the leader has.
-                    group.wait_applied(error.index.unwrap_or_default()).await?;
-                    match self.patch_instance(&group, patch, context).await {
-                        Some(patched) => patched,
-                        None if error.is_not_found() && !exists_in(&group, resource).await? => {
-                            Err(error)
+            if let Command::PatchResource(change) = &command
+                && change.patch.regional_copies == Patch::Set(true)
+                && let Err(refusal) = copies::check_placement(&group)
+                && is_defined_in(&group, resource)
+            {
+                return Err(ServiceError::refused(resource, refusal));
+            }
+            let changed =
+                match (submit_change(member, &group, &command, &context.caller).await, &command) {
+                    (Err(error), Command::PatchResource(patch)) if error.may_be_instance() => {
+                        // The local replica must have the template that the leader has.
+                        group.wait_applied(error.index.unwrap_or_default()).await?;
+                        match self.patch_instance(&group, patch, context).await {
+                            Some(patched) => patched,
+                            None if error.is_not_found()
+                                && !exists_in(&group, resource).await? =>
+                            {
+                                Err(error)
+                            }
+                            None => submit_change(member, &group, &command, &context.caller).await,
                         }
-                        None => submit_change(&group, &command, &context.caller).await,
                     }
-                }
-                (changed, _) => changed,
-            };
+                    (changed, _) => changed,
+                };
             let (view, index) = changed.map_err(|error| error.about(resource))?;
             await_holders(&group, resource, index).await;
             Ok((view, index))
@@ -133,12 +145,18 @@ impl Service {
     }
 }
 
+/// Returns false in a group that is only asked for the result of an earlier request.
+fn is_defined_in(group: &Group, name: &ResourceName) -> bool {
+    group.read(|state| state.has_resource(name) || state.template_of(name).is_some())
+}
+
 async fn submit_change(
+    member: &Member,
     group: &Group,
     command: &Command,
     caller: &Caller,
 ) -> Handled<Arc<ResourceView>> {
-    let applied = scoped::submit(group, command.clone(), caller).await?;
+    let applied = scoped::submit(member, group, command.clone(), caller).await?;
     let (Reply::Patched(view), index) = decided(applied)? else {
         return Err(ServiceError::unexpected_reply());
     };
@@ -173,7 +191,8 @@ async fn delete_at(
     caller: Caller,
 ) -> Result<Applied, SubmitError> {
     let resource = delete.resource.clone();
-    let applied = scoped::submit(&group, Command::DeleteResource(delete), &caller).await?;
+    let Some(member) = node.member() else { return Err(SubmitError::ShuttingDown) };
+    let applied = scoped::submit(member, &group, Command::DeleteResource(delete), &caller).await?;
     if matches!(applied.outcome, Ok(Reply::Deleted) | Err(Refusal::ResourceNotFound)) {
         let freeing = tokio::spawn(async move {
             if let Some(member) = node.member() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ratequeue_limiter::{LeaseId, LogTime, State};
+use ratequeue_limiter::{LeaseId, LogTime, ResourceName, State};
 
 use super::decision::{BudgetDecision, Decision};
 use super::limit::Check;
@@ -17,6 +17,9 @@ impl Verifier {
         is_checked: bool,
     ) {
         let (name, at) = (&decision.resource, LogTime(decision.time_us));
+        if matches!(effect, BudgetDecision::BudgetSynced { .. }) {
+            self.follow_copy(name, state);
+        }
         let Some(ledger) = self.resources.get_mut(name) else { return };
         match effect {
             BudgetDecision::BudgetCharged { id, units, over, .. } => {
@@ -24,7 +27,8 @@ impl Verifier {
                 for (limit, used) in self.accounts.calendar_usage(name, state) {
                     ledger.limits.entry(limit.to_string()).and_modify(|it| it.restart(used, at));
                 }
-                let is_checked = is_checked && !over && state.has_resource(name);
+                let exists = state.has_resource(name) || state.copy_of(name).is_some();
+                let is_checked = is_checked && !over && exists;
                 let broken = ledger.charge_budget(*id, units, decision, is_checked);
                 self.record_breaches(decision, Some(broken));
                 if is_checked {
@@ -39,8 +43,20 @@ impl Verifier {
                 ledger.lanes.change(&ledger.spec, at);
                 self.record_breaches(decision, Some(broken));
             }
+            BudgetDecision::BudgetSynced { used } => {
+                used.iter().for_each(|(limit, used)| ledger.set_usage(limit, Some(*used), at));
+            }
             BudgetDecision::OverBudget { .. } => {}
         }
+    }
+
+    /// Takes the limits and the pause of a regional copy, which no other event reports.
+    pub(super) fn follow_copy(&mut self, name: &ResourceName, state: &State) {
+        let Some((view, _)) = state.copy_of(name) else { return };
+        let ledger = self.resources.entry(name.clone());
+        let ledger = ledger.or_insert_with(|| Ledger::new(view.spec.clone()));
+        ledger.change(view.spec, state.now(), false, true);
+        ledger.pause(view.paused.map_or(Some(0), |pause| pause.remaining_ms), state.now());
     }
 }
 

@@ -226,6 +226,11 @@ pub enum BudgetDecision {
         /// True for a shadow budget.
         shadow: bool,
     },
+    /// A regional copy followed its global budget, or a global budget received a region's report.
+    BudgetSynced {
+        /// The usage afterwards, by limit.
+        used: BTreeMap<String, u64>,
+    },
 }
 
 /// A step in the life of a block, which the lease number of its first permit identifies.
@@ -406,6 +411,7 @@ impl BudgetDecision {
             BudgetEvent::Over { entry, is_shadow } => {
                 Self::OverBudget { entry: entry.to_string(), shadow: *is_shadow }
             }
+            BudgetEvent::Synced { used, .. } => Self::BudgetSynced { used: amounts(used) },
         }
     }
 }

@@ -5,7 +5,8 @@
 //! counted. The leases and blocks of that checkpoint are. An instance is recounted from the last
 //! change of its template on, and the ceilings and reserves of lanes from the last change of their
 //! resource. Setting the usage restarts the count of that limit and of the lanes. The pace of a
-//! window longer than a minute is not recounted.
+//! window longer than a minute is not recounted. Each group is verified alone, so a view of a global
+//! budget or a region's report counts as setting the usage.
 //!
 //! `accounts/` verifies budgets, prices, daily usage and early rejections.
 
@@ -130,6 +131,10 @@ impl Verifier {
             level: state.feature_level(),
             ..Self::default()
         };
+        for name in state.copies() {
+            verifier.accounts.resume(state, name, &[]);
+            verifier.follow_copy(name, state);
+        }
         let mut from: Bound<ResourceName> = Bound::Unbounded;
         loop {
             let page = state.resources(from.as_ref(), core_caps::WORK_PER_COMMAND_MAX);
@@ -161,11 +166,16 @@ impl Verifier {
         let mut changes: HashMap<&ResourceName, u32> = HashMap::new();
         self.ended_blocks.clear();
         self.accounts.begin(replayed, state);
-        for decision in &decisions {
+        for (decision, event) in decisions.iter().zip(&replayed.applied.events) {
             if decision.resource.is_template() {
                 self.template_changed = decision.index;
             }
-            if let DecisionKind::LimitsChanged { .. } = decision.kind {
+            let is_view = event.is_of_copy()
+                && matches!(
+                    decision.kind,
+                    DecisionKind::Budget(BudgetDecision::BudgetSynced { .. })
+                );
+            if is_view || matches!(decision.kind, DecisionKind::LimitsChanged { .. }) {
                 *changes.entry(&decision.resource).or_default() += 1;
             } else if let DecisionKind::Block(BlockDecision::BlockEnded { block, .. }) =
                 decision.kind
@@ -176,6 +186,10 @@ impl Verifier {
 
         let (events, no_leases) = (decisions.iter().zip(&replayed.applied.events), HashMap::new());
         for (decision, event) in events.filter(|(decision, _)| !decision.resource.is_template()) {
+            // A resource of the region has taken the name, and old bills still correct the copy.
+            if event.is_of_copy() && state.defines(event.resource.as_str()) {
+                continue;
+            }
             // The limits between two changes in one entry are unknown.
             let is_checked = changes.get(&decision.resource).is_none_or(|changes| *changes < 2);
             let is_checked = self.follow_template(decision, state) && is_checked;
@@ -244,6 +258,9 @@ impl Verifier {
     /// Moves the fixed windows of a resource to the current periods, or before those that are new.
     fn enter_periods(&mut self, name: &ResourceName, state: &State, leaves_new: bool) {
         let Some(ledger) = self.resources.get_mut(name) else { return };
+        if state.copy_of(name).is_some() {
+            return;
+        }
         for (name, limit) in &ledger.spec.limits {
             let period = limit.calendar().and_then(|calendar| state.periods().get(&calendar));
             if let (Some(period), Some(count)) = (period, ledger.limits.get_mut(name.as_str())) {

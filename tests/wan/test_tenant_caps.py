@@ -1,11 +1,22 @@
-"""The manual's recipe for tenant caps across regions. Run with -rP to see its latencies."""
+"""Exact tenant caps across regions, with global models. Run with -rP to see its latencies."""
 
 import json
 import statistics
 import sys
 
-import readme
-from deployment import ROOT, deployed
+from deployment import deployed
+
+RECIPE = """
+cat > caps.yaml <<'END'
+x-model: &model {placement: global, preset: openai, price: {input: 2.50, output: 10}, budgets: ["tenant:{lane}"]}
+templates:
+  tenants: {match: "tenant:*", spend: 100/month, placement: global}
+resources:
+  eu/gpt-4o: {<<: *model, rpm: 5000}
+  us/gpt-4o: {<<: *model, rpm: 10000}
+END
+ratequeue resource apply caps.yaml
+"""
 
 # Each request costs 2.50, so the cap of 100 pays for 40. Prints the duration of each grant.
 WORKER = """
@@ -24,9 +35,6 @@ with ratequeue.Client() as client:
 
 
 def test_a_cap_holds_across_regions_and_through_the_loss_of_one(tmp_path):
-    blocks = readme.blocks((ROOT / "docs/operating/deploy.md").read_text())
-    [recipe] = [block.text for block in blocks if "tenant:*" in block.text]
-
     with deployed(tmp_path, ["eu", "us", "ap"], round_trip_ms=75) as cluster:
 
         def grants(region, tenant, count):
@@ -35,7 +43,7 @@ def test_a_cap_holds_across_regions_and_through_the_loss_of_one(tmp_path):
 
         cluster.start_all()
         cluster.use_key(cluster.cli("cluster init --cluster cluster.toml"))
-        assert "warning" not in cluster.run("eu", "sh", "-ec", recipe)
+        assert "warning" not in cluster.run("eu", "sh", "-ec", RECIPE)
         assert "budgets" not in cluster.cli("doctor")
         cluster.cli("cluster transfer-leader --group global --to 1")
         for region in ("eu", "us"):

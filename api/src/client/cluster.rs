@@ -50,6 +50,12 @@ impl Client {
         self.call_with::<(), _>(share, SILENT_NODE, Method::GET, path, None).await
     }
 
+    /// Returns the age of each region's unconfirmed report to the global budgets.
+    pub async fn reports(&self) -> Result<cluster::ReportsView, ClientError> {
+        let (share, path) = (TimeShare::Half, "/v1/cluster/reports");
+        self.call_with::<(), _>(share, SILENT_NODE, Method::GET, path, None).await
+    }
+
     /// Streams a copy of one group's state, as frames with a 4-byte little-endian length prefix.
     pub async fn copy(&self, group: &str) -> Result<ByteStream, ClientError> {
         let url = self.nodes.first(None);

@@ -1,13 +1,20 @@
-//! Reading leases, statistics and daily usage.
+//! Requests about leases, statistics and daily usage.
 
+use std::time::Duration;
+
+use reqwest::Method;
 use serde::de::DeserializeOwned;
 
+use super::attempt::TimeShare;
 use super::resources::resource_path;
 use super::{Client, ClientError, param};
-use crate::daily::{DailyUsage, UsageFilter, UsageList};
+use crate::daily::{DailyUsage, UsageDeletion, UsageFilter, UsageList};
 use crate::lease::{Lease, LeaseState};
 use crate::path;
 use crate::resource::List;
+
+/// The time for which a node works on one request that deletes usage, with its last step.
+const DELETION_TIME: Duration = Duration::from_secs(3);
 
 impl Client {
     /// Returns per-second statistics of the last minute, as one node saw them, for the `limit`
@@ -53,6 +60,33 @@ impl Client {
             [("prefix", prefix), ("lane", lane), ("from", from), ("to", to), ("period", period)];
         let filters = filters.map(|(name, value)| param(name, value.as_deref())).concat();
         self.get(&format!("/v1/usage?limit={limit}{filters}{}", param("cursor", cursor))).await
+    }
+
+    /// Deletes the usage of a placement that passes a filter, or only counts it. Omitted dates
+    /// exclude no day, and `period` is ignored. Repeat the call with each `next_cursor`.
+    pub async fn delete_usage(
+        &self,
+        placement: &str,
+        filter: &UsageFilter,
+        dry_run: bool,
+        cursor: Option<&str>,
+    ) -> Result<UsageDeletion, ClientError> {
+        let UsageFilter { prefix, lane, from, to, period: _ } = filter;
+        let filters = [("prefix", prefix), ("lane", lane), ("from", from), ("to", to)];
+        let filters = filters.map(|(name, value)| param(name, value.as_deref())).concat();
+        let (placement, cursor) = (param("placement", Some(placement)), param("cursor", cursor));
+        let path = format!("/v1/usage?dry_run={dry_run}{placement}{filters}{cursor}");
+        self.call_with::<(), _>(TimeShare::Half, DELETION_TIME, Method::DELETE, &path, None).await
+    }
+
+    /// Returns the statistics of the last hour for one global resource, as one node saw them.
+    /// `T` is typically [`crate::detail::SeriesDetail`].
+    pub async fn global_hour_as<T: DeserializeOwned>(
+        &self,
+        resource: &str,
+    ) -> Result<T, ClientError> {
+        let resource = param("resource", Some(resource));
+        self.get(&format!("/v1/stats?range=1h&region=global{resource}")).await
     }
 
     /// Returns one page of a resource's leases: held leases first, then the queue. `state` filters

@@ -156,6 +156,8 @@ export interface Resource {
   prices?: Record<string, number>;
   /** Days for which daily usage is kept: 0 (default) to 400. */
   usage_days?: number;
+  /** Lets regional resources use this global budget, each through a copy in its region. */
+  regional_copies?: boolean;
 }
 
 export interface Template extends Resource {

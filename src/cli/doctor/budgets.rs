@@ -24,7 +24,8 @@ pub async fn unusable(polled: &[NodeReport], access: &Access) -> Vec<Finding> {
 async fn check(url: &str, access: &Access) -> Result<Vec<Finding>, String> {
     let client = access.client(url, REQUEST_TIMEOUT).map_err(|failed| failed.text)?;
     let definitions = Definitions::fetch(&client).await.map_err(|why| why.to_string())?;
-    let advice = "create or correct the budget, in the same placement as the resource";
+    let advice = "create or correct the budget: in the same placement as the resource, or global with \
+         regional_copies";
     let unusable = definitions.unusable(&client, |_| true).await.map_err(|why| why.to_string())?;
     Ok(unusable.into_iter().map(|text| Finding::warning("budgets", text, advice)).collect())
 }

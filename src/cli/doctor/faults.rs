@@ -12,8 +12,9 @@ use tokio::time::timeout;
 use super::distant::Grants;
 use super::findings::Finding;
 use crate::cli::cluster::NodeReport;
+use crate::node::copies::OVERDUE;
 use crate::telemetry::metrics::table::{
-    CHECKPOINT_READ_ERRORS, SETTLES_FAILING, USAGE_MONTHLY_ROWS, USAGE_ROWS,
+    CHECKPOINT_READ_ERRORS, REPORT_AGE, SETTLES_FAILING, USAGE_MONTHLY_ROWS, USAGE_ROWS,
 };
 
 /// Settles fail for a shorter time during an election.
@@ -56,12 +57,13 @@ pub(super) fn fault(id: u64, line: &str) -> Option<Finding> {
     let (metric, rest) = line.split_once("{group=\"")?;
     let (group, value) = rest.split_once("\"} ")?;
     if metric == USAGE_ROWS.name {
-        let advice = "lower usage_days, which applies to new rows. Monthly totals are not affected";
+        let advice = "lower usage_days, which applies to new rows, or free rows with `ratequeue usage \
+             delete`";
         return full_table(&format!("{group}: the daily"), value, USAGE_ROWS_MAX, advice);
     }
     if metric == USAGE_MONTHLY_ROWS.name {
-        let advice =
-            "use fewer lanes on resources with prices. A full table counts new rows as (other)";
+        let advice = "free rows with `ratequeue usage delete`, and use fewer lanes on resources with \
+             prices. A full table counts new rows as (other)";
         return full_table(&format!("{group}: the monthly"), value, MONTHLY_ROWS_MAX, advice);
     }
     let value: f64 = value.parse().ok()?;
@@ -70,6 +72,11 @@ pub(super) fn fault(id: u64, line: &str) -> Option<Finding> {
         let advice = "the node rewrites them; check its disk, unless it crashed during a \
              checkpoint. A restart clears this warning";
         Some(Finding::warning("checkpoints", text, advice))
+    } else if metric == REPORT_AGE.name && value > OVERDUE.as_secs_f64() {
+        let text = format!("{group}: its report to the global budgets is {value:.0} s old");
+        let advice = "restore its link to the global leader. Until then, it and the other regions \
+             each grant what they last knew to remain";
+        Some(Finding::warning("budgets", text, advice))
     } else if metric == SETTLES_FAILING.name && value >= SETTLES_FAILING_S {
         let text = format!("{group}: node {id} has failed to settle fast grants for {value:.0} s");
         let advice = "search its log for `cannot settle fast grants`, which has the cause";

@@ -263,6 +263,7 @@ fn without_newer_defaults(config: &ResourceConfig) -> ResourceConfig {
     config.feedback.adaptive.take_if(|adaptive| !*adaptive);
     config.queue.fail_fast.take_if(|fail_fast| !*fail_fast);
     config.usage_days.take_if(|days| *days == 0);
+    config.regional_copies.take_if(|has_copies| !*has_copies);
     for limit in config.limits.values_mut() {
         *limit = preset_burst::resolve(limit, config.feedback.adaptive == Some(true));
         limit.overdraft.take_if(|overdraft| !*overdraft);

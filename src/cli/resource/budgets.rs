@@ -3,7 +3,7 @@
 //! A node warns only about the definition that it has just written. This check reads all
 //! definitions, so it also sees a budget in another placement, or one that was changed later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ratequeue_api::caps::PAGE_ITEMS_MAX;
 use ratequeue_api::client::{Client, ClientError};
@@ -12,6 +12,7 @@ use ratequeue_limiter::{BudgetEntry, Ineligible, ResourceSpec};
 use serde_json::{Value, json};
 
 use crate::cli::template;
+use crate::config::GLOBAL;
 use crate::http::validate::{self, READ_ONLY};
 
 /// Maximum number of pages that are read from the resource list.
@@ -107,6 +108,19 @@ impl Definitions {
         self.0.extend(planned.0);
     }
 
+    /// Returns the prefixes to which a tenant's name may be appended: those of templates and budgets.
+    pub fn prefixes(&self) -> BTreeSet<&str> {
+        let entries = self.0.values().flat_map(|definition| definition.spec.budget_entries());
+        let of_templates = self.0.keys().filter_map(|key| key.strip_suffix('*'));
+        entries.filter_map(|(entry, _)| entry.prefix()).chain(of_templates).collect()
+    }
+
+    /// Returns the kind and the name of each definition that has settings for a lane.
+    pub fn with_lane<'a>(&'a self, lane: &'a str) -> impl Iterator<Item = &'a str> {
+        let found = self.0.values().filter(move |it| it.spec.lanes.contains_key(lane));
+        found.map(|definition| definition.label.as_str())
+    }
+
     /// Returns true if any definition names a budget.
     pub fn has_budgets(&self) -> bool {
         self.0.values().any(|definition| definition.spec.budget_entries().next().is_some())
@@ -154,8 +168,10 @@ impl Definitions {
             return Some(Obstacle { budget: None, text: "has no resource or template".to_owned() });
         }
         candidates.into_iter().find_map(|(key, budget)| {
-            let why = if budget.placement != owner.placement {
-                format!("its placement is {}, not {}", budget.placement, owner.placement)
+            let why = if budget.placement != owner.placement && !budget.spec.regional_copies {
+                let is_global = budget.placement == GLOBAL;
+                let lacks = if is_global { ", and it does not have regional_copies" } else { "" };
+                format!("its placement is {}, not {}{lacks}", budget.placement, owner.placement)
             } else if budget.label == owner.label {
                 Ineligible::Itself.to_string()
             } else {

@@ -108,6 +108,9 @@ pub struct Definition {
     /// Region that serves the resource, or `global` [default: the region of the node]
     #[arg(long, value_name = "REGION")]
     placement: Option<String>,
+    /// Let the resources of every region use this global budget, each through a copy in its region
+    #[arg(long)]
+    regional_copies: bool,
     /// How leases are granted [default: committed]
     #[arg(long, value_enum, value_name = "MODE")]
     grants: Option<GrantMode>,
@@ -318,6 +321,7 @@ impl Definition {
         config.grants = self.grants.map(Grants::from);
         config.queue.max_wait_ms = self.max_wait.map(duration::ms).or(config.queue.max_wait_ms);
         config.queue.fail_fast = self.fail_fast.then_some(true);
+        config.regional_copies = self.regional_copies.then_some(true);
         config.budgets.clone_from(&self.budget);
         config.shadow_budgets.clone_from(&self.shadow_budget);
         config.usage_days = self.usage_days.or(config.usage_days).filter(|days| *days > 0);

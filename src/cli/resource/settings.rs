@@ -20,7 +20,7 @@ use crate::http::money::is_money;
 /// Top-level fields of a resource. Any other first part of a key is the name of a limit.
 const SECTIONS: [&str; 6] = ["limits", "queue", "lease", "feedback", "lanes", "placement"];
 /// Top-level fields that are set as a whole. `grants.FIELD` refers to a limit.
-const WHOLE: [&str; 3] = ["grants", "usage_days", "prices"];
+const WHOLE: [&str; 4] = ["grants", "usage_days", "prices", "regional_copies"];
 /// Top-level lists, whose items are separated by commas.
 const LISTS: [&str; 2] = ["budgets", "shadow_budgets"];
 /// Keys of a file that are written differently here.
@@ -40,9 +40,10 @@ pub struct Settings {
     /// limits.LIMIT.FIELD if a limit has one of those names. Fields that end in _ms also accept
     /// durations such as 5m. The value `null` restores a default, or removes a limit or a lane.
     ///
-    /// KEY may also be usage_days, prices.KEY, budgets or shadow_budgets. The last two take the whole
-    /// list, separated by commas. Money is in millionths here, unlike in --price and --spend.
-    #[arg(required_unless_present_any = ["grants", "price", "spend", "budget", "shadow_budget"], value_parser = parse_setting, value_name = "KEY=VALUE")]
+    /// KEY may also be usage_days, regional_copies, prices.KEY, budgets or shadow_budgets. The last two
+    /// take the whole list, separated by commas. Money is in millionths here, unlike in --price and
+    /// --spend.
+    #[arg(required_unless_present_any = ["grants", "price", "spend", "budget", "shadow_budget", "regional_copies"], value_parser = parse_setting, value_name = "KEY=VALUE")]
     settings: Vec<Setting>,
     /// How leases are granted; the same as grants=MODE
     #[arg(long, value_enum, value_name = "MODE")]
@@ -61,6 +62,9 @@ pub struct Settings {
     /// Like --budget, but never rejects a request; replaces the list of shadow budgets (repeatable)
     #[arg(long, value_parser = parse_budget, value_name = "NAME")]
     shadow_budget: Vec<String>,
+    /// Let the resources of every region use this global budget; the same as regional_copies=true
+    #[arg(long)]
+    regional_copies: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -164,6 +168,7 @@ impl Settings {
     pub fn update(&self) -> Result<ResourceUpdate, Failed> {
         let mut patch = Map::new();
         patch.extend(self.grants.map(|mode| ("grants".to_owned(), json!(Grants::from(mode)))));
+        patch.extend(self.regional_copies.then(|| ("regional_copies".to_owned(), json!(true))));
         for (field, names) in [("budgets", &self.budget), ("shadow_budgets", &self.shadow_budget)] {
             patch.extend((!names.is_empty()).then(|| (field.to_owned(), json!(names))));
         }
@@ -274,7 +279,7 @@ fn prefer_limits(update: &mut ResourceUpdate, resource: &ResourceDetail) {
             }
         )*};
     }
-    redirect!(prices, budgets, shadow_budgets, usage_days);
+    redirect!(prices, budgets, shadow_budgets, usage_days, regional_copies);
 }
 
 /// Rejects misspelled names, and fills in the fields that follow from the changes.

@@ -8,7 +8,7 @@ use ratequeue_api::client::ClientError;
 use ratequeue_api::usage::{self, LaneLimit, LaneLimits};
 use ratequeue_input::{money, number};
 
-use super::{pace, spend};
+use super::{pace, spend, worldwide};
 use crate::cli::completions::resource_names;
 use crate::cli::names::{lane_or_text, resource_name, resource_or_text, text_of};
 use crate::cli::output::{cell, json, notes, print, table, warn};
@@ -23,7 +23,8 @@ Examples:
 /// Show the used and remaining quota of a resource or a lane
 ///
 /// Also works for a lane, or an instance of a template, that is not in use. In a token bucket that
-/// is not adaptive, a lane's USED is what has not refilled yet.
+/// is not adaptive, a lane's USED is what has not refilled yet. A budget with regional copies also
+/// shows its rejections in all regions, and each region whose report is overdue.
 #[derive(Debug, Args)]
 pub struct Usage {
     /// Resource name
@@ -81,7 +82,13 @@ fn parse_used(text: &str) -> Result<(String, u64), String> {
 impl Usage {
     pub async fn run(self) -> Result<Exit, Failed> {
         let (client, lane) = (self.target.server.client()?, self.lane.as_deref());
-        self.target.print(lane, client.usage(&self.name, lane).await)
+        let result = client.usage(&self.name, lane).await;
+        let is_worldwide = result.as_ref().is_ok_and(|usage| usage.regional_copies);
+        let exit = self.target.print(lane, result)?;
+        if is_worldwide && !self.target.json {
+            print(&worldwide::describe(&client, &self.name).await);
+        }
+        Ok(exit)
     }
 }
 
@@ -135,7 +142,8 @@ impl Target {
     }
 }
 
-fn limits(usage: &usage::Usage) -> String {
+/// Formats one row for each limit.
+pub fn limits(usage: &usage::Usage) -> String {
     let rows = usage.limits.iter().map(|(name, limit)| {
         vec![
             name.clone(),

@@ -80,6 +80,7 @@ pub fn accounting(resource: &ResourceDetail) -> Vec<(&'static str, String)> {
         fields.push(("prices", format!("{} per million", prices.join(","))));
     }
     fields.extend((*usage_days > 0).then(|| ("usage days", usage_days.to_string())));
+    fields.extend(resource.regional_copies.then(|| ("copies", "in every region".to_owned())));
     fields
 }
 

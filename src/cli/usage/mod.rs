@@ -1,20 +1,23 @@
 //! `ratequeue usage`.
 
+mod delete;
 mod report;
 
 use std::collections::BTreeSet;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use ratequeue_api::ErrorCode;
 use ratequeue_api::caps::PAGE_ITEMS_MAX;
-use ratequeue_api::client::ClientError;
+use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::daily::UsageFilter;
 
 use self::report::{Column, Report};
 use super::names::{lane_or_text, prefix_of};
 use super::output::print;
-use super::resource::incomplete;
-use super::{Server, failed};
+use super::resource::usage::limits;
+use super::resource::{incomplete, worldwide};
+use super::{Server, failed, template};
+use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 
 const EXAMPLES: &str = "\
@@ -32,10 +35,13 @@ Examples:
 /// of SPEND. Dates that may lack usage get a warning. If a region is unreachable, the rest is printed
 /// and the command fails.
 ///
-/// `resource usage` shows what remains of a limit or a budget.
+/// `resource usage` shows what remains of a limit or a budget. With --lane, this command also shows
+/// that for the lane's budgets with regional copies.
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 pub struct Usage {
+    #[command(subcommand)]
+    command: Option<Command>,
     /// Show only resources whose names start with this text
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
@@ -62,8 +68,16 @@ pub struct Usage {
     server: Server,
 }
 
+#[derive(Debug, Subcommand)]
+enum Command {
+    Delete(delete::Delete),
+}
+
 impl Usage {
     pub async fn run(self) -> Result<Exit, Failed> {
+        if let Some(Command::Delete(delete)) = self.command {
+            return delete.run().await;
+        }
         let client = self.server.client()?;
         let mut filter = UsageFilter::default();
         filter.prefix = self.prefix.as_deref().and_then(prefix_of);
@@ -100,9 +114,30 @@ impl Usage {
                     "ratequeue: no usage found. Resources record days only with usage_days, as in `ratequeue resource set NAME usage_days=35`. A budget has no rows of its own: for a tenant, use --lane"
                 );
             }
+            if let Some(lane) = filter.lane.filter(|_| !unreachable.contains(GLOBAL)) {
+                print(&worldwide_budgets(&client, &lane).await);
+            }
         }
         incomplete(unreachable).map_or(Ok(Exit::Done), Err)
     }
+}
+
+/// Describes the budgets with regional copies that templates have for a lane, if the key may read
+/// them.
+async fn worldwide_budgets(client: &Client, lane: &str) -> String {
+    let (templates, _) = template::all(client).await.unwrap_or_default();
+    let shared = templates.iter().filter(|template| template.regional_copies);
+    let mut text = String::new();
+    for name in shared.map(|template| template.pattern.replace('*', lane)) {
+        let Ok(usage) = client.usage(&name, None).await else { continue };
+        // A template may be meant for other names than those of lanes.
+        let exists = matches!(client.resource_as::<serde_json::Value>(&name).await, Ok(Some(_)));
+        if usage.regional_copies && exists {
+            text += &format!("\nbudget {name}, in all regions:\n{}", limits(&usage));
+            text += &worldwide::describe(client, &name).await;
+        }
+    }
+    text
 }
 
 /// Returns true if the server is older than 0.4.0, and has only daily rows.

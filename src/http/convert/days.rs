@@ -23,6 +23,19 @@ pub fn format(day: i32) -> String {
 /// Returns the first and the last day of a query. An omitted bound is that of the current month, or
 /// of the other bound's month if the range would then be empty.
 pub fn range(from: Option<&str>, to: Option<&str>, today: Date) -> Result<(i32, i32), Failure> {
+    let (from, to) = bounds(from, to)?;
+    let (first, _) = month_of(to.map_or(today, |to| to.min(today)));
+    let (_, last) = month_of(from.map_or(today, |from| from.max(today)));
+    Ok((from.map_or(first, day_of), to.map_or(last, day_of)))
+}
+
+/// Like [`range`], where an omitted bound excludes no day.
+pub fn open_range(from: Option<&str>, to: Option<&str>) -> Result<(i32, i32), Failure> {
+    let (from, to) = bounds(from, to)?;
+    Ok((day_of(from.unwrap_or(Date::MIN)), day_of(to.unwrap_or(Date::MAX))))
+}
+
+fn bounds(from: Option<&str>, to: Option<&str>) -> Result<(Option<Date>, Option<Date>), Failure> {
     let date = |field: &str, text: Option<&str>| {
         let bad = || Failure::bad_request(format!("{field} must be a valid date, as YYYY-MM-DD."));
         text.map(|text| parse(text).ok_or_else(bad)).transpose()
@@ -31,9 +44,7 @@ pub fn range(from: Option<&str>, to: Option<&str>, today: Date) -> Result<(i32, 
     if let Some((from, to)) = from.zip(to).filter(|(from, to)| from > to) {
         return Err(Failure::bad_request(format!("from ({from}) must not be after to ({to}).")));
     }
-    let (first, _) = month_of(to.map_or(today, |to| to.min(today)));
-    let (_, last) = month_of(from.map_or(today, |from| from.max(today)));
-    Ok((from.map_or(first, day_of), to.map_or(last, day_of)))
+    Ok((from, to))
 }
 
 fn day_of(date: Date) -> i32 {

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use ratequeue_api::cluster::{
     AdoptAnswer, AdoptRequest, ChangeAnswer, ChangeRequest, ClusterView, DrainAnswer, DrainRequest,
-    FormAnswer, LinksView, NodesView, TransferLeaderAnswer, TransferLeaderRequest,
+    FormAnswer, LinksView, NodesView, ReportsView, TransferLeaderAnswer, TransferLeaderRequest,
 };
 
 use crate::backup::framed;
@@ -43,6 +43,18 @@ pub async fn nodes(State(service): State<Service>) -> Response {
 )]
 pub async fn links(State(service): State<Service>) -> Response {
     json_response(&service.links().await)
+}
+
+/// List the regions' reports to the global budgets
+///
+/// The usage of a budget with `regional_copies` lacks the recent spend of a region whose report is
+/// overdue.
+#[utoipa::path(
+    get, path = "/v1/cluster/reports", tag = "monitoring",
+    responses((status = 200, description = "One item for each region", body = ReportsView))
+)]
+pub async fn reports(State(service): State<Service>) -> Result<Response, Failure> {
+    Ok(json_response(&service.reports().await?))
 }
 
 /// Copy the state of a group

@@ -5,6 +5,7 @@ pub mod batch;
 pub mod cluster;
 pub mod daily;
 pub mod dashboard;
+pub mod delete_usage;
 pub mod events;
 pub mod keys;
 pub mod leases;

@@ -108,7 +108,7 @@ pub async fn put_with(
     let change =
         |condition| service.put(PutResource { condition, ..put.clone() }, placement, &context);
     let routed = first_match(precondition, change).await?;
-    let unusable = budget_warnings::unusable(&routed, |put| &put.resource).await;
+    let unusable = budget_warnings::unusable(service, &routed, |put| &put.resource).await;
     Ok(respond_in(routed, |put, group| {
         let without_cost = body.limits.iter().filter(|(_, limit)| limit.cost.is_none());
         let spec = &put.resource.spec;
@@ -117,6 +117,7 @@ pub async fn put_with(
         warnings.extend(warnings::lost_window_bounds(before.as_deref(), spec));
         warnings.extend(warnings::lost_lane_settings(before.as_deref(), spec));
         warnings.extend(budget_warnings::dropped(before.as_deref(), &put.resource));
+        warnings.extend(budget_warnings::dropped_copies(before.as_deref(), &put.resource));
         warnings.extend(warnings::dropped_settings(before.as_deref(), &put.resource));
         warnings.extend(budget_warnings::ineligible_cap(&put.resource));
         warnings.extend(unusable);
@@ -179,7 +180,7 @@ pub async fn patch_with(
         service.change(&patch.resource, command, placement, &context)
     };
     let routed = first_match(precondition, change).await?;
-    let unusable = budget_warnings::unusable(&routed, |view| view).await;
+    let unusable = budget_warnings::unusable(service, &routed, |view| view).await;
     Ok(respond_in(routed, |view, group| {
         // A patch that sets `kind` defines the limit; one that sets only a quota does not.
         let without_cost = body.limits.iter().filter_map(|(name, limit)| {

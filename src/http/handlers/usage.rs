@@ -78,6 +78,7 @@ fn usage_response(name: &ResourceName, report: &UsageReport) -> Response {
     let mut usage = Usage::default();
     usage.limits = wire_limits(name, &report.limits, &report.spec);
     usage.resets_in_ms = resets_in_ms(&report.limits);
+    usage.regional_copies = report.spec.regional_copies;
     usage.lane = report.lane.as_ref().map(convert::lanes::limits);
     json_response(&usage)
 }

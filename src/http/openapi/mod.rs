@@ -11,8 +11,8 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::handlers::{
-    acquire, batch, cluster, daily, dashboard, events, keys, leases, resources, stats, templates,
-    usage,
+    acquire, batch, cluster, daily, dashboard, delete_usage, events, keys, leases, resources,
+    stats, templates, usage,
 };
 use crate::service::Service;
 
@@ -52,7 +52,7 @@ pub fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(leases::list))
         .routes(routes!(stats::stats))
         .routes(routes!(stats::series))
-        .routes(routes!(daily::list))
+        .routes(routes!(daily::list, delete_usage::delete))
         .routes(routes!(events::events))
         .routes(routes!(leases::get))
         .routes(routes!(leases::release))
@@ -62,6 +62,7 @@ pub fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(cluster::view))
         .routes(routes!(cluster::nodes))
         .routes(routes!(cluster::links))
+        .routes(routes!(cluster::reports))
         .routes(routes!(cluster::copy))
         .routes(routes!(cluster::form))
         .routes(routes!(cluster::adopt))

@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use super::AcquireItem;
 use super::pending::{CATCH_UP, PendingItem, PendingLease, SEND_DELAY_MAX};
+use crate::service::copies::{missing_copy, why_missing};
 use crate::service::disconnect::DisconnectGuard;
 use crate::service::error::{Cause, ServiceError};
 use crate::service::relay::RemoteLeaseGuard;
@@ -67,10 +68,10 @@ impl Service {
             }
         }
         let router = Router::new(&self.node, &item.context, RequestKind::Acquire)?;
-        let started = Mutex::new(started);
+        let (member, started) = (self.node.joined_member()?, Mutex::new(started));
         let handle = async |group: Group| {
             let started = started.lock().take_if(|guard| guard.group.name() == group.name());
-            let mut guard = started.unwrap_or_else(|| item.submission(&group));
+            let mut guard = started.unwrap_or_else(|| item.submission(member, &group));
             let result = self.await_lease(item, &mut guard).await;
             self.hold_result(item, guard, result).await
         };
@@ -83,7 +84,7 @@ impl Service {
         item: &AcquireItem,
         guard: &mut DisconnectGuard,
     ) -> Result<(LeaseView, u64), ServiceError> {
-        let applied = match guard.decision().await {
+        let mut applied = match guard.decision().await {
             // Clients treat a 503 as an outage, which could switch the limit off for this tenant.
             Err(SubmitError::FeatureNotEnabled { .. })
                 if item.acquire.level_of_names() > LEVEL_FIRST =>
@@ -92,6 +93,17 @@ impl Service {
             }
             decision => decision?,
         };
+        // This node may have learned of the budget only after it built the command.
+        let (member, group) = (self.node.joined_member()?, guard.group.clone());
+        if missing_copy(member, &group, &applied).is_some() {
+            group.wait_applied(applied.index).await?;
+            *guard = item.submission(member, &group);
+            applied = guard.decision().await?;
+            if let Some(budget) = missing_copy(member, &group, &applied) {
+                group.wait_applied(applied.index).await?;
+                why_missing(member, &budget).map_or(Ok(()), Err)?;
+            }
+        }
         let index = applied.index;
         let (Reply::Acquired(view), _) = decided(applied)? else {
             return Err(ServiceError::unexpected_reply());

@@ -69,7 +69,7 @@ impl Service {
         // Step 3 is boxed to keep the future of an immediate grant small.
         let mut pending = match self.try_fast(item) {
             Start::Fast(pending) => pending,
-            Start::Local(group) => match item.submit(group).await {
+            Start::Local(member, group) => match item.submit(member, group).await {
                 Submitted::Granted(pending) => pending,
                 Submitted::Unfinished(guard) => Box::pin(self.await_grant(item, guard)).await,
             },
@@ -86,8 +86,8 @@ impl Service {
         for (at, item) in items.iter().enumerate() {
             results.push(match self.try_fast(item) {
                 Start::Fast(pending) => Some(pending),
-                Start::Local(group) => {
-                    item.add_to(&mut batcher, group, at);
+                Start::Local(member, group) => {
+                    item.add_to(&mut batcher, member, group, at);
                     None
                 }
                 Start::Unrouted => {

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::AcquireItem;
 use super::pending::{PendingItem, age};
+use crate::node::Member;
 use crate::node::holders::Holders;
 use crate::service::Service;
 use crate::service::batch::{Batcher, Decision, Submission};
@@ -21,7 +22,7 @@ pub enum Start<'a> {
     /// The item was granted from a block.
     Fast(PendingItem),
     /// A local group has its resource.
-    Local(&'a Group),
+    Local(&'a Member, &'a Group),
     /// The item needs the router.
     Unrouted,
 }
@@ -65,10 +66,11 @@ impl Service {
                 Start::Fast(PendingItem::granted(guard, view, as_of))
             }
             Some((_, Err(Miss::Unsettled))) => Start::Unrouted,
-            Some((group, Err(_))) if acquire.alternatives.is_empty() => Start::Local(group),
+            Some((group, Err(_))) if acquire.alternatives.is_empty() => Start::Local(member, group),
             Some(_) | None => {
                 let placement = placement_of(member, acquire).ok().flatten();
-                placement.and_then(|at| member.group_of(&at)).map_or(Start::Unrouted, Start::Local)
+                let group = placement.and_then(|at| member.group_of(&at));
+                group.map_or(Start::Unrouted, |group| Start::Local(member, group))
             }
         }
     }
@@ -76,23 +78,29 @@ impl Service {
 
 impl AcquireItem {
     /// Submits the item's command on its own, and waits for the decision.
-    pub(super) async fn submit(&self, group: &Group) -> Submitted {
-        let mut guard = self.submission(group);
+    pub(super) async fn submit(&self, member: &Member, group: &Group) -> Submitted {
+        let mut guard = self.submission(member, group);
         let decision = guard.decision().await;
         Submitted::new(guard, decision, self.with_limits, Instant::now())
     }
 
     /// Returns a guard that submits the item's command when it is asked for the decision.
-    pub(super) fn submission(&self, group: &Group) -> DisconnectGuard {
+    pub(super) fn submission(&self, member: &Member, group: &Group) -> DisconnectGuard {
         let guard = DisconnectGuard::new(group, self.context.can_retry);
-        let submission = Submission::new(group, guard.command(&self.acquire));
+        let submission = Submission::new(group, guard.command(member, &self.acquire));
         guard.track(submission)
     }
 
     /// Adds the item's command to a batch, in which it has the position `at`.
-    pub(super) fn add_to(&self, batcher: &mut Batcher<InFlight>, group: &Group, at: usize) {
+    pub(super) fn add_to(
+        &self,
+        batcher: &mut Batcher<InFlight>,
+        member: &Member,
+        group: &Group,
+        at: usize,
+    ) {
         let guard = DisconnectGuard::new(group, self.context.can_retry);
-        let command = guard.command(&self.acquire);
+        let command = guard.command(member, &self.acquire);
         batcher.push(group, command, InFlight { at, with_limits: self.with_limits, guard });
     }
 }

@@ -72,6 +72,10 @@ fn expose_state(out: &mut Exposition, of: &[&str], group: &Group) {
     out.count(&table::USAGE_ROWS, of, rows);
     out.count(&table::USAGE_MONTHLY_ROWS, of, group.read(|state| state.monthly_rows() as u64));
     out.count(&table::USAGE_OVERFLOW, of, overflow);
+    let (copies, age_us) =
+        group.read_now(|state, now| (state.copies().len(), state.report_age_us(now)));
+    out.count(&table::BUDGET_COPIES, of, copies as u64);
+    out.set(&table::REPORT_AGE, of, Duration::from_micros(age_us).as_secs_f64());
 }
 
 /// Adds the reachability of the other regions.

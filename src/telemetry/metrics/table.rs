@@ -149,13 +149,17 @@ table! {
     LEASES_LIVE: Gauge "ratequeue_leases_live", "leases", ["group"],
         "Waiting and held leases. Leader only.";
     FORGOTTEN_EARLY: Counter "ratequeue_forgotten_early_total", "records", ["group"],
-        "Ended leases and changes that were evicted before their 60 s retention ended. Leader only.";
+        "Ended leases and changes that were evicted before their retention ended: 60 s, or ten minutes for a late report. Leader only.";
     USAGE_ROWS: Gauge "ratequeue_usage_rows", "rows", ["group"],
         "Rows of daily usage. From 1,000,000 on, usage without a row overflows. Leader only.";
     USAGE_MONTHLY_ROWS: Gauge "ratequeue_usage_monthly_rows", "rows", ["group"],
         "Rows of monthly usage. From 1,500,000 on, usage without a row overflows. Leader only.";
     USAGE_OVERFLOW: Counter "ratequeue_usage_overflow_total", "leases", ["group"],
         "Leases whose daily usage went to the row (other), since the group was created. Leader only.";
+    BUDGET_COPIES: Gauge "ratequeue_budget_copies", "budgets", ["group"],
+        "Copies of global budgets that the region keeps. Leader only.";
+    REPORT_AGE: Gauge "ratequeue_budget_report_age_seconds", "seconds", ["group"],
+        "Age of the region's unconfirmed report to the global budgets, or 0. Leader only.";
     DEFECTS: Counter "ratequeue_defects_total", "defects", ["group"],
         "Invariant violations that this node detected in the state. Always a bug in RateQueue.";
     EVENTS_MISSED: Counter "ratequeue_events_missed_total", "gaps", [],

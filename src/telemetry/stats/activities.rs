@@ -126,7 +126,7 @@ impl Activities {
     /// resources has each lease once. They show in the usage of its limits.
     pub(super) fn count_budget(&mut self, name: &ResourceName, event: &BudgetEvent) {
         match event {
-            BudgetEvent::Charged { .. } => {}
+            BudgetEvent::Charged { .. } | BudgetEvent::Synced { .. } => {}
             BudgetEvent::Corrected { corrections, .. } => self.correct(name, corrections),
             BudgetEvent::Over { entry, is_shadow } => {
                 let activity = self.by_resource.get_mut(name);

@@ -238,7 +238,8 @@ impl Stats {
                 activities.count(budget, second, is_counted, add);
                 activities.busy(budget, second);
             }
-            for event in events.iter().filter(|event| !event.resource.is_template()) {
+            let is_listed = |event: &&Event| !event.resource.is_template() && !event.is_of_copy();
+            for event in events.iter().filter(is_listed) {
                 self.count(activities, event, second, is_counted);
                 activities.count_buckets(&event.resource, &event.buckets, at_ms);
                 let named =

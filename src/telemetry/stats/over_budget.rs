@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    BudgetEntry, Event, EventKind, LeaseState, NamePattern, ResourceName, caps,
+    BudgetEntry, BudgetEvent, Event, EventKind, NamePattern, ResourceName, caps,
 };
 use ratequeue_raft::Group;
 
@@ -18,11 +18,16 @@ pub(super) struct Rejecting {
     pub requests: u64,
 }
 
-/// Returns the existing budgets that rejected a request, on its arrival or in the queue.
+/// Returns the existing budgets that rejected a request, on its arrival or in the queue. The
+/// rejections by a regional copy count in the global group, when they are reported.
 pub(super) fn rejecting(group: &Group, events: &[Event]) -> Vec<Rejecting> {
     let mut by_name = BTreeMap::<&str, u64>::new();
-    for name in events.iter().filter_map(|event| budget_at_fault(&event.kind)) {
-        *by_name.entry(name).or_default() += 1;
+    for Event { resource, kind, .. } in events {
+        if let EventKind::Budget(BudgetEvent::Synced { rejected: rejected @ 1.., .. }) = kind {
+            *by_name.entry(resource.as_str()).or_default() += rejected;
+        } else if let Some(name) = kind.rejecting_budget() {
+            *by_name.entry(name).or_default() += 1;
+        }
     }
     let existing = by_name.into_iter().filter_map(|(name, requests)| {
         let budget = ResourceName::new(name).ok()?;
@@ -33,14 +38,6 @@ pub(super) fn rejecting(group: &Group, events: &[Event]) -> Vec<Rejecting> {
         })
     });
     existing.collect()
-}
-
-fn budget_at_fault(kind: &EventKind) -> Option<&str> {
-    if let EventKind::Refused { budget, .. } = kind {
-        return budget.as_deref();
-    }
-    let EventKind::Ended { state: LeaseState::Rejected, details, .. } = kind else { return None };
-    details.as_ref()?.budget.as_deref()
 }
 
 /// The counts of one list of budgets.

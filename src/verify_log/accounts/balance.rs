@@ -34,6 +34,7 @@ pub struct Balance {
     /// False if it certainly has no waiter or deferred lease.
     pub may_have_waiters: bool,
     is_budget: bool,
+    is_copy: bool,
 }
 
 /// The balance of one rate limit.
@@ -57,7 +58,10 @@ impl Balances {
                     || balance.version != entry.version(name)
                     || (entry.reports_period && calendars.next().is_some())
             });
-            slot.as_mut()?.limits.values_mut().for_each(|limit| limit.enter_period(entry));
+            let balance = slot.as_mut()?;
+            // A copy's periods end with a view, which is a change.
+            let limits = balance.limits.values_mut().filter(|_| !balance.is_copy);
+            limits.for_each(|limit| limit.enter_period(entry));
         }
         slot.as_mut()
     }
@@ -72,7 +76,7 @@ impl Balances {
 
     /// Starts a balance from the limiter's usage after the entry.
     pub fn restart(&mut self, entry: Entry<'_>, name: ResourceName) {
-        if entry.state.has_resource(&name) {
+        if entry.exists(&name) {
             self.all.insert(name.clone(), Balance::new(entry, &name, false));
         } else {
             self.all.remove(&name);
@@ -87,7 +91,7 @@ impl Balances {
                 if !balance.is_budget && !balance.may_have_waiters {
                     continue;
                 }
-                let usage = entry.state.usage(&name, entry.state.now()).unwrap_or_default();
+                let usage = entry.usage(&name).unwrap_or_default();
                 balance.may_have_waiters = has_waiters(&usage);
                 let Some(detail) = balance.difference(&usage, entry.state.now()) else { continue };
                 found.push((name.clone(), detail));
@@ -107,8 +111,7 @@ impl Balance {
         if spec.feedback.adaptive || !(spec.fail_fast || can_be_budget(&spec)) {
             return None;
         }
-        let usage =
-            if is_unused { ResourceUsage::default() } else { entry.state.usage(name, now)? };
+        let usage = if is_unused { ResourceUsage::default() } else { entry.usage(name)? };
         let is_lowered = |limit: &LimitUsage| limit.debited > 0 || limit.pace.is_some();
         if usage.blocks > 0 || usage.limits.iter().any(is_lowered) {
             return None;
@@ -125,6 +128,7 @@ impl Balance {
             paused_until: now.after_ms(pause_ms),
             may_have_waiters: has_waiters(&usage),
             is_budget: false,
+            is_copy: !entry.state.defines(name.as_str()),
         })
     }
 
@@ -171,6 +175,7 @@ impl Balance {
             | EventKind::Recharged { .. }
             | EventKind::Block(_)
             | EventKind::Paced { .. }
+            | EventKind::Budget(BudgetEvent::Synced { .. })
             | EventKind::UsageSet { .. } => return None,
         }
         Some(())

@@ -52,7 +52,7 @@ impl Bill {
             version: entry.version(resource),
             index: entry.index,
             granted: entry.state.now(),
-            usage: terms.map(|(load, spec)| Usage::new(load, spec.prices.clone())),
+            usage: terms.map(|(load, spec)| Usage::new(load, entry.prices(spec))),
             charges: Vec::new(),
             end: None,
             is_released_late: false,
@@ -74,7 +74,7 @@ impl Bill {
         }
         let is_charged = |name: &ResourceName| self.charges.iter().any(|it| it.budget == *name);
         let is_usable = |name: &ResourceName| {
-            entry.state.has_resource(name)
+            entry.exists(name)
                 && entry.spec(name).is_some_and(|budget| request.is_eligible(name, &budget))
         };
         let shadows = request.spec.shadow_budgets.iter();
@@ -82,6 +82,11 @@ impl Bill {
         let mut due = request.spec.budgets.iter().chain(shadows);
         let missed = due.find(|it| !request.budget(it).is_some_and(|name| is_charged(&name)))?;
         Some(format!("was not charged to its budget {missed}"))
+    }
+
+    /// Stops expecting a late report to correct a row, because that may have been deleted.
+    pub fn forget_day(&mut self) {
+        self.end.iter_mut().for_each(|end| end.day = None);
     }
 
     /// Returns true if the lease has neither budgets nor prices.

@@ -73,6 +73,10 @@ impl Books {
             self.bills.values_mut().for_each(Bill::forget_usage);
             self.daily.restart_if(true);
         }
+        if replayed.commands.iter().any(|command| matches!(command, Command::DeleteUsage(_))) {
+            self.bills.values_mut().for_each(Bill::forget_day);
+            self.daily.restart_if(true);
+        }
         self.apply_reports(entry, replayed);
         for lease in std::mem::take(&mut self.touched) {
             self.check_bill(entry, lease);

@@ -4,15 +4,17 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use ratequeue_limiter::{
-    CurrentPeriod, Event, EventKind, LEVEL_ENDINGS, LimitSpec, ResourceName, ResourceSpec,
-    ResourceView, State,
+    BudgetEvent, CurrentPeriod, Event, EventKind, LEVEL_ENDINGS, LEVEL_FEES, LimitSpec, Prices,
+    ResourceName, ResourceSpec, ResourceUsage, ResourceView, State,
 };
+
+use super::request::with_free_load;
 
 /// The log indexes of the changes that can have affected a name. Equal versions mean that no
 /// operator has changed, deleted or set the usage of it in between.
 pub type Version = [u64; 3];
 
-/// The log indexes of the latest changes by operators.
+/// The log indexes of the latest changes by operators, and by other regions.
 #[derive(Debug, Default)]
 pub struct Changes {
     changed: HashMap<ResourceName, u64>,
@@ -28,7 +30,10 @@ impl Changes {
         } else if *kind == EventKind::Deleted {
             self.deleted.insert(resource.clone(), index);
             self.changed.insert(resource.clone(), index);
-        } else if matches!(kind, EventKind::LimitsChanged { .. } | EventKind::UsageSet { .. }) {
+        } else if let EventKind::LimitsChanged { .. }
+        | EventKind::UsageSet { .. }
+        | EventKind::Budget(BudgetEvent::Synced { .. }) = kind
+        {
             self.changed.insert(resource.clone(), index);
         }
     }
@@ -48,12 +53,29 @@ pub struct Entry<'a> {
 
 impl Entry<'_> {
     fn view(&self, name: &ResourceName) -> Option<ResourceView> {
-        self.state.resource(name).or_else(|| self.state.template_of(name))
+        let own = self.state.resource(name).or_else(|| self.state.template_of(name));
+        own.or_else(|| Some(self.state.copy_of(name)?.0))
+    }
+
+    /// The usage of a resource or of a regional copy after the entry, if it exists.
+    pub fn usage(&self, name: &ResourceName) -> Option<ResourceUsage> {
+        self.state.usage(name, self.state.now()).or_else(|| Some(self.state.copy_of(name)?.1))
+    }
+
+    /// Returns true if a resource or a regional copy has the name after the entry.
+    pub fn exists(&self, name: &ResourceName) -> bool {
+        self.state.has_resource(name) || self.state.copy_of(name).is_some()
     }
 
     /// Returns true if leases can be unused or estimated, and a late report sets the bill.
     pub fn knows_endings(&self) -> bool {
         self.state.feature_level() >= LEVEL_ENDINGS
+    }
+
+    /// The prices of a resource, with the one that is implied at this feature level.
+    pub fn prices(&self, spec: &ResourceSpec) -> Prices {
+        let knows_fees = self.state.feature_level() >= LEVEL_FEES;
+        if knows_fees { with_free_load(&spec.prices) } else { spec.prices.clone() }
     }
 
     pub fn version(&self, name: &ResourceName) -> Version {

@@ -85,7 +85,7 @@ pub fn reasons(
         (Rejection::DimensionNeeded, budget.limits.values().any(needs_map)),
         (Rejection::InvalidBudget, !request.is_eligible(name, &budget)),
         // There was no space for the instance.
-        (Rejection::QueueFull, !entry.state.has_resource(name)),
+        (Rejection::QueueFull, !entry.exists(name)),
     ];
     Some(reasons.into_iter().filter_map(|(reason, applies)| applies.then_some(reason)).collect())
 }

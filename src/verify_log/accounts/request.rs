@@ -1,7 +1,7 @@
 //! The price of a request, the names of its budgets, and its cost under their limits.
 
 use ratequeue_limiter::{
-    BudgetEntry, Cost, Grants, LaneName, LeaseView, LimitSpec, Load, Metadata, Prices,
+    BudgetEntry, Cost, Grants, LaneName, LeaseView, LimitSpec, Load, Metadata, PriceKey, Prices,
     ResourceName, ResourceSpec, SPEND,
 };
 
@@ -54,7 +54,7 @@ impl<'a> Request<'a> {
         units(
             &limit.cost,
             Some(self.load),
-            price(&self.spec.prices, self.load).filter(|_| !is_free),
+            price(&with_free_load(&self.spec.prices), self.load).filter(|_| !is_free),
         )
     }
 }
@@ -93,6 +93,15 @@ pub fn dimension(load: &Load, name: &str) -> Option<u64> {
 fn spellings(name: &str) -> impl Iterator<Item = &str> {
     let pairs = SPELLINGS.into_iter().flat_map(|(short, long)| [(short, long), (long, short)]);
     [name].into_iter().chain(pairs.filter(move |pair| pair.0 == name).map(|pair| pair.1))
+}
+
+/// Adds a price of 0 for a scalar load, if the only price is that of a request.
+pub fn with_free_load(prices: &Prices) -> Prices {
+    let mut all = (**prices).clone();
+    if all.keys().map(PriceKey::as_str).eq(["one"]) {
+        all.extend(PriceKey::new("load").map(|key| (key, 0)));
+    }
+    all.into()
 }
 
 /// The spend of one lease with this usage; `None` without prices, or if a part has none.

@@ -8,6 +8,7 @@ use ratequeue_limiter::{
 
 use super::*;
 
+mod copies;
 mod random;
 
 const DAY_MS: u64 = 86_400_000;

@@ -1,7 +1,9 @@
 //! Budgets, prices and daily usage.
 
 mod budgets;
+mod copies;
 mod daily;
+mod deletion;
 mod endings;
 mod keys;
 mod monitoring;

@@ -84,7 +84,7 @@ impl History {
         acquire.wait_ms = WaitMs::new(self.pick(&[0, 100, 2_000])).unwrap();
         let pair = self.pick(&[("user", "a|1"), ("user", "b"), ("user", ""), ("job", "b")]);
         acquire.metadata = Metadata::new([(pair.0.into(), pair.1.into())].into()).unwrap();
-        Command::Call(Call { acquire, call: 1 })
+        Command::Call(Call::new(acquire, 1))
     }
 
     fn report(&mut self) -> Command {

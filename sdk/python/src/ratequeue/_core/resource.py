@@ -132,6 +132,8 @@ class ResourceSettings(_Resource, total=False):
     """Millionths of the currency per million units, by dimension: 2.50 per million tokens is ``2_500_000``."""
     usage_days: int
     """Days for which daily usage is kept: 0 (default) to 400."""
+    regional_copies: bool
+    """Lets regional resources use this global budget, each through a copy in its region."""
 
 
 class LimitChanges(TypedDict, total=False):
@@ -172,3 +174,4 @@ class ResourceChanges(TypedDict, total=False):
     shadow_budgets: Optional[Sequence[str]]
     prices: Optional[Mapping[str, Optional[int]]]
     usage_days: Optional[int]
+    regional_copies: Optional[bool]

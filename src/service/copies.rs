@@ -1,0 +1,83 @@
+//! The parts of requests that concern regional copies of global budgets.
+
+use std::time::Duration;
+
+use ratequeue_api::cluster::{ReportView, ReportsView};
+use ratequeue_limiter::{
+    BudgetFault, BudgetRefusal, InvalidResource, LEVEL_COPIES, Refusal, ResourceName,
+};
+use ratequeue_raft::{Applied, Group, SubmitError};
+
+use super::Service;
+use super::error::ServiceError;
+use super::lists::ask_other_regions;
+use crate::config::GLOBAL;
+use crate::node::Member;
+use crate::node::copies::OVERDUE;
+use crate::node::peer_calls::{PeerAnswer, PeerCall};
+
+/// Checks that a resource of this group may have `regional_copies`.
+///
+/// # Errors
+/// The group is that of a region.
+pub fn check_placement(group: &Group) -> Result<(), Refusal> {
+    if group.name() == GLOBAL {
+        return Ok(());
+    }
+    let allowed = format!("needs the placement global, not {}", group.name());
+    Err(Refusal::InvalidResource(InvalidResource::new("regional_copies", allowed)))
+}
+
+/// Returns the budget that a decision did not find, if that is a global one with copies.
+pub fn missing_copy(member: &Member, group: &Group, applied: &Applied) -> Option<ResourceName> {
+    let Err(Refusal::Budget(refusal)) = &applied.outcome else { return None };
+    let is_missing = refusal.fault == BudgetFault::NotFound && member.keeps_copies(group);
+    let name = ResourceName::new(&refusal.budget).ok().filter(|_| is_missing)?;
+    let budget = member.global.read(|state| state.resource(&name).or(state.template_of(&name)))?;
+    budget.spec.regional_copies.then_some(name)
+}
+
+/// Returns the reason why a budget has no copy although it was sent a view, unless it has one now.
+pub fn why_missing(member: &Member, name: &ResourceName) -> Option<ServiceError> {
+    if member.region.read(|state| state.copy_of(name).is_some()) {
+        return None;
+    }
+    if member.groups().iter().all(|group| group.read(|state| state.has_instance_space())) {
+        // This node's replica is older than an evicted copy, so the client should try another node.
+        return Some(SubmitError::NoQuorum.into());
+    }
+    let (budget, fault) = (name.to_string(), BudgetFault::TooManyInstances);
+    Some(Refusal::Budget(Box::new(BudgetRefusal { budget, fault })).into())
+}
+
+impl Service {
+    /// Returns the age of this region's unconfirmed report.
+    ///
+    /// # Errors
+    /// This node has not joined a cluster.
+    pub(super) fn report_age(&self) -> Result<Duration, ServiceError> {
+        Ok(self.node.joined_member()?.report_age())
+    }
+
+    /// Collects the age of each region's unconfirmed report.
+    ///
+    /// # Errors
+    /// This node has not joined a cluster.
+    pub async fn reports(&self) -> Result<ReportsView, ServiceError> {
+        let member = self.node.joined_member()?;
+        if member.global.level() < LEVEL_COPIES {
+            return Ok(ReportsView::default());
+        }
+        let age_in =
+            |answer| if let PeerAnswer::ReportAge(age) = answer { Some(age) } else { None };
+        let mut ages = ask_other_regions(member, &PeerCall::ReportAge, age_in).await;
+        ages.push((Some(member.report_age()), member.region.name().to_owned()));
+        ages.sort_by(|(_, one), (_, other)| one.cmp(other));
+        let items = ages.into_iter().map(|(age, region)| ReportView {
+            region,
+            age_ms: age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+            overdue: age.is_none_or(|age| age > OVERDUE),
+        });
+        Ok(ReportsView { items: items.collect() })
+    }
+}

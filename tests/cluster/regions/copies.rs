@@ -1,0 +1,155 @@
+//! A global budget with `regional_copies` caps a tenant in all regions, and each decides alone.
+
+use serde_json::{Value, json};
+
+use super::{AP, EU, US, local_regions};
+use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success};
+use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
+use crate::turn::Turn;
+
+/// The file of the manual, with a request that costs 1.00.
+const FILE: &str = "
+x-model: &model {concurrency: 100, price: {one: 1000000}, budgets: ['tenant:{lane}'], usage_days: 2}
+templates:
+  tenants: {match: 'tenant:*', spend: 10/month, placement: global, regional_copies: true}
+resources:
+  eu: {<<: *model, placement: eu-west-1}
+  us: {<<: *model, placement: us-east-1}
+  ap: {<<: *model, placement: ap-south-1}
+";
+const MODELS: [(u64, &str); 3] = [(1, "eu"), (2, "us"), (3, "ap")];
+
+async fn cli(cluster: &Cluster, node: u64, args: &str) -> std::process::Output {
+    let urls = cluster.urls([node]);
+    run(&[args.split(' ').collect(), vec!["--url", &urls]].concat(), &[]).await
+}
+
+async fn with_tenants() -> Cluster {
+    let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
+    for (node, _) in MODELS {
+        let is_raised = async || cluster.at(node).is_at_max_level().await.then_some(());
+        eventually("the feature level is raised", is_raised).await;
+    }
+    let file = cluster.file.with_file_name("tenants.yaml");
+    std::fs::write(&file, FILE).unwrap();
+    let applied = cli(&cluster, 1, &format!("resource apply {}", file.display())).await;
+    assert_success(&applied);
+    assert!(!crate::cluster::stderr(&applied).contains("Budget"), "{applied:?}");
+    cluster
+}
+
+/// Acquires and releases once for `acme`.
+async fn request(client: &Client, model: &str) -> ApiResponse {
+    let response = client.acquire(model, json!({"lane": "acme", "wait_ms": 0})).await;
+    if response.is_success() {
+        client.release(&response.id()).await;
+    }
+    response
+}
+
+async fn await_spend(client: &Client, whole: u64) {
+    let is_counted = async || {
+        let usage = client.get("/v1/resources/tenant:acme/usage").await.body;
+        (usage["limits"]["spend_per_month"]["used"] == whole * 1_000_000).then_some(())
+    };
+    eventually("the global budget has the spend", is_counted).await;
+}
+
+#[tokio::test]
+async fn a_tenant_has_one_cap_and_one_view_in_all_regions() {
+    let _turn = Turn::shared();
+    let cluster = with_tenants().await;
+    for (node, model) in MODELS.into_iter().cycle().take(10) {
+        request(cluster.at(node), model).await.is(200);
+    }
+    for (node, model) in MODELS {
+        await_spend(cluster.at(node), 10).await;
+        assert_eq!(request(cluster.at(node), model).await.is(429).body["budget"], "tenant:acme");
+    }
+    let listed = cluster.at(2).get("/v1/resources?prefix=tenant:").await.body;
+    let placements: Vec<&Value> =
+        listed["items"].as_array().unwrap().iter().map(|it| &it["placement"]).collect();
+    assert_eq!(placements, [GLOBAL]);
+
+    for command in ["resource usage tenant:acme", "usage --lane acme"] {
+        let has_all = async || {
+            let shown = assert_success(&cli(&cluster, 2, command).await);
+            assert!(shown.contains("spend_per_month") && !shown.contains("overdue"), "{shown}");
+            shown.contains("rejected in all regions in the last hour: 3\n").then_some(())
+        };
+        eventually("the rejections of all regions are shown", has_all).await;
+    }
+
+    assert_success(&cli(&cluster, 1, "resource set tenant:acme --spend 11/month").await);
+    await_spend(cluster.at(3), 10).await;
+    request(cluster.at(3), "ap").await.is(200);
+    request(cluster.at(3), "ap").await.is(429);
+}
+
+#[tokio::test]
+async fn a_region_without_the_global_group_grants_what_remains_and_reports_it_later() {
+    let _turn = Turn::shared();
+    let mut cluster = with_tenants().await;
+    request(cluster.at(1), "eu").await.is(200);
+    await_spend(cluster.at(3), 1).await;
+    for node in [1, 2] {
+        cluster.node_mut(node).kill().await;
+    }
+
+    for nth in 0..9 {
+        request(cluster.at(3), "ap").await.is(200);
+        if nth == 4 {
+            cluster.node_mut(3).kill().await;
+            cluster.node_mut(3).start().await;
+            let leads = async || {
+                cluster.node(3).try_get("/v1/resources/ap").await.filter(ApiResponse::is_success)
+            };
+            eventually("the region is back", leads).await;
+        }
+    }
+    request(cluster.at(3), "ap").await.is(429);
+    cluster.at(3).granted("ap", json!({"lane": "newcomer"})).await;
+    let reports = cluster.at(3).get("/v1/cluster/reports").await.body;
+    assert_eq!(reports["items"][1], json!({"region": EU, "age_ms": null, "overdue": true}));
+
+    for node in [1, 2] {
+        cluster.node_mut(node).start().await;
+    }
+    await_spend(cluster.at(3), 10).await;
+}
+
+#[tokio::test]
+async fn a_budget_that_is_added_charges_the_requests_that_are_waiting() {
+    let _turn = Turn::shared();
+    let cluster = with_tenants().await;
+    let client = cluster.at(2);
+    let plain = json!({"limits": concurrency(1), "prices": {"one": 1_000_000_000_000_u64}});
+    client.put("/v1/resources/queue", plain).await.is(201);
+    client.granted("queue", json!({})).await;
+    let waiter = client.waiting("queue", json!({"lane": "acme"})).await;
+
+    let change = json!({"budgets": ["tenant:{lane}"], "limits": {"slots": {"quota": 2}}});
+    client.patch("/v1/resources/queue", change).await.is(200);
+    assert_eq!(client.lease(&waiter.id()).await.body["state"], "held");
+    await_spend(client, 1).await;
+}
+
+#[tokio::test]
+async fn the_usage_of_a_tenant_is_deleted_in_every_region_that_responds() {
+    let _turn = Turn::shared();
+    let mut cluster = with_tenants().await;
+    for (node, model) in MODELS {
+        request(cluster.at(node), model).await.is(200);
+    }
+    await_spend(cluster.at(1), 3).await;
+    let planned = assert_success(&cli(&cluster, 1, "usage delete --lane acme --dry-run").await);
+    for line in ["would delete 6 rows", "still has the name: tenant:acme, an instance of tenants"] {
+        assert!(planned.contains(line), "{planned}");
+    }
+
+    cluster.node_mut(3).kill().await;
+    let partial = cli(&cluster, 1, "usage delete --lane acme --timeout 3s").await;
+    assert_failure(&partial, 1, &[&format!("rows may remain in {AP}")]);
+    assert!(crate::cluster::stdout(&partial).contains("deleted 4 rows"), "{partial:?}");
+    await_spend(cluster.at(1), 3).await;
+}
