@@ -129,10 +129,11 @@ async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let leader = cluster.leader().await;
     let group = cluster.group(leader);
+    let commands: Vec<_> = (0..25_000).map(|n| acquire("api", &format!("r{n}"))).collect();
     cluster.hub.isolate(leader, cluster.followers(leader));
     let begun = Instant::now();
 
-    let calls = (0..25_000).map(|n| group.submit_local(acquire("api", &format!("r{n}"))));
+    let calls = commands.into_iter().map(|command| group.submit_local(command));
     let answers = within_deadline("answers", futures::future::join_all(calls)).await;
     let count = |error: SubmitError| answers.iter().filter(|answer| **answer == Err(error)).count();
 
