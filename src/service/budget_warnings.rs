@@ -64,15 +64,17 @@ pub async fn unusable<T>(
     }
     let warning = |(entry, is_shadow)| {
         let read = |group: &Group| group.read_now(|state, now| candidates(state, entry, now));
-        let (mut budgets, mut needs_copies) = (read(group), false);
+        let (mut budgets, mut uncopied) = (read(group), None);
         if let Some(member) = service.node.member().filter(|_| budgets.is_empty()) {
-            (budgets, needs_copies) = (read(&member.global), true);
+            budgets = read(&member.global);
+            uncopied = budgets.iter().find(|budget| !budget.spec.regional_copies);
         }
         let effect = if is_shadow { "are listed as over budget" } else { "are rejected" };
-        let problem = if budgets.is_empty() {
-            format!("has no resource or template in the placement {}", group.name())
-        } else {
-            budgets.iter().find_map(|budget| ineligible(budget, resource, needs_copies))?
+        let missing = format!("has no resource or template in the placement {}", group.name());
+        let problem = match uncopied.map(described) {
+            Some(it) => format!("{missing}, and the global {it} does not have regional_copies"),
+            None if budgets.is_empty() => missing,
+            None => budgets.iter().find_map(|budget| ineligible(budget, resource))?,
         };
         let name = resource.name.template_name();
         Some(format!("Budget \"{entry}\" of {name} {problem}. Requests that need it {effect}."))
@@ -94,17 +96,13 @@ fn candidates(state: &State, entry: &BudgetEntry, now: LogTime) -> Vec<ResourceV
     template.into_iter().chain(resources).filter(|view| view.name.as_str() != prefix).collect()
 }
 
-fn ineligible(
-    budget: &ResourceView,
-    resource: &ResourceView,
-    needs_copies: bool,
-) -> Option<String> {
+fn ineligible(budget: &ResourceView, resource: &ResourceView) -> Option<String> {
     let itself = (budget.name == resource.name).then_some(Ineligible::Itself);
-    let why = if needs_copies && !budget.spec.regional_copies {
-        "it is global, and does not have regional_copies".to_owned()
-    } else {
-        itself.or_else(|| budget.spec.ineligible_for(&resource.spec))?.to_string()
-    };
+    let why = itself.or_else(|| budget.spec.ineligible_for(&resource.spec))?;
+    Some(format!("cannot use the {}, because {why}", described(budget)))
+}
+
+fn described(budget: &ResourceView) -> String {
     let kind = if budget.name.is_template() { "template" } else { "resource" };
-    Some(format!("cannot use the {kind} {}, because {why}", budget.name.template_name()))
+    format!("{kind} {}", budget.name.template_name())
 }

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{AP, EU, US, local_regions};
+use crate::backup::{lose_everything, restore};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
 use crate::turn::Turn;
@@ -55,6 +56,15 @@ async fn await_spend(client: &Client, whole: u64) {
     eventually("the global budget has the spend", is_counted).await;
 }
 
+/// Waits until every region's last report is confirmed. Until then its copy may ignore the others.
+async fn await_reports(client: &Client) {
+    let is_confirmed = async || {
+        let reports = client.get("/v1/cluster/reports").await.body;
+        reports["items"].as_array().unwrap().iter().all(|it| it["age_ms"] == 0).then_some(())
+    };
+    eventually("all reports are confirmed", is_confirmed).await;
+}
+
 #[tokio::test]
 async fn a_tenant_has_one_cap_and_one_view_in_all_regions() {
     let _turn = Turn::shared();
@@ -64,6 +74,7 @@ async fn a_tenant_has_one_cap_and_one_view_in_all_regions() {
     }
     for (node, model) in MODELS {
         await_spend(cluster.at(node), 10).await;
+        await_reports(cluster.at(node)).await;
         assert_eq!(request(cluster.at(node), model).await.is(429).body["budget"], "tenant:acme");
     }
     let listed = cluster.at(2).get("/v1/resources?prefix=tenant:").await.body;
@@ -119,6 +130,31 @@ async fn a_region_without_the_global_group_grants_what_remains_and_reports_it_la
 }
 
 #[tokio::test]
+async fn a_restored_cluster_keeps_the_spend_and_goes_on_reporting() {
+    let _turn = Turn::shared();
+    let mut cluster = with_tenants().await;
+    for (node, model) in MODELS.into_iter().cycle().take(6) {
+        request(cluster.at(node), model).await.is(200);
+    }
+    await_spend(cluster.at(1), 6).await;
+    let file = cluster.tree().path().join("backup").to_str().unwrap().to_owned();
+    let backup = ["backup", "--cluster", cluster.file.to_str().unwrap(), "--to", &file];
+    assert_success(&run(&backup, &[]).await);
+
+    lose_everything(&mut cluster).await;
+    for (node, _) in MODELS {
+        assert_success(&restore(&cluster, node, &file).await);
+    }
+    cluster.start().await;
+    cluster.init().await;
+    for (spend, (node, model)) in (7..=10).zip(MODELS.into_iter().cycle()) {
+        request(cluster.at(node), model).await.is(200);
+        await_spend(cluster.at(node), spend).await;
+    }
+    request(cluster.at(1), "eu").await.is(429);
+}
+
+#[tokio::test]
 async fn a_budget_that_is_added_charges_the_requests_that_are_waiting() {
     let _turn = Turn::shared();
     let cluster = with_tenants().await;
@@ -148,7 +184,7 @@ async fn the_usage_of_a_tenant_is_deleted_in_every_region_that_responds() {
     }
 
     cluster.node_mut(3).kill().await;
-    let partial = cli(&cluster, 1, "usage delete --lane acme --timeout 3s").await;
+    let partial = cli(&cluster, 1, "usage delete --lane acme").await;
     assert_failure(&partial, 1, &[&format!("rows may remain in {AP}")]);
     assert!(crate::cluster::stdout(&partial).contains("deleted 4 rows"), "{partial:?}");
     await_spend(cluster.at(1), 3).await;

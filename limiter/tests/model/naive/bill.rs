@@ -10,7 +10,7 @@ use crate::steps::{Acquire, Cost, Load, Report, Used};
 /// The largest amount.
 pub const MAX: u64 = 1 << 53;
 
-type Prices = BTreeMap<&'static str, u64>;
+pub type Prices = BTreeMap<&'static str, u64>;
 
 /// The price of one request; `None` if a part has none.
 fn price(prices: &Prices, parts: &[(&str, u64)]) -> Option<u64> {

@@ -29,10 +29,19 @@ impl Model {
         budgets
     }
 
+    /// The prices of a resource. From level 7, a price per request alone makes the load free.
+    pub fn prices(&self, id: usize) -> super::bill::Prices {
+        let mut prices = self.resources[id].spec.billing.prices.clone();
+        if self.level > 6 && prices.keys().eq(&["one"]) {
+            prices.insert("load", 0);
+        }
+        prices
+    }
+
     /// The reason why the prices or the budgets of a resource reject a request now, if they do.
     pub fn billing_fault(&mut self, id: usize, acquire: &Acquire) -> Option<Answer> {
-        let prices = &self.resources[id].spec.billing.prices;
-        match price_of(prices, &acquire.load) {
+        let prices = self.prices(id);
+        match price_of(&prices, &acquire.load) {
             None if !prices.is_empty() => return Some(Answer::Unpriced),
             Some(spend) if spend > MAX => return Some(Answer::LoadExceeds("spend".to_owned())),
             _ => {}
@@ -65,7 +74,7 @@ impl Model {
     /// The cost of a load of resource `id` under a limit of one of its budgets.
     fn budget_cost(&self, id: usize, limit: &Limit, load: &Load) -> u64 {
         match (limit.cost, load) {
-            (Cost::Spend, _) => price_of(&self.resources[id].spec.billing.prices, load).unwrap(),
+            (Cost::Spend, _) => price_of(&self.prices(id), load).unwrap(),
             (Cost::Output, Load::Map { b, .. }) => *b,
             _ => cost(limit, load),
         }
@@ -101,7 +110,7 @@ impl Model {
     /// Prices a committed grant, and charges it to every budget.
     pub fn charge_budgets(&mut self, lease: usize, id: usize, acquire: &Acquire) {
         let billing = &self.resources[id].spec.billing;
-        let mut bill = Bill::new(id, acquire, billing.prices.clone());
+        let mut bill = Bill::new(id, acquire, self.prices(id));
         bill.heeds_throttling = billing.is_billed();
         for (name, _) in self.budgets_of(id, acquire) {
             let Ok(budget) = self.eligible_budget(id, name) else {

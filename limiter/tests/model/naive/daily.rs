@@ -64,7 +64,8 @@ impl Model {
         let bill = self.bills.get_mut(&lease).unwrap();
         bill.has_ended = !is_free;
         let Some(((resource, lane, day), old, is_daily, is_monthly)) = bill.posted else { return };
-        let days = [day, day.or(self.periods.get(&DAYS).map(|today| today.number / 86_400))];
+        let today = self.periods.get(&DAYS).map(|today| today.number / 86_400);
+        let days = [day, day.or(self.first_date).or(today)];
         let amend = |rows: &mut Rows, days: [Option<i64>; 2]| {
             let key = days
                 .map(|day| (resource, lane, day))
@@ -166,6 +167,9 @@ impl Model {
     /// Dates the rows that have no day, and removes those that have expired.
     pub(super) fn sweep_rows(&mut self) {
         let today = self.periods.get(&DAYS).map(|today| today.number / 86_400);
+        if self.level > 6 && self.has_rows_to_date() {
+            self.first_date = today;
+        }
         let undated = |rows: &mut Rows| {
             let taken: Rows;
             (taken, *rows) = std::mem::take(rows)

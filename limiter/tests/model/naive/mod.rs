@@ -195,6 +195,8 @@ pub struct Model {
     pub resources: Vec<Resource>,
     memos: Vec<RememberedRequest>,
     limits_made: u64,
+    /// From level 7, the day that the undated rows were given.
+    first_date: Option<i64>,
     /// Each request's lease at the start of the entry. A release in the entry refers to that lease.
     pub targets: BTreeMap<u64, usize>,
     /// The events of the current entry, as (resource, lease, event).
