@@ -6,7 +6,7 @@
 //! window, which admits 60 at once and 60 in any minute. The field itself is never stored.
 
 use ratequeue_api::config::{LimitUpdate, RateAlgorithm};
-use ratequeue_api::{LimitConfig, ResourceUpdate};
+use ratequeue_api::{LimitConfig, ResourceConfig, ResourceUpdate};
 use ratequeue_limiter::{Cost, LimitSpec, ResourceSpec, Rule};
 
 /// The names and the window of the limits to which presets give a `preset_burst`.
@@ -25,6 +25,25 @@ pub fn resolve(limit: &LimitConfig, is_adaptive: bool) -> LimitConfig {
     limit
 }
 
+/// Warns about the limits of a put that are stored as sliding windows.
+pub(super) fn warnings(config: &ResourceConfig) -> Option<String> {
+    let is_adaptive = config.feedback.adaptive == Some(true);
+    let limits = config.limits.iter();
+    let windows = limits.filter(|(_, it)| resolve(it, is_adaptive).algorithm != it.algorithm);
+    stored_as_windows(&windows.map(|(name, _)| name.as_str()).collect::<Vec<_>>())
+}
+
+fn stored_as_windows(names: &[&str]) -> Option<String> {
+    (!names.is_empty()).then(|| {
+        format!(
+            "Without feedback.adaptive, a preset's limit ({}) is a sliding window: once its quota is \
+             used, nothing is granted for up to a minute, at any priority. Keep feedback.adaptive, \
+             or set a small burst.",
+            names.join(", ")
+        )
+    })
+}
+
 /// Returns true if a burst is still the preset's, or has only followed a new quota.
 fn is_presets(burst: Option<u64>, preset_burst: Option<u64>, quota: Option<u64>) -> bool {
     burst.is_some() && preset_burst.is_some() && (burst == preset_burst || burst == quota)
@@ -32,7 +51,11 @@ fn is_presets(burst: Option<u64>, preset_burst: Option<u64>, quota: Option<u64>)
 
 /// Returns true if [`resolve_patch`] may change this patch.
 pub(super) fn affects(update: &ResourceUpdate) -> bool {
-    update.limits.values().flatten().any(|change| change.burst.flatten().is_some())
+    update
+        .limits
+        .values()
+        .flatten()
+        .any(|change| change.burst.flatten().is_some() || change.overdraft.is_some())
 }
 
 /// Like [`resolve`], for a patch of `current`. Returns warnings.
@@ -42,7 +65,7 @@ pub(super) fn resolve_patch(update: &mut ResourceUpdate, current: &ResourceSpec)
     let set = update.feedback.and_then(|patch| patch.map_or(Some(None), |patch| patch.adaptive));
     let is_adaptive = set.map_or(current.feedback.adaptive, Option::unwrap_or_default);
 
-    let mut warnings = Vec::new();
+    let (mut warnings, mut windows) = (Vec::new(), Vec::new());
     for (name, change) in &mut update.limits {
         let Some(change) = change else { continue };
         let is_presets = is_presets(
@@ -54,22 +77,29 @@ pub(super) fn resolve_patch(update: &mut ResourceUpdate, current: &ResourceSpec)
         if is_presets && !is_adaptive && is_bucket {
             change.algorithm = Some(Some(RateAlgorithm::SlidingWindow));
             (change.burst, change.overdraft) = (None, None);
+            windows.push(name.as_str());
         } else if let Some((_, limit)) = current.limits.iter().find(|(it, _)| it.as_str() == name) {
             warnings.extend(accept_burst(name, change, limit));
         }
     }
+    warnings.extend(stored_as_windows(&windows));
     warnings
 }
 
-/// Lets a patch set the burst of a window that may have been put as a preset's bucket. Returns a
-/// warning if that makes it a bucket again.
+/// Lets a patch set the burst or the overdraft of a window that may have been put as a preset's bucket.
+/// Returns a warning if that makes it a bucket again, or has no effect.
 fn accept_burst(name: &str, change: &mut LimitUpdate, limit: &LimitSpec) -> Option<String> {
-    let burst = change.burst.flatten()?;
     let keeps_shape = change.algorithm.is_none() && change.window_ms.is_none();
     if !(keeps_shape && NAMES.contains(&name) && limit.rule.window_ms() == Some(WINDOW_MS)) {
         return None;
     }
     let is_window = matches!(limit.rule, Rule::SlidingWindow { .. });
+    let Some(burst) = change.burst.flatten() else {
+        let is_ignored = change.overdraft.take_if(|_| is_window) == Some(Some(true));
+        return is_ignored.then(|| {
+            format!("Limit \"{name}\" is a sliding window, so overdraft needs a burst too.")
+        });
+    };
     if is_window && burst == change.quota.flatten().unwrap_or(limit.rule.quota()) {
         (change.burst, change.overdraft) = (None, None);
         return None;

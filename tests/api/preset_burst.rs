@@ -90,3 +90,26 @@ async fn turning_the_pace_off_warns_about_a_full_burst() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_preset_that_becomes_a_window_warns_about_its_silent_minute() {
+    let node = InProcessNode::start().await;
+    let client = &node.client;
+    let words = ["(tpm) is a sliding window"];
+    client.put(PATH, edited(&json!({}))).await.warns(&words);
+    client.patch(PATH, edited(&json!({}))).await.warns(&words);
+    client.put(PATH, edited(&json!({"burst": 100}))).await.warns(&[]);
+}
+
+#[tokio::test]
+async fn a_patch_of_the_overdraft_keeps_the_window() {
+    let node = InProcessNode::start().await;
+    let client = &node.client;
+    client.put(PATH, edited(&json!({}))).await.is(201);
+    for (overdraft, words) in [(json!(true), &["needs a burst"][..]), (json!(false), &[])] {
+        let patched =
+            client.patch(PATH, json!({"limits": {"tpm": {"overdraft": overdraft}}})).await;
+        assert_eq!(shape(&patched.is(200).body), window());
+        patched.warns(words);
+    }
+}

@@ -115,6 +115,7 @@ pub async fn put_with(
         let mut warnings = warnings::of_definition(spec, without_cost.map(|(name, _)| name));
         warnings.extend(warnings::short_windows(spec, group.distance_margin_ms()));
         warnings.extend(warnings::lost_window_bounds(before.as_deref(), spec));
+        warnings.extend(preset_burst::warnings(body));
         warnings.extend(warnings::lost_lane_settings(before.as_deref(), spec));
         warnings.extend(budget_warnings::dropped(before.as_deref(), &put.resource));
         warnings.extend(budget_warnings::dropped_copies(before.as_deref(), &put.resource));
