@@ -15,7 +15,7 @@ use super::resource::fallback::Fallback;
 use super::resource::regions::Regions;
 use super::resource::settings::Settings;
 use super::resource::view::{self, LIMIT_TITLES, limit_cells};
-use super::resource::{incomplete, print_changes, print_update};
+use super::resource::{incomplete, print_changes, print_update, wait};
 use super::{Server, resource_name};
 use crate::exit::{Exit, Failed};
 
@@ -150,7 +150,12 @@ impl Create {
         let regions = Regions::fetch(&client, [&config]).await.map_err(failed)?;
         let create = async |config: &ResourceConfig| {
             let template = TemplateConfig::new(&self.pattern, config.clone());
-            let created = client.create_template(name, &template).await?;
+            let created = client
+                .create_template(
+                    name,
+                    &TemplateConfig::new(&self.pattern, wait::extended(config, None)),
+                )
+                .await?;
             let fields = regions.created_template(&template, &created.base.placement);
             Ok((created, fields))
         };

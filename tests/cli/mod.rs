@@ -19,6 +19,7 @@ mod shell;
 mod top;
 mod unusable_budgets;
 mod usage;
+mod wait;
 
 use std::process::{Output, Stdio};
 

@@ -16,7 +16,7 @@ use super::check::{Checker, rejection};
 use super::fallback::Fallback;
 use super::order::{self, Stage};
 use super::regions::Regions;
-use super::{diff, files, print_changes};
+use super::{diff, files, print_changes, wait};
 use crate::cli::output::{Failures, warn};
 use crate::cli::progress::Progress;
 use crate::cli::{REQUEST_TIMEOUT, Server, failed};
@@ -198,15 +198,19 @@ impl Applier {
         // A name such as `..` would address another route.
         ResourceName::new(name).map_err(bad_name)?;
         let body = without_newer_defaults(wanted);
-        let created = |placement: &str| Outcome::Created(self.regions.created(wanted, placement));
+        let created = |placement: &str| {
+            wait::advise(name, wanted);
+            Outcome::Created(self.regions.created(wanted, placement))
+        };
         if is_probably_new {
-            match self.client.create_resource::<Named>(name, &body).await {
+            match self.client.create_resource::<Named>(name, &wait::extended(&body, None)).await {
                 Err(error) if error.code() == Some(ErrorCode::VersionConflict) => {}
                 result => return result.map(|new| created(&new.placement)),
             }
         }
 
         let current: Option<ResourceDetail> = self.client.resource_as(name).await?;
+        let body = wait::extended(&body, current.as_ref());
         let changes = current.as_ref().map(|current| {
             self.regions.warn_if_elsewhere(name, wanted, &current.placement);
             diff::planned(current, &body)
@@ -224,7 +228,6 @@ impl Applier {
     async fn template(&self, name: &str, wanted: &TemplateConfig) -> Result<Outcome, ClientError> {
         ResourceName::new(name).map_err(bad_name)?;
         let (pattern, config) = wanted.clone().into_parts();
-        let body = &TemplateConfig::new(pattern, without_newer_defaults(&config));
         let current = self.client.template(name).await.map_err(|error| {
             if error.code() != Some(ErrorCode::NotFound) {
                 return error;
@@ -232,6 +235,9 @@ impl Applier {
             let detail = "This server has no templates: it needs version 0.2.";
             rejection(Problem::new(ErrorCode::NotFound, detail))
         })?;
+        let body =
+            wait::extended(&without_newer_defaults(&config), current.as_ref().map(|it| &it.base));
+        let body = &TemplateConfig::new(pattern, body);
         let changes = current.as_ref().map(|current| {
             let (label, placement) = (format!("template {name}"), &current.base.placement);
             self.regions.warn_if_elsewhere(&label, &config, placement);

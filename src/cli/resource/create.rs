@@ -7,6 +7,7 @@ use super::definition::Definition;
 use super::fallback::Fallback;
 use super::print_changes;
 use super::regions::Regions;
+use super::wait;
 use crate::cli::output::{json, print};
 use crate::cli::{Server, failed, resource_name};
 use crate::exit::{Exit, Failed};
@@ -48,7 +49,9 @@ impl Create {
         let fallback = Fallback::prepare(&client, [&config]).await.map_err(failed)?;
         let regions = Regions::fetch(&client, [&config]).await.map_err(failed)?;
         let create = async |config: &ResourceConfig| {
-            let created: ResourceDetail = client.create_resource(name, config).await?;
+            let body = wait::extended(config, None);
+            let created: ResourceDetail = client.create_resource(name, &body).await?;
+            wait::advise(name, config);
             let fields = regions.created(config, &created.placement);
             Ok((created, fields))
         };

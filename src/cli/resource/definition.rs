@@ -11,7 +11,7 @@ use ratequeue_api::config::{Grants, RateAlgorithm};
 use ratequeue_api::lane::LaneConfig;
 use ratequeue_api::resource::Kind;
 use ratequeue_api::{LimitConfig, ResourceConfig};
-use ratequeue_input::number;
+use ratequeue_input::{money, number};
 use ratequeue_limiter::caps::LOAD_MAX;
 use serde_json::{Map, Value};
 
@@ -20,11 +20,13 @@ use super::settings::insert;
 use super::spend::{
     NEEDS_BUDGET, parse_budget, parse_price, parse_spend, unit_price, unused_price,
 };
-use crate::cli::duration;
+use crate::cli::duration::{self, show};
 use crate::cli::names::name_of;
 use crate::cli::output::warn;
 use crate::document::relaxed::{self, Mismatch, Rules};
 use crate::exit::{Exit, Failed};
+
+const MILLION: u64 = 1_000_000;
 
 /// Limits and settings.
 #[derive(Debug, Default, Args)]
@@ -99,7 +101,8 @@ pub struct Definition {
     /// for a preset]
     #[arg(long)]
     adaptive: bool,
-    /// Maximum time that a request may wait in the queue
+    /// Maximum time that a request may wait in the queue [default: 1m, 65s with a rate per minute, or
+    /// 10m for a preset]
     #[arg(long, value_parser = duration::parse, value_name = "TIME")]
     max_wait: Option<Duration>,
     /// Reject a request at once if it cannot be granted within its wait, even with an empty queue
@@ -150,17 +153,28 @@ fn quota(text: &str) -> Result<u64, InvalidQuota> {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("expected a number of requests and a window of 1ms to 31d, such as 100/1m or 5/s")]
-struct InvalidRate;
+enum InvalidRate {
+    #[error("expected a number of requests and a window of 1ms to 31d, such as 100/1m or 5/s")]
+    Syntax,
+    #[error("the number of requests must be an integer. For the same rate, write 1/{}", show(*.0))]
+    Fraction(u64),
+}
 
 fn parse_rate(text: &str) -> Result<LimitConfig, InvalidRate> {
-    let (quota, window) = text.split_once('/').ok_or(InvalidRate)?;
-    let (quota, window) = (self::quota(quota).ok(), window.trim());
+    let (count, window) = text.split_once('/').ok_or(InvalidRate::Syntax)?;
+    let window = window.trim();
     let one = if window.starts_with(char::is_alphabetic) { "1" } else { "" };
     let window = duration::parse(&format!("{one}{window}")).ok().filter(|time| !time.is_zero());
+    let window_ms = duration::ms(window.ok_or(InvalidRate::Syntax)?);
+    let quota = quota(count).map_err(|_| match money::parse(count) {
+        Ok(millionths) if millionths % MILLION > 0 => {
+            InvalidRate::Fraction(window_ms.saturating_mul(MILLION).div_ceil(millionths))
+        }
+        Ok(_) | Err(_) => InvalidRate::Syntax,
+    })?;
 
-    let mut limit = LimitConfig::new(Kind::Rate, quota.ok_or(InvalidRate)?);
-    limit.window_ms = Some(duration::ms(window.ok_or(InvalidRate)?));
+    let mut limit = LimitConfig::new(Kind::Rate, quota);
+    limit.window_ms = Some(window_ms);
     limit.cost = Some("one".to_owned());
     Ok(limit)
 }

@@ -6,9 +6,11 @@ use ratequeue_api::config::{FeedbackConfig, Grants};
 use ratequeue_api::template::TemplateDetail;
 use ratequeue_api::{ResourceConfig, ResourceDetail, TemplateConfig};
 use ratequeue_input::money;
+use ratequeue_limiter::caps::OPEN_QUOTA;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::pace::OPEN;
 use crate::cli::output::NONE;
 use crate::http::money::is_money;
 use crate::http::validate::{READ_ONLY, normalized};
@@ -16,10 +18,22 @@ use crate::http::validate::{READ_ONLY, normalized};
 /// Values by dotted path, such as `limits.tpm.quota`.
 type Fields = BTreeMap<String, Value>;
 
-/// Lists the fields of a new resource or template.
+/// Lists the fields of a new resource or template. A limit whose quota is unknown takes one line.
 pub fn created(config: &impl Serialize) -> Vec<String> {
     let fields = flatten(config);
-    fields.keys().map(|field| format!("{field}: {}", show(&fields, field))).collect()
+    let is_adaptive = fields.get("feedback.adaptive") == Some(&Value::Bool(true));
+    let is_open = |limit: &&str| {
+        is_adaptive
+            && fields.get(&format!("{limit}.quota")).and_then(Value::as_u64) >= Some(OPEN_QUOTA)
+    };
+    let lines = fields.keys().filter_map(|field| {
+        match field.rsplit_once('.').filter(|(limit, _)| is_open(limit)) {
+            Some((limit, "quota")) => Some(format!("{limit}: {OPEN}, learned from the provider")),
+            Some(_) => None,
+            None => Some(format!("{field}: {}", show(&fields, field))),
+        }
+    });
+    lines.collect()
 }
 
 /// Lists the changes that replacing `current` with `config` would make.

@@ -22,6 +22,7 @@ mod shorthand;
 pub mod spend;
 pub mod usage;
 pub mod view;
+pub mod wait;
 pub mod worldwide;
 
 use clap::Subcommand;

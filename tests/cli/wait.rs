@@ -1,0 +1,66 @@
+//! The `max_wait` of `--rate` and `--load-rate`.
+
+use serde_json::json;
+
+use super::{assert_exit, assert_stderr, cli, node, run_with_stdin, text};
+
+#[tokio::test]
+async fn a_request_above_a_quota_per_minute_may_wait_for_the_next_window() {
+    let node = node().await;
+    let client = &node.client;
+    for (name, flags, max_wait_ms) in [
+        ("minute", "--rate 1/1m", 65_000),
+        ("load", "--load-rate 1/1m", 65_000),
+        ("second", "--rate 1/1s", 60_000),
+        ("chosen", "--rate 1/1m --max-wait 1m", 60_000),
+    ] {
+        let output = cli(client, &format!("resource create {name} {flags}")).await;
+        assert_exit(&output, 0);
+        assert_eq!(text(&output.stderr), "");
+        let resource = client.get(&format!("/v1/resources/{name}")).await;
+        assert_eq!(resource.body["queue"]["max_wait_ms"], max_wait_ms, "{flags}");
+    }
+    let acquire = || client.post("/v1/resources/minute/acquire", json!({"wait_ms": 0}));
+    acquire().await.is(200);
+    let needed_ms = acquire().await.is(429).body["retry_after_ms"].as_u64().unwrap();
+    assert!(needed_ms <= 65_000, "{needed_ms}");
+}
+
+#[tokio::test]
+async fn a_file_stays_unchanged_with_either_wait() {
+    let node = node().await;
+    let client = &node.client;
+    assert_exit(&cli(client, "resource create older --rate 20/1m --max-wait 1m").await, 0);
+    let file = "[resources]\nolder.rate = '20/1m'\nnewer.rate = '20/1m'\n\
+                [templates.t]\nmatch = 't/*'\nrate = '20/1m'\n";
+    let apply = || run_with_stdin(client, &["resource", "apply", "-"], file);
+    assert!(assert_exit(&apply().await, 0).contains("older: unchanged"));
+    let again = assert_exit(&apply().await, 0);
+    assert_eq!(again, "template t: unchanged\nnewer: unchanged\nolder: unchanged\n");
+    for path in ["/v1/resources/newer", "/v1/templates/t"] {
+        assert_eq!(client.get(path).await.body["queue"]["max_wait_ms"], 65_000);
+    }
+}
+
+#[tokio::test]
+async fn a_longer_window_keeps_the_default_and_names_the_wait_that_it_needs() {
+    let node = node().await;
+    let client = &node.client;
+    let created = cli(client, "resource create hourly --rate 5000/1h").await;
+    assert_stderr(&created, 0, &["hourly", "queue.max_wait=65m"]);
+    assert_eq!(client.get("/v1/resources/hourly").await.body["queue"]["max_wait_ms"], 60_000);
+    assert_exit(&cli(client, "resource set hourly queue.max_wait=65m").await, 0);
+
+    let apply = || run_with_stdin(client, &["resource", "apply", "-"], "resources.r.rate = '9/2m'");
+    assert_stderr(&apply().await, 0, &["queue.max_wait=3m"]);
+    assert_eq!(text(&apply().await.stderr), "");
+}
+
+#[tokio::test]
+async fn a_fractional_rate_is_rejected_with_its_equivalent() {
+    let node = node().await;
+    for (rate, equivalent) in [("0.5/1s", "write 1/2s"), ("2.5/s", "write 1/400ms")] {
+        let output = cli(&node.client, &format!("resource create r --rate {rate}")).await;
+        assert_stderr(&output, 2, &[equivalent]);
+    }
+}
