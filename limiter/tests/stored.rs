@@ -380,7 +380,7 @@ fn sharing_commands() -> Vec<Command> {
     ]
 }
 
-fn hex(value: &impl serde::Serialize) -> String {
+pub fn hex(value: &impl serde::Serialize) -> String {
     postcard::to_stdvec(value).unwrap().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

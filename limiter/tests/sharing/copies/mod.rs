@@ -2,6 +2,7 @@
 
 mod cases;
 mod random;
+mod stored;
 
 use ratequeue_limiter::{
     Acquire, Algorithm, BeginPeriod, BudgetEntry, BudgetView, Calendar, CalendarPeriod, Call,

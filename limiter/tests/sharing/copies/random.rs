@@ -162,7 +162,13 @@ impl Run {
 
     /// Once all regions are connected, the global usage is the sum of the bills, and each knows it.
     fn finish(&mut self) {
-        self.world.settle();
+        for region in (0..4 * REGIONS).map(|nth| nth % REGIONS) {
+            self.world.catch_up_all();
+            self.deliver(Message::Sync(region, self.world.sync((region, 0))));
+            if let Some(report) = self.world.report(region) {
+                self.world.commit(Command::ChargeBudgets(report)).unwrap();
+            }
+        }
         std::mem::take(&mut self.in_flight).into_iter().for_each(|message| self.deliver(message));
         self.world.settle();
         for lane in TENANTS {

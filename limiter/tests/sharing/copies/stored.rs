@@ -1,0 +1,32 @@
+//! The stored form of the commands and records of feature level 7 must not change.
+
+use ratequeue_limiter::{
+    CalendarPeriod, Command, DeleteUsage, LEVEL_COPIES, LaneName, UsageCursor, UsageFilter,
+};
+
+use super::World;
+use crate::stored::hex;
+
+#[test]
+fn copies_reports_and_deletions_keep_their_bytes() {
+    let mut world = World::new(CalendarPeriod::Hour);
+    let call = world.call((0, 0), "a", 7);
+    world.submit(0, call.clone()).unwrap();
+    let sync = Command::SyncBudgets(world.sync((0, 0)));
+    world.decide(0, sync.clone()).unwrap();
+    let report = Command::ChargeBudgets(world.report(0).unwrap());
+    world.commit(report.clone()).unwrap();
+    let lane = LaneName::new("a").ok();
+    let filter = UsageFilter { prefix: "api".to_owned(), lane, from: 1, to: 2 };
+    let delete = Command::DeleteUsage(DeleteUsage { filter, from: UsageCursor::Days(None) });
+
+    let commands = [Command::Call(call), sync, report, delete];
+    assert!(commands.iter().all(|command| command.level() == LEVEL_COPIES));
+    let mut lines = format!("commands: {}\n", hex(&commands));
+    for state in [&world.global.state, &world.regions[0].group.state] {
+        for (key, record) in state.to_records() {
+            lines += &format!("{key:?}: {}\n", hex(&(key, &record)));
+        }
+    }
+    assert_eq!(lines, include_str!("../../stored/copies.hex"), "\nthe format changed:\n{lines}");
+}
