@@ -244,20 +244,28 @@ impl State {
             let remaining = feedback.observed.get(limit.name);
             remaining.is_some_and(|remaining| *remaining < limit.cost(&lease.load).max(1))
         });
-        let (attempt, signal) = (attempt_of(lease), Signal { retry_after_ms, is_exhausted });
+        let is_contradicted =
+            level.believes_headers() && !is_exhausted && record.is_shown_free(now);
+        let attempt = attempt_of(lease);
+        let signal = Signal { retry_after_ms, is_exhausted, is_contradicted };
         let verdict = record.count_rejection(attempt, signal, now);
         let (mut until, mut is_longer) = (now.after_ms(caps::REPEATED_REPORT_MS), false);
-        if matches!(verdict, Verdict::Pause | Verdict::React) {
+        if matches!(verdict, Verdict::Pause | Verdict::Obey | Verdict::Rest | Verdict::React) {
             let pause = record.pause.get_or_insert_default();
+            if verdict == Verdict::Rest {
+                pause.end_backoff();
+            }
             is_longer = pause.throttle(retry_after_ms, max_pause_ms, now);
             until = pause.throttled_until;
         }
         match verdict {
-            Verdict::React => record.react(attempt, signal, now),
+            Verdict::React => record.react(attempt, signal, true, now),
+            Verdict::Rest => record.react(attempt, signal, false, now),
+            Verdict::EndRests => record.end_spacing(now),
             Verdict::Restore(estimates) => record.restore(estimates, now),
             Verdict::Noise => record.replace_rejected(attempt, now),
             Verdict::Pause if level.tolerates_noise() => record.space_out(attempt.load, now),
-            Verdict::Ignore | Verdict::Pause => {}
+            Verdict::Ignore | Verdict::Obey | Verdict::Pause => {}
         }
         let lease = changes.edit(id.number().key(), lease);
         lease.progress.get_or_insert_default().throttled = Some((until, retry_after_ms));

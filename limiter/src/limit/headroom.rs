@@ -110,6 +110,12 @@ impl Gate {
         }
     }
 
+    pub fn end_spacing(&mut self, now: LogTime) {
+        if self.is_spaced {
+            self.clear_mirror(now);
+        }
+    }
+
     /// Spaces out the grants from this one on if the meters have held all back for long. Otherwise
     /// the burst that filled them would repeat in every window, with nothing granted in between.
     pub fn space_out_if_saturated(&mut self, cost: u64, arrived: LogTime, now: LogTime) {

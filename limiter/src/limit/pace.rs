@@ -173,6 +173,14 @@ impl Gate {
         self.provider_limit.is_some()
     }
 
+    /// Returns true if the pace is the provider's stated quota or less, which has had space in all
+    /// headers of the last window.
+    pub fn is_shown_free(&self, now: LogTime) -> bool {
+        let is_recent = now < self.stated_at.after_ms(caps::REJECTION_REPEATS_MS);
+        let was_low = self.low_at.is_some_and(|at| now < at.after_us(self.window_us()));
+        self.is_stated() && is_recent && !was_low && self.estimate.is_none()
+    }
+
     /// Returns true if the pace has nearly reached the estimated quota, so that rejections are to be
     /// expected.
     pub fn is_probing(&self) -> bool {

@@ -12,7 +12,7 @@
 //! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained; lanes, templates, calendar windows and pools; fast grants |
 //! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names; capped blocks, early and refunded write-offs, and recalls after a rejection; lanes that share the limit that binds, and lane settings by prefix; setting usage; instances that return to an enclosing template; budgets, prices, daily usage and early rejection |
 //! | 6 | Monthly usage and estimated spend; calendars that follow a corrected clock; noise that neither pauses nor cuts; following a bucket without numbers; loans from the headroom; reserves that heed `observed`; slot time shared from the first request; `counted_window_ms`; unused and estimated leases; late reports that set the bill; claims of queued grants |
-//! | 7 | A global leader that moves; regional copies of global budgets; deleting usage; a price per request that needs no other price |
+//! | 7 | A global leader that moves; regional copies of global budgets; deleting usage; a price per request that needs no other price; headers that outweigh rejections |
 
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +60,8 @@ pub const LEVEL_COPIES: u32 = 7;
 pub const LEVEL_DELETE_USAGE: u32 = 7;
 /// Adds a price per request that needs no price for the load.
 pub const LEVEL_FEES: u32 = 7;
+/// Adds headers that outweigh rejections.
+pub const LEVEL_RESTS: u32 = 7;
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u32 = LEVEL_REGIONS;
 
@@ -159,6 +161,8 @@ rules! {
     counts_lost_reports since 7;
     /// A late report finds a row that was undated at the expiry, also on a later day.
     remembers_first_date since 7;
+    /// While the headers show free quota, only a limit that rests have shown cuts the pace.
+    believes_headers since 7;
 }
 
 /// The record of the feature level. Absent until the level is first raised.

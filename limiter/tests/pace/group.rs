@@ -15,8 +15,7 @@ pub struct Group {
 }
 
 impl Group {
-    pub fn with(spec: &ResourceSpec) -> Self {
-        let level = setting("RATEQUEUE_PACE_LEVEL").unwrap_or(LEVEL_MAX);
+    pub fn with(spec: &ResourceSpec, level: u32) -> Self {
         let mut group = Self { state: State::at_level(level), now: LogTime(0), index: 0 };
         let (request, spec, condition) = (group.request(), spec.clone(), Condition::Any);
         let put = PutResource { request, resource: resource(), spec, condition, pattern: None };
@@ -55,6 +54,11 @@ impl Group {
             alternatives: Vec::new(),
         })
     }
+}
+
+/// The feature level under test.
+pub fn level() -> u32 {
+    setting("RATEQUEUE_PACE_LEVEL").unwrap_or(LEVEL_MAX)
 }
 
 /// The number in an environment variable, if it is set.

@@ -56,6 +56,8 @@ pub struct Provider {
     pub random: f64,
     /// The time in which it does so.
     pub random_during: std::ops::Range<f64>,
+    /// It does so only in this many first seconds of each minute.
+    pub wave: f64,
     /// The `Retry-After` of those rejections.
     pub random_delay: Option<f64>,
     /// True if they are 429s, which have the usual headers. A 529 has none.
@@ -67,6 +69,10 @@ pub struct Provider {
     pub change: (f64, f64),
     /// Earlier requests arrive at this time, because their clients have to connect first.
     pub connects_at: f64,
+    /// A further limit that no header states, and its window, which stands in for the minute.
+    pub omitted: Option<(Box<Provider>, f64)>,
+    /// False if the headers state only the quota of requests.
+    pub states_tokens: bool,
     counts: [Count; 2],
 }
 
@@ -82,7 +88,7 @@ pub struct Response {
     pub is_ok: bool,
     pub retry_after: Option<f64>,
     /// On requests and on tokens.
-    pub headers: Option<[Headers; 2]>,
+    pub headers: Option<[Option<Headers>; 2]>,
 }
 
 impl Provider {
@@ -96,12 +102,15 @@ impl Provider {
             headers_until: f64::INFINITY,
             random: 0.0,
             random_during: 0.0..f64::INFINITY,
+            wave: MINUTE,
             random_delay: None,
             random_is_429: false,
             reset: Reset::None,
             outage: 0.0..0.0,
             change: (0.0, 1.0),
             connects_at: 0.0,
+            omitted: None,
+            states_tokens: true,
             counts: Default::default(),
         }
     }
@@ -121,7 +130,8 @@ impl Provider {
         if self.outage.contains(&now) {
             return Response { is_ok: false, retry_after: None, headers: None };
         }
-        let is_random = dice < self.random && self.random_during.contains(&now);
+        let is_random =
+            dice < self.random && self.random_during.contains(&now) && now % MINUTE < self.wave;
         if is_random && !self.random_is_429 {
             return Response { is_ok: false, retry_after: self.random_delay, headers: None };
         }
@@ -136,13 +146,20 @@ impl Provider {
             count.wait(algorithm, quotas[nth], count.used + costs[nth] - capacities[nth], now)
         });
         let wait = waits[0].max(waits[1]);
-        let is_ok = wait == 0.0 && !is_random;
+        let omitted = self.omitted.as_mut().filter(|_| wait == 0.0 && !is_random);
+        let omitted = omitted.and_then(|(limit, window)| {
+            let response = limit.request(tokens, now * MINUTE / *window, 1.0);
+            let delay = response.retry_after.map(|delay| (delay * *window / MINUTE).ceil());
+            (!response.is_ok).then_some(delay)
+        });
+        let is_ok = wait == 0.0 && !is_random && omitted.is_none();
         for (count, cost) in self.counts.iter_mut().zip(costs).filter(|_| is_ok) {
             count.used += cost;
             count.charges.extend((algorithm == Algorithm::Sliding).then_some((now, cost)));
         }
         let retry_after = match self.delay {
             _ if is_random => self.random_delay,
+            _ if omitted.is_some() => omitted.flatten(),
             Delay::None => None,
             Delay::Exact => Some(wait.ceil()),
             Delay::Minute => Some(MINUTE),
@@ -156,7 +173,8 @@ impl Provider {
                 Reset::FullSeconds => Some((now + until_free(count.used)).ceil() - now.floor()),
                 Reset::Oldest => Some(until_free(1.0)),
             };
-            Headers { limit, remaining: (capacities[nth] - count.used).max(0.0), reset }
+            let remaining = (capacities[nth] - count.used).max(0.0);
+            (nth == 0 || self.states_tokens).then_some(Headers { limit, remaining, reset })
         });
         Response {
             is_ok,

@@ -10,7 +10,7 @@ use ratequeue_limiter::{
     ResourceSpec, WorkOutcome, caps,
 };
 
-use super::group::{Group, LIMITS, name, preset};
+use super::group::{Group, LIMITS, level, name, preset};
 use super::provider::{MINUTE, Provider, Response};
 
 /// The retries of the providers' SDKs.
@@ -77,6 +77,8 @@ pub struct History {
     queued: Vec<Arrival>,
     end: f64,
     provider: Provider,
+    /// The times in which a response had asked for a pause. They do not overlap.
+    pauses: Vec<Range<f64>>,
 }
 
 impl History {
@@ -109,6 +111,19 @@ impl History {
         let jobs = accepted.chain(self.queued.iter().map(|job| (job, self.end)));
         let mut waits: Vec<_> =
             jobs.filter(|(job, _)| counts(job)).map(|(job, until)| until - job.at).collect();
+        waits.sort_by(f64::total_cmp);
+        waits[((waits.len() - 1) as f64 * quantile).round() as usize]
+    }
+
+    /// A quantile of the time that requests spent in the queue outside the provider's pauses.
+    pub fn wait_beyond_pauses(&self, quantile: f64) -> f64 {
+        let sent = self.sent.iter().map(|sent| sent.at - sent.waited..sent.at);
+        let waits = sent.chain(self.queued.iter().map(|job| job.at..self.end)).map(|wait| {
+            let overlap =
+                |pause: &Range<f64>| pause.end.min(wait.end) - pause.start.max(wait.start);
+            wait.end - wait.start - self.pauses.iter().map(|it| overlap(it).max(0.0)).sum::<f64>()
+        });
+        let mut waits: Vec<_> = waits.collect();
         waits.sort_by(f64::total_cmp);
         waits[((waits.len() - 1) as f64 * quantile).round() as usize]
     }
@@ -151,9 +166,22 @@ enum Step {
     Keepalive,
 }
 
+/// What stands between the workers and the provider.
+#[derive(Clone, Copy)]
+pub enum Limiter<'a> {
+    /// Nothing but the SDK's retries.
+    None,
+    /// A client that holds back all requests for each `Retry-After`.
+    Obedient,
+    /// A resource at a feature level.
+    Resource(&'a ResourceSpec, u32),
+}
+
 struct Run {
     group: Group,
     is_limited: bool,
+    is_obedient: bool,
+    pauses: Vec<Range<f64>>,
     provider: Provider,
     workload: Workload,
     dice: SmallRng,
@@ -183,9 +211,25 @@ pub fn run_with(
     minutes: u32,
     seed: u64,
 ) -> History {
+    let limiter = spec.map_or(Limiter::None, |spec| Limiter::Resource(spec, level()));
+    run_through(limiter, provider, workload, minutes, seed)
+}
+
+pub fn run_through(
+    limiter: Limiter<'_>,
+    provider: Provider,
+    workload: Workload,
+    minutes: u32,
+    seed: u64,
+) -> History {
     let mut run = Run {
-        group: Group::with(spec.unwrap_or(&preset([f64::INFINITY; 2]))),
-        is_limited: spec.is_some(),
+        group: match limiter {
+            Limiter::Resource(spec, level) => Group::with(spec, level),
+            Limiter::None | Limiter::Obedient => Group::with(&preset([f64::INFINITY; 2]), level()),
+        },
+        is_limited: matches!(limiter, Limiter::Resource(..)),
+        is_obedient: matches!(limiter, Limiter::Obedient),
+        pauses: Vec::new(),
         provider,
         workload: workload.clone(),
         dice: SmallRng::seed_from_u64(seed),
@@ -206,7 +250,8 @@ pub fn run_with(
     }
     run.group.check();
     let queued = run.waiting.values().map(|job| job.arrival).collect();
-    History { sent: run.sent, queued, end: run.group.seconds(), provider: run.provider }
+    let end = run.group.seconds();
+    History { sent: run.sent, queued, end, provider: run.provider, pauses: run.pauses }
 }
 
 impl Run {
@@ -234,7 +279,14 @@ impl Run {
                 let Arrival { lane, priority, tokens, .. } = job.arrival;
                 self.apply(self.group.wait(lane, priority, tokens as u64), Some(job));
             }
-            Some(Step::Acquire(job)) => self.send(None, job, 0.0),
+            Some(Step::Acquire(job)) => {
+                let pause = self.pauses.last().filter(|_| self.is_obedient);
+                match pause.map(|it| it.end + 1e-5).filter(|end| self.group.seconds() + 1e-5 < *end)
+                {
+                    Some(end) => self.schedule(end, Step::Acquire(job)),
+                    None => self.send(None, job, 0.0),
+                }
+            }
             Some(Step::Release(lease, job, response)) => {
                 self.finish(job, response);
                 if let Some(lease) = lease {
@@ -284,6 +336,11 @@ impl Run {
     /// Schedules what follows a response.
     fn finish(&mut self, job: Job, response: Response) {
         let now = self.group.seconds();
+        match (response.retry_after, self.pauses.last_mut()) {
+            (Some(delay), Some(last)) if now <= last.end => last.end = last.end.max(now + delay),
+            (Some(delay), _) => self.pauses.push(now..now + delay),
+            (None, _) => {}
+        }
         if !response.is_ok && job.retries < RETRIES {
             let backoff = response.retry_after.unwrap_or(0.5 * f64::from(1 << job.retries));
             self.schedule(now + backoff, Step::Acquire(Job { retries: job.retries + 1, ..job }));
@@ -301,6 +358,7 @@ fn release(lease: LeaseId, response: Response) -> Command {
         ..Feedback::default()
     };
     for (limit, headers) in LIMITS.iter().zip(response.headers.into_iter().flatten()) {
+        let Some(headers) = headers else { continue };
         let reset_ms = headers.reset.map(|seconds| (seconds.clamp(1.0, MINUTE) * 1e3) as u64);
         let quota = ProviderQuota { limit: Some(headers.limit as u64), reset_ms };
         feedback.observed.insert(name(limit), headers.remaining as u64);

@@ -6,10 +6,10 @@ use std::ops::Range;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::group::{preset, setting};
+use super::group::{level, preset, setting};
 use super::provider::Algorithm::{Bucket, Fixed, Sliding};
 use super::provider::{Delay, MINUTE, Provider, Reset};
-use super::run::{History, Workload, run_with};
+use super::run::{History, Limiter, Workload, run_through};
 
 /// The length of a run in minutes.
 pub const MINUTES: u32 = 10;
@@ -133,12 +133,20 @@ impl Scenario {
     }
 
     pub fn limited(&self, minutes: u32) -> History {
+        self.at_level(level(), minutes)
+    }
+
+    pub fn at_level(&self, level: u32, minutes: u32) -> History {
         let spec = preset(self.provider.quotas.map(|quota| quota * self.numbers));
-        run_with(Some(&spec), self.provider.clone(), self.workload.clone(), minutes, self.seed)
+        self.through(Limiter::Resource(&spec, level), minutes)
     }
 
     pub fn unlimited(&self, minutes: u32) -> History {
-        run_with(None, self.provider.clone(), self.workload.clone(), minutes, self.seed)
+        self.through(Limiter::None, minutes)
+    }
+
+    pub fn through(&self, limiter: Limiter<'_>, minutes: u32) -> History {
+        run_through(limiter, self.provider.clone(), self.workload.clone(), minutes, self.seed)
     }
 }
 
@@ -151,6 +159,11 @@ impl fmt::Display for Scenario {
         write!(f, "{algorithm:?} {quotas:?} x{numbers}, delay {delay:?}, headers {headers:?}")?;
         if *random > 0.0 {
             write!(f, ", noise {random:.2} in {random_during:.0?} delay {random_delay:?}")?;
+            write!(f, " for {:.0} s a minute", provider.wave)?;
+        }
+        if let Some((limit, window)) = &provider.omitted {
+            let Provider { algorithm, quotas, delay, .. } = &**limit;
+            write!(f, ", omitted {algorithm:?} {} in {window} s, delay {delay:?}", quotas[0])?;
         }
         let (latency, lanes) = (workload.latency, workload.lanes.len());
         write!(f, "; {shape:?} x{demand:.2}, {latency:.1} s, {lanes} lanes")

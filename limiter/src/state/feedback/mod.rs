@@ -3,7 +3,8 @@
 //! For example, five workers report a 429 within a second. The [`pacer`] counts them as one streak,
 //! the resource gets one [`pause`], and [`paces`] cuts the pace of the limit that was most in use.
 //! Later successes raise it again. If the rejections go on at the lower pace, the [`trial`] undoes the
-//! cuts, and they count as [`noise`].
+//! cuts, and they count as [`noise`]. While the provider's headers show free quota, nothing is cut until
+//! [`rests`] have shown a limit.
 //!
 //! # Invariants
 //!
@@ -15,4 +16,5 @@ mod noise;
 pub(crate) mod pacer;
 pub(crate) mod paces;
 pub(crate) mod pause;
+mod rests;
 mod trial;

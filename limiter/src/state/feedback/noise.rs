@@ -23,6 +23,10 @@ const WHOLE: u64 = 10_000;
 const LEAST_SHARE: u64 = 10;
 /// The most noise that needs no trial.
 const STRAY_SHARE: u64 = 300;
+/// A provider is closed if it clearly rejects more than this share.
+const CLOSED_SHARE: u64 = 7_500;
+/// The same for one that asks for long delays, which noise does only now and then.
+const CLOSED_FIRM_SHARE: u64 = 2_000;
 /// The fewest rejections that mean anything.
 const REJECTIONS_MIN: u64 = 3;
 /// The distance of a streak from the noise, in hundredths of a standard deviation.
@@ -180,18 +184,34 @@ impl Noise {
         let nth = self.spans.iter().rposition(|span| span.from <= sent_at).unwrap_or(0);
         self.spans.get_mut(nth)?.count.rejected += 1;
 
-        let answered = self.spans.iter().rev().skip_while(|span| span.count.rejected == 0);
-        let mut runs = answered.scan(Count::default(), |run, span| {
-            *run = run.plus(span.count);
-            Some(*run)
-        });
         let share = self.share(is_on_trial);
         let doublings =
             (2 * self.recent.sent / RECENT_REQUESTS).checked_ilog2().filter(|_| self.is_proven());
         let distance = STREAK_DISTANCE + u64::from(doublings.unwrap_or(0)) * DISTANCE_PER_DOUBLING;
-        runs.find(|run| {
+        self.runs().find(|run| {
             run.rejected * WHOLE > run.sent * STRAY_SHARE && run.exceeds(share, distance)
         })
+    }
+
+    /// The runs of requests that end with the latest rejection, shortest first.
+    fn runs(&self) -> impl Iterator<Item = Count> {
+        let answered = self.spans.iter().rev().skip_while(|span| span.count.rejected == 0);
+        answered.scan(Count::default(), |run, span| {
+            *run = run.plus(span.count);
+            Some(*run)
+        })
+    }
+
+    /// Returns true if no noise explains the latest rejections, such as 23 in a row.
+    pub fn is_closed(&self, is_firm: bool) -> bool {
+        let share = if is_firm { CLOSED_FIRM_SHARE } else { CLOSED_SHARE };
+        self.runs().any(|run| run.exceeds(share, STREAK_DISTANCE))
+    }
+
+    /// The requests that were granted since the last reaction, and before this time.
+    pub fn sent_before(&self, time: LogTime) -> u64 {
+        let nth = self.spans.iter().rposition(|span| span.from <= time).unwrap_or(0);
+        self.spans.iter().take(nth).map(|span| span.count.sent).sum()
     }
 
     /// Leaves out a streak, which a quota or an outage may have caused.

@@ -4,11 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::limit::pace::{Baseline, Round};
-use crate::model::level::LEVEL_NOISE;
+use crate::model::level::{LEVEL_NOISE, LEVEL_RESTS};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::feedback::level_5::Strays;
 use crate::state::feedback::noise::{Count, Noise};
+use crate::state::feedback::rests::{Finding, Rests};
 use crate::state::feedback::trial::{Estimates, Trial};
 
 /// The provider's own account of a rejection.
@@ -17,6 +18,8 @@ pub(crate) struct Signal {
     pub retry_after_ms: Option<u64>,
     /// True if its headers show that a quota has no space for the request.
     pub is_exhausted: bool,
+    /// True if recent headers show that every quota has space, and no pace has been cut.
+    pub is_contradicted: bool,
 }
 
 impl Signal {
@@ -37,6 +40,12 @@ pub(crate) enum Verdict {
     Restore(Estimates),
     /// Its delay pauses the resource, but the last cut stands.
     Pause,
+    /// The headers outweigh it, but its long delay pauses the resource.
+    Obey,
+    /// It pauses the resource to test for a limit that the headers omit.
+    Rest,
+    /// It ends that test, which has found noise.
+    EndRests,
     /// It pauses the resource, and may cut the pace.
     React,
 }
@@ -53,10 +62,12 @@ pub(crate) struct Pacer {
     /// `None` until the first rejection at feature level 6.
     noise: Option<Noise>,
     trial: Option<Trial>,
+    rests: Rests,
 }
 stored!(Pacer: [level_5] accepted [rejected, last] {
     1: noise since LEVEL_NOISE,
     2: trial since LEVEL_NOISE,
+    3: rests since LEVEL_RESTS,
 });
 
 /// The last reaction to rejections.
@@ -78,6 +89,7 @@ impl Pacer {
         let is_over = |noise: &Noise| noise.rejected_at.after_ms(caps::NOISE_MEMORY_MS) < now;
         if self.noise.as_ref().is_none_or(is_over) {
             (self.noise, self.trial) = (Some(Noise::new(held, now)), None);
+            self.rests = Rests::default();
         }
     }
 
@@ -92,6 +104,7 @@ impl Pacer {
     }
 
     pub fn count_success(&mut self, is_probing: bool, now: LogTime) {
+        self.rests.is_closed = false;
         match &mut self.noise {
             Some(noise) => noise.count_success(now),
             None => self.level_5.push(false, is_probing),
@@ -119,6 +132,12 @@ impl Pacer {
         now: LogTime,
     ) -> Verdict {
         self.rejected += 1;
+        if signal.is_contradicted
+            && !self.rests.refute_headers()
+            && let Some(verdict) = self.count_contradicted(signal, sent_at, now)
+        {
+            return verdict;
+        }
         let (is_silent, heeds_delay) = (self.is_silent(), self.heeds_delay(signal));
         let Some(noise) = &mut self.noise else {
             self.level_5.push(true, is_probing);
@@ -159,6 +178,44 @@ impl Pacer {
             None => return Verdict::Ignore,
         }
         Verdict::React
+    }
+
+    /// Counts a rejection that contradicts the headers.
+    fn count_contradicted(
+        &mut self,
+        signal: Signal,
+        sent_at: LogTime,
+        now: LogTime,
+    ) -> Option<Verdict> {
+        let heeds_delay = self.heeds_delay(signal);
+        // The queue has a second to catch up between two rests.
+        let is_rested = self.last.as_ref().is_some_and(|last| {
+            now < last.round.resumes_at.after_ms(caps::BACKOFF_FIRST_MS) && !heeds_delay
+        });
+        let noise = self.noise.as_mut()?;
+        let streak = noise.count_rejection(sent_at, false, now);
+        if noise.is_closed(signal.is_firm()) {
+            *noise = Noise::new(0, now);
+            return Some(if self.rests.close(now) { Verdict::React } else { Verdict::Rest });
+        }
+        if signal.is_firm() {
+            return Some(Verdict::Obey);
+        }
+        Some(match self.rests.count_rejection(noise.sent_before(sent_at), now) {
+            Finding::Limit => {
+                *noise = Noise::new(0, now);
+                Verdict::React
+            }
+            Finding::Noise => Verdict::EndRests,
+            Finding::None if self.rests.is_noise(now) => Verdict::Noise,
+            Finding::None if streak.is_none() && !heeds_delay => Verdict::Ignore,
+            Finding::Open if is_rested => Verdict::Ignore,
+            Finding::None | Finding::Open => {
+                noise.discount(streak.unwrap_or(Count { sent: 1, rejected: 1 }));
+                self.rests.begin();
+                Verdict::Rest
+            }
+        })
     }
 
     pub fn has_proven_noise(&self) -> bool {

@@ -110,9 +110,26 @@ impl ResourceRecord {
         }
     }
 
-    /// Reacts to a rejection whose pause has begun: cuts the limit that is closest to its pace and
-    /// any other suspect, and spaces out the grants after the pause.
-    pub(crate) fn react(&mut self, attempt: Attempt<'_>, signal: Signal, now: LogTime) {
+    /// Returns true if recent headers show that every metered limit has space, and none has been cut.
+    pub(crate) fn is_shown_free(&self, now: LogTime) -> bool {
+        self.gates().filter(|gate| gate.is_metered()).all(|gate| gate.is_shown_free(now))
+    }
+
+    /// Lets the waiting requests go at once again.
+    pub(crate) fn end_spacing(&mut self, now: LogTime) {
+        let gates = self.counters.iter_mut().filter_map(|counter| counter.gate.as_mut());
+        gates.for_each(|gate| gate.end_spacing(now));
+    }
+
+    /// Reacts to a rejection whose pause has begun, and spaces out the grants after the pause. With
+    /// `may_cut`, it cuts the limit that is closest to its pace and any other suspect.
+    pub(crate) fn react(
+        &mut self,
+        attempt: Attempt<'_>,
+        signal: Signal,
+        may_cut: bool,
+        now: LogTime,
+    ) {
         let Some(pause) = &mut self.pause else { return };
         let Some(mut pacer) = pause.pacer.take() else { return };
         let resumes_at = pause.throttled_until.max(now);
@@ -121,7 +138,8 @@ impl ResourceRecord {
             Some((limit.counter.id, gate, gate.accepted(now)?, limit.cost(attempt.load)))
         });
         let metered: Vec<_> = metered.collect();
-        let is_explained = metered.iter().any(|(_, gate, ..)| gate.is_low_since(attempt.sent_at));
+        let is_explained =
+            !may_cut || metered.iter().any(|(_, gate, ..)| gate.is_low_since(attempt.sent_at));
         // A quota that the headers state outweighs one rejection, which a burst may have caused.
         let is_first = pacer
             .last

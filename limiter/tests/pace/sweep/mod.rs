@@ -6,10 +6,12 @@
 //! one, `RATEQUEUE_PACE_QUOTA` the largest quota in jobs a minute, and `RATEQUEUE_PACE_LEVEL` an older
 //! feature level to compare with.
 
+mod headers;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ratequeue_limiter::Priority;
+use ratequeue_limiter::{LEVEL_NOISE, Priority};
 
 use super::group::setting;
 use super::provider::Algorithm::Bucket;
@@ -29,11 +31,14 @@ enum Target {
     /// The least jobs, in percent.
     Jobs(f64),
     AtMost(f64),
+    /// A percentage of the jobs at feature level 6. A seed below 90 is listed, but is no miss.
+    Level6,
     /// The figure is only reported.
     None,
 }
 
-type Figures = Vec<(&'static str, f64, Target)>;
+type Figure = (&'static str, f64, Target);
+type Figures = Vec<Figure>;
 
 /// Runs one trial for each seed. A trial returns `None` for a draw outside its conditions.
 fn sweep(title: &str, trial: impl Fn(&mut Scenario, &mut Dice) -> Option<Figures>) {
@@ -54,8 +59,11 @@ fn sweep(title: &str, trial: impl Fn(&mut Scenario, &mut Dice) -> Option<Figures
             let is_met = match target {
                 Target::Jobs(least) => value >= least,
                 Target::AtMost(most) => value <= most,
-                Target::None => true,
+                Target::Level6 | Target::None => true,
             };
+            if matches!(target, Target::Level6) && value < 90.0 {
+                println!("seed {seed} has {value:.1} % of the jobs of level 6; {scenario}");
+            }
             starved += u32::from(matches!(target, Target::Jobs(least) if value < least / 2.0));
             misses.extend((!is_met).then(|| format!("{name}: {value:.1}")));
         }
@@ -75,6 +83,11 @@ fn sweep(title: &str, trial: impl Fn(&mut Scenario, &mut Dice) -> Option<Figures
 
 fn percent_of_jobs(run: &History, control: &History, minutes: &Range<u32>) -> f64 {
     100.0 * run.jobs(minutes) / control.jobs(minutes)
+}
+
+fn beside_level_6(run: &History, scenario: &Scenario) -> Figure {
+    let before = scenario.at_level(LEVEL_NOISE, MINUTES);
+    ("% of the jobs of level 6", percent_of_jobs(run, &before, &ALL), Target::Level6)
 }
 
 /// The failed jobs beyond those of the control, in percent of its jobs.
@@ -103,6 +116,7 @@ fn noise_below_the_quota_costs_few_jobs() {
         let mut figures = vec![
             ("% of the jobs", percent_of_jobs(&run, &free, &ALL), Target::Jobs(85.0)),
             ("% more failed", added_failures(&run, &free), Target::None),
+            beside_level_6(&run, scenario),
             ("added median wait", added_wait(&run, &free, 0.5), Target::None),
             ("added p99 wait", added_wait(&run, &free, 0.99), Target::None),
         ];
@@ -131,6 +145,7 @@ fn a_quota_is_found_beneath_noise() {
         Some(vec![
             ("% of the jobs", percent_of_jobs(&run, &calm, &ALL), Target::Jobs(85.0)),
             ("% rejected", run.rejected(&ALL), Target::AtMost(16.0)),
+            beside_level_6(&run, scenario),
         ])
     });
 }
@@ -147,6 +162,7 @@ fn a_quota_is_not_taken_for_noise() {
             ("% rejected after a minute", run.rejected(&(1..MINUTES)), Target::AtMost(6.0)),
             ("% rejected", run.rejected(&ALL), Target::None),
             ("% more failed", added_failures(&run, &free), Target::AtMost(0.0)),
+            beside_level_6(&run, scenario),
         ])
     });
 }

@@ -1,0 +1,114 @@
+//! Rejections that contradict the provider's headers. Believing the headers must not hide a limit that
+//! they omit, so those scenarios run beside feature level 6, which believed every rejection.
+
+use ratequeue_limiter::LEVEL_NOISE;
+
+use super::super::provider::Algorithm::{Bucket, Fixed, Sliding};
+use super::super::provider::{Delay, MINUTE, Provider};
+use super::super::run::Limiter;
+use super::super::scenario::Shape::{Batch, Bursts, Steady, Workers};
+use super::super::scenario::{Dice, MINUTES, Scenario};
+use super::{
+    ALL, Figures, Target, WARM, added_failures, beside_level_6, percent_of_jobs, saturate, sweep,
+};
+
+/// Makes the provider state its quotas, in the response to a first job.
+fn state_quotas(scenario: &mut Scenario) {
+    scenario.provider.has_headers = true;
+    scenario.workload.jobs.push(0.0);
+}
+
+#[test]
+fn a_busy_provider_costs_only_its_pauses() {
+    sweep("noise while the headers show free quota", |scenario, dice| {
+        state_quotas(scenario);
+        let share = dice.within(0.0..0.7);
+        scenario.add_noise(share, dice);
+        let provider = &mut scenario.provider;
+        if dice.pick(&[true, false, false, false]) {
+            provider.random = dice.magnitude(0.002..0.1);
+            provider.random_delay = Some(dice.within(6.0..30.0).round());
+        }
+        let wave = dice.within(5.0..40.0);
+        provider.wave = dice.pick(&[MINUTE, wave]);
+        provider.random_during = WARM..dice.pick(&[f64::INFINITY, f64::INFINITY, 2.0 * MINUTE]);
+        let shape = dice.pick(&[Workers, Workers, Steady, Steady, Bursts, Batch]);
+        scenario.add_work(shape, dice.magnitude(0.03..0.45), WARM, dice);
+        let control = scenario.through(Limiter::Obedient, MINUTES);
+        let control = Some(control).filter(|run| run.busiest_minute() < 0.5)?;
+
+        let run = scenario.limited(MINUTES);
+        Some(vec![
+            ("% of the jobs", percent_of_jobs(&run, &control, &ALL), Target::Jobs(85.0)),
+            beside_level_6(&run, scenario),
+            ("p99 wait beyond the pauses", run.wait_beyond_pauses(0.99), Target::None),
+            ("longest wait beyond the pauses", run.wait_beyond_pauses(1.0), Target::AtMost(2.0)),
+        ])
+    });
+}
+
+/// Compares a run with the same one at level 6, given the target for further failed jobs. At a limit
+/// of a few requests, chance alone changes the jobs of either level by a fifth.
+fn costs(scenario: &Scenario, failures: Target) -> Figures {
+    let (run, before) = (scenario.limited(MINUTES), scenario.at_level(LEVEL_NOISE, MINUTES));
+    let jobs = percent_of_jobs(&run, &before, &ALL);
+    vec![
+        ("% of the jobs", jobs, Target::Jobs(75.0)),
+        ("% of the jobs of level 6", jobs, Target::Level6),
+        ("% more failed", added_failures(&run, &before), failures),
+        ("% more rejected", run.rejected(&ALL) - before.rejected(&ALL), Target::None),
+    ]
+}
+
+/// Adds a limit with this window, of 5 to 100 % of the stated quota, and more work than it accepts.
+fn omit_limit(scenario: &mut Scenario, window: f64, dice: &mut Dice) -> Option<()> {
+    state_quotas(scenario);
+    let share = dice.magnitude(0.05..1.0);
+    let quota =
+        Some((scenario.capacity() * share * window / MINUTE).round()).filter(|it| *it >= 1.0)?;
+    let (burst, offset) = (dice.pick(&[0.0, MINUTE, 3.0 * MINUTE]), dice.within(0.0..MINUTE));
+    let limit = Provider::new(dice.pick(&[Bucket(burst), Sliding, Fixed(offset)]), quota as u32)
+        .with(|it| it.delay = dice.pick(&[Delay::None, Delay::Exact]));
+    scenario.provider.omitted = Some((Box::new(limit), window));
+    let (shape, most) = dice.pick(&[(Workers, 20.0), (Steady, 1.5), (Bursts, 2.0)]);
+    scenario.add_work(shape, share * dice.magnitude(0.7..most), WARM, dice);
+    Some(())
+}
+
+#[test]
+fn a_limit_per_second_is_found_behind_the_headers() {
+    sweep("an omitted limit per second", |scenario, dice| {
+        omit_limit(scenario, 1.0, dice)?;
+        Some(costs(scenario, Target::AtMost(10.0)))
+    });
+}
+
+/// Such a limit can pass for noise while it accepts over a quarter of the requests.
+#[test]
+fn a_longer_limit_behind_the_headers_keeps_its_jobs() {
+    sweep("an omitted limit per 10 or 60 seconds", |scenario, dice| {
+        omit_limit(scenario, dice.pick(&[10.0, MINUTE]), dice)?;
+        Some(costs(scenario, Target::None))
+    });
+}
+
+#[test]
+fn headers_that_omit_the_tokens_do_not_hide_them() {
+    sweep("an omitted quota of tokens", |scenario, dice| {
+        state_quotas(scenario);
+        scenario.provider.states_tokens = false;
+        saturate(scenario, dice);
+        Some(costs(scenario, Target::AtMost(0.0)))
+    });
+}
+
+#[test]
+fn free_quota_hides_no_outage() {
+    sweep("an outage while the headers show free quota", |scenario, dice| {
+        state_quotas(scenario);
+        let from = dice.within(MINUTE..3.0 * MINUTE);
+        scenario.provider.outage = from..from + dice.magnitude(10.0..3.0 * MINUTE);
+        scenario.add_work(dice.pick(&[Workers, Steady, Bursts]), dice.within(0.1..0.5), WARM, dice);
+        Some(costs(scenario, Target::AtMost(10.0)))
+    });
+}
