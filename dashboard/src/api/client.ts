@@ -7,7 +7,7 @@ import type { Problem } from "./types.ts";
 const KEY = "ratequeue-key";
 
 /** The node's base path, which is not the root if a reverse proxy serves the node under a prefix. */
-export const BASE = globalThis.location?.pathname.replace(/\/[^/]*$/, "") ?? "";
+const BASE = globalThis.location?.pathname.replace(/\/[^/]*$/, "") ?? "";
 
 /** The URL at which clients reach the node. */
 export const NODE_URL = (globalThis.location?.origin ?? "") + BASE;
@@ -64,10 +64,25 @@ export function failureWords(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-export function headers(more: Record<string, string> = {}): Headers {
-  const all = new Headers(more);
-  if (key) all.set("Authorization", `Bearer ${key}`);
-  return all;
+/** Opens or closes the key dialog, according to a response to the current key. */
+function updateKeyPrompt(response: Response): void {
+  const refused = response.status === 401;
+  // Prompt only once, so that a user who chose "Not now" is not asked at every retry.
+  if ((refused || response.ok) && refused !== keyRefused.value) {
+    keyRefused.value = refused;
+    keyWanted.value = refused;
+  }
+}
+
+/** Sends a request with the API key, and prompts for another key if the server rejects it. */
+export async function send(path: string, init: RequestInit, transport = fetch): Promise<Response> {
+  const sentVersion = keyVersion.peek();
+  const headers = new Headers(init.headers);
+  if (key) headers.set("Authorization", `Bearer ${key}`);
+  const response = await transport(BASE + path, { ...init, headers, cache: "no-store" });
+  // A response to an earlier key proves nothing about the current key.
+  if (sentVersion === keyVersion.peek()) updateKeyPrompt(response);
+  return response;
 }
 
 async function problemOf(response: Response): Promise<Problem> {
@@ -83,13 +98,8 @@ async function problemOf(response: Response): Promise<Problem> {
   }
 }
 
-/** Throws the error of a failed response, and prompts for an API key if that is the cause. */
+/** Throws the error of a failed response. */
 export async function refuse(response: Response): Promise<never> {
-  if (response.status === 401 && !keyRefused.value) {
-    // Prompt only once, so that a user who chose "Not now" is not asked at every retry.
-    keyRefused.value = true;
-    keyWanted.value = true;
-  }
   throw new ApiError(await problemOf(response));
 }
 
@@ -108,16 +118,15 @@ interface Options {
 /** Sends a request, and returns its result with the log index at which it was decided. */
 export async function call<T>(path: string, options: Options = {}): Promise<Answer<T>> {
   const more: Record<string, string> = { Accept: "application/json", ...options.headers };
-  const init: RequestInit = { method: options.method ?? "GET", cache: "no-store" };
+  const init: RequestInit = { method: options.method ?? "GET" };
   if (options.body !== undefined) {
     more["Content-Type"] = "application/json";
     init.body = JSON.stringify(options.body);
   }
   if (options.signal) init.signal = options.signal;
 
-  const response = await fetch(BASE + path, { ...init, headers: headers(more) });
+  const response = await send(path, { ...init, headers: more });
   if (!response.ok) return refuse(response);
-  keyRefused.value = false;
 
   const body = response.status === 204 ? undefined : parseEscaped(await response.text());
   return { body: body as T, logIndex: response.headers.get("RateQueue-Log-Index") };

@@ -3,7 +3,7 @@
 import { createParser, type EventSourceMessage } from "eventsource-parser";
 import { parseEscaped } from "../words/escape.ts";
 import { Backoff } from "./backoff.ts";
-import { ApiError, BASE, failureWords, headers, keyVersion, query, refuse } from "./client.ts";
+import { ApiError, failureWords, keyVersion, query, refuse, send } from "./client.ts";
 import { type Slot, TabSlot } from "./slots.ts";
 import type { LogEvent } from "./types.ts";
 
@@ -179,8 +179,8 @@ export class EventStream {
     const { resources, region } = this.options;
     const more: Record<string, string> = { Accept: "text/event-stream" };
     if (this.#lastId) more["Last-Event-ID"] = this.#lastId;
-    const path = `${BASE}/v1/events${query({ resource: resources ?? "", region })}`;
-    return this.host.fetch(path, { headers: headers(more), cache: "no-store", signal });
+    const path = `/v1/events${query({ resource: resources ?? "", region })}`;
+    return send(path, { headers: more, signal }, this.host.fetch);
   }
 
   #opened(): void {

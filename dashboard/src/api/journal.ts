@@ -1,7 +1,7 @@
 // Reads past events from a node's journal, by resuming the event stream at an earlier log index.
 
 import { createParser } from "eventsource-parser";
-import { BASE, headers, query } from "./client.ts";
+import { query, send } from "./client.ts";
 import { parse } from "./events.ts";
 import type { EventKind, LogEvent } from "./types.ts";
 
@@ -37,9 +37,8 @@ export async function readJournal(
     },
   });
 
-  const response = await fetch(`${BASE}/v1/events${query({ resource, kinds, region: group })}`, {
-    headers: headers({ Accept: "text/event-stream", "Last-Event-ID": `${group}:${Math.max(1, from)}:0` }),
-    cache: "no-store",
+  const response = await send(`/v1/events${query({ resource, kinds, region: group })}`, {
+    headers: { Accept: "text/event-stream", "Last-Event-ID": `${group}:${Math.max(1, from)}:0` },
     signal: AbortSignal.any([signal, done.signal]),
   });
   if (!response.ok || !response.body) return true;

@@ -1,0 +1,48 @@
+import { createServer, type ServerResponse } from "node:http";
+import type { AddressInfo } from "node:net";
+import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import { get, giveKey, keyRefused, keyWanted } from "../src/api/client.ts";
+
+/** A server whose responses the tests complete, in the order that they choose. */
+const server = createServer();
+
+beforeAll(() => new Promise<void>((done) => server.listen(0, "127.0.0.1", done)));
+afterAll(() => void server.close());
+beforeEach(() => giveKey(""));
+
+/** Sends a request. Returns a function that responds, and waits until the client has seen the response. */
+async function pending(): Promise<(status: number) => Promise<void>> {
+  const arrived = new Promise<ServerResponse>((done) => server.once("request", (_, to) => done(to)));
+  const request = get(`http://127.0.0.1:${(server.address() as AddressInfo).port}/`);
+  const response = await arrived;
+  return async (status) => {
+    response.writeHead(status).end("{}");
+    await Promise.allSettled([request]);
+  };
+}
+
+const prompt = () => ({ refused: keyRefused.value, open: keyWanted.value });
+
+test("a late 401 for the previous key does not reject the new key", async () => {
+  const [first, late] = [await pending(), await pending()];
+  await first(401);
+  expect(prompt()).toEqual({ refused: true, open: true });
+  giveKey("rq_right");
+  await late(401);
+  expect(prompt()).toEqual({ refused: false, open: false });
+});
+
+test("a late success for the previous key does not accept the new key", async () => {
+  const late = await pending();
+  giveKey("rq_wrong");
+  await (await pending())(401);
+  await late(200);
+  expect(prompt()).toEqual({ refused: true, open: true });
+});
+
+test("the prompt closes when a retry with the same key succeeds", async () => {
+  giveKey("rq_new");
+  await (await pending())(401);
+  await (await pending())(200);
+  expect(prompt()).toEqual({ refused: false, open: false });
+});
