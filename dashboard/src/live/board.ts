@@ -31,6 +31,8 @@ export class Row {
   oldestWaitMs = 0;
   /** The time of the last request for the resource's own statistics, by the browser's clock. */
   polledAt = 0;
+  /** The end of the last poll of the resource's region, in seconds. Null if its events are streamed. */
+  polledUntil: number | null = null;
   /** The requests to this resource that a budget rejected. */
   byBudget: Rejections | null = null;
   /** The requests to other resources that this one rejected as their budget. */
@@ -65,10 +67,15 @@ export class Row {
     return this.#ring !== null;
   }
 
+  /** Returns the second at which the row's time windows end. The seconds since a poll are unknown, not idle. */
+  windowEnd(nowSecond: number): number {
+    return this.polledUntil ?? nowSecond;
+  }
+
   /** Counts one kind of failure in the last minute. Null if the state is unknown. */
   failures(kind: Failure, nowSecond: number): number | null {
     if (this.depth === null) return null;
-    const own = this.recent?.[kind].total(nowSecond) ?? 0;
+    const own = this.recent?.[kind].total(this.windowEnd(nowSecond)) ?? 0;
     if (kind !== "rejected") return own;
     // The series includes rejections by budgets, but lags behind the events.
     const byBudget = this.byBudget?.counts.total(nowSecond) ?? 0;
@@ -94,7 +101,7 @@ export class Row {
   /** Returns the highest p99 wait of the last minute, or the wait of the oldest waiter if that is longer. */
   waitMs(nowSecond: number): number | null {
     if (this.depth === null) return null;
-    const granted = this.recent?.wait.highest(nowSecond) ?? 0;
+    const granted = this.recent?.wait.highest(this.windowEnd(nowSecond)) ?? 0;
     if (this.depth === 0) return granted;
     // Until the first poll, the wait of a queue is unknown rather than 0.
     return Math.max(granted, this.head?.waited_ms ?? 0, this.oldestWaitMs) || null;
@@ -111,8 +118,8 @@ export class Row {
   }
 
   rate(nowSecond: number): number | null {
-    if (this.#ring) return this.#ring.rate(nowSecond);
-    return this.depth === null ? null : 0;
+    if (this.depth === null) return null;
+    return this.#ring?.rate(this.windowEnd(nowSecond)) ?? 0;
   }
 }
 
@@ -147,6 +154,7 @@ export class Board {
     const row = this.rows.get(spec.name) ?? this.#add(new Row(spec.name, spec.placement, spec));
     this.instances.delete(row);
     row.spec = spec;
+    if (row.placement !== spec.placement) row.polledUntil = null;
     row.placement = spec.placement;
     row.paused = spec.paused ?? null;
     return row;
@@ -289,6 +297,7 @@ export class Board {
     row.duplicates = event.queue_duplicates ?? 0;
     row.held = event.held ?? row.held;
     row.atMs = event.at_ms;
+    row.polledUntil = null;
     if (event.kind === "paused" || event.kind === "resumed") row.paused = event.paused ?? null;
     if (row.depth === 0) row.oldestWaitMs = 0;
     row.ring.record(Math.floor(event.at_ms / 1_000), row.depth ?? 0, event.kind === "granted" ? 1 : 0);
@@ -305,6 +314,27 @@ export class Board {
         if (row) row.atMs = stats.end_ms;
       }
       if (row) takeSeries(row, series, stats.end_ms, endSecond, first);
+    }
+  }
+
+  /** Applies a poll of a region whose events are not streamed. */
+  takePolled(region: string, stats: StatsRange): void {
+    this.take(stats, true);
+    for (const row of this.rows.values()) {
+      if (row.placement !== region) continue;
+      row.polledUntil = Math.floor(stats.end_ms / 1_000);
+      const series = this.instances.has(row) && stats.resources[row.name];
+      if (series && isActive(series)) row.atMs = stats.end_ms;
+    }
+  }
+
+  /** Clears the figures of a region that cannot be polled, so that its last ones do not pass for current. */
+  markUnknown(region: string): void {
+    for (const row of this.rows.values()) {
+      if (row.placement !== region) continue;
+      row.depth = null;
+      row.held = null;
+      row.utilization = null;
     }
   }
 

@@ -19,7 +19,8 @@ export function stateOf(row: Row, now: number): Exclude<State, "all"> | "unknown
   if (row.depth > 0) return "waiting";
   if ((row.utilization?.ratio ?? 0) >= 0.995) return "full";
   if ((row.held ?? 0) > 0 || now - row.atMs < BUSY_MS) return "busy";
-  return "idle";
+  // A polled row has no events.
+  return row.rate(Math.floor(now / 1_000)) ? "busy" : "idle";
 }
 
 export function matches(row: Row, filter: Filter, now: number): boolean {

@@ -247,18 +247,26 @@ export class Overview {
   async #readFar(): Promise<void> {
     const view = cluster.value;
     if (!view || this.region) return;
-    const far = Object.entries(view.regions).filter(
-      ([name, { reachable }]) => reachable && !(name in view.groups),
-    );
-    const [name] = far[this.#round++ % far.length] ?? [];
+    const far: string[] = [];
+    for (const [name, { reachable }] of Object.entries(view.regions)) {
+      if (Object.hasOwn(view.groups, name)) continue;
+      if (reachable) far.push(name);
+      else this.#loseFar(name);
+    }
+    const name = far[this.#round++ % far.length];
     if (name === undefined) return;
 
     const after = this.#farEnds.get(name);
     const path = `/v1/stats${query({ range: `${RING_S}s`, limit: PAGE, region: name, after_ms: after })}`;
-    const stats = await get<StatsRange>(path, this.#stop.signal);
+    const stats = await get<StatsRange>(path, this.#stop.signal).catch(() => null);
+    if (!stats) return this.#loseFar(name);
     this.#farEnds.set(name, stats.end_ms);
-    this.board.take(stats, true);
+    this.board.takePolled(name, stats);
     this.board.settleIdle([name], Object.keys(stats.resources).length < PAGE);
+  }
+
+  #loseFar(region: string): void {
+    if (this.#farEnds.delete(region)) this.board.markUnknown(region);
   }
 
   /** Loads the limits of new or changed resources. If there are many, it loads the whole list. */

@@ -75,8 +75,8 @@ interface RowProps {
 function ResourceRow({ row, index, height, placed }: RowProps) {
   const now = clock.now();
   const state = stateOf(row, now);
-  const granted = state === "unknown" ? null : row.rate(Math.floor(now / 1_000));
   const second = Math.floor(now / 1_000);
+  const granted = row.rate(second);
   const waitMs = row.waitMs(second);
   const blocked = state === "waiting" && row.head ? briefly(row.head) : null;
   const budget = row.budgetWords(second);
