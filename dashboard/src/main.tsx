@@ -9,6 +9,7 @@ import "./styles/parts.css";
 import "./styles/overview.css";
 import "./styles/resource.css";
 import "./styles/usage.css";
+import "./styles/cluster.css";
 
 startTheme();
 startRouter();

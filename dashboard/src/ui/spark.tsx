@@ -65,7 +65,8 @@ export function Spark({ row, figure, tone }: Props) {
 
   // Draw after the row has been painted. Drawing both in one frame would make scrolling stutter.
   useEffect(() => {
-    if (row.hasRing && row.depth !== null) row.ring.copy(figure, row.windowEnd(Math.floor(clock.now() / 1_000)) - 1, values);
+    if (row.hasRing && row.depth !== null)
+      row.ring.copy(figure, row.windowEnd(Math.floor(clock.now() / 1_000)) - 1, values);
     else values.fill(row.depth === null ? Number.NaN : 0);
     const drawing = draw(values);
     // Most rows have not changed since the last tick.

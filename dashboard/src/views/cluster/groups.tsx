@@ -54,7 +54,7 @@ function Group({ name, view, told }: { name: string; view: ClusterView; told: To
   return (
     <section class="card list group" aria-label={`Group ${name}`}>
       <div class="section-head">
-        <h3>{name}</h3>
+        <h3 class="break">{name}</h3>
         <span class={sample.leader == null ? "warn-text" : "muted"} data-leader={sample.leader ?? ""}>
           {sample.leader == null ? "no leader" : `led by node ${sample.leader}`}, term {count(sample.term)}
         </span>

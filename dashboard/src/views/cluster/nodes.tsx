@@ -2,6 +2,7 @@ import type { ClusterView, NodeItem } from "../../api/types.ts";
 import { Empty } from "../../ui/parts.tsx";
 import { toldBy, type Verdict, verdict } from "../../words/cluster.ts";
 import { bytes, duration } from "../../words/format.ts";
+import { regionNames } from "../../words/regions.ts";
 
 function stateWords(verdict: Verdict | null): string {
   if (verdict === null) return "Status unknown";
@@ -10,30 +11,35 @@ function stateWords(verdict: Verdict | null): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
-interface CardProps {
+interface Member {
   id: number;
   region: string;
   http: string;
   verdict: Verdict | null;
   item: NodeItem | null;
-  leads: string[];
 }
 
-function NodeCard({ id, region, http, verdict, item, leads }: CardProps) {
+interface CardProps extends Member {
+  leads: string[];
+  /** True if the card stands under the heading of its region. */
+  grouped: boolean;
+}
+
+function NodeCard({ id, region, http, verdict, item, leads, grouped }: CardProps) {
   const report = item?.report;
   return (
     <li class={`card node ${verdict?.bad ? "bad" : ""}`} data-node={id}>
       <div class="node-head">
         <span class={`dot ${verdict === null ? "" : verdict.bad ? "red" : "green"}`} aria-hidden="true" />
-        <h3>Node {id}</h3>
-        <span class="place">{region}</span>
+        {grouped ? <h4>Node {id}</h4> : <h3>Node {id}</h3>}
+        {!grouped && <span class="place">{region}</span>}
       </div>
-      <p class="node-state">{stateWords(verdict)}</p>
+      <p class="node-state break">{stateWords(verdict)}</p>
       <dl class="rows-2">
         <dt>Address</dt>
         <dd class="break">{http}</dd>
         <dt>Leads</dt>
-        <dd>{leads.length ? leads.join(", ") : "–"}</dd>
+        <dd class="break">{leads.length ? leads.join(", ") : "–"}</dd>
         {item?.error && (
           <>
             <dt>Error</dt>
@@ -75,7 +81,7 @@ function leadsOf(view: ClusterView, items: NodeItem[] | null, id: number): strin
 export function NodeCards({ view, items }: { view: ClusterView; items: NodeItem[] | null }) {
   const told = toldBy(view, items);
   const known = Object.values(view.regions).flatMap((region) => region.nodes);
-  const all = items
+  const all: Member[] = items
     ? items.map((item) => ({
         id: item.node,
         region: item.region,
@@ -85,6 +91,12 @@ export function NodeCards({ view, items }: { view: ClusterView; items: NodeItem[
       }))
     : known.map((node) => ({ ...node, item: null, verdict: null }));
   const bad = all.filter((node) => node.verdict?.bad).length;
+  const regions = regionNames(view);
+  const grouped = regions.length > 1;
+  const cards = (shown: Member[]) =>
+    shown.map((node) => (
+      <NodeCard key={node.id} {...node} leads={leadsOf(view, items, node.id)} grouped={grouped} />
+    ));
   return (
     <section aria-label="Nodes">
       <div class="section-head">
@@ -102,11 +114,18 @@ export function NodeCards({ view, items }: { view: ClusterView; items: NodeItem[
           </p>
         </Empty>
       )}
-      <ul class="node-grid">
-        {all.map((node) => (
-          <NodeCard key={node.id} {...node} leads={leadsOf(view, items, node.id)} />
-        ))}
-      </ul>
+      {grouped ? (
+        <div class="node-grid">
+          {regions.map((name) => (
+            <div key={name} class="region-nodes" role="group" aria-label={`Nodes of ${name}`}>
+              <h3 title={name}>{name}</h3>
+              <ul>{cards(all.filter(({ region }) => region === name))}</ul>
+            </div>
+          ))}
+        </div>
+      ) : (
+        <ul class="node-grid">{cards(all)}</ul>
+      )}
     </section>
   );
 }

@@ -1,4 +1,4 @@
-// The cluster page: nodes and groups, with their leaders, replication lag and free space.
+// The cluster page: regions, nodes and groups, with their leaders, replication lag and free space.
 
 import { useEffect } from "preact/hooks";
 import { cluster, clusterError, clusterLink, nodes, watchCluster } from "../../live/cluster.ts";
@@ -6,6 +6,7 @@ import { shownLink } from "../../ui/link-badge.tsx";
 import { Problem } from "../../ui/parts.tsx";
 import { Groups } from "./groups.tsx";
 import { NodeCards } from "./nodes.tsx";
+import { Regions } from "./regions.tsx";
 
 export function ClusterPage() {
   useEffect(() => {
@@ -32,6 +33,7 @@ export function ClusterPage() {
         )}
       </div>
       {error && !view && <Problem text={error} />}
+      {view && Object.keys(view.regions).length > 1 && <Regions view={view} items={nodes.value} />}
       {view && <NodeCards view={view} items={nodes.value} />}
       {view && <Groups view={view} items={nodes.value} />}
     </>
