@@ -1,32 +1,9 @@
-import { readFileSync } from "node:fs";
-import { createRequire } from "node:module";
-import type { Page } from "@playwright/test";
+import type { Page, Route } from "@playwright/test";
+import { violations } from "./axe.ts";
 import { perMinute, slots, type Worker } from "./client.ts";
 import { expect, live, resourceUrl, test } from "./fixtures.ts";
+import { devNode, type Node } from "./node.ts";
 import { spendPerMonth } from "./tenants.ts";
-
-const axeSource = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
-
-interface Violation {
-  id: string;
-  impact: string;
-  nodes: { html: string; failureSummary: string }[];
-}
-
-/** What axe finds by all of its rules, or by one; without what it calls minor. */
-async function violations(page: Page, rule?: string): Promise<string[]> {
-  // Evaluated from outside the page: its policy lets no other script in.
-  await page.evaluate(`globalThis.axe ?? ${axeSource}`);
-  const options = JSON.stringify(rule ? { runOnly: [rule] } : {});
-  const run = `axe.run(document, ${options}).then((result) => result.violations)`;
-  const found = (await page.evaluate(run)) as Violation[];
-  return found
-    .filter((violation) => violation.impact !== "minor")
-    .map(
-      (violation) =>
-        `${violation.id}: ${violation.nodes.map((node) => `${node.html} ${node.failureSummary}`).join("; ")}`,
-    );
-}
 
 async function seed(worker: Worker): Promise<void> {
   await worker.put(
@@ -159,4 +136,26 @@ test("a key is asked for, sent, and kept for the session", async ({ page, home }
   await page.reload();
   await live(page);
   await expect(page.getByRole("dialog")).toHaveCount(0);
+});
+
+test("a late 401 from before the key was entered does not reopen the dialog", async ({ page }) => {
+  const cluster = await devNode(["--auth"]);
+  try {
+    const [node] = cluster.nodes as [Node];
+    const [key] = await node.says(/rq_[\w-]+/);
+    // Hold back one request without a key, while the event stream's 401 opens the dialog.
+    const held = new Promise<Route>((hold) => void page.route("**/v1/cluster", hold, { times: 1 }));
+    await page.goto(cluster.page(node));
+    await page.getByRole("textbox", { name: "Key" }).fill(key);
+    await page.getByRole("button", { name: "Use this key" }).click();
+    await live(page);
+
+    const [late] = await Promise.all([page.waitForResponse("**/v1/cluster"), (await held).continue()]);
+    expect(late.status()).toBe(401);
+    // The cluster's name comes from the retry, which follows the late response.
+    await expect(page.locator(".cluster-name")).toBeVisible();
+    expect(await page.locator("dialog, .banner").count()).toBe(0);
+  } finally {
+    await cluster.end();
+  }
 });

@@ -48,6 +48,7 @@ test("a leader dies, and the page goes on by itself; its own node dies and comes
     await page.getByRole("link", { name: "Cluster" }).click();
     await expect(page.locator(`[data-node="${leader}"]`)).toContainText("Unreachable");
     await expect(page.getByText("1 of 3 need attention")).toBeVisible();
+    await expect(page.getByRole("region", { name: "Regions" }), "one region needs no diagram").toHaveCount(0);
     await page.getByRole("link", { name: "Overview", exact: true }).click();
 
     // Now the node that serves the page; the dead one is back before, so that there is a majority.

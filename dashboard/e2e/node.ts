@@ -5,6 +5,7 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
+import type { Network } from "./network.ts";
 import { type Site, serveDist } from "./site.ts";
 
 export const BINARY = resolve(process.env.RATEQUEUE_BINARY ?? "../target/debug/ratequeue");
@@ -136,27 +137,41 @@ export function oneNode(level?: number): Promise<Cluster> {
   return singleNode(level ? held.split(" ") : ["dev"]);
 }
 
-/** Three nodes, each a process of its own, spread over the regions in turn. */
-export async function threeNodes(name = "e2e", regions = ["eu"]): Promise<Cluster> {
+/** Three nodes, spread over the regions in turn. */
+export function threeNodes(name = "e2e", regions = ["eu"]): Promise<Cluster> {
+  return startCluster(
+    name,
+    [0, 1, 2].map((i) => regions[i % regions.length] as string),
+  );
+}
+
+/** Starts a node in each of `placements`, with ids from 1. With a `network`, peers connect through it. */
+export async function startCluster(name: string, placements: string[], network?: Network): Promise<Cluster> {
   const data = await mkdtemp(join(tmpdir(), "ratequeue-e2e-"));
-  const ports = await freePorts(6);
-  const lines = [1, 2, 3].map(
-    (id) => `  { id = ${id}, http = "127.0.0.1:${ports[id - 1]}", peer = "127.0.0.1:${ports[id + 2]}" },`,
+  const ports = await freePorts(2 * placements.length);
+  const members = await Promise.all(
+    placements.map(async (region, i) => {
+      const [http, listen] = ports.slice(2 * i) as [number, number];
+      const peer = (await network?.relay(i + 1, listen)) ?? listen;
+      return { id: i + 1, region, http, listen, peer };
+    }),
   );
   const file = join(data, "cluster.toml");
-  const tables = regions.map((region, r) => {
-    const own = lines.filter((_, i) => i % regions.length === r);
-    return `[regions.${region}]\nnodes = [\n${own.join("\n")}\n]\n`;
+  const tables = [...new Set(placements)].map((region) => {
+    const lines = members
+      .filter((member) => member.region === region)
+      .map(
+        ({ id, http, peer }) => `  { id = ${id}, http = "127.0.0.1:${http}", peer = "127.0.0.1:${peer}" },`,
+      );
+    return `[regions.${region}]\nnodes = [\n${lines.join("\n")}\n]\n`;
   });
   await writeFile(file, `name = "${name}"\n\n${tables.join("\n")}`);
 
-  const nodes = [1, 2, 3].map(
-    (id) =>
-      new Node(
-        ["node", "--cluster", file, "--id", String(id), "--data", join(data, String(id))],
-        `http://127.0.0.1:${ports[id - 1]}`,
-      ),
-  );
+  const nodes = members.map(({ id, http, listen, peer }) => {
+    const args = ["node", "--cluster", file, "--id", String(id), "--data", join(data, String(id))];
+    if (network) args.push("--peer", `127.0.0.1:${listen}`, "--advertise-peer", `127.0.0.1:${peer}`);
+    return new Node(args, `http://127.0.0.1:${http}`);
+  });
   await Promise.all(nodes.map((node) => until(async () => (await fetch(`${node.url}/startupz`)).ok)));
   const init = new Node(["cluster", "init", "--cluster", file]);
   await new Promise((done) => init.process.once("exit", done));
