@@ -11,6 +11,10 @@ interface Job {
   name: string;
   limits: Record<string, unknown>;
   workers: number;
+  /** The region of the workers. Defaults to `eu`. */
+  region?: string;
+  /** Defaults to the region of the workers. */
+  placement?: string;
   /** Workers take turns among these lanes. */
   lanes?: Record<string, unknown>;
   /** The least and the most, of the load of a call, of its work, and of the rest before the next. */
@@ -41,6 +45,7 @@ const JOBS: Job[] = [
   { name: "pdf-render", limits: slots(8), workers: 13, workMs: [1_200, 3_000] },
   {
     name: "anthropic-claude",
+    region: "us",
     limits: { tpm: bucket(800_000, 60_000, 80_000), ...slots(40) },
     workers: 9,
     load: [1_000, 6_000],
@@ -49,6 +54,7 @@ const JOBS: Job[] = [
   },
   {
     name: "stripe",
+    region: "us",
     limits: { rps: bucket(25, 1_000, 100, calls) },
     workers: 4,
     workMs: [80, 300],
@@ -56,6 +62,7 @@ const JOBS: Job[] = [
   },
   {
     name: "google-maps",
+    region: "ap",
     limits: { rps: rate(10, 1_000, calls) },
     workers: 3,
     workMs: [60, 200],
@@ -70,6 +77,7 @@ const JOBS: Job[] = [
   },
   {
     name: "github",
+    placement: "global",
     limits: { hourly: rate(5_000, 3_600_000, calls) },
     workers: 2,
     workMs: [100, 400],
@@ -112,15 +120,17 @@ async function work(url: string, job: Job, id: number, stop: AbortSignal): Promi
 }
 
 /** Starts all workers. Answers how to stop them, which says what went wrong, if something did. */
-export async function startLoad(url: string): Promise<() => Promise<void>> {
-  const worker = new Worker(url);
-  for (const job of JOBS) await worker.put(job.name, job.limits, { lanes: job.lanes });
+export async function startLoad(urlOf: (region: string) => string): Promise<() => Promise<void>> {
+  const url = (job: Job): string => urlOf(job.region ?? "eu");
+  for (const job of JOBS) {
+    await new Worker(url(job)).put(job.name, job.limits, { lanes: job.lanes, placement: job.placement });
+  }
 
   const stop = new AbortController();
   setMaxListeners(0, stop.signal);
   let id = 0;
   const working = JOBS.flatMap((job) =>
-    Array.from({ length: job.workers }, () => work(url, job, id++, stop.signal)),
+    Array.from({ length: job.workers }, () => work(url(job), job, id++, stop.signal)),
   );
   const ended = Promise.all(working).catch((error: unknown) => {
     if (!stop.signal.aborted) throw error;
