@@ -42,6 +42,7 @@ export type LogEvent = With<Schemas["Event"], { resource?: string; cause?: strin
 export type GroupView = Schemas["GroupView"] & Partial<Schemas["GroupReport"]>;
 export type NodeView = Schemas["NodeView"];
 export type LinkView = Schemas["LinkView"];
+export type Report = Schemas["ReportView"];
 export type ClusterView = With<Schemas["ClusterView"], { groups: Record<string, GroupView> }>;
 export type NodeReport = With<Schemas["NodeReport"], { groups: Record<string, GroupView> }>;
 export type NodeItem = With<Schemas["NodeStanding"], { report?: NodeReport | null }>;

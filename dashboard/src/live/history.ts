@@ -1,6 +1,7 @@
 // The chart series of one resource, loaded once and then updated incrementally.
 
 import { signal } from "@preact/signals";
+import { useEffect, useMemo } from "preact/hooks";
 import { failureWords, get, query } from "../api/client.ts";
 import type { Column, Series, StatsRange } from "../api/types.ts";
 import { clock } from "./clock.ts";
@@ -19,6 +20,11 @@ export interface History {
   endMs: number;
   sinceMs: number;
   series: Series;
+}
+
+/** Returns true if the node started within the range, so that it knows only the end. */
+export function startsLate({ series, stepMs, endMs, sinceMs }: History): boolean {
+  return sinceMs > endMs - series.queue_depth.length * stepMs;
 }
 
 function joinColumn(old: Column, fresh: Column, length: number): Column {
@@ -62,7 +68,7 @@ export function join(old: History, fresh: History, length: number): History | nu
   return { ...fresh, series };
 }
 
-export class HistoryReader {
+class HistoryReader {
   readonly history = signal<History | null>(null);
   readonly error = signal<string | null>(null);
   /** True once the server is known to have no series for the resource. */
@@ -122,4 +128,14 @@ export class HistoryReader {
     if (!series) return null;
     return { stepMs: stats.step_ms, endMs: stats.end_ms, sinceMs: stats.since_ms, series };
   }
+}
+
+/** Follows the history of a resource while the component is mounted. */
+export function useHistory(name: string, range: Range, region: string | undefined): HistoryReader {
+  const reader = useMemo(() => new HistoryReader(name, range, region), [name, range, region]);
+  useEffect(() => {
+    reader.start();
+    return () => reader.close();
+  }, [reader]);
+  return reader;
 }

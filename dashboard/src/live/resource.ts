@@ -155,7 +155,9 @@ export class ResourceModel {
     const waits = stats?.queue_depth || stats?.paused || stats?.recent?.throttled || stats?.lanes;
     const limits = Object.entries(this.resource.value?.limits ?? {});
     const refills = limits.some(([name, limit]) => limit.window_ms && stats?.limits[name]?.used);
-    const next = this.#stale ? this.#untilNext() : waits || refills ? WHILE_WAITING_MS : WHILE_IDLE_MS;
+    // The reports of regional copies change the usage without an event.
+    const changes = waits || refills || this.resource.value?.regional_copies;
+    const next = this.#stale ? this.#untilNext() : changes ? WHILE_WAITING_MS : WHILE_IDLE_MS;
     if (!this.#stop.signal.aborted) this.#schedule(next);
   }
 

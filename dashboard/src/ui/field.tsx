@@ -115,3 +115,28 @@ export function SelectField<T extends string>({ label, value, choices, hint, onC
     </Frame>
   );
 }
+
+const SWITCH = [
+  { value: "on", label: "On" },
+  { value: "off", label: "Off" },
+] as const;
+
+interface SwitchProps {
+  label: string;
+  value: boolean;
+  hints: { on: string; off: string };
+  onChange: (value: boolean) => void;
+}
+
+export function SwitchField({ label, value, hints, onChange }: SwitchProps) {
+  const chosen = value ? "on" : "off";
+  return (
+    <SelectField
+      label={label}
+      value={chosen}
+      choices={SWITCH}
+      hint={hints[chosen]}
+      onChange={(next) => onChange(next === "on")}
+    />
+  );
+}

@@ -25,6 +25,7 @@ export interface Edits {
   maxWait?: string;
   grants?: Grants;
   adaptive?: boolean;
+  copies?: boolean;
 }
 
 export type DraftErrors = Partial<Record<keyof LimitDraft, string | undefined>>;
@@ -35,6 +36,7 @@ export interface Change {
     queue?: { max_wait_ms: number };
     grants?: Grants;
     feedback?: { adaptive: boolean };
+    regional_copies?: boolean;
   };
   lines: string[];
   errors: Map<string, DraftErrors>;
@@ -187,6 +189,15 @@ export function preview(resource: Resource, edits: Edits, stats: ResourceStats |
       adaptive
         ? "Adaptive: off → on."
         : "Adaptive: on → off. A token bucket then admits its burst on top of its quota.",
+    );
+  }
+
+  if (edits.copies !== undefined && edits.copies !== Boolean(resource.regional_copies)) {
+    change.patch.regional_copies = edits.copies;
+    change.lines.push(
+      edits.copies
+        ? "Regional copies: off → on. The usage is kept."
+        : "Regional copies: on → off. Regional resources that enforce this budget then reject its requests.",
     );
   }
   return change;

@@ -1,6 +1,7 @@
 // The common shapes of a resource, and pure functions that turn a form into a definition.
 
 import type { Feedback, Grants, Limit } from "../api/types.ts";
+import { canHaveCopies } from "./copies.ts";
 import { parseAmount, parseDuration } from "./input.ts";
 import { PERIODS } from "./limits.ts";
 import { isEncoded, nameOf } from "./names.ts";
@@ -106,6 +107,7 @@ export interface Draft {
   grants?: Grants;
   /** Defaults to on for a preset, and otherwise to off. */
   adaptive?: boolean | undefined;
+  copies?: boolean;
 }
 
 export const EMPTY_DRAFT: Draft = {
@@ -123,6 +125,7 @@ export interface Made {
     queue?: { max_wait_ms: number };
     feedback?: Feedback;
     usage_days?: number;
+    regional_copies?: boolean;
   };
   errors: Record<string, string>;
 }
@@ -160,6 +163,7 @@ export function make(shape: Shape, draft: Draft): Made {
   if (draft.placement) body.placement = draft.placement;
   // A cluster below the feature level of fast grants may reject the field, so the default is left out.
   if (draft.grants === "fast") body.grants = draft.grants;
+  if (draft.copies && canHaveCopies(body)) body.regional_copies = true;
   const wait = parseDuration(draft.maxWait);
   if (wait.error !== undefined) errors.maxWait = wait.error;
   else body.queue = { ...body.queue, max_wait_ms: wait.value };

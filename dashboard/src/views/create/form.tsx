@@ -1,8 +1,10 @@
 import { cluster } from "../../live/cluster.ts";
 import { Field } from "../../ui/field.tsx";
+import { canHaveCopies } from "../../words/copies.ts";
 import { nameOf } from "../../words/names.ts";
-import { adaptiveOf, type Draft, SHAPES, type Shape } from "../../words/shapes.ts";
+import { adaptiveOf, type Draft, make, SHAPES, type Shape } from "../../words/shapes.ts";
 import { AdaptiveField } from "../resource/adaptive-field.tsx";
+import { CopiesField } from "../resource/copies-field.tsx";
 import { GrantsField } from "../resource/grants-field.tsx";
 
 interface Props {
@@ -95,6 +97,9 @@ export function CreateForm({ shape, draft, errors, busy, onShape, onDraft, onSub
       />
       <Placement draft={draft} onDraft={onDraft} />
       <GrantsField value={draft.grants ?? "committed"} onChange={(grants) => onDraft({ ...draft, grants })} />
+      {canHaveCopies(make(shape, draft).body) && (
+        <CopiesField value={draft.copies ?? false} onChange={(copies) => onDraft({ ...draft, copies })} />
+      )}
       <div class="actions">
         <button type="submit" class="button primary" disabled={busy}>
           Create

@@ -1,9 +1,4 @@
-import { SelectField } from "../../ui/field.tsx";
-
-const CHOICES = [
-  { value: "on", label: "On" },
-  { value: "off", label: "Off" },
-] as const;
+import { SwitchField } from "../../ui/field.tsx";
 
 const HINTS = {
   on: "Rate limits follow the provider's headers and 429s, and never exceed their quotas.",
@@ -11,14 +6,5 @@ const HINTS = {
 };
 
 export function AdaptiveField({ value, onChange }: { value: boolean; onChange: (value: boolean) => void }) {
-  const chosen = value ? "on" : "off";
-  return (
-    <SelectField
-      label="Adaptive"
-      value={chosen}
-      choices={CHOICES}
-      hint={HINTS[chosen]}
-      onChange={(next) => onChange(next === "on")}
-    />
-  );
+  return <SwitchField label="Adaptive" value={value} hints={HINTS} onChange={onChange} />;
 }

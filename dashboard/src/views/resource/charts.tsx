@@ -1,7 +1,7 @@
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
 import type { Column } from "../../api/types.ts";
 import { binEnds, binSize, bins, type Fold, trailing } from "../../live/bins.ts";
-import { type History, HistoryReader, RANGES, type Range } from "../../live/history.ts";
+import { type History, RANGES, type Range, startsLate, useHistory } from "../../live/history.ts";
 import { Chart, type Line } from "../../ui/chart.tsx";
 import type { ColorName } from "../../ui/palette.ts";
 import { Problem, Segments } from "../../ui/parts.tsx";
@@ -81,11 +81,7 @@ let remembered: Range = "5m";
 export function Charts({ name, region }: { name: string; region: string | undefined }) {
   const [range, setRange] = useState(remembered);
   remembered = range;
-  const reader = useMemo(() => new HistoryReader(name, range, region), [name, range, region]);
-  useEffect(() => {
-    reader.start();
-    return () => reader.close();
-  }, [reader]);
+  const reader = useHistory(name, range, region);
 
   const history = reader.history.value;
   const drawn = useMemo(() => (history ? figures(history) : null), [history]);
@@ -93,7 +89,7 @@ export function Charts({ name, region }: { name: string; region: string | undefi
     <section class="charts" aria-label="History">
       <div class="section-head">
         <h2>History</h2>
-        {history && history.sinceMs > history.endMs - history.series.queue_depth.length * history.stepMs && (
+        {history && startsLate(history) && (
           <span class="muted">since this node started, {clockTime(history.sinceMs)}</span>
         )}
         <span class="grow" />

@@ -4,10 +4,12 @@ import { useState } from "preact/hooks";
 import type { ResourceStats } from "../../api/types.ts";
 import { Field } from "../../ui/field.tsx";
 import { draftOf, type Edits, isAdaptive, type LimitDraft, preview } from "../../words/change.ts";
+import { canHaveCopies } from "../../words/copies.ts";
 import { grantsOf } from "../../words/grants.ts";
 import { exactDuration } from "../../words/input.ts";
 import { textOf } from "../../words/names.ts";
 import { AdaptiveField } from "./adaptive-field.tsx";
+import { CopiesField } from "./copies-field.tsx";
 import { GrantsField } from "./grants-field.tsx";
 import { LimitFields } from "./limit-fields.tsx";
 import { type EditProps, PatchDialog } from "./patch-dialog.tsx";
@@ -61,6 +63,12 @@ export function EditLimits({ resource, stats, ...dialog }: EditProps & { stats: 
         value={edits.grants ?? grantsOf(base)}
         onChange={(grants) => setEdits((old) => ({ ...old, grants }))}
       />
+      {canHaveCopies(base) && (
+        <CopiesField
+          value={edits.copies ?? Boolean(base.regional_copies)}
+          onChange={(copies) => setEdits((old) => ({ ...old, copies }))}
+        />
+      )}
     </PatchDialog>
   );
 }

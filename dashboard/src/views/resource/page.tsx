@@ -21,6 +21,7 @@ import { LimitList } from "./limit-list.tsx";
 import { PauseButton } from "./pause.tsx";
 import { QueueList } from "./queue-list.tsx";
 import { UseIt } from "./use-it.tsx";
+import { Worldwide } from "./worldwide.tsx";
 
 function useModel(name: string): ResourceModel {
   const model = useMemo(() => new ResourceModel(name), [name]);
@@ -104,6 +105,7 @@ export function ResourcePage({ name }: { name: string }) {
         <p class="facts break">
           {textOf(resource.name) !== resource.name && `${resource.name} · `}
           {resource.placement}
+          {resource.regional_copies && " · regional copies"}
           {resource.feedback?.adaptive && " · adaptive"}
           {resource.grants === "fast" && " · fast grants"} · version {resource.version}
           {changedAt?.index === resource.effective_index && `, since ${moment(changedAt.atMs)}`}
@@ -133,6 +135,7 @@ export function ResourcePage({ name }: { name: string }) {
         <Blocking model={model} resource={resource} />
         <LimitList resource={resource} snapshot={snapshot} />
       </div>
+      {resource.regional_copies && <Worldwide resource={resource} stats={snapshot?.stats} />}
       <Accounting resource={resource} prefix={name} />
       <LaneList resource={resource} stats={snapshot?.stats} onEdit={setLane} />
       <Charts key={model.region} name={name} region={model.region} />

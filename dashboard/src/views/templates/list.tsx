@@ -35,6 +35,7 @@ function TemplateRow({ template }: { template: Template }) {
     ([name, limit]) => `${name} ${limitWords(name, limit, template.feedback?.adaptive)}`,
   );
   if (template.grants === "fast") limits.push("fast grants");
+  if (template.regional_copies) limits.push("regional copies");
   return (
     <tr data-template={template.name}>
       <td class="main break">

@@ -42,6 +42,7 @@ export function TemplatePage({ name }: { name: string }) {
         <h1 class="break">{textOf(template.name)}</h1>
         <p class="facts break">
           matches <code>{textOf(template.match)}</code> · {template.placement}
+          {template.regional_copies && " · regional copies"}
           {template.grants === "fast" && " · fast grants"} · version {template.version}
         </p>
         <div class="head-actions">

@@ -48,6 +48,11 @@ function Budget({ row, shadow }: { row: BudgetRow; shadow: boolean }) {
             shadow
           </span>
         )}{" "}
+        {"stats" in row && row.resource.regional_copies && (
+          <span class="tag" title="The usage is the sum that all regions have reported">
+            regional copies
+          </span>
+        )}{" "}
         {"stats" in row && row.stats.paused && <span class="tag">paused</span>}
       </h3>
       {"reason" in row ? (
