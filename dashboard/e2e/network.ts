@@ -30,6 +30,11 @@ export class Network {
     for (const [socket, pair] of this.#sockets) if (this.#cut.has(pair)) socket.destroy();
   }
 
+  /** Accepts connections on all links again. */
+  restore(): void {
+    this.#cut.clear();
+  }
+
   close(): void {
     for (const server of this.#servers) server.close();
     for (const socket of this.#sockets.keys()) socket.destroy();

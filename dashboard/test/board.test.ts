@@ -117,6 +117,35 @@ test("busy instances do not hide a rejecting budget, and both are bounded", () =
   expect(board.rows.size).toBe(INSTANCE_ROWS_MAX + BUDGET_ROWS_EXTRA);
 });
 
+test("a budget with regional copies is global, and counts each rejection of any region once", () => {
+  const board = new Board();
+  board.setPrefixes(new Set(["tenant:", "tenant:eu-"]), new Set(["tenant:"]));
+  for (const budget of ["tenant:acme", "tenant:eu-1"])
+    board.apply(event("model", { kind: "rejected", budget }));
+  const reported = stats("any", 0, NOW + 2_000);
+  const series = (rejected: number) => ({
+    ...(reported.resources.any as Series),
+    rejected_as_budget: [rejected],
+  });
+  reported.resources = {
+    "tenant:acme": series(3),
+    "tenant:eu-1": series(5),
+    "tenant:far": series(2),
+    "tenant:quiet": series(0),
+  };
+  board.takeReported(reported);
+  board.takeReported(reported);
+  const second = NOW / 1_000 + 2;
+  const rows = [...board.instances].map((row) => [row.name, row.placement, row.failures("rejected", second)]);
+  expect(rows).toEqual([
+    ["tenant:acme", "global", 3],
+    ["tenant:eu-1", "eu", 1],
+    ["tenant:far", "global", 2],
+  ]);
+  const far = board.rows.get("tenant:far");
+  expect([far?.isFailing(second), far?.isFailing(second + 61)]).toEqual([true, false]);
+});
+
 test("routes take any name back as it was", () => {
   for (const name of ["a", "azure/gpt-4.1", "x[1]:y@z=~+-", "%2F?#"]) {
     expect(parseRoute(resourceHref(name))).toEqual({ view: "resource", name });

@@ -37,6 +37,8 @@ export class Row {
   byBudget: Rejections | null = null;
   /** The requests to other resources that this one rejected as their budget. */
   asBudget: Rejections | null = null;
+  /** The rejections that all regions have reported, if this is a budget with regional copies. */
+  reported: LastMinute | null = null;
   paused: Pause | null = null;
   /** Set once the server has a series for the resource. */
   recent: Record<Failure | "wait", LastMinute> | null = null;
@@ -79,12 +81,14 @@ export class Row {
     if (kind !== "rejected") return own;
     // The series includes rejections by budgets, but lags behind the events.
     const byBudget = this.byBudget?.counts.total(nowSecond) ?? 0;
-    return Math.max(own, byBudget) + (this.asBudget?.counts.total(nowSecond) ?? 0);
+    const asBudget = this.asBudget?.counts.total(nowSecond) ?? 0;
+    return Math.max(own, byBudget) + Math.max(asBudget, this.reported?.total(nowSecond) ?? 0);
   }
 
   /** Describes the latest rejection by a budget. Null if there was none in the last minute. */
   budgetWords(nowSecond: number): string | null {
     if (this.asBudget?.counts.total(nowSecond)) return `rejected requests to ${textOf(this.asBudget.other)}`;
+    if (this.reported?.total(nowSecond)) return "rejected requests as a budget";
     if (this.byBudget?.counts.total(nowSecond)) return `rejected by ${textOf(this.byBudget.other)}`;
     return null;
   }
@@ -140,6 +144,8 @@ const INSTANCE_IDLE_MS = 60_000;
 export class Board {
   /** The prefixes of all templates. */
   prefixes = new Set<string>();
+  /** The prefixes of the templates with regional copies. */
+  #copied = new Set<string>();
   /** The rows of instances. They have no `spec`. */
   readonly instances = new Set<Row>();
   readonly rows = new Map<string, Row>();
@@ -168,17 +174,38 @@ export class Board {
   }
 
   /** Sets the template prefixes. Rows that events created under a new prefix become its instances. */
-  setPrefixes(prefixes: Set<string>): void {
+  setPrefixes(prefixes: Set<string>, copied = new Set<string>()): void {
     this.prefixes = prefixes;
+    this.#copied = copied;
     for (const row of this.rows.values()) {
       if (!row.spec && this.#matchesTemplate(row.name)) this.instances.add(row);
     }
   }
 
   #matchesTemplate(name: string): boolean {
-    if (this.prefixes.size === 0) return false;
-    for (let end = 0; end <= name.length; end++) if (this.prefixes.has(name.slice(0, end))) return true;
-    return false;
+    return this.#prefixOf(name) !== null;
+  }
+
+  /** Returns the longest template prefix of a name. */
+  #prefixOf(name: string): string | null {
+    if (this.prefixes.size === 0) return null;
+    for (let end = name.length; end >= 0; end--) {
+      if (this.prefixes.has(name.slice(0, end))) return name.slice(0, end);
+    }
+    return null;
+  }
+
+  /** Returns true if the name is a budget with regional copies. */
+  hasCopies(name: string): boolean {
+    const spec = this.rows.get(name)?.spec;
+    if (spec) return spec.regional_copies === true;
+    const prefix = this.#copied.size > 0 ? this.#prefixOf(name) : null;
+    return prefix !== null && this.#copied.has(prefix);
+  }
+
+  /** Returns true if any template or resource has regional copies. */
+  hasAnyCopies(): boolean {
+    return this.#copied.size > 0 || this.byName.some((row) => row.spec?.regional_copies);
   }
 
   #addInstance(name: string, placement: string, max = INSTANCE_ROWS_MAX): Row | undefined {
@@ -186,6 +213,12 @@ export class Board {
     const row = this.#add(new Row(name, placement, null));
     this.instances.add(row);
     return row;
+  }
+
+  /** Adds the row of an instance that has rejected a request to a resource of `group`. */
+  #addBudget(name: string, group: string): Row | undefined {
+    const placement = this.hasCopies(name) ? "global" : group;
+    return this.#addInstance(name, placement, INSTANCE_ROWS_MAX + BUDGET_ROWS_EXTRA);
   }
 
   /** Replaces the results of the search, which bounds their number. */
@@ -214,7 +247,7 @@ export class Board {
 
     if (reason === "resource-not-found") return;
     if (!this.rows.has(budget) && this.#matchesTemplate(budget)) {
-      this.#addInstance(budget, group, INSTANCE_ROWS_MAX + BUDGET_ROWS_EXTRA);
+      this.#addBudget(budget, group);
     }
     const own = this.rows.get(budget);
     if (!own) return;
@@ -314,6 +347,20 @@ export class Board {
         if (row) row.atMs = stats.end_ms;
       }
       if (row) takeSeries(row, series, stats.end_ms, endSecond, first);
+    }
+  }
+
+  /** Applies the rejections that regional copies have reported, for which the node has no events. */
+  takeReported(stats: StatsRange): void {
+    const endSecond = Math.floor(stats.end_ms / 1_000) - 1;
+    for (const [name, series] of Object.entries(stats.resources)) {
+      if (!series.rejected_as_budget?.some(Boolean) || !this.hasCopies(name)) continue;
+      const row = this.rows.get(name) ?? this.#addBudget(name, "global");
+      if (!row) continue;
+      row.reported ??= new LastMinute();
+      row.reported.fill(endSecond, series.rejected_as_budget);
+      takeSeries(row, series, stats.end_ms, endSecond, false);
+      row.atMs = Math.max(row.atMs, stats.end_ms);
     }
   }
 

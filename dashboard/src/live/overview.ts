@@ -48,6 +48,8 @@ export class Overview {
   #settled = true;
   /** The end of the series that have been loaded from other regions. */
   #farEnds = new Map<string, number>();
+  /** The end of the global series that have been searched for reported rejections. */
+  #reportedEnd: number | undefined;
   #round = 0;
   #templatesChanged = false;
   /** The log index of each group at the start of the stream, until the earlier rejections are read. */
@@ -112,17 +114,21 @@ export class Overview {
 
   async #readTemplates(): Promise<void> {
     this.#templatesChanged = false;
-    const prefixes = new Set<string>();
+    const [prefixes, copied] = [new Set<string>(), new Set<string>()];
     let cursor: string | null = null;
     do {
       const path: string = `/v1/templates${query({ limit: PAGE, cursor })}`;
       const page: Page<Template> | null = await get<Page<Template>>(path, this.#stop.signal).catch(
         unsupported,
       );
-      for (const template of page?.items ?? []) prefixes.add(template.match.slice(0, -1));
+      for (const template of page?.items ?? []) {
+        const prefix = template.match.slice(0, -1);
+        prefixes.add(prefix);
+        if (template.regional_copies) copied.add(prefix);
+      }
       cursor = page?.next_cursor ?? null;
     } while (cursor);
-    this.board.setPrefixes(prefixes);
+    this.board.setPrefixes(prefixes, copied);
   }
 
   #take(spec: Resource): void {
@@ -200,6 +206,7 @@ export class Overview {
       await this.#readWanted();
       void this.#readStats();
       await this.#readVisible();
+      await this.#readReported();
       await this.#readFar();
       this.board.dropIdleInstances(clock.now());
       // The first load saw only a part of the second in which the stream started.
@@ -241,6 +248,15 @@ export class Overview {
     });
     await Promise.allSettled(reads);
     changed();
+  }
+
+  /** Polls the global group for the rejections by regional copies, which may be in any region. */
+  async #readReported(): Promise<void> {
+    if (!this.board.hasAnyCopies()) return;
+    const parameters = { range: "1m", limit: PAGE, region: "global", after_ms: this.#reportedEnd };
+    const stats = await get<StatsRange>(`/v1/stats${query(parameters)}`, this.#stop.signal);
+    this.#reportedEnd = stats.end_ms;
+    this.board.takeReported(stats);
   }
 
   /** The node streams only its own groups, so the other regions are polled in turn. */

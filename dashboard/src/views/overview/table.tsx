@@ -81,7 +81,11 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
   const blocked = state === "waiting" && row.head ? briefly(row.head) : null;
   const budget = row.budgetWords(second);
   const reason = row.paused ? [pauseWords(row.paused, 0)] : (blocked ?? (budget ? [budget] : null));
-  const facts = [placed && row.placement, row.spec?.grants === "fast" && "fast grants"]
+  const facts = [
+    placed && row.placement,
+    row.spec?.grants === "fast" && "fast grants",
+    row.spec?.regional_copies && "regional copies",
+  ]
     .filter(Boolean)
     .join(" · ");
   const status = row.paused ? "paused" : row.isFailing(second) ? "failing" : state;
