@@ -1,5 +1,5 @@
 import type { Page } from "@playwright/test";
-import { perMinute } from "./client.ts";
+import { perMinute, slots } from "./client.ts";
 import { expect, live, resourceUrl, shell, test } from "./fixtures.ts";
 import { LOAD, MODEL_LIMITS, MODEL_SETTINGS, seedModels, spend } from "./tenants.ts";
 
@@ -62,6 +62,20 @@ test("a limit on spend is shown and edited as money", async ({ page, worker, hom
   expect(await worker.get("/v1/resources/tenant:acme")).toMatchObject({
     limits: { spend_per_month: { quota: 12_505_000 } },
   });
+});
+
+test("the cause of a wait comes before a budget that rejects requests", async ({ page, worker, home }) => {
+  const name = `${await seedModels(worker)}a`;
+  await spend(worker, name, "acme", "acme");
+  await worker.put(name, slots(1), MODEL_SETTINGS);
+  await expect(worker.acquire(name, { lane: "acme", load: LOAD })).rejects.toThrow("limit-exceeded");
+  await page.goto(resourceUrl(home, name));
+  const sentences = page.getByTestId("blocks").locator("p");
+  await expect(sentences.first()).toContainText("The budget tenant:acme rejected requests");
+
+  for (const lane of ["first", "second"]) await worker.acquire(name, { lane, load: LOAD });
+  await expect(sentences.first()).toContainText("slots is full");
+  await expect(sentences.last()).toContainText(/tenant:acme rejected .* never waits for a budget/);
 });
 
 test("decisions and leases name the budget and the spend", async ({ page, worker, home }) => {

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import type { Head, Lease, LogEvent, Resource, ResourceStats } from "../src/api/types.ts";
 import { Board, INSTANCE_ROWS_MAX } from "../src/live/board.ts";
 import { blocking, briefly, plain, whyWaiting } from "../src/words/blocks.ts";
-import { laneRows } from "../src/words/lanes.ts";
+import { laneRows, shareWords } from "../src/words/lanes.ts";
 
 const RESOURCE = {
   limits: { tpm: { kind: "rate", quota: 900, window_ms: 60_000 } },
@@ -24,6 +24,15 @@ test("a lane without settings takes those of *, whatever its name", () => {
     ["web", 4, "reserves tpm 200", 0.75],
     ["*", 2, "up to 5 waiting", null],
   ]);
+});
+
+test("the largest share is explained only if another active lane has a higher weight", () => {
+  const explain = (lanes: object) => shareWords(laneRows(RESOURCE, { lanes } as ResourceStats));
+  expect(explain({ web: usage(10), "a%7C1": usage(30) })).toMatch(/^Lane a\|1 has the largest share despite/);
+  expect(explain({ web: usage(30), batch: usage(10) })).toBe("");
+  expect(explain({ web: usage(10), batch: usage(10) })).toBe("");
+  expect(explain({ batch: usage(10) })).toBe("");
+  expect(explain({ web: usage(0), batch: usage(0) })).toBe("");
 });
 
 test("a ceiling and a reserve explain a limit that is not used up", () => {

@@ -3,6 +3,7 @@
 import type { Lane, LaneLimits, LaneStats, Resource, ResourceStats } from "../api/types.ts";
 import { count } from "./format.ts";
 import { unitsOf } from "./money.ts";
+import { textOf } from "./names.ts";
 
 /** The settings under this name apply to each lane that has none of its own. */
 const OTHER_LANES = "*";
@@ -84,6 +85,14 @@ export function laneRows(resource: Resource, stats: ResourceStats | undefined): 
       share,
     };
   });
+}
+
+/** Explains the largest share if its lane does not have the highest weight. */
+export function shareWords(rows: LaneRow[]): string {
+  const active = rows.filter((row) => row.share !== null);
+  const [largest] = active.sort((a, b) => (b.share ?? 0) - (a.share ?? 0) || b.weight - a.weight);
+  if (!largest || active.every((row) => row.weight <= largest.weight)) return "";
+  return `Lane ${textOf(largest.name)} has the largest share despite a lower weight. Weights apply only among waiting lanes, so a lane can use the capacity that the others leave.`;
 }
 
 /** Returns the total that lanes reserve of a limit. */

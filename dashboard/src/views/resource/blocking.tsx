@@ -39,16 +39,19 @@ export function Blocking({ model, resource }: Props) {
   ];
   const hasLanes = Object.values(stats.lanes ?? {}).filter((lane) => lane.queue_depth > 0).length > 1;
   const last = snapshot.waiting.next_cursor ? undefined : snapshot.waiting.items.at(-1);
+  // A budget is the main news only if nothing waits, because it is never the cause of a wait.
+  const isClear = !paused && stats.queue_depth === 0;
+  const budgets = model.decisions.rejectingBudgets(clock.now()).map((budget) => (
+    <p key={budget} class={isClear ? "break warn-text" : "then break warn-text"}>
+      The budget <a href={resourceHref(budget)}>{textOf(budget)}</a> rejected requests in the last minute.
+      {!isClear && " A request never waits for a budget."}
+    </p>
+  ));
   return (
     <section class={`card blocking ${head || paused ? "waits" : "clear"}`} aria-label="Why requests wait">
       <h2>{title(stats)}</h2>
       <div class="sentences" data-testid="blocks">
-        {model.decisions.rejectingBudgets(clock.now()).map((budget) => (
-          <p key={budget} class="break warn-text">
-            The budget <a href={resourceHref(budget)}>{textOf(budget)}</a> rejected requests in the last
-            minute.
-          </p>
-        ))}
+        {isClear && budgets}
         {paused && <p class="break">{pauseWords(paused, passed)}.</p>}
         {head
           ? sentences.map((sentence, i) => (
@@ -56,8 +59,7 @@ export function Blocking({ model, resource }: Props) {
                 <Words of={sentence} />.
               </p>
             ))
-          : !paused &&
-            stats.queue_depth === 0 && (
+          : isClear && (
               <p>
                 <Words of={idle(stats, resource.limits, resource)} />.
               </p>
@@ -66,6 +68,7 @@ export function Blocking({ model, resource }: Props) {
         {head && (
           <p class="then">{behindHead(stats.queue_depth, last ? turn(last, later, passed) : "", hasLanes)}</p>
         )}
+        {!isClear && budgets}
         {alerts(stats).map((line) => (
           <p key={line} class="then warn-text">
             {line}

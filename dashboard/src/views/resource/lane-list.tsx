@@ -3,7 +3,7 @@
 import type { Resource, ResourceStats } from "../../api/types.ts";
 import { Figure, Meter } from "../../ui/parts.tsx";
 import { compact } from "../../words/format.ts";
-import { type LaneRow, laneRows, prefixOf } from "../../words/lanes.ts";
+import { type LaneRow, laneRows, prefixOf, shareWords } from "../../words/lanes.ts";
 import { textOf } from "../../words/names.ts";
 
 function Usage({ row: { usage, share } }: { row: LaneRow }) {
@@ -46,6 +46,7 @@ interface Props {
 export function LaneList({ resource, stats, onEdit }: Props) {
   const rows = laneRows(resource, stats);
   if (rows.length === 0) return null;
+  const share = shareWords(rows);
   return (
     <section class="card list wide-list lanes" aria-label="Lanes">
       <div class="section-head">
@@ -96,6 +97,7 @@ export function LaneList({ resource, stats, onEdit }: Props) {
           </tbody>
         </table>
       </div>
+      {share && <p class="note break">{share}</p>}
     </section>
   );
 }
