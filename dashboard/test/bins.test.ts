@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { binEnds, binSize, bins, trailing } from "../src/live/bins.ts";
+import { binEnds, binSize, bins, isolated, trailing } from "../src/live/bins.ts";
 
 test("bins are cut at the same seconds, whatever the first of them is", () => {
   expect(bins([1, 2, 3, 4, 5, 6], 3, 0, "mean")).toEqual([2, 5]);
@@ -14,6 +14,11 @@ test("what is not known stays so, and is no zero", () => {
 
 test("a trailing mean counts what is known", () => {
   expect(trailing([null, 4, 0, 2, 6], 2)).toEqual([null, 4, 2, 1, 4]);
+});
+
+test("only a value without neighbors is isolated", () => {
+  expect(isolated([0, null, 1, 2, null, 3, null, null, 4])).toEqual([0, 5, 8]);
+  expect(isolated([1, 2, 3])).toEqual([]);
 });
 
 test("a short range keeps every second", () => {

@@ -18,6 +18,12 @@ export function trailing(column: Column, size: number): Column {
   });
 }
 
+/** Returns the indexes of the values that have a gap on both sides. */
+export function isolated(column: ArrayLike<number | null | undefined>): number[] {
+  const indexes = Array.from({ length: column.length }, (_, i) => i);
+  return indexes.filter((i) => column[i] != null && column[i - 1] == null && column[i + 1] == null);
+}
+
 export type Fold = "mean" | "most" | "last";
 
 /** Returns the number of buckets per point that leaves about `points` points. */

@@ -3,6 +3,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import type { Column } from "../api/types.ts";
+import { isolated } from "../live/bins.ts";
 import { clockTime } from "../words/format.ts";
 import { type ColorName, faint, palette } from "./palette.ts";
 import { paletteVersion } from "./theme.ts";
@@ -14,7 +15,7 @@ export interface Line {
   filled?: boolean;
   /** Draws a wide, pale line, which stays visible under a later line with the same values. */
   wide?: boolean;
-  /** Marks each value with a point, because one between two gaps has no line. */
+  /** Marks a value between two gaps with a point, because it has no line. */
   sparse?: boolean;
 }
 
@@ -85,8 +86,9 @@ function options(props: Props, width: number, onCursor: (index: number | null) =
           width: line.wide ? 5 : 1.5,
           fill: line.filled ? faint(colors[line.color], 0.1) : "transparent",
           points: {
-            show: line.sparse ?? false,
-            size: line.wide ? 7 : 3,
+            show: false,
+            filter: (self, index) => (line.sparse ? isolated(self.data[index] ?? []) : null),
+            size: line.wide ? 5 : 3,
             width: 0,
             fill: line.wide ? faint(colors[line.color], 0.5) : colors[line.color],
           },
