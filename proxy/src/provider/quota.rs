@@ -160,7 +160,8 @@ impl Headers {
         }
 
         if reset_ms.is_some_and(|reset_ms| reset_ms > 2 * window_ms) {
-            (limit, reset_ms) = (None, None);
+            // Where only the reset shows the window, the limit may be that of any window.
+            (limit, reset_ms) = (limit.filter(|_| !self.or_day), None);
         }
         // Without a reset, a faulty header could close the resource for a whole long window.
         let reset_ms = reset_ms.or((window_ms > MINUTE_MS).then_some(MINUTE_MS));

@@ -63,7 +63,8 @@ function quotaOf(entry: Entry, head: Head): Quota | undefined {
     if (refillMs >= 10 * HOUR_MS && refillMs <= 48 * HOUR_MS) windowMs = DAY_MS;
   }
 
-  if (resetMs > 2 * windowMs) [limit, resetMs] = [undefined, Number.NaN];
+  // Where only the reset shows the window, an absurd one leaves the limit's window unknown.
+  if (resetMs > 2 * windowMs) [limit, resetMs] = [entry.or_day ? undefined : limit, Number.NaN];
   // Without an end, a faulty header could close a resource for the whole window.
   if (Number.isNaN(resetMs) && windowMs > MINUTE_MS) resetMs = MINUTE_MS;
   return {

@@ -82,7 +82,8 @@ def _quota(
         window = DAY_MS if 10 * HOUR_MS <= reset * limit / (limit - remaining) <= 48 * HOUR_MS else window
 
     if reset is not None and reset > 2 * window:
-        limit = reset = None
+        # Where only the reset shows the window, the limit may be that of any window.
+        limit, reset = None if entry.get("or_day") else limit, None
     if reset is None and window > MINUTE_MS:
         reset = MINUTE_MS
     return Quota(entry["unit"], window, remaining, limit, _clamped(reset, window))
