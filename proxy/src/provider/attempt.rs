@@ -252,7 +252,8 @@ impl Attempt {
 
     fn is_usage_known(&self, end: End, reading: &Reading, outcome: Outcome) -> bool {
         if self.request.prompt.is_none() {
-            return true;
+            let is_stream = self.response.as_ref().is_some_and(|response| response.is_stream);
+            return !is_stream || reading.is_finished || reading.usage != Usage::UNKNOWN;
         }
         let Some(response) = &self.response else { return end == End::Unsent };
         let has_ended = !response.is_stream

@@ -153,7 +153,8 @@ export class Attempt {
   }
 
   get #isUsageKnown(): boolean {
-    if (!this.plan.prompt || this.plan.load === 1) return true;
+    if (this.plan.load === 1) return true;
+    if (!this.plan.prompt) return !this.meter?.isStream || this.meter.finished || this.meter.hasCounts;
     if (!this.#response) return this.#ending === "unsent";
     return this.#response.status >= 300 || this.#wasRejected || this.meter?.hasFinalUsage === true;
   }

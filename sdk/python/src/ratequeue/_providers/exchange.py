@@ -110,7 +110,9 @@ class Exchange:
             return replace(feedback, estimated=True) if is_unpriced else feedback
 
         feedback, load, lane = replace(feedback, estimated=True), self._load, self._billed_lane
-        if lane is None or not self._estimated or (request.prompt.background and request.prompt.maximum):
+        if lane is None or not (self._estimated and request.has_prompt):
+            return feedback
+        if request.prompt.background and request.prompt.maximum:
             return feedback
         # The load may be a reservation. The limits keep it, as the provider does, but it must not become the bill.
         assert not isinstance(load, int)
@@ -120,8 +122,10 @@ class Exchange:
 
     def _is_usage_known(self, ending: Ending, outcome: Outcome) -> bool:
         response = self.response
-        if self._counts_requests or not self._request.has_prompt:
+        if self._counts_requests:
             return True
+        if not self._request.has_prompt:
+            return response is None or not response.is_stream or response.finished or response.has_counts
         if response is None:
             return ending == "unsent"
         return response.status >= 300 or _was_rejected(response, outcome) or response.has_final_usage
