@@ -31,13 +31,6 @@ export class Lease implements AsyncDisposable {
   /** Aborts with `LeaseLost` when the lease is lost. A normal release does not abort it. */
   declare readonly signal: AbortSignal;
   readonly #holder: Holder;
-  /** An own property, so that `{ ...lease }` has it. */
-  static readonly #SIGNAL = {
-    enumerable: true,
-    get(this: Lease): AbortSignal {
-      return this.#holder.signal;
-    },
-  };
 
   /** @internal */
   constructor(holder: Holder) {
@@ -49,7 +42,8 @@ export class Lease implements AsyncDisposable {
     this.waitedMs = view.waited_ms ?? 0;
     this.degraded = releaseLocal !== undefined;
     this.fast = view.fast === true;
-    Object.defineProperty(this, "signal", Lease.#SIGNAL);
+    // An own property that does not use `this`, so that `{ ...lease }` and a `Proxy` have it.
+    Object.defineProperty(this, "signal", { enumerable: true, get: () => holder.signal });
     this.#holder = holder;
     dropped.register(this, holder, this);
   }

@@ -78,6 +78,14 @@ describe("client", { concurrency: 4 }, () => {
     assert.equal(warnings.length, 1);
   });
 
+  test("a copy, a proxy and a derived object have the signal of their lease", async (t) => {
+    const { rq } = connect(t, url);
+    await rq.resources.put("derived", ONE_SLOT);
+    await using lease = await rq.acquire("derived");
+    for (const other of [{ ...lease }, new Proxy(lease, {}), Object.create(lease)])
+      assert.equal(other.signal, lease.signal);
+  });
+
   test("close cancels waiters and releases leases", async (t) => {
     const { rq } = connect(t, url);
     await rq.resources.put("close", ONE_SLOT);
