@@ -19,7 +19,7 @@ use crate::metrics::Counted;
 use crate::options::Options;
 use crate::provider::attempt::Attempt;
 use crate::provider::request::{self, Endpoint, decoded_path};
-use crate::provider::{Provider, bedrock, header, is_unpriced_read};
+use crate::provider::{Provider, bedrock, header, is_read, needs_dimensions};
 use crate::rejection::Rejection;
 use crate::resources::MODEL;
 use crate::state::Proxy;
@@ -68,6 +68,12 @@ fn provider(proxy: &Proxy, head: &Parts, url: &Url) -> &'static Provider {
     }))
 }
 
+/// Returns the profile for a resource that has rejected the load of plain HTTP.
+fn provider_for_tokens(proxy: &Proxy, url: &Url) -> Option<&'static Provider> {
+    let name = Provider::detect_for_tokens(url.host_str().unwrap_or_default(), &decoded_path(url));
+    name.filter(|_| proxy.args.provider.is_none()).map(Provider::named)
+}
+
 fn own_response(proxy: &Proxy, path: &str) -> Response<String> {
     let (status, text) = match path {
         "healthz" => (StatusCode::OK, "ok\n".to_owned()),
@@ -97,7 +103,7 @@ async fn forward(
     let options = Options::read(&proxy.args, &head.headers)?;
     let mut space = proxy.buffer.space();
     let (mut body, mut request) = read(proxy, provider, &head, &url, body, &mut space).await?;
-    let is_metered = request.endpoint != Endpoint::Unmetered;
+    let mut is_metered = request.endpoint != Endpoint::Unmetered;
 
     let (mut exchange, mut may_have_expired) = (Exchange::new(proxy), false);
     if let Some(name) = resource_name(proxy, &head, &request)? {
@@ -112,11 +118,13 @@ async fn forward(
         let admission = async {
             loop {
                 match admit(proxy, &resource, &request, &options).await {
-                    Err(error)
-                        if request.has_unit_load
-                            && is_unpriced_read(head.method.as_str(), &error.message) =>
-                    {
-                        request.has_unit_load = false;
+                    Err(error) if request.has_unit_load && needs_dimensions(&error.message) => {
+                        if is_read(head.method.as_str()) {
+                            request.has_unit_load = false;
+                        } else {
+                            let provider = provider_for_tokens(proxy, &url).ok_or(error)?;
+                            request = inspect(proxy, provider, &head, &url, &body).await?;
+                        }
                     }
                     result => return result,
                 }
@@ -127,6 +135,8 @@ async fn forward(
             Ok((permit, loads)) => {
                 proxy.metrics.wait_seconds.observe(began.elapsed().as_secs_f64());
                 may_have_expired = began.elapsed() >= STALE_AFTER && has_sdk_token(&head);
+                let provider = request.provider;
+                is_metered = request.endpoint != Endpoint::Unmetered;
                 let mut attempt = Attempt::new(request, loads.estimate);
                 attempt.is_reserved = loads.reserved.is_some();
                 exchange.admit(provider, resource, permit, attempt);

@@ -135,6 +135,8 @@ fn detection_matches_the_shared_cases() {
         let url = Url::parse(text(case, "url")).unwrap();
         let detected = Provider::detect(url.host_str().unwrap(), url.path(), "");
         assert_eq!(detected, case["provider"], "{case}");
+        let for_tokens = Provider::detect_for_tokens(url.host_str().unwrap(), url.path());
+        assert_eq!(for_tokens, case["for_tokens"].as_str(), "{case}");
     }
     assert_eq!(Provider::detect("localhost", "/v1/models", "AsyncOpenAI/Python 3.0"), "openai");
 }

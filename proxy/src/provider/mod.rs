@@ -50,6 +50,7 @@ static DATA: LazyLock<Data> = LazyLock::new(|| {
 #[derive(Debug, Deserialize)]
 struct Data {
     detect: Vec<Detection>,
+    detect_for_tokens: Vec<Detection>,
     estimate: EstimateRules,
     usage: usage::UsagePaths,
     billing: bill::BillingPaths,
@@ -69,6 +70,13 @@ struct Detection {
     host: Option<String>,
     path: Option<String>,
     provider: String,
+}
+
+impl Detection {
+    fn matches(&self, host: &str, path: &str) -> bool {
+        self.host.as_deref().is_some_and(|domain| is_within(host, domain))
+            || self.path.as_deref().is_some_and(|part| path.contains(part))
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -137,10 +145,7 @@ impl Provider {
 
     /// Names the provider of a URL. The SDK decides where the URL does not, as for `/v1/models`.
     pub fn detect(host: &str, path: &str, user_agent: &str) -> &'static str {
-        let by_url = DATA.detect.iter().find(|rule| {
-            rule.host.as_deref().is_some_and(|domain| is_within(host, domain))
-                || rule.path.as_deref().is_some_and(|part| path.contains(part))
-        });
+        let by_url = DATA.detect.iter().find(|rule| rule.matches(host, path));
         let sdk = user_agent.trim_start_matches("Async").trim_start_matches("Azure");
         match (by_url, sdk.split('/').next()) {
             (Some(rule), _) => &rule.provider,
@@ -148,6 +153,11 @@ impl Provider {
             (None, Some("Anthropic")) => "anthropic",
             (None, _) => "http",
         }
+    }
+
+    /// Names the provider of a URL for a resource that has rejected the load of plain HTTP.
+    pub fn detect_for_tokens(host: &str, path: &str) -> Option<&'static str> {
+        Some(&DATA.detect_for_tokens.iter().find(|rule| rule.matches(host, path))?.provider)
     }
 
     /// Returns true if estimates or feedback depend on the resource's limits.
@@ -176,10 +186,14 @@ impl Provider {
     }
 }
 
-/// Returns true if a request only reads, and its load of 1 was rejected because it has no price.
-pub fn is_unpriced_read(method: &str, detail: &str) -> bool {
-    let rule = &DATA.billing.unpriced_load;
-    rule.methods.iter().any(|each| each == method) && detail.contains(&rule.detail)
+/// Returns true if a resource that prices or counts dimensions has rejected a load of 1.
+pub fn needs_dimensions(detail: &str) -> bool {
+    detail.contains(&DATA.billing.unpriced_load.detail)
+}
+
+/// Returns true if a request only reads, and so needs no price.
+pub fn is_read(method: &str) -> bool {
+    DATA.billing.unpriced_load.methods.iter().any(|each| each == method)
 }
 
 /// Returns a header's value, or an empty string if it is missing or not ASCII.

@@ -71,6 +71,7 @@ def test_the_package_has_a_copy_of_the_shared_data(name: str) -> None:
 @cases("detect")
 def test_detection(case: Any) -> None:
     assert profiles.detect(case["url"]) == case["provider"]
+    assert profiles.detect(case["url"], "detect_for_tokens") == case.get("for_tokens", "http")
 
 
 @cases("requests")

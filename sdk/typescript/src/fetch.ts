@@ -14,12 +14,12 @@ import {
   Unavailable,
 } from "./errors.js";
 import { mayReachLayer, urlOf } from "./install.js";
-import { type Context, type Route, run } from "./job.js";
+import { type Context, needsDimensions, type Route, run } from "./job.js";
 import { marksOf, sendMarked, track } from "./marks.js";
 import { Choice, runPool } from "./pool.js";
 import { modelIn } from "./providers/bedrock.js";
 import { NO_BODY, readBody, readForm } from "./providers/body.js";
-import { detect, errorBody, type Provider, providerNamed } from "./providers/profile.js";
+import { detect, detectForTokens, errorBody, type Provider, providerNamed } from "./providers/profile.js";
 import { Endpoint } from "./providers/request.js";
 import { snapshot } from "./snapshot.js";
 import type { AcquireOptions, Load, RequestOptions } from "./types.js";
@@ -113,15 +113,19 @@ export function limitedFetch(
       return new Endpoint(fixedProvider ?? providerNamed(isBedrock ? "bedrock" : detected), method, to);
     };
     const endpoint = endpointOf(url);
+    const isPlain = !endpoint.format && !fixedProvider && customLoad === undefined;
+    const tokenProvider = isPlain ? detectForTokens(url) : undefined;
+    const forTokens = tokenProvider ? new Endpoint(providerNamed(tokenProvider), method, url) : undefined;
+    const mayHavePrompt = (forTokens ?? endpoint).kind !== undefined;
     const type = headers.get("content-type") ?? "";
     let body = NO_BODY;
-    if (needsModel && !endpoint.kind && /^multipart\//i.test(type) && !(init.body instanceof FormData)) {
+    if (needsModel && !mayHavePrompt && /^multipart\//i.test(type) && !(init.body instanceof FormData)) {
       body = await readForm(request, init);
-    } else if (endpoint.kind || needsModel || typeof customLoad === "function") {
+    } else if (mayHavePrompt || needsModel || typeof customLoad === "function") {
       body = await readBody(
         request,
         init,
-        endpoint.kind !== undefined || /json/i.test(type),
+        mayHavePrompt || /json/i.test(type),
         headers.get("content-encoding") ?? "",
       );
     }
@@ -206,7 +210,14 @@ export function limitedFetch(
     }
     const leased = routes.find(({ resource }) => leaseMarks(resource).some((mark) => outer.includes(mark)));
     if (leased) return leased.send();
-    if (choices.length === 0) return run(context, routes[0] as Route, options, reject);
+    if (choices.length === 0) {
+      const only = routes[0] as Route;
+      return run(context, only, options, (error) =>
+        forTokens && needsDimensions(error)
+          ? run(context, route(only.resource, forTokens, input, init), options, reject)
+          : reject(error),
+      );
+    }
     const mayProbe = !Number(headers.get("x-stainless-retry-count"));
     return runPool(context, { choices, options, mayProbe }, reject);
   };

@@ -129,7 +129,11 @@ async function acquireEstimate(context: Context, routes: Route[], options: Acqui
 
 /** Returns true if prices have rejected the default load of a request that only reads, such as `GET /health`. */
 function needsNoPrice(routes: Route[], error: unknown): boolean {
-  const { methods, detail } = BILLING.unpriced_load;
-  const isRead = routes.every(({ endpoint }) => methods.includes(endpoint.method));
-  return isRead && error instanceof ConfigurationError && error.message.includes(detail);
+  const { methods } = BILLING.unpriced_load;
+  return routes.every(({ endpoint }) => methods.includes(endpoint.method)) && needsDimensions(error);
+}
+
+/** Returns true if a resource that prices or counts dimensions has rejected a load that is a number. */
+export function needsDimensions(error: unknown): boolean {
+  return error instanceof ConfigurationError && error.message.includes(BILLING.unpriced_load.detail);
 }

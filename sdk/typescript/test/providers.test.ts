@@ -9,7 +9,7 @@ import { capped, capsOfLimits, type Tokens } from "../src/providers/caps.js";
 import { inFormOfLoad } from "../src/providers/dimensions.js";
 import { Estimates } from "../src/providers/estimates.js";
 import { reserve } from "../src/providers/maximum.js";
-import { detect, formatOf, providerNamed } from "../src/providers/profile.js";
+import { detect, detectForTokens, formatOf, providerNamed } from "../src/providers/profile.js";
 import { Endpoint } from "../src/providers/request.js";
 import { conformance } from "./harness.js";
 
@@ -39,7 +39,7 @@ type Sequence = Address & { resource?: Resource; lease?: string; given?: Load; s
 const cases = conformance<{
   now_unix: number;
   limits: Limits;
-  detect: { url: string; provider: string }[];
+  detect: { url: string; provider: string; for_tokens?: string }[];
   requests: (Address & Expected & { body: string; model: string | null; model_optional?: boolean })[];
   usage: (Address & Reply & Expected)[];
   streams: (Address & Reply & Expected & { eof: boolean })[];
@@ -99,7 +99,8 @@ test("every table has a runner", () => {
 });
 
 test("detection", () => {
-  for (const each of cases.detect) assert.equal(detect(new URL(each.url)), each.provider, each.url);
+  for (const { url, provider, for_tokens } of cases.detect)
+    assert.deepEqual([detect(new URL(url)), detectForTokens(new URL(url))], [provider, for_tokens], url);
   assert.equal(detect(new URL("http://127.0.0.1/v1/models"), "Anthropic/JS 1.0"), "anthropic");
 });
 

@@ -36,7 +36,6 @@ export interface Provider {
 export const { estimate: ESTIMATE, usage: USAGE, billing: BILLING, errors: ERRORS } = PROVIDERS;
 const providers = new Map<string, Provider>(Object.entries(PROVIDERS.providers));
 const formats = new Map<string | null, Format>(Object.entries(PROVIDERS.formats));
-const detection: { host?: string; path?: string; provider: string }[] = PROVIDERS.detect;
 
 export function providerNamed(name: string): Provider {
   const provider = providers.get(name);
@@ -49,12 +48,20 @@ export function formatOf(provider: Provider): Format | undefined {
 }
 
 /** Names the provider of a URL. The SDK decides where the URL does not, as for `/v1/models`. */
-export function detect({ hostname, pathname }: URL, userAgent = ""): string {
-  const match = detection.find(({ host, path }) =>
-    host === undefined ? pathname.includes(path ?? "") : isWithin(hostname, host),
-  );
+export function detect(url: URL, userAgent = ""): string {
   const sdk = /(?:^|^Azure|ai-sdk[/-])(openai|anthropic)\//i.exec(userAgent)?.[1];
-  return match?.provider ?? sdk?.toLowerCase() ?? "http";
+  return firstMatch(PROVIDERS.detect, url) ?? sdk?.toLowerCase() ?? "http";
+}
+
+/** Names the provider of a URL for a resource that has rejected the load of plain HTTP. */
+export function detectForTokens(url: URL): string | undefined {
+  return firstMatch(PROVIDERS.detect_for_tokens, url);
+}
+
+function firstMatch(rules: { host?: string; path?: string; provider: string }[], url: URL) {
+  return rules.find(({ host, path }) =>
+    host === undefined ? url.pathname.includes(path ?? "") : isWithin(url.hostname, host),
+  )?.provider;
 }
 
 /** Returns true for a domain and its subdomains. */

@@ -32,6 +32,10 @@ async def acquire(client: AsyncClient, attempt: Attempt) -> Optional[Lease]:
             raise
         warn_once(("optional", attempt.resource), "requests for %r are not limited: %s", attempt.resource, error)
         return None
+    except ConfigurationError as error:
+        if not attempt.switch_to_tokens(error):
+            raise
+        return await acquire(client, attempt)
     attempt.has_waited = client._core.clock() - began >= signing.STALE_AFTER
     return lease
 

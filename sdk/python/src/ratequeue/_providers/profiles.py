@@ -30,10 +30,10 @@ def named(provider: str) -> Profile:
     return profiles[provider]
 
 
-def detect(url: str) -> str:
+def detect(url: str, table: str = "detect") -> str:
     """Returns the name of the provider that serves a URL."""
     parts = urlsplit(url)
-    for rule in data()["detect"]:
+    for rule in data()[table]:
         if is_within(parts.hostname, rule["host"]) if "host" in rule else rule["path"] in parts.path:
             return str(rule["provider"])
     return "http"

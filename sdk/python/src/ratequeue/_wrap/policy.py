@@ -124,7 +124,8 @@ class Policy:
     ) -> Optional[Attempt]:
         """Plans one HTTP attempt. Returns None if the resource name needs a model and the request has none."""
         encoding = str(original.headers.get("content-encoding", ""))
-        request = ProviderRequest(self._profile(original, url), method, url, body, form_model, encoding, streamed)
+        parts = (method, url, body, form_model, encoding, streamed)
+        request = ProviderRequest(self._profile(original, url), *parts)
         for name in _CONTROL_HEADERS:
             if name in original.headers:
                 warn_once(name, "the header %s is sent on, and has no effect here: use ratequeue.options", name)
@@ -137,7 +138,11 @@ class Policy:
             return None
         load = None if self._load is None else _limited.load_of(self._load, (original,), {})
         options = _limited.options_of({**self._options, **context.current.get()}, (original,), {})
-        return Attempt(request, resource, load, options)
+        attempt = Attempt(request, resource, load, options)
+        is_plain = load is None and self._provider is None and not request.format
+        if is_plain and (provider := profiles.detect(url, "detect_for_tokens")) != "http":
+            attempt.for_tokens = ProviderRequest(profiles.named(provider), *parts)
+        return attempt
 
 
 def _has_model(request: ProviderRequest, resource: str) -> bool:
@@ -166,6 +171,8 @@ class Attempt:
     ) -> None:
         model = request.model if MODEL in resource else None
         self._request = request
+        self.for_tokens: Optional[ProviderRequest] = None
+        """The same request with its provider's profile, for a resource that rejects the load of plain HTTP."""
         self._given = load
         self.resource = resource if model is None else resource.replace(MODEL, model.name)
         self.optional = model is not None and model.optional
@@ -173,18 +180,24 @@ class Attempt:
         self.options = options
         """The options of the acquire."""
         self.pooled = pooled
-        self.has_prompt = request.has_prompt
         self.estimated = load is None
-        self.maximum = (request.prompt.maximum or 0) if self.estimated and request.generates else 0
-        """The most output that an estimated request can generate, or 0 if it states no maximum."""
         self.may_reserve = False
-        """True if that maximum exceeds the estimate."""
+        """True if :attr:`maximum` exceeds the estimate."""
         self._reservation: Optional[Reservation] = None
         self.capped = False
         self.has_waited = False
         """True if the request's credentials may have expired in the queue."""
         self.spares_health = False
         """True if the response has paused the resource, or is a proxy's rejection for a budget."""
+
+    @property
+    def has_prompt(self) -> bool:
+        return self._request.has_prompt
+
+    @property
+    def maximum(self) -> int:
+        """The most output that an estimated request can generate, or 0 if it states no maximum."""
+        return (self._request.prompt.maximum or 0) if self.estimated and self._request.generates else 0
 
     def again(self) -> Attempt:
         """Returns the next attempt of the same request."""
@@ -217,6 +230,13 @@ class Attempt:
         """Returns True if a resource that needs dimensions has rejected the default load of a request that only reads."""
         rule = profiles.data()["billing"]["unpriced_load"]
         return self.estimated and self._request.method in rule["methods"] and rule["detail"] in str(error)
+
+    def switch_to_tokens(self, error: ConfigurationError) -> bool:
+        """Switches to :attr:`for_tokens` if a resource that needs dimensions has rejected the load. Returns True then."""
+        if self.for_tokens is None or profiles.data()["billing"]["unpriced_load"]["detail"] not in str(error):
+            return False
+        self._request, self.for_tokens = self.for_tokens, None
+        return True
 
     def start(self, core: Core, load: Load, lease: BaseLease[Any]) -> None:
         """Records that the lease was granted for ``load``. However the lease ends, it then reports this attempt."""
