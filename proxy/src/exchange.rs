@@ -162,7 +162,9 @@ impl Exchange {
         };
         match permit {
             Permit::Degraded(grant) => {
-                let used = finish(&resource, None).used;
+                let report = finish(&resource, None);
+                let counted = report.counted.filter(|_| report.counted_window_ms.is_none());
+                let used = counted.or(report.used);
                 if let Some(grant) = grant {
                     resource.local.lock().release(&grant, used.as_ref(), Instant::now());
                 }

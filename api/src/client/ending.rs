@@ -68,10 +68,7 @@ impl Ending {
         timeout: Duration,
     ) -> Self {
         let is_billed = lease.spend.is_some() || !lease.budgets.is_empty();
-        // An older server should never see the fields that only budgets and prices need.
-        if !is_billed && report.counted_window_ms.is_none() {
-            report.used = report.counted.take().or(report.used);
-        }
+        // An older server should never see the field that only prices need.
         report.billed.take_if(|_| lease.spend.is_none());
         Self {
             client: client.clone(),

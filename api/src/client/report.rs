@@ -110,8 +110,12 @@ impl Report {
         let mut report = self.clone();
         match field {
             "counted" | "counted_window_ms" => {
-                report.counted_window_ms.take()?;
-                report.counted = None;
+                // Such a server takes one number for all limits. The usage keeps long windows right.
+                match (report.counted.take(), report.counted_window_ms.take()) {
+                    (None, None) => return None,
+                    (counted, None) => report.used = counted,
+                    (_, Some(_)) => {}
+                }
             }
             "unused" | "extended" if self.unused => report.unused = false,
             "estimated" => {

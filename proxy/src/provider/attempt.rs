@@ -241,8 +241,9 @@ impl Attempt {
 
         let is_known = self.is_usage_known(end, &reading, feedback.outcome);
         feedback.is_estimated = !is_known || feedback.bill.unpriced.is_some();
-        if !is_known && let Some(guess) = self.guess(&reading, estimates) {
-            // The limits keep a reservation, as the provider does, but it must not become the bill.
+        let needs_guess = !is_known && (self.billed_lane.is_some() || resource.usage_days > 0);
+        if needs_guess && let Some(guess) = self.guess(&reading, estimates) {
+            // The limits keep a reservation, as the provider does, but it must not become the usage.
             feedback.counted =
                 feedback.counted.or(Some(feedback.charge()).filter(|it| *it != guess));
             feedback.used = Usage { input: Some(guess.input), output: Some(guess.output) };
@@ -266,11 +267,11 @@ impl Attempt {
             || (reading.usage.input.is_some() && has_output)
     }
 
-    /// Returns the most likely usage of a billed prompt whose usage is unknown.
+    /// Returns the most likely usage of a prompt whose usage is unknown.
     fn guess(&self, reading: &Reading, estimates: &mut Estimates) -> Option<Tokens> {
         let prompt = self.request.prompt.filter(|it| !it.is_background || it.maximum.is_none())?;
         let (usage, text) = (reading.usage, reading.text());
-        let usual = estimates.guess(&self.request, prompt, self.billed_lane.as_ref()?, text);
+        let usual = estimates.guess(&self.request, prompt, self.billed_lane.as_deref(), text);
         let output = if self.request.endpoint == Endpoint::Embed {
             0
         } else if usage != Usage::UNKNOWN
@@ -319,7 +320,7 @@ impl Attempt {
 
         let mut on_arrival = estimates.arrival_charge(&self.request, resource);
         let window_ms = resource.long_token_quota().and(Some(MINUTE_MS));
-        let needs_usage = resource.is_billed() || window_ms.is_some();
+        let needs_usage = resource.needs_usage() || window_ms.is_some();
         feedback.counted = on_arrival.take_if(|_| needs_usage).filter(|_| status < 300);
         feedback.counted_window_ms = feedback.counted.and(window_ms);
         let used = self.charge(response, reading, feedback.outcome, on_arrival);

@@ -127,18 +127,22 @@ impl Estimates {
             .then(|| Caps::default().with_limits(&resource.limits).apply(charge))
     }
 
-    /// Returns the tokens to bill for an unfinished response, of which `text` tokens have passed.
+    /// Returns the tokens to report for an unfinished response, of which `text` tokens have passed.
+    /// `lane` is present if the lease has spend or budgets.
     pub(super) fn guess(
         &mut self,
         request: &Request,
         prompt: Prompt,
-        lane: &str,
+        lane: Option<&str>,
         text: u64,
     ) -> Tokens {
-        let key = (lane.to_owned(), Class::of(request, prompt));
-        let own = self.lanes.iter().find(|(each, _)| *each == key);
-        let permille = own.map_or_else(|| Series::of_input(prompt).level(), |(_, own)| own.level());
-        let output = self.history(request, prompt).output.level().max(text);
+        let history = self.history(request, prompt);
+        let (shared, output) = (history.input_permille.level(), history.output.level().max(text));
+        let permille = lane.map_or(shared, |lane| {
+            let key = (lane.to_owned(), Class::of(request, prompt));
+            let own = self.lanes.iter().find(|(each, _)| *each == key);
+            own.map_or_else(|| Series::of_input(prompt).level(), |(_, own)| own.level())
+        });
         Tokens {
             input: prompt.measured.saturating_mul(permille).div_ceil(1_000),
             output: output.min(prompt.maximum.unwrap_or(u64::MAX)),

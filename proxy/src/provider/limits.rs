@@ -18,6 +18,7 @@ pub struct Definition {
     pub budgets: Vec<String>,
     pub shadow_budgets: Vec<String>,
     pub prices: BTreeMap<String, u64>,
+    pub usage_days: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -51,6 +52,11 @@ impl Definition {
     /// Returns true if budgets or prices need the real usage.
     pub(super) fn is_billed(&self) -> bool {
         !(self.budgets.is_empty() && self.shadow_budgets.is_empty() && self.prices.is_empty())
+    }
+
+    /// Returns true if the real usage is billed or recorded, whatever the provider's quota counts.
+    pub(super) fn needs_usage(&self) -> bool {
+        self.is_billed() || self.usage_days > 0
     }
 
     /// Returns false for a resource whose limits may need the real usage.

@@ -246,3 +246,19 @@ def test_a_lane_header_is_sent_on_with_a_warning(setup: NewSetup, caplog: pytest
     assert s.account.counts()["last"]["headers"]["ratequeue-lane"] == "other"
     assert set(s.stats()["lanes"]) - {"default"} == {"own"}
     assert "RateQueue-Lane is sent on" in caplog.text
+
+
+@pytest.mark.parametrize("grants", ["committed", "fast"])
+def test_a_presets_report_has_the_real_usage_and_its_limit_the_charge(grants: Any, setup: NewSetup) -> None:
+    s = setup(headers=False)
+    s.client.resources.put(s.name, {**ratequeue.presets.azure(rpm=600, tpm=900_000), "grants": grants})
+    with s.wrap(SDKS["azure"].make(s.url)) as client:
+        for _ in range(4):
+            client.chat.completions.create(**{**CHAT, "max_tokens": 4096})
+
+    def rows() -> list[Any]:
+        return [row for row in s.client.daily_usage(prefix=s.name) if row["leases"] == 4]
+
+    eventually("all leases are reported", rows)
+    assert [(row["dimensions"], row["estimated"]) for row in rows()] == [({"input": 40, "output": 80}, 0)]
+    assert s.charged()["tpm"] > 3 * 4096

@@ -132,11 +132,10 @@ def played(case: Any, lease: str) -> Iterator[tuple[Any, Exchange, Feedback]]:
 
         lane = None if lease == "plain" else step.get("lane", "default")
         exchange = Exchange(request, "r", load, estimates, "given" not in case, lease == "priced", lane)
-        ending = step.get("end", "eof")
+        exchange.view, ending = view, step.get("end", "eof")
         if ending not in ("unsent", "no_response"):
             headers = {**(STREAM if "stream" in step else JSON), **step.get("headers", {})}
             reader = exchange.receive(step.get("status", 200), headers, CASES["now_unix"])
-            exchange.view = view
             reader.feed(expanded(step.get("stream", step.get("body", ""))))
         assert (exchange.early() or Feedback()).used == step.get("early"), step
         feedback = exchange.finish("broken" if ending == "no_response" else ending)

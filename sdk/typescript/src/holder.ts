@@ -231,7 +231,7 @@ export class Holder implements Owner {
 
     const report = this.work?.finalReport() ?? this.reported;
     if (releaseLocal) {
-      releaseLocal(report.used);
+      releaseLocal((report.counted_window_ms === undefined && report.counted) || report.used);
       this.releasing = Promise.resolve();
       return undefined;
     }

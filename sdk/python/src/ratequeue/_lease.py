@@ -153,7 +153,7 @@ class LeaseState(Generic[E]):
                 _open.pop(self.handle, None)
                 self.handle = None
                 if self.grant.degraded:
-                    self._settle_locally(self._release.feedback.used)
+                    self._settle_locally(self._release.feedback)
                 elif self.grant.view.is_billed:
                     OUTBOX.add(self.core, self._release, self.request.lane)
             return self._release
@@ -181,8 +181,9 @@ class LeaseState(Generic[E]):
             with contextlib.suppress(RuntimeError):  # The event's loop has ended.
                 self.lost.set()
 
-    def _settle_locally(self, used: Optional[Load]) -> None:
+    def _settle_locally(self, feedback: Feedback) -> None:
         grant, load = self.grant, self.request.load
+        used = feedback.counted if feedback.counted and feedback.counted_window_ms is None else feedback.used
         if grant.debit is not None and used is not None:
             grant.debit({**load, **used} if isinstance(load, Mapping) and isinstance(used, Mapping) else used)
         if grant.free is not None:

@@ -5,7 +5,7 @@ import { total } from "../validate.js";
 import { Frames, STREAM_TYPE, usageIn } from "./bedrock.js";
 import { Bill, hasInput, NOTHING_BILLED, omitsInput } from "./bill.js";
 import type { Tokens } from "./caps.js";
-import { type Estimates, isBilled } from "./estimates.js";
+import { type Estimates, needsUsage } from "./estimates.js";
 import { longTokenQuota } from "./maximum.js";
 import { ESTIMATE } from "./profile.js";
 import { type Head, observe, type Quota, quotasInError, quotasInHeaders } from "./quotas.js";
@@ -138,9 +138,9 @@ export class Attempt {
   /** Returns the report for the release. The outcome `ok` is the default, and is left out. */
   finalReport(view: Resource | undefined): AttemptReport {
     const report = this.#reported(view);
-    const guess = this.#guess();
+    const guess = this.#guess(view);
     if (!guess) return report;
-    // The load may be a reservation. The limits keep it, as the provider does, but it must not become the bill.
+    // The load may be a reservation. The limits keep it, as the provider does, but it must not become the usage.
     const load = this.plan.load as Tokens;
     const { input = load.input, output = load.output } = report.used;
     const charge = input === guess.input && output === guess.output ? undefined : { input, output };
@@ -164,11 +164,12 @@ export class Attempt {
     return this.outcome === "throttled" && this.meter?.reported.input === undefined && !this.meter?.produced;
   }
 
-  /** Returns the most likely usage where a bill needs it, by "Unknown usage" in `providers.md`. */
-  #guess(): Tokens | undefined {
+  /** Returns the most likely usage where a bill or a report needs it, by "Unknown usage" in `providers.md`. */
+  #guess(view: Resource | undefined): Tokens | undefined {
     const { meter } = this;
     const { endpoint, prompt, estimates, isEstimate, billedLane } = this.plan;
-    if (!prompt || !isEstimate || billedLane === undefined || this.#isUsageKnown) return undefined;
+    if (!prompt || !isEstimate || this.#isUsageKnown) return undefined;
+    if (billedLane === undefined && !view?.usage_days) return undefined;
     if (prompt.background && prompt.maximum) return undefined;
     const input = meter?.reported.input ?? estimates.guessInput(endpoint, prompt, billedLane);
     if (endpoint.kind !== "generate") return { input, output: 0 };
@@ -184,7 +185,7 @@ export class Attempt {
     if (this.#billsTokens && this.plan.endpoint.isFree) return { used: NOTHING, feedback };
     const counted = this.#arrivalCharge(view);
     const countedWindowMs = counted && view && longTokenQuota(view) ? MINUTE_MS : undefined;
-    if (counted && !countedWindowMs && !isBilled(view)) return { used: counted, feedback };
+    if (counted && !countedWindowMs && !needsUsage(view)) return { used: counted, feedback };
     const used = this.#countsTokens ? this.#used() : {};
     const isEmpty = !this.plan.prompt && !used.input && !used.output;
     return { used: isEmpty ? {} : used, counted, countedWindowMs, feedback };

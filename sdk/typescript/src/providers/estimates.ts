@@ -69,9 +69,13 @@ export class Estimates {
     return capped(charge, capsOfLimits(view.limits));
   }
 
-  /** Returns the input to bill for a response that has not reported it. */
-  guessInput(endpoint: Endpoint, prompt: Prompt, lane: string): number {
-    const { level } = this.#lanes.get(`${classKey(endpoint, prompt)} ${lane}`) ?? inputSeries(prompt);
+  /** Returns the input to report for a response that has none. `lane` is undefined if the lease has no bill. */
+  guessInput(endpoint: Endpoint, prompt: Prompt, lane: string | undefined): number {
+    const own =
+      lane === undefined
+        ? this.#classOf(endpoint, prompt).permille
+        : this.#lanes.get(`${classKey(endpoint, prompt)} ${lane}`);
+    const { level } = own ?? inputSeries(prompt);
     return Math.ceil((prompt.measured * level) / 1000);
   }
 
@@ -152,10 +156,15 @@ function inputSeries({ cached }: Prompt): Series {
 }
 
 /** Returns true for a resource whose budgets or prices need the real tokens. */
-export function isBilled(view: Resource | undefined): boolean {
+function isBilled(view: Resource | undefined): boolean {
   return [view?.budgets, view?.shadow_budgets, view?.prices].some(
     (each) => Object.keys(each ?? {}).length > 0,
   );
+}
+
+/** Returns true for a resource that bills or records the real usage, whatever the provider's quota counts. */
+export function needsUsage(view: Resource | undefined): boolean {
+  return isBilled(view) || Boolean(view?.usage_days);
 }
 
 /** Returns false for a resource whose limits need the real tokens. */

@@ -67,9 +67,10 @@ class Estimates:
         expected = min(output, prompt.maximum or output) if request.generates else 0
         return {"input": -(-prompt.measured * permille // 1000), "output": max(expected, self._reserved(request))}
 
-    def guess_input(self, request: ProviderRequest, lane: str) -> int:
-        """Returns the input to bill for a response that has not reported it."""
-        series = self._lanes.get((lane, _class_of(request))) or _input_series(request)
+    def guess_input(self, request: ProviderRequest, lane: Optional[str]) -> int:
+        """Returns the input to report for a response that has none. ``lane`` is None if the lease has no bill."""
+        own = self._series(request)[0] if lane is None else self._lanes.get((lane, _class_of(request)))
+        series = own or _input_series(request)
         return -(-request.prompt.measured * series.level() // 1000)
 
     def guess_output(self, request: ProviderRequest, text: int) -> int:
@@ -152,6 +153,11 @@ def _input_series(request: ProviderRequest) -> _Series:
 def is_billed(view: Optional[View]) -> bool:
     """Returns True for a resource whose budgets or prices need the real tokens."""
     return view is not None and any(view.get(setting) for setting in ("budgets", "shadow_budgets", "prices"))
+
+
+def needs_usage(view: Optional[View]) -> bool:
+    """Returns True for a resource that bills or records the real usage, whatever the provider's quota counts."""
+    return is_billed(view) or bool(view and view.get("usage_days"))
 
 
 def _mirrors_provider(view: View) -> bool:

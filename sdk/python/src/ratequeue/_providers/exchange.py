@@ -14,7 +14,7 @@ from .._core.log import warn_once
 from .._core.wire import Load, total
 from .._usage import Tally
 from . import caps, quotas, rejections, times
-from .estimates import Estimates, is_billed
+from .estimates import Estimates, needs_usage
 from .maximum import long_token_quota
 from .profiles import COUNT_MAX, data
 from .request import ProviderRequest
@@ -110,11 +110,12 @@ class Exchange:
             return replace(feedback, estimated=True) if is_unpriced else feedback
 
         feedback, load, lane = replace(feedback, estimated=True), self._load, self._billed_lane
-        if lane is None or not (self._estimated and request.has_prompt):
+        is_recorded = lane is not None or bool(self.view and self.view.get("usage_days"))
+        if not (is_recorded and self._estimated and request.has_prompt):
             return feedback
         if request.prompt.background and request.prompt.maximum:
             return feedback
-        # The load may be a reservation. The limits keep it, as the provider does, but it must not become the bill.
+        # The load may be a reservation. The limits keep it, as the provider does, but it must not become the usage.
         assert not isinstance(load, int)
         assert not isinstance(feedback.used, int)
         guess, charge = self._guess(lane), {**load, **(feedback.used or {})}
@@ -130,7 +131,7 @@ class Exchange:
             return ending == "unsent"
         return response.status >= 300 or _was_rejected(response, outcome) or response.has_final_usage
 
-    def _guess(self, lane: str) -> caps.Tokens:
+    def _guess(self, lane: Optional[str]) -> caps.Tokens:
         """Returns the most likely usage of a prompt, where the provider has not reported all of it."""
         request, response = self._request, self.response
         usage, text = (Tally(), 0) if response is None else (response.usage, response.text)
@@ -163,7 +164,7 @@ class Exchange:
 
         counted = self._arrival_charge() if status < 300 else None
         window_ms = quotas.MINUTE_MS if counted and self.view and long_token_quota(self.view) else None
-        if counted is not None and not (window_ms or is_billed(self.view)):
+        if counted is not None and not (window_ms or needs_usage(self.view)):
             used, counted = self._used(Tally(**counted)), None
         else:
             used = self._used(self._charge(response, outcome))

@@ -247,6 +247,7 @@ class Attempt:
         view = lease._state.grant.view
         priced, lane = view.spend is not None, lease.lane if view.is_billed else None
         self.exchange = Exchange(self._request, self.resource, load, estimates, self.estimated, priced, lane)
+        self.exchange.view = core.known.get(self.resource)
         lease._state.read_response = functools.partial(self._finish, view)
 
     def receive(self, status: int, headers: Mapping[str, str]) -> ProviderResponse:
