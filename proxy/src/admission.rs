@@ -1,5 +1,6 @@
 //! Acquiring a lease, and the fallback while no node responds.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
@@ -14,7 +15,7 @@ use crate::options::Options;
 use crate::provider::maximum;
 use crate::provider::request::{Request, Tokens};
 use crate::rejection::Rejection;
-use crate::resources::Resource;
+use crate::resources::{MODEL, Resource};
 use crate::state::Proxy;
 
 /// Length of a long poll, and the further silence after which the cluster counts as unavailable.
@@ -42,9 +43,30 @@ pub struct Loads {
     pub reserved: Option<Tokens>,
 }
 
-/// Admits a request. It reserves the maximum output if the resource needs that, unless a lane or a
-/// budget could never grant so much.
+/// Admits a request. Returns `None` if it needs no permit, because its resource stands for a model
+/// whose quotas do not count it.
 pub async fn admit(
+    proxy: &Proxy,
+    resource: &Arc<Resource>,
+    request: &Request,
+    options: &Options,
+) -> Result<Option<(Permit, Loads)>, Rejection> {
+    let may_skip = request.is_limited_separately && proxy.args.resource.contains(MODEL);
+    let _creator = if may_skip { Box::pin(resource.warm_up(&proxy.client)).await } else { None };
+    if !(may_skip && resource.definition().has_only_provider_quotas()) {
+        return admit_maximum(proxy, resource, request, options).await.map(Some);
+    }
+    if !resource.is_fresh() {
+        // A budget may have been added since.
+        let (client, resource) = (proxy.client.clone(), Arc::clone(resource));
+        tokio::spawn(async move { resource.refresh(&client).await });
+    }
+    Ok(None)
+}
+
+/// Admits a request, and reserves the maximum output if the resource needs that, unless a lane or a
+/// budget could never grant so much.
+async fn admit_maximum(
     proxy: &Proxy,
     resource: &Resource,
     request: &Request,

@@ -132,7 +132,8 @@ async fn forward(
         };
         let admission = space.wait(&resource, &options.place, admission);
         match proxy.stopping.run_until_cancelled(admission).await.ok_or_else(shutting_down)? {
-            Ok((permit, loads)) => {
+            Ok(None) => {}
+            Ok(Some((permit, loads))) => {
                 proxy.metrics.wait_seconds.observe(began.elapsed().as_secs_f64());
                 may_have_expired = began.elapsed() >= STALE_AFTER && has_sdk_token(&head);
                 let provider = request.provider;

@@ -59,6 +59,11 @@ impl Definition {
         self.is_billed() || self.usage_days > 0
     }
 
+    /// Returns true for an adaptive resource without budgets, prices or concurrency limits.
+    pub fn has_only_provider_quotas(&self) -> bool {
+        self.feedback.adaptive && !self.is_billed() && self.limits.values().all(Limit::is_rate)
+    }
+
     /// Returns false for a resource whose limits may need the real usage.
     pub(super) fn only_mirrors_provider(&self) -> bool {
         let mirrors =

@@ -121,6 +121,9 @@ pub struct Provider {
     /// Names of lists in [`Data::rejections`].
     rejections: Vec<String>,
     identity: Option<Identity>,
+    /// The ends of the paths that do not count against their model's quotas.
+    #[serde(default)]
+    limited_separately: Vec<String>,
     #[serde(default)]
     reserves: Vec<request::Reservation>,
 }

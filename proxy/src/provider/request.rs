@@ -96,6 +96,8 @@ pub struct Request {
     pub endpoint: Endpoint,
     /// True if the load is 1, and not a number of tokens.
     pub has_unit_load: bool,
+    /// True if the request does not count against its model's quotas.
+    pub is_limited_separately: bool,
     /// Present for [`Endpoint::Generate`] and [`Endpoint::Embed`].
     pub(super) prompt: Option<Prompt>,
     pub(super) reservation: Option<&'static Reservation>,
@@ -122,6 +124,10 @@ impl Request {
             is_model_optional: model.is_some_and(|(_, is_optional)| is_optional),
             endpoint,
             has_unit_load: provider.format().is_none(),
+            is_limited_separately: provider
+                .limited_separately
+                .iter()
+                .any(|end| path.ends_with(end)),
             prompt,
             reservation: provider.reserves.iter().find(|each| path.ends_with(&each.path)),
             is_identified: provider.identity.as_ref().is_none_or(|own| is_within(host, &own.host)),

@@ -262,3 +262,19 @@ def test_a_presets_report_has_the_real_usage_and_its_limit_the_charge(grants: An
     eventually("all leases are reported", rows)
     assert [(row["dimensions"], row["estimated"]) for row in rows()] == [({"input": 40, "output": 80}, 0)]
     assert s.charged()["tpm"] > 3 * 4096
+
+
+@pytest.mark.parametrize("has_budget", [False, True])
+def test_concurrent_token_counts_take_leases_only_for_a_budget(has_budget: bool, setup: NewSetup) -> None:
+    s, budget = setup(script=[{"status": 200, "body": {"input_tokens": 10}}] * 4), setup()
+    s.client.resources.delete(s.name)
+    template: Any = {**ratequeue.presets.anthropic(rpm=100), "budgets": [budget.name] * has_budget}
+    s.client.templates.put(s.name[:-2], template, match=s.name[:-1] + "*")
+
+    async def test(wrapped: Any, _: Any) -> None:
+        await asyncio.gather(*(wrapped.messages.count_tokens(model="m", messages=MESSAGES) for _ in range(4)))
+
+    SDKS["anthropic-async"].run(s, test)
+    # The request that creates the instance cannot know its settings.
+    assert [row["leases"] for row in s.client.daily_usage(prefix=s.name)] == [4 if has_budget else 1]
+    assert budget.charged()["requests"] == 4 * has_budget

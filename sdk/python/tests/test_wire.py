@@ -181,7 +181,8 @@ def test_wire(integration, traits, case, setup, request, monkeypatch, caplog):
     s = setup(script=case.get("script", []))
     node = request.getfixturevalue("own_node" if "outage" in case else "ratequeue_node")
     with ratequeue.Client(node.url) as admin:
-        admin.resources.put(s.name, {"limits": case.get("limits", SUITE["limits"]), "prices": case.get("prices", {})})
+        settings = {name: case[name] for name in ("prices", "feedback") if name in case}
+        admin.resources.put(s.name, {"limits": case.get("limits", SUITE["limits"]), **settings})
 
     upstream = nowhere(0) if case.get("refused") else s.url
     resource = s.name if case.get("fixed_name") else s.name.replace("/m", "/{model}")

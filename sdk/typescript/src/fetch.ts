@@ -149,6 +149,7 @@ export function limitedFetch(
       prompt: endpoint.prompt(body),
       send: () => send(to, toInit, resource),
       hasSdkToken: headers.has("x-stainless-lang") && headers.has("authorization"),
+      maySkipLease: endpoint.isLimitedSeparately && needsModel && customLoad === undefined,
     });
     const load = typeof customLoad === "function" ? customLoad({ method, url, body: body.json }) : customLoad;
     const signal = init.signal ?? request?.signal;

@@ -7,6 +7,7 @@ import type { Candidate, Estimator } from "./estimator.js";
 import { Exchange } from "./exchange.js";
 import type { Holder } from "./holder.js";
 import type { Memory } from "./pool.js";
+import { hasOnlyProviderQuotas } from "./providers/estimates.js";
 import { estimateBehind } from "./providers/maximum.js";
 import { BILLING } from "./providers/profile.js";
 import type { Recent } from "./recent.js";
@@ -34,6 +35,8 @@ export interface Route extends Candidate {
   send(): Promise<Response>;
   /** True if the OpenAI or Anthropic SDK has authenticated the request, with a token that may expire. */
   hasSdkToken: boolean;
+  /** True if the resource stands for a model whose quotas do not count the request. */
+  maySkipLease: boolean;
 }
 
 export interface Granted {
@@ -52,7 +55,11 @@ export function run(
   reject: Reject,
 ): Promise<Response> {
   const began = now();
-  return acquire(context, [route], options).then(async (granted) => {
+  const acquired = route.maySkipLease
+    ? acquireIfCounted(context, route, options)
+    : acquire(context, [route], options);
+  return acquired.then(async (granted) => {
+    if (!granted) return route.send();
     const mayHaveExpired = route.hasSdkToken && now() - began >= STALE_AFTER_MS;
     const response = await exchangeOf(context, route, granted, options).run(route.send, options.signal);
     // The SDK has authenticated before the wait. Its retry does so again.
@@ -62,6 +69,18 @@ export function run(
     }
     return response;
   }, reject);
+}
+
+/** Acquires a lease, unless the resource has nothing but the provider's quotas. */
+function acquireIfCounted(context: Context, route: Route, options: AcquireOptions) {
+  const { cache } = context;
+  return whenRead(context, [route], options, async () => {
+    const view = cache.known(route.resource);
+    if (!hasOnlyProviderQuotas(view)) return acquire(context, [route], options);
+    // A budget may have been added since.
+    void cache.refresh(route.resource);
+    return undefined;
+  });
 }
 
 export function exchangeOf(
@@ -78,14 +97,22 @@ export function exchangeOf(
 
 /** Acquires from any of the routes. */
 export async function acquire(context: Context, routes: Route[], options: AcquireOptions): Promise<Granted> {
-  const { estimator, cache } = context;
-  if (options.load !== undefined || !estimator.mayReserve(routes))
+  if (options.load !== undefined || !context.estimator.mayReserve(routes))
     return acquireEstimate(context, routes, options);
+  return whenRead(context, routes, options, () => acquireMaximum(context, routes, options));
+}
+
+/** Calls `start` once the resources are known, or cannot be read. */
+function whenRead<T>(
+  { estimator, cache }: Context,
+  routes: Route[],
+  { signal }: AcquireOptions,
+  start: () => Promise<T>,
+): Promise<T> {
   const resources = resourcesOf(routes);
-  const start = () => acquireMaximum(context, routes, options);
   return resources.every((name) => cache.known(name))
     ? start()
-    : estimator.coldStarts.run(resources, options.signal, start);
+    : estimator.coldStarts.run(resources, signal, start);
 }
 
 function resourcesOf(routes: Route[]): string[] {

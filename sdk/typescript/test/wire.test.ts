@@ -32,6 +32,7 @@ interface Case {
   outage?: "deny" | "allow" | number;
   limits?: Resource["limits"];
   prices?: Record<string, number>;
+  feedback?: Resource["feedback"];
   fixed_name?: boolean;
   expect: Expected;
   differs?: Record<string, { expect: Expected }>;
@@ -79,12 +80,16 @@ for (const [library, inner] of Object.entries({ fetch, "node-fetch": nodeFetch a
       if (each.read === "abandon") BODY.idleMs = 200;
       t.after(() => Object.assign(BODY, { idleMs }));
 
-      const { outage, script = [], limits = suite.limits } = each;
+      const { outage, script = [], limits = suite.limits, prices, feedback } = each;
       const node = outage ? await startNode() : shared;
       const onUnavailable = typeof outage === "number" ? { local: outage } : outage;
       const { rq, warnings } = connect(t, node.url, { onUnavailable });
       const name = `${library}-${n}`;
-      await rq.resources.put(`${name}/m`, { limits, ...(each.prices && { prices: each.prices }) });
+      await rq.resources.put(`${name}/m`, {
+        limits,
+        ...(prices && { prices }),
+        ...(feedback && { feedback }),
+      });
       const provider = await account(name, { script });
       if (outage) await kill(node.child);
 

@@ -167,6 +167,12 @@ export function needsUsage(view: Resource | undefined): boolean {
   return isBilled(view) || Boolean(view?.usage_days);
 }
 
+/** Returns true for an adaptive resource without budgets, prices or concurrency limits. */
+export function hasOnlyProviderQuotas(view: Resource | undefined): boolean {
+  if (!view?.feedback?.adaptive || isBilled(view)) return false;
+  return Object.values(view.limits).every(({ kind }) => kind === "rate");
+}
+
 /** Returns false for a resource whose limits need the real tokens. */
 function mirrorsProvider({ feedback, limits }: Resource): boolean {
   const isMirror = (limit: Limit) =>

@@ -30,6 +30,7 @@ export interface Provider {
   /** Names of lists of rules. */
   rejections: string[];
   identity?: { host: string; header: string };
+  limited_separately?: string[];
   reserves?: Reservation[];
 }
 

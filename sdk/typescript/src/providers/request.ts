@@ -42,6 +42,8 @@ export class Endpoint {
   readonly mayHaveUsage: boolean;
   /** True if the provider bills no tokens for it. */
   readonly isFree: boolean;
+  /** True if it does not count against its model's quotas. */
+  readonly isLimitedSeparately: boolean;
   /** The profile's rule for reserving the maximum output. */
   readonly reservation: Reservation | undefined;
   readonly #path: string;
@@ -57,6 +59,7 @@ export class Endpoint {
     this.kind = (["generate", "embed"] as const).find((kind) => is(this.format?.[kind]));
     this.mayHaveUsage = method === "POST" && this.format !== undefined && !is(USAGE.not_after);
     this.isFree = this.format !== undefined && (method !== "POST" || is(BILLING.free_after));
+    this.isLimitedSeparately = is(provider.limited_separately);
     this.reservation = provider.reserves?.find(({ path }) => is([path]));
   }
 

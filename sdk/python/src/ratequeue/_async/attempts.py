@@ -8,6 +8,7 @@ from typing import Any, Optional, Union
 from .._core.cold_start import Turn
 from .._core.log import warn_once
 from .._core.wire import Load
+from .._providers.estimates import has_only_provider_quotas
 from .._providers.maximum import reserve
 from .._providers.response import ProviderResponse
 from .._wrap import context, signing
@@ -24,8 +25,10 @@ async def acquire(client: AsyncClient, attempt: Attempt) -> Optional[Lease]:
     """Acquires the lease of an attempt. Returns None if the request is sent without one, or already has it."""
     if context.is_leased(client._core.settings.urls, attempt.resource):
         return None
-    began = client._core.clock()
+    began, turn = client._core.clock(), Turn()
     try:
+        if attempt.may_skip_lease and await _has_only_provider_quotas(client, attempt, turn):
+            return None
         _, lease = await acquire_any(client, [attempt], attempt.options)
     except (NotFound, AuthError) as error:
         if not attempt.optional or error.status == 401 or error.budget:
@@ -36,8 +39,24 @@ async def acquire(client: AsyncClient, attempt: Attempt) -> Optional[Lease]:
         if not attempt.switch_to_tokens(error):
             raise
         return await acquire(client, attempt)
+    finally:
+        turn.ended = True
     attempt.has_waited = client._core.clock() - began >= signing.STALE_AFTER
     return lease
+
+
+async def _has_only_provider_quotas(client: AsyncClient, attempt: Attempt, turn: Turn) -> bool:
+    await _read_first(client, [attempt], turn)
+    is_known = client._core.known.get(attempt.resource) is not None
+    return is_known and has_only_provider_quotas(await client._resource(attempt.resource))
+
+
+async def _read_first(client: AsyncClient, candidates: Sequence[Attempt], turn: Turn) -> None:
+    """Waits until the candidates' resources are known, or cannot be read."""
+    core, names = client._core, [attempt.resource for attempt in candidates]
+    if not all(map(core.known.get, names)):
+        runner, cold_start = await client._runners.current(), candidates[0].estimates(core).cold_start
+        await runner.run(cold_start.wait(turn, lambda: core.read_unknown(names), core.clock))
 
 
 async def acquire_any(
@@ -66,11 +85,9 @@ async def _load_with_maximum(client: AsyncClient, candidates: Sequence[Attempt],
         return None
     for attempt in candidates:
         attempt.may_reserve = True
-    names = [attempt.resource for attempt in candidates]
-    if not all(map(core.known.get, names)):
-        runner = await client._runners.current()
-        await runner.run(first.estimates(core).cold_start.wait(turn, lambda: core.read_unknown(names), core.clock))
-    reserved = reserve(estimate, first.maximum, [view for view in map(core.known.get, names) if view])
+    await _read_first(client, candidates, turn)
+    views = [view for attempt in candidates if (view := core.known.get(attempt.resource))]
+    reserved = reserve(estimate, first.maximum, views)
     return None if reserved == estimate else reserved
 
 

@@ -160,6 +160,13 @@ def needs_usage(view: Optional[View]) -> bool:
     return is_billed(view) or bool(view and view.get("usage_days"))
 
 
+def has_only_provider_quotas(view: Optional[View]) -> bool:
+    """Returns True for an adaptive resource without budgets, prices or concurrency limits."""
+    if view is None or not is_adaptive(view) or is_billed(view):
+        return False
+    return all(limit.get("kind") == "rate" for limit in view["limits"].values())
+
+
 def _mirrors_provider(view: View) -> bool:
     """Returns False for a resource whose limits need the real tokens."""
     rates = [limit for limit in view["limits"].values() if limit.get("kind") == "rate"]

@@ -86,6 +86,11 @@ class ProviderRequest:
         return bool(self.format) and (not self._post or self._is(data()["billing"]["free_after"]))
 
     @property
+    def is_limited_separately(self) -> bool:
+        """True if the request does not count against its model's quotas."""
+        return self._is(self.profile.get("limited_separately", ()))
+
+    @property
     def reservation(self) -> Optional[Mapping[str, Any]]:
         """The profile's rule for reserving the maximum output at this endpoint."""
         return next((rule for rule in self.profile.get("reserves", ()) if self._is([rule["path"]])), None)

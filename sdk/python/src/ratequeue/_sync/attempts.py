@@ -9,6 +9,7 @@ from typing import Any, Optional, Union
 from .._core.cold_start import Turn
 from .._core.log import warn_once
 from .._core.wire import Load
+from .._providers.estimates import has_only_provider_quotas
 from .._providers.maximum import reserve
 from .._providers.response import ProviderResponse
 from .._wrap import context, signing
@@ -25,8 +26,10 @@ def acquire(client: Client, attempt: Attempt) -> Optional[Lease]:
     """Acquires the lease of an attempt. Returns None if the request is sent without one, or already has it."""
     if context.is_leased(client._core.settings.urls, attempt.resource):
         return None
-    began = client._core.clock()
+    began, turn = client._core.clock(), Turn()
     try:
+        if attempt.may_skip_lease and _has_only_provider_quotas(client, attempt, turn):
+            return None
         _, lease = acquire_any(client, [attempt], attempt.options)
     except (NotFound, AuthError) as error:
         if not attempt.optional or error.status == 401 or error.budget:
@@ -37,8 +40,24 @@ def acquire(client: Client, attempt: Attempt) -> Optional[Lease]:
         if not attempt.switch_to_tokens(error):
             raise
         return acquire(client, attempt)
+    finally:
+        turn.ended = True
     attempt.has_waited = client._core.clock() - began >= signing.STALE_AFTER
     return lease
+
+
+def _has_only_provider_quotas(client: Client, attempt: Attempt, turn: Turn) -> bool:
+    _read_first(client, [attempt], turn)
+    is_known = client._core.known.get(attempt.resource) is not None
+    return is_known and has_only_provider_quotas(client._resource(attempt.resource))
+
+
+def _read_first(client: Client, candidates: Sequence[Attempt], turn: Turn) -> None:
+    """Waits until the candidates' resources are known, or cannot be read."""
+    core, names = client._core, [attempt.resource for attempt in candidates]
+    if not all(map(core.known.get, names)):
+        runner, cold_start = client._runners.current(), candidates[0].estimates(core).cold_start
+        runner.run(cold_start.wait(turn, lambda: core.read_unknown(names), core.clock))
 
 
 def acquire_any(client: Client, candidates: Sequence[Attempt], options: Mapping[str, Any]) -> tuple[Attempt, Lease]:
@@ -65,11 +84,9 @@ def _load_with_maximum(client: Client, candidates: Sequence[Attempt], turn: Turn
         return None
     for attempt in candidates:
         attempt.may_reserve = True
-    names = [attempt.resource for attempt in candidates]
-    if not all(map(core.known.get, names)):
-        runner = client._runners.current()
-        runner.run(first.estimates(core).cold_start.wait(turn, lambda: core.read_unknown(names), core.clock))
-    reserved = reserve(estimate, first.maximum, [view for view in map(core.known.get, names) if view])
+    _read_first(client, candidates, turn)
+    views = [view for attempt in candidates if (view := core.known.get(attempt.resource))]
+    reserved = reserve(estimate, first.maximum, views)
     return None if reserved == estimate else reserved
 
 

@@ -181,6 +181,8 @@ class Attempt:
         """The options of the acquire."""
         self.pooled = pooled
         self.estimated = load is None
+        self.may_skip_lease = self.estimated and model is not None and request.is_limited_separately
+        """True if the resource stands for a model whose quotas do not count the request."""
         self.may_reserve = False
         """True if :attr:`maximum` exceeds the estimate."""
         self._reservation: Optional[Reservation] = None
