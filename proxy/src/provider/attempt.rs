@@ -61,6 +61,8 @@ pub struct Feedback {
     load: Tokens,
     /// True if the report must refund a reservation, even if the usage is unknown.
     ends_reservation: bool,
+    /// True if the report refunds a load of 1.
+    is_uncounted: bool,
 }
 
 impl Feedback {
@@ -81,7 +83,9 @@ impl Feedback {
 
     pub fn report(&self, limits: &Limits) -> Report {
         let mut report = Report::default();
-        if self.used != Usage::UNKNOWN || self.ends_reservation {
+        if self.is_uncounted {
+            report.used = Some(Load::One(0));
+        } else if self.used != Usage::UNKNOWN || self.ends_reservation {
             // Unknown dimensions repeat their load, because a 0.1 server would refund them.
             report.used = Some(as_load(self.charge()));
         }
@@ -204,6 +208,9 @@ impl Attempt {
 
     /// Returns, at most once, the feedback that should not wait for the release.
     pub fn early(&mut self) -> Option<Feedback> {
+        if self.is_uncounted() {
+            return None;
+        }
         let response = self.response.as_mut().filter(|response| !response.is_reported_early)?;
         let mut used = Usage::UNKNOWN;
         if let Some(meter) = &mut response.meter {
@@ -238,6 +245,7 @@ impl Attempt {
         let reading = meter.map(|meter| meter.finish(end == End::Complete)).unwrap_or_default();
         let mut feedback = self.reported(end, &reading, estimates, resource);
         feedback.bill.unpriced.take_if(|_| !self.is_priced);
+        feedback.is_uncounted = self.is_uncounted();
 
         let is_known = self.is_usage_known(end, &reading, feedback.outcome);
         feedback.is_estimated = !is_known || feedback.bill.unpriced.is_some();
@@ -249,6 +257,15 @@ impl Attempt {
             feedback.used = Usage { input: Some(guess.input), output: Some(guess.output) };
         }
         feedback
+    }
+
+    /// Returns true if the provider has not counted a plain request, and no budget or price would
+    /// miss its load.
+    fn is_uncounted(&self) -> bool {
+        let statuses = &self.request.provider.uncounted;
+        self.response.as_ref().is_some_and(|response| statuses.contains(&response.status))
+            && self.request.has_unit_load
+            && self.billed_lane.is_none()
     }
 
     fn is_usage_known(&self, end: End, reading: &Reading, outcome: Outcome) -> bool {

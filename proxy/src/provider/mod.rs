@@ -124,6 +124,9 @@ pub struct Provider {
     /// The ends of the paths that do not count against their model's quotas.
     #[serde(default)]
     limited_separately: Vec<String>,
+    /// The statuses of the responses that count against no quota.
+    #[serde(default)]
+    uncounted: Vec<u16>,
     #[serde(default)]
     reserves: Vec<request::Reservation>,
 }

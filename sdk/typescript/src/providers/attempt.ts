@@ -182,13 +182,21 @@ export class Attempt {
   /** Returns the report that the response itself gives. */
   #reported(view: Resource | undefined): AttemptReport {
     const feedback = { ...this.#result, ...observations(this.#quotas, view) };
-    if (this.#billsTokens && this.plan.endpoint.isFree) return { used: NOTHING, feedback };
+    if (this.#isUncounted || (this.#billsTokens && this.plan.endpoint.isFree))
+      return { used: NOTHING, feedback };
     const counted = this.#arrivalCharge(view);
     const countedWindowMs = counted && view && longTokenQuota(view) ? MINUTE_MS : undefined;
     if (counted && !countedWindowMs && !needsUsage(view)) return { used: counted, feedback };
     const used = this.#countsTokens ? this.#used() : {};
     const isEmpty = !this.plan.prompt && !used.input && !used.output;
     return { used: isEmpty ? {} : used, counted, countedWindowMs, feedback };
+  }
+
+  /** True if the provider has not counted a plain request, and no budget or price would miss its load. */
+  get #isUncounted(): boolean {
+    const { endpoint, load, billedLane } = this.plan;
+    const isFree = endpoint.provider.uncounted?.includes(this.#response?.status ?? 0) === true;
+    return isFree && load === 1 && billedLane === undefined;
   }
 
   /** The bill for the release, by "The bill" in `providers.md`. Known after `finish`. */

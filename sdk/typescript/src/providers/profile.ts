@@ -31,6 +31,7 @@ export interface Provider {
   rejections: string[];
   identity?: { host: string; header: string };
   limited_separately?: string[];
+  uncounted?: number[];
   reserves?: Reservation[];
 }
 

@@ -84,6 +84,8 @@ class Exchange:
         response = self.response
         if response is None or self._reported_early or (response.reading and not response.is_stream):
             return None
+        if self._is_uncounted(response):
+            return None
         used = None
         if not (response.is_stream and self._request.format["input_first"]):
             self._reported_early = True
@@ -94,6 +96,11 @@ class Exchange:
             return None
         observed, self._quotas = self._observed(self._quotas), []
         return Feedback(used, observed=observed)
+
+    def _is_uncounted(self, response: ProviderResponse) -> bool:
+        """Returns True if the provider has not counted a plain request, and no budget or price would miss its load."""
+        is_free = response.status in self._request.profile.get("uncounted", ())
+        return is_free and self._load == 1 and self._billed_lane is None
 
     def _excess_input(self, counted: int) -> Optional[Load]:
         """Returns the running total for this input, if it is far above the load's."""
@@ -167,7 +174,7 @@ class Exchange:
         if counted is not None and not (window_ms or needs_usage(self.view)):
             used, counted = self._used(Tally(**counted)), None
         else:
-            used = self._used(self._charge(response, outcome))
+            used = 0 if self._is_uncounted(response) else self._used(self._charge(response, outcome))
         if outcome == "ok" and self._estimated and self._request.has_prompt:
             self._estimates.learn(self._request, response.usage.input, _final_output(response), self._billed_lane)
         exhausted = quotas.in_error(error) if status == 429 else ()
