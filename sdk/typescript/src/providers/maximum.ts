@@ -1,5 +1,5 @@
 /**
- * Reserves a request's `max_tokens` against a cap that the user has set for an hour or a day.
+ * Reserves a request's `max_tokens` against a small cap that the user has set for an hour or a day.
  *
  * Sixty concurrent requests fit a cap of 20,000 tokens at an estimate of 200 each, and may then
  * generate 2,000 each. No provider enforces such a cap, so only a reservation can keep it.
@@ -13,6 +13,9 @@ import { MINUTE_MS } from "./times.js";
 
 /** One request reserves at most the quota divided by this, so that it does not block the others. */
 const QUOTA_PARTS = 10;
+
+/** A cap that holds this many maxima needs no reservation: a request in flight can exceed it by only 0.2 %. */
+const MAXIMA_MAX = 500;
 
 const OUTPUT_COSTS = ["load", "output", "output_tokens"];
 
@@ -33,9 +36,15 @@ export function longTokenQuota({ limits, feedback }: Resource): number | undefin
   return quotas.length > 0 ? Math.min(...quotas) : undefined;
 }
 
+/** Returns the long quota, if concurrent requests with this maximum could exceed it noticeably. */
+export function smallCap(view: Resource, maximum: number): number | undefined {
+  const quota = longTokenQuota(view);
+  return quota !== undefined && quota < MAXIMA_MAX * maximum ? quota : undefined;
+}
+
 /** Raises the output of an estimate towards `maximum`, if a resource that may grant it has such a cap. */
 export function reserve({ input, output }: Tokens, maximum: number, views: readonly Resource[]): Tokens {
-  const quotas = views.map((view) => (view.feedback?.adaptive ? 0 : (longTokenQuota(view) ?? 0)));
+  const quotas = views.map((view) => (view.feedback?.adaptive ? 0 : (smallCap(view, maximum) ?? 0)));
   // The other limits must not be blocked either, or keep what is not used.
   const bounds = views
     .flatMap(({ limits }) => Object.values(limits))

@@ -1,4 +1,4 @@
-"""Reserves a request's ``max_tokens`` against a cap that the user has set for an hour or a day.
+"""Reserves a request's ``max_tokens`` against a small cap that the user has set for an hour or a day.
 
 Sixty concurrent requests fit a cap of 20,000 tokens at an estimate of 200 each, and may then generate 2,000 each. No
 provider enforces such a cap, so only a reservation can keep it.
@@ -20,6 +20,8 @@ _OUTPUT_COSTS = ("load", "output", "output_tokens")
 
 QUOTA_PARTS = 10
 """One request reserves at most the quota divided by this, so that it does not block the others."""
+MAXIMA_MAX = 500
+"""A cap that holds this many maxima needs no reservation: a request in flight can exceed it by only 0.2 %."""
 
 
 def long_token_quota(view: View) -> Optional[int]:
@@ -31,9 +33,15 @@ def long_token_quota(view: View) -> Optional[int]:
     return min((quota for quota in quotas if isinstance(quota, int)), default=None)
 
 
+def small_cap(view: View, maximum: int) -> Optional[int]:
+    """Returns the long quota, if concurrent requests with this maximum could exceed it noticeably."""
+    quota = long_token_quota(view)
+    return quota if quota is not None and quota < MAXIMA_MAX * maximum else None
+
+
 def reserve(estimate: Tokens, maximum: int, views: Sequence[View]) -> Tokens:
     """Raises the output of an estimate towards ``maximum``, if one of the resources that may grant it has such a cap."""
-    quota = max((long_token_quota(view) or 0 for view in views if not is_adaptive(view)), default=0)
+    quota = max((small_cap(view, maximum) or 0 for view in views if not is_adaptive(view)), default=0)
     # The other limits must not be blocked either, or keep what is not used.
     for limit in (limit for view in views for limit in view["limits"].values() if limit.get("cost") in _OUTPUT_COSTS):
         if limit.get("kind") == "rate" and limit.get("true_up") in ("debit_only", "none"):
