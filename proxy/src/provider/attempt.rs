@@ -14,7 +14,7 @@ use super::estimate::Estimates;
 use super::limits::{Definition, Limits};
 use super::meter::{Framing, Meter, Reading};
 use super::quota::{self, Context, Quota};
-use super::request::{Endpoint, Request, Tokens};
+use super::request::{Endpoint, Prompt, Request, Tokens};
 use super::time::MINUTE_MS;
 use super::usage::Usage;
 use super::{DATA, errors, header, time};
@@ -125,7 +125,7 @@ struct Response {
     headers: HeaderMap,
     /// The provider's time when it responded.
     now_ms: u64,
-    /// The quotas in the headers, until they have been reported.
+    /// The quotas in the headers.
     quotas: Vec<Quota>,
     /// Present if the body is read.
     meter: Option<Meter>,
@@ -159,9 +159,7 @@ impl Attempt {
         let is_identified = estimates.identify(request, headers);
         let context = Context { resource, is_identified, now_ms };
         let quotas = quota::in_headers(request.provider, headers, context);
-        if is_success {
-            estimates.check_reservation(request, &quotas);
-        }
+        estimates.check_reservation(request, status, &quotas, 0);
 
         let content_type = header(headers, "content-type").to_ascii_lowercase();
         let framing = Framing::of(&content_type);
@@ -226,7 +224,7 @@ impl Attempt {
             }
         }
         response.is_reported_early = true;
-        let quotas = std::mem::take(&mut response.quotas);
+        let quotas = response.quotas.clone();
         (used != Usage::UNKNOWN || !quotas.is_empty()).then(|| Feedback {
             used,
             quotas,
@@ -304,7 +302,7 @@ impl Attempt {
 
     /// Returns the feedback that the response itself gives.
     fn reported(
-        &mut self,
+        &self,
         end: End,
         reading: &Reading,
         estimates: &mut Estimates,
@@ -312,8 +310,7 @@ impl Attempt {
     ) -> Feedback {
         let mut feedback =
             Feedback { load: self.load, ends_reservation: self.is_reserved, ..Feedback::default() };
-        let quotas = self.response.as_mut().map(|response| std::mem::take(&mut response.quotas));
-        let Some((response, quotas)) = self.response.as_ref().zip(quotas) else {
+        let Some(response) = &self.response else {
             let is_free = end == End::Unsent && self.request.prompt.is_some();
             let used = if is_free { Usage::ZERO } else { Usage::UNKNOWN };
             let bill = if end == End::Unsent { Bill::FREE } else { Bill::default() };
@@ -335,6 +332,11 @@ impl Attempt {
             estimates.learn(&self.request, reading.final_usage(), self.billed_lane.as_deref());
         }
 
+        if let Some(Prompt { measured, .. }) = self.request.prompt.filter(|_| status < 300) {
+            let reported = reading.usage.input.filter(|input| *input > 0);
+            let input = reported.unwrap_or(measured).min(measured);
+            estimates.check_reservation(&self.request, status, &response.quotas, input);
+        }
         let mut on_arrival = estimates.arrival_charge(&self.request, resource);
         let window_ms = resource.long_token_quota().and(Some(MINUTE_MS));
         let needs_usage = resource.needs_usage() || window_ms.is_some();
@@ -354,7 +356,9 @@ impl Attempt {
         if status == 429 {
             feedback.quotas = quota::in_error(error);
         }
-        feedback.quotas.extend(quotas);
+        if !response.is_reported_early {
+            feedback.quotas.extend(&response.quotas);
+        }
         feedback
     }
 

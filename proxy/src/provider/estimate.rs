@@ -12,9 +12,11 @@ use hyper::HeaderMap;
 
 use super::DATA;
 use super::caps::Caps;
+use super::evidence::Evidence;
 use super::limits::Definition;
+use super::maximum::small_cap;
 use super::quota::Quota;
-use super::request::{Endpoint, Prompt, Request, Reservation, Tokens};
+use super::request::{Endpoint, Prompt, Request, Tokens};
 use super::usage::Usage;
 
 /// How long the capacity from a rejection applies.
@@ -82,8 +84,8 @@ pub struct Estimates {
     lanes: VecDeque<((String, Class), Series)>,
     /// A response has shown that the server is the provider itself.
     is_identified: bool,
-    /// A response has shown that the provider does not reserve the maximum output.
-    is_refuted: bool,
+    /// `None` until the headers have shown whether the provider counts the maximum output.
+    counts_maximum: Option<bool>,
     /// The capacities that rejections have named, and until when they apply.
     rejected: Option<(Caps, Instant)>,
 }
@@ -94,7 +96,7 @@ impl Estimates {
         let Some(prompt) = request.prompt else { return Tokens::default() };
         let on_arrival = self.arrival_charge(request, resource).filter(|_| !resource.is_billed());
         let load = on_arrival.unwrap_or_else(|| {
-            let reserved = self.reservation(request).map_or(0, |rule| rule.output(prompt));
+            let reserved = self.reserved(request, resource);
             let history = self.history(request, prompt);
             let input = prompt.measured.saturating_mul(history.input_permille.level());
             let expected = history.output.level().min(prompt.maximum.unwrap_or(u64::MAX));
@@ -121,9 +123,9 @@ impl Estimates {
         request: &Request,
         resource: &Definition,
     ) -> Option<Tokens> {
-        let (rule, prompt) = (self.reservation(request)?, request.prompt?);
-        let charge = Tokens { input: prompt.measured, output: rule.output(prompt) };
-        (rule.on_arrival && resource.only_mirrors_provider())
+        let (rule, prompt) = (request.reservation?, request.prompt?);
+        let charge = Tokens { input: prompt.measured, output: self.reserved(request, resource) };
+        (rule.on_arrival && self.is_provider(request) && resource.only_mirrors_provider())
             .then(|| Caps::default().with_limits(&resource.limits).apply(charge))
     }
 
@@ -174,21 +176,36 @@ impl Estimates {
     pub(super) fn identify(&mut self, request: &Request, headers: &HeaderMap) -> bool {
         let identity = request.provider.identity.as_ref();
         self.is_identified |= identity.is_some_and(|own| headers.contains_key(&own.header));
+        self.is_provider(request)
+    }
+
+    /// Learns whether the provider counts the maximum. `input` is the least that it can have counted.
+    pub(super) fn check_reservation(
+        &mut self,
+        request: &Request,
+        status: u16,
+        quotas: &[Quota],
+        input: u64,
+    ) {
+        let Some((rule, prompt)) = request.reservation.zip(request.prompt) else { return };
+        let evidence = Evidence { rule, prompt, quotas };
+        self.counts_maximum = match status {
+            429 if evidence.confirms() => Some(true),
+            200..300 if evidence.refutes(input) => Some(false),
+            200..300 if evidence.suggests() => self.counts_maximum.or(Some(true)),
+            _ => self.counts_maximum,
+        };
+    }
+
+    fn is_provider(&self, request: &Request) -> bool {
         self.is_identified || request.is_identified
     }
 
-    /// Stops reserving once a success shows that the provider charged far less than the maximum.
-    pub(super) fn check_reservation(&mut self, request: &Request, quotas: &[Quota]) {
-        let maximum = request.reservation.and(request.prompt).and_then(|prompt| prompt.maximum);
-        if let Some(maximum) = maximum.filter(|maximum| *maximum > DATA.estimate.initial_output) {
-            let mut spent = quotas.iter().filter_map(Quota::tokens_spent);
-            self.is_refuted |= spent.any(|spent| 2 * spent < maximum);
-        }
-    }
-
-    fn reservation(&self, request: &Request) -> Option<&'static Reservation> {
-        let applies = !self.is_refuted && (self.is_identified || request.is_identified);
-        request.reservation.filter(|_| applies)
+    fn reserved(&self, request: &Request, resource: &Definition) -> u64 {
+        let Some((rule, prompt)) = request.reservation.zip(request.prompt) else { return 0 };
+        let is_assumed = !rule.doubtful || needs_protection(resource, prompt.maximum.unwrap_or(0));
+        let reserves = self.counts_maximum.unwrap_or(is_assumed && self.is_provider(request));
+        if reserves { rule.output(prompt) } else { 0 }
     }
 
     fn history(&mut self, request: &Request, prompt: Prompt) -> &mut History {
@@ -197,4 +214,10 @@ impl Estimates {
             output: Series([DATA.estimate.initial_output].into()),
         })
     }
+}
+
+/// Returns true if the resource may have a budget or a cap that its first requests could overrun.
+fn needs_protection(resource: &Definition, maximum: u64) -> bool {
+    let has_budgets = !(resource.budgets.is_empty() && resource.shadow_budgets.is_empty());
+    resource.limits.is_empty() || has_budgets || small_cap(resource, maximum).is_some()
 }

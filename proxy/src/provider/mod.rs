@@ -4,6 +4,7 @@
 //! ```text
 //!   request.rs   the model and the prompt of a request
 //!   estimate.rs  its load, learned per resource
+//!   evidence.rs  whether the provider counts the maximum output
 //!   caps.rs      the largest load that a resource can grant
 //!   attempt.rs   the feedback for one request and its response
 //!   meter.rs     the events of a response body
@@ -23,6 +24,7 @@ mod cases;
 mod decode;
 mod errors;
 pub mod estimate;
+mod evidence;
 pub mod fuzz;
 mod json;
 pub mod limits;

@@ -109,6 +109,14 @@ impl Quota {
         self.limit.filter(|_| self.unit == "tokens")?.checked_sub(self.remaining)
     }
 
+    pub(super) fn tokens_left(&self) -> Option<u64> {
+        (self.unit == "tokens").then_some(self.remaining)
+    }
+
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.remaining == 0
+    }
+
     fn applies_to(&self, limit: &Limit) -> bool {
         let window_ms = limit.window_ms();
         limit.is_rate()

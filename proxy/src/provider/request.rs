@@ -19,6 +19,9 @@ pub(super) struct Reservation {
     rule: Rule,
     /// The provider never corrects the charge.
     pub on_arrival: bool,
+    /// The provider documents the rule, but its recent responses do not show it.
+    #[serde(default)]
+    pub doubtful: bool,
 }
 
 #[derive(Debug, Clone, Copy, Deserialize)]

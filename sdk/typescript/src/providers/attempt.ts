@@ -57,6 +57,7 @@ export class Attempt {
   #response: (Head & { status: number }) | undefined;
   /** The quotas that have not been reported yet. */
   #quotas: Quota[] = [];
+  #headQuotas: Quota[] = [];
   #reportedEarly = false;
   #ending: Ending | undefined;
   #result: Feedback = {};
@@ -79,9 +80,10 @@ export class Attempt {
       nowMs: httpDate(headers.get("date")) || clockMs,
     };
     this.#quotas = quotasInHeaders(endpoint.provider, this.#response);
+    this.#headQuotas = [...this.#quotas];
+    if (isEstimate && prompt) estimates.checkReservation(endpoint, prompt, status, this.#quotas);
 
     if (status >= 200 && status < 300) {
-      if (isEstimate && prompt) estimates.checkReservation(endpoint, prompt, this.#quotas);
       const type = headers.get("content-type")?.toLowerCase() ?? "";
       const frames = type.includes(STREAM_TYPE) ? new Frames() : undefined;
       const isStream = frames !== undefined || type.includes("text/event-stream");
@@ -132,6 +134,10 @@ export class Attempt {
     else if (!response || this.#ending === "broken") this.#result = { outcome: "failed" };
     else if (meter && prompt && isEstimate)
       estimates.learn(endpoint, prompt, meter.usage, this.plan.billedLane);
+    if (status < 300 && isEstimate && prompt) {
+      const input = Math.min(prompt.measured, meter?.reported.input || prompt.measured);
+      estimates.checkReservation(endpoint, prompt, status, this.#headQuotas, input);
+    }
     if (status === 429) this.#quotas = [...quotasInError(error), ...this.#quotas];
   }
 

@@ -11,7 +11,9 @@ import { Recent } from "../recent.js";
 import { now } from "../time.js";
 import type { Limit, Resource } from "../types.js";
 import { type Caps, capped, capsOfLimits, capsOfRejection, type Tokens } from "./caps.js";
-import { ESTIMATE, isWithin, type Reservation } from "./profile.js";
+import { confirms, refutes, suggests } from "./evidence.js";
+import { smallCap } from "./maximum.js";
+import { ESTIMATE, isWithin } from "./profile.js";
 import type { Quota } from "./quotas.js";
 import type { Endpoint, Prompt } from "./request.js";
 import { DAY_MS } from "./times.js";
@@ -46,7 +48,8 @@ export class Estimates {
   /** The input of each class by lane, which keeps one tenant's long conversations out of another's bill. */
   readonly #lanes = new Recent<Series>(ESTIMATE.lane_series_max);
   #identified = false;
-  #refuted = false;
+  /** Undefined until the provider's headers have shown it. */
+  #countsMaximum: boolean | undefined;
   #rejection: { until: number; caps: Caps } = { until: -Infinity, caps: {} };
 
   /** Returns the capped load of a request. `view` is the resource, if it is known. */
@@ -57,15 +60,16 @@ export class Estimates {
     const expected = endpoint.kind === "generate" ? Math.min(output.level, prompt.maximum ?? Infinity) : 0;
     const load = {
       input: Math.ceil((prompt.measured * permille.level) / 1000),
-      output: Math.max(expected, this.#reserved(endpoint, prompt)),
+      output: Math.max(expected, this.#reserved(endpoint, prompt, view)),
     };
     return capped(load, view ? capsOfLimits(view.limits) : this.rejectedCaps);
   }
 
   /** Returns what the provider charges on arrival and never corrects, unless the limits need the real usage. */
   arrivalCharge(endpoint: Endpoint, prompt: Prompt, view: Resource | undefined): Tokens | undefined {
-    if (!view || !this.#reservation(endpoint)?.on_arrival || !mirrorsProvider(view)) return undefined;
-    const charge = { input: prompt.measured, output: this.#reserved(endpoint, prompt) };
+    const isOnArrival = endpoint.reservation?.on_arrival && this.identify(endpoint);
+    if (!view || !isOnArrival || !mirrorsProvider(view)) return undefined;
+    const charge = { input: prompt.measured, output: this.#reserved(endpoint, prompt, view) };
     return capped(charge, capsOfLimits(view.limits));
   }
 
@@ -106,13 +110,12 @@ export class Estimates {
     return this.#identified;
   }
 
-  /** Stops reserving once a successful response shows that the provider charged far less than the maximum. */
-  checkReservation({ reservation }: Endpoint, { maximum = 0 }: Prompt, quotas: Quota[]): void {
-    if (!reservation || maximum <= ESTIMATE.initial_output) return;
-    this.#refuted ||= quotas.some(
-      ({ unit, limit, remaining }) =>
-        unit === "tokens" && limit !== undefined && 2 * (limit - remaining) < maximum,
-    );
+  /** Learns whether the provider counts the maximum. `input` is the least that it can have counted. */
+  checkReservation(endpoint: Endpoint, prompt: Prompt, status: number, quotas: Quota[], input = 0): void {
+    if (status === 429 && confirms(endpoint, prompt, quotas)) this.#countsMaximum = true;
+    if (status < 200 || status >= 300) return;
+    if (refutes(endpoint, prompt, quotas, input)) this.#countsMaximum = false;
+    else if (suggests(endpoint, prompt, quotas)) this.#countsMaximum ??= true;
   }
 
   /** Keeps the capacity that a rejection names, for use while the resource cannot be read. */
@@ -135,14 +138,10 @@ export class Estimates {
     return series;
   }
 
-  #reservation(endpoint: Endpoint): Reservation | undefined {
-    return !this.#refuted && this.identify(endpoint) ? endpoint.reservation : undefined;
-  }
-
-  #reserved(endpoint: Endpoint, { measured, maximum = 0 }: Prompt): number {
-    const rule = this.#reservation(endpoint)?.rule;
-    if (rule === "sum") return maximum;
-    return rule === "larger" ? Math.max(maximum - measured, 0) : 0;
+  #reserved(endpoint: Endpoint, prompt: Prompt, view: Resource | undefined): number {
+    const isAssumed = !endpoint.reservation?.doubtful || needsProtection(view, prompt.maximum ?? 0);
+    const reserves = this.#countsMaximum ?? (isAssumed && this.identify(endpoint));
+    return reserves ? endpoint.reservedOutput(prompt, prompt.measured) : 0;
   }
 }
 
@@ -171,6 +170,11 @@ export function needsUsage(view: Resource | undefined): boolean {
 export function hasOnlyProviderQuotas(view: Resource | undefined): boolean {
   if (!view?.feedback?.adaptive || isBilled(view)) return false;
   return Object.values(view.limits).every(({ kind }) => kind === "rate");
+}
+
+/** Returns true if the resource may have a budget or a cap that its first requests could overrun. */
+function needsProtection(view: Resource | undefined, maximum: number): boolean {
+  return !view || Boolean(view.budgets?.length || view.shadow_budgets?.length || smallCap(view, maximum));
 }
 
 /** Returns false for a resource whose limits need the real tokens. */

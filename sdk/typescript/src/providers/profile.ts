@@ -20,6 +20,8 @@ export interface Reservation {
   path: string;
   rule: string;
   on_arrival: boolean;
+  /** True if the provider documents the rule, but its recent responses do not show it. */
+  doubtful?: boolean;
 }
 
 export interface Provider {

@@ -78,6 +78,12 @@ export class Endpoint {
     return other ? { name: other, optional: true } : undefined;
   }
 
+  /** Returns the output that `reservation` charges beside this many tokens of input. */
+  reservedOutput({ maximum = 0 }: Prompt, input: number): number {
+    if (!this.reservation) return 0;
+    return this.reservation.rule === "sum" ? maximum : Math.max(maximum - input, 0);
+  }
+
   /** Measures a request that generates or embeds. */
   prompt({ json, bytes }: Body): Prompt | undefined {
     const { format, kind, provider } = this;

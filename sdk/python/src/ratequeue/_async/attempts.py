@@ -87,6 +87,9 @@ async def _load_with_maximum(client: AsyncClient, candidates: Sequence[Attempt],
         attempt.may_reserve = True
     await _read_first(client, candidates, turn)
     views = [view for attempt in candidates if (view := core.known.get(attempt.resource))]
+    # The estimate depends on the resources too.
+    estimate = Attempt.largest_load(core, candidates)
+    assert isinstance(estimate, dict)
     reserved = reserve(estimate, first.maximum, views)
     return None if reserved == estimate else reserved
 

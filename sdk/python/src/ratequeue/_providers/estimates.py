@@ -9,14 +9,15 @@ from __future__ import annotations
 
 import bisect
 from collections import OrderedDict
-from collections.abc import Iterable, Mapping
-from typing import Any, Optional
+from collections.abc import Mapping, Sequence
+from typing import Optional
 
 from .._core.cold_start import ColdStart
 from .._core.limits import FRESH_FOR, View
 from .._core.resource import is_adaptive, window_ms
-from . import caps
+from . import caps, evidence
 from .caps import Caps, Tokens
+from .maximum import small_cap
 from .profiles import data, is_within
 from .quotas import DAY_MS, Quota
 from .request import ProviderRequest
@@ -48,7 +49,8 @@ class Estimates:
         """The input series of each lane, which keep one tenant's long conversations out of another's bill."""
         self.cold_start = ColdStart()
         self._identified = False
-        self._refuted = False
+        self._counts_maximum: Optional[bool] = None
+        """None until the provider's headers have shown it."""
         self._rejected: tuple[float, Caps] = (float("-inf"), {})
 
     def _series(self, request: ProviderRequest) -> tuple[_Series, _Series]:
@@ -65,7 +67,7 @@ class Estimates:
         prompt = request.prompt
         permille, output = (series.level() for series in self._series(request))
         expected = min(output, prompt.maximum or output) if request.generates else 0
-        return {"input": -(-prompt.measured * permille // 1000), "output": max(expected, self._reserved(request))}
+        return {"input": -(-prompt.measured * permille // 1000), "output": max(expected, self._reserved(request, view))}
 
     def guess_input(self, request: ProviderRequest, lane: Optional[str]) -> int:
         """Returns the input to report for a response that has none. ``lane`` is None if the lease has no bill."""
@@ -104,29 +106,31 @@ class Estimates:
             self._identified = True
         return self._identified
 
-    def check_reservation(self, request: ProviderRequest, quotas: Iterable[Quota]) -> None:
-        """Stops reserving once a successful response shows that the provider has charged far less than the maximum."""
-        maximum = request.reservation and request.prompt.maximum
-        if maximum and maximum > data()["estimate"]["initial_output"]:
-            spent = (quota.limit - quota.remaining for quota in quotas if quota.unit == "tokens" and quota.limit)
-            if any(2 * amount < maximum for amount in spent):
-                self._refuted = True
+    def check_reservation(
+        self, request: ProviderRequest, status: int, quotas: Sequence[Quota], prompt: int = 0
+    ) -> None:
+        """Learns whether the provider counts the maximum. ``prompt`` is the least input that it can have counted."""
+        if status == 429 and evidence.confirms(request, quotas):
+            self._counts_maximum = True
+        elif 200 <= status < 300 and evidence.refutes(request, quotas, prompt):
+            self._counts_maximum = False
+        elif 200 <= status < 300 and self._counts_maximum is None and evidence.suggests(request, quotas):
+            self._counts_maximum = True
 
-    def _reservation(self, request: ProviderRequest) -> Mapping[str, Any]:
-        return (not self._refuted and self.identify(request, {}) and request.reservation) or {}
-
-    def _reserved(self, request: ProviderRequest) -> int:
-        rule, maximum = self._reservation(request).get("rule"), request.prompt.maximum or 0
-        return maximum if rule == "sum" else max(0, maximum - request.prompt.measured) if rule == "larger" else 0
+    def _reserved(self, request: ProviderRequest, view: Optional[View]) -> int:
+        reserves = self._counts_maximum
+        if reserves is None and request.reservation and self.identify(request, {}):
+            reserves = not request.reservation.get("doubtful") or _needs_protection(view, request.prompt.maximum or 0)
+        return request.reserved_output(request.prompt.measured) if reserves else 0
 
     def charges_on_arrival(self, request: ProviderRequest) -> bool:
-        return bool(self._reservation(request).get("on_arrival"))
+        return bool(request.reservation and request.reservation["on_arrival"]) and self.identify(request, {})
 
     def arrival_charge(self, request: ProviderRequest, view: Optional[View]) -> Optional[Tokens]:
         """Returns what the provider charges on arrival and never corrects, unless the limits need the real usage."""
         if view is None or not self.charges_on_arrival(request) or not _mirrors_provider(view):
             return None
-        return {"input": request.prompt.measured, "output": self._reserved(request)}
+        return {"input": request.prompt.measured, "output": self._reserved(request, view)}
 
     def capped(self, load: Tokens, view: Optional[View], now: float) -> Tokens:
         return caps.apply(self._rejected_caps(now) if view is None else caps.of_limits(view["limits"]), load)
@@ -165,6 +169,11 @@ def has_only_provider_quotas(view: Optional[View]) -> bool:
     if view is None or not is_adaptive(view) or is_billed(view):
         return False
     return all(limit.get("kind") == "rate" for limit in view["limits"].values())
+
+
+def _needs_protection(view: Optional[View], maximum: int) -> bool:
+    """Returns True if the resource may have a budget or a cap that its first requests could overrun."""
+    return view is None or bool(view.get("budgets") or view.get("shadow_budgets") or small_cap(view, maximum))
 
 
 def _mirrors_provider(view: View) -> bool:

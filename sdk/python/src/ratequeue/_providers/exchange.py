@@ -55,6 +55,8 @@ class Exchange:
         """The resource, if it is known."""
         self.response: Optional[ProviderResponse] = None
         self._quotas: list[quotas.Quota] = []
+        """The quotas that have not been reported yet."""
+        self._head_quotas: list[quotas.Quota] = []
         self._now_ms = 0
         self._reported_early = False
 
@@ -64,8 +66,9 @@ class Exchange:
         self._now_ms = times.http_date(headers.get("date")) or round(now * 1000)
         identified = self._estimates.identify(request, headers)
         self._quotas = list(quotas.in_headers(request.profile, headers, self._resource, identified, self._now_ms))
-        if self._estimated and 200 <= status < 300:
-            self._estimates.check_reservation(request, self._quotas)
+        self._head_quotas = self._quotas
+        if self._estimated and request.generates:
+            self._estimates.check_reservation(request, status, self._quotas)
         self.response = ProviderResponse(request, status, headers, self._counts_tokens, self._priced)
         return self.response
 
@@ -169,6 +172,10 @@ class Exchange:
                 self._request.profile, status, response.headers, error, self._now_ms
             )
 
+        if status < 300 and self._estimated and self._request.generates:
+            measured = self._request.prompt.measured
+            prompt = min(measured, response.usage.input or measured)
+            self._estimates.check_reservation(self._request, status, self._head_quotas, prompt)
         counted = self._arrival_charge() if status < 300 else None
         window_ms = quotas.MINUTE_MS if counted and self.view and long_token_quota(self.view) else None
         if counted is not None and not (window_ms or needs_usage(self.view)):

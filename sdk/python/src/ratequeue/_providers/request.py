@@ -95,6 +95,13 @@ class ProviderRequest:
         """The profile's rule for reserving the maximum output at this endpoint."""
         return next((rule for rule in self.profile.get("reserves", ()) if self._is([rule["path"]])), None)
 
+    def reserved_output(self, prompt: int) -> int:
+        """Returns the output that :attr:`reservation` charges beside a prompt of this many tokens."""
+        if self.reservation is None:
+            return 0
+        maximum = self.prompt.maximum or 0
+        return maximum if self.reservation["rule"] == "sum" else max(0, maximum - prompt)
+
     @functools.cached_property
     def _body(self) -> bytes:
         return (self._encoding and decompress(self._raw, self._encoding)) or self._raw

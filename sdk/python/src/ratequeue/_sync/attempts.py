@@ -86,6 +86,9 @@ def _load_with_maximum(client: Client, candidates: Sequence[Attempt], turn: Turn
         attempt.may_reserve = True
     _read_first(client, candidates, turn)
     views = [view for attempt in candidates if (view := core.known.get(attempt.resource))]
+    # The estimate depends on the resources too.
+    estimate = Attempt.largest_load(core, candidates)
+    assert isinstance(estimate, dict)
     reserved = reserve(estimate, first.maximum, views)
     return None if reserved == estimate else reserved
 

@@ -1,0 +1,49 @@
+/**
+ * Reads from a response's rate-limit headers whether the provider counts `max_tokens`.
+ *
+ * A request has a prompt of 800 tokens and a maximum of 16,000. If its success leaves 800 tokens of
+ * the quota in use, the maximum was not counted. If it is rejected while 9,000 are left, it was. Most
+ * responses show neither, because other requests use the quota too.
+ */
+
+import { ESTIMATE } from "./profile.js";
+import type { Quota } from "./quotas.js";
+import type { Endpoint, Prompt } from "./request.js";
+
+/** A reservation below the prompt divided by this is lost in the error of the prompt's size. */
+const PROMPT_PARTS = 8;
+/** The tokens in use match a charge if they differ from it by at most the charge divided by this. */
+const MATCH_PARTS = 50;
+
+/** Returns true if a success has used less than the midpoint of `input` and of its charge with a reservation. */
+export function refutes(endpoint: Endpoint, prompt: Prompt, quotas: Quota[], input: number): boolean {
+  const charge = distinctCharge(endpoint, prompt, input);
+  return charge > 0 && spentOf(quotas).some((spent) => 2 * spent < input + charge);
+}
+
+/** Returns true if a success has used just its charge with a reservation, which may also be a coincidence. */
+export function suggests(endpoint: Endpoint, prompt: Prompt, quotas: Quota[]): boolean {
+  const charge = distinctCharge(endpoint, prompt, prompt.measured);
+  return charge > 0 && spentOf(quotas).some((spent) => MATCH_PARTS * Math.abs(spent - charge) <= charge);
+}
+
+/** Returns true if a 429 has left space for the prompt and a quarter more, but not for a reservation. */
+export function confirms(endpoint: Endpoint, prompt: Prompt, quotas: Quota[]): boolean {
+  const left = Math.min(...quotas.filter(({ unit }) => unit === "tokens").map(({ remaining }) => remaining));
+  const isExhausted = quotas.some(({ remaining }) => remaining === 0);
+  return (
+    !isExhausted && 5 * prompt.measured < 4 * left && left < distinctCharge(endpoint, prompt, prompt.measured)
+  );
+}
+
+/** Returns the charge with a reservation, or 0 if headers cannot tell it from `input`. */
+function distinctCharge(endpoint: Endpoint, prompt: Prompt, input: number): number {
+  const reserved = endpoint.reservedOutput(prompt, input);
+  return reserved > Math.max(ESTIMATE.initial_output, input / PROMPT_PARTS) ? input + reserved : 0;
+}
+
+function spentOf(quotas: Quota[]): number[] {
+  return quotas.flatMap(({ unit, limit, remaining }) =>
+    unit === "tokens" && limit ? limit - remaining : [],
+  );
+}
