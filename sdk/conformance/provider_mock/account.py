@@ -38,7 +38,7 @@ class Admission:
 
 
 def arrival_costs(counts: str, prompt: int, maximum: int) -> dict[str, int]:
-    reserved = 0 if counts == "usage" else maximum
+    reserved = 0 if counts in ("prompt", "usage") else maximum
     tokens = max(prompt, maximum) if counts == "larger" else prompt + reserved
     return {"requests": 1, "tokens": tokens, "input": prompt, "output": reserved}
 

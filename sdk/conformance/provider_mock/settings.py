@@ -42,6 +42,7 @@ class Settings:
     """The tokens that a request is charged. Default: the provider's.
 
     "larger": the larger of the prompt and max_tokens, on arrival. "sum": both, on arrival.
+    "prompt": only the prompt, as in recordings of OpenAI and Azure since July 2025.
     "usage": the prompt on arrival, and the output as it is produced.
     """
     keeps: bool = False
@@ -103,7 +104,7 @@ class Settings:
     def __post_init__(self) -> None:
         if self.algorithm not in (None, *ALGORITHMS):
             raise ValueError(f"unknown algorithm {self.algorithm!r}")
-        if self.counts not in (None, "larger", "sum", "usage"):
+        if self.counts not in (None, "larger", "sum", "prompt", "usage"):
             raise ValueError(f"unknown counts {self.counts!r}")
         if self.stray_status not in (429, 529):
             raise ValueError(f"stray_status must be 429 or 529, not {self.stray_status!r}")

@@ -224,4 +224,19 @@ BESIDE_A_BATCH = [
     beside("steady-lane", STEADY_LANE, replace(BACKLOG, start_s=70)),
     beside("steady-lane-no-numbers", STEADY_LANE, replace(BACKLOG, start_s=70), None),
 ]
-ROWS = [*PYTHON.values(), *OTHER_CLIENTS, *WITH_BUDGETS, *BUSY, *REFILLS, *BESIDE_A_BATCH]
+
+RESERVING = Provider({"requests": 500, "tokens": 200_000}, mock=OPENAI.mock)
+PROMPT_ONLY = with_mock(RESERVING, counts="prompt", algorithm="bucket", latency_s=2, token_s=0)
+LARGE_MAXIMUM = replace(CHAT, max_tokens=4096)
+# Six workers that start a job every 5 s use 90 % of the quota.
+LONG_PROMPTS = replace(LARGE_MAXIMUM, workers=6, rest_s=3, prompt=(2450, 2550))
+MAX_TOKENS = [
+    refill("prompt-only-batch", PROMPT_ONLY, replace(CHAT, workers=1, burst=50, rounds=1, max_tokens=16_000), 120),
+    refill("prompt-only-long", PROMPT_ONLY, LONG_PROMPTS, RUN_S),
+    refill("prompt-only-azure", with_mock(PROMPT_ONLY, processing_ms=False), replace(LONG_PROMPTS, sdk="azure"), RUN_S),
+    row("reserving", RESERVING, LARGE_MAXIMUM, INFORMED, None),
+    row("reserving-gateway", with_mock(RESERVING, processing_ms=False), LARGE_MAXIMUM, INFORMED, None),
+    replace(row("reserving-typescript", RESERVING, LARGE_MAXIMUM, INFORMED, None), client="typescript"),
+    replace(row("reserving-proxy", RESERVING, LARGE_MAXIMUM, INFORMED, None), client="proxy"),
+]
+ROWS = [*PYTHON.values(), *OTHER_CLIENTS, *WITH_BUDGETS, *BUSY, *REFILLS, *BESIDE_A_BATCH, *MAX_TOKENS]
