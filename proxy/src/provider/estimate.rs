@@ -86,6 +86,9 @@ pub struct Estimates {
     is_identified: bool,
     /// `None` until the headers have shown whether the provider counts the maximum output.
     counts_maximum: Option<bool>,
+    /// True after a 429 for tokens. To count only the prompt may have been too little, so the
+    /// estimates are cautious.
+    has_run_out: bool,
     /// The capacities that rejections have named, and until when they apply.
     rejected: Option<(Caps, Instant)>,
 }
@@ -125,8 +128,12 @@ impl Estimates {
     ) -> Option<Tokens> {
         let (rule, prompt) = (request.reservation?, request.prompt?);
         let charge = Tokens { input: prompt.measured, output: self.reserved(request, resource) };
-        (rule.on_arrival && self.is_provider(request) && resource.only_mirrors_provider())
-            .then(|| Caps::default().with_limits(&resource.limits).apply(charge))
+        let may_count_output = self.has_run_out && self.counts_maximum == Some(false);
+        (rule.on_arrival
+            && !may_count_output
+            && self.is_provider(request)
+            && resource.only_mirrors_provider())
+        .then(|| Caps::default().with_limits(&resource.limits).apply(charge))
     }
 
     /// Returns the tokens to report for an unfinished response, of which `text` tokens have passed.
@@ -189,6 +196,7 @@ impl Estimates {
     ) {
         let Some((rule, prompt)) = request.reservation.zip(request.prompt) else { return };
         let evidence = Evidence { rule, prompt, quotas };
+        self.has_run_out |= status == 429 && evidence.lacks_tokens();
         self.counts_maximum = match status {
             429 if evidence.confirms() => Some(true),
             200..300 if evidence.refutes(input) => Some(false),
@@ -203,7 +211,9 @@ impl Estimates {
 
     fn reserved(&self, request: &Request, resource: &Definition) -> u64 {
         let Some((rule, prompt)) = request.reservation.zip(request.prompt) else { return 0 };
-        let is_assumed = !rule.doubtful || needs_protection(resource, prompt.maximum.unwrap_or(0));
+        let is_assumed = self.has_run_out
+            || !rule.doubtful
+            || needs_protection(resource, prompt.maximum.unwrap_or(0));
         let reserves = self.counts_maximum.unwrap_or(is_assumed && self.is_provider(request));
         if reserves { rule.output(prompt) } else { 0 }
     }

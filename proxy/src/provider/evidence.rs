@@ -37,14 +37,18 @@ impl Evidence<'_> {
         })
     }
 
-    /// Returns true if a 429 has left space for the prompt and a quarter more, but not for a
-    /// reservation.
+    /// Returns true if a 429 has left space for the prompt, but not for a reservation.
     pub fn confirms(self) -> bool {
-        let (input, quotas) = (self.prompt.measured, self.quotas);
-        let left = quotas.iter().filter_map(Quota::tokens_left).min().unwrap_or(0);
-        !quotas.iter().any(Quota::is_exhausted)
-            && 5 * input < 4 * left
-            && self.distinct_charge(input).is_some_and(|charge| left < charge)
+        let charge = self.distinct_charge(self.prompt.measured).unwrap_or(0);
+        !(self.lacks_tokens() || self.quotas.iter().any(Quota::is_exhausted))
+            && self.quotas.iter().filter_map(Quota::tokens_left).any(|left| left < charge)
+    }
+
+    /// Returns true if a 429 has left at most the prompt and a quarter more, which allows for the
+    /// error of its size.
+    pub fn lacks_tokens(self) -> bool {
+        let mut left = self.quotas.iter().filter_map(Quota::tokens_left);
+        left.any(|left| 4 * left <= 5 * self.prompt.measured)
     }
 
     /// Returns the charge with a reservation, unless headers cannot tell it from `input`.

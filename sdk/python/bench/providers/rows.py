@@ -234,6 +234,14 @@ MAX_TOKENS = [
     refill("prompt-only-batch", PROMPT_ONLY, replace(CHAT, workers=1, burst=50, rounds=1, max_tokens=16_000), 120),
     refill("prompt-only-long", PROMPT_ONLY, LONG_PROMPTS, RUN_S),
     refill("prompt-only-azure", with_mock(PROMPT_ONLY, processing_ms=False), replace(LONG_PROMPTS, sdk="azure"), RUN_S),
+    # The provider may also count the output as it is produced.
+    row(
+        "output-counts",
+        with_mock(RESERVING, counts="usage", mean_output=1500, token_s=0.002),
+        LARGE_MAXIMUM,
+        INFORMED,
+        None,
+    ),
     row("reserving", RESERVING, LARGE_MAXIMUM, INFORMED, None),
     row("reserving-gateway", with_mock(RESERVING, processing_ms=False), LARGE_MAXIMUM, INFORMED, None),
     replace(row("reserving-typescript", RESERVING, LARGE_MAXIMUM, INFORMED, None), client="typescript"),

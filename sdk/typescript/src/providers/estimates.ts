@@ -11,7 +11,7 @@ import { Recent } from "../recent.js";
 import { now } from "../time.js";
 import type { Limit, Resource } from "../types.js";
 import { type Caps, capped, capsOfLimits, capsOfRejection, type Tokens } from "./caps.js";
-import { confirms, refutes, suggests } from "./evidence.js";
+import { confirms, lacksTokens, refutes, suggests } from "./evidence.js";
 import { smallCap } from "./maximum.js";
 import { ESTIMATE, isWithin } from "./profile.js";
 import type { Quota } from "./quotas.js";
@@ -50,6 +50,8 @@ export class Estimates {
   #identified = false;
   /** Undefined until the provider's headers have shown it. */
   #countsMaximum: boolean | undefined;
+  /** True after a 429 for tokens. To count only the prompt may have been too little, so the estimates are cautious. */
+  #hasRunOut = false;
   #rejection: { until: number; caps: Caps } = { until: -Infinity, caps: {} };
 
   /** Returns the capped load of a request. `view` is the resource, if it is known. */
@@ -67,6 +69,7 @@ export class Estimates {
 
   /** Returns what the provider charges on arrival and never corrects, unless the limits need the real usage. */
   arrivalCharge(endpoint: Endpoint, prompt: Prompt, view: Resource | undefined): Tokens | undefined {
+    if (this.#hasRunOut && this.#countsMaximum === false) return undefined;
     const isOnArrival = endpoint.reservation?.on_arrival && this.identify(endpoint);
     if (!view || !isOnArrival || !mirrorsProvider(view)) return undefined;
     const charge = { input: prompt.measured, output: this.#reserved(endpoint, prompt, view) };
@@ -112,6 +115,8 @@ export class Estimates {
 
   /** Learns whether the provider counts the maximum. `input` is the least that it can have counted. */
   checkReservation(endpoint: Endpoint, prompt: Prompt, status: number, quotas: Quota[], input = 0): void {
+    if (!endpoint.reservation) return;
+    this.#hasRunOut ||= status === 429 && lacksTokens(prompt, quotas);
     if (status === 429 && confirms(endpoint, prompt, quotas)) this.#countsMaximum = true;
     if (status < 200 || status >= 300) return;
     if (refutes(endpoint, prompt, quotas, input)) this.#countsMaximum = false;
@@ -139,7 +144,8 @@ export class Estimates {
   }
 
   #reserved(endpoint: Endpoint, prompt: Prompt, view: Resource | undefined): number {
-    const isAssumed = !endpoint.reservation?.doubtful || needsProtection(view, prompt.maximum ?? 0);
+    const isAssumed =
+      this.#hasRunOut || !endpoint.reservation?.doubtful || needsProtection(view, prompt.maximum ?? 0);
     const reserves = this.#countsMaximum ?? (isAssumed && this.identify(endpoint));
     return reserves ? endpoint.reservedOutput(prompt, prompt.measured) : 0;
   }

@@ -27,13 +27,16 @@ export function suggests(endpoint: Endpoint, prompt: Prompt, quotas: Quota[]): b
   return charge > 0 && spentOf(quotas).some((spent) => MATCH_PARTS * Math.abs(spent - charge) <= charge);
 }
 
-/** Returns true if a 429 has left space for the prompt and a quarter more, but not for a reservation. */
+/** Returns true if a 429 has left space for the prompt, but not for a reservation. */
 export function confirms(endpoint: Endpoint, prompt: Prompt, quotas: Quota[]): boolean {
-  const left = Math.min(...quotas.filter(({ unit }) => unit === "tokens").map(({ remaining }) => remaining));
-  const isExhausted = quotas.some(({ remaining }) => remaining === 0);
-  return (
-    !isExhausted && 5 * prompt.measured < 4 * left && left < distinctCharge(endpoint, prompt, prompt.measured)
-  );
+  if (lacksTokens(prompt, quotas) || quotas.some(({ remaining }) => remaining === 0)) return false;
+  const charge = distinctCharge(endpoint, prompt, prompt.measured);
+  return quotas.some(({ unit, remaining }) => unit === "tokens" && remaining < charge);
+}
+
+/** Returns true if a 429 has left at most the prompt and a quarter more, which allows for the error of its size. */
+export function lacksTokens({ measured }: Prompt, quotas: Quota[]): boolean {
+  return quotas.some(({ unit, remaining }) => unit === "tokens" && 4 * remaining <= 5 * measured);
 }
 
 /** Returns the charge with a reservation, or 0 if headers cannot tell it from `input`. */

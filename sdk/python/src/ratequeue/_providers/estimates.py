@@ -51,6 +51,8 @@ class Estimates:
         self._identified = False
         self._counts_maximum: Optional[bool] = None
         """None until the provider's headers have shown it."""
+        self._has_run_out = False
+        """True after a 429 for tokens. To count only the prompt may have been too little, so the estimates are cautious."""
         self._rejected: tuple[float, Caps] = (float("-inf"), {})
 
     def _series(self, request: ProviderRequest) -> tuple[_Series, _Series]:
@@ -110,7 +112,9 @@ class Estimates:
         self, request: ProviderRequest, status: int, quotas: Sequence[Quota], prompt: int = 0
     ) -> None:
         """Learns whether the provider counts the maximum. ``prompt`` is the least input that it can have counted."""
-        if status == 429 and evidence.confirms(request, quotas):
+        if status == 429 and evidence.lacks_tokens(request, quotas):
+            self._has_run_out = True
+        elif status == 429 and evidence.confirms(request, quotas):
             self._counts_maximum = True
         elif 200 <= status < 300 and evidence.refutes(request, quotas, prompt):
             self._counts_maximum = False
@@ -120,10 +124,13 @@ class Estimates:
     def _reserved(self, request: ProviderRequest, view: Optional[View]) -> int:
         reserves = self._counts_maximum
         if reserves is None and request.reservation and self.identify(request, {}):
-            reserves = not request.reservation.get("doubtful") or _needs_protection(view, request.prompt.maximum or 0)
+            is_assumed = self._has_run_out or not request.reservation.get("doubtful")
+            reserves = is_assumed or _needs_protection(view, request.prompt.maximum or 0)
         return request.reserved_output(request.prompt.measured) if reserves else 0
 
     def charges_on_arrival(self, request: ProviderRequest) -> bool:
+        if self._has_run_out and self._counts_maximum is False:
+            return False
         return bool(request.reservation and request.reservation["on_arrival"]) and self.identify(request, {})
 
     def arrival_charge(self, request: ProviderRequest, view: Optional[View]) -> Optional[Tokens]:

@@ -32,11 +32,16 @@ def suggests(request: ProviderRequest, quotas: Sequence[Quota]) -> bool:
 
 
 def confirms(request: ProviderRequest, quotas: Sequence[Quota]) -> bool:
-    """Returns True if a 429 has left space for the prompt and a quarter more, but not for a reservation."""
-    prompt = request.prompt.measured
-    left = min((quota.remaining for quota in quotas if quota.unit == "tokens"), default=0)
-    is_exhausted = any(quota.remaining == 0 for quota in quotas)
-    return not is_exhausted and 5 * prompt < 4 * left and left < _distinct_charge(request, prompt)
+    """Returns True if a 429 has left space for the prompt, but not for a reservation."""
+    if lacks_tokens(request, quotas) or any(quota.remaining == 0 for quota in quotas):
+        return False
+    charge = _distinct_charge(request, request.prompt.measured)
+    return any(quota.remaining < charge for quota in quotas if quota.unit == "tokens")
+
+
+def lacks_tokens(request: ProviderRequest, quotas: Sequence[Quota]) -> bool:
+    """Returns True if a 429 has left at most the prompt and a quarter more, which allows for the error of its size."""
+    return any(4 * quota.remaining <= 5 * request.prompt.measured for quota in quotas if quota.unit == "tokens")
 
 
 def _distinct_charge(request: ProviderRequest, prompt: int) -> int:

@@ -67,7 +67,7 @@ class Exchange:
         identified = self._estimates.identify(request, headers)
         self._quotas = list(quotas.in_headers(request.profile, headers, self._resource, identified, self._now_ms))
         self._head_quotas = self._quotas
-        if self._estimated and request.generates:
+        if self._estimated and request.reservation:
             self._estimates.check_reservation(request, status, self._quotas)
         self.response = ProviderResponse(request, status, headers, self._counts_tokens, self._priced)
         return self.response
@@ -172,7 +172,7 @@ class Exchange:
                 self._request.profile, status, response.headers, error, self._now_ms
             )
 
-        if status < 300 and self._estimated and self._request.generates:
+        if status < 300 and self._estimated and self._request.reservation:
             measured = self._request.prompt.measured
             prompt = min(measured, response.usage.input or measured)
             self._estimates.check_reservation(self._request, status, self._head_quotas, prompt)
