@@ -28,9 +28,9 @@ STAGGER_S = 0.7
 """The time between the starts of two cases, so that their bursts do not compete for the CPU."""
 SAMPLE_S = 10
 GITHUB_RECIPE: Any = {
-    "limits": {
-        "rate": {"kind": "rate", "algorithm": "sliding_window", "quota": 5000, "window_ms": 3_600_000, "cost": "one"}
-    }
+    "limits": {"load_rate": {"kind": "rate", "algorithm": "sliding_window", "quota": 10**6, "window_ms": 3_600_000}},
+    "queue": {"max_wait_ms": 3_900_000},
+    "feedback": {"max_pause_ms": 3_600_000},
 }
 PRICES = {"input": 2_500_000, "output": 10_000_000}
 BUDGET: Any = {"limits": {"spend_per_month": {"kind": "rate", "quota": 10**12, "period": "month", "cost": "spend"}}}
