@@ -40,10 +40,10 @@ async fn an_exhausted_quota_blocks_only_until_its_reset() {
 }
 
 #[tokio::test]
-async fn the_charge_that_openai_makes_on_arrival_is_not_refunded() {
+async fn openai_is_charged_the_prompt_on_arrival() {
     let setup = without_numbers(&[]).await;
     setup.exchange(200, "openai-processing-ms: 5\r\n", USAGE).await;
-    assert_eq!(setup.stats_at("/held", 0).await["limits"]["tpm"]["used"], 500);
+    assert_eq!(setup.stats_at("/held", 0).await["limits"]["tpm"]["used"], 10);
 }
 
 #[tokio::test]

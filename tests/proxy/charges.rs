@@ -63,12 +63,12 @@ async fn an_estimate_follows_a_quota_that_has_shrunk() {
 }
 
 #[tokio::test]
-async fn the_maximum_is_reserved_once_a_response_identifies_openai() {
+async fn the_maximum_is_reserved_once_the_headers_show_that_it_counts() {
     let setup = Setup::start(&[]).await;
     setup.define(json!({"limits": {"tokens": per_minute("load", 10_000)}})).await;
-    let identity = "openai-processing-ms: 5\r\n";
-    assert_eq!(setup.load_of("m", setup.proxy.chat(), identity, USAGE).await, load(10, 200));
-    assert_eq!(setup.load_of("m", setup.proxy.chat(), identity, USAGE).await, load(10, 490));
+    let headers = "x-ratelimit-limit-tokens: 90000\r\nx-ratelimit-remaining-tokens: 89500\r\n";
+    assert_eq!(setup.load_of("m", setup.proxy.chat(), headers, USAGE).await, load(10, 200));
+    assert_eq!(setup.load_of("m", setup.proxy.chat(), headers, USAGE).await, load(10, 490));
     assert_eq!(setup.tokens_used().await, 2 * 42, "this resource is charged the real usage");
 }
 

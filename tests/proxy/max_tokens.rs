@@ -50,6 +50,26 @@ async fn a_maximum_above_a_ceiling_or_a_budget_is_not_reserved() {
 }
 
 #[tokio::test]
+async fn a_budget_without_space_for_the_maximum_gets_the_estimate() {
+    let setup = Setup::start(&[]).await;
+    setup.node.client.create("tenant", json!({"day": per_day(600)})).await;
+    setup.define(json!({"limits": {"day": per_day(5_000)}, "budgets": ["tenant"]})).await;
+    for output in [500, 200] {
+        assert_eq!(setup.load_of("m", setup.proxy.chat(), "", "{}").await["output"], output);
+    }
+}
+
+#[tokio::test]
+async fn a_presets_report_has_the_real_usage() {
+    let setup = Setup::start(&["--provider", "azure"]).await;
+    let limits = json!({"tpm": per_minute("load", 90_000)});
+    setup.define(json!({"limits": limits, "feedback": {"adaptive": true}, "usage_days": 35})).await;
+    setup.load_of("m", setup.proxy.chat(), "", USAGE).await;
+    assert_eq!(setup.stats_at("/held", 0).await["limits"]["tpm"]["used"], 510);
+    assert_eq!(setup.node.client.get("/v1/usage").await.body["items"][0]["used"], 42);
+}
+
+#[tokio::test]
 async fn only_the_minute_keeps_the_charge_on_arrival() {
     let setup = Setup::start(&[]).await;
     let limits = json!({"tpm": per_minute("load", 90_000), "tpd": per_day(100_000)});

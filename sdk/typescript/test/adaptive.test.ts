@@ -122,7 +122,7 @@ describe("presets with fetch", { concurrency: 4 }, () => {
       );
       used.push((await usedWhenIdle(rq, name)).tpm);
     }
-    assert.deepEqual(used, [500, 32]);
+    assert.deepEqual(used, [10, 32]);
   });
 
   test("a burst against a quota ten times too high is held back once the headers are known", async (t) => {
