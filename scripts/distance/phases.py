@@ -16,7 +16,7 @@ import simulated
 from calls import Caller
 from cases import BATCH_ITEMS, REGIONS, Case, draw
 from history import History
-from workers import Json, Nodes, Target
+from regional_workers import Json, Nodes, Target
 
 _IDLE_REQUESTS = 4
 _IDLE_PAUSE_S = 0.4

@@ -78,7 +78,9 @@ class Target:
             batch = [item | {"resource": self._members[0], "key": key} for key, item in items.items()]
             response = await self._nodes.send(region, "POST", "acquire:batch", {"items": batch})
             first = response.get("items", [response] * len(items))
-        await asyncio.gather(*(self._use(region, sent, key, items[key], lease) for key, lease in zip(items, first, strict=True)))
+        await asyncio.gather(
+            *(self._use(region, sent, key, items[key], lease) for key, lease in zip(items, first, strict=True))
+        )
 
     def _item(self) -> tuple[str, Json]:
         """Returns the idempotency key and the body of the next acquire."""
