@@ -14,7 +14,9 @@ from typing import Any
 
 import adaptive_workload
 import budget_workload
+import copies_workload
 import sharing_workload
+from copies_recovery import Recovery
 from disks import Disk
 from layout import Layout
 from scenarios import ONE_REGION, Scenario
@@ -65,19 +67,25 @@ def play(scenario: Scenario, stage: Stage, seed: int, seconds: float, clients: i
     def lacks_election() -> bool:
         return scenario.changes_leaders and stage.terms() == terms
 
-    with budget_workload.running(stage, seed) if scenario.has_budgets else contextlib.nullcontext():
+    tenants = copies_workload if scenario.has_copies else budget_workload if scenario.has_budgets else None
+    with tenants.running(stage, seed) if tenants else contextlib.nullcontext():
         time.sleep(_WARM_S)
+        if scenario.has_copies:
+            # Even the shortest run needs a partition, so that fault comes first.
+            after_fault, until = Recovery(stage, after_fault), time.monotonic() + copies_workload.duration_s(seed, seconds)
+            strike_all(replace(scenario, faults=("isolate_region",)), stage, 0, lacks_election, after_fault)
+            seconds = max(0.0, until - time.monotonic())
         strike_all(scenario, stage, seconds, lacks_election, after_fault)
         ended = time.monotonic_ns()
         heal(stage)
-        stage.end_clients()
-    budgets = {"budgets": budget_workload.notes(stage)} if scenario.has_budgets else {}
+    stage.end_clients()
+    budgets = {"copies" if scenario.has_copies else "budgets": tenants.notes(stage)} if tenants else {}
     write(folder / "final.json", final(stage))
     weak = ["no leader changed"] if lacks_election() else []
     lag_ms = max((int(path.read_text() or 0) for path in folder.glob("lag-*")), default=0)
     notes = {"margin_ms": stage.margin_ms + lag_ms, "pauses": stage.pauses, "least_ok": int(scenario.rate * seconds / 4),
              "fast": [resource.name for resource in stage.load.resources if resource.is_fast],
-             "must_bind": [resource.name for resource in stage.load.resources if resource.name != FRESH.name]}
+             "must_bind": [resource.name for resource in stage.load.resources if resource.name != FRESH.name and not scenario.has_copies]}
     if scenario.has_sharing:
         notes["sharing"] = sharing_workload.notes(stage)
     write(folder / "run.json", {"scenario": scenario.name, "seed": seed, "regions": stage.regions, "begun": begun,
@@ -147,7 +155,7 @@ def workload_of(scenario: Scenario, stage: Stage, clients: int) -> Workload:
         [region] = stage.regions
         resources = sharing_workload.resources(region) if scenario.has_sharing else usual(region, rate=scenario.rate)
     else:
-        for region in stage.regions:
+        for region in () if scenario.has_copies else stage.regions:
             resources += usual(region, f"{region}.", scenario.rate)[:2]
         resources.append(Resource("world", "global", {"slots": {"kind": "concurrency", "quota": 4}}))
         resources.append(usual("global", "global.", scenario.rate / 4)[2])

@@ -44,7 +44,12 @@ class Scenario:
     has_sharing: bool = False
     # The tenants of budget_workload.py run beside the other clients.
     has_budgets: bool = False
+    # The tenants of copies_workload.py run in all regions, and the other clients only probe the cluster.
+    has_copies: bool = False
 
+
+_COPIES = Scenario("copies", ("isolate_region", "cut_regions", "cut_link", "kill_region", "global_leader", "regional_leader", "tenant_caps",
+                              "tenant_pause"), 30_000, regions=THREE_REGIONS, rate=1.0, faults_min=1, is_quiet=True, has_copies=True)
 
 SCENARIOS = {each.name: each for each in (
     Scenario("leaders", ("kill_leader", "voter_restart", "middle_restart", "transfer_storm", "pause", "kill_any"), 6_000,
@@ -69,6 +74,7 @@ SCENARIOS = {each.name: each for each in (
     Scenario("links", ("cut_link", "dead_voter"), 8_000, regions=THREE_REGIONS, rate=90.0),
     Scenario("sharing", ("kill_leader", "kill_all", "rolling_restart", "minority", "transfer_storm"), 10_000, rate=60.0,
              changes_leaders=True, has_sharing=True),
+    _COPIES,
 )}
 
 # What `make chaos` runs: a few of each kind, for seconds each.
@@ -101,4 +107,5 @@ SIMULATED = {each.name: each for each in (
              checkpoint_interval="1h"),
     Scenario("steps", ("at_a_step",), 12_000, rate=_RATE, strangers=2, has_disks=True, checkpoint_interval="1h", faults_min=5, has_rough_founding=True),
     Scenario("outages", ("outage",), 12_000, rate=_RATE_LONG, is_quiet=True, faults_min=3),
+    _COPIES,
 )}

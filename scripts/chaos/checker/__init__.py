@@ -21,6 +21,7 @@ unknown, too: a finding is a fault, and no finding is a matter of luck.
     pace/         adaptive resources, and debits that end
     sharing/      lanes, templates, calendar windows and pools
     budgets/      budgets, prices, daily usage and early rejection
+    copies/       global budgets with regional copies
     end.py        the nodes at the end, and whether the run did enough to mean anything
     cores.py      two checks at once, for a long run
     selftest.py   plants a violation of each kind and demands that it is found
@@ -30,7 +31,7 @@ from __future__ import annotations
 import gc
 from pathlib import Path
 
-from . import budgets, cores, end, fast, idle, left, logs, oracle, pace, recount, sharing, told
+from . import budgets, copies, cores, end, fast, idle, left, logs, oracle, pace, recount, sharing, told
 from . import held, leases, order, rate  # noqa: F401 (they declare oracles)
 from .records import Damaged, Folder
 from .report import Check, Report
@@ -68,6 +69,8 @@ def _check(folder: Folder, fork_from: int) -> Report:
         sharing.extend(report, world, merged, folder.notes["sharing"])
     if "budgets" in folder.notes:
         budgets.extend(report, folder)
+    if "copies" in folder.notes:
+        copies.extend(report, folder)
     end.progress(report, folder, merged)
     return report
 

@@ -42,7 +42,7 @@ class Request:
         self.code: str = self.response.get("code", "")
         # A rejection on arrival is not retained, so an earlier attempt can still be granted after it.
         is_certain = all(call["outcome"] != "unknown" for call in acquires)
-        self.is_rejected = self.code == "wait-timeout" or (self.code == "limit-exceeded" and is_certain)
+        self.is_rejected = self.code == "wait-timeout" or (self.code in ("limit-exceeded", "paused") and is_certain)
 
         self.report: Record = releases[0]["sent"] if releases else {}
         self.receipts = [call for call in releases if call["outcome"] == "ok" or call.get("code") == "lease-expired"]
