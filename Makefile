@@ -141,7 +141,7 @@ test-readme: ## Run the README, the quickstart and the manual's slow examples
 
 test-sim: ## Test the chaos checker, and run a few simulations
 	scripts/chaos/checker/selftest.py
-	cd scripts/chaos && python3 -m unittest checker.sharing.test_checks checker.budgets.test_checks
+	cd scripts/chaos && python3 -m unittest checker.sharing.test_checks checker.budgets.test_checks checker.copies.test_checks
 	scripts/sim/selftest.py
 	scripts/sim/run --binary target/debug/ratequeue
 	scripts/sim/run --scenario steps --seeds 1 --twice --binary target/debug/ratequeue
@@ -325,6 +325,9 @@ bench-etcd: release-build ## Compare with etcd, and measure failover and idle co
 	scripts/setup.sh bench
 	scripts/bench/compare.py --binary target/release/ratequeue --only speed --etcd
 	python3 scripts/bench/promises.py --binary target/release/ratequeue
+
+bench-copies: release-build ## Compare a regional budget with regional copies in three regions (needs root, about five minutes)
+	scripts/bench/regional_copies.py --binary target/release/ratequeue $(if $(TENANTS),--tenants $(TENANTS))
 
 bench-full: ## Compare the binary of `make dist` with Redis and etcd (over half an hour)
 	scripts/setup.sh bench
