@@ -4,7 +4,6 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
-from itertools import combinations
 
 from nodes import GLOBAL, Caller, Cluster, Command, View, leader_of
 from procedures import Views
@@ -22,6 +21,8 @@ class Watch:
         self._views: Views = {}
         self._lock = threading.Lock()
         self._ending = threading.Event()
+        self._own_entries: dict[tuple[str, int, int], int] = {}
+        self._appliers: dict[tuple[str, int], int] = {}
         self._threads = [threading.Thread(target=self._look, args=(node,), daemon=True) for node in cluster.running()]
 
     def __enter__(self) -> Watch:
@@ -59,14 +60,16 @@ class Watch:
         ids = {view["cluster_id"] for view in self._views.values()} - {None}
         if len(ids) > 1:
             self.breach = f"the nodes are part of {len(ids)} clusters"
-        leading = sorted((name, group["term"], node, group) for node, view in self._views.items()
-                         for name, group in view["groups"].items() if group["role"] == "leader")
         # Leaders are ordered by term and node id, so a member with a higher id can take over within a term.
-        # Its log must then reach as far as the first leader has applied.
-        for (name, term, first, old), (*same, second, new) in combinations(leading, 2):
-            takes_over = second in old["voters"] + old["learners"] and new["last_log_index"] >= old["applied_index"]
-            if same == [name, term] and not takes_over:
-                self.breach = f"nodes {first} and {second} are rival leaders of group {name} in term {term}: {old}, {new}"
+        # Only one of them may apply an entry of that term. A leader's log ends with such an entry.
+        for node, view in self._views.items():
+            for name, group in view["groups"].items():
+                if group["role"] != "leader":
+                    continue
+                term = group["term"]
+                own_entry = self._own_entries.setdefault((name, term, node), group["last_log_index"])
+                if group["applied_index"] >= own_entry and (first := self._appliers.setdefault((name, term), node)) != node:
+                    self.breach = f"nodes {first} and {node} have both applied entries as leaders of group {name} in term {term}"
 
 
 class Strike:
