@@ -1,6 +1,5 @@
 """Reads the examples of the manual."""
 
-import itertools
 import re
 from pathlib import Path
 
@@ -11,14 +10,16 @@ from ratequeue.testing import Node
 ROOT = Path(__file__).parents[2]
 SETUP_LINE = re.compile(r"^(make |python3 -m venv |\. venv/|pip install |(export )?PATH=).*\n", re.MULTILINE)
 PROVIDER_URL = re.compile(r"https://api\.(openai\.com|groq\.com/openai|github\.com)|http://127\.0\.0\.1:8000")
+CLUSTER_SECTION = re.compile(r"^```sh\nmake cluster.*?(?=^## |\Z)", re.MULTILINE | re.DOTALL)
 OUTPUT_KINDS = ("text", "json")
 
 
 def local_blocks(page: str, node: Node, account: provider.Account, port: int) -> list[readme.Block]:
-    """The page's blocks up to its first cluster, with every address replaced by one of this test."""
+    """The page's blocks outside sections that start a cluster, with every address replaced by one of this test."""
     text = PROVIDER_URL.sub(account.url, (ROOT / page).read_text())
+    text = CLUSTER_SECTION.sub(lambda section: "\n" * section[0].count("\n"), text)
     text = text.replace("http://127.0.0.1:7600", node.url).replace("8787", str(port))
-    blocks = list(itertools.takewhile(lambda block: "make cluster" not in block.text, readme.blocks(text)))
+    blocks = readme.blocks(text)
     for block in blocks:
         assert not re.search(r"https?://(?!127\.0\.0\.1:)", block.text), f"{page}:{block.line} names a remote host"
         block.text = SETUP_LINE.sub("", block.text)
