@@ -26,6 +26,7 @@ PAGES = {
     "docs/troubleshooting.md": 0,
     "docs/guarantees.md": 0,
     "docs/reference/input.md": 0,
+    "docs/clients/providers.md": 1,
     "docs/clients/python.md": 2,
     "docs/clients/outages.md": 0,
     "docs/clients/protocol.md": 0,
