@@ -60,6 +60,7 @@ class Account:
         self.github = {"core": FixedWindow(5000, 3600, 0), "search": FixedWindow(30, 60, 0)}
         self._random = random.Random(settings.seed)
         self._cache = Cache()
+        self._second = (0, 0)
 
     def now(self) -> float:
         return 0 if self.started is None else time.monotonic() - self.started
@@ -150,10 +151,16 @@ class Account:
         if settings.outage_s and settings.outage_s[0] <= now < settings.outage_s[1]:
             return Rejection()
         start, end = settings.strays_s or (0, math.inf)
-        if settings.reject_fraction and start <= now < end and self._random.random() < settings.reject_fraction:
+        is_busy = settings.reject_fraction and start <= now < end and now % 60 < settings.wave_s
+        if (is_busy and self._random.random() < settings.reject_fraction) or self._is_over_second(now):
             self.counts["strays"] += 1
             return Rejection(delay_s=settings.stray_delay_s, status=settings.stray_status)
         return None
+
+    def _is_over_second(self, now: float) -> bool:
+        second, count = self._second
+        self._second = (int(now), count + 1 if second == int(now) else 1)
+        return self._second[1] > (self.settings.per_second or math.inf)
 
     def _exceeded(self, costs: dict[str, int], now: float) -> Rejection | None:
         for name, limit in self.limits.items():

@@ -68,6 +68,10 @@ class Settings:
     """The Retry-After of a stray, or 0 to send none."""
     strays_s: list[float] | None = None
     """Strays occur only between these two times after the first request. Default: always."""
+    wave_s: float = 60
+    """Strays occur only in this many first seconds of each minute."""
+    per_second: int | None = None
+    """A limit on the requests in each second, which no header states. Its 429s count as strays."""
     outage_s: list[float] | None = None
     """Between these two times after the first request, respond with a 429 without a delay."""
     reject_after_s: float | None = None

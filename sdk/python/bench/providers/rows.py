@@ -171,12 +171,20 @@ def busy_saturated(control: str, status: int) -> Row:
 
 GATEWAY = Provider({"requests": 180, "tokens": 200_000}, mock=WINDOW.mock)
 LARGE_CLAUDE = Provider(CLAUDE.quotas)
+LARGE_OPENAI = Provider({"requests": 1000, "tokens": 1_000_000}, mock=OPENAI.mock)
+LONG_DELAYS = busy("429s-long-delays", LARGE_OPENAI, "openai", None, reject_fraction=0.02, stray_delay_s=20)
+OMITTED_LIMIT = busy("omitted-limit", LARGE_OPENAI, "openai", None, per_second=3)
 BUSY = [
     busy("429s", GATEWAY, "openai", None, reject_fraction=0.12),
     busy("429s-retry-after", GATEWAY, "openai", 1, reject_fraction=0.2, stray_delay_s=2),
     busy("429s-passing", GATEWAY, "openai", 2, reject_fraction=0.3, strays_s=OUTAGE_S),
     busy("529s", LARGE_CLAUDE, "anthropic", 1, reject_fraction=0.2, stray_status=529),
     busy("529s-passing", LARGE_CLAUDE, "anthropic", None, reject_fraction=0.3, stray_status=529, strays_s=OUTAGE_S),
+    busy("529s-heavy", LARGE_CLAUDE, "anthropic", None, reject_fraction=0.45, stray_status=529),
+    busy("429s-waves", LARGE_OPENAI, "openai", None, reject_fraction=0.6, wave_s=15),
+    # A single worker obeys the same pauses without RateQueue.
+    replace(LONG_DELAYS, workload=replace(LONG_DELAYS.workload, workers=1, rest_s=0)),
+    replace(OMITTED_LIMIT, workload=CHAT, target=replace(TOLERANT, max_rejected=0.15)),
     busy_saturated("window", 429),
     busy_saturated("window-no-numbers", 429),
     busy_saturated("anthropic-input", 529),
