@@ -64,8 +64,8 @@ pub async fn admit(
     Ok(None)
 }
 
-/// Admits a request, and reserves the maximum output if the resource needs that, unless a lane
-/// could never grant so much, or a budget has no space for it.
+/// Admits a request, and reserves the maximum output if the resource needs that, unless a lane or a
+/// budget could never grant so much.
 async fn admit_maximum(
     proxy: &Proxy,
     resource: &Resource,
@@ -81,7 +81,7 @@ async fn admit_maximum(
     if reserved != estimate {
         let loads = Loads { estimate, reserved: Some(reserved) };
         match admit_load(proxy, resource, request, loads, options, began).await {
-            Err(error) if error.exceeds_capacity() || error.is_over_budget() => {}
+            Err(error) if error.exceeds_capacity() => {}
             result => return result.map(|permit| (permit, loads)),
         }
     }

@@ -63,11 +63,6 @@ impl Rejection {
         self.code == ErrorCode::LoadExceedsCapacity.as_str()
     }
 
-    /// Returns true if a budget cannot grant the load now.
-    pub fn is_over_budget(&self) -> bool {
-        self.budget.is_some() && self.status == StatusCode::TOO_MANY_REQUESTS
-    }
-
     /// Returns true if the resource does not exist, or is outside the scope of the proxy's key.
     pub fn lacks_resource(&self) -> bool {
         let codes = [ErrorCode::ResourceNotFound, ErrorCode::Forbidden];

@@ -59,9 +59,12 @@ impl Definition {
         self.is_billed() || self.usage_days > 0
     }
 
-    /// Returns true for an adaptive resource without budgets, prices or concurrency limits.
+    /// Returns true for an adaptive resource without budgets, prices or limits beyond a preset's.
     pub fn has_only_provider_quotas(&self) -> bool {
-        self.feedback.adaptive && !self.is_billed() && self.limits.values().all(Limit::is_rate)
+        let is_presets = |(name, limit): (&String, &Limit)| {
+            limit.is_rate() && matches!(name.as_str(), "rpm" | "tpm" | "itpm" | "otpm")
+        };
+        self.feedback.adaptive && !self.is_billed() && self.limits.iter().all(is_presets)
     }
 
     /// Returns false for a resource whose limits may need the real usage.

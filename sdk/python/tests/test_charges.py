@@ -278,3 +278,17 @@ def test_concurrent_token_counts_take_leases_only_for_a_budget(has_budget: bool,
     # The request that creates the instance cannot know its settings.
     assert [row["leases"] for row in s.client.daily_usage(prefix=s.name)] == [4 if has_budget else 1]
     assert budget.charged()["requests"] == 4 * has_budget
+
+
+def test_token_counts_take_leases_for_a_limit_that_the_user_added(setup: NewSetup) -> None:
+    s = setup(script=[{"status": 200, "body": {"input_tokens": 10}}] * 4)
+    s.client.resources.delete(s.name)
+    template: Any = ratequeue.presets.anthropic(rpm=100)
+    template["limits"]["daily"] = {"kind": "rate", "quota": 100, "window_ms": 86_400_000, "cost": "one"}
+    s.client.templates.put(s.name[:-2], template, match=s.name[:-1] + "*")
+
+    async def test(wrapped: Any, _: Any) -> None:
+        await asyncio.gather(*(wrapped.messages.count_tokens(model="m", messages=MESSAGES) for _ in range(4)))
+
+    SDKS["anthropic-async"].run(s, test)
+    assert [row["leases"] for row in s.client.daily_usage(prefix=s.name)] == [4]

@@ -103,14 +103,12 @@ def test_a_maximum_above_a_ceiling_or_a_budget_is_not_reserved(client: ratequeue
         assert used(client, name) == {"day": 50}
 
 
-def test_a_budget_without_space_for_the_maximum_is_used_up(client: ratequeue.Client, make: Make) -> None:
+def test_a_budget_without_space_for_the_maximum_keeps_a_small_cap_protected(client: ratequeue.Client, make: Make) -> None:
     budget = make(limits={"day": {**DAY, "quota": 2100}})
     name = make(limits={"day": DAY}, budgets=[budget])
-    for _ in range(2100 // 50):
+    with client.acquire(budget, 1000), pytest.raises(ratequeue.Rejected) as raised:
         ask(client, name)
-    with pytest.raises(ratequeue.Rejected) as raised:
-        ask(client, name)
-    assert (raised.value.budget, used(client, budget)) == (budget, {"day": 2100})
+    assert (raised.value.budget, used(client, name)) == (budget, {"day": 0})
 
 
 def test_the_local_fallback_charges_the_estimate(own_node: Node) -> None:

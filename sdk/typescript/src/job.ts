@@ -2,7 +2,7 @@
 
 import type { AsyncLocalStorage } from "node:async_hooks";
 import type { Cluster } from "./cluster.js";
-import { ConfigurationError, LoadTooLarge, Rejected } from "./errors.js";
+import { ConfigurationError, LoadTooLarge } from "./errors.js";
 import type { Candidate, Estimator } from "./estimator.js";
 import { Exchange } from "./exchange.js";
 import type { Holder } from "./holder.js";
@@ -119,13 +119,13 @@ function resourcesOf(routes: Route[]): string[] {
   return [...new Set(routes.map(({ resource }) => resource))];
 }
 
-/** Reserves the maximum output where needed, unless a lane could never grant it or a budget has no space for it. */
+/** Reserves the maximum output where needed, unless a lane or a budget could never grant it. */
 async function acquireMaximum(context: Context, routes: Route[], options: AcquireOptions): Promise<Granted> {
   const load = context.estimator.withMaximum(routes);
   try {
     if (load) return { lease: await context.acquire(resourcesOf(routes), { ...options, load }), load };
   } catch (error) {
-    if (!(error instanceof LoadTooLarge || (error instanceof Rejected && error.budget))) throw error;
+    if (!(error instanceof LoadTooLarge)) throw error;
   }
   return acquireEstimate(context, routes, options);
 }

@@ -55,14 +55,6 @@ test("a maximum above a ceiling or a budget is not reserved", async (t) => {
   for (const name of ["ceiling", "budget"]) assert.equal(await ask(rq, name, { fetch: compatible }), 200);
 });
 
-test("a budget without space for the maximum is used up", async (t) => {
-  const { rq } = connect(t, url);
-  await rq.resources.put("tenant", { limits: { day: { ...day, quota: 2100 } } });
-  await rq.resources.put("capped", { limits: { day }, budgets: ["tenant"] });
-  for (let n = 0; n < 2100 / 50; n++) assert.equal(await ask(rq, "capped", { fetch: compatible }), 200);
-  assert.equal(await ask(rq, "capped", { fetch: compatible }), 429);
-});
-
 test("an unknown output costs its estimate, also in the local fallback", async (t) => {
   const node = await startNode();
   const { rq } = connect(t, node.url);

@@ -172,10 +172,10 @@ def needs_usage(view: Optional[View]) -> bool:
 
 
 def has_only_provider_quotas(view: Optional[View]) -> bool:
-    """Returns True for an adaptive resource without budgets, prices or concurrency limits."""
+    """Returns True for an adaptive resource without budgets, prices or limits beyond a preset's."""
     if view is None or not is_adaptive(view) or is_billed(view):
         return False
-    return all(limit.get("kind") == "rate" for limit in view["limits"].values())
+    return all(it.get("kind") == "rate" and name in ("rpm", "tpm", "itpm", "otpm") for name, it in view["limits"].items())
 
 
 def _needs_protection(view: Optional[View], maximum: int) -> bool:

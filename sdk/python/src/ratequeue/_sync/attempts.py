@@ -14,7 +14,7 @@ from .._providers.maximum import reserve
 from .._providers.response import ProviderResponse
 from .._wrap import context, signing
 from .._wrap.policy import Attempt
-from ..errors import AuthError, ConfigurationError, LoadTooLarge, NotFound, Rejected
+from ..errors import AuthError, ConfigurationError, LoadTooLarge, NotFound
 from .client import Client
 from .lease import Lease
 
@@ -96,14 +96,10 @@ def _load_with_maximum(client: Client, candidates: Sequence[Attempt], turn: Turn
 def _acquire_if_possible(
     client: Client, target: Union[str, list[str]], load: Load, options: Mapping[str, Any]
 ) -> Optional[tuple[Lease, Load]]:
-    """Acquires a load. Returns None if a lane could never grant it, or a budget has no space for it."""
+    """Acquires a load. Returns None if a lane or a budget could never grant it."""
     try:
         return client.acquire(target, load, **options).open(), load
     except LoadTooLarge:
-        return None
-    except Rejected as error:
-        if not error.budget:
-            raise
         return None
 
 
