@@ -1,6 +1,6 @@
 //! Numbers calendar periods by the wall clock, for the leader to report to the state.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{SignedDuration, Timestamp, ToSpan};
@@ -54,6 +54,18 @@ pub fn later_period(calendar: &Calendar, number: i64, overdue_ms: u64) -> Option
     let now = ended.checked_add(Duration::from_millis(overdue_ms)).ok()?;
     let (start, end) = period_at(calendar, now)?;
     Some((start.as_second(), u64::try_from(now.duration_until(end).as_millis()).ok()?))
+}
+
+/// Advances a replica's log time to the wall clock, by the end of a current period. Log time resumes
+/// from the last entry after a restart, so it falls behind on a replica that hears from no leader.
+#[must_use]
+pub fn time_by_wall(state: &State, now: LogTime, wall: SystemTime) -> LogTime {
+    let by_wall = state.periods().iter().find_map(|(calendar, current)| {
+        let (_, end) = period_at(calendar, Timestamp::from_second(current.number?).ok()?)?;
+        let since_end = end.duration_until(wall.try_into().ok()?).as_micros();
+        u64::try_from(i128::from(current.ends_at.0) + since_end).ok()
+    });
+    by_wall.map_or(now, |us| now.max(LogTime(us)))
 }
 
 /// The reports that would change the state, and the time until the next check.
@@ -177,6 +189,17 @@ mod tests {
             let grants =
                 [start, start, last_moment, midnight, midnight].map(|at| daily.grants_at(at));
             assert_eq!(grants, [true, false, false, true, false], "{start}");
+        }
+    }
+
+    #[test]
+    fn the_wall_clock_advances_a_replica_that_has_restarted_but_never_sets_it_back() {
+        const HOUR_US: u64 = 3_600_000_000;
+        let mut daily = Daily::since("2026-06-01T10:00-07");
+        assert!(daily.grants_at("2026-06-01T12:00-07"));
+        for (wall, hours) in [("01T11:00", 2), ("01T15:00", 5), ("03T10:00", 48)] {
+            let wall: Timestamp = format!("2026-06-{wall}-07").parse().unwrap();
+            assert_eq!(time_by_wall(&daily.state, daily.now, wall.into()).0, hours * HOUR_US);
         }
     }
 

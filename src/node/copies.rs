@@ -11,13 +11,13 @@
 //! | The open report | The region's leader, with the confirmation |
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use ratequeue_limiter::{
     Acquire, BudgetView, Command, LEVEL_COPIES, Placement, QueueCursor, Receipt, ResourceName,
     SyncBudgets,
 };
-use ratequeue_raft::calendar::later_period;
+use ratequeue_raft::calendar::{later_period, time_by_wall};
 use ratequeue_raft::{FailureStreak, Group, SubmitError};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -26,6 +26,8 @@ use super::slow_reads::PIECE;
 
 /// The time between two reports, and between two updates of the waiters' copies.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// A node that has had no global leader for this long ends periods by its wall clock.
+const CUT_OFF: Duration = Duration::from_secs(10);
 /// A report that is unconfirmed for longer than this is overdue.
 pub const OVERDUE: Duration = Duration::from_secs(10);
 
@@ -45,8 +47,12 @@ impl Member {
 
     /// Returns a global budget as this node knows it.
     pub fn view_of(&self, name: &ResourceName) -> BudgetView {
-        self.global
-            .read_applied(|state, now, index| state.budget_view(name, index, now, later_period))
+        // An election is shorter than this, so a connected node never relies on its own clock.
+        let is_cut_off = self.global.leaderless_for() > CUT_OFF;
+        self.global.read_applied(|state, now, index| {
+            let now = if is_cut_off { time_by_wall(state, now, SystemTime::now()) } else { now };
+            state.budget_view(name, index, now, later_period)
+        })
     }
 
     fn needed_views(&self, names: &[ResourceName], is_confirmed: bool) -> Vec<BudgetView> {

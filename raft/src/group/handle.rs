@@ -405,7 +405,8 @@ impl Group {
     }
 
     /// Returns how long this node has been without a working leader.
-    pub(crate) fn leaderless_for(&self) -> Duration {
+    #[must_use]
+    pub fn leaderless_for(&self) -> Duration {
         if self.is_leader() {
             return proposer::time_since_quorum_ack(&self.inner.raft).unwrap_or_default();
         }
