@@ -11,6 +11,11 @@ interface Job {
   name: string;
   limits: Record<string, unknown>;
   workers: number;
+  /**
+   * The number of workers during the first minute. A sliding window repeats the grants of its first minute,
+   * so these workers must fill it evenly.
+   */
+  firstWorkers?: number;
   /** The region of the workers. Defaults to `eu`. */
   region?: string;
   /** Defaults to the region of the workers. */
@@ -36,9 +41,10 @@ const calls = { cost: "one" };
 const JOBS: Job[] = [
   {
     name: "openai-eu",
-    limits: { tpm: bucket(90_000, 60_000, 30_000), rpm: rate(500, 60_000, calls), ...slots(20) },
+    limits: { tpm: rate(450_000, 60_000), rpm: rate(500, 60_000, calls), ...slots(20) },
     lanes: { batch: { max: { slots: 10 } }, chat: { weight: 2 }, search: { weight: 1 } },
-    workers: 18,
+    workers: 27,
+    firstWorkers: 12,
     load: [900, 3_200],
     workMs: [1_500, 5_000],
   },
@@ -97,13 +103,14 @@ export function numbers(seed: number): () => number {
 }
 
 /** One worker, until it is stopped. */
-async function work(url: string, job: Job, id: number, stop: AbortSignal): Promise<void> {
+async function work(url: string, job: Job, index: number, id: number, stop: AbortSignal): Promise<void> {
   const worker = new Worker(url);
   const next = numbers(id + 1);
   const between = ([least, most]: [number, number]) => Math.round(least + next() * (most - least));
 
   const lanes = Object.keys(job.lanes ?? { default: null });
 
+  if (index >= (job.firstWorkers ?? job.workers)) await pause(60_000, undefined, { signal: stop });
   for (let n = 0; !stop.aborted; n++) {
     const call = {
       lane: lanes[id % lanes.length] ?? "default",
@@ -130,7 +137,7 @@ export async function startLoad(urlOf: (region: string) => string): Promise<() =
   setMaxListeners(0, stop.signal);
   let id = 0;
   const working = JOBS.flatMap((job) =>
-    Array.from({ length: job.workers }, () => work(url(job), job, id++, stop.signal)),
+    Array.from({ length: job.workers }, (_, index) => work(url(job), job, index, id++, stop.signal)),
   );
   const ended = Promise.all(working).catch((error: unknown) => {
     if (!stop.signal.aborted) throw error;

@@ -8,7 +8,7 @@ import { type Node, startCluster } from "../e2e/node.ts";
 import { startLoad } from "./load.ts";
 
 const IMAGES = resolve(import.meta.dirname, "../../docs/images");
-/** The charts show one minute, and the initial burst counts against the quota for the minute before it. */
+/** The charts show one minute, and the sliding window fills during the minute before it. */
 const LOAD_MS = 125_000;
 /** One node in each region, because nine nodes under load starve on a small machine. */
 const PLACEMENTS = ["eu", "us", "ap"];
@@ -30,8 +30,8 @@ async function resource(page: Page, home: string): Promise<void> {
   await page.goto(resourceUrl(home, "openai-eu"));
   await page.getByText("1 min", { exact: true }).click();
   await expect(page.locator(".chart canvas")).toHaveCount(6);
-  // Waits for a blocked request, at a moment when the bucket's last minute is within its quota.
-  const blocked = /tpm is full.* fits in 1\.\d s.*8\d,\d+ of 90,000 used/;
+  // Both cards must show the same usage.
+  const blocked = /tpm is full: ([\d,]+) of 450,000 used.* fits in .*\1 of 450,000 used/;
   await expect(page.locator("main")).toHaveText(blocked, { timeout: 120_000 });
 }
 
