@@ -14,8 +14,8 @@ Subject = TypeVar("Subject")
 
 # The time beyond its wait in which a region that has a leader decides a request, retries included.
 _DECIDED_WITHIN = 1.5 * S
-# A copy is evicted 60 s after its last use, once some report is confirmed. The rest allows for that report.
-_EVICTED_WITHIN = 70 * S
+# A copy is evicted 60 s after its last change, once some report is confirmed. The rest allows for that report.
+_EVICTED_WITHIN = 64 * S
 
 
 def checks(ledger: Ledger, journal: list[Record]) -> list[Check]:
@@ -117,7 +117,9 @@ def _usage(ledger: Ledger, read: Record) -> Iterator[str]:
 
 def _eviction(ledger: Ledger, count: Record) -> Iterator[str]:
     """A copy also outlives a lease that expired without a report, since a late report must still find it."""
-    idle_before = ledger.timeline.horizon([count["region"]], count["at"]) - _EVICTED_WITHIN
+    horizon, region = ledger.timeline.horizon, [count["region"]]
+    # The confirmation of a charge is the copy's last change, and an outage delays it.
+    idle_before = horizon(region, horizon(region, count["at"]) - _EVICTED_WITHIN)
 
     def last_use(request: Request) -> float:
         return request.answered if request.is_rejected else request.release_known

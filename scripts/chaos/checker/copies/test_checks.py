@@ -183,6 +183,7 @@ class TotalsTest(Case):
         history = [grant(1, "eu", 1), release(2, 1, 1), grant(3, "eu", 1, "month-b"), grant(70, "eu", 1, "month-c")]
         valid, invalid = ({"kind": "copies", "region": "eu", "count": count} | span(80) for count in (2, 3))
         self.assert_bound("eviction", history, valid, invalid)
+        self.assert_bound("eviction", [*history, invalid], outage(1, 20, "eu"), outage(1, 9, "eu"))
 
 
 class ServiceTest(Case):
