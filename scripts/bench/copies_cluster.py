@@ -29,7 +29,9 @@ REGIONAL, COPIES = "regional", "copies"
 CAP_DOLLARS = 100
 LOAD = {"input": 1_000, "output": 300}
 _USED = {"input": 900, "output": 100}
-_MODEL = {"preset": "openai", "price": {"input": 2.50, "output": 10, "cache_read": 1.25}}
+_PRICE = {"input": 2.50, "output": 10, "cache_read": 1.25}
+# These quotas never bind. Without quotas the preset would start at a low pace, and reject most requests.
+_MODEL = {"preset": "openai", "rpm": 60_000_000, "tpm": 600_000_000_000, "price": _PRICE}
 _BATCH = 250
 _CONNECTIONS = 2
 _ATTEMPTS = 20
