@@ -173,12 +173,11 @@ impl Gate {
         self.provider_limit.is_some()
     }
 
-    /// Returns true if the pace is the provider's stated quota or less, which has had space in all
-    /// headers of the last window.
+    /// Returns true if the headers on this quota are recent, and have shown space throughout the last
+    /// window.
     pub fn is_shown_free(&self, now: LogTime) -> bool {
-        let is_recent = now < self.stated_at.after_ms(caps::REJECTION_REPEATS_MS);
         let was_low = self.low_at.is_some_and(|at| now < at.after_us(self.window_us()));
-        self.is_stated() && is_recent && !was_low && self.estimate.is_none()
+        now < self.stated_at.after_ms(caps::REJECTION_REPEATS_MS) && !was_low
     }
 
     /// Returns true if the pace has nearly reached the estimated quota, so that rejections are to be

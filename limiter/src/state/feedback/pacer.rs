@@ -18,7 +18,7 @@ pub(crate) struct Signal {
     pub retry_after_ms: Option<u64>,
     /// True if its headers show that a quota has no space for the request.
     pub is_exhausted: bool,
-    /// True if recent headers show that every quota has space, and no pace has been cut.
+    /// True if recent headers show space in every quota that they state.
     pub is_contradicted: bool,
 }
 
@@ -178,6 +178,19 @@ impl Pacer {
             None => return Verdict::Ignore,
         }
         Verdict::React
+    }
+
+    /// Withdraws a limit that rests have shown, if this was the first request after a pause.
+    pub fn refutes_limit(&mut self, sent_at: LogTime, now: LogTime) -> bool {
+        let is_first = self.rejected == 0
+            && self.noise.as_ref().is_some_and(|noise| noise.sent_before(sent_at) == 0);
+        let is_refuted = is_first && self.rests.withdraw_limit(now);
+        if is_refuted {
+            // Late rejections must not repeat the last cut.
+            self.last.iter_mut().for_each(|last| last.cuts.clear());
+            self.trial = None;
+        }
+        is_refuted
     }
 
     /// Counts a rejection that contradicts the headers.

@@ -59,12 +59,21 @@ impl ResourceRecord {
             limit.counter.gate.iter_mut().for_each(|gate| gate.reject(cost, attempt.sent_at, now));
         }
         let is_probing = self.gates().any(Gate::is_probing);
+        // An open limit on requests has an estimate until a header states it. A provider that omits
+        // that quota usually has one.
+        let estimates = self.estimates();
+        let has_estimate = estimates.iter().any(|(_, estimate)| estimate.is_some());
         let Some(pacer) = self.open_pacer() else { return Verdict::React };
         if !pacer.covers(attempt.sent_at) {
             pacer.accepted = pacer.accepted.saturating_sub(charges);
             if charges == 0 {
                 pacer.count_retry(now);
             }
+            if signal.is_contradicted && pacer.refutes_limit(attempt.sent_at, now) {
+                return Verdict::Restore(estimates.iter().map(|(id, _)| (*id, None)).collect());
+            }
+            let is_contradicted = signal.is_contradicted && !has_estimate;
+            let signal = Signal { is_contradicted, ..signal };
             return pacer.count_rejection(signal, attempt.sent_at, is_probing, now);
         }
         let verdict = if pacer.heeds_delay(signal) { Verdict::Pause } else { Verdict::Ignore };
@@ -110,9 +119,10 @@ impl ResourceRecord {
         }
     }
 
-    /// Returns true if recent headers show that every metered limit has space, and none has been cut.
+    /// Returns true if recent headers show space in every quota that they state.
     pub(crate) fn is_shown_free(&self, now: LogTime) -> bool {
-        self.gates().filter(|gate| gate.is_metered()).all(|gate| gate.is_shown_free(now))
+        let stated = || self.gates().filter(|gate| gate.is_metered() && gate.is_stated());
+        stated().next().is_some() && stated().all(|gate| gate.is_shown_free(now))
     }
 
     /// Lets the waiting requests go at once again.

@@ -74,8 +74,7 @@ impl Rests {
         if self.count == 0 {
             Finding::None
         } else if even.saturating_mul(UNEVEN_DIVISOR) <= self.total {
-            let noise_until = now.after_ms(caps::REJECTION_REPEATS_MS);
-            *self = Self { noise_until, closed_at: self.closed_at, ..Self::default() };
+            self.find_noise(now);
             Finding::Noise
         } else if even.saturating_mul(self.count) >= self.total.saturating_mul(EVEN_RESTS) {
             *self = Self { has_limit: true, ..Self::default() };
@@ -83,6 +82,21 @@ impl Rests {
         } else {
             Finding::Open
         }
+    }
+
+    fn find_noise(&mut self, now: LogTime) {
+        let noise_until = now.after_ms(caps::REJECTION_REPEATS_MS);
+        *self = Self { noise_until, closed_at: self.closed_at, ..Self::default() };
+    }
+
+    /// Takes a limit for noise after all, unless it comes from a closed provider. Returns true if
+    /// there was one. Otherwise one run of luck in hours of noise would last as long as the noise.
+    pub fn withdraw_limit(&mut self, now: LogTime) -> bool {
+        let is_from_rests = self.has_limit && self.closed_at.is_none();
+        if is_from_rests {
+            self.find_noise(now);
+        }
+        is_from_rests
     }
 
     /// Records that the provider is closed. Returns true if it was so recently too, like a window.

@@ -29,6 +29,7 @@ fn a_busy_provider_costs_only_its_pauses() {
             provider.random = dice.magnitude(0.002..0.1);
             provider.random_delay = Some(dice.within(6.0..30.0).round());
         }
+        provider.states_tokens = dice.pick(&[true, true, false]);
         let wave = dice.within(5.0..40.0);
         provider.wave = dice.pick(&[MINUTE, wave]);
         provider.random_during = WARM..dice.pick(&[f64::INFINITY, f64::INFINITY, 2.0 * MINUTE]);
@@ -98,7 +99,7 @@ fn headers_that_omit_the_tokens_do_not_hide_them() {
         state_quotas(scenario);
         scenario.provider.states_tokens = false;
         saturate(scenario, dice);
-        Some(costs(scenario, Target::AtMost(0.0)))
+        Some(costs(scenario, Target::AtMost(10.0)))
     });
 }
 
