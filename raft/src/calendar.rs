@@ -199,7 +199,10 @@ mod tests {
         assert!(daily.grants_at("2026-06-01T12:00-07"));
         for (wall, hours) in [("01T11:00", 2), ("01T15:00", 5), ("03T10:00", 48)] {
             let wall: Timestamp = format!("2026-06-{wall}-07").parse().unwrap();
-            assert_eq!(time_by_wall(&daily.state, daily.now, wall.into()).0, hours * HOUR_US);
+            assert_eq!(
+                time_by_wall(&daily.state, daily.now, wall.try_into().unwrap()).0,
+                hours * HOUR_US
+            );
         }
     }
 

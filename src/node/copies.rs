@@ -7,7 +7,7 @@
 //! | Budgets of | Get their views from |
 //! |---|---|
 //! | A new request | The node that it has contacted, in the same command |
-//! | A waiter | The region's leader, twice a second |
+//! | A waiter, or a lease from an earlier period | The region's leader, twice a second |
 //! | The open report | The region's leader, with the confirmation |
 
 use std::collections::BTreeSet;
@@ -78,6 +78,10 @@ impl Member {
                 tokio::task::yield_now().await;
             }
         }
+        self.load(views).await
+    }
+
+    async fn load(&self, mut views: Vec<BudgetView>) -> Result<(), SubmitError> {
         while !views.is_empty() {
             let sync = SyncBudgets { receipt: None, views: BudgetView::take_batch(&mut views) };
             self.region.submit(Command::SyncBudgets(sync)).await?;
@@ -101,6 +105,11 @@ impl Member {
                     let queues = self.region.read(|state| state.queues_with_budgets());
                     // The next round repeats whatever has failed.
                     let _ = self.load_for_waiters(queues).await;
+                    let ended = self.region.read_now(|state, now| state.ended_copies(now));
+                    for names in ended.chunks(PIECE) {
+                        let _ = self.load(self.needed_views(names, false)).await;
+                        tokio::task::yield_now().await;
+                    }
                 }
             }
         });

@@ -49,6 +49,10 @@ impl<K: Ord> Sums<K> {
         sum.units.retain(|(_, total)| *total > 0);
     }
 
+    pub fn keys(&self) -> impl Iterator<Item = &K> {
+        self.0.keys()
+    }
+
     pub fn contains(&self, key: &K) -> bool {
         self.0.contains_key(key)
     }

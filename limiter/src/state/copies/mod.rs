@@ -24,6 +24,7 @@
 //! - Copies follow the periods in views, and not the calendars of their region.
 
 pub(crate) mod follow;
+mod lookup;
 pub(crate) mod read;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,8 +34,6 @@ use serde::{Deserialize, Serialize};
 use crate::model::ids::ResourceId;
 use crate::model::name::{Placement, ResourceName};
 use crate::model::time::LogTime;
-use crate::state::State;
-use crate::state::check::{Broken, ensure};
 
 /// The part of a resource's record that makes it a copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,40 +108,5 @@ impl CopyIndex {
         copy.changed.map(|since| self.changed.remove(&(since, id)));
         self.in_report.remove(&id);
         self.idle.remove(&(copy.renewed, id));
-    }
-}
-
-impl State {
-    /// The copy of a name, whether or not its budget still exists.
-    pub(crate) fn find_copy(&self, name: &str) -> Option<ResourceId> {
-        self.indexes.copies.names.get(name).copied()
-    }
-
-    /// The copy of a name, unless its budget is gone or this group has taken the name.
-    pub(crate) fn usable_copy(&self, name: &str) -> Option<ResourceId> {
-        let id = self.find_copy(name)?;
-        (!self.records.resources.get(id)?.copy()?.is_gone && !self.defines(name)).then_some(id)
-    }
-
-    /// Every copy is indexed, and every amount is in the open report or waits for one.
-    pub(crate) fn check_copies(&self) -> Result<(), Broken> {
-        let mut index = CopyIndex::default();
-        for (id, resource) in self.records.resources.iter() {
-            let Some(copy) = resource.copy() else { continue };
-            let name = &resource.name;
-            ensure(index.names.insert(name.clone(), id).is_none(), || {
-                format!("{name}: has two copies")
-            })?;
-            index.list(id, copy);
-            let is_sent = copy.tallies.iter().any(|tally| tally.sent != 0);
-            let holds = copy.tallies.len() == resource.counters.len()
-                && (copy.in_report.is_some() || !is_sent)
-                && (copy.changed.is_some() || !resource.has_unreported());
-            ensure(holds, || format!("{name}: its copy would lose an amount"))?;
-        }
-        let is_open = self.records.meta.reports.opened.is_some();
-        ensure(index == self.indexes.copies && (is_open || index.in_report.is_empty()), || {
-            "the index of copies is wrong".to_owned()
-        })
     }
 }

@@ -5,6 +5,7 @@ use std::ops::Bound;
 use crate::caps;
 use crate::collections::hash::stored_of;
 use crate::collections::prefixes::under;
+use crate::limit::Counter;
 use crate::model::calendar::Calendar;
 use crate::model::command::{Acquire, Command, PutClaimed};
 use crate::model::copies::{BudgetView, ChargeBudgets, LimitView};
@@ -195,6 +196,17 @@ impl State {
         }
         let from = waiters.next().map(|(seq, lease)| (lease.priority, seq));
         (names, from.map(|from| QueueCursor { from, ..cursor }))
+    }
+
+    /// The copies whose period is over, and which a lease can still correct. A release brings no view,
+    /// so its excess would count in that period. O(budgets with leases).
+    #[must_use]
+    pub fn ended_copies(&self, now: LogTime) -> Vec<ResourceName> {
+        let charged = self.indexes.charged.keys().filter_map(|id| self.records.resources.get(*id));
+        let ended = charged.filter(|it| it.copy().is_some()).filter(|copy| {
+            copy.counters.iter().filter_map(Counter::period).any(|(_, ends_at)| ends_at <= now)
+        });
+        ended.map(|copy| copy.name.clone()).collect()
     }
 
     /// Returns true if a view would create a copy, change it, or keep it from expiring soon.

@@ -270,3 +270,21 @@ fn only_a_call_with_views_needs_the_level_of_copies() {
     assert_eq!(postcard::to_stdvec(&plain).unwrap(), stored);
     assert_eq!([plain, call].map(|call| Command::Call(call).level()), [2, LEVEL_COPIES]);
 }
+
+#[test]
+fn the_excess_of_a_lease_that_spans_a_reset_counts_in_the_new_period() {
+    let mut world = World::new(CalendarPeriod::Minute);
+    let lease = world.acquire(EU, "acme", 10).unwrap();
+    world.settle();
+    let ended = |world: &World| world.regions[0].group.state.ended_copies(world.now);
+    assert_eq!(ended(&world), []);
+
+    world.pass(68_000);
+    world.catch_up_all();
+    let views = world.views(EU, ended(&world), false);
+    world.decide(0, Command::SyncBudgets(SyncBudgets { receipt: None, views })).unwrap();
+    assert_eq!(ended(&world), []);
+    world.release(0, lease, 90);
+    world.settle();
+    assert_eq!(world.used("acme"), 80);
+}
