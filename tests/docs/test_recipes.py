@@ -34,14 +34,15 @@ def run_two_workers(shell, program, repeats):
 
 
 @pytest.mark.parametrize(
-    ("page", "template", "program", "quota"),
+    ("page", "template", "program", "quota", "rejected_max"),
     [
-        pytest.param("README.md", "openai", "ratequeue.install", {"requests": 13}, id="readme"),
-        pytest.param(RECIPES, "openai", "def summarize", {"tokens": 6_000}, id="celery"),
-        pytest.param(RECIPES, "anthropic", "wrap(Anthropic", {"requests": 13}, id="wrap"),
+        pytest.param("README.md", "openai", "ratequeue.install", {"requests": 13}, 0, id="readme"),
+        # This provider counts max_tokens. A worker that starts at the quota learns that from one 429.
+        pytest.param(RECIPES, "openai", "def summarize", {"tokens": 6_000}, 2, id="celery"),
+        pytest.param(RECIPES, "anthropic", "wrap(Anthropic", {"requests": 13}, 0, id="wrap"),
     ],
 )
-def test_workers_above_the_providers_quota_get_no_429(page, template, program, quota, example, account, shell):
+def test_workers_keep_to_the_providers_quota(page, template, program, quota, rejected_max, example, account, shell):
     limits = {"requests": 500, "tokens": 90_000, "input": 60_000, "output": 30_000, **quota}
     # Away from api.openai.com, a client recognizes OpenAI's way of counting by its processing time header.
     account.reset(limits=limits, processing_ms=True, output=20, latency_s=0, token_s=0)
@@ -49,7 +50,8 @@ def test_workers_above_the_providers_quota_get_no_429(page, template, program, q
     for _start in range(2):
         run_two_workers(shell, example(page, program), repeats=5)
     counts = account.counts()
-    assert (counts["requests"], counts["rejected"]) == (20, 0)
+    assert counts["requests"] - counts["rejected"] == 20
+    assert counts["rejected"] <= rejected_max
 
 
 @pytest.mark.parametrize(

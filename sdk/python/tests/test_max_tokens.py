@@ -103,7 +103,9 @@ def test_a_maximum_above_a_ceiling_or_a_budget_is_not_reserved(client: ratequeue
         assert used(client, name) == {"day": 50}
 
 
-def test_a_budget_without_space_for_the_maximum_keeps_a_small_cap_protected(client: ratequeue.Client, make: Make) -> None:
+def test_a_budget_without_space_for_the_maximum_keeps_a_small_cap_protected(
+    client: ratequeue.Client, make: Make
+) -> None:
     budget = make(limits={"day": {**DAY, "quota": 2100}})
     name = make(limits={"day": DAY}, budgets=[budget])
     with client.acquire(budget, 1000), pytest.raises(ratequeue.Rejected) as raised:

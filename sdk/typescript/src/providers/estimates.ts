@@ -175,7 +175,9 @@ export function needsUsage(view: Resource | undefined): boolean {
 /** Returns true for an adaptive resource without budgets, prices or limits beyond a preset's. */
 export function hasOnlyProviderQuotas(view: Resource | undefined): boolean {
   if (!view?.feedback?.adaptive || isBilled(view)) return false;
-  return Object.entries(view.limits).every(([name, { kind }]) => kind === "rate" && /^(rpm|[io]?tpm)$/.test(name));
+  return Object.entries(view.limits).every(
+    ([name, { kind }]) => kind === "rate" && /^(rpm|[io]?tpm)$/.test(name),
+  );
 }
 
 /** Returns true if the resource may have a budget or a cap that its first requests could overrun. */

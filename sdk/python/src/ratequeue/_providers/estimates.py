@@ -175,7 +175,9 @@ def has_only_provider_quotas(view: Optional[View]) -> bool:
     """Returns True for an adaptive resource without budgets, prices or limits beyond a preset's."""
     if view is None or not is_adaptive(view) or is_billed(view):
         return False
-    return all(it.get("kind") == "rate" and name in ("rpm", "tpm", "itpm", "otpm") for name, it in view["limits"].items())
+    return all(
+        it.get("kind") == "rate" and name in ("rpm", "tpm", "itpm", "otpm") for name, it in view["limits"].items()
+    )
 
 
 def _needs_protection(view: Optional[View], maximum: int) -> bool:
