@@ -30,7 +30,7 @@ without() {
 }
 
 layers limiter/src caps model limit collections state lease commands holder
-layers raft/src caps calendar failure_streak sync node error health histogram timing transport time_left format replica checkpoint replay consensus backup salvage propose group peers
+layers raft/src caps calendar failure_streak sync node error health histogram timing transport format replica checkpoint replay consensus backup salvage propose time_left group peers
 layers src document config exit auth verify_log backup telemetry node cluster service http server cli
 without src/service axum clap http:: StatusCode hyper
 without src/cluster axum clap http:: StatusCode hyper

@@ -7,6 +7,11 @@ use super::duration;
 use super::output::printable;
 use crate::exit::{Exit, Failed};
 
+/// Builds the error that a node would respond with.
+pub fn rejection(problem: Problem) -> ClientError {
+    ClientError::Problem(Box::new(problem))
+}
+
 pub fn failed(error: ClientError) -> Failed {
     let (exit, text) = match &error {
         ClientError::Configuration(_) => (Exit::Usage, error.to_string()),

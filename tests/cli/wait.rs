@@ -51,7 +51,8 @@ async fn a_longer_window_keeps_the_default_and_names_the_wait_that_it_needs() {
     assert_eq!(client.get("/v1/resources/hourly").await.body["queue"]["max_wait_ms"], 60_000);
     assert_exit(&cli(client, "resource set hourly queue.max_wait=65m").await, 0);
 
-    let apply = || run_with_stdin(client, &["resource", "apply", "-"], "resources.r.rate = '9/2m'");
+    let apply =
+        || run_with_stdin(client, &["resource", "apply", "-"], "resources.slow.rate = '9/2m'");
     assert_stderr(&apply().await, 0, &["queue.max_wait=3m"]);
     assert_eq!(text(&apply().await.stderr), "");
 }

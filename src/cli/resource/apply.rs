@@ -12,11 +12,12 @@ use ratequeue_api::{ErrorCode, Problem, Queue, ResourceConfig, ResourceDetail, T
 use ratequeue_limiter::{FeedbackSpec, ResourceName};
 use serde::Deserialize;
 
-use super::check::{Checker, rejection};
+use super::check::Checker;
 use super::fallback::Fallback;
 use super::order::{self, Stage};
 use super::regions::Regions;
 use super::{diff, files, print_changes, wait};
+use crate::cli::messages::rejection;
 use crate::cli::output::{Failures, warn};
 use crate::cli::progress::Progress;
 use crate::cli::{REQUEST_TIMEOUT, Server, failed};

@@ -11,6 +11,7 @@ use ratequeue_api::{ErrorCode, Problem, ResourceConfig, ResourceDetail, Template
 use ratequeue_limiter::{LEVEL_BUDGETS, LEVEL_FIRST};
 
 use super::budgets::Definitions;
+use crate::cli::messages::rejection;
 use crate::cli::template;
 use crate::config::GLOBAL;
 use crate::http::validate;
@@ -201,9 +202,4 @@ impl Checker {
 fn overlaps(Placed { name, placement }: &Placed) -> ClientError {
     let detail = format!("The name overlaps {name}, whose placement is {placement}.");
     rejection(Problem::new(ErrorCode::PlacementConflict, detail))
-}
-
-/// Builds the error that a node would respond with.
-pub fn rejection(problem: Problem) -> ClientError {
-    ClientError::Problem(Box::new(problem))
 }

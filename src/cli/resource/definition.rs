@@ -167,7 +167,7 @@ fn parse_rate(text: &str) -> Result<LimitConfig, InvalidRate> {
     let window = duration::parse(&format!("{one}{window}")).ok().filter(|time| !time.is_zero());
     let window_ms = duration::ms(window.ok_or(InvalidRate::Syntax)?);
     let quota = quota(count).map_err(|_| match money::parse(count) {
-        Ok(millionths) if millionths % MILLION > 0 => {
+        Ok(millionths) if millionths % MILLION > 0 && millionths / MILLION < window_ms / 10 => {
             InvalidRate::Fraction(window_ms.saturating_mul(MILLION).div_ceil(millionths))
         }
         Ok(_) | Err(_) => InvalidRate::Syntax,

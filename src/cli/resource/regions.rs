@@ -7,8 +7,8 @@ use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::cluster::ClusterView;
 use ratequeue_api::{ErrorCode, Problem, ResourceConfig, TemplateConfig};
 
-use super::check::rejection;
 use super::diff;
+use crate::cli::messages::rejection;
 use crate::cli::output::warn;
 use crate::config::GLOBAL;
 
