@@ -151,19 +151,39 @@ def test_the_caller_waits(
 
 @pytest.mark.usefixtures("no_lag_bound")
 def test_observed_limits_join_the_next_batch_when_every_sender_is_busy(
-    ratequeue_node: Node, gate: Gateway, name: str, monkeypatch: pytest.MonkeyPatch
+    ratequeue_node: Node, gate: Gateway, make: Callable[..., str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(releases, "SENDERS_MAX", 1)
-    with ratequeue.Client(gate.url) as client:
-        held = [fast_acquire(client, name) for _ in range(3)]
-        with stalled(gate) as arrived:
-            for block, lease in held:
-                lease.feedback(observed={"slots": {"remaining": 100}}, defer=True)
-                leave(block)
-                assert arrived.wait(10)
-            assert {state(ratequeue_node, lease.id) for _, lease in held} == {"held"}
+    name = make(grants="fast", limits={"rpm": {"kind": "rate", "quota": 10**6, "window_ms": 60_000, "cost": "one"}})
+    fast: list[str] = []
+    proceed = threading.Event()
+
+    def record(body: Any) -> Any:
+        if body.get("fast") and body.get("state") == "held":
+            fast.append(body["id"])
+        return body
+
+    def stall_the_first_fast_release(seen: Seen) -> None:
+        if seen.action == "release" and len(fast) == 1:
+            arrived.set()
+            proceed.wait(30)
+
+    arrived, gate.rewrite, gate.intercept = threading.Event(), record, stall_the_first_fast_release
+    with provider.serving() as url, ratequeue.Client(gate.url) as client:
+        account = provider.Account(url, latency_s=0, token_s=0, limits={"requests": 10**6, "tokens": 10**9})
+        with openai.OpenAI(base_url=f"{account.url}/v1", api_key="test") as plain:
+            wrapped = ratequeue.wrap(plain, name, client=client)
+            messages: Any = [{"role": "user", "content": "Hi"}]
+            for _ in attempts():
+                wrapped.chat.completions.create(model="m", messages=messages, max_tokens=50)
+                if fast and arrived.wait(10):
+                    gate.intercept = lambda _: None
+                if len(fast) == 3:
+                    break
+            assert {state(ratequeue_node, lease_id) for lease_id in fast} == {"held"}
+            proceed.set()
     [batch] = gate.bodies("release:batch")
-    assert [(item["id"], "observed" in item) for item in batch["items"]] == [(lease.id, True) for _, lease in held[1:]]
+    assert [(item["id"], "observed" in item) for item in batch["items"]] == [(lease_id, True) for lease_id in fast[1:]]
 
 
 @pytest.mark.usefixtures("no_lag_bound")
