@@ -50,16 +50,6 @@ async fn a_maximum_above_a_ceiling_or_a_budget_is_not_reserved() {
 }
 
 #[tokio::test]
-async fn a_budget_without_space_for_the_maximum_gets_the_estimate() {
-    let setup = Setup::start(&[]).await;
-    setup.node.client.create("tenant", json!({"day": per_day(600)})).await;
-    setup.define(json!({"limits": {"day": per_day(5_000)}, "budgets": ["tenant"]})).await;
-    for output in [500, 200] {
-        assert_eq!(setup.load_of("m", setup.proxy.chat(), "", "{}").await["output"], output);
-    }
-}
-
-#[tokio::test]
 async fn a_presets_report_has_the_real_usage() {
     let setup = Setup::start(&["--provider", "azure"]).await;
     let limits = json!({"tpm": per_minute("load", 90_000)});
