@@ -108,6 +108,9 @@ async fn busy_nodes_export_exactly_the_documented_metrics() {
     let lease = client.granted("priced-1", json!({"load": {"input": 1}})).await;
     client.release(&lease.id()).await.is(200);
 
+    client.define("far", json!({"placement": "us", "limits": concurrency(1)})).await;
+    client.granted("far", json!({})).await;
+
     let documented = documented();
     assert!(documented.len() > 40, "{documented:?}");
     let kind = |line: &str| line.strip_prefix("# TYPE ")?.split(' ').next().map(str::to_owned);
