@@ -264,17 +264,6 @@ impl Group {
             )));
         }
 
-        // A leader that has just been elected has yet to hear from the other voters.
-        let is_target = |node: &NodeId| {
-            *node != self.node() && to.map_or(status.voters.contains_key(node), |to| to == *node)
-        };
-        let has_target = || self.responded_within(self.timing().election_max).iter().any(is_target);
-        let mut metrics = self.raft().metrics();
-        let _ = tokio::time::timeout(self.timing().election_max, async {
-            while status.voters.len() > 1 && !has_target() && metrics.changed().await.is_ok() {}
-        })
-        .await;
-
         let answering = self.responded_within(self.timing().election_max);
         if let Some(to) = to
             && !answering.contains(&to)
