@@ -167,7 +167,7 @@ pub struct ResourcePatch {
     pub usage_days: Patch<u64>,
     /// `queue.fail_fast`, which a reset of `queue` also resets.
     pub fail_fast: Patch<bool>,
-    /// Whether regional resources may use this global budget.
+    /// True if regional resources may use this global budget.
     pub regional_copies: Patch<bool>,
 }
 stored!(ResourcePatch: [] limits [queue, lease] {

@@ -16,7 +16,7 @@ use crate::caps;
 use crate::model::time::LogTime;
 
 /// The rests that show a limit if all are followed by the same number of accepted requests. It takes
-/// more if the numbers differ. Random rejections pass this test about once in 150 times.
+/// more if the numbers differ.
 const EVEN_RESTS: u64 = 5;
 /// The rejections are noise if the lowest number is at most the mean divided by this.
 const UNEVEN_DIVISOR: u64 = 10;
