@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use ratequeue_limiter::{
     Acquire, Adopt, Algorithm, BeginPeriod, Calendar, CalendarPeriod, ClaimName, Command,
     Condition, Cost, DeleteResource, Extend, FastRequest, Feedback, FeedbackPatch, Grants, Holder,
-    HolderId, KeyId, Kind, LEVEL_FAST, LEVEL_PACE, LEVEL_SHARING, LaneKey, LaneName, LanePatch,
-    LaneSpec, LeaseId, LeaseSpec, LimitDraft, LimitName, LimitPatch, Load, LogTime, Metadata,
-    NamePattern, Patch, PatchResource, Placement, Priority, ProviderQuota, PutResource, QueueSpec,
-    RecordKey, Release, Reply, Report, RequestId, ResourceName, ResourcePatch, ResourceSpec, State,
-    TtlMs, WaitMs, WorkOutcome, ZoneName,
+    HolderId, KeyId, Kind, LEVEL_FAST, LEVEL_PACE, LEVEL_RESTS, LEVEL_SHARING, LaneKey, LaneName,
+    LanePatch, LaneSpec, LeaseId, LeaseSpec, LimitDraft, LimitName, LimitPatch, Load, LogTime,
+    Metadata, NamePattern, Patch, PatchResource, Placement, Priority, ProviderQuota, PutResource,
+    QueueSpec, RecordKey, Release, Reply, Report, RequestId, ResourceName, ResourcePatch,
+    ResourceSpec, State, TtlMs, WaitMs, WorkOutcome, ZoneName,
 };
 
 /// Digests of a state at level 1 after each entry of [`work`], as commit 66656ad computes them.
@@ -261,6 +261,37 @@ fn a_resource_with_a_cut_pace_keeps_its_bytes() {
     let record = state.to_records().find(|(key, _)| matches!(key, RecordKey::Resource(_)));
     let expected = std::fs::read_to_string("tests/stored/paced_resource.hex").unwrap();
     assert_eq!(hex(&record.unwrap()), expected.trim_end());
+}
+
+#[test]
+fn a_resource_between_two_rests_keeps_its_bytes() {
+    let (mut state, mut index) = (State::at_level(LEVEL_RESTS), 0);
+    // One command every 0.6 s, so that each rest has ended before the next request.
+    let mut apply = |command| {
+        index += 1;
+        state.apply(index, LogTime(index * 600_000), vec![command]).outcomes.remove(0).unwrap()
+    };
+    apply(pace_commands().remove(0));
+    let tpm = LimitName::new("tpm").unwrap();
+    let free = Feedback {
+        observed: [(tpm.clone(), 900)].into(),
+        quotas: [(tpm, ProviderQuota { limit: Some(1_000), reset_ms: None })].into(),
+        ..Feedback::default()
+    };
+    let throttled = Feedback {
+        outcome: Some(WorkOutcome::Throttled),
+        retry_after_ms: Some(500),
+        ..Feedback::default()
+    };
+    for (nth, feedback) in [&free, &throttled, &free, &free, &throttled].into_iter().enumerate() {
+        let acquired = apply(acquire(&format!("r{nth}"), Load::Scalar(1)));
+        let Reply::Acquired(lease) = acquired else { unreachable!() };
+        let feedback = feedback.clone();
+        apply(Command::Release(Release { feedback, ..Release::new(lease.id, None) }));
+    }
+
+    let record = state.to_records().find(|(key, _)| matches!(key, RecordKey::Resource(_)));
+    assert_eq!(hex(&record.unwrap()), include_str!("stored/rests.hex").trim_end());
 }
 
 #[test]

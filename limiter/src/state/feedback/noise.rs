@@ -181,7 +181,7 @@ impl Noise {
         now: LogTime,
     ) -> Option<Count> {
         (self.recent.rejected, self.rejected_at) = (self.recent.rejected + 1, now);
-        let nth = self.spans.iter().rposition(|span| span.from <= sent_at).unwrap_or(0);
+        let nth = self.span_at(sent_at);
         self.spans.get_mut(nth)?.count.rejected += 1;
 
         let share = self.share(is_on_trial);
@@ -208,10 +208,16 @@ impl Noise {
         self.runs().any(|run| run.exceeds(share, STREAK_DISTANCE))
     }
 
-    /// The requests that were granted since the last reaction, and before this time.
+    /// The other requests that were granted since the last reaction, and no later than the one of this
+    /// time. Those of the same moment count, because any of them may have arrived first.
     pub fn sent_before(&self, time: LogTime) -> u64 {
-        let nth = self.spans.iter().rposition(|span| span.from <= time).unwrap_or(0);
-        self.spans.iter().take(nth).map(|span| span.count.sent).sum()
+        let spans = self.spans.iter().take(self.span_at(time) + 1);
+        spans.map(|span| span.count.sent).sum::<u64>().saturating_sub(1)
+    }
+
+    /// The position of the span that has the requests of this time.
+    fn span_at(&self, time: LogTime) -> usize {
+        self.spans.iter().rposition(|span| span.from <= time).unwrap_or(0)
     }
 
     /// Leaves out a streak, which a quota or an outage may have caused.
@@ -229,5 +235,21 @@ impl Noise {
     pub fn prove(&mut self, count: Count) {
         (self.recent, self.proven) = (count, count.share_at_most());
         self.spans.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_of_the_same_moment_may_have_arrived_first() {
+        let mut noise = Noise::new(0, LogTime(0));
+        [10, 10, 20].into_iter().for_each(|at| noise.count_request(LogTime(at)));
+        assert_eq!([10, 20].map(|at| noise.sent_before(LogTime(at))), [1, 2]);
+
+        noise.end_streak();
+        noise.count_request(LogTime(30));
+        assert_eq!(noise.sent_before(LogTime(30)), 0);
     }
 }

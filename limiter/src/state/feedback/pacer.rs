@@ -193,7 +193,7 @@ impl Pacer {
         is_refuted
     }
 
-    /// Counts a rejection that contradicts the headers.
+    /// Counts a rejection that contradicts the headers. Returns `None` before noise is measured.
     fn count_contradicted(
         &mut self,
         signal: Signal,
@@ -202,7 +202,7 @@ impl Pacer {
     ) -> Option<Verdict> {
         let heeds_delay = self.heeds_delay(signal);
         // The queue has a second to catch up between two rests.
-        let is_rested = self.last.as_ref().is_some_and(|last| {
+        let follows_rest = self.last.as_ref().is_some_and(|last| {
             now < last.round.resumes_at.after_ms(caps::BACKOFF_FIRST_MS) && !heeds_delay
         });
         let noise = self.noise.as_mut()?;
@@ -222,7 +222,7 @@ impl Pacer {
             Finding::Noise => Verdict::EndRests,
             Finding::None if self.rests.is_noise(now) => Verdict::Noise,
             Finding::None if streak.is_none() && !heeds_delay => Verdict::Ignore,
-            Finding::Open if is_rested => Verdict::Ignore,
+            Finding::Open if follows_rest => Verdict::Ignore,
             Finding::None | Finding::Open => {
                 noise.discount(streak.unwrap_or(Count { sent: 1, rejected: 1 }));
                 self.rests.begin();

@@ -61,8 +61,7 @@ impl ResourceRecord {
         let is_probing = self.gates().any(Gate::is_probing);
         // An open limit on requests has an estimate until a header states it. A provider that omits
         // that quota usually has one.
-        let estimates = self.estimates();
-        let has_estimate = estimates.iter().any(|(_, estimate)| estimate.is_some());
+        let has_estimate = self.gates().any(|gate| gate.estimate().is_some());
         let Some(pacer) = self.open_pacer() else { return Verdict::React };
         if !pacer.covers(attempt.sent_at) {
             pacer.accepted = pacer.accepted.saturating_sub(charges);
@@ -70,7 +69,7 @@ impl ResourceRecord {
                 pacer.count_retry(now);
             }
             if signal.is_contradicted && pacer.refutes_limit(attempt.sent_at, now) {
-                return Verdict::Restore(estimates.iter().map(|(id, _)| (*id, None)).collect());
+                return Verdict::Restore(self.counters.iter().map(|it| (it.id, None)).collect());
             }
             let is_contradicted = signal.is_contradicted && !has_estimate;
             let signal = Signal { is_contradicted, ..signal };
