@@ -150,7 +150,7 @@ impl Exchange {
         self.in_flight = None;
         let Some(lease) = self.lease.take() else { return };
         let Lease { resource, permit, attempt, previous } = *lease;
-        let is_unused = end == End::Cancelled && self.departure.recall();
+        let is_unused = end == End::Closed && self.departure.recall();
         let end = if is_unused { End::Unsent } else { end };
         let finish = move |resource: &Resource, spend: Option<u64>| {
             let (definition, is_billed) = (resource.definition(), attempt.billed_lane.is_some());
@@ -196,7 +196,7 @@ impl Exchange {
 
 impl Drop for Exchange {
     fn drop(&mut self) {
-        self.end(End::Cancelled);
+        self.end(End::Closed);
     }
 }
 
@@ -259,12 +259,12 @@ impl Relay {
                 }
                 // The server stops polling once it has sent `Content-Length` bytes.
                 if self.body.is_end_stream() {
-                    self.exchange.end(End::Complete);
+                    self.exchange.end(End::Eof);
                 }
                 self.exchange.report_early();
             }
-            Some(Err(_)) => self.exchange.end(End::Failed),
-            None => self.exchange.end(End::Complete),
+            Some(Err(_)) => self.exchange.end(End::Broken),
+            None => self.exchange.end(End::Eof),
         }
         Poll::Ready(next)
     }

@@ -119,14 +119,14 @@ impl Upstream {
         let response = self.http.execute(request).await.map_err(|error| {
             // The client's upload has stalled or broken off.
             if let Some(rejection) = find_cause::<Rejection>(&error) {
-                return SendError { rejection: rejection.clone(), end: End::Failed };
+                return SendError { rejection: rejection.clone(), end: End::Broken };
             }
             let (status, code) = if error.is_timeout() {
                 (StatusCode::GATEWAY_TIMEOUT, "upstream-timeout")
             } else {
                 (StatusCode::BAD_GATEWAY, "upstream-failed")
             };
-            let end = if error.is_connect() { End::Unsent } else { End::Failed };
+            let end = if error.is_connect() { End::Unsent } else { End::Broken };
             // The URL may contain a provider key.
             let cause = root_cause(&error.without_url());
             let message = format!("the upstream request failed: {cause}");

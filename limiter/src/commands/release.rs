@@ -1,7 +1,7 @@
 //! Commands sent by the holder of a lease: release and extend. Both can report usage and feedback.
 
-use crate::lease::billing::Statement;
-use crate::lease::usage::Report;
+use crate::lease::billing::UsageReport;
+use crate::lease::usage::ReportKind;
 use crate::model::command::{Basis, Extend, Release};
 use crate::model::lease_id::LeaseId;
 use crate::model::numbers::TtlMs;
@@ -12,14 +12,14 @@ use crate::state::{Entry, State};
 
 impl State {
     pub(crate) fn release(&mut self, entry: &mut Entry, release: &Release) -> Outcome {
-        let (Release { lease, feedback, .. }, statement) = (release, Statement::from(release));
+        let (Release { lease, feedback, .. }, report) = (release, UsageReport::from(release));
         self.with_lease(entry, *lease, |state, entry, id| {
             let record = state.records.lease(lease.number())?;
             match &record.stage {
                 LeaseStage::Waiting { .. } => {
-                    Ok(state.release_live(entry, lease.number(), Statement::default())?)
+                    Ok(state.release_live(entry, lease.number(), UsageReport::default())?)
                 }
-                LeaseStage::Held(_) if statement.is_unused(record) => {
+                LeaseStage::Held(_) if report.is_unused(record) => {
                     Ok(state.lapse(entry, lease.number())?)
                 }
                 LeaseStage::Held(_) => {
@@ -28,8 +28,8 @@ impl State {
                         entry,
                         *lease,
                         feedback,
-                        Report::Final,
-                        |state, entry| state.release_live(entry, lease.number(), statement),
+                        ReportKind::Final,
+                        |state, entry| state.release_live(entry, lease.number(), report),
                     )?)
                 }
                 LeaseStage::Ended(end) if end.state == LeaseState::Expired => {
@@ -84,12 +84,20 @@ impl State {
                 let ttl_ms = state.records.resource(id)?.spec.lease.ttl_ms(ttl_ms.map(TtlMs::get));
                 state.set_deadline(entry.now, seq, entry.now.after_ms(ttl_ms))?;
             }
-            Ok(state.with_feedback(entry, *lease, feedback, Report::Running, |state, entry| {
-                let Some(used) = used else { return Ok(()) };
-                let statement = Statement { used: Some(used), ..Statement::default() };
-                let usage = state.debit_usage(entry, *lease, statement)?;
-                state.correct_bill(entry, seq, statement, usage.as_ref(), Report::Running).map(drop)
-            })?)
+            Ok(state.with_feedback(
+                entry,
+                *lease,
+                feedback,
+                ReportKind::Running,
+                |state, entry| {
+                    let Some(used) = used else { return Ok(()) };
+                    let report = UsageReport { used: Some(used), ..UsageReport::default() };
+                    let usage = state.debit_usage(entry, *lease, report)?;
+                    state
+                        .correct_bill(entry, seq, report, usage.as_ref(), ReportKind::Running)
+                        .map(drop)
+                },
+            )?)
         })?;
         self.lease_reply(seq, entry.now).map(Reply::Extended)
     }

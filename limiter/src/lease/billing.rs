@@ -1,7 +1,7 @@
 //! Corrects the spend of a lease, and its charges to budgets, to what its holder reports.
 
 use crate::caps;
-use crate::lease::usage::Report;
+use crate::lease::usage::ReportKind;
 use crate::limit::gate::Origin;
 use crate::limit::{Counter, Limit};
 use crate::model::command::{Basis, Release};
@@ -19,7 +19,7 @@ use crate::state::{Entry, State};
 
 /// The usage in a release or an extend, as the holder sent it.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Statement<'a> {
+pub(crate) struct UsageReport<'a> {
     pub used: Option<&'a Load>,
     pub billed: Option<&'a Load>,
     /// Replaces `used` for the limits of the lease's own resource.
@@ -29,7 +29,7 @@ pub(crate) struct Statement<'a> {
     pub basis: Basis,
 }
 
-impl Statement<'_> {
+impl UsageReport<'_> {
     /// Returns true if the work of a lease never started. An extend proves that it did, unless the
     /// sender made it and reported no usage.
     pub fn is_unused(self, lease: &LeaseRecord) -> bool {
@@ -65,7 +65,7 @@ impl Statement<'_> {
     }
 }
 
-impl<'a> From<&'a Release> for Statement<'a> {
+impl<'a> From<&'a Release> for UsageReport<'a> {
     fn from(Release { used, billed, counted, counted_window_ms, basis, .. }: &'a Release) -> Self {
         Self {
             used: used.as_ref(),
@@ -81,7 +81,7 @@ impl<'a> From<&'a Release> for Statement<'a> {
 #[derive(Debug, Clone, Copy)]
 enum Adjustment<'a> {
     /// To the actual usage, as far as `true_up` allows.
-    To(Amounts<'a>, Report),
+    To(Amounts<'a>, ReportKind),
     /// No work was done.
     Undo,
 }
@@ -107,20 +107,20 @@ impl State {
         Ok(())
     }
 
-    /// Applies a statement to the bill of a lease. `usage` is its `used`, completed by the load and
+    /// Applies a report to the bill of a lease. `usage` is its `used`, completed by the load and
     /// the running totals. Returns true if the lease costs nothing, because it was throttled or unused.
     pub(crate) fn correct_bill(
         &mut self,
         entry: &mut Entry,
         seq: LeaseSeq,
-        statement: Statement<'_>,
+        report: UsageReport<'_>,
         usage: Option<&Load>,
-        report: Report,
+        kind: ReportKind,
     ) -> Result<bool, InvariantViolation> {
         let level = self.level();
         let lease = self.records.edit_lease(seq)?;
-        let is_waived = is_waived(lease, statement) || statement.is_unused(lease);
-        let is_extend = report == Report::Running && lease.is_held();
+        let is_waived = is_waived(lease, report) || report.is_unused(lease);
+        let is_extend = kind == ReportKind::Running && lease.is_held();
         let Some(bill) = &mut lease.bill else { return Ok(false) };
         if let (true, Some(progress)) = (is_extend, &lease.progress) {
             let totals = [
@@ -131,10 +131,10 @@ impl State {
             bill.floor = spends.fold(bill.floor, u64::max);
         }
         if !is_waived {
-            bill.reprice(statement.billed.or(usage), report, level);
+            bill.reprice(report.billed.or(usage), kind, level);
             let amounts = Amounts { load: usage, spend: bill.spend };
-            self.adjust_budgets(entry, seq, Adjustment::To(amounts, report))?;
-        } else if report == Report::Final {
+            self.adjust_budgets(entry, seq, Adjustment::To(amounts, kind))?;
+        } else if kind == ReportKind::Final {
             (bill.spend, bill.unpriced) = (bill.spend.and(Some(0)), None);
             self.refund_budgets(entry, seq)?;
         }
@@ -198,7 +198,7 @@ impl State {
 }
 
 /// Returns true if the provider has throttled a lease, and no report has any output.
-fn is_waived(lease: &LeaseRecord, Statement { used, billed, .. }: Statement<'_>) -> bool {
+fn is_waived(lease: &LeaseRecord, UsageReport { used, billed, .. }: UsageReport<'_>) -> bool {
     let outputs = used.into_iter().chain(billed).filter_map(|load| load.dimension("output"));
     let earlier = lease
         .progress
@@ -210,11 +210,11 @@ fn is_waived(lease: &LeaseRecord, Statement { used, billed, .. }: Statement<'_>)
 
 impl Bill {
     /// Prices a report. Only a final one can lower the spend.
-    fn reprice(&mut self, usage: Option<&Load>, report: Report, level: Level) {
+    fn reprice(&mut self, usage: Option<&Load>, kind: ReportKind, level: Level) {
         let Some(charged) = self.spend else { return };
         let priced = usage.map(|usage| self.prices.spend(usage, level));
         let (price, unpriced) = match priced.unwrap_or(Ok(charged)) {
-            Ok(price) if report == Report::Final => (price, None),
+            Ok(price) if kind == ReportKind::Final => (price, None),
             Ok(price) => (price.max(charged), None),
             Err(part) => (charged, Some(part)),
         };
@@ -242,12 +242,12 @@ impl BudgetCharge {
     ) -> (u64, u64) {
         let (charge, now) = (&self.charge, entry.now);
         let age_us = now.since_us(origin.at);
-        let Adjustment::To(amounts, report) = adjustment else {
+        let Adjustment::To(amounts, kind) = adjustment else {
             entry.buckets.extend(limit.bucket_refund(charge, charge.amount, age_us));
             return (limit.refund(charge, charge.amount, origin, now), 0);
         };
         let Some(actual) = amounts.units(&limit.spec.cost) else { return (0, 0) };
-        if report == Report::Final {
+        if kind == ReportKind::Final {
             // The refunds of other leases may have made space for what the cap on debt dropped.
             self.counted -= std::mem::take(&mut self.dropped);
         }
@@ -263,7 +263,7 @@ impl BudgetCharge {
         }
         // A running total may have debited for an estimated dimension that then went unused.
         let unused = self.counted.saturating_sub(actual).min(charge.amount);
-        if report == Report::Running || unused == 0 || limit.spec.true_up != TrueUp::Both {
+        if kind == ReportKind::Running || unused == 0 || limit.spec.true_up != TrueUp::Both {
             return (0, 0);
         }
         entry.buckets.extend(limit.bucket_refund(charge, unused, age_us));

@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use crate::caps;
-use crate::lease::usage::Report;
+use crate::lease::usage::ReportKind;
 use crate::limit::Limit;
 use crate::limit::refill::Reading;
 use crate::model::event::EventKind;
@@ -48,7 +48,7 @@ impl State {
         entry: &mut Entry,
         lease: LeaseId,
         feedback: &Feedback,
-        report: Report,
+        kind: ReportKind,
         report_usage: impl FnOnce(&mut Self, &mut Entry) -> Result<(), InvariantViolation>,
     ) -> Result<(), InvariantViolation> {
         let id = self.records.lease(lease.number())?.resource;
@@ -70,7 +70,7 @@ impl State {
                 let event = EventKind::Reported { lease, outcome, retry_after_ms };
                 entry.emit(self.records.resource(id)?, event);
             }
-            Some(WorkOutcome::Ok) | None if report == Report::Final => {
+            Some(WorkOutcome::Ok) | None if kind == ReportKind::Final => {
                 self.apply_success(entry.now, lease.number(), feedback)?;
             }
             Some(WorkOutcome::Ok) | None => {}

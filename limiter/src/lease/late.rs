@@ -4,8 +4,8 @@
 //! are only debited, because the provider may have counted the reservation meanwhile.
 
 use crate::caps;
-use crate::lease::billing::Statement;
-use crate::lease::usage::Report;
+use crate::lease::billing::UsageReport;
+use crate::lease::usage::ReportKind;
 use crate::model::command::Release;
 use crate::model::ids::ResourceId;
 use crate::model::lease_id::LeaseId;
@@ -46,7 +46,7 @@ impl State {
         id: ResourceId,
         release: &Release,
     ) -> Result<(), Refusal> {
-        let (Release { lease, feedback, .. }, statement) = (release, Statement::from(release));
+        let (Release { lease, feedback, .. }, report) = (release, UsageReport::from(release));
         let record = self.records.lease(lease.number())?;
         if record.is_released_late() || !self.level().counts_all_usage() || !self.is_alive(id) {
             return Ok(());
@@ -54,12 +54,12 @@ impl State {
 
         self.check_feedback(id, feedback)?;
         // An old response says nothing about the provider's quota now.
-        if record.is_archived() || statement.is_unused(record) {
+        if record.is_archived() || report.is_unused(record) {
             self.note_outcome(lease.number(), feedback.outcome)?;
-            self.report_late(entry, *lease, statement)?;
+            self.report_late(entry, *lease, report)?;
         } else {
-            self.with_feedback(entry, *lease, feedback, Report::Final, |state, entry| {
-                state.report_late(entry, *lease, statement)
+            self.with_feedback(entry, *lease, feedback, ReportKind::Final, |state, entry| {
+                state.report_late(entry, *lease, report)
             })?;
         }
         let record = self.records.edit_lease(lease.number())?;
@@ -72,28 +72,28 @@ impl State {
         &mut self,
         entry: &mut Entry,
         lease: LeaseId,
-        statement: Statement<'_>,
+        report: UsageReport<'_>,
     ) -> Result<(), InvariantViolation> {
         let (seq, record) = (lease.number(), self.records.lease(lease.number())?);
         let (totals, spent, amends) =
             (record.reported(), record.spend(), record.expiry().is_some());
-        let usage = match (statement.used, statement.counted) {
-            (Some(_), None) => self.debit_usage(entry, lease, statement)?,
+        let usage = match (report.used, report.counted) {
+            (Some(_), None) => self.debit_usage(entry, lease, report)?,
             (Some(used), Some(_)) => self.complete_usage(seq, used)?,
             (None, _) => None,
         };
         if amends {
             let is_free =
-                self.correct_bill(entry, seq, statement, usage.as_ref(), Report::Final)?;
-            let is_measured = statement.is_measured(self.records.lease(seq)?, usage.as_ref());
-            let report = (!is_free).then(|| (usage.or_else(|| totals.clone()), is_measured));
-            self.recount_lease(seq, totals.as_ref(), spent, report)?;
-        } else if !self.correct_bill(entry, seq, statement, usage.as_ref(), Report::Running)? {
+                self.correct_bill(entry, seq, report, usage.as_ref(), ReportKind::Final)?;
+            let is_measured = report.is_measured(self.records.lease(seq)?, usage.as_ref());
+            let reported = (!is_free).then(|| (usage.or_else(|| totals.clone()), is_measured));
+            self.recount_lease(seq, totals.as_ref(), spent, reported)?;
+        } else if !self.correct_bill(entry, seq, report, usage.as_ref(), ReportKind::Running)? {
             self.count_excess(seq, totals, spent, usage)?;
         }
         // This comes last, because it raises the running totals that the bill reads.
-        if statement.counted.is_some() {
-            self.debit_usage(entry, lease, statement)?;
+        if report.counted.is_some() {
+            self.debit_usage(entry, lease, report)?;
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! Releases a lease, for its holder or for a client that has left.
 
-use crate::lease::billing::Statement;
+use crate::lease::billing::UsageReport;
 use crate::lease::transitions::Ending;
-use crate::lease::usage::Report;
+use crate::lease::usage::ReportKind;
 use crate::model::ids::LeaseSeq;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::state::violation::InvariantViolation;
@@ -14,7 +14,7 @@ impl State {
         &mut self,
         entry: &mut Entry,
         seq: LeaseSeq,
-        statement: Statement<'_>,
+        report: UsageReport<'_>,
     ) -> Result<(), InvariantViolation> {
         entry.advance_on_exit = true;
         let lease = self.records.lease(seq)?;
@@ -24,20 +24,25 @@ impl State {
                 self.abort_deferral(entry, seq)?;
             }
             let mut ending = Ending::of(LeaseState::Released);
-            if statement.counted.or(statement.used).is_some() {
+            if report.counted.or(report.used).is_some() {
                 (ending.corrections, ending.used) =
-                    self.true_up(entry, seq, statement, Report::Final)?;
+                    self.true_up(entry, seq, report, ReportKind::Final)?;
                 // An empty report confirms the running totals.
                 ending.is_turn_corrected =
                     ending.used.is_some() || self.records.lease(seq)?.reported().is_some();
             }
-            if statement.counted.is_some() {
-                ending.used = statement.used.map_or(Ok(None), |it| self.complete_usage(seq, it))?;
+            if report.counted.is_some() {
+                ending.used = report.used.map_or(Ok(None), |it| self.complete_usage(seq, it))?;
             }
             ending.is_waived = has_bill
-                && self.correct_bill(entry, seq, statement, ending.used.as_ref(), Report::Final)?;
-            ending.is_measured =
-                statement.is_measured(self.records.lease(seq)?, ending.used.as_ref());
+                && self.correct_bill(
+                    entry,
+                    seq,
+                    report,
+                    ending.used.as_ref(),
+                    ReportKind::Final,
+                )?;
+            ending.is_measured = report.is_measured(self.records.lease(seq)?, ending.used.as_ref());
             ending
         } else if self.level().rejects_left_over()
             && !lease.places().into_iter().any(|id| self.is_alive(id))
@@ -58,7 +63,7 @@ impl State {
         if self.records.lease(seq)?.is_held() && self.level().refunds_undelivered() {
             self.lapse(entry, seq)
         } else {
-            self.release_live(entry, seq, Statement::default())
+            self.release_live(entry, seq, UsageReport::default())
         }
     }
 }

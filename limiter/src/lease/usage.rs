@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use crate::caps;
 use crate::lease::access::Legacy;
-use crate::lease::billing::Statement;
+use crate::lease::billing::UsageReport;
 use crate::lease::lane_accounts::Correction;
 use crate::model::event::{Corrections, EventKind, UsageChange};
 use crate::model::ids::LeaseSeq;
@@ -21,7 +21,7 @@ use crate::state::{Entry, State};
 
 /// The kind of a usage report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Report {
+pub(crate) enum ReportKind {
     /// Usage so far, or that of an expired lease under its own limits. It is only ever debited.
     Running,
     /// The usage at a release, which also refunds what was not used.
@@ -49,10 +49,10 @@ impl State {
         &mut self,
         entry: &mut Entry,
         lease: LeaseId,
-        statement: Statement<'_>,
+        report: UsageReport<'_>,
     ) -> Result<Option<Load>, InvariantViolation> {
         let (Corrections { debited, .. }, usage) =
-            self.true_up(entry, lease.number(), statement, Report::Running)?;
+            self.true_up(entry, lease.number(), report, ReportKind::Running)?;
         if !debited.is_empty() {
             let resource = self.records.lease_mut(lease.number())?.resource;
             entry.emit(resource, EventKind::Debited { lease, debited });
@@ -108,7 +108,7 @@ impl State {
         Ok(Reading::new(used, lease, &self.records.resource(lease.resource)?.spec, self.level()))
     }
 
-    /// Applies a statement's `counted`, or else its `used`. Returns the corrections, and the lease's
+    /// Applies a report's `counted`, or else its `used`. Returns the corrections, and the lease's
     /// usage according to that report unless it is empty.
     ///
     /// With `counted` 4,096, `used` 50 and a `counted_window_ms` of a minute, a limit per minute is
@@ -117,16 +117,16 @@ impl State {
         &mut self,
         entry: &mut Entry,
         seq: LeaseSeq,
-        statement: Statement<'_>,
-        report: Report,
+        report: UsageReport<'_>,
+        kind: ReportKind,
     ) -> Result<(Corrections, Option<Load>), InvariantViolation> {
         let level = self.level();
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let read = |units| Reading::new(units, lease, &resource.spec, level);
-        let Some(mut main) = statement.counted.or(statement.used).map(read) else {
+        let Some(mut main) = report.counted.or(report.used).map(read) else {
             return Ok((Corrections::default(), None));
         };
-        let of_long_windows = statement.counted_window_ms.and(statement.used).map(read);
+        let of_long_windows = report.counted_window_ms.and(report.used).map(read);
         if level.counts_all_usage() && resource.spec.ignores(&main.units) {
             entry.emit(resource, EventKind::UsageWarning);
         }
@@ -137,7 +137,7 @@ impl State {
         let record = changes.edit(lease.resource.key(), &mut resource.record);
         for mut limit in record.limits_mut().filter(|limit| limit.spec.rule.is_rate()) {
             let window_ms = limit.spec.rule.window_ms();
-            let is_long = statement.counted_window_ms.is_some_and(|ms| window_ms > Some(ms));
+            let is_long = report.counted_window_ms.is_some_and(|ms| window_ms > Some(ms));
             let reading = if is_long { of_long_windows.as_ref() } else { Some(&main) };
             let actual = reading.and_then(|reading| reading.actual(&limit.spec.cost, level));
             let Some(actual) = actual else { continue };
@@ -159,10 +159,11 @@ impl State {
                     entry.buckets.extend(limit.bucket_change(UsageChange::Charged(debited)));
                 }
                 of_lane.push((limit.counter.id, Correction::Debit(debited)));
-                if report == Report::Running {
+                if kind == ReportKind::Running {
                     main.usage.counted.insert(limit.counter.id, actual);
                 }
-            } else if let (Report::Final, Some(charge), true) = (report, charge, actual < charged) {
+            } else if let (ReportKind::Final, Some(charge), true) = (kind, charge, actual < charged)
+            {
                 let (refunded, surplus) =
                     limit.refund_unused(charge, charged - actual, lease.origin(), entry.now);
                 entry.surplus.extend((surplus > 0).then_some((charge.id, surplus)));
@@ -175,11 +176,11 @@ impl State {
             }
         }
 
-        if report == Report::Running {
+        if kind == ReportKind::Running {
             changes.edit(seq.key(), lease).progress.get_or_insert_default().usage =
                 main.usage.clone();
         }
-        self.true_up_lane(entry, seq, report, &before, &main.usage, &of_lane)?;
+        self.true_up_lane(entry, seq, kind, &before, &main.usage, &of_lane)?;
         Ok((corrections, complete))
     }
 
@@ -188,7 +189,7 @@ impl State {
         &mut self,
         entry: &Entry,
         seq: LeaseSeq,
-        report: Report,
+        kind: ReportKind,
         before: &ReportedUsage,
         after: &ReportedUsage,
         corrections: &LaneCorrections,
@@ -205,9 +206,9 @@ impl State {
         self.correct_lane(entry.now, id, seq, of);
         let Some(total) = after.total else { return Ok(()) };
         if self.level().isolates_lanes() {
-            self.correct_turn(id, seq, before, after, report == Report::Final);
+            self.correct_turn(id, seq, before, after, kind == ReportKind::Final);
         } else {
-            let total = if report == Report::Final { total } else { total.max(load) };
+            let total = if kind == ReportKind::Final { total } else { total.max(load) };
             self.correct_virtual_time(id, seq, before.total.unwrap_or(0).max(load), total);
         }
         Ok(())

@@ -22,11 +22,12 @@ use super::{DATA, errors, header, time};
 /// The way in which an attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    Complete,
+    /// The response was read to its end.
+    Eof,
     /// The client disconnected.
-    Cancelled,
+    Closed,
     /// The upstream failed, and may have received the request.
-    Failed,
+    Broken,
     /// No connection to the upstream was made.
     Unsent,
 }
@@ -240,7 +241,7 @@ impl Attempt {
         resource: &Definition,
     ) -> Feedback {
         let meter = self.response.as_mut().and_then(|response| response.meter.take());
-        let reading = meter.map(|meter| meter.finish(end == End::Complete)).unwrap_or_default();
+        let reading = meter.map(|meter| meter.finish(end == End::Eof)).unwrap_or_default();
         let mut feedback = self.reported(end, &reading, estimates, resource);
         feedback.bill.unpriced.take_if(|_| !self.is_priced);
         feedback.is_uncounted = self.is_uncounted();
@@ -326,7 +327,7 @@ impl Attempt {
             let (provider, headers) = (self.request.provider, &response.headers);
             (feedback.outcome, feedback.retry_after_ms) =
                 errors::classify(provider, status, headers, error, response.now_ms);
-        } else if end == End::Failed {
+        } else if end == End::Broken {
             feedback.outcome = Outcome::Failed;
         } else {
             estimates.learn(&self.request, reading.final_usage(), self.billed_lane.as_deref());
@@ -345,7 +346,7 @@ impl Attempt {
         let used = self.charge(response, reading, feedback.outcome, on_arrival);
         if self.request.prompt.is_some() {
             feedback.used = used;
-            feedback.lacks_usage = end == End::Complete && used == Usage::UNKNOWN;
+            feedback.lacks_usage = end == End::Eof && used == Usage::UNKNOWN;
         } else if used.input.max(used.output) > Some(0) {
             feedback.used = used;
         }

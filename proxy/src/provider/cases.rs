@@ -112,7 +112,7 @@ fn feedback(case: &Value, content_type: &str) -> Vec<Feedback> {
         receive(&mut attempt, case, [content_type, encoding], &mut estimates);
         let body = encode(encoding, &body(case, "body"));
         body.chunks(chunk_bytes).for_each(|chunk| attempt.push(chunk));
-        let end = if case["eof"] == false { End::Cancelled } else { End::Complete };
+        let end = if case["eof"] == false { End::Closed } else { End::Eof };
         attempt.finish(end, &mut estimates, &Definition::default())
     };
     ["", "gzip", "deflate", "br"].into_iter().flat_map(|e| [read(e, 1), read(e, 1 << 20)]).collect()
@@ -267,10 +267,10 @@ fn bills_match_the_shared_cases() {
 /// Passes the response of a step to an attempt, and returns how it ends.
 fn respond(attempt: &mut Attempt, step: &Value, estimates: &mut Estimates) -> End {
     let (end, has_response) = match text(step, "end") {
-        "" | "eof" => (End::Complete, true),
-        "closed" => (End::Cancelled, true),
-        "broken" => (End::Failed, true),
-        "no_response" => (End::Failed, false),
+        "" | "eof" => (End::Eof, true),
+        "closed" => (End::Closed, true),
+        "broken" => (End::Broken, true),
+        "no_response" => (End::Broken, false),
         "unsent" => (End::Unsent, false),
         other => panic!("unknown end: {other}"),
     };
@@ -349,7 +349,7 @@ fn usage_is_found_after_a_member_of_any_size() {
     attempt.push(br#"{"data":["}\"","#);
     attempt.push(&b"0.123456,".repeat(600_000));
     attempt.push(br#"0],"usage":{"prompt_tokens":8,"total_tokens":8}}"#);
-    let feedback = attempt.finish(End::Complete, &mut estimates, &Definition::default());
+    let feedback = attempt.finish(End::Eof, &mut estimates, &Definition::default());
     assert_eq!(used(feedback.used), json!({"input": 8, "output": 0}));
 }
 

@@ -70,7 +70,7 @@ pub fn fuzz(input: &[u8]) {
             attempt.receive(status, &headers, "search", &mut estimates, UNIX_EPOCH);
             body.chunks(chunk_bytes).for_each(|chunk| attempt.push(chunk));
             let early = attempt.early().unwrap_or_default();
-            let last = attempt.finish(End::Complete, &mut estimates, &resource);
+            let last = attempt.finish(End::Eof, &mut estimates, &resource);
             let reports = [early, last].map(|feedback| feedback.report(&resource.limits));
             (reports, estimates.estimate(request, &resource, now))
         };
