@@ -10,8 +10,8 @@ pub const VOTERS_OF_ONE_REGION: usize = 3;
 /// The same if the region has at least this many nodes.
 pub const VOTERS_OF_LARGE_REGION: usize = 5;
 
-/// With this many regions of this many nodes, they all vote. Five of the nine voters are then left
-/// after the loss of a region and of any other node.
+/// With this many regions, as many nodes of each vote. Five of nine voters are then left after the loss
+/// of a region and of any other node.
 const FULL: u32 = 3;
 
 /// Returns the global voters: the lowest ids of each region. `per_region` defaults to three for one
@@ -46,8 +46,7 @@ pub fn global_voters<'a>(
 /// Returns the voters per region that a bootstrap or a rebalance gives these members if the cluster
 /// file sets none, or `None` for the default of [`global_voters`].
 pub fn full_per_region<'a>(members: impl IntoIterator<Item = &'a NodeView>) -> Option<u32> {
-    let sizes = region_sizes(members);
-    (sizes.len() == FULL as usize && sizes.iter().all(|size| *size >= FULL)).then_some(FULL)
+    (region_sizes(members).len() == FULL as usize).then_some(FULL)
 }
 
 /// Returns the voters per region that a group across three regions or more has now. Adding,
@@ -83,7 +82,7 @@ pub fn initial_voters(founding: &Founding) -> BTreeSet<NodeId> {
 
 /// Returns the sets of voters that a bootstrap can end with, smallest first. Releases up to 0.3.0
 /// give three voters to a single region of five nodes or more, and releases up to 0.4.0 give three
-/// voters to three regions of three nodes.
+/// voters to three regions.
 pub fn possible_voters(founding: &Founding) -> [BTreeSet<NodeId>; 3] {
     let full = founding.voters_per_region.or(full_per_region(&founding.nodes));
     let voters = global_voters(&founding.nodes, founding.voters_per_region);
@@ -137,9 +136,24 @@ mod tests {
                 assert!(left.count() * 2 > voters.len(), "{counts:?}: r{region}, {}", node.id);
             }
         }
-        for counts in [&[3, 3][..], &[3, 3, 2], &[3, 3, 3, 3]] {
+        for counts in [&[3, 3][..], &[3, 3, 3, 3]] {
             assert_eq!(full_per_region(&nodes(counts)), None, "{counts:?}");
         }
+    }
+
+    #[test]
+    fn three_regions_of_any_sizes_survive_the_loss_of_each_region() {
+        for sizes in (0..64).map(|nth| [nth % 4 + 1, nth / 4 % 4 + 1, nth / 16 + 1]) {
+            let members = nodes(&sizes);
+            let voters = global_voters(&members, full_per_region(&members));
+            for region in 0..3 {
+                let left = voters.iter().filter(|id| **id / 10 != region);
+                assert!(left.count() * 2 > voters.len(), "{sizes:?}: r{region}");
+            }
+        }
+        // Two full regions and a tiebreaker.
+        let members = nodes(&[3, 3, 1]);
+        assert_eq!(global_voters(&members, full_per_region(&members)).len(), 7);
     }
 
     #[test]
