@@ -247,7 +247,7 @@ test-released-clients: debug-build ## Run each release's client tests against th
 	sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider -o pythonpath=$(CURDIR)/sdk/python/tests tests/compat/released_budgets.py
 
 test-pace: setup-test ## Run the pace beside no limiter, against SEEDS=500 simulated providers and workloads
-	RATEQUEUE_PACE_SEED=$(or $(SEED),10000) RATEQUEUE_PACE_SEEDS=$(or $(SEEDS),500) $(CARGO) test --workspace --locked --test simulations pace::sweep -- --show-output
+	RATEQUEUE_PACE_SEED=$(or $(SEED),10000) RATEQUEUE_PACE_SEEDS=$(or $(SEEDS),500) $(CARGO) test --workspace --locked --test simulations --lib ::sweep:: -- --show-output
 
 test-distance: debug-build ## Run SEEDS=200 simulated workloads across distant regions, beside their round trips
 	scripts/distance/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),200) --binary target/debug/ratequeue

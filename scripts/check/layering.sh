@@ -4,12 +4,12 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 fail=0
-# allowed CRATE-FOLDER NAME...: the only crates of this workspace that it may depend on.
+# allowed CRATE-FOLDER NAME...: the only crates of this workspace that it may depend on, apart from its tests.
 allowed() {
   local folder=$1 crate; shift
   while read -r crate; do
     case " $* " in *" $crate "*) ;; *) echo "layering: $folder/ may not depend on ratequeue-$crate"; fail=1 ;; esac
-  done < <(sed -n 's/^ratequeue-\([a-z]*\).*/\1/p' "$folder/Cargo.toml")
+  done < <(sed -n '/^\[dev-dependencies\]/q; s/^ratequeue-\([a-z]*\).*/\1/p' "$folder/Cargo.toml")
 }
 allowed codec
 allowed input

@@ -32,6 +32,8 @@ pub mod maximum;
 mod meter;
 mod quota;
 pub mod request;
+#[cfg(test)]
+mod sweep;
 mod time;
 mod usage;
 
