@@ -132,6 +132,11 @@ impl Scenario {
         }
     }
 
+    /// The same scenario with other sizes and latencies of its jobs, unless `nth` is 0.
+    pub fn redrawn(&self, nth: u64) -> Self {
+        Self { seed: self.seed.wrapping_add(nth), ..self.clone() }
+    }
+
     pub fn limited(&self, minutes: u32) -> History {
         self.at_level(level(), minutes)
     }
