@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::setup::{Setup, USAGE, per_minute, rejected};
 
-/// Starts a proxy for a resource like that of a preset without numbers.
+/// Starts a proxy for a resource like that of a preset without quotas.
 async fn without_numbers(flags: &[&str]) -> Setup {
     let setup = Setup::start(flags).await;
     let limits =

@@ -53,7 +53,7 @@ export const presets = {
 
 /**
  * Returns the 0.2.0 form of a definition that came from a preset, `needs_upgrade` if that preset
- * has no numbers, and undefined for any other definition.
+ * has no quotas, and undefined for any other definition.
  * @internal
  */
 export function fallbackOf<T extends Resource>(definition: T): T | "needs_upgrade" | undefined {

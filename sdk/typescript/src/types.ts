@@ -221,7 +221,7 @@ export interface Stats {
       utilization: number;
       /** True if the units are millionths of the currency. */
       counts_spend?: boolean;
-      /** True for the quota of a preset without numbers, which stands for an unknown one. */
+      /** True for the quota of a preset without quotas, which stands for an unknown one. */
       open?: boolean;
       /** The units per window that an adaptive limit admits now. Present only while below the quota. */
       pace?: number;

@@ -34,7 +34,7 @@ struct Differences {
 #[derive(Debug)]
 pub enum Older {
     Definition(Box<ResourceConfig>),
-    /// The preset has no numbers, and so no such form.
+    /// The preset has no quotas, and so no such form.
     NeedsUpgrade,
 }
 

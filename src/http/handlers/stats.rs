@@ -27,7 +27,7 @@ use crate::telemetry::stats::{RangeQuery, SortBy, ratio};
 const BUCKETS_MAX: usize = 250_000;
 /// A quota may differ from the provider's limit by a tenth of it without a warning.
 const QUOTA_TOLERANCE_DIVISOR: u64 = 10;
-const NO_FEEDBACK: &str = "The pace keeps rising, because the resource has no numbers and no client has \
+const NO_FEEDBACK: &str = "The pace keeps rising, because the resource has no quotas and no client has \
     reported a quota or a 429. If your workers call `acquire` themselves, nothing limits them: set \
     quotas, or use `install`, `wrap`, `rq.fetch` or the proxy.";
 

@@ -87,7 +87,7 @@ def _resend(core: Core, request: Request, first: Unavailable) -> Flow[Response]:
 
 
 def fallback(definition: Definition) -> Optional[dict[str, Any]]:
-    """Returns the 0.2.0 form of a preset, or None for any other definition. Raises for a preset without numbers."""
+    """Returns the 0.2.0 form of a preset, or None for any other definition. Raises for a preset without quotas."""
     if (found := _recognize(definition)) is None:
         return None
     preset, names = found

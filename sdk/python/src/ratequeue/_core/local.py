@@ -44,7 +44,7 @@ def local(fraction: Union[float, Fraction], limits: Optional[Mapping[str, LimitS
     Use 1 / (number of processes). A float is rounded to the nearest fraction with a denominator of at most 10**9, so ``1 / 49`` of
     49 is 1. ``limits``, in the form of :meth:`ratequeue.Resources.put`, apply until the server's are known, which lets a process
     start during an outage. If no limits are known, or the load exceeds the share of one, the acquire fails as with ``"deny"``.
-    A limit of a preset without numbers has its last known pace as its quota.
+    A limit of a preset without quotas has its last known pace as its quota.
     """
     if not is_number(fraction) or not 0 < fraction <= 1:
         raise ConfigurationError(f"local: the fraction is {fraction!r}: expected a number over 0 and at most 1")
