@@ -14,7 +14,7 @@ pub fn large_limits() -> Value {
 }
 
 impl Client {
-    /// Creates a fast resource from the rest of its definition.
+    /// Creates a resource from the definition `body`, with `grants` set to `fast`.
     pub async fn create_fast(&self, name: &str, mut body: Value) -> ApiResponse {
         body["grants"] = json!("fast");
         let path = format!("/v1/resources/{name}");
@@ -27,12 +27,12 @@ impl Client {
         created
     }
 
-    /// Acquires until a grant is fast, and releases the others.
+    /// Acquires until a grant is fast, and returns that grant. Releases the earlier leases.
     pub async fn granted_fast(&self, resource: &str, body: Value) -> ApiResponse {
         self.until_fast(resource, body, json!({})).await
     }
 
-    /// Like [`Client::granted_fast`], and refunds the others.
+    /// Like [`Client::granted_fast`], but also refunds the units of the earlier leases.
     pub async fn granted_fast_refunding_others(&self, resource: &str, body: Value) -> ApiResponse {
         self.until_fast(resource, body, json!({"used": 0})).await
     }

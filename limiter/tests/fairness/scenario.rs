@@ -15,9 +15,9 @@ pub const WINDOW_S: f64 = 60.0;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
-    /// Today's preset: adaptive buckets that hold a whole quota.
+    /// The current preset: adaptive buckets whose burst is the whole quota.
     Preset,
-    /// The same without numbers, so that only the provider's headers limit it.
+    /// The current preset without configured quotas, so only the provider's headers limit it.
     OpenPreset,
     /// The preset of 0.2.0: buckets with small bursts.
     PacedPreset,
@@ -32,10 +32,10 @@ pub struct Tenant {
     pub priority: u8,
     /// The mean usage of a request, by limit.
     pub usage: [f64; 3],
-    /// The tokens that it asks for, as a multiple of the mean.
+    /// The estimated tokens of a request, as a multiple of the mean usage.
     pub estimate: f64,
     pub latency_s: f64,
-    /// A limit and an amount.
+    /// The lane's ceiling, as an index into [`LIMITS`] and an amount. `reserve` has the same form.
     pub ceiling: Option<(usize, u64)>,
     pub reserve: Option<(usize, u64)>,
 }
@@ -53,7 +53,7 @@ pub struct Scenario {
     pub overstated: u64,
     pub tenants: Vec<Tenant>,
     pub is_template: bool,
-    /// The resources, which every request names as a pool if there are two.
+    /// The number of resources. If there are two, every request names both as a pool.
     pub resources: usize,
     pub has_late_grants: bool,
     pub has_pauses: bool,
@@ -107,8 +107,9 @@ impl Scenario {
         scenario.size_quotas(dice);
         scenario.add_parts(dice);
         scenario.widen_others(dice);
-        // A plain window frees a whole burst at once, and so can a part. All of it is granted before
-        // the first report, so no scheduler could correct the estimates.
+        // A sliding window can free a whole burst at once, and so can a ceiling or a reserve. That
+        // burst is granted before the first usage report, so no scheduler could correct the
+        // estimates.
         for tenant in &mut scenario.tenants {
             let has_part = tenant.ceiling.or(tenant.reserve).is_some();
             if shape == Shape::Windows && tenant.ceiling.is_some() {
@@ -134,7 +135,7 @@ impl Scenario {
         matches!(self.shape, Shape::Preset | Shape::OpenPreset)
     }
 
-    /// Makes the binding quota large enough for 25 requests of every tenant in its share.
+    /// Sizes the binding quota so that each tenant's share fits at least 25 of its requests.
     fn size_quotas(&mut self, dice: &mut SmallRng) {
         let weights: u64 = self.tenants.iter().map(|tenant| tenant.weight).sum();
         let needed = |tenant: &Tenant| tenant.usage[self.binding] / tenant.weight as f64;
@@ -143,7 +144,8 @@ impl Scenario {
             (largest * weights as f64 * dice.random_range(25.0..35.0)) as u64;
     }
 
-    /// Adds ceilings and reserves of at least 25 requests and 20 loads, and at times a higher priority.
+    /// Gives some tenants a ceiling or a reserve that fits at least 25 requests by actual usage,
+    /// and 20 by estimate. Sometimes gives the first tenant a higher priority.
     fn add_parts(&mut self, dice: &mut SmallRng) {
         let (binding, limits) = (self.binding, self.limits());
         let (quota, mut reservable) = (self.quotas[binding] as f64, 0.45);
@@ -169,7 +171,7 @@ impl Scenario {
         }
     }
 
-    /// Gives the other limits more than the shares need, also beside an unused reserve.
+    /// Sizes the other quotas so that they never bind, even if a reserve goes unused.
     fn widen_others(&mut self, dice: &mut SmallRng) {
         let total = self.quotas[self.binding] as f64;
         let binding = self.binding;
@@ -191,8 +193,8 @@ impl Scenario {
 
     /// The weighted max-min shares of `total` units of the binding limit, by water-filling.
     ///
-    /// A reserve in another limit entitles a lane to at most that fraction of the binding one. Those
-    /// count in full if `is_generous`, and otherwise not at all.
+    /// A reserve in another limit entitles a lane to at most the equivalent amount of the binding
+    /// limit. Such reserves count in full if `is_generous`, and otherwise not at all.
     pub fn shares(&self, total: f64, is_generous: bool) -> Vec<f64> {
         let (binding, first) = (self.binding, self.tenants.iter().map(|it| it.priority).min());
         let share = |tenant: &Tenant, level: f64| {

@@ -70,7 +70,7 @@ impl Group {
         lanes
     }
 
-    /// Runs twelve workers for each kind of call. Returns the numbers of their grants.
+    /// Runs twelve workers for each kind of request. Returns the number of grants for each kind.
     fn saturate(&mut self, calls: [Call; 2], ms: u64) -> [u64; 2] {
         let (until, mut counts) = (self.now.after_ms(ms), [0; 2]);
         let mut running = BTreeMap::new();

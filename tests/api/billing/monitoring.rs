@@ -31,7 +31,7 @@ fn used() -> Value {
     json!({"used": {"input": 1_000, "output": 150}})
 }
 
-/// Returns the metrics once they have a line.
+/// Polls `/metrics` until the response contains `line`, and returns the response body.
 async fn metrics_with(node: &InProcessNode, line: &str) -> String {
     let read =
         || async { Some(node.client.get("/metrics").await.text).filter(|it| it.contains(line)) };

@@ -30,10 +30,10 @@ enum Step {
 pub struct Run<'a> {
     workload: &'a Workload,
     pub state: State,
-    /// In the order of their grants.
+    /// The leases granted so far, in grant order.
     pub holds: Vec<Hold>,
     dice: SmallRng,
-    /// By time, and order of scheduling.
+    /// The pending steps, ordered by time and then by the order in which they were scheduled.
     steps: BTreeMap<(LogTime, u64), Step>,
     scheduled: u64,
     index: u64,

@@ -5,7 +5,7 @@ use ratequeue_limiter::{Rule, caps};
 /// The time of a charge and its units.
 pub type Units = (u64, u128);
 
-/// The side on which an answer may err.
+/// The direction in which a capacity check may err.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     /// A cost that does not fit must not be granted.

@@ -1,5 +1,5 @@
-//! The most that a rate limit can have been charged. If a request fits beside it, the limit has no
-//! reason to hold it back.
+//! An upper bound on the usage of a rate limit. If a request fits on top of that usage, the limit
+//! has no reason to delay it.
 
 use ratequeue_limiter::{PaceCause, Rule, caps};
 

@@ -1,4 +1,5 @@
-//! The least that a rate limit has been charged. A grant that does not fit beside it is too much.
+//! A lower bound on the usage of a rate limit. If a grant does not fit on top of that usage, the
+//! limiter has admitted too much.
 
 use ratequeue_limiter::{LeaseId, Load, Rule, caps};
 
@@ -14,25 +15,28 @@ struct Charge {
     priority: u8,
     /// The units that the client may have used.
     units: u64,
-    /// True if it has been refunded, because its grant was late.
+    /// True if the charge was refunded because its grant was delivered late.
     is_deferred: bool,
     /// True if the client has used the late grant nevertheless.
     is_used: bool,
     is_rejected: bool,
 }
 
-/// The charges of one limit. Each bound counts from a position, which moves to the end when the
-/// contract no longer says how much the earlier charges count.
+/// The charges of one limit. Each `*_from` field is the index of the first charge that a bound
+/// counts. The index skips all existing charges when the contract no longer specifies how much they
+/// count.
 #[derive(Debug, Default)]
 pub struct Floor {
     charges: Vec<Charge>,
-    /// For the configured rule and the ceilings.
+    /// The first charge that counts against the configured rule and the ceilings.
     rule_from: usize,
-    /// For the last window of a metered limit.
+    /// The first charge that counts against the quota of a metered limit (an adaptive limit with a
+    /// window of at most a minute).
     meter_from: usize,
-    /// For its pace, if that is later.
+    /// The first charge that counts against a metered limit's pace, unless `meter_from` is later.
     accepted_from: usize,
-    /// For the pace of a longer window, which also counts only from the time `pace_after`.
+    /// The first charge that counts against the pace of a limit with a longer window. The charge
+    /// must also be later than the time `pace_after`.
     pace_from: usize,
     pace_after: u64,
     /// True once grants may be evenly spaced. The spacing then keeps the headroom, on average.
@@ -40,7 +44,7 @@ pub struct Floor {
 }
 
 impl Floor {
-    /// Makes the bounds count the next charge again, if they were suspended for an entry.
+    /// Ends a log entry. If `report_usage` suspended counting, it resumes with the next charge.
     pub fn end_entry(&mut self) {
         self.rule_from = self.rule_from.min(self.charges.len());
     }
@@ -53,7 +57,8 @@ impl Floor {
         }
     }
 
-    /// Notes that the provider has changed its limit. It counted the last window under the old one.
+    /// Notes that the provider has changed its limit. Earlier charges counted against the old
+    /// limit, so they do not count against the new pace.
     pub fn restart_accepted(&mut self) {
         self.accepted_from = self.charges.len();
     }
@@ -71,7 +76,7 @@ impl Floor {
         }
         match found {
             Some(nth) if nth >= self.meter_from => change(&mut self.charges[nth]),
-            // The meters have only an estimate of that charge, and may take back more.
+            // The limiter's meters only have an estimate of that charge, and may refund more.
             _ => {
                 found.into_iter().for_each(|nth| self.charges[nth].units = 0);
                 self.meter_from = self.charges.len();
@@ -100,7 +105,7 @@ impl Floor {
         self.correct(lease, |charge| charge.is_deferred = true);
     }
 
-    /// Notes that a lease has been used or has expired, so that a deferral did not happen.
+    /// Notes that a lease was used or has expired, so its charge counts even if it was deferred.
     pub fn confirm(&mut self, lease: LeaseId) {
         let charge = self.charges.iter_mut().rev().find(|charge| charge.lease == lease);
         charge.into_iter().for_each(|charge| charge.is_used = true);
@@ -125,8 +130,8 @@ impl Floor {
         charges.map(|charge| (charge.at, charge.units.into()))
     }
 
-    /// The most of the headroom that a request may borrow. That takes an earlier grant
-    /// to a lower priority or to another lane.
+    /// Returns the headroom that a request may borrow. Borrowing requires an earlier grant to a
+    /// lower priority, or to another lane at the same priority.
     fn loan(&self, limit: &Limit<'_>, lease: &Lease) -> u64 {
         let is_rival = |charge: &Charge| {
             charge.priority > lease.priority
@@ -136,7 +141,8 @@ impl Floor {
         if may_borrow { limit.headroom().min(limit.pace() / 20) } else { 0 }
     }
 
-    /// Checks a grant against every bound. Returns true if it has left no space under the pace.
+    /// Checks a grant against every bound. Returns true if the grant uses up a reduced pace, apart
+    /// from the headroom.
     pub fn check(&self, limit: &Limit<'_>, lease: &Lease, now: u64) -> Result<bool, String> {
         let (cost, rule) = (lease.load.cost(&limit.spec.cost), limit.spec.rule);
         let check = |bound: &str, rule: Rule, cost: u64, units: &mut dyn Iterator<Item = Units>| {
@@ -204,8 +210,8 @@ impl Floor {
     }
 }
 
-/// The most that a request must find free. With overdraft, that is the part of the burst that other
-/// lanes have not reserved.
+/// Returns the most free capacity that a request can need for a grant. With overdraft, that is the
+/// part of the burst that other lanes have not reserved.
 fn overdraft_needs(limit: &Limit<'_>, lease: &Lease) -> u64 {
     let (rule, lanes) = (limit.spec.rule, &limit.resource.lanes);
     let others = lanes.iter().filter(|(key, _)| key.as_str() != lease.lane);

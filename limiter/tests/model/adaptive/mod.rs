@@ -93,7 +93,7 @@ impl Limit<'_> {
         self.usage.and_then(|usage| usage.pace).unwrap_or(self.spec.rule.quota())
     }
 
-    /// Returns true if the limit has no number, so that it may follow the provider's bucket.
+    /// Returns true if the limit has no configured quota, so it may follow the provider's bucket.
     fn may_refill(&self) -> bool {
         let cause = self.usage.and_then(|usage| usage.pace_cause);
         self.spec.rule.quota() >= caps::OPEN_QUOTA && cause == Some(core::PaceCause::ProviderLimit)

@@ -51,7 +51,7 @@ pub enum Presence {
     PassedOver,
 }
 
-/// The outcome of a command, without the numbers that are estimates.
+/// The outcome of a command, without the values that are estimates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     Waiting(usize),
@@ -92,10 +92,10 @@ pub enum Answer {
     IsInstance,
     TemplateInUse,
     NoMember(String),
-    /// The budget at fault, and its refusal.
+    /// The budget that rejected the request, and its rejection.
     Budget(String, Box<Answer>),
     Unpriced,
-    /// The refusals of a pool's resources. Estimates decide which one is reported.
+    /// The rejections by a pool's resources. Estimates decide which one is reported.
     OneOf(Vec<Answer>),
     /// The leases that permits have become.
     Permits(Vec<usize>),
@@ -343,7 +343,7 @@ impl Model {
         if self.level > 1 && is_mentioned { cost.max(1) } else { cost }
     }
 
-    /// The refusal for a load that no lane can ever be granted.
+    /// Returns the rejection for a load that no lane can ever be granted.
     fn impossible(&self, id: usize, load: &Load) -> Option<Answer> {
         let limits = &self.resources[id].limits;
         let dimension =

@@ -14,7 +14,7 @@ impl Lease {
     }
 }
 
-/// Returns true for a refusal that no retry can overcome.
+/// Returns true for a rejection that is not retryable.
 pub(super) fn is_final(refusal: &Answer) -> bool {
     match refusal {
         Answer::Budget(_, fault) => is_final(fault),
@@ -66,7 +66,7 @@ impl Model {
             return self.acquired(lease);
         }
 
-        // A refusal that a retry can overcome is the more useful one.
+        // Prefer a retryable rejection, which is more useful to the client.
         if refusals.iter().all(is_final) {
             refusals.truncate(1);
         } else {

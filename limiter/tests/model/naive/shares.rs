@@ -1,4 +1,4 @@
-//! The ceilings and reserves of lanes, and the loads that fit beside them.
+//! The ceilings and reserves of lanes, and the loads that they allow.
 
 use super::limit::{Tracked, capacity, cost, max_cost};
 use super::{Answer, LeaseStage, Model};
@@ -99,7 +99,7 @@ impl Model {
             .collect()
     }
 
-    /// The refusal for a load that its lane can never be granted.
+    /// Returns the rejection for a load that its lane can never be granted.
     pub(super) fn impossible_for(&self, id: usize, acquire: &Acquire) -> Option<Answer> {
         let spec = &self.resources[id].spec;
         let exceeds = |(name, limit): &(&&str, &Limit)| {
@@ -122,7 +122,7 @@ impl Model {
         })
     }
 
-    /// Returns true if a load fits one limit beside the unused reserves of the other lanes.
+    /// Returns true if a load fits one limit without taking the unused reserves of other lanes.
     pub(super) fn fits_beside(&self, id: usize, name: &str, acquire: &Acquire) -> bool {
         let (limit, held) = (&self.resources[id].limits[name], self.held_cost(id, name));
         let mut needed = self.needed(&limit.spec, &acquire.load);
@@ -177,7 +177,7 @@ impl Model {
         full.map(|(name, ..)| name).collect()
     }
 
-    /// The limits and ceilings that a refusal names.
+    /// Returns the limits and ceilings that a rejection names.
     pub(super) fn violated(&self, id: usize, acquire: &Acquire) -> Vec<String> {
         let blocking = self.blocking(id, &acquire.load);
         let limits = self.resources[id].limits.keys().map(|name| (*name).to_owned());

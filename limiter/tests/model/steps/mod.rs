@@ -21,11 +21,12 @@ pub const NAMES: [&str; 4] = ["x", "y", "u:a", "u:b"];
 /// [`NAMES`], followed by the names of the budgets.
 pub const ALL_NAMES: [&str; 9] =
     ["x", "y", "u:a", "u:b", "t:a", "t:b", "t:b%7C1", "t:default", "team"];
-/// The stored names of the templates and their prefixes, outermost first. The last two make budgets.
+/// The stored name and the prefix of each template, broader prefixes first. The last two templates
+/// create budgets.
 pub const TEMPLATES: [(&str, &str); 4] =
     [("*all", "u:"), ("*one", "u:a"), ("*tenants", "t:"), ("*special", "t:a")];
 pub const LANES: [&str; 3] = ["default", "a", "b"];
-/// The values of the metadata key `user`. The last gives a budget no name.
+/// The values of the metadata key `user`. The empty value yields no budget name.
 pub const USERS: [&str; 3] = ["a", "b|1", ""];
 /// The calendar of daily usage.
 pub const DAYS: (u64, &str) = (86_400_000, "UTC");
@@ -54,9 +55,10 @@ pub enum Kind {
 pub enum Cost {
     One,
     Load,
-    /// Of the dimension `a`.
+    /// The units of the dimension `a`.
     DimensionA,
-    /// For budgets: the dimension `b` in its other spelling, which only a budget matches.
+    /// For budgets: the dimension `output`. Loads spell it `output_tokens` (the model's `b`), and
+    /// only a budget treats the two names as the same.
     Output,
     /// For budgets: the price.
     Spend,
@@ -64,7 +66,7 @@ pub enum Cost {
 
 pub const COSTS: [Cost; 3] = [Cost::One, Cost::Load, Cost::DimensionA];
 
-/// Which corrections a release makes.
+/// The corrections that a release makes to a charge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TrueUp {
     Both,
@@ -176,7 +178,7 @@ impl Spec {
     }
 }
 
-/// A change to the settings of a lane. A ceiling or a reserve is for the limit of the patch.
+/// A change to the settings of a lane. `Max` and `Reserve` apply to the limit that the patch names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LaneChange {
     Weight(u64),
@@ -244,7 +246,7 @@ pub struct Report {
     pub counted_window_ms: Option<u64>,
     pub is_estimated: bool,
     pub is_unused: bool,
-    /// With `is_unused`: the sender made the extends itself.
+    /// With `is_unused`: the client that releases the lease also sent all of its extends.
     pub is_extended: bool,
 }
 
@@ -261,17 +263,18 @@ pub struct Acquire {
     pub alternatives: Vec<&'static str>,
 }
 
-/// A holder's report on one resource.
+/// A report from a node that holds blocks (capacity reserved for fast grants) of one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sync {
     pub resource: &'static str,
     /// Selects one of the resource's blocks, counted from the newest.
     pub block: usize,
-    /// The distance of the first settle from the block's next permit.
+    /// The offset of the first permit in `settles` from the block's next unsettled permit.
     pub skip: i64,
     /// Requests with their call numbers.
     pub settles: Vec<(Acquire, u64)>,
-    /// The permits that the close counts beyond those that were settled before the entry.
+    /// If set, closes the block, and reports this many granted permits in addition to those that
+    /// were settled before this log entry.
     pub close: Option<u64>,
     pub open: Option<Open>,
 }
@@ -349,7 +352,8 @@ pub enum Command {
         remaining_ms: u64,
     },
     Sync(Sync),
-    /// Selects a permit like [`Sync`]. A forged one has another owner than its tag.
+    /// Adopts a permit, which is selected as in [`Sync`]. If `is_forged`, the command presents an
+    /// API key that does not match the tag in the permit's id.
     Adopt {
         request: u64,
         resource: &'static str,

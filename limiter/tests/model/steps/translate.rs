@@ -15,10 +15,11 @@ use super::{
     Load, Report, Spec, Sync, TEMPLATES, TrueUp, Used,
 };
 
-/// The first number of a block, its settled permits and its salt.
+/// The lease number of a block's first permit, its count of settled permits, and its salt.
 pub type BlockTarget = (u64, u64, u128);
 
-/// The names of the dimensions `a` and `b` from level 5 on. The digests of earlier levels are pinned.
+/// The names of the dimensions `a` and `b` from feature level 5 on. Earlier levels keep the names
+/// `a` and `b`, because their digests are pinned.
 pub const DIMENSIONS: Dimensions = ["a", "output_tokens"];
 type Dimensions = [&'static str; 2];
 
@@ -313,7 +314,8 @@ fn condition(condition: Condition) -> core::Condition {
     }
 }
 
-/// A command of the core; `lease_of` knows the leases of requests, and `block_of` the blocks.
+/// Translates a model command into a core command. `lease_of` looks up the lease of a request, and
+/// `block_of` looks up a block of a resource.
 #[expect(clippy::too_many_lines, reason = "one arm for each command")]
 pub fn command(
     command: &Command,
