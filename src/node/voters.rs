@@ -11,7 +11,7 @@ pub const VOTERS_OF_ONE_REGION: usize = 3;
 pub const VOTERS_OF_LARGE_REGION: usize = 5;
 
 /// With this many regions, as many nodes of each vote. Five of nine voters are then left after the loss
-/// of a region and of any other node.
+/// of a region and of any other node. One region may be smaller, such as a tiebreaker of one node.
 const FULL: u32 = 3;
 
 /// Returns the global voters: the lowest ids of each region. `per_region` defaults to three for one
@@ -46,7 +46,9 @@ pub fn global_voters<'a>(
 /// Returns the voters per region that a bootstrap or a rebalance gives these members if the cluster
 /// file sets none, or `None` for the default of [`global_voters`].
 pub fn full_per_region<'a>(members: impl IntoIterator<Item = &'a NodeView>) -> Option<u32> {
-    (region_sizes(members).len() == FULL as usize).then_some(FULL)
+    let sizes = region_sizes(members);
+    let small = sizes.iter().filter(|size| **size < FULL).count();
+    (sizes.len() == FULL as usize && small <= 1).then_some(FULL)
 }
 
 /// Returns the voters per region that a group across three regions or more has now. Adding,
@@ -136,7 +138,7 @@ mod tests {
                 assert!(left.count() * 2 > voters.len(), "{counts:?}: r{region}, {}", node.id);
             }
         }
-        for counts in [&[3, 3][..], &[3, 3, 3, 3]] {
+        for counts in [&[3, 3][..], &[3, 2, 2], &[3, 3, 3, 3]] {
             assert_eq!(full_per_region(&nodes(counts)), None, "{counts:?}");
         }
     }

@@ -199,7 +199,9 @@ fn the_global_voters_get_a_warning_only_if_others_would_survive_more() {
         ("aaaaaaa", &[1, 2, 3, 4, 5], None),
         ("aaabbb", &[1, 2, 4, 5], Some("region a or b would")),
         ("aaab", &[1, 2, 4], Some("region a would")),
-        ("aaabbbc", &[1, 4, 7], None),
+        ("aaabbbc", &[1, 4, 7], Some("two failures")),
+        ("aaabbbc", &all[..7], None),
+        ("aabbc", &[1, 3, 5], None),
         ("aaabbbccc", &[1, 4, 7], Some("cluster rebalance")),
         ("aaabbbccc", &all, None),
     ] {

@@ -8,6 +8,9 @@ use super::findings::Finding;
 use crate::config::GLOBAL;
 use crate::node::{VOTERS_OF_LARGE_REGION, full_per_region, global_voters};
 
+/// Three regions with three voters each.
+const VOTERS_OF_FULL_REGIONS: usize = 9;
+
 /// Returns a warning if other voters, or a third region, would make the group survive more.
 pub fn check(global: &GroupView, members: &[&NodeView]) -> Option<Finding> {
     let (voters, nodes) = (global.voters.len(), members.len());
@@ -18,7 +21,9 @@ pub fn check(global: &GroupView, members: &[&NodeView]) -> Option<Finding> {
              global.voters_per_region"
         )
     };
-    let full = full_per_region(members.iter().copied());
+    let full = full_per_region(members.iter().copied())
+        .map_or(0, |count| global_voters(members.iter().copied(), Some(count)).len());
+    let two_failures = format!("only {voters} of {nodes} nodes vote, so two failures can stop it");
 
     let (risk, advice) = if regions.len() == 2 {
         let decides = |region: &&str| {
@@ -30,13 +35,12 @@ pub fn check(global: &GroupView, members: &[&NodeView]) -> Option<Finding> {
              global resources and the creation of resources and keys";
         (format!("the loss of region {needed} would stop it"), advice.to_owned())
     } else if regions.len() == 1 && (voters + 1..=nodes).contains(&VOTERS_OF_LARGE_REGION) {
-        (
-            format!("only {voters} of {nodes} nodes vote, so two failures can stop it"),
-            rebalance("0.4.0"),
-        )
-    } else if full.is_some() && voters < global_voters(members.iter().copied(), full).len() {
+        (two_failures, rebalance("0.4.0"))
+    } else if voters < full && full == VOTERS_OF_FULL_REGIONS {
         let risk = "so the loss of a region and of one other node can stop it";
         (format!("only {voters} of {nodes} nodes vote, {risk}"), rebalance("0.5.0"))
+    } else if (voters + 1..=full).contains(&VOTERS_OF_LARGE_REGION) {
+        (two_failures, rebalance("0.5.0"))
     } else {
         return None;
     };
