@@ -94,16 +94,19 @@ fn quantile(values: impl Iterator<Item = f64>, at: f64) -> f64 {
 
 #[test]
 fn slow_a_provider_that_counts_only_the_prompt_causes_no_wait() {
-    sweep(["added p99 wait"], |rng| {
+    sweep(["added p99 wait", "% of the jobs"], |rng| {
         let demand = rng.random_range(0.1..0.95);
         let scenario = draw(rng, false, demand);
         let free = run::unlimited(&scenario);
         // A preset keeps the last 5 % of a quota free.
         (free.busiest_minute() <= 0.95 * scenario.provider.tpm).then_some(())?;
 
-        let waits = [run::limited(&scenario), free].map(|run| quantile(run.waits(WARM), 0.99));
-        let added = waits[0] - waits[1];
-        Some((scenario, [added], added <= 2.0))
+        let runs = [run::limited(&scenario), free];
+        let [wait, free_wait] = runs.each_ref().map(|run| quantile(run.waits(WARM), 0.99));
+        // A worker that waits starts no further jobs, so a stall shows only in their number.
+        let [jobs, free_jobs] = runs.map(|run| run.sent.iter().filter(|sent| sent.is_ok).count());
+        let (added, jobs) = (wait - free_wait, 100.0 * jobs as f64 / free_jobs as f64);
+        Some((scenario, [added, jobs], added <= 2.0 && jobs >= 95.0))
     });
 }
 
