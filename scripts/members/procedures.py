@@ -104,8 +104,8 @@ def _steps_of_change(of: Procedure) -> list[Step]:
         return (joins is None or joins in group["voters"]) and (leaves is None or leaves not in group["voters"])
 
     def is_joint(group: View) -> bool:
-        """Half way from the old voters to the new ones: all of them vote."""
-        return not group["settled"] and (joins or leaves) in group["voters"]
+        """Half way from the old voters to the new ones: all of them vote, or a single one has left."""
+        return not group["settled"] and (joins in group["voters"] if joins else is_changed(group))
 
     members = {name: list(nodes) for name, nodes in of.before.items()}
     if joins:
