@@ -94,13 +94,13 @@ fn the_log_goes_on_in_the_file_that_it_has() {
                 "{marked:?}"
             );
             log.purge(id(1, 90)).unwrap();
-            assert_eq!(log.state().purged, None, "it is put off");
+            assert_eq!(log.state().purged, None, "the purge must be deferred");
             set_limit(None);
-            assert_eq!(chunks(&path), before, "no file was made");
+            assert_eq!(chunks(&path), before, "no chunk file may be created");
 
             drop(gaps);
             append(&log, entries(3, 400..500));
-            assert!(chunks(&path) > before, "there are files again");
+            assert!(chunks(&path) > before, "the log must create chunk files again");
             log.purge(id(1, 90)).unwrap();
             let held = indexes(&log.read(..).unwrap());
             assert_eq!(held, (91..500).collect::<Vec<_>>());

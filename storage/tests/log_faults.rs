@@ -66,6 +66,7 @@ fn child(test: &str, dir: &Path) -> Command {
     command
 }
 
+/// Asserts that a child succeeded, and returns its standard output.
 fn checked(output: Output) -> String {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let (out, err) = (text(&output.stdout), text(&output.stderr));
@@ -73,6 +74,7 @@ fn checked(output: Output) -> String {
     out
 }
 
+/// Returns the number that follows `name` at the start of a line of `text`.
 fn number(text: &str, name: &str) -> u64 {
     let line = text.lines().find_map(|line| line.strip_prefix(name));
     line.unwrap_or_else(|| panic!("no '{name}' in:\n{text}")).trim().parse().unwrap()
@@ -98,7 +100,7 @@ fn append_until_it_fails(dir: &Path) {
         acked = index + 1;
     }
 
-    assert!(acked < 10_000, "nothing failed");
+    assert!(acked < 10_000, "no append failed");
     for index in acked..acked + 20 {
         assert!(matches!(append(index), Err(LogError::Failed { .. })));
         let vote = log.save_vote(vote(2, 1, true));
@@ -113,7 +115,7 @@ fn append_until_it_fails(dir: &Path) {
     assert!(matches!(log.close(), Err(LogError::Failed { .. })));
     drop(log);
     drop(tx);
-    assert!(rx.iter().all(|ok| !ok), "something was called durable after the failure");
+    assert!(rx.iter().all(|ok| !ok), "a write was reported as durable after the failure");
     println!("\nacked {acked}");
 }
 
@@ -212,7 +214,8 @@ fn a_checkpoint_that_cannot_be_synced_does_not_count_and_is_not_tried_again() {
     let test = "a_checkpoint_that_cannot_be_synced_does_not_count_and_is_not_tried_again";
 
     let mut command = child(test, dir.path());
-    // One fsync at opening each slot's database, and one at the end of the checkpoint.
+    // Fail the third fsync, which commits the checkpoint. The first two come from opening the two
+    // slots' databases.
     checked(
         command
             .env("LD_PRELOAD", library)
@@ -238,7 +241,7 @@ fn sled_calls_flushed_what_was_never_synced() {
         std::fs::write(&fail, "").unwrap();
         assert!(
             std::fs::File::open(dir.join("db")).unwrap().sync_all().is_err(),
-            "the fault is there"
+            "the injected fault must be active"
         );
         for id in 0_u64..100 {
             db.insert(id.to_be_bytes(), b"value").unwrap();

@@ -1,3 +1,5 @@
+//! TLS handshakes, and the issuing, loading and reloading of certificates.
+
 use std::fs;
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -59,7 +61,7 @@ async fn sockets() -> (TcpStream, TcpStream) {
     (listener.accept().await.unwrap().0, opened)
 }
 
-/// Connects two sides, and returns the subject that the server sees and the one that the client sees.
+/// Connects two sides. Returns the peer's subject as the server sees it, and as the client sees it.
 async fn meet(
     server: &Certificates,
     client: &Certificates,
@@ -129,9 +131,10 @@ async fn both_sides_report_why_a_handshake_failed() {
         assert!(server.contains(by_server) && client.contains(by_client), "{server}; {client}");
     }
 
+    // A client certificate passes the handshake. Checking its role is left to the application.
     let (by_server, _) = meet(&one, &client).await;
     let role = Role::Client("ci".to_owned());
-    assert_eq!(by_server.unwrap().unwrap().role, role, "who it is, is for the caller to look at");
+    assert_eq!(by_server.unwrap().unwrap().role, role, "the server must see the client's role");
 }
 
 #[test]
@@ -198,7 +201,7 @@ fn an_error_names_the_faulty_file_and_the_cause() {
 }
 
 #[test]
-fn reads_pem_as_editors_and_yaml_leave_it() {
+fn reads_pem_with_indentation_a_bom_crlf_or_utf16() {
     let directory = Directory::new("demo");
     let Issued { certificate, key } = directory.node(1, DAYS);
     let encodings: [fn(&str) -> Vec<u8>; 3] = [
@@ -244,6 +247,7 @@ fn the_expiry_is_that_of_the_signing_ca_in_a_bundle() {
     assert_eq!(directory.peer(1, 2).expiry().ca_ms, alone.ca_ms);
 }
 
+/// Changed files are reloaded only after two consecutive polls find the same contents.
 #[tokio::test]
 async fn reloads_changed_files_unless_they_are_invalid() {
     let directory = Directory::new("demo");
@@ -254,19 +258,25 @@ async fn reloads_changed_files_unless_they_are_invalid() {
     directory.write(&Issued { certificate: "broken".to_owned(), key: String::new() });
     certificates.poll(&mut seen).await;
     certificates.poll(&mut seen).await;
-    assert!(Arc::ptr_eq(&first, &certificates.server()), "it stays");
+    assert!(Arc::ptr_eq(&first, &certificates.server()), "invalid files must be ignored");
 
     directory.write(&directory.node(1, DAYS));
     certificates.poll(&mut seen).await;
-    assert!(Arc::ptr_eq(&first, &certificates.server()), "it may be half written");
+    assert!(
+        Arc::ptr_eq(&first, &certificates.server()),
+        "files may be incomplete at the first poll"
+    );
     certificates.poll(&mut seen).await;
     let renewed = certificates.server();
-    assert!(!Arc::ptr_eq(&first, &renewed), "it was read");
+    assert!(!Arc::ptr_eq(&first, &renewed), "the renewed certificate must be loaded");
 
     directory.write(&Directory::new("demo").node(1, DAYS));
     certificates.poll(&mut seen).await;
     certificates.poll(&mut seen).await;
-    assert!(Arc::ptr_eq(&renewed, &certificates.server()), "it is of another authority");
+    assert!(
+        Arc::ptr_eq(&renewed, &certificates.server()),
+        "another CA's certificate must be ignored"
+    );
 }
 
 #[tokio::test]
@@ -283,7 +293,7 @@ async fn a_valid_certificate_is_replaced_only_by_a_valid_one() {
         directory.write(&worse);
         certificates.poll(&mut seen).await;
         certificates.poll(&mut seen).await;
-        assert!(Arc::ptr_eq(&first, &certificates.server()), "others would refuse it");
+        assert!(Arc::ptr_eq(&first, &certificates.server()), "peers would reject this certificate");
     }
 
     // If the current certificate has already expired, replacing it cannot make things worse.
@@ -327,7 +337,7 @@ async fn buffered_records_are_read_without_further_input() {
         };
         let both = async { tokio::join!(writing, reading) };
         tokio::time::timeout(Duration::from_secs(10), both).await.unwrap();
-        assert!(came == sent, "written by {write_len}, read by {read_len}");
+        assert!(came == sent, "writes of {write_len} bytes, reads of {read_len} bytes");
     }
 
     client.shutdown().await.unwrap();
@@ -335,7 +345,7 @@ async fn buffered_records_are_read_without_further_input() {
 }
 
 #[tokio::test]
-async fn a_forged_record_behind_a_good_one_is_an_error_at_once() {
+async fn a_forged_record_after_a_valid_one_fails_the_read_immediately() {
     let node = Directory::new("demo").peer(1, DAYS);
     let (left, right) = sockets().await;
     right.set_nodelay(true).unwrap();

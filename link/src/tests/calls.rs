@@ -1,3 +1,5 @@
+//! Requests and responses between two links: ordering, concurrency, cancellation and size.
+
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -8,7 +10,7 @@ use tokio::sync::Semaphore;
 use super::*;
 
 #[tokio::test]
-async fn each_channel_answers_in_both_directions() {
+async fn each_channel_carries_requests_in_both_directions() {
     let (one, two) = pair(echo()).await;
     two.set_peer(1, one.address().to_string());
     for channel in Channel::ALL {
@@ -49,7 +51,7 @@ async fn the_service_receives_the_sender_and_the_group() {
 }
 
 #[tokio::test]
-async fn a_refusal_carries_its_reason() {
+async fn a_rejection_carries_its_reason() {
     let (one, _two) =
         pair(service(|_| async { Err(CallRefused("not the leader".to_owned())) }.boxed())).await;
     let refused = CallError::Refused { reason: "not the leader".to_owned() };
@@ -203,6 +205,8 @@ async fn a_timed_out_request_is_lost_and_cancelled() {
 async fn large_requests_and_responses_arrive_intact() {
     let (one, _two) = pair(echo()).await;
     for channel in Channel::ALL {
+        // The largest payload: a frame minus its 29-byte header, the length byte of the group name,
+        // and the name itself.
         let max = channel.caps().frame_bytes_max - 29 - 1 - GROUP.len();
         for bytes in [4 * 1024, 4 * 1024 + 1, max] {
             let request: Bytes = (0..bytes).map(|at| u8::try_from(at % 251).unwrap()).collect();

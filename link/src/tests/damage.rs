@@ -1,3 +1,5 @@
+//! Corrupt, replayed and invalid frames. Each closes only the connection that carried it.
+
 use tokio::io::AsyncWriteExt;
 
 use super::super::frame::{Batch, Kind};
@@ -21,9 +23,10 @@ async fn guarded() -> (Link, Link, mpsc::UnboundedReceiver<Bytes>) {
     (one, two, coming)
 }
 
+/// Asserts that the well-behaved client still works, and that only its connection remains.
 async fn unaffected(one: &Link, two: &Link) {
     assert_eq!(call(one, Channel::Log, "after").await.unwrap(), "after");
-    until("only the honest one is left", || two.connections() == 1).await;
+    until("only the well-behaved client is connected", || two.connections() == 1).await;
     assert!(one.peers()[0].channels.iter().all(|channel| channel.error.is_none()));
 }
 
@@ -97,7 +100,7 @@ async fn replayed_frames_are_rejected() {
 }
 
 #[tokio::test]
-async fn frames_that_are_missing_or_swapped_are_noticed() {
+async fn missing_or_swapped_frames_are_detected() {
     let (one, two, mut coming) = guarded().await;
     let len = requests(0, &["whole"]).len();
     for swapped in [false, true] {
@@ -133,6 +136,8 @@ async fn no_flipped_bit_reaches_the_service() {
 #[tokio::test]
 async fn an_invalid_frame_with_a_valid_checksum_closes_the_connection() {
     let (one, two, mut coming) = guarded().await;
+    // In order: a request with call number 0, an empty body, an empty group name, a group name
+    // longer than the body, a group name that is not UTF-8, and a response sent to the server.
     let frames: [(Kind, u64, &[u8]); 6] = [
         (Kind::Request, 0, b"\x01gx"),
         (Kind::Request, 1, b""),
@@ -168,6 +173,8 @@ async fn a_client_rejects_corrupt_responses() {
     let (one, listener) = (start(1, echo()).await, listener().await);
     one.set_peer(2, listener.local_addr().unwrap().to_string());
 
+    // The response has the wrong session (0), the wrong frame kind (1), the wrong call number (2),
+    // or a flipped bit (3).
     for damage in 0..4 {
         let caller = one.clone();
         let waiting = tokio::spawn(async move {
@@ -198,7 +205,7 @@ async fn a_client_rejects_corrupt_responses() {
         raw.send(&answer).await;
         raw.closed().await;
         let result = within(waiting).await.unwrap();
-        assert!(matches!(result, Err(CallError::Lost(_))), "damage {damage}: {result:?}");
+        assert!(matches!(result, Err(CallError::Lost(_))), "corruption {damage}: {result:?}");
     }
 }
 
@@ -208,14 +215,14 @@ async fn a_delayed_connection_never_replaces_a_newer_one() {
     for successor_gone in [false, true] {
         let mut delayed = Raw::open(&two).await;
         let Message::Welcome(welcome) = delayed.exchange(greeting(7, 2, Channel::Log)).await else {
-            panic!("not welcome")
+            panic!("expected a welcome")
         };
         let mut successor = Raw::established(&two, 7, Channel::Log).await;
         successor.send(&requests(successor.session, &["whole"])).await;
         assert_eq!(within(coming.recv()).await.unwrap(), "whole");
         if successor_gone {
             drop(successor);
-            until("it has ended", || two.connections() == 1).await;
+            until("the newer connection is closed", || two.connections() == 1).await;
         }
         let late = [
             encode(&Message::Confirm { echo: welcome.session }).to_vec(),
@@ -230,10 +237,10 @@ async fn a_delayed_connection_never_replaces_a_newer_one() {
 }
 
 #[tokio::test]
-async fn a_service_that_panics_costs_one_connection() {
+async fn a_panic_in_the_service_closes_only_one_connection() {
     let (one, two) = pair(service(|received| {
         async move {
-            assert!(received.request != "boom", "asked to");
+            assert!(received.request != "boom", "the test requested this panic");
             Ok(received.request)
         }
         .boxed()

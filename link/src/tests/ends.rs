@@ -1,3 +1,5 @@
+//! The outcome of requests when a peer restarts, fails, moves or is removed, and at shutdown.
+
 use futures::future::join_all;
 
 use super::raw::{Raw, listener};
@@ -34,7 +36,7 @@ async fn requests_to_a_dead_peer_fail_fast_with_a_known_outcome() {
     let (one, two) = pair(echo()).await;
     assert!(call(&one, Channel::Forward, "x").await.is_ok());
     two.shutdown().await;
-    until("the break is noticed", || {
+    until("the disconnect is detected", || {
         channel_state(&one, Channel::Forward) != ChannelState::Connected
     })
     .await;
@@ -44,7 +46,7 @@ async fn requests_to_a_dead_peer_fail_fast_with_a_known_outcome() {
         results.iter().all(|result| result.as_ref().is_err_and(CallError::is_certain)),
         "{results:?}"
     );
-    assert!(began.elapsed() < Duration::from_millis(500), "calls to a dead peer fail fast");
+    assert!(began.elapsed() < Duration::from_millis(500), "requests to a dead peer must fail fast");
 }
 
 #[tokio::test]
@@ -133,7 +135,8 @@ async fn a_shutdown_ends_every_task_and_call() {
 
     assert!(within(two.call(1, Channel::Log, GROUP, "x".into(), DEADLINE)).await.is_ok());
     let _mute = Raw::open(&one).await;
-    until("five tasks for channels, one that accepts, one that waits", || one.tasks() == 7).await;
+    // One task per channel (five), one for the listener, and one for the pending handshake.
+    until("seven tasks are running", || one.tasks() == 7).await;
     within(one.shutdown()).await;
     assert_eq!((one.tasks(), one.connections()), (0, 0));
 
@@ -146,7 +149,7 @@ async fn a_shutdown_ends_every_task_and_call() {
     one.set_peer(2, two.address().to_string());
     assert_eq!(call(&one, Channel::Log, "x").await, Err(CallError::NotSent(NotSent::Shutdown)));
     assert!(tokio::net::TcpStream::connect(one.address()).await.is_err());
-    until("the other side notices", || two.connections() == 0).await;
+    until("the peer detects the disconnect", || two.connections() == 0).await;
     within(two.shutdown()).await;
     assert_eq!(two.tasks(), 0);
 }
@@ -160,7 +163,7 @@ async fn dropping_the_last_handle_ends_the_link() {
     assert!(call(&clone, Channel::Log, "x").await.is_ok());
     let address = clone.address();
     drop(clone);
-    until("the other side notices", || two.connections() == 0).await;
+    until("the peer detects the disconnect", || two.connections() == 0).await;
     let began = Instant::now();
     while tokio::net::TcpStream::connect(address).await.is_ok() {
         assert!(began.elapsed() < DEADLINE);
@@ -177,7 +180,7 @@ async fn a_link_works_after_many_failed_attempts() {
     for _ in 0..50 {
         down_reason(&one, Channel::Control).await;
     }
-    until("it is known to be down", || channel_state(&one, Channel::Control) == ChannelState::Down)
+    until("the channel is down", || channel_state(&one, Channel::Control) == ChannelState::Down)
         .await;
     let listen = ListenAddress::At(listen);
     let _two = Link::start(LinkOptions { listen, ..options(2) }, echo()).await.unwrap();

@@ -1,3 +1,5 @@
+//! Limits on frame sizes, queues, connections and handshake time.
+
 use super::super::hello::{Message, RefusalCode};
 use super::raw::{Raw, greeting, requests};
 use super::*;
@@ -13,6 +15,8 @@ fn not_sent(result: Result<Bytes, CallError>) -> NotSent {
 #[tokio::test]
 async fn an_oversized_request_is_rejected_before_it_is_sent() {
     let (one, two) = pair(echo()).await;
+    // The largest payload: a frame minus its 29-byte header, the length byte of the group name, and
+    // the name itself.
     let max = Channel::Control.caps().frame_bytes_max - 29 - 1 - GROUP.len();
     let request = Bytes::from(vec![0; max + 1]);
     let answer = within(one.call(2, Channel::Control, GROUP, request, DEADLINE)).await;
@@ -25,7 +29,7 @@ async fn an_oversized_response_becomes_a_rejection() {
     let (one, _two) =
         pair(service(|_| async { Ok(Bytes::from(vec![0; 300 * 1024])) }.boxed())).await;
     let Err(CallError::Refused { reason }) = call(&one, Channel::Forward, "x").await else {
-        panic!("not refused")
+        panic!("expected a rejection")
     };
     assert_eq!(reason, "the response has 307200 bytes, 262115 are allowed");
     assert_eq!(channel_state(&one, Channel::Forward), ChannelState::Connected);
@@ -56,7 +60,7 @@ async fn a_request_is_not_sent_if_the_queue_is_full() {
         within(coming.recv()).await.unwrap();
         drop(open);
         let mut again = one.call(2, channel, GROUP, "again".into(), DEADLINE).boxed();
-        assert!((&mut again).now_or_never().is_none(), "there is room again");
+        assert!((&mut again).now_or_never().is_none(), "the queue must accept requests again");
         while within(coming.recv()).await.unwrap() != "again" {}
     }
 }
@@ -103,13 +107,16 @@ async fn responses_to_a_peer_that_does_not_read_are_bounded() {
 
     let mut raw = Raw::established(&two, 1, Channel::Forward).await;
     raw.send(&requests(raw.session, &["x"; 8_000])).await;
-    until("it works", || handled.load(std::sync::atomic::Ordering::SeqCst) > 60).await;
+    until("over 60 requests are handled", || {
+        handled.load(std::sync::atomic::Ordering::SeqCst) > 60
+    })
+    .await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     let begun = handled.load(std::sync::atomic::Ordering::SeqCst);
 
     // The server produces only the responses that fit in its outbox, one batch and the two socket
     // buffers, not all 8,000.
-    assert!(begun < 4_500, "{begun} answers were made");
+    assert!(begun < 4_500, "the server produced {begun} responses");
 }
 
 #[tokio::test]
@@ -124,16 +131,16 @@ async fn connections_are_bounded_in_number() {
         }
     }
 
-    until("all are admitted", || two.connections() == caps::CONNECTIONS_MAX).await;
+    until("all connections are admitted", || two.connections() == caps::CONNECTIONS_MAX).await;
     let Message::Refusal(refusal) =
         Raw::open(&two).await.exchange(greeting(1, 2, Channel::Control)).await
     else {
-        panic!("not refused")
+        panic!("expected a rejection")
     };
 
     assert_eq!(refusal.code, RefusalCode::Busy);
     open.truncate(1);
-    until("they are gone", || two.connections() == 1).await;
+    until("the dropped connections are closed", || two.connections() == 1).await;
     Raw::established(&two, 1, Channel::Control).await;
 }
 
@@ -143,7 +150,7 @@ async fn a_node_has_one_connection_per_channel() {
     let mut old = Raw::established(&two, 1, Channel::Log).await;
     let mut new = Raw::established(&two, 1, Channel::Log).await;
     old.closed().await;
-    until("one is left", || two.connections() == 1).await;
+    until("one connection remains", || two.connections() == 1).await;
     new.send(&requests(new.session, &["x"])).await;
     assert!(new.read_frame().await.ends_with(b"x"));
 }
@@ -165,7 +172,7 @@ async fn a_connection_without_a_handshake_is_evicted_or_times_out() {
 
     assert!(
         began.elapsed() < caps::HANDSHAKE_TIME_MAX / 2,
-        "they were closed because of the others"
+        "the oldest connections must be evicted before they time out"
     );
 
     for raw in &mut mute {

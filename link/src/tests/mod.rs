@@ -76,6 +76,7 @@ pub(super) fn silent()
     (silent, coming, going)
 }
 
+/// Sends a request's payload to a channel when its handler is dropped.
 struct Gone(mpsc::UnboundedSender<Bytes>, Bytes);
 
 impl Drop for Gone {
@@ -110,6 +111,7 @@ pub(super) async fn pair(service: Arc<dyn Service>) -> (Link, Link) {
     (one, two)
 }
 
+/// Awaits a future. Panics after [`DEADLINE`].
 pub(super) async fn within<T>(future: impl Future<Output = T>) -> T {
     timeout(DEADLINE, future).await.expect("the deadline passed")
 }
@@ -118,11 +120,12 @@ pub(super) async fn within<T>(future: impl Future<Output = T>) -> T {
 pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let began = Instant::now();
     while !holds() {
-        assert!(began.elapsed() < DEADLINE, "never came true: {what}");
+        assert!(began.elapsed() < DEADLINE, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
+/// Sends `text` to node 2, and waits for the response.
 pub(super) async fn call(
     link: &Link,
     channel: Channel,
@@ -135,7 +138,7 @@ pub(super) async fn call(
 pub(super) async fn call_until_answered(link: &Link, channel: Channel) {
     let began = Instant::now();
     while call(link, channel, "again").await.is_err() {
-        assert!(began.elapsed() < DEADLINE, "no answer: {:?}", link.peers());
+        assert!(began.elapsed() < DEADLINE, "no response: {:?}", link.peers());
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }

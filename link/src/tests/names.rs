@@ -2,6 +2,7 @@
 
 use super::*;
 
+/// Returns options for node 2 with the given listen address.
 fn at(text: &str) -> LinkOptions {
     LinkOptions { listen: text.parse().unwrap(), ..options(2) }
 }
@@ -37,7 +38,10 @@ async fn a_peer_is_found_even_if_one_of_its_addresses_is_wrong() {
             assert!(one.probe(2, &places).await.is_ok(), "{places}");
         }
     }
-    assert!(one.probe(2, &three.address().to_string()).await.is_err(), "it is node 3");
+    assert!(
+        one.probe(2, &three.address().to_string()).await.is_err(),
+        "the address belongs to node 3"
+    );
 }
 
 #[tokio::test]

@@ -38,7 +38,7 @@ impl Raw {
     pub(super) async fn established(link: &Link, from: u64, channel: Channel) -> Self {
         let mut raw = Self::open(link).await;
         let Message::Welcome(welcome) = raw.exchange(greeting(from, 2, channel)).await else {
-            panic!("not welcome")
+            panic!("expected a welcome")
         };
         raw.session = welcome.session;
         raw.send(&encode(&Message::Confirm { echo: raw.session })).await;
@@ -49,7 +49,7 @@ impl Raw {
     pub(super) async fn accept(listener: &TcpListener) -> Self {
         let (stream, _) = within(listener.accept()).await.unwrap();
         let mut raw = Self { stream, session: 0 };
-        let Message::Hello(hello) = raw.message().await else { panic!("no hello") };
+        let Message::Hello(hello) = raw.message().await else { panic!("expected a hello") };
         raw.session = hello.session;
         let mut welcome = greeting(2, hello.from, Channel::Control);
         welcome.channel = hello.channel;
@@ -59,6 +59,7 @@ impl Raw {
         raw
     }
 
+    /// Sends a hello, and returns the peer's response.
     pub(super) async fn exchange(&mut self, hello: Hello) -> Message {
         self.send(&encode(&Message::Hello(hello))).await;
         self.message().await

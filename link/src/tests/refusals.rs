@@ -1,12 +1,17 @@
+//! Handshakes that are rejected because of the cluster, node, incarnation or wire version.
+
 use super::super::hello::{Message, Refusal, RefusalCode, encode};
 use super::raw::{Raw, greeting, listener};
 use super::*;
 
+/// Sends a hello that `change` has modified, and returns the rejection.
 async fn refusal(link: &Link, change: impl FnOnce(&mut super::super::hello::Hello)) -> Refusal {
     let mut hello = greeting(1, 2, Channel::Control);
     change(&mut hello);
     let mut raw = Raw::open(link).await;
-    let Message::Refusal(refusal) = raw.exchange(hello).await else { panic!("not refused") };
+    let Message::Refusal(refusal) = raw.exchange(hello).await else {
+        panic!("expected a rejection")
+    };
     raw.closed().await;
     refusal
 }
@@ -21,16 +26,17 @@ async fn another_cluster_is_rejected_on_both_sides() {
     let reason = down_reason(&one, Channel::Control).await;
     assert_eq!(reason, "refused by the peer: node 1 belongs to another cluster: 'c-1', not 'c-2'");
 
+    // The client also rejects a server that welcomes it on behalf of another cluster.
     let (liar, listener) = (start(1, echo()).await, listener().await);
     liar.set_peer(2, listener.local_addr().unwrap().to_string());
     let waiting = tokio::spawn(async move { down_reason(&liar, Channel::Log).await });
     let (stream, _) = listener.accept().await.unwrap();
     let mut raw = Raw { stream, session: 0 };
-    let Message::Hello(hello) = raw.message().await else { panic!("no hello") };
+    let Message::Hello(hello) = raw.message().await else { panic!("expected a hello") };
     let mut welcome = greeting(2, 1, Channel::Log);
     (welcome.cluster, welcome.echo) = ("c-3".to_owned(), hello.session);
     raw.send(&encode(&Message::Welcome(welcome))).await;
-    let Message::Refusal(refusal) = raw.message().await else { panic!("not refused") };
+    let Message::Refusal(refusal) = raw.message().await else { panic!("expected a rejection") };
     assert_eq!(refusal.code, RefusalCode::Cluster);
     assert_eq!(within(waiting).await.unwrap(), format!("refused the peer: {}", refusal.reason));
 }
@@ -51,7 +57,7 @@ async fn a_node_that_connects_to_itself_is_rejected() {
     let Message::Refusal(refusal) =
         Raw::open(&one).await.exchange(greeting(1, 1, Channel::Log)).await
     else {
-        panic!("not refused")
+        panic!("expected a rejection")
     };
     assert_eq!(refusal.code, RefusalCode::Node);
 }
@@ -61,7 +67,7 @@ async fn lower_incarnations_are_rejected_and_disconnected() {
     let two = start(2, echo()).await;
     let mut control = Raw::established(&two, 1, Channel::Control).await;
     let mut log = Raw::established(&two, 1, Channel::Log).await;
-    until("both are admitted", || two.connections() == 2).await;
+    until("both connections are admitted", || two.connections() == 2).await;
     let one = Link::start(LinkOptions { incarnation: 2, ..options(1) }, echo()).await.unwrap();
     one.set_peer(2, two.address().to_string());
     assert!(call(&one, Channel::Control, "x").await.is_ok());
@@ -70,7 +76,10 @@ async fn lower_incarnations_are_rejected_and_disconnected() {
     let refusal = refusal(&two, |hello| hello.incarnation = 1).await;
     assert_eq!(refusal.code, RefusalCode::Incarnation);
     assert_eq!(refusal.reason, "incarnation 1 of node 1 was superseded by 2");
-    assert!(call(&one, Channel::Control, "x").await.is_ok(), "the newer one continues");
+    assert!(
+        call(&one, Channel::Control, "x").await.is_ok(),
+        "the newer incarnation must still work"
+    );
 }
 
 #[tokio::test]
@@ -81,7 +90,9 @@ async fn an_unconfirmed_hello_does_not_record_its_incarnation() {
     let mut replayed = Raw::open(&two).await;
     assert!(matches!(replayed.exchange(hello).await, Message::Welcome(_)));
     replayed.send(&encode(&Message::Confirm { echo: 4_711 })).await;
-    let Message::Refusal(refusal) = replayed.message().await else { panic!("not refused") };
+    let Message::Refusal(refusal) = replayed.message().await else {
+        panic!("expected a rejection")
+    };
     assert_eq!(refusal.code, RefusalCode::Malformed);
     Raw::established(&two, 1, Channel::Log).await;
 }
@@ -116,7 +127,7 @@ async fn unknown_versions_channels_and_magic_are_rejected() {
         damaged[at] ^= 0x10;
         let mut raw = Raw::open(&two).await;
         raw.send(&damaged).await;
-        let Message::Refusal(refusal) = raw.message().await else { panic!("not refused") };
+        let Message::Refusal(refusal) = raw.message().await else { panic!("expected a rejection") };
         assert_eq!(refusal.code, code, "byte {at}");
         raw.closed().await;
     }
@@ -124,7 +135,7 @@ async fn unknown_versions_channels_and_magic_are_rejected() {
     let mut raw = Raw::open(&two).await;
     let mut hello = greeting(1, 2, Channel::Log);
     (hello.wire_min, hello.wire_max) = (0, 7);
-    let Message::Welcome(welcome) = raw.exchange(hello).await else { panic!("not welcome") };
+    let Message::Welcome(welcome) = raw.exchange(hello).await else { panic!("expected a welcome") };
     assert_eq!((welcome.wire_min, welcome.wire_max), (1, 1));
 }
 

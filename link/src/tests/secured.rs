@@ -1,3 +1,5 @@
+//! Links over mutual TLS.
+
 use std::fs;
 use std::path::Path;
 
@@ -66,7 +68,7 @@ async fn reason(one: Option<PortTls>, two: &Link) -> String {
 }
 
 #[tokio::test]
-async fn nodes_with_certificates_talk_on_every_channel() {
+async fn every_channel_works_over_tls() {
     let cluster = Cluster::new("demo");
     let (one, two) = (cluster.start(1, echo()).await, cluster.start(2, echo()).await);
     one.set_peer(2, two.address().to_string());
@@ -140,6 +142,8 @@ async fn plain_text_and_tls_interoperate_only_where_both_are_allowed() {
     }
 }
 
+/// A client that connects and closes at once, such as a health check, counts as a closed connection
+/// rather than a failed handshake.
 #[tokio::test]
 async fn a_port_check_causes_no_warning() {
     let cluster = Cluster::new("demo");

@@ -28,6 +28,7 @@ use crate::{
     Timing,
 };
 
+/// The leader of the first term.
 const FIRST: LeaderId = LeaderId { term: 1, node_id: 4 };
 
 /// Opens node 1 with an empty log.
@@ -51,7 +52,8 @@ async fn open(timing: Timing, transport: Arc<dyn Transport>, may_lead: bool) -> 
     (dir, Group::open(options).await.unwrap())
 }
 
-/// Returns node 1 of five, following [`FIRST`] with entries 0 and 1. Its leases outlast the test.
+/// Returns node 1 of five, as a follower of [`FIRST`] with entries 0 and 1. Its timeouts are so
+/// long that the leader's lease does not expire during a test.
 async fn follower() -> (TempDir, Group) {
     let timing = Timing::for_round_trip(Duration::from_secs(60));
     let (dir, group) = open(timing, Arc::new(NoTransport), false).await;
@@ -184,8 +186,8 @@ async fn a_redundant_snapshot_is_acknowledged_only_after_the_log_is_synced() {
     assert!(matches!(appending.await.unwrap(), Response::Append(Ok(_))));
 }
 
-/// Followers that accept everything. Once failing, each receives one more entry, acknowledges it
-/// late, and receives nothing else.
+/// Simulated followers that accept every request. Once the flag is set, each follower receives one
+/// more entry, acknowledges it after a delay, and is then partitioned from the leader.
 #[derive(Debug, Default)]
 struct FailingFollowers(Arc<AtomicBool>);
 
@@ -227,7 +229,8 @@ impl Transport for FailingFollowers {
         _: Channel,
         frames: BoxStream<'static, Bytes>,
     ) -> BoxFuture<'static, Result<Responses, TransportError>> {
-        // Node 2 commits the entry after 200 ms, and node 3 responds after the commit notice.
+        // Node 2 responds after 200 ms, which commits the entry. Node 3 responds after 250 ms, when
+        // the leader has already sent the new commit index.
         let delay = Duration::from_millis(100 + 50 * to.node);
         let (is_failing, mut is_partitioned) = (Arc::clone(&self.0), false);
         let responses = frames.then(move |frame| {
@@ -263,8 +266,9 @@ async fn a_commit_notice_that_no_follower_received_does_not_extend_the_read_leas
     tokio::time::timeout(Duration::from_secs(30), leads).await.unwrap();
 
     is_failing.store(true, Ordering::SeqCst);
-    // The outcome depends on the machine's load. The followers received the entry at least 200 ms
-    // before it is known, so their promise of 300 ms has ended 100 ms later.
+    // The result of this command depends on the machine's load, so it is ignored. It returns at
+    // least 200 ms after the followers received the entry. They promised not to vote for another
+    // node for 300 ms, so the read lease must have expired after 100 ms more.
     let _ = group.submit_local(Command::Tick).await;
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(matches!(group.read_barrier_local().await, Err(SubmitError::NoQuorum)));

@@ -49,7 +49,7 @@ async fn a_corrupt_newest_slot_is_skipped_and_rewritten() {
     let group = reopen_and_assert_digest(dir.path(), digest).await;
     assert_eq!(group.status().checkpoint_read_errors, 1);
     let is_rewritten = || group.status().checkpoint.filter(|made| made.sequence == 3);
-    eventually("the damaged slot is rewritten", is_rewritten).await;
+    eventually("the corrupt slot is rewritten", is_rewritten).await;
     work(&group, 4).await;
     group.checkpoint().await.unwrap();
     let digest = group.digest().await.1;
@@ -202,7 +202,8 @@ async fn a_rolled_back_log_is_repaired_by_the_same_leader() {
     assert_eq!(cluster.group(leader).status().term, term);
 }
 
-/// Truncates a file, zeroes a block of it, or flips a bit, at one of `places` offsets.
+/// Corrupts a file at offset number `place` of `places`. `way` selects the corruption: 0 truncates
+/// the file, 1 zeroes a block, and 2 flips a bit.
 fn damage_file(file: &Path, place: usize, places: usize, way: usize) {
     let mut bytes = std::fs::read(file).unwrap();
     let written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);

@@ -52,12 +52,14 @@ async fn a_log_that_keeps_the_disk_full_is_purged() {
     // The node now rejects new work, so it must write the second checkpoint without new entries.
     free.store(64 * 1024 * 1024 - 1, Ordering::SeqCst);
     let group = try_open(dir.path(), &setup).await.unwrap();
-    eventually("leads", || group.is_leader().then_some(())).await;
+    eventually("the node leads", || group.is_leader().then_some(())).await;
     let refused = group.submit_local(acquire("r", "late")).await;
     assert!(matches!(refused, Err(SubmitError::StorageFull)), "{refused:?}");
-    eventually("one checkpoint", || group.status().checkpoint).await;
-    eventually("the other, and purged", || (group.status().log_bytes <= FILE_BYTES).then_some(()))
-        .await;
+    eventually("the first checkpoint", || group.status().checkpoint).await;
+    eventually("the second checkpoint and the purge", || {
+        (group.status().log_bytes <= FILE_BYTES).then_some(())
+    })
+    .await;
     assert_eq!(group.status().purged, group.status().applied);
 
     let digest = group.digest().await.1;
@@ -110,7 +112,8 @@ async fn a_waiter_can_retry_its_acquire_below_the_reserve() {
     let waiting = acquired(&group, acquire("r", "waiter")).await;
 
     free.store(30 * 1024 * 1024, Ordering::SeqCst);
-    eventually("low", || group.disk().filter(|disk| disk.room == DiskPressure::Low)).await;
+    eventually("low disk space", || group.disk().filter(|disk| disk.room == DiskPressure::Low))
+        .await;
     assert_eq!(group.submit_local(acquire("r", "new")).await, Err(SubmitError::StorageFull));
     assert_eq!(acquired(&group, acquire("r", "waiter")).await.id, waiting.id);
     group.submit_local(release(held.id)).await.unwrap().outcome.unwrap();

@@ -25,7 +25,7 @@ async fn slots_stay_shared_below_level_5_and_without_space_for_a_copy() {
     let setup = NodeSetup { space, level_ceiling, ..NodeSetup::default() };
     let group = try_open(dir.path(), &setup).await.unwrap();
     group.form(BTreeMap::from([(1, Address::default())])).await.unwrap();
-    eventually("leads", || (group.is_leader() && group.level() == 4).then_some(())).await;
+    eventually("the node leads", || (group.is_leader() && group.level() == 4).then_some(())).await;
     for round in 0..3 {
         work(&group, round).await;
         group.checkpoint().await.unwrap();
@@ -34,7 +34,7 @@ async fn slots_stay_shared_below_level_5_and_without_space_for_a_copy() {
 
     free.store(60 * 1024 * 1024, Ordering::SeqCst);
     ceiling.send_replace(Some(LEVEL_MAX));
-    eventually("raised", || (group.level() == LEVEL_MAX).then_some(())).await;
+    eventually("the level is raised", || (group.level() == LEVEL_MAX).then_some(())).await;
     assert_eq!(group.checkpoint().await.unwrap(), group.applied_index());
     assert_eq!(layout(), [true, false, false]);
 

@@ -100,7 +100,8 @@ async fn an_interrupted_snapshot_leaves_the_checkpoints_intact() {
     }
 
     eventually("purged", || cluster.group(leader).status().purged).await;
-    eventually("it begins to come", || (cluster.hub.bulk_frames() >= 2).then_some(())).await;
+    eventually("the snapshot transfer starts", || (cluster.hub.bulk_frames() >= 2).then_some(()))
+        .await;
     cluster.kill(leader);
     cluster.hub.heal();
     cluster.leader().await;
@@ -140,7 +141,7 @@ async fn checkpoints_are_made_by_log_growth_and_by_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn work_goes_on_while_checkpoints_are_written() {
+async fn commands_are_applied_while_checkpoints_are_written() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     for round in 0..8 {

@@ -52,6 +52,7 @@ pub struct Hub {
 }
 
 impl Hub {
+    /// Drops all frames from `from` to `to`. The opposite direction still works.
     pub fn cut(&self, from: NodeId, to: NodeId) {
         self.faults.lock().cut.insert((from, to));
     }
@@ -74,6 +75,7 @@ impl Hub {
         self.faults.lock().starved.remove(&node);
     }
 
+    /// Removes all faults.
     pub fn heal(&self) {
         *self.faults.lock() = Faults::default();
     }
@@ -356,10 +358,10 @@ impl Cluster {
                         | SubmitError::NoQuorum
                         | SubmitError::UnknownOutcome,
                     ) => {}
-                    Err(error) => panic!("node {node} refuses {command:?}: {error}"),
+                    Err(error) => panic!("node {node} rejected {command:?}: {error}"),
                 }
             }
-            assert!(begun.elapsed() < DEADLINE, "nobody takes {command:?}");
+            assert!(begun.elapsed() < DEADLINE, "no node accepted {command:?}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -376,7 +378,7 @@ impl Cluster {
             if digests.len() == 1 {
                 return;
             }
-            assert!(begun.elapsed() < DEADLINE, "they do not converge: {digests:?}");
+            assert!(begun.elapsed() < DEADLINE, "the nodes did not converge: {digests:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }

@@ -140,7 +140,7 @@ pub async fn within_deadline<T>(what: &str, future: impl Future<Output = T>) -> 
 }
 
 /// Starts waiting on an attachment at once, rather than when the returned future is first polled.
-/// The request is then really asleep, and completes only if it is woken.
+/// The test then exercises the wake-up of a blocked request, and not only the initial check.
 pub fn spawn_waiter(mut attachment: Attachment) -> impl Future<Output = Woken> {
     let woken = tokio::spawn(async move { attachment.ended_waiting().await });
     async { woken.await.unwrap() }
@@ -245,6 +245,9 @@ pub async fn open_alone_with(dir: &Path, setup: &NodeSetup) -> Group {
     let group = try_open(dir, setup).await.unwrap();
     group.form(BTreeMap::from([(setup.node, Address::default())])).await.unwrap();
     // A new leader first raises the feature level, so wait for that too.
-    eventually("leads", || (group.is_leader() && group.level() == LEVEL_MAX).then_some(())).await;
+    eventually("the node leads", || {
+        (group.is_leader() && group.level() == LEVEL_MAX).then_some(())
+    })
+    .await;
     group
 }

@@ -173,6 +173,7 @@ fn a_snapshot_from_the_leader() {
         .crash_at_every_point(|dir, ran| runtime.block_on(behind.check(dir, ran)));
 }
 
+/// Runs in the child: installs the recorded snapshot, and waits for the log purge that follows.
 async fn take_it(dir: &Path) {
     let node = std::fs::read_to_string(dir.join(ID)).unwrap().parse().unwrap();
     let frames = read_frames(&dir.join(FRAMES));

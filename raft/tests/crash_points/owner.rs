@@ -125,7 +125,7 @@ fn started_again(dir: TempDir, ran: &ChildRun) {
         let group = start(dir.path()).await;
         group.read_barrier_local().await.unwrap();
         let is_there = group.read(|state| state.resource(&name("first")).is_some());
-        assert!(is_there || ran.reported("acked").next().is_none(), "it was acknowledged");
+        assert!(is_there || ran.reported("acked").next().is_none(), "an acknowledged put was lost");
         work(&group, 0).await;
         group.checkpoint().await.unwrap();
         work(&group, 1).await;
@@ -134,6 +134,6 @@ fn started_again(dir: TempDir, ran: &ChildRun) {
     run(async {
         let group = start(dir.path()).await;
         group.read_barrier_local().await.unwrap();
-        assert_eq!(group.digest().await.1, digest, "opened once more");
+        assert_eq!(group.digest().await.1, digest, "after a second restart");
     });
 }

@@ -12,7 +12,8 @@ use crate::common::copy;
 use crate::directory::temporary;
 use crate::shim::{ChildRun, Point, Shim};
 
-/// The first `ALL_OF` steps are all crash points. Of the later steps, only `SAMPLE` are.
+/// Each of the first `ALL_OF` steps is a crash point. Of the later steps, `SAMPLE` are chosen at
+/// random.
 const ALL_OF: usize = 200;
 const SAMPLE: usize = 20;
 const SEED: u64 = 1;
@@ -34,7 +35,7 @@ impl Procedure<'_> {
         for call in self.calls {
             assert!(
                 undisturbed.calls.iter().any(|made| made == call),
-                "no {call}: {undisturbed:?}"
+                "the procedure never called {call}: {undisturbed:?}"
             );
         }
 
@@ -56,7 +57,11 @@ impl Procedure<'_> {
             begun.elapsed().as_secs_f64()
         );
         // Thread scheduling varies, so a run may have a few steps fewer than the first run.
-        assert!(killed * 10 >= points.len() * 9, "only {killed} of {} points", points.len());
+        assert!(
+            killed * 10 >= points.len() * 9,
+            "only {killed} of {} crash points were reached",
+            points.len()
+        );
     }
 
     fn run(
@@ -78,7 +83,7 @@ impl Procedure<'_> {
         let last = &ran.calls[ran.calls.len().saturating_sub(5)..];
         assert!(
             checked.is_ok(),
-            "{test}, {at}, after {last:?}. Again: {only}cargo test -p ratequeue-raft --test crash_points -- --exact {test}"
+            "{test}, {at}, after {last:?}. To reproduce: {only}cargo test -p ratequeue-raft --test crash_points -- --exact {test}"
         );
         ran
     }

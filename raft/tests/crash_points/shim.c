@@ -1,9 +1,9 @@
-/* Counts the calls that change files, from the moment that the file CRASH_BEGIN is opened until
-   CRASH_END is, and ends the process before call number CRASH_BEFORE, or after half of the bytes
-   of write number CRASH_WITHIN. Names of the calls go to CRASH_TRACE, one a line.
+/* Counts the system calls that change files, between the opening of the marker files CRASH_BEGIN
+   and CRASH_END. Exits the process before call number CRASH_BEFORE, or halfway through write
+   number CRASH_WITHIN. Appends the name of each call to the file CRASH_TRACE, one per line.
 
-   One call at a time: when it ends, all calls before are done and none after has begun. Only files
-   and directories count, not pipes and sockets. */
+   Calls are serialized, so at the exit all earlier calls have completed and no later call has
+   started. Only calls on files and directories are counted, not those on pipes and sockets. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -35,7 +35,7 @@ static int is(const char *path, const char *name) {
     return text && strcmp(path, text) == 0;
 }
 
-/* The marks by which the test says where its procedure begins and ends. */
+/* Starts or stops counting when the test opens one of the marker files. */
 static void look_for_marks(const char *path) {
     pthread_mutex_lock(&one_at_a_time);
     if (!armed && is(path, "CRASH_BEGIN")) {
@@ -49,8 +49,8 @@ static void look_for_marks(const char *path) {
     pthread_mutex_unlock(&one_at_a_time);
 }
 
-/* True when the call counts: then the lock is held until `leave`. Sets `half` when half of it is
-   to be done. */
+/* Returns true if the call is counted, in which case the lock is held until `leave`. Sets `half`
+   if the call is the write that must be interrupted halfway. */
 static int enter(const char *name, int *half) {
     char line[32];
     if (!armed) return 0;
@@ -94,7 +94,7 @@ ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t at) {
 
 ssize_t pwrite(int fd, const void *bytes, size_t count, off_t at) { return pwrite64(fd, bytes, count, at); }
 
-/* The first half of the bytes of several buffers, and the end of the process. */
+/* Writes the first half of the bytes of a vectored write, and exits the process. */
 static void half_of(int fd, const struct iovec *parts, int count, off64_t at) {
     size_t left = 0;
     for (int n = 0; n < count; n++) left += parts[n].iov_len;

@@ -61,6 +61,7 @@ fn prepared() -> TempDir {
 /// also restart from its next checkpoint.
 fn check(before: &Path, dir: TempDir, ran: &ChildRun) {
     let (last, digest) = replay_log(before, dir.path());
+    // Each line holds the applied index, then the `seq` and `tag` of an acknowledged lease.
     let acked: Vec<Vec<u64>> = ran
         .reported("acked")
         .map(|line| line.split(' ').map(|number| number.parse().unwrap()).collect())
@@ -73,7 +74,7 @@ fn check(before: &Path, dir: TempDir, ran: &ChildRun) {
     let after = run(async {
         let group = open_alone(dir.path()).await;
         group.read_barrier_local().await.unwrap();
-        assert_eq!(group.digest().await.1, digest, "of entries up to {last}");
+        assert_eq!(group.digest().await.1, digest, "the digest of the entries up to {last}");
         for numbers in &acked {
             let id = LeaseId { seq: numbers[1], tag: u32::try_from(numbers[2]).unwrap() };
             assert!(lease(&group, id).is_some_and(|view| is_held(&view)), "{id} is lost");
@@ -88,7 +89,7 @@ fn check(before: &Path, dir: TempDir, ran: &ChildRun) {
     run(async {
         let group = open_alone(dir.path()).await;
         group.read_barrier_local().await.unwrap();
-        assert_eq!(group.digest().await.1, after, "opened once more");
+        assert_eq!(group.digest().await.1, after, "after a second restart");
     });
 }
 
@@ -170,7 +171,8 @@ fn a_migration() {
             let group = try_open(&dir, &setup).await.unwrap();
             begin();
             has_space.store(true, Ordering::SeqCst);
-            // The thread finishes the second slot before it responds to a third request.
+            // The checkpoint thread migrates the second slot before it responds to the third
+            // checkpoint request.
             for _ in 0..3 {
                 group.checkpoint().await.unwrap();
             }

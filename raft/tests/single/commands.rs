@@ -68,13 +68,13 @@ async fn all_requests_for_a_lease_wake_and_a_late_one_returns_at_once() {
     }
 
     assert_eq!(
-        within_deadline("late", group.attach(waiting.id, 0).ended_waiting()).await,
+        within_deadline("the late request", group.attach(waiting.id, 0).ended_waiting()).await,
         Woken::NoLongerWaiting
     );
 
     tokio::select! {
         biased;
-        woken = still.ended_waiting() => panic!("woken without reason: {woken:?}"),
+        woken = still.ended_waiting() => panic!("spurious wake-up: {woken:?}"),
         () = tokio::task::yield_now() => {}
     }
 
@@ -268,13 +268,13 @@ async fn slow_time_is_recorded_while_a_lease_is_held() {
 }
 
 #[tokio::test]
-async fn a_new_group_decides_nothing_before_it_has_its_level() {
+async fn a_new_group_rejects_requests_until_it_has_a_feature_level() {
     let dir = tempfile::tempdir().unwrap();
     let (ceiling, level_ceiling) = tokio::sync::watch::channel(None);
     let setup = NodeSetup { level_ceiling, ..NodeSetup::default() };
     let group = try_open(dir.path(), &setup).await.unwrap();
     group.form([(1, ratequeue_raft::Address::default())].into()).await.unwrap();
-    eventually("leads", || group.is_leader().then_some(())).await;
+    eventually("the node leads", || group.is_leader().then_some(())).await;
     let (read, write) = tokio::join!(group.read_barrier_local(), group.submit_local(put("a", 1)));
     assert_eq!((read, write), (Err(SubmitError::NoQuorum), Err(SubmitError::NoQuorum)));
 

@@ -83,9 +83,10 @@ async fn slow_a_stalled_snapshot_transfer_releases_its_slot() {
     cluster.open(away).await;
     cluster.wait_for_convergence().await;
 
+    // Replay the first two frames of the snapshot, and then stall.
     let begun = stream::iter(cluster.hub.snapshot_frames()).take(2).chain(stream::pending());
     let mut answers = cluster.group(away).receive_stream(Channel::Bulk, begun.boxed());
-    within_deadline("it is given up", answers.next()).await;
+    within_deadline("the stalled transfer is aborted", answers.next()).await;
 
     acquire_anywhere(&cluster, "after").await;
     cluster.wait_for_convergence().await;
@@ -99,7 +100,7 @@ async fn an_interrupted_snapshot_leaves_the_old_state_in_use() {
     cluster.open(away).await;
     let before = cluster.group(away).status().checkpoint;
 
-    eventually("a few are broken off", || (cluster.hub.snapshots_broken() > 2).then_some(())).await;
+    eventually("three transfers fail", || (cluster.hub.snapshots_broken() > 2).then_some(())).await;
     let status = cluster.group(away).status();
     assert_eq!(status.checkpoint, before);
     assert_eq!(cluster.group(away).read(|state| state.leases_live()), 0);

@@ -21,6 +21,7 @@ async fn three() -> Cluster {
     cluster
 }
 
+/// Returns the remaining time in milliseconds that `view` reports for a held lease.
 fn told(view: &LeaseView) -> u64 {
     match &view.phase {
         Phase::Held(grant) => grant.expires_in_ms,
@@ -40,8 +41,8 @@ fn left(group: &Group, id: LeaseId) -> u64 {
     told(&lease(group, id).unwrap())
 }
 
-/// A leader serves reads under its lease while a voter that acknowledged the lease restarts. That
-/// voter must not help to elect another leader before the lease ends.
+/// A leader serves reads under its read lease while a voter that acknowledged the read lease
+/// restarts. That voter must not help to elect another leader before the read lease expires.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_a_lease_read_after_a_voter_restarts_is_not_stale() {
     let (mut stale, mut written_in, mut reads) = (0, 0, 0);
@@ -82,7 +83,7 @@ async fn slow_a_lease_read_after_a_voter_restarts_is_not_stale() {
     println!("{written_in} wrote, {reads} reads were answered, {stale} of them stale");
     assert!(
         written_in >= 5 && reads >= 5,
-        "too little happened: {written_in} wrote, {reads} reads"
+        "too little coverage: {written_in} attempts with a write, {reads} reads"
     );
     assert_eq!(stale, 0, "stale linearizable reads");
 }
@@ -127,11 +128,16 @@ async fn the_reported_time_left_never_exceeds_the_actual_time_left() {
             let (told, left_then) = (told(&held), left(cluster.group(leader), held.id));
             // The leader was read slightly after the response, so add the time in between.
             let left_then = left_then + u64::try_from(answered.elapsed().as_millis()).unwrap() + 1;
-            assert!(told <= left_then, "node {node}: told {told} ms, and {left_then} ms were left");
-            // A follower cannot know when the leader responded, so it subtracts its whole call. That
-            // contains the commit, which must not be subtracted twice. Three steps round up.
+            assert!(
+                told <= left_then,
+                "node {node}: reported {told} ms, but {left_then} ms were left"
+            );
+            // A follower cannot know when the leader responded, so it subtracts the duration of the
+            // whole forwarded request. That duration includes the commit, which must not be
+            // subtracted twice. The extra 4 ms allow for rounding, here and in three steps on the
+            // way.
             let took = u64::try_from((answered - asked).as_millis()).unwrap() + 4;
-            assert!(told + took >= 2_000, "node {node}: told {told} ms after {took} ms");
+            assert!(told + took >= 2_000, "node {node}: reported {told} ms after {took} ms");
         }
     }
 }
@@ -150,8 +156,10 @@ async fn a_lagging_follower_never_reports_an_expired_lease_as_held() {
     let woken = spawn_waiter(f.attach(b.id, 0));
     cluster.hub.block_entries(f.node());
     l.submit_local(release(a.id)).await.unwrap().outcome.unwrap();
-    eventually("it expires", || (lease(l, b.id)?.state() == LeaseState::Expired).then_some(()))
-        .await;
+    eventually("the lease expires", || {
+        (lease(l, b.id)?.state() == LeaseState::Expired).then_some(())
+    })
+    .await;
     let c = acquired(l, acquire_for("api", "c", 0, 60_000)).await;
     assert!(is_held(&c));
 
@@ -184,7 +192,7 @@ async fn without_a_leader_no_lease_is_reported_as_held() {
     }
 }
 
-/// A request disconnects from one node while its retry arrives at another.
+/// A client disconnects while it waits, and its lease is granted before its retry arrives.
 #[tokio::test]
 async fn a_grant_to_a_disconnected_client_is_unclaimed_until_it_reattaches() {
     let cluster = three().await;
@@ -192,7 +200,7 @@ async fn a_grant_to_a_disconnected_client_is_unclaimed_until_it_reattaches() {
     let leader = cluster.leader().await;
     let (l, f) = (cluster.group(leader), cluster.group(cluster.followers(leader)[0]));
     let a = acquired(l, acquire("api", "a")).await;
-    let Command::Acquire(asked) = acquire("api", "b") else { panic!("no acquire") };
+    let Command::Acquire(asked) = acquire("api", "b") else { panic!("expected an acquire") };
     let b = view(f.submit(Command::Call(Call::new(asked, 7))).await.unwrap().outcome);
     let gone = Command::Detach(Detach { calls: vec![(b.id, 7)], for_good: false });
     f.submit(gone.clone()).await.unwrap().outcome.unwrap();

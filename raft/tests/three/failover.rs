@@ -27,7 +27,7 @@ async fn slow_a_new_leader_gives_waiters_time_to_reconnect() {
     assert!(group.read(|state| state.is_waiting(waiting)));
 
     // The grace period is limited.
-    eventually("it is cancelled", || {
+    eventually("the waiter is cancelled", || {
         group.read(|state| (!state.is_waiting(waiting)).then_some(()))
     })
     .await;
@@ -94,7 +94,7 @@ async fn timed_an_isolated_leader_fails_requests_promptly_and_keeps_its_waiters(
     let in_flight = group.submit_local(acquire("api", "c")).await;
     assert_eq!(in_flight, Err(SubmitError::UnknownOutcome));
     assert!(begun.elapsed() < Duration::from_millis(1500), "{:?}", begun.elapsed());
-    assert_eq!(group.leader(), None, "nobody follows it");
+    assert_eq!(group.leader(), None, "an isolated leader must report no leader");
     let begun = Instant::now();
     assert_eq!(group.submit_local(acquire("api", "d")).await, Err(SubmitError::NoQuorum));
     assert_eq!(group.read_barrier_local().await, Err(SubmitError::NoQuorum));
@@ -106,7 +106,7 @@ async fn timed_an_isolated_leader_fails_requests_promptly_and_keeps_its_waiters(
     assert_eq!(cluster.leader().await, new);
     cluster.wait_for_convergence().await;
     cluster.submit(release(held)).await.outcome.unwrap();
-    assert_eq!(within_deadline("its turn", woken).await, Woken::NoLongerWaiting);
+    assert_eq!(within_deadline("the waiter is granted", woken).await, Woken::NoLongerWaiting);
     // "c" never reached a majority and was discarded, so only "e" is still queued.
     let depth = cluster
         .group(old)
@@ -198,7 +198,7 @@ async fn nothing_acknowledged_is_lost_under_mixed_faults() {
             }));
         }
         for call in calls {
-            match within_deadline("answered", call).await.unwrap() {
+            match within_deadline("a response", call).await.unwrap() {
                 Some(Ok(Reply::Acquired(view))) => acknowledged.push(view.id),
                 None => {}
                 other => panic!("{other:?}"),
@@ -213,7 +213,7 @@ async fn nothing_acknowledged_is_lost_under_mixed_faults() {
 
     cluster.leader().await;
     cluster.wait_for_convergence().await;
-    assert!(acknowledged.len() > 400, "only {} calls got through", acknowledged.len());
+    assert!(acknowledged.len() > 400, "only {} acquires were acknowledged", acknowledged.len());
     println!("{} acknowledged", acknowledged.len());
 
     for node in cluster.nodes() {

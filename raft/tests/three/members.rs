@@ -21,7 +21,7 @@ async fn caller(group: Group, name: String, calls: Arc<AtomicU64>, is_over: Arc<
     let mut nth = 0;
     while !is_over.load(Ordering::SeqCst) {
         let applied = group.submit(acquire("api", &format!("{name}-{nth}"))).await;
-        let decided = applied.expect("no call is lost").outcome;
+        let decided = applied.expect("no request may be lost").outcome;
         assert!(matches!(decided, Ok(Reply::Acquired(_))), "{decided:?}");
         calls.fetch_add(1, Ordering::SeqCst);
         nth += 1;
@@ -41,7 +41,7 @@ async fn a_leadership_transfer_loses_no_request() {
 
     for round in 0..3 {
         let goes_on = calls.load(Ordering::SeqCst) + 100;
-        within_deadline("calls", async {
+        within_deadline("100 more requests", async {
             while calls.load(Ordering::SeqCst) < goes_on {
                 tokio::task::yield_now().await;
             }
@@ -87,14 +87,16 @@ async fn a_change_of_voters_completes_after_its_request_is_dropped() {
     cluster.wait_for_convergence().await;
 
     let before = group.status().last_log_index.unwrap();
+    // Dropping `sender` signals that the request has been dropped.
     let (sender, left) = tokio::sync::oneshot::channel::<()>();
     let (there, replaced) = (group.clone(), cluster.followers(leader)[0]);
 
     tokio::spawn(async move {
-        // Adding or removing a single voter would take only one step.
+        // Replace a voter, which takes two log entries: the joint configuration, then the final
+        // one. Adding or removing a single voter would take only one.
         let (add, remove) = ([4].into(), [replaced].into());
         let change = there.change_voters(VoterChange { add, remove, ..VoterChange::default() });
-        // Drop the request when the first step is in the log, but not yet committed.
+        // Drop the request when the first entry is in the log, but not yet committed.
         let first = async {
             while there.status().last_log_index.unwrap() == before {
                 tokio::task::yield_now().await;
@@ -105,7 +107,7 @@ async fn a_change_of_voters_completes_after_its_request_is_dropped() {
     });
 
     assert!(left.await.is_err());
-    eventually("both steps are in the log", || {
+    eventually("both entries are in the log", || {
         (group.status().last_log_index.unwrap() == before + 2).then_some(())
     })
     .await;
@@ -181,7 +183,7 @@ async fn a_fourth_node_joins_by_snapshot_votes_and_leads() {
         .unwrap();
 
     assert_eq!(
-        within_deadline("handed over", cluster.group(leader).transfer_leadership(Some(4))).await,
+        within_deadline("the transfer", cluster.group(leader).transfer_leadership(Some(4))).await,
         Ok(4)
     );
     acquired(cluster.group(4), acquire("api", "after")).await;
@@ -200,10 +202,11 @@ async fn a_leader_with_a_full_disk_transfers_leadership_to_a_voter_with_space() 
     // Add latency, because a real network never responds instantly.
     cluster.hub.set_delay(Duration::from_millis(2));
     let leader = cluster.leader().await;
-    let [other, roomy] = cluster.followers(leader)[..] else { panic!("there are three") };
+    let [other, roomy] = cluster.followers(leader)[..] else { panic!("expected two followers") };
 
     full.lock().extend([other, leader].map(|node| cluster.dir(node)));
-    eventually("it is handed over", || cluster.group(roomy).is_leader().then_some(())).await;
+    eventually("leadership is transferred", || cluster.group(roomy).is_leader().then_some(()))
+        .await;
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use super::{acquire_anywhere, three};
 use crate::common::*;
 
 #[tokio::test]
-async fn commands_reach_all_nodes_and_only_the_leader_takes_them() {
+async fn commands_reach_all_nodes_and_only_the_leader_accepts_them() {
     let cluster = three().await;
     let leader = cluster.leader().await;
     let group = cluster.group(leader);
@@ -37,7 +37,7 @@ async fn commands_reach_all_nodes_and_only_the_leader_takes_them() {
 /// Submits acquires as one batch. Returns the id of each lease, and whether it is held.
 async fn acquire_together(group: &Group, ids: &[&str]) -> Vec<(LeaseId, bool)> {
     let commands = ids.iter().map(|id| acquire("api", id)).collect();
-    let results = within_deadline("decided", group.submit_all(commands)).await;
+    let results = within_deadline("the batch", group.submit_all(commands)).await;
     let views = results.into_iter().map(|result| match result.unwrap().outcome {
         Ok(Reply::Acquired(view)) => (view.id, is_held(&view)),
         other => panic!("not acquired: {other:?}"),
@@ -56,7 +56,7 @@ async fn batched_commands_are_decided_in_order() {
     let first = acquire_together(cluster.group(leader), &ids).await;
     assert_eq!(first.iter().map(|(_, held)| *held).collect::<Vec<_>>(), [true, true, true, false]);
     let again = acquire_together(cluster.group(other), &ids).await;
-    assert_eq!(first, again, "they mean the same at every node");
+    assert_eq!(first, again, "a retry on another node must return the same leases");
 
     // The commands of a batch are independent: a rejection does not affect the others.
     let mixed = vec![acquire("nowhere", "e"), release(first[0].0)];
@@ -114,8 +114,8 @@ async fn a_request_on_a_lagging_node_keeps_waiting_and_wakes_after_it_catches_up
 
     // Wait for longer than the timeout of `wait_applied`, which must not end the request.
     let early = tokio::time::timeout(Duration::from_secs(3), attachment.ended_waiting()).await;
-    assert!(early.is_err(), "it waits still: {early:?}");
-    assert!(lease(follower, waiting.id).is_none(), "the follower lags");
+    assert!(early.is_err(), "the request must still be waiting: {early:?}");
+    assert!(lease(follower, waiting.id).is_none(), "the follower must still lag");
     cluster.hub.heal();
     cluster.submit(release(held)).await.outcome.unwrap();
 
@@ -134,7 +134,7 @@ async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
     let begun = Instant::now();
 
     let calls = commands.into_iter().map(|command| group.submit_local(command));
-    let answers = within_deadline("answers", futures::future::join_all(calls)).await;
+    let answers = within_deadline("responses", futures::future::join_all(calls)).await;
     let count = |error: SubmitError| answers.iter().filter(|answer| **answer == Err(error)).count();
 
     let (unknown, none, full) = (
@@ -144,12 +144,14 @@ async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
     );
 
     assert_eq!(unknown + none + full, answers.len());
-    // Two entries were in flight, the queue was full, and the remaining requests did not fit in it.
+    // The requests in the two entries in flight have an unknown outcome. The queued requests fail
+    // for lack of a quorum, and those that did not fit in the queue are rejected as overload.
     assert!(unknown > 0 && none > 10_000 && full > 1_000, "{unknown} {none} {full}");
     assert!(begun.elapsed() < Duration::from_secs(5));
 }
 
-/// Each grant lists 16 long limit names, so the replies to the batch exceed the forward channel's frame.
+/// Each grant lists 16 long limit names, so the replies to the batch exceed the maximum frame size
+/// of the forward channel.
 #[tokio::test]
 async fn a_batch_with_an_oversized_reply_is_granted_once() {
     let cluster = three().await;

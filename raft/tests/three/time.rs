@@ -9,7 +9,7 @@ use super::{acquire_anywhere, three};
 use crate::common::*;
 
 #[tokio::test]
-async fn log_time_runs_on_across_failovers_and_never_ahead_of_real_time() {
+async fn log_time_advances_across_failovers_and_is_never_ahead_of_real_time() {
     let begun = Instant::now();
     let mut cluster = three().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
@@ -33,8 +33,8 @@ async fn log_time_runs_on_across_failovers_and_never_ahead_of_real_time() {
         cluster.open(leader).await;
     }
 
-    // Each failover may lose one replication delay of log time, but never the time without a
-    // leader.
+    // At each failover, log time may fall behind by one replication delay. It must keep advancing
+    // while there is no leader.
     let at_last = behind(cluster.group(cluster.leader().await).read_now(|_, now| now));
     assert!(at_last < at_first + Duration::from_millis(500), "{at_last:?}, at first {at_first:?}");
 }
@@ -98,7 +98,8 @@ async fn leases_expire_after_a_failover_without_any_request() {
     assert!(is_held(&lease(cluster.group(leader), waiting).unwrap()));
 }
 
-/// A restarted node's clock lags by the time for which the group was idle.
+/// A restarted node's log clock lags by the time for which the group was idle. If that node leads
+/// and reports a lease's remaining time, the next leader must not expire the lease any earlier.
 #[tokio::test]
 async fn a_successor_honors_the_time_left_that_a_restarted_leader_reported() {
     let mut cluster = three().await;
@@ -111,6 +112,7 @@ async fn a_successor_honors_the_time_left_that_a_restarted_leader_reported() {
     cluster.kill(restarted);
     cluster.open(restarted).await;
 
+    // Makes `node` the leader, and returns lower and upper bounds on the expiry that it reports.
     let time_left_at = async |node| {
         within_deadline("the transfer", async {
             while !cluster.group(node).is_leader() {
@@ -127,5 +129,5 @@ async fn a_successor_honors_the_time_left_that_a_restarted_leader_reported() {
     };
     let (promised, _) = time_left_at(restarted).await;
     let (_, expires) = time_left_at(first).await;
-    assert!(expires >= promised, "it expires {:?} early", promised - expires);
+    assert!(expires >= promised, "the lease expires {:?} early", promised - expires);
 }

@@ -63,5 +63,8 @@ async fn every_node_reports_the_same_events_even_after_a_restart() {
     cluster.submit(put("other", 1)).await.outcome.unwrap();
     assert!(within_deadline("an event", reader.next(1)).await.is_ok());
     cluster.kill(second);
-    assert_eq!(within_deadline("the end", reader.next(1)).await, Err(EventsError::Ended));
+    assert_eq!(
+        within_deadline("the end of the journal", reader.next(1)).await,
+        Err(EventsError::Ended)
+    );
 }

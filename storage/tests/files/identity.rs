@@ -23,12 +23,13 @@ fn identity() -> Identity {
     }
 }
 
+/// Initializes a data directory with the test identity.
 fn owned(dir: &Path) {
     DataDir::open(dir).unwrap().write_identity(&identity()).unwrap();
 }
 
 #[test]
-fn is_written_once_and_read_again() {
+fn the_identity_is_written_once_and_survives_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("made/on/the/way");
     let data = DataDir::open(&path).unwrap();
@@ -141,7 +142,7 @@ fn every_corruption_of_the_identity_file_is_detected() {
         let cut = DataDir::open(dir.path());
         assert!(
             matches!(cut, Err(OpenError::Damaged { .. })) || at == text.len() - 1,
-            "cut at {at}"
+            "truncated at {at}"
         );
     }
 }

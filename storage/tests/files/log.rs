@@ -38,10 +38,10 @@ fn every_step_survives_a_restart() {
         ("purge", Box::new(|log| log.purge(id(1, 3)).unwrap())),
         ("purge to the end", Box::new(|log| log.purge(id(2, 39)).unwrap())),
         ("append after all was purged", Box::new(|log| append(log, entries(2, 40..45)))),
-        ("truncate to what is purged", Box::new(|log| log.truncate_after(None).unwrap())),
+        ("truncate all remaining entries", Box::new(|log| log.truncate_after(None).unwrap())),
         ("purge beyond the last", Box::new(|log| log.purge(id(3, 100)).unwrap())),
         ("append after a snapshot", Box::new(|log| append(log, entries(3, 101..110)))),
-        ("purge what is purged", Box::new(|log| log.purge(id(3, 100)).unwrap())),
+        ("repeat a purge", Box::new(|log| log.purge(id(3, 100)).unwrap())),
     ];
 
     for (name, step) in steps {
@@ -63,7 +63,7 @@ fn every_step_survives_a_restart() {
 }
 
 #[test]
-fn a_restart_without_a_close_has_all_that_was_acknowledged() {
+fn acknowledged_writes_survive_a_restart_without_a_close() {
     let dir = tempfile::tempdir().unwrap();
     for round in 0..5 {
         let (log, _) = LogStore::open(dir.path(), small()).unwrap();
@@ -76,7 +76,7 @@ fn a_restart_without_a_close_has_all_that_was_acknowledged() {
 }
 
 #[test]
-fn callbacks_come_in_order_and_once() {
+fn callbacks_run_in_order_and_exactly_once() {
     let dir = tempfile::tempdir().unwrap();
     let (log, _) = LogStore::open(dir.path(), small()).unwrap();
     let (tx, rx) = channel();
@@ -109,6 +109,7 @@ fn an_invalid_write_is_rejected_and_changes_nothing() {
 
     let before = log.state();
     let too_large = Entry { id: id(2, 10), payload: Bytes::from(vec![0; (16 << 20) + 1]) };
+    // In order: a gap, an overlap, a lower term, a gap within the batch, and an oversized entry.
     let appends = [
         entries(2, 11..12),
         entries(2, 9..10),
@@ -126,7 +127,7 @@ fn an_invalid_write_is_rejected_and_changes_nothing() {
     }
 
     drop(tx);
-    assert_eq!(rx.iter().collect::<Vec<_>>(), [true; 5], "a refused append is told, too");
+    assert_eq!(rx.iter().collect::<Vec<_>>(), [true; 5], "a rejected append's callback must fail");
     for result in [
         log.save_vote(vote(1, 1, true)),
         log.truncate_after(Some(4)),
@@ -137,6 +138,7 @@ fn an_invalid_write_is_rejected_and_changes_nothing() {
         assert!(matches!(result, Err(LogError::Refused(_))), "{result:?}");
     }
 
+    // These writes are accepted, but have no effect.
     log.save_committed(id(2, 3)).unwrap();
     log.save_committed(id(2, 30)).unwrap();
     log.truncate_after(Some(9)).unwrap();
@@ -181,10 +183,14 @@ fn reads_are_bounded() {
     assert_eq!(read(100..400, 3, usize::MAX), [100, 101, 102]);
     assert_eq!(read(100..102, 3, usize::MAX), [100, 101]);
     assert_eq!(read(100..400, 9, 2 * bytes), [100, 101]);
-    assert_eq!(read(100..400, 9, 0), [100], "the first comes, however large it is");
-    assert_eq!(read(397..500, 9, 2 * bytes), [397, 398], "also from memory");
+    assert_eq!(read(100..400, 9, 0), [100], "the first entry ignores the byte limit");
+    assert_eq!(read(397..500, 9, 2 * bytes), [397, 398], "the limit also applies in memory");
 
-    assert_eq!(read(390..500, 99, usize::MAX), (390..400).collect::<Vec<_>>(), "over the seam");
+    assert_eq!(
+        read(390..500, 99, usize::MAX),
+        (390..400).collect::<Vec<_>>(),
+        "from disk and memory"
+    );
     assert_eq!(read(100..400, 0, 9), [] as [u64; 0]);
     assert_eq!(read(400..500, 9, 9), [] as [u64; 0]);
     assert_eq!(indexes(&log.read(398..=398).unwrap()), [398]);

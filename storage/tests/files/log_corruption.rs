@@ -23,7 +23,8 @@ fn chunks(dir: &Path) -> Vec<PathBuf> {
     chunks
 }
 
-/// Creates a log with a vote and `count` entries in one chunk, and closes it without a mark.
+/// Creates a log with a vote and `count` entries in one chunk. Drops it without writing the mark,
+/// the file that records how much the log must contain.
 fn one_chunk(count: u64) -> (tempfile::TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let (log, _) = LogStore::open(dir.path(), LogOptions::default()).unwrap();
@@ -120,7 +121,7 @@ fn assert_every_bit_matters(dir: &Path, chunk: &Path) {
             damaged[at] ^= 1 << bit;
             fs::write(chunk, &damaged).unwrap();
             assert_damaged(dir, &format!("bit {bit} of byte {at} of {}", whole.len()));
-            assert_eq!(fs::read(chunk).unwrap(), damaged, "a damaged log is left as it is");
+            assert_eq!(fs::read(chunk).unwrap(), damaged, "a corrupt log must not be modified");
         }
     }
     fs::write(chunk, &whole).unwrap();
@@ -185,7 +186,7 @@ fn a_missing_or_truncated_chunk_is_detected() {
         if at + 1 < chunks.len() {
             let whole = fs::read(chunk).unwrap();
             fs::write(chunk, &whole[..whole.len() - 1]).unwrap();
-            assert_damaged(dir.path(), &format!("chunk {at} cut"));
+            assert_damaged(dir.path(), &format!("chunk {at} truncated"));
             fs::write(chunk, b"").unwrap();
             assert_damaged(dir.path(), &format!("chunk {at} empty"));
             fs::write(chunk, whole).unwrap();
@@ -196,7 +197,7 @@ fn a_missing_or_truncated_chunk_is_detected() {
 }
 
 #[test]
-fn the_first_entry_after_a_purge_must_be_there() {
+fn a_missing_first_entry_after_a_purge_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let (log, _) = LogStore::open(dir.path(), small()).unwrap();
     append(&log, entries(1, 0..100));
@@ -223,9 +224,9 @@ fn the_mark_detects_a_log_that_lost_its_end() {
     drop(open(dir.path()).unwrap());
 
     fs::write(&chunk, &short).unwrap();
-    assert_damaged(dir.path(), "the end was cut");
+    assert_damaged(dir.path(), "the chunk is truncated");
     fs::remove_file(&chunk).unwrap();
-    assert_damaged(dir.path(), "all is gone");
+    assert_damaged(dir.path(), "the chunk is missing");
     chunks(dir.path()).iter().for_each(|path| fs::remove_file(path).unwrap());
     fs::write(&chunk, &whole).unwrap();
     drop(open(dir.path()).unwrap());
@@ -233,5 +234,5 @@ fn the_mark_detects_a_log_that_lost_its_end() {
     let mark = dir.path().join("mark");
     let bytes = fs::read(&mark).unwrap();
     fs::write(&mark, &bytes[..bytes.len() - 1]).unwrap();
-    assert_damaged(dir.path(), "the mark is cut");
+    assert_damaged(dir.path(), "the mark is truncated");
 }

@@ -18,7 +18,7 @@ use ratequeue_storage::{
 };
 
 #[test]
-fn slots_take_turns_and_survive_restarts() {
+fn slots_alternate_and_survive_restarts() {
     let dir = tempfile::tempdir().unwrap();
     let mut slot = Slot::Zero;
     for sequence in 1..=6 {
@@ -87,7 +87,7 @@ fn repeated_puts_and_deletes_are_counted_once() {
     sink.records.remove(&(KIND_LEASE, 3)).unwrap();
     sink.records.insert((KIND_LEASE, 5_000), value(5_000, 100));
     let bytes = |store: &StateStore| store.slot_bytes(&group(), Slot::Zero);
-    assert_eq!(bytes(&store), None, "it is being written");
+    assert_eq!(bytes(&store), None, "the size is unknown during a write");
     writer.commit(&sink.header(2)).unwrap();
 
     let values: usize = sink.records.values().map(|value| value.len() + RECORD_KEY_BYTES).sum();
@@ -96,7 +96,7 @@ fn repeated_puts_and_deletes_are_counted_once() {
         drop(store);
         open(dir.path()).0
     };
-    assert_eq!(bytes(&store), None, "it was not read");
+    assert_eq!(bytes(&store), None, "the size is unknown until the slot is read");
     store.read_slot(&group(), Slot::Zero, &mut Sink::default()).unwrap();
     assert_eq!(bytes(&store), Some(u64::try_from(values).unwrap()));
 }
@@ -189,10 +189,11 @@ fn an_unfinished_slot_reads_as_empty() {
 }
 
 #[test]
-fn a_header_that_does_not_fit_its_records_is_a_mismatch() {
+fn a_header_that_does_not_match_its_records_is_detected() {
     let dir = tempfile::tempdir().unwrap();
 
     let (store, _) = open(dir.path());
+    // Two records are written. A wrong count fails the commit, and a wrong digest fails the read.
     for (records, digest) in [(1, 0), (2, 1), (0, 0)] {
         let mut sink = Sink::default();
         let mut writer = store.begin(&group(), Slot::Zero).unwrap();
@@ -291,7 +292,7 @@ fn a_sink_error_aborts_the_read() {
             if id == 5 { Err(SlotError::Sink("five".into())) } else { Ok(()) }
         }
         fn digest(&mut self) -> u64 {
-            unreachable!("reading has ended before")
+            unreachable!("the read must abort before the digest")
         }
     }
     let dir = tempfile::tempdir().unwrap();
@@ -311,6 +312,7 @@ fn a_state_that_is_moved_aside_is_kept_and_its_writers_fail() {
         let mut writer = store.begin(&group(), Slot::One).unwrap();
         writer.put(KIND_META, 1, &value(1, 1)).unwrap();
         let aside = store.move_aside(store.generation(), "a test").unwrap().unwrap();
+        // A second call with an outdated generation has no effect.
         assert_eq!(store.move_aside(0, "by another who was slower").unwrap(), None);
         assert_eq!(aside, dir.path().join(format!("state.damaged-{n}")));
         assert!(aside.join("db").exists());

@@ -49,9 +49,13 @@ fn copy(from: &Path, to: &Path) {
 /// Counts of the outcomes of opening a corrupted store.
 #[derive(Debug, Default)]
 struct Outcomes {
+    /// Slots that still hold their latest checkpoint.
     whole: u32,
+    /// Slots that hold an earlier checkpoint, intact.
     older: u32,
+    /// Slots whose read failed.
     noticed: u32,
+    /// Stores that moved a database aside when they were opened.
     moved_aside: u32,
 }
 
@@ -84,7 +88,7 @@ impl Template {
             };
             assert_eq!(
                 self.history[&header.sequence], sink,
-                "{what}: slot {slot} is not what was written"
+                "{what}: slot {slot} differs from the written records"
             );
             let newest = if slot == Slot::Zero { 3 } else { 4 };
             if header.sequence == newest { outcomes.whole += 1 } else { outcomes.older += 1 }

@@ -51,7 +51,7 @@ fn run(disk: &Disk, seed: u64, total: &mut BTreeMap<&'static str, u64>) {
             _ => {
                 let free = if node.is_full() { u64::MAX } else { 1_000_000 };
                 disk.free.store(free, Ordering::SeqCst);
-                "a change of the room"
+                "a change of free space"
             }
         };
         node.check(step);
@@ -85,7 +85,7 @@ fn sequences(from: u64) {
             std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(&disk, seed, &mut total)));
         assert!(
             outcome.is_ok(),
-            "again: RATEQUEUE_SLOTS_SEED={seed} cargo test -p ratequeue-raft slots"
+            "to reproduce: RATEQUEUE_SLOTS_SEED={seed} cargo test -p ratequeue-raft slots"
         );
     }
 
@@ -167,7 +167,7 @@ fn a_slot_that_fails_a_read_is_reported_and_overwritten_first() {
     }
     assert!(!node.slots.needs_rewrite(&node.replica, &node.log));
 
-    // The newest slot loses its records behind the group's back.
+    // Erase the newest slot directly in the store, so that the group still believes it is intact.
     let (lost, older) = (node.slots.newest().unwrap(), node.slots.older());
     drop(disk.store.begin_empty(node.slots.group(), lost.slot, Layout::Shared).unwrap());
     for _ in 0..2 {

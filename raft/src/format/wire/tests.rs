@@ -141,7 +141,7 @@ fn every_flipped_bit_and_truncation_is_detected() {
 }
 
 #[test]
-fn a_false_length_and_an_unknown_kind_are_rejected() {
+fn an_invalid_length_and_an_unknown_kind_are_rejected() {
     let mut out = FrameWriter::new(3);
     out.vote(&vote(true));
     out.option_id(None);

@@ -75,7 +75,7 @@ pub(super) struct Node<'a> {
 }
 
 fn commands(index: u64, random: &mut StdRng) -> Vec<Command> {
-    // Some sequences migrate their slots on the way.
+    // Some sequences raise the feature level, which migrates their slots to separate databases.
     if index > 8 && random.random_ratio(1, 40) {
         return vec![Command::RaiseLevel(LEVEL_MAX)];
     }
@@ -149,7 +149,7 @@ impl<'a> Node<'a> {
         let path = disk.dir.path().join(format!("log-{group}"));
         let (log, _) = LogStore::open(path, LogOptions::default()).unwrap();
         let Ok(loaded) = load::load(&disk.store, group, &log, LEVEL_MAX).unwrap() else {
-            panic!("no slot is whole")
+            panic!("no slot is intact")
         };
         let (checkpoints, _requests) = CheckpointTrigger::new(CheckpointPolicy::default());
         let clock = Arc::new(LogClock::new(Arc::new(SystemClock::default()), loaded.time));
@@ -305,7 +305,9 @@ impl<'a> Node<'a> {
             }
             return;
         }
-        let Ok(received) = incoming.finish(&promised) else { panic!("the snapshot is whole") };
+        let Ok(received) = incoming.finish(&promised) else {
+            panic!("a complete snapshot was rejected")
+        };
         match received.commit() {
             Ok((header, state, guard)) => {
                 self.count("installed");
@@ -357,17 +359,19 @@ impl<'a> Node<'a> {
                     reached |= first <= header.applied.map_or(0, |applied| applied.index) + 1
                 }
                 Err(SlotError::Empty) => {}
-                Err(error) => panic!("after {step}: slot {slot} counts, and: {error}"),
+                Err(error) => {
+                    panic!("after {step}: slot {slot} is committed but unreadable: {error}")
+                }
             }
         }
 
-        assert!(reached, "after {step}: no slot verifies that the log reaches back to");
+        assert!(reached, "after {step}: the log does not continue from any intact slot");
         if let Some(newest) = self.slots.newest() {
             let header = self.disk.store.header(&self.group, newest.slot);
             assert_eq!(
                 header.as_ref(),
                 Ok(&newest.header),
-                "after {step}: what is known of the newest slot"
+                "after {step}: the newest slot's header differs between disk and memory"
             );
         }
     }

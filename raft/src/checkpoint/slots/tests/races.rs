@@ -34,7 +34,7 @@ fn beside_a_checkpoint(beside: fn(&Arc<Slots>)) {
 }
 
 #[test]
-fn a_pinned_slot_holds_the_checkpoint_that_was_asked_for() {
+fn a_pinned_slot_holds_the_requested_checkpoint() {
     beside_a_checkpoint(|slots| {
         let Some(pin) = slots.pin_sequence(1) else { return };
         // A preemption point between the pin and the read.
