@@ -15,7 +15,7 @@ impl Addresses {
     /// and below the ephemeral range, so they are still free when the node restarts.
     pub fn of(id: u64, ip: IpAddr) -> Self {
         let at = |base: u64| {
-            SocketAddr::new(ip, u16::try_from(base + id).expect("an id of a few digits"))
+            SocketAddr::new(ip, u16::try_from(base + id).expect("the port fits in 16 bits"))
         };
         Self { http: at(10_000), peer: at(20_000) }
     }

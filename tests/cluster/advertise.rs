@@ -43,7 +43,7 @@ async fn a_node_advertises_its_addresses_to_the_others() {
     let expected = [format!("http://{http}"), peer];
     for by in 1..=3 {
         let is_told = || async { (told(&cluster, by, moved).await? == expected).then_some(()) };
-        eventually(&format!("node {by} has heard of it"), is_told).await;
+        eventually(&format!("node {by} reports the advertised addresses"), is_told).await;
     }
 
     // The cluster file still has the old addresses, but has no effect: neither a repeated `init`
@@ -60,7 +60,7 @@ async fn a_node_advertises_its_addresses_to_the_others() {
     let expected = [format!("http://{}", place.http), place.peer.to_string()];
     for by in 1..=3 {
         let is_told = || async { (told(&cluster, by, moved).await? == expected).then_some(()) };
-        eventually(&format!("node {by} has heard of it"), is_told).await;
+        eventually(&format!("node {by} reports the cluster file's addresses"), is_told).await;
     }
 }
 
@@ -79,8 +79,10 @@ async fn an_unreachable_address_is_not_advertised() {
     let why = format!(
         "node {moved} is not reachable as a node of this cluster at its peer address {nobody}"
     );
-    eventually("it says why", || async { cluster.node(moved).log().contains(&why).then_some(()) })
-        .await;
+    eventually("the node logs the reason", || async {
+        cluster.node(moved).log().contains(&why).then_some(())
+    })
+    .await;
     let leader = cluster.leader().await;
     let known = [cluster.node(moved).url(), cluster.node(moved).place.peer.to_string()];
     assert_eq!(told(&cluster, leader, moved).await.unwrap(), known);

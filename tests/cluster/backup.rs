@@ -199,7 +199,7 @@ async fn a_destroyed_cluster_is_restored_from_its_backup() {
         let client = cluster.at(node).with_key(&key);
         async move { client.get("/v1/cluster").await.is(200).body["groups"][EU].clone() }
     };
-    eventually("node 5 has the same", || async {
+    eventually("node 5 has the same state as node 1", || async {
         let (one, five) = (digest(1).await, digest(5).await);
         (one["digest"] == five["digest"] && one["applied_index"] == five["applied_index"])
             .then_some(())
@@ -217,7 +217,7 @@ async fn a_restored_node_cannot_rejoin_a_running_cluster() {
 
     cluster.node_mut(2).kill().await;
     let refused = restore(&cluster, 2, file).await;
-    assert_eq!(refused.status.code(), Some(78), "its folder is in use");
+    assert_eq!(refused.status.code(), Some(78), "the data directory is not empty");
     fs::remove_dir_all(&cluster.node(2).data).unwrap();
     assert_success(&restore(&cluster, 2, file).await);
     cluster.node_mut(2).start().await;
@@ -235,5 +235,5 @@ async fn a_restored_node_cannot_rejoin_a_running_cluster() {
     assert_eq!(run(&["verify", "--backup", file], &[]).await.status.code(), Some(1));
     cluster.node_mut(2).kill().await;
     fs::remove_dir_all(&cluster.node(2).data).unwrap();
-    assert_eq!(restore(&cluster, 2, file).await.status.code(), Some(78), "it was changed");
+    assert_eq!(restore(&cluster, 2, file).await.status.code(), Some(78), "the backup is corrupt");
 }

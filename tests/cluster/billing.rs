@@ -14,10 +14,11 @@ use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
 use crate::regions::{EU, US, local_regions};
 use crate::turn::Turn;
 
-/// Retries a request with one key at each node in turn, until it is decided.
+/// Sends a request to each node in turn, with the same idempotency key, until it gets a final
+/// response: neither 202 nor 503.
 async fn decide(nodes: &[Client], path: &str, key: &str, body: &Value) -> ApiResponse {
     let (mut nodes, headers) = (nodes.iter().cycle(), [("Idempotency-Key", key)]);
-    eventually("a node decides", || {
+    eventually("a node returns a final response", || {
         let sent = nodes.next().unwrap().try_call(Method::POST, path, &headers, Some(body.clone()));
         async { sent.await.ok().filter(|answer| ![202, 503].contains(&answer.status)) }
     })
@@ -69,7 +70,7 @@ async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover
 }
 
 #[tokio::test]
-async fn usage_and_open_bills_survive_a_repeated_release_a_failover_and_a_restore() {
+async fn usage_and_budget_charges_survive_a_retried_release_a_failover_and_a_restore() {
     let _turn = Turn::shared();
     let (day, mut cluster) = (stable_day().await, Cluster::formed(3).await);
     let (leader, node) = (cluster.leader().await, cluster.at(cluster.follower().await).clone());
@@ -81,6 +82,8 @@ async fn usage_and_open_bills_survive_a_repeated_release_a_failover_and_a_restor
     let defined = node.define("r", resource).await;
     let body = json!({"lane": "acme", "load": 4_000, "ttl_ms": 600_000});
     let (first, second) = (node.granted("r", body.clone()).await, node.granted("r", body).await);
+    // Releases a lease, and checks the totals for `ended` released leases. Each of the two leases
+    // is charged 8,000 for its load and costs 800 for its usage, so a release refunds 7,200.
     let release = async |lease: &ApiResponse, ended: u64| {
         assert_eq!(node.release_with(lease, json!({"used": 400})).await.is(200).u64("spend"), 800);
         let row = json!({
@@ -172,7 +175,7 @@ async fn budgets_are_regional_and_usage_spans_all_regions() {
 }
 
 #[tokio::test]
-async fn the_settings_need_level_5_but_a_release_and_a_read_of_usage_do_not() {
+async fn billing_settings_need_level_5_but_releases_and_usage_reads_do_not() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured_in(&[(EU, 1), (US, 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
@@ -207,7 +210,7 @@ async fn the_settings_need_level_5_but_a_release_and_a_read_of_usage_do_not() {
     for body in settings {
         node.put("/v1/resources/r", body).await.is(200);
     }
-    let relayed = eventually("the other region decides", || async {
+    let relayed = eventually("the other region responds", || async {
         Some(team.patch("/v1/resources/far", json!({"budgets": ["b"]})).await)
             .filter(|it| it.status != 503)
     });

@@ -30,7 +30,7 @@ pub async fn assert_one_cluster(cluster: &Cluster) -> Value {
     let ids = cluster_ids(cluster).await;
     assert!(
         ids.iter().all(|id| id.is_string() && *id == ids[0]),
-        "they are not one cluster: {ids:?}"
+        "the nodes do not share one cluster id: {ids:?}"
     );
     ids[0].clone()
 }
@@ -223,7 +223,7 @@ async fn init_rejects_a_node_of_another_cluster() {
     assert_eq!(
         cluster_ids(&cluster).await,
         [Value::Null, theirs, Value::Null],
-        "nothing was formed"
+        "no node was bootstrapped"
     );
 }
 
@@ -252,7 +252,7 @@ async fn a_node_that_lost_its_data_cannot_rejoin_with_its_old_id() {
     let begun = std::time::Instant::now();
     while begun.elapsed() < Duration::from_secs(3) {
         let answer = cluster.at(left).acquire("any", json!({})).await;
-        assert_eq!(answer.status, 503, "one of three decides nothing: {}", answer.text);
+        assert_eq!(answer.status, 503, "one voter of three has no quorum: {}", answer.text);
         assert_ne!(cluster.at(left).group().await["role"], "leader");
     }
     cluster.node_mut(leader).start().await;
@@ -342,7 +342,7 @@ async fn all_nodes_can_change_their_addresses_at_once() {
     // The nodes find each other through the cluster file, and each records its new address in the
     // address book.
     let leader = cluster.leader().await;
-    eventually("the new address of the leader is told", || async {
+    eventually("responses name the leader's new address", || async {
         let answer = cluster.at(3).lease(&lease).await;
         answer.is(200);
         (answer.header("ratequeue-leader") == Some(&cluster.node(leader).url())).then_some(())
@@ -379,7 +379,7 @@ async fn the_cluster_recovers_after_all_nodes_crash_at_once() {
     let client = Client::new(&cluster.urls([1]), None, Duration::from_secs(5)).unwrap();
     assert!(client.cluster().await.is_ok());
 
-    eventually("all know one leader", || async {
+    eventually("all nodes report the same leader", || async {
         let groups = cluster.groups().await;
         (groups.len() == 3 && groups.values().all(|group| group["leader"] == groups[&1]["leader"]))
             .then_some(())

@@ -11,7 +11,8 @@ use crate::turn::Turn;
 /// Waits for the first API key, and returns its file and the key.
 async fn first_key(cluster: &Cluster) -> (PathBuf, String) {
     let file = cluster.node(1).data.join("admin-key");
-    let key = eventually("there is a key", || async { fs::read_to_string(&file).ok() }).await;
+    let key =
+        eventually("the admin key file exists", || async { fs::read_to_string(&file).ok() }).await;
     (file, key)
 }
 
@@ -25,7 +26,7 @@ async fn nodes_bootstrap_automatically_once_all_are_running() {
     for id in [1, 2] {
         cluster.node_mut(id).start().await;
     }
-    eventually("node 1 misses one", || async {
+    eventually("node 1 logs that node 3 is unreachable", || async {
         cluster.node(1).log().contains("nodes [3] are unreachable").then_some(())
     })
     .await;
@@ -51,7 +52,7 @@ async fn nodes_bootstrap_automatically_once_all_are_running() {
     }
     let admin = cluster.at(3).with_key(key.trim());
     assert_eq!(admin.get("/v1/cluster").await.is(200).body["cluster_id"], before);
-    assert_eq!(fs::read_to_string(&file).unwrap(), key, "there is one first key");
+    assert_eq!(fs::read_to_string(&file).unwrap(), key, "the admin key is unchanged");
 }
 
 #[tokio::test]
@@ -67,7 +68,7 @@ async fn a_node_that_lost_its_data_forms_no_second_cluster() {
     cluster.node_mut(1).kill().await;
     fs::remove_dir_all(&cluster.node(1).data).unwrap();
     cluster.node_mut(1).start().await;
-    eventually("node 1 says what to do", || async {
+    eventually("node 1's log recommends replace-node", || async {
         cluster.node(1).log().contains("cluster replace-node").then_some(())
     })
     .await;

@@ -11,10 +11,12 @@ use crate::harness::{ApiResponse, concurrency, eventually, run};
 use crate::member::Member;
 use crate::turn::Turn;
 
-/// The number of attempts to hit a time window that lasts only for one election.
+/// The number of attempts to interrupt a bootstrap before the global group exists. That time window
+/// lasts only for one election.
 const FOUNDINGS_MAX: usize = 5;
 
-/// Adopts a node over HTTP, as `cluster init` and `cluster add-node` do.
+/// Adopts a node, which assigns it a cluster id. `cluster init` sends this request with the
+/// bootstrap plan in `founding`, and `cluster add-node` sends it without a plan.
 async fn adopt(
     cluster: &Cluster,
     id: u64,
@@ -120,7 +122,7 @@ async fn adopted_nodes_finish_the_bootstrap_after_init_is_killed() {
         .spawn()
         .unwrap();
 
-    eventually("all are adopted", || async {
+    eventually("every node has a cluster id", || async {
         let ids = cluster_ids(&cluster).await;
         ids.iter().all(Value::is_string).then_some(())
     })
@@ -178,5 +180,5 @@ async fn a_node_that_loses_its_directory_before_the_global_group_exists_bootstra
         }
         return;
     }
-    panic!("in {FOUNDINGS_MAX} foundings the global group was always there at once");
+    panic!("in all {FOUNDINGS_MAX} bootstraps, the global group existed before node 3 was killed");
 }

@@ -229,7 +229,7 @@ impl Cluster {
                 found += 1;
             }
         }
-        assert!(found > 0, "no grant of {resource} is later than the checkpoints");
+        assert!(found > 0, "the logs have no grant of {resource} after their checkpoints");
         println!("{found} grants of {resource} are in the logs of {} nodes", self.members.len());
     }
 
@@ -402,7 +402,7 @@ pub fn assert_failure(output: &Output, code: i32, words: &[&str]) -> String {
     let said = stderr(output);
     assert_eq!(output.status.code(), Some(code), "{}\n{said}", stdout(output));
     for word in words {
-        assert!(said.contains(word), "it must say {word:?}, and says: {said}");
+        assert!(said.contains(word), "expected {word:?} in stderr: {said}");
     }
     said
 }

@@ -12,6 +12,7 @@ use crate::harness::{ApiResponse, Client, concurrency, eventually, sleep_until};
 use crate::regions::{AP, EU, US, local_regions};
 use crate::turn::Turn;
 
+/// The resource's `claim_ms`: the time that a disconnected client has to claim its granted lease.
 const CLAIM: Duration = Duration::from_millis(1_500);
 const MARGIN: Duration = Duration::from_secs(1);
 
@@ -29,7 +30,7 @@ async fn in_queue(
         let body = Some(json!({"wait_ms": 60_000, "hold_ms": 30_000}));
         caller.try_call(Method::POST, "/v1/resources/r/acquire", &headers, body).await
     });
-    eventually("it is in the queue", || async {
+    eventually("the acquire is queued", || async {
         leads.leases("r", "waiting").await.get(before).cloned()
     })
     .await;
@@ -45,10 +46,12 @@ async fn a_disconnect_at_a_follower_delays_the_next_waiter_only_briefly() {
         (cluster.at(1).put("/v1/resources/r", resource.clone()).await.status == 201).then_some(())
     };
 
-    eventually("all nodes know claim_ms", created).await;
+    eventually("all nodes support claim_ms", created).await;
     let leader = cluster.leader().await;
     let (leads, follows) = (cluster.at(leader), cluster.at(leader % 3 + 1));
 
+    // A waiter with an idempotency key may retry, so it keeps its position and delays the next
+    // waiter by up to `CLAIM`. A waiter without a key leaves the queue when it disconnects.
     for (key, limit) in [(Some("dead"), CLAIM + MARGIN), (None, MARGIN)] {
         let held = leads.granted("r", json!({"ttl_ms": 600_000})).await.id();
         let gone = in_queue(leads, follows, key).await;
@@ -58,7 +61,7 @@ async fn a_disconnect_at_a_follower_delays_the_next_waiter_only_briefly() {
             let is_alone =
                 || async { (leads.leases("r", "waiting").await.len() == 1).then_some(()) };
             let begun = Instant::now();
-            eventually("its place is gone", is_alone).await;
+            eventually("the disconnected waiter has left the queue", is_alone).await;
             assert!(begun.elapsed() < MARGIN, "{:?}", begun.elapsed());
         }
         leads.call(Method::POST, &format!("/v1/leases/{held}/release"), &[], None).await.is(200);
@@ -66,7 +69,7 @@ async fn a_disconnect_at_a_follower_delays_the_next_waiter_only_briefly() {
         let granted = next.await.unwrap().unwrap();
         let cost = freed.elapsed();
         println!("hung up, key {key:?}: it cost the next one {cost:.0?}");
-        assert!(cost < limit, "key {key:?}: it cost the next one {cost:?}");
+        assert!(cost < limit, "key {key:?}: the next waiter was delayed by {cost:?}");
         let id = granted.is(200).id();
         leads.call(Method::POST, &format!("/v1/leases/{id}/release"), &[], None).await.is(200);
     }
@@ -93,7 +96,7 @@ async fn a_client_that_dies_before_its_batch_response_holds_nothing() {
         caller.post("/v1/acquire:batch", json!({"items": items})).await
     });
     let held = async |node: u64, region: &str, count: usize| {
-        eventually(&format!("{count} are held in {region}"), || async {
+        eventually(&format!("{count} leases are held in {region}"), || async {
             (cluster.at(node).leases(region, "held").await.len() == count).then_some(())
         })
         .await;

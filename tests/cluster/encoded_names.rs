@@ -6,8 +6,9 @@ use crate::cluster::{Cluster, assert_success};
 use crate::harness::{concurrency, eventually, run};
 use crate::turn::Turn;
 
-/// The id `a|b` as a name, and that name in a path.
+/// The id `a|b`, percent-encoded as a name.
 const NAME: &str = "a%7Cb";
+/// `NAME`, percent-encoded a second time for use in a URL path.
 const IN_PATH: &str = "a%257Cb";
 
 fn with(field: &str, value: Value) -> Value {

@@ -76,7 +76,7 @@ async fn timed_leader_crashes_lose_no_lease_and_exceed_no_limit() {
     println!("failover: gaps {gaps:.0?}, median {:.0?}", median(&gaps));
     println!("failover: gaps while the node came back {returns:.0?}");
     assert!(gaps.iter().all(|gap| *gap <= GAP_MAX), "a gap is over {GAP_MAX:?}: {gaps:?}");
-    assert!(median(&gaps) <= MEDIAN_MAX, "the median of the gaps is over {MEDIAN_MAX:?}: {gaps:?}");
+    assert!(median(&gaps) <= MEDIAN_MAX, "the median gap is over {MEDIAN_MAX:?}: {gaps:?}");
     cluster.verify("work", &history).await;
 }
 
@@ -111,7 +111,7 @@ async fn is_still_there(cluster: &Cluster, queue: &[String], kept: &[String]) {
     let survivor = cluster.at(cluster.follower().await);
     for lease in kept {
         let seen = survivor.lease(lease).await;
-        assert_eq!(seen.is(200).str("state"), "held", "an acknowledged lease");
+        assert_eq!(seen.is(200).str("state"), "held", "an acknowledged lease is still held");
     }
 
     survivor.release(&kept[0]).await.is(200);
@@ -119,12 +119,12 @@ async fn is_still_there(cluster: &Cluster, queue: &[String], kept: &[String]) {
         assert_eq!(
             survivor.lease(lease).await.is(200).str("state"),
             "waiting",
-            "a place in the queue"
+            "a waiter is still queued"
         );
     }
 
     let waiting = survivor.leases("queue", "waiting").await;
-    assert_eq!(ids(&waiting), queue, "the order of the queue");
+    assert_eq!(ids(&waiting), queue, "the queue keeps its order");
 }
 
 /// Asserts that the waiters are granted in the order that they had before the failovers.
@@ -133,12 +133,12 @@ async fn is_granted_in_order(cluster: &Cluster, holder: String, queue: &[String]
     for next in queue {
         cluster.at(3).release(&holds).await.is(200);
         let held = cluster.at(1).get(&format!("/v1/leases/{next}?wait_ms=10000")).await;
-        assert_eq!(held.is(200).str("state"), "held", "the next in the queue");
+        assert_eq!(held.is(200).str("state"), "held", "the next waiter is granted");
         holds.clone_from(next);
     }
     cluster.at(2).release(&holds).await.is(200);
     let survivor = cluster.at(2);
-    eventually("nobody holds the queue any more", || async {
+    eventually("all leases are released", || async {
         survivor.leases("queue", "held").await.is_empty().then_some(())
     })
     .await;

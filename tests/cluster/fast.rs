@@ -1,4 +1,7 @@
-//! Fast grants when their holder stops, dies or is far from the leader.
+//! Fast grants when the block holder stops, dies or is far from the leader.
+//!
+//! The holder is the node that grants from a block of reserved capacity. It settles each grant
+//! afterwards, which records the grant in the log.
 
 use serde_json::json;
 
@@ -7,7 +10,7 @@ use crate::harness::{concurrency, eventually, run};
 use crate::regions::{EU, US, local_regions};
 use crate::turn::Turn;
 
-/// Starts three nodes with the fast resource `r`, and returns the leader and a follower.
+/// Starts three nodes with the fast resource `r`, and returns the ids of the leader and a follower.
 async fn fast_cluster() -> (Cluster, u64, u64) {
     let cluster = Cluster::formed(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
@@ -33,6 +36,7 @@ async fn timed_a_lease_outlives_a_holder_that_could_not_settle_it() {
         cluster.node_mut(*id).start().await;
     }
 
+    // The grant never reached the log. The leader adopts the lease, but cannot know its metadata.
     let client = cluster.at(cluster.leader().await);
     let adopted = client.lease(&lease.id()).await;
     assert_eq!((adopted.is(200).str("state"), &adopted.body["metadata"]), ("held", &json!({})));
@@ -70,7 +74,8 @@ async fn timed_a_retried_change_also_waits_for_a_stalled_holder() {
     assert_grants_nothing(&cluster, holder).await;
 }
 
-/// Resumes a suspended holder alone, so that it cannot learn of a change, and asks it for a lease.
+/// Suspends the other nodes and resumes the holder, so that it cannot learn of a change. Asserts
+/// that the holder then rejects an acquire.
 async fn assert_grants_nothing(cluster: &Cluster, holder: u64) {
     let others = (1..=3).filter(|id| *id != holder);
     others.for_each(|id| cluster.node(id).suspend());
@@ -86,7 +91,8 @@ async fn a_holder_returns_its_blocks_on_shutdown() {
     let lease = cluster.at(holder).granted_fast("r", json!({})).await;
     cluster.node_mut(holder).stop().await;
 
-    // Without the close, the block would keep some of the slots for over a minute.
+    // Had the holder not closed its block on shutdown, the block would keep some of the slots
+    // reserved for over a minute.
     let client = cluster.at(leader);
     client.patch("/v1/resources/r", json!({"grants": "committed", "limits": concurrency(2)})).await;
     assert_eq!(client.leases("r", "held").await[0]["id"], lease.body["id"]);

@@ -45,7 +45,7 @@ async fn wait_at(node: &Client, key: &'static str) -> Waiting {
     node.get("/v1/resources/queue").await.is(200);
     let before = node.leases("queue", "waiting").await.len();
     let call = acquire_and_wait(node, key);
-    let id = eventually("the call is in the queue", || async {
+    let id = eventually("the acquire is queued", || async {
         let waiting = node.leases("queue", "waiting").await;
         (waiting.len() > before).then(|| waiting.last().unwrap()["id"].as_str().unwrap().to_owned())
     })
@@ -56,9 +56,10 @@ async fn wait_at(node: &Client, key: &'static str) -> Waiting {
 impl Waiting {
     /// Asserts that the original HTTP request is granted the queued lease, and returns its id.
     async fn granted(self) -> String {
-        let answer =
-            tokio::time::timeout(Duration::from_secs(20), self.call).await.expect("the call ends");
-        let answer = answer.unwrap().expect("the call is answered");
+        let answer = tokio::time::timeout(Duration::from_secs(20), self.call)
+            .await
+            .expect("the acquire returns in time");
+        let answer = answer.unwrap().expect("the acquire gets a response");
         answer.is(200);
         assert_eq!(
             (answer.str("state"), answer.str("id")),
@@ -78,6 +79,7 @@ async fn queue() -> (Cluster, String) {
     (cluster, holder)
 }
 
+/// Asserts that a response names `leader` as the leader, and `asked` as the node that served it.
 fn names_leader(answer: &ApiResponse, cluster: &Cluster, leader: u64, asked: u64) {
     assert_eq!(
         answer.header("ratequeue-leader"),
@@ -130,7 +132,7 @@ async fn every_node_serves_every_request() {
 }
 
 #[tokio::test]
-async fn the_same_key_is_the_same_lease_at_every_node() {
+async fn an_idempotency_key_returns_the_same_lease_at_every_node() {
     let _turn = Turn::shared();
     let cluster = Cluster::formed(3).await;
     cluster.at(2).create("queue", concurrency(5)).await;
@@ -152,7 +154,7 @@ async fn the_same_key_is_the_same_lease_at_every_node() {
 }
 
 #[tokio::test]
-async fn a_wait_at_one_follower_ends_with_a_release_at_another() {
+async fn a_release_at_one_follower_grants_a_waiter_at_another() {
     let _turn = Turn::shared();
     let (cluster, holder) = queue().await;
     let (leader, followers) = (cluster.leader().await, cluster.followers().await);
@@ -186,7 +188,7 @@ async fn a_waiter_at_a_follower_keeps_its_position_while_it_is_connected() {
     assert_eq!(
         node.lease(&gone).await.is(200).str("state"),
         "cancelled",
-        "nobody waits for it any more"
+        "a waiter that no client polls is cancelled"
     );
 
     let waiting: Vec<Value> =
@@ -210,8 +212,8 @@ async fn a_waiter_whose_node_dies_keeps_its_position_by_retrying_at_another() {
     let third = wait_at(cluster.at(followers[0]), "third").await;
 
     cluster.node_mut(followers[0]).kill().await;
-    assert!(first.call.await.unwrap().is_err(), "its node is gone");
-    assert!(third.call.await.unwrap().is_err(), "its node is gone");
+    assert!(first.call.await.unwrap().is_err(), "the long poll fails when its node dies");
+    assert!(third.call.await.unwrap().is_err(), "the long poll fails when its node dies");
     let node = cluster.at(followers[1]);
 
     for (key, id, position) in [("third", &third.id, 3), ("first", &first.id, 1)] {

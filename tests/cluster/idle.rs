@@ -26,7 +26,7 @@ async fn an_idle_cluster_writes_nothing() {
     cluster.at(3).release(&released).await.is(200);
 
     // A busy machine may cause an election, which writes an entry.
-    let (before, after) = eventually("a time without an election", || async {
+    let (before, after) = eventually("a measurement without an election", || async {
         let terms = all(&cluster, "term").await;
         for group in [REGION, GLOBAL] {
             cluster.assert_converged_in(group, &[1, 2, 3]).await;

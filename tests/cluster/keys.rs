@@ -16,7 +16,8 @@ async fn create(admin: &Client) -> ApiResponse {
     made
 }
 
-/// Waits until a node has applied every acknowledged key change. It does not list keys before that.
+/// Waits until a node has applied every acknowledged key change. Listing the keys succeeds only
+/// once the node has done so.
 pub async fn catch_up(admin: &Client) {
     let is_listed = || async { (admin.get("/v1/keys").await.status == 200).then_some(()) };
     eventually("the keys are listed", is_listed).await;
@@ -34,7 +35,7 @@ async fn timed_a_revoked_key_stays_valid_only_on_a_partitioned_node() {
     let admin = |id| cluster.at(id).with_key(&key);
     cluster.at(1).get("/v1/resources").await.problem(401, "unauthenticated");
     let again = cluster.cli(&["init"]).await;
-    assert!(!again.status.success(), "who has no key learns nothing, and makes none");
+    assert!(!again.status.success(), "repeating init without an API key must fail");
 
     let mut last = None;
     for id in 1..=3 {
@@ -62,13 +63,14 @@ async fn timed_a_revoked_key_stays_valid_only_on_a_partitioned_node() {
     reader(3).get("/v1/keys/self").await.is(200);
 
     network.heal(3);
-    eventually("node 3 hears of it", || async {
+    eventually("node 3 rejects the revoked key", || async {
         (reader(3).get("/v1/keys/self").await.status == 401).then_some(())
     })
     .await;
 }
 
-/// Clients may be configured to proceed on 503, so an invalid key must not get one.
+/// Clients may be configured to proceed without a lease on 503, so a revoked or rotated key must
+/// get 401 even when the node has no quorum.
 #[tokio::test]
 async fn invalid_keys_get_401_without_a_quorum() {
     let _turn = Turn::shared();

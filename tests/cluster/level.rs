@@ -31,7 +31,7 @@ async fn hangs_up(cluster: &Cluster, id: u64) {
     });
     let in_queue =
         || async { (cluster.at(1).leases("r", "waiting").await.len() > before).then_some(()) };
-    eventually("it waits", in_queue).await;
+    eventually("the acquire is queued", in_queue).await;
     call.abort();
 }
 
@@ -84,7 +84,7 @@ async fn the_level_rises_once_the_last_member_supports_it() {
     }
     put_claimed(&cluster, OLD).await.is(201);
     // The global group, which holds the catalog, may raise its level a moment later.
-    eventually("names of level 2 are known", || async {
+    eventually("a name that needs level 2 is accepted", || async {
         let answer = cluster.at(OLD).put("/v1/resources/azure%2Fgpt-4.1", named.clone()).await;
         (answer.status == 201).then_some(())
     })

@@ -112,7 +112,7 @@ impl Load {
     /// Waits until `count` requests that were sent after this call have been granted.
     pub async fn wait_for_grants(&self, count: usize) {
         let since = Instant::now();
-        eventually("calls are granted", || async {
+        eventually("acquires are granted", || async {
             let grants = self.seen.grants.lock();
             let fresh = grants.iter().rev().take_while(|grant| grant.received > since);
             (fresh.filter(|grant| grant.sent > since).count() >= count).then_some(())
@@ -128,7 +128,7 @@ impl Load {
         };
         let mut before = 0;
         while before < count {
-            before = eventually("calls are granted", || async {
+            before = eventually("acquires are granted", || async {
                 Some(granted()).filter(|now| *now > before)
             })
             .await;
@@ -208,7 +208,7 @@ impl History {
         let (some, all) = (self.failures.iter().take(5).collect::<Vec<_>>(), self.failures.len());
         assert!(
             self.failures.is_empty(),
-            "{all} calls failed, {} were granted: {some:#?}",
+            "{all} requests failed, {} were granted: {some:#?}",
             self.grants.len()
         );
     }

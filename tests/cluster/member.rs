@@ -149,7 +149,7 @@ impl Member {
 
     /// Spawns the process without waiting for it to start up.
     pub fn spawn(&mut self) {
-        assert!(self.child.is_none(), "node {} runs already", self.id);
+        assert!(self.child.is_none(), "node {} is already running", self.id);
         self.child = Some(self.command().spawn().unwrap());
     }
 
@@ -161,7 +161,7 @@ impl Member {
 
     /// Waits until the node serves requests.
     pub async fn wait_serving(&self) {
-        eventually(&format!("node {} answers", self.id), || async {
+        eventually(&format!("node {} serves requests", self.id), || async {
             // A node returns 503 while it opens its data directory. A version without this path
             // returns 404.
             self.try_get("/startupz").await.filter(|answer| answer.status != 503)
@@ -197,7 +197,7 @@ impl Member {
     }
 
     fn pid(&self) -> Pid {
-        let pid = self.child.as_ref().and_then(Child::id).expect("the node runs");
+        let pid = self.child.as_ref().and_then(Child::id).expect("the node is running");
         Pid::from_raw(i32::try_from(pid).unwrap()).unwrap()
     }
 
@@ -206,7 +206,11 @@ impl Member {
     pub fn suspend(&self) {
         self.signal(Signal::STOP);
         let stopped = waitpid(Some(self.pid()), WaitOptions::UNTRACED).unwrap();
-        assert!(stopped.is_some_and(|(_, status)| status.stopped()), "node {} runs", self.id);
+        assert!(
+            stopped.is_some_and(|(_, status)| status.stopped()),
+            "node {} did not stop",
+            self.id
+        );
     }
 
     /// Sends SIGKILL and waits for the process to exit.
@@ -221,16 +225,16 @@ impl Member {
         assert_eq!(
             self.wait_for_exit().await.code(),
             Some(0),
-            "SIGTERM is a clean end for node {}",
+            "node {} exits cleanly on SIGTERM",
             self.id
         );
     }
 
     /// Waits for the process to exit.
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
-        let mut child = self.child.take().expect("the node runs");
+        let mut child = self.child.take().expect("the node is running");
         let ended = tokio::time::timeout(END_WITHIN, child.wait()).await;
-        ended.unwrap_or_else(|_| panic!("node {} does not end", self.id)).unwrap()
+        ended.unwrap_or_else(|_| panic!("node {} did not exit in time", self.id)).unwrap()
     }
 
     /// Returns the node's log from all of its runs.

@@ -57,7 +57,7 @@ impl Busy {
 
 /// Waits until every node in `seen_by` reports exactly these voters.
 async fn voters_are(cluster: &Cluster, seen_by: &[u64], voters: &[u64]) {
-    eventually(&format!("{voters:?} vote"), || async {
+    eventually(&format!("the voters are {voters:?}"), || async {
         let groups = cluster.groups().await;
         let same = |id: &u64| groups.get(id).is_some_and(|group| group["voters"] == json!(voters));
         seen_by.iter().all(same).then_some(())
@@ -72,7 +72,7 @@ async fn a_fourth_node_joins_and_another_leaves() {
     assert!(busy.add(4).await.contains("node 4 votes in group eu now"));
     voters_are(&busy.cluster, &[1, 2, 3, 4], &[1, 2, 3, 4]).await;
     let again = assert_success(&busy.cluster.cli(&["add-node", "--id", "4"]).await);
-    assert!(again.contains("node 4 votes"), "repeating it does nothing: {again}");
+    assert!(again.contains("node 4 votes"), "add-node is idempotent: {again}");
     voters_are(&busy.cluster, &[1, 2, 3, 4], &[1, 2, 3, 4]).await;
     busy.cluster.at(4).get("/readyz").await.is(200);
     busy.cluster.at(4).create("by-the-new-one", concurrency(1)).await;
@@ -89,7 +89,7 @@ async fn a_fourth_node_joins_and_another_leaves() {
     busy.cluster.node_mut(leader).stop().await;
     let said =
         assert_success(&busy.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
-    assert!(said.contains("is not a member"), "repeating it does nothing: {said}");
+    assert!(said.contains("is not a member"), "remove-node is idempotent: {said}");
     busy.ends_well(&rest).await;
 }
 
@@ -125,8 +125,8 @@ async fn a_lost_node_is_replaced_by_one_with_a_new_id() {
     busy.ends_well(&rest).await;
 }
 
-/// Starts a cluster where node 2 leads the global group, so it still takes requests when node 1, the
-/// region's leader, fails.
+/// Starts a cluster where node 1 leads the region and node 2 leads the global group, so the global
+/// group still accepts requests when node 1 fails.
 async fn with_separate_leaders() -> Cluster {
     let cluster = Cluster::formed(3).await;
     assert_success(&cluster.cli(&["transfer-leader", "--group", GLOBAL, "--to", "2"]).await);
@@ -248,7 +248,7 @@ async fn transfer_leader_and_drain_move_the_leadership() {
     let leader = busy.cluster.leader().await;
     assert_ne!(leader, 1);
     let said = assert_success(&busy.cluster.cli(&["drain", "--id", "1"]).await);
-    assert!(said.contains("node 1 leads no group"), "repeating it does nothing: {said}");
+    assert!(said.contains("node 1 leads no group"), "drain is idempotent: {said}");
 
     assert_failure(
         &busy.cluster.cli(&["transfer-leader", "--to", "9"]).await,
@@ -316,7 +316,7 @@ async fn slow_a_node_that_is_far_behind_catches_up() {
     // Node 4 catches up from the log, which is still complete.
     let begun = Instant::now();
     let node = cluster.at(leader).clone();
-    in_time("a long log", CHECKPOINT_WITHIN, async || {
+    in_time("the log has enough entries", CHECKPOINT_WITHIN, async || {
         let applied = node.applied_index().await;
         applied >= ENTRIES || (applied >= ENTRIES_MIN && begun.elapsed() > ENTRIES_WITHIN)
     })
@@ -328,7 +328,10 @@ async fn slow_a_node_that_is_far_behind_catches_up() {
         "members: a node that was {behind} entries behind votes after {:.1?}",
         begun.elapsed()
     );
-    assert!(!cluster.node(4).log().contains("snapshot installed"), "it came by entries");
+    assert!(
+        !cluster.node(4).log().contains("snapshot installed"),
+        "node 4 catches up from the log"
+    );
     drop(calls);
 
     // Node 5 needs a snapshot, because the start of the log has been purged.
@@ -338,7 +341,10 @@ async fn slow_a_node_that_is_far_behind_catches_up() {
     cluster.configure_node(5).start().await;
     assert_success(&cluster.cli(&["add-node", "--id", "5"]).await);
     println!("members: a node that needed a snapshot votes after {:.1?}", begun.elapsed());
-    assert!(cluster.node(5).log().contains("snapshot installed"), "it came by a snapshot");
+    assert!(
+        cluster.node(5).log().contains("snapshot installed"),
+        "node 5 catches up from a snapshot"
+    );
 
     cluster.assert_converged(&[1, 2, 3, 4, 5]).await;
     for id in [4, 5] {
@@ -372,7 +378,7 @@ async fn a_membership_change_survives_the_loss_of_its_command_and_its_leader() {
         .arg(&cluster.file)
         .kill_on_drop(true);
     let mut add = add.spawn().unwrap();
-    eventually("it is recorded", || async {
+    eventually("node 4 is a learner of the global group", || async {
         let views = cluster.at(1).get("/v1/cluster").await.is(200).body.clone();
         let is_known = views["groups"][GLOBAL]["learners"]
             .as_array()
@@ -387,7 +393,7 @@ async fn a_membership_change_survives_the_loss_of_its_command_and_its_leader() {
     cluster.node_mut(leader).kill().await;
     let rest: Vec<u64> = (1..=4).filter(|id| *id != leader).collect();
     voters_are(&cluster, &rest, &[1, 2, 3, 4]).await;
-    eventually("nothing is under way", || async {
+    eventually("the change is complete and the global group has a leader", || async {
         let view = cluster.at(4).get("/v1/cluster").await.is(200).body.clone();
         (view["changes"] == json!([]) && view["groups"][GLOBAL]["leader"].is_u64()).then_some(())
     })
@@ -399,7 +405,7 @@ async fn a_membership_change_survives_the_loss_of_its_command_and_its_leader() {
 
 /// A `ratequeue dev` node grows into a three-node cluster and keeps its data.
 #[tokio::test]
-async fn the_data_of_dev_grows_to_three_nodes() {
+async fn a_dev_node_grows_into_a_three_node_cluster() {
     let _turn = Turn::shared();
     let ip = loopback();
     let one = vec![(1, "local".to_owned(), Addresses::of(1, ip), None)];
@@ -423,7 +429,7 @@ async fn the_data_of_dev_grows_to_three_nodes() {
         assert_success(&cluster.cli(&["add-node", "--id", id]).await);
     }
     cluster.node_mut(1).kill().await;
-    eventually("the others decide", || async {
+    eventually("the other nodes still report the lease as held", || async {
         let lease = cluster.at(2).lease(&kept).await;
         (lease.status == 200 && lease.str("state") == "held").then_some(())
     })

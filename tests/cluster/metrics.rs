@@ -27,7 +27,7 @@ async fn gauges_summed_over_the_nodes_equal_the_group_totals() {
     let last = cluster.at(3).granted("r", json!({})).await.u64("log_index");
 
     let applied = "ratequeue_log_applied_index{group=\"eu\"}";
-    let texts = eventually("all nodes have applied it", || async {
+    let texts = eventually("all nodes have applied the last grant", || async {
         let mut texts = Vec::new();
         for id in 1..=3 {
             texts.push(cluster.at(id).get("/metrics").await.is(200).text.clone());
@@ -114,7 +114,7 @@ async fn busy_nodes_export_exactly_the_documented_metrics() {
     let documented = documented();
     assert!(documented.len() > 40, "{documented:?}");
     let kind = |line: &str| line.strip_prefix("# TYPE ")?.split(' ').next().map(str::to_owned);
-    eventually("every metric is told", async || {
+    eventually("every documented metric is exported", async || {
         let mut told = BTreeSet::new();
         for id in cluster.members.keys() {
             let text = cluster.at(*id).get("/metrics").await.is(200).text.clone();

@@ -151,7 +151,7 @@ impl Named {
         let mut command = self.cluster.node(1).program();
         tokio::time::timeout(CALL_WITHIN, command.args(args).output())
             .await
-            .expect("it ends")
+            .expect("the command exits in time")
             .unwrap()
     }
 
@@ -159,7 +159,7 @@ impl Named {
     async fn leader(&self, id: u64) -> String {
         let lease = self.cluster.at(id).acquire("named", json!({})).await;
         let leader = |answer: &ApiResponse| answer.header("ratequeue-leader").map(str::to_owned);
-        leader(&lease).expect("a leader is named")
+        leader(&lease).expect("the response names a leader")
     }
 }
 
@@ -184,7 +184,7 @@ impl Worker {
             while !is_over.load(Ordering::Relaxed) {
                 let output = tokio::time::timeout(CALL_WITHIN, command.output())
                     .await
-                    .expect("it ends")
+                    .expect("the command exits in time")
                     .unwrap();
                 assert_success(&output);
                 count.fetch_add(1, Ordering::Relaxed);
@@ -200,7 +200,7 @@ impl Worker {
             assert!(!self.working.is_finished(), "the worker has failed");
             (self.acquired.load(Ordering::Relaxed) >= target).then_some(())
         };
-        eventually("the worker goes on", is_there).await;
+        eventually("the worker acquires more leases", is_there).await;
     }
 
     async fn stop(self) {
@@ -222,14 +222,14 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
     for id in [1, 2] {
         named.cluster.node(id).wait_serving().await;
     }
-    eventually("node 3 waits", || async {
+    eventually("node 3 waits for its name to resolve", || async {
         let log = named.cluster.node(3).log();
         log.contains("waiting to listen on node-3.ratequeue:7600").then_some(())
     })
     .await;
     let file = named.cluster.file.to_str().unwrap().to_owned();
     let early = named.run(&["cluster", "init", "--cluster", &file]).await;
-    assert_eq!(early.status.code(), Some(1), "node 3 is not there");
+    assert_eq!(early.status.code(), Some(1), "init fails while node 3 is unreachable");
     named.name(3, 3);
     named.cluster.node(3).wait_serving().await;
 

@@ -67,7 +67,8 @@ async fn the_pace_and_a_debit_survive_a_failover_and_a_restart() {
     cluster.node_mut(leader).kill().await;
     cluster.leader().await;
     assert_feedback_holds(&client).await;
-    // The new leader ends the debit, which would otherwise last for a day.
+    // The new leader must end the debit of `brief` after its `reset_ms`. Otherwise the debit would
+    // last for the limit's whole window of one day.
     client.granted("brief", json!({"load": 100, "wait_ms": 20_000, "hold_ms": 20_000})).await;
 
     // The killed node replays its log, and the others start from a checkpoint.
@@ -90,7 +91,7 @@ async fn the_pace_and_a_debit_survive_a_failover_and_a_restart() {
 }
 
 #[tokio::test]
-async fn level_4_rejects_adaptive_and_applies_only_what_remains() {
+async fn level_4_rejects_adaptive_and_applies_only_the_remaining_field() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured(3);
     cluster.node_mut(3).level_max = Some(4);
@@ -110,7 +111,8 @@ async fn level_4_rejects_adaptive_and_applies_only_what_remains() {
         response.problem(503, "feature-not-enabled");
     }
 
-    // At level 5, a `reset_ms` of 0 would end the debit at once.
+    // Level 4 applies `remaining`, and ignores `limit` and `reset_ms`. At level 5, a `reset_ms` of
+    // 0 would end the debit at once.
     for (route, remaining) in [("release", 800), ("batch", 600), ("extend", 400)] {
         let id = client.granted("r", json!({})).await.id();
         let observation = json!({"remaining": remaining, "limit": 900, "reset_ms": 0});

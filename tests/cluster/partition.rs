@@ -1,4 +1,4 @@
-//! Partitions one node repeatedly. The node decides nothing and rejects requests quickly, the
+//! Partitions one node repeatedly. The node grants nothing and rejects requests quickly, the
 //! majority keeps serving, and the node's return does not depose the leader.
 
 use std::collections::BTreeSet;
@@ -63,10 +63,10 @@ async fn knows(node: &Client) -> (Duration, Duration) {
             Some((took, code)) = calls.next() => match code.as_str() {
                 "no-quorum" => return (cut.elapsed(), took),
                 "unknown-outcome" => {}
-                other => panic!("{other}"),
+                other => panic!("unexpected error code {other}"),
             }
         }
-        assert!(cut.elapsed() < KNOWN_WITHIN * 4, "it does not say that nothing happened");
+        assert!(cut.elapsed() < KNOWN_WITHIN * 4, "the node never returned no-quorum");
     }
 }
 
@@ -107,11 +107,11 @@ async fn timed_a_node_returning_from_a_partition_does_not_depose_the_leader() {
     println!("partition: {} grants, (leader, term) {leaders:?}", history.grants.len());
     assert!(
         known.iter().all(|known| *known <= KNOWN_WITHIN),
-        "it takes too long to notice: {known:?}"
+        "the node detected a partition too slowly: {known:?}"
     );
     assert!(
         took.iter().all(|took| *took <= ANSWER_WITHIN),
-        "it takes too long to say no-quorum: {took:?}"
+        "a no-quorum response took too long: {took:?}"
     );
     // Only the first partition changes the leader. Later partitions and reconnections must not.
     assert!(leaders.len() <= 2, "the leader changed more than once: (leader, term) {leaders:?}");

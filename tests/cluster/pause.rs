@@ -14,13 +14,17 @@ use crate::turn::Turn;
 /// There are enough slots to leave some free while the `FAITHFUL` and `LEAVING` workers hold leases
 /// that they cannot release.
 const LIMITS: Limits = Limits { slots: 14, rate: 25, window: Duration::from_millis(100) };
+/// The number of workers that know only the leader's URL.
 const FAITHFUL: usize = 6;
+/// The number of workers that know only the followers' URLs.
 const OTHERS: usize = 16;
+/// The number of workers that know all URLs, and so can fail over from the suspended leader.
 const LEAVING: usize = 4;
 /// The request timeout of the `LEAVING` workers. One attempt takes at most half of it.
 const LEAVING_PATIENCE: Duration = Duration::from_secs(8);
+/// The time for which the leader is suspended.
 const PAUSE: Duration = Duration::from_secs(6);
-/// The same bound as when the leader is killed.
+/// The longest allowed gap between grants, which is the same as when the leader is killed.
 const GAP_MAX: Duration = Duration::from_millis(2_500);
 /// The number of leases that are read concurrently.
 const LOOKS: usize = 16;
@@ -58,8 +62,8 @@ async fn timed_a_paused_leader_makes_no_stale_grants() {
     let history = load.stop().await;
     let gap = history.longest_gap(paused, went_on);
     println!("pause: {} grants, gap {gap:.0?}, {left_for} to who left", history.grants.len());
-    assert!(gap <= GAP_MAX, "nobody was granted anything for {gap:.0?}");
-    assert_ne!(left_for, 0, "who knows all nodes stays with one that does not answer");
+    assert!(gap <= GAP_MAX, "no lease was granted for {gap:.0?}");
+    assert_ne!(left_for, 0, "the workers that know all nodes did not fail over");
     let history = history.merge(left);
     history.assert_no_failures();
     history.assert_within_limits(LIMITS);

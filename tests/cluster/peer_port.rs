@@ -31,7 +31,7 @@ async fn refused(cluster: &Cluster, id: u64, bytes: &[u8]) -> usize {
     // A reset also counts as closed.
     assert!(
         ended.is_ok(),
-        "node {id} keeps a connection that sent {} bytes of garbage",
+        "node {id} did not close a connection that sent {} bytes of garbage",
         bytes.len()
     );
     answer.len()
@@ -52,7 +52,7 @@ async fn garbage_at_the_peer_port_changes_nothing() {
         for bytes in [&noise[..], &length, b"GET / HTTP/1.1\r\nHost: a\r\n\r\n", &[0; 64], b"RQ"] {
             assert!(
                 refused(&cluster, id, bytes).await < 2_048,
-                "it answers a stranger at most with a refusal"
+                "an unknown client gets at most a short rejection"
             );
         }
     }
@@ -101,13 +101,13 @@ async fn a_node_of_another_cluster_cannot_connect() {
         theirs.at(theirs.leader().await).create(&format!("theirs-{nth}"), concurrency(1)).await;
     }
     let leader = theirs.leader().await;
-    eventually("their leader is refused", || async {
+    eventually("the other cluster's leader is rejected", || async {
         let log = theirs.node(leader).log() + &ours.node(a).log();
         log.contains("another cluster").then_some(())
     })
     .await;
     let seen = ours.at(a).get("/v1/resources").await;
-    assert_eq!(seen.is(200).body["items"], json!([]), "nothing of theirs has come");
+    assert_eq!(seen.is(200).body["items"], json!([]), "no foreign resource was replicated");
 
     ours.node_mut(a).kill().await;
     ours.node_mut(a).args.clear();

@@ -80,7 +80,7 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
     {
         create(&client, name, placement, slots).await;
     }
-    // More records than one frame holds.
+    // Hold enough leases that the backup needs more than one frame for their records.
     let mut held = join_all((0..300).map(|_| hold(&client, "pool"))).await;
     held.extend([hold(&client, "all").await, hold(&client, "one").await]);
     let before = resources(&client).await;
@@ -104,7 +104,10 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
     for ids in [[3, 1, 2], [2, 1, 3]] {
         assert_success(&back_up_offline(&cluster, &ids, &backup, &[]).await);
         let contents = assert_success(&run(&["verify", "--backup", &backup], &[]).await);
-        assert!(contents.contains("2 resources, 302 leases"), "the newest log wins: {contents}");
+        assert!(
+            contents.contains("2 resources, 302 leases"),
+            "the backup uses the newest log: {contents}"
+        );
     }
     for id in [1, 2] {
         fs::remove_dir_all(&cluster.node(id).data).unwrap();
@@ -130,7 +133,7 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
     assert!(assert_success(&output).contains("groups eu global"), "{output:?}");
     assert!(stderr(&output).contains("newest entries may be missing"), "{output:?}");
     let restored = restore(&mut cluster, &backup).await;
-    assert!(stdout(&restored).contains("operator"), "it lists the API keys: {restored:?}");
+    assert!(stdout(&restored).contains("operator"), "restore lists the API keys: {restored:?}");
 
     assert_eq!(resources(&client).await, before);
     assert_held(&client, &held).await;
@@ -162,7 +165,7 @@ async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
     assert!(stderr(&top).contains("Not shown: resources in ap, us"), "{top:?}");
 
     cluster.node_mut(3).kill().await;
-    eventually("the global group decides again", async || {
+    eventually("the global group serves requests again", async || {
         client.get("/v1/resources/global").await.is_success().then_some(())
     })
     .await;

@@ -1,4 +1,4 @@
-//! Cluster commands that are run again after a rejection, with API keys.
+//! Retries of rejected cluster commands, in a cluster that requires API keys.
 
 use serde_json::json;
 
@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, assert_failure, assert_success};
 use crate::turn::Turn;
 
 #[tokio::test]
-async fn a_rejected_replacement_can_be_retried_and_opens_nothing() {
+async fn a_rejected_replacement_can_be_retried_and_allows_no_unauthenticated_access() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured(3);
     let key = cluster.start_with_keys().await;
@@ -29,7 +29,8 @@ async fn a_rejected_replacement_can_be_retried_and_opens_nothing() {
     for path in ["/v1/resources", "/v1/keys", "/v1/cluster/nodes", "/v1/cluster/groups/global/copy"]
     {
         anonymous.get(path).await.problem(401, "unauthenticated");
-        // A 401 would keep a worker with a valid key from trying the next node.
+        // Node 4 has not joined, so it cannot verify keys and returns 503. A 401 would keep a
+        // worker with a valid key from trying the next node.
         for client in [&admin, &stranger] {
             assert_eq!(client.get(path).await.status, 503, "{path}");
         }

@@ -27,7 +27,7 @@ async fn restart(cluster: &mut Cluster, id: u64) -> (Instant, Instant) {
     if leader == id {
         assert!(
             said.contains("leading=false"),
-            "it has seen its successor before it ended: {said}"
+            "the leader transfers leadership before it exits: {said}"
         );
         assert_ne!(cluster.leader().await, id);
     }

@@ -12,6 +12,7 @@ use crate::turn::Turn;
 
 const LONG_MS: u64 = 600_000;
 
+/// Sends a PUT, and retries it until the feature level allows it.
 async fn put(client: &Client, path: &str, body: Value) -> ApiResponse {
     // The groups of a new cluster reach the newest feature level one after the other.
     eventually("the feature level has risen", || async {
@@ -21,6 +22,7 @@ async fn put(client: &Client, path: &str, body: Value) -> ApiResponse {
     .await
 }
 
+/// Acquires from a pool, with an idempotency key.
 async fn pool(client: &Client, key: &str, body: Value) -> ApiResponse {
     client
         .send_with_retry(Method::POST, "/v1/acquire", &[("Idempotency-Key", key)], Some(body))
@@ -47,7 +49,8 @@ async fn fill_lanes(client: &Client, resource: &str) {
     client.post("/v1/acquire:batch", json!({"items": items})).await.is(200);
 }
 
-/// Releases the holder `count` times, and returns the arrival number of each next holder.
+/// Releases the held lease `count` times. Returns the arrival number of the waiter that is granted
+/// after each release.
 async fn next_holders(client: &Client, resource: &str, count: usize) -> Vec<u64> {
     let mut order = Vec::new();
     let mut holder = client.leases(resource, "held").await.remove(0);
@@ -68,6 +71,7 @@ async fn lanes_keep_their_order_when_the_leader_is_killed() {
     let mut cluster = Cluster::formed(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let client = cluster.at(follower).clone();
+    // The resource `calm` gives the reference order, without a failover.
     fill_lanes(&client, "calm").await;
     let expected = next_holders(&client, "calm", 18).await;
     assert!(!expected.is_sorted(), "{expected:?}");
@@ -156,6 +160,7 @@ async fn a_restore_keeps_lanes_instances_calendar_usage_and_pools() {
     client.granted("monthly", json!({})).await;
     client.create("slot", concurrency(1)).await;
     let slot = client.granted("slot", json!({"ttl_ms": LONG_MS})).await;
+    // The resource `calm` gives the reference order, without a restore.
     fill_lanes(&client, "calm").await;
     let expected = next_holders(&client, "calm", 18).await;
     fill_lanes(&client, "r").await;

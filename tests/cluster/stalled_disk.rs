@@ -33,7 +33,7 @@ async fn acquire(node: &Client, key: &str) -> ApiResponse {
 }
 
 #[tokio::test]
-async fn a_written_command_is_unknown_and_an_unwritten_one_has_no_effect() {
+async fn a_written_command_has_an_unknown_outcome_and_an_unwritten_one_has_no_effect() {
     let _turn = Turn::shared();
     // With a peer, the node uses a cluster's timeouts, but its region depends only on its own disk.
     let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
@@ -50,7 +50,7 @@ async fn a_written_command_is_unknown_and_an_unwritten_one_has_no_effect() {
     acquire(node, "not-written").await.problem(503, "no-quorum");
 
     fs::remove_file(stall).unwrap();
-    let held = eventually("the disk is back", || async {
+    let held = eventually("the retry succeeds once syncs resume", || async {
         Some(acquire(node, "written").await).filter(ApiResponse::is_success)
     })
     .await;
@@ -97,6 +97,7 @@ async fn slow_follower_disks_delay_requests_without_losing_the_quorum() {
     cluster.at(1).granted("r", json!({})).await;
     cluster.assert_converged(&[1, 2, 3]).await;
 
+    // Delay every sync of the two followers by 700 ms.
     cluster.tree().file("slow", "700");
     let end = Instant::now() + Duration::from_secs(8);
     let cluster = &cluster;

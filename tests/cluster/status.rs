@@ -69,7 +69,7 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
     let titles = table.lines().find(|line| line.starts_with("NODE")).unwrap();
     let row = table.lines().find(|line| line.starts_with(&format!("{down} "))).unwrap();
     assert_eq!(column(row, "down"), column(titles, "HEALTH"), "{table}");
-    assert!(table.lines().all(|line| line.len() < 160), "a cell is wide: {table}");
+    assert!(table.lines().all(|line| line.len() < 160), "a line is too long: {table}");
     assert!(table.contains(&format!(
         "node {down} is unreachable at {}: Connection refused",
         cluster.node(down).url()
@@ -106,7 +106,7 @@ async fn doctor_reports_a_lost_node() {
     let mut cluster = Cluster::formed(3).await;
     let file = cluster.file.to_str().unwrap().to_owned();
     let doctor = ["doctor", "--cluster", &file];
-    eventually("all is well", || async {
+    eventually("doctor reports no problem", || async {
         let told = run(&doctor, &[]).await;
         let text = String::from_utf8_lossy(&told.stdout).into_owned();
         let is_well = told.status.success() && !text.contains("BAD");

@@ -22,7 +22,7 @@ use crate::turn::Turn;
 const DAYS: u32 = 2;
 
 #[tokio::test]
-async fn nodes_with_certificates_form_a_cluster_and_survive_their_leader() {
+async fn a_tls_cluster_bootstraps_and_survives_the_loss_of_its_leader() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured(3);
     let certs = cluster.create_certificates().await;
@@ -80,7 +80,7 @@ async fn three_nodes_share_one_certificate_with_the_file_names_of_a_tls_secret()
 }
 
 #[tokio::test]
-async fn form_trusts_the_peer_ca_if_it_signed_the_certificate_for_clients() {
+async fn automatic_bootstrap_trusts_the_peer_ca_if_it_signed_the_http_certificate() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured(3);
     let certs = cluster.create_certificates().await;
@@ -104,7 +104,7 @@ async fn form_trusts_the_peer_ca_if_it_signed_the_certificate_for_clients() {
 }
 
 #[tokio::test]
-async fn form_names_the_variable_when_it_cannot_verify_the_certificate_for_clients() {
+async fn automatic_bootstrap_suggests_ratequeue_ca_if_it_cannot_verify_the_http_certificate() {
     let _turn = Turn::shared();
     let (mut cluster, mut other) = (Cluster::configured(2), Cluster::configured(1));
     let (certs, foreign) = (cluster.create_certificates().await, other.create_certificates().await);
@@ -116,7 +116,7 @@ async fn form_names_the_variable_when_it_cannot_verify_the_certificate_for_clien
     member.args.push("--form".to_owned());
     member.spawn();
     let has_advice = || async { cluster.node(1).log().contains("with RATEQUEUE_CA").then_some(()) };
-    eventually("the log names the variable", has_advice).await;
+    eventually("the log suggests RATEQUEUE_CA", has_advice).await;
     assert!(!cluster.node(1).log().contains("--ca"));
 }
 
@@ -162,7 +162,7 @@ async fn strangers_are_refused(cluster: &Cluster, certs: &Path) {
         let reason = refused_by(node, Some((&stranger.unwrap(), &believed))).await;
         assert!(reason.contains(told), "{told}: {reason}");
         let line = || async { node.log().contains(logged).then_some(()) };
-        eventually(&format!("the log says {logged:?}"), line).await;
+        eventually(&format!("the log contains {logged:?}"), line).await;
     }
 
     let reason = refused_by(cluster.node(1), None).await;
@@ -234,7 +234,7 @@ impl Caller {
 
     async fn stop(self) -> usize {
         self.is_over.store(true, Ordering::Relaxed);
-        self.calling.await.expect("no call fails");
+        self.calling.await.expect("no request fails");
         self.calls.load(Ordering::Relaxed)
     }
 }
@@ -257,7 +257,7 @@ async fn a_running_cluster_switches_to_tls_node_by_node() {
         cluster.node(id).ready().await;
     }
     let calls = caller.stop().await;
-    assert!(calls > 0, "the caller went on in plain text");
+    assert!(calls > 0, "the worker acquired no lease over plaintext");
 
     // Then the clients switch to TLS, and the nodes stop accepting plaintext.
     cluster.members.values_mut().for_each(|member| member.enable_tls(&certs));
@@ -269,10 +269,10 @@ async fn a_running_cluster_switches_to_tls_node_by_node() {
         cluster.node(id).ready().await;
     }
     let calls = caller.stop().await;
-    assert!(calls > 0, "the caller went on over TLS");
+    assert!(calls > 0, "the worker acquired no lease over TLS");
 
     // Each node advertises its new URL shortly after it starts.
-    eventually("every node is told by https", || async {
+    eventually("every node advertises an https URL", || async {
         let view = cluster.at(1).get("/v1/cluster").await;
         let nodes = view.body["regions"]["eu"]["nodes"].as_array().unwrap();
         nodes

@@ -27,9 +27,9 @@ async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
     while !said.contains("Ctrl-C stops them") {
         let line = tokio::time::timeout(Duration::from_secs(30), lines.next_line()).await;
         said += &(line
-            .expect("it comes up in time")
+            .expect("the cluster starts in time")
             .unwrap()
-            .unwrap_or_else(|| panic!("it has ended: {said}"))
+            .unwrap_or_else(|| panic!("cluster up exited early: {said}"))
             + "\n");
     }
 
@@ -42,11 +42,16 @@ async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
     let pids: Vec<Pid> = (1..=3).map(|id| pid_of(&data.join(format!("node-{id}")))).collect();
     let pid = Pid::from_raw(i32::try_from(up.id().unwrap()).unwrap()).unwrap();
     kill_process(pid, Signal::TERM).unwrap();
-    let ended =
-        tokio::time::timeout(Duration::from_secs(30), up.wait()).await.expect("it ends").unwrap();
+    let ended = tokio::time::timeout(Duration::from_secs(30), up.wait())
+        .await
+        .expect("cluster up exits in time")
+        .unwrap();
 
     assert_eq!(ended.code(), Some(0));
-    assert!(pids.iter().all(|pid| test_kill_process(*pid).is_err()), "a process is left: {pids:?}");
+    assert!(
+        pids.iter().all(|pid| test_kill_process(*pid).is_err()),
+        "a node is still running: {pids:?}"
+    );
 }
 
 #[tokio::test]
@@ -63,8 +68,10 @@ async fn killing_up_stops_its_nodes() {
     let pids: Vec<Pid> = (1..=3).map(|id| pid_of(&data.join(format!("node-{id}")))).collect();
 
     up.kill().await.unwrap();
-    eventually("no node is left", || async { (!pids.iter().any(|pid| runs(*pid))).then_some(()) })
-        .await;
+    eventually("all nodes have exited", || async {
+        (!pids.iter().any(|pid| runs(*pid))).then_some(())
+    })
+    .await;
     for id in 1..=3 {
         let log = fs::read_to_string(data.join(format!("node-{id}.log"))).unwrap();
         assert!(!log.contains("panicked"), "{log}");

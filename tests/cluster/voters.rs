@@ -35,7 +35,7 @@ async fn five_nodes_survive_the_loss_of_two() {
 }
 
 #[tokio::test]
-async fn rebalance_adds_voters_and_new_regions_take_them_over() {
+async fn rebalance_adds_global_voters_and_new_regions_take_over_their_votes() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::configured(5);
     cluster.global = "[global]\nround_trip_ms = 0\nvoters_per_region = 3\n".to_owned();

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::harness::{Node, concurrency, run};
 
-/// Returns the files below a directory that have content, in a fixed order.
+/// Returns the path and content of every non-empty file below a directory, in a fixed order.
 fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap() {
@@ -67,5 +67,5 @@ async fn a_stopped_node_starts_with_all_its_state_after_any_flipped_bit() {
         node.client.acquire("r0", json!({})).await.is(429);
         node.kill().await;
     }
-    assert!(node.stderr().contains("rewriting it"), "no flip was noticed");
+    assert!(node.stderr().contains("rewriting it"), "the node detected none of the flipped bits");
 }

@@ -78,7 +78,7 @@ fn now_s() -> i64 {
 /// Returns the timestamp of a log's last line, in Unix seconds.
 fn last_log_time(log: &str) -> i64 {
     let times = log.lines().rev().filter_map(|line| log_time(line.split_whitespace().next()?));
-    times.into_iter().next().expect("the log has times")
+    times.into_iter().next().expect("the log has a line with a timestamp")
 }
 
 /// Parses a timestamp such as `2026-01-31T23:59:59.123456Z` into Unix seconds.
@@ -146,19 +146,19 @@ async fn nothing_happens(jumps: [i64; 2]) {
             let seen = client.lease(&expiring.id()).await;
             if start.elapsed() < TIME {
                 early_looks += 1;
-                assert_eq!(seen.str("state"), "held", "it does not expire early");
+                assert_eq!(seen.str("state"), "held", "the lease expired early");
                 assert!(ms(&seen, "expires_in_ms") <= TIME);
             }
         }
         assert_eq!(client.lease(&kept.id()).await.str("state"), "held");
         assert_eq!(client.lease(&patient.id()).await.str("state"), "waiting");
     }
-    assert!(early_looks > 0, "the machine was too slow to look before the end");
+    assert!(early_looks > 0, "the machine was too slow to read the lease before its TTL ended");
 
     for call in in_queue {
         let (granted, at) = call.await.unwrap();
-        assert!(at - start >= TIME, "no window opens early: {:?}", at - start);
-        assert!(at - start < TIME + LATE, "and none late: {:?}", at - start);
+        assert!(at - start >= TIME, "a rate limit refilled early: {:?}", at - start);
+        assert!(at - start < TIME + LATE, "a rate limit refilled late: {:?}", at - start);
         assert!(ms(&granted, "waited_ms") < TIME + LATE);
     }
     impatient.await.unwrap().problem(429, "wait-timeout");

@@ -46,7 +46,7 @@ async fn until_answered(client: &Client, path: &str, key: &str, body: &Value) ->
             }
             Ok(_) | Err(_) => {}
         }
-        assert!(start.elapsed() < PATIENCE, "{key} was not answered");
+        assert!(start.elapsed() < PATIENCE, "request {key} got no final response");
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -56,8 +56,8 @@ async fn until_answered(client: &Client, path: &str, key: &str, body: &Value) ->
 struct Turn {
     caller: usize,
     fencing_token: u64,
-    /// The lease was held from the acquire's response until the release was sent, by the test's
-    /// clock.
+    /// The lease was held from `from`, when the acquire's response arrived, until `to`, when the
+    /// release was sent. Both times come from the test's clock.
     from: Instant,
     to: Instant,
 }
@@ -107,12 +107,12 @@ async fn kill_while_still(node: &mut Node, gate: &Gate) {
     let closed = gate.write().await;
     let client = node.client.clone();
     let before = lists(&client).await;
-    assert!(before.0.len() == SLOTS || before.1.is_empty(), "no slot is free while somebody waits");
+    assert!(before.0.len() == SLOTS || before.1.is_empty(), "a slot is free while a client waits");
     let tokens = tokens(&client).await;
     node.kill().await;
     node.start_again().await;
-    assert_eq!(lists(&client).await, before, "who holds and who waits, in order");
-    assert_eq!(self::tokens(&client).await, tokens, "nothing else was granted meanwhile");
+    assert_eq!(lists(&client).await, before, "the held and waiting leases keep their order");
+    assert_eq!(self::tokens(&client).await, tokens, "the held leases keep their fencing tokens");
     drop(closed);
 }
 
@@ -129,7 +129,9 @@ async fn tokens(client: &Client) -> Vec<u64> {
 async fn until_done(turns: &mut JoinSet<Turn>, seen: &mut Vec<Turn>, count: usize) {
     while seen.len() < count {
         let turn = tokio::time::timeout(PATIENCE, turns.join_next()).await;
-        seen.push(turn.expect("callers go on").expect("there are more callers").unwrap());
+        seen.push(
+            turn.expect("a client finishes in time").expect("a client is still running").unwrap(),
+        );
     }
 }
 
@@ -167,7 +169,7 @@ async fn two_hundred_clients_are_granted_in_order_across_crashes() {
     assert_eq!(
         (&stats["queue_depth"], &stats["held"]),
         (&json!(0), &json!(0)),
-        "nothing is left over"
+        "no lease is still queued or held"
     );
     check_order(&mut seen);
     check_overlap(&seen);
@@ -193,7 +195,7 @@ fn check_overlap(turns: &[Turn]) {
         most = most.max(turns.iter().filter(|other| other.from <= at && at < other.to).count());
     }
     assert!(most <= SLOTS, "{most} held at once");
-    assert!(most > 1, "the test did something at once");
+    assert!(most > 1, "no two leases were ever held at the same time");
 }
 
 #[tokio::test]
@@ -330,7 +332,7 @@ async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
                 })
             })
             .collect();
-        eventually("all are in the queue", || async {
+        eventually("all five acquires are queued", || async {
             (client.stats("r").await["queue_depth"] == 5).then_some(())
         })
         .await;
@@ -341,7 +343,7 @@ async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
         };
         // A long poll writes a keepalive to the log, so it has arrived once the log has grown.
         let index = client.applied_index().await;
-        eventually("the look is on its way", || async {
+        eventually("the long poll has reached the node", || async {
             (client.applied_index().await > index).then_some(())
         })
         .await;
@@ -390,7 +392,7 @@ async fn no_acknowledged_lease_is_lost_or_duplicated() {
                         Ok(_) | Err(_) => return key,
                     }
                 }
-                unreachable!("the numbers do not end");
+                unreachable!("the loop's range is unbounded");
             });
         }
         let before = acknowledged.lock().len();

@@ -26,7 +26,8 @@ pub fn rest_of_day() -> Duration {
     Duration::from_secs(DAY_S - now.as_secs() % DAY_S)
 }
 
-/// Returns the UTC date. In the last minute of a day, it first waits for the next one.
+/// Returns the UTC date. In the last minute of a day, it first waits for the next day to begin, so
+/// that the date does not change during the test.
 pub async fn stable_day() -> String {
     if let left @ ..60 = rest_of_day().as_secs() {
         tokio::time::sleep(Duration::from_secs(left + 2)).await;
@@ -42,7 +43,7 @@ impl Client {
         self.send_with_retry(Method::PUT, &path, &[], Some(body)).await.is(201).clone()
     }
 
-    /// Releases a lease with a report.
+    /// Releases a lease with `report` as the request body, such as `{"used": 400}`.
     pub async fn release_with(&self, lease: &ApiResponse, report: Value) -> ApiResponse {
         let path = format!("/v1/leases/{}/release", lease.id());
         self.send_with_retry(Method::POST, &path, &[], Some(report)).await
@@ -86,7 +87,7 @@ impl ApiResponse {
         self
     }
 
-    /// Asserts a problem that a budget caused.
+    /// Asserts a problem response that names `budget` as the cause of the rejection.
     #[track_caller]
     pub fn assert_budget_problem(&self, budget: &str, status: u16, code: &str) -> &Self {
         assert_eq!(self.problem(status, code).assert_detail(&[budget]).str("budget"), budget);

@@ -174,7 +174,7 @@ impl Client {
         headers: &[(&str, &str)],
         body: Option<Value>,
     ) -> ApiResponse {
-        eventually("a quorum decides", || async {
+        eventually("the response is not no-quorum", || async {
             let answer = self.call(method.clone(), path, headers, body.clone()).await;
             (answer.body["code"] != "no-quorum").then_some(answer)
         })

@@ -63,7 +63,8 @@ impl InProcessNode {
         let client = key.map_or_else(|| client.clone(), |key| client.with_key(key.expose()));
         let node = Self { client, stop: Some(stop), thread: Some(thread), _directory: directory };
         let client = &node.client;
-        eventually("it is ready", async || client.is_at_max_level().await.then_some(())).await;
+        eventually("the node is ready", async || client.is_at_max_level().await.then_some(()))
+            .await;
         node
     }
 

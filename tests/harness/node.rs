@@ -238,7 +238,7 @@ impl Node {
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.id().expect("the node runs")
+        self.child.id().expect("the node is running")
     }
 
     /// Returns the node's anonymous resident memory in MiB.
@@ -283,7 +283,7 @@ impl Node {
 
     /// Restarts the node in the same directory. Its clients follow it to the new port.
     pub async fn start_again(&mut self) {
-        assert!(self.child.id().is_none(), "the node still runs");
+        assert!(self.child.id().is_none(), "the node is still running");
         let (child, stdout, url) = self.start.spawn().await;
         (self.child, self.stdout) = (child, stdout);
         self.client.set_url(url);

@@ -111,7 +111,7 @@ impl Terminal {
 }
 
 fn some(n: u16) -> NonZeroU16 {
-    NonZeroU16::new(n).expect("a screen has a size")
+    NonZeroU16::new(n).expect("the screen size is not zero")
 }
 
 fn size(columns: u16, lines: u16) -> Winsize {

@@ -1,4 +1,5 @@
-//! A global budget with `regional_copies` caps a tenant in all regions, and each decides alone.
+//! A global budget with `regional_copies` caps a tenant across all regions. Each region grants from
+//! its own copy of the budget, and reports its spend to the global group afterwards.
 
 use serde_json::{Value, json};
 
@@ -8,7 +9,8 @@ use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
 use crate::turn::Turn;
 
-/// The file of the manual, with a request that costs 1.00.
+/// The example from docs/regions.md, adapted so that a request costs 1.00 and a tenant may spend
+/// 10.00 per month.
 const FILE: &str = "
 x-model: &model {concurrency: 100, price: {one: 1000000}, budgets: ['tenant:{lane}'], usage_days: 2}
 templates:
@@ -18,6 +20,7 @@ resources:
   us: {<<: *model, placement: us-east-1}
   ap: {<<: *model, placement: ap-south-1}
 ";
+/// Each region's node id, and the resource that is placed in that region.
 const MODELS: [(u64, &str); 3] = [(1, "eu"), (2, "us"), (3, "ap")];
 
 async fn cli(cluster: &Cluster, node: u64, args: &str) -> std::process::Output {
@@ -48,6 +51,7 @@ async fn request(client: &Client, model: &str) -> ApiResponse {
     response
 }
 
+/// Waits until the global budget of `acme` shows a spend of `whole` currency units.
 async fn await_spend(client: &Client, whole: u64) {
     let is_counted = async || {
         let usage = client.get("/v1/resources/tenant:acme/usage").await.body;
@@ -56,7 +60,8 @@ async fn await_spend(client: &Client, whole: u64) {
     eventually("the global budget has the spend", is_counted).await;
 }
 
-/// Waits until every region's last report is confirmed. Until then its copy may ignore the others.
+/// Waits until the global group has confirmed every region's last report. Until then, a region's
+/// copy of the budget may not include the spend of the other regions.
 async fn await_reports(client: &Client) {
     let is_confirmed = async || {
         let reports = client.get("/v1/cluster/reports").await.body;
@@ -115,7 +120,7 @@ async fn a_region_without_the_global_group_grants_what_remains_and_reports_it_la
             let leads = async || {
                 cluster.node(3).try_get("/v1/resources/ap").await.filter(ApiResponse::is_success)
             };
-            eventually("the region is back", leads).await;
+            eventually("the region serves requests again", leads).await;
         }
     }
     request(cluster.at(3), "ap").await.is(429);
@@ -130,7 +135,7 @@ async fn a_region_without_the_global_group_grants_what_remains_and_reports_it_la
 }
 
 #[tokio::test]
-async fn a_restored_cluster_keeps_the_spend_and_goes_on_reporting() {
+async fn a_restored_cluster_keeps_the_spend_and_its_regions_keep_reporting() {
     let _turn = Turn::shared();
     let mut cluster = with_tenants().await;
     for (node, model) in MODELS.into_iter().cycle().take(6) {

@@ -99,7 +99,7 @@ async fn an_interrupted_creation_is_completed_or_rolled_back() {
     let mut cluster = nine_nodes().await;
     kill_all_but_one(&mut cluster, US).await;
     // Once the node reports `no-quorum`, it proposes nothing that could be committed later.
-    eventually("the node that is left knows that it is alone", || async {
+    eventually("the remaining node returns no-quorum", || async {
         // The idempotency key forces a proposal, because the region may have a record of it.
         // Without a key, a read rejects the unknown name.
         let answer =
@@ -225,7 +225,11 @@ async fn a_retried_put_does_not_recreate_a_deleted_resource() {
         cluster.at(created).delete(&path).await.is(204);
         for door in [again, created] {
             let repeated = put_again(&cluster, door, name, &key, body()).await;
-            assert_eq!(repeated.is(201).str("placement"), region, "its first answer");
+            assert_eq!(
+                repeated.is(201).str("placement"),
+                region,
+                "a retry gets the first response"
+            );
             cluster.at(1).get(&path).await.problem(404, "resource-not-found");
             cluster.at(2).get(&path).await.problem(404, "resource-not-found");
         }
@@ -241,11 +245,15 @@ async fn a_retried_put_does_not_recreate_a_deleted_resource() {
         cluster.assert_converged_in(GLOBAL, &[1, 2]).await;
         for door in [again, created] {
             let repeated = put_again(&cluster, door, name, &key, body()).await;
-            assert_eq!(repeated.is(201).str("placement"), region, "its first answer");
+            assert_eq!(
+                repeated.is(201).str("placement"),
+                region,
+                "a retry gets the first response"
+            );
             assert_eq!(
                 cluster.at(door).get(&path).await.is(200).u64("version"),
                 1,
-                "and the new one stays as it is"
+                "the new resource is unchanged"
             );
         }
     }
@@ -281,7 +289,7 @@ async fn a_retried_change_does_not_affect_a_later_resource_of_the_same_name() {
             first.is(status);
             made.push((change, said(first)));
 
-            // A node may see the catalog a moment late.
+            // A node's replica of the catalog may lag, so wait for both nodes to catch up.
             cluster.assert_converged_in(GLOBAL, &[1, 2]).await;
             let before = said(cluster.at(1).get(path).await);
             for (nth, (change, first)) in made.iter().enumerate() {
@@ -367,7 +375,7 @@ async fn a_creation_completes_after_its_client_disconnects() {
     for nth in 0..GONE {
         // An unfinished creation would block the name in other regions for 10 s.
         let other = json!({"placement": EU, "limits": concurrency(1)});
-        let answer = eventually("the creation has ended", || async {
+        let answer = eventually("the creation is no longer in progress", || async {
             let answer =
                 cluster.at(1).put(&format!("/v1/resources/gone-{nth}"), other.clone()).await;
             let is_half_made =
@@ -379,6 +387,6 @@ async fn a_creation_completes_after_its_client_disconnects() {
     }
 
     println!("creation: {created} of {GONE} created, all known after {:?}", begun.elapsed());
-    assert!(created > 0, "none had begun");
+    assert!(created > 0, "no creation started before its client disconnected");
     assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
 }

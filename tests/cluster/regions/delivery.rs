@@ -72,19 +72,19 @@ async fn grants_made_while_a_follower_is_stopped_are_not_delivered_together() {
 
     let waiters = join_all((0..30).map(async |n| {
         let (client, key) = (cluster.at(follower), format!("waiter-{n}"));
-        // Just after it continues, the follower may fail to reach the leader. A client retries.
+        // Just after it resumes, the follower may fail to reach the leader, so retry on 503.
         let acquire = async || {
             let body = json!({"wait_ms": 60_000});
             let response = client.post_idempotent("/v1/resources/r/acquire", &key, body).await;
             (response.status != 503).then_some(response)
         };
-        eventually("it is granted", acquire).await.is(200);
+        eventually("the acquire is granted", acquire).await.is(200);
         Instant::now()
     }));
     let stall = async {
         let queued =
             async || (cluster.at(leader).stats("r").await["queue_depth"] == 30).then_some(());
-        eventually("all wait", queued).await;
+        eventually("all 30 acquires are queued", queued).await;
         cluster.node(follower).suspend();
         cluster.at(leader).post("/v1/resources/r/resume", json!({})).await.is(200);
         sleep(Duration::from_millis(3500)).await;
@@ -92,7 +92,8 @@ async fn grants_made_while_a_follower_is_stopped_are_not_delivered_together() {
     };
     let (mut delivered, ()) = tokio::join!(waiters, stall);
     delivered.sort();
-    // The client's own scheduling may compress the deliveries a little.
+    // The limit is 10 per second. The client's own scheduling may compress the deliveries a
+    // little, so require only that any 16 of them span more than 400 ms.
     for sixteen in delivered.windows(16) {
         assert!(sixteen[15] - sixteen[0] > Duration::from_millis(400), "{delivered:?}");
     }

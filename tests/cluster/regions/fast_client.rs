@@ -32,7 +32,8 @@ async fn no_request_moves_a_client_to_the_global_leader() {
     for _ in 0..2 {
         work().await;
         join_all([work(), work(), work()]).await;
-        // The proxy reads the definition with the client that acquires.
+        // The proxy uses one client both to read the definition and to acquire, so a read must not
+        // redirect that client to the global leader either.
         client.resource("r").await.unwrap();
         work().await;
         client.stats("r").await.unwrap();
@@ -40,6 +41,7 @@ async fn no_request_moves_a_client_to_the_global_leader() {
         client.patch_resource::<ResourceDetail>("r", &json!({})).await.unwrap();
     }
 
+    // Only a node that has received acquires exports this metric.
     let counts_acquires = async |id| {
         cluster.at(id).get("/metrics").await.text.contains("ratequeue_fast_misses_total{")
     };

@@ -21,7 +21,7 @@ async fn ids(cluster: &Cluster, at: u64, field: &str) -> BTreeSet<u64> {
 async fn global_is(cluster: &Cluster, at: u64, voters: &[u64], learners: &[u64]) {
     let wanted: [BTreeSet<u64>; 2] =
         [voters.iter().copied().collect(), learners.iter().copied().collect()];
-    eventually(&format!("node {at} knows {wanted:?}"), || async {
+    eventually(&format!("node {at} reports the voters and learners {wanted:?}"), || async {
         let found = [ids(cluster, at, "voters").await, ids(cluster, at, "learners").await];
         (found == wanted).then_some(())
     })
@@ -30,7 +30,7 @@ async fn global_is(cluster: &Cluster, at: u64, voters: &[u64], learners: &[u64])
 
 /// Waits until node `at` reports a region as unreachable.
 async fn knows_to_be_lost(cluster: &Cluster, at: u64, region: &str) {
-    eventually("the region is known to be lost", || async {
+    eventually("the region is reported as unreachable", || async {
         let body = cluster.at(at).get("/v1/cluster").await.is(200).body.clone();
         (body["regions"][region]["reachable"] == false).then_some(())
     })
@@ -191,7 +191,7 @@ async fn a_node_comes_to_it_once_its_names_are_free(cluster: &mut Cluster, token
     cluster.at(1).put("/v1/resources/a", json!({"limits": concurrency(1)})).await.is(201);
     let next = cluster.at(2).granted("a", json!({})).await.u64("fencing_token");
 
-    assert!(next > token, "{next} follows {token}");
+    assert!(next > token, "fencing token {next} must exceed {token}");
     cluster
         .at(2)
         .put("/v1/resources/b", json!({"placement": GLOBAL, "limits": concurrency(1)}))
@@ -284,7 +284,7 @@ async fn a_returning_region_applies_a_removal_that_it_missed() {
     for id in [2, 3, 4] {
         cluster.node_mut(id).start().await;
     }
-    eventually("the removed node votes no longer", || async {
+    eventually("the removed node is no longer a voter", || async {
         let groups = cluster.groups_of(US).await;
         [2, 3]
             .iter()
@@ -320,7 +320,7 @@ async fn drain_moves_the_global_leader_and_status_shows_a_lost_region() {
     }
     let view = |body: &Value, region: &str| body["regions"][region]["reachable"].clone();
     for door in [1, 4] {
-        eventually("the region is known to be lost", || async {
+        eventually("the region is reported as unreachable", || async {
             let body = cluster.at(door).get("/v1/cluster").await.is(200).body.clone();
             (view(&body, AP) == false && view(&body, EU) == true && view(&body, US) == true)
                 .then_some(())
@@ -348,7 +348,7 @@ async fn slow_fencing_tokens_keep_rising_after_a_second_region_is_lost() {
     cluster.at(1).create("y", concurrency(9)).await;
     cluster.at(2).create("x", concurrency(9)).await;
 
-    // Recreating `y` in region b raises the counter that `x` uses too.
+    // Recreating `y` in region b raises that region's fencing token counter, which `x` also uses.
     lose(&mut cluster, 1).await;
     cluster.at(2).create("y", concurrency(9)).await;
     let before = cluster.at(2).granted("x", json!({})).await.u64("fencing_token");
@@ -356,5 +356,5 @@ async fn slow_fencing_tokens_keep_rising_after_a_second_region_is_lost() {
     lose(&mut cluster, 2).await;
     cluster.at(3).create("x", concurrency(9)).await;
     let after = cluster.at(3).granted("x", json!({})).await.u64("fencing_token");
-    assert!(after > before, "{after} after {before}");
+    assert!(after > before, "fencing token {after} must exceed {before}");
 }

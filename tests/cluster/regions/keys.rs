@@ -44,7 +44,7 @@ async fn timed_a_revoked_key_acquires_only_the_resources_of_a_partitioned_region
 
     wan.heal();
     for id in cluster.ids_in(AP) {
-        eventually("the region hears of it", || async {
+        eventually("the reconnected region rejects the revoked key", || async {
             (acquire(id, AP).await.status == 401).then_some(())
         })
         .await;

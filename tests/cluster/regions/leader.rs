@@ -17,7 +17,8 @@ async fn drain(cluster: &Cluster, id: u64) {
     assert_success(&cluster.cli(&["drain", "--id", &id.to_string()]).await);
 }
 
-/// Drains a node that is alone in its region, and so cannot hand over the region's group.
+/// Drains a node, and moves only the global leadership away from it. The node is alone in its
+/// region, so it cannot transfer the leadership of the region's group.
 async fn drain_global(cluster: &Cluster, id: u64) {
     assert!(cluster.at(id).post("/v1/cluster/drain", json!({"node": id})).await.is_success());
     if cluster.leader_of(GLOBAL).await == id {
@@ -71,7 +72,7 @@ async fn global_resources_are_served_everywhere_while_one_link_is_cut() {
     let Some((wan, cluster)) = Wan::with_cluster().await else { return };
     let body = json!({"placement": GLOBAL, "limits": rate(1_000_000, 60_000)});
     cluster.at(1).put("/v1/resources/world", body).await.is(201);
-    // Even the operator's choice gives way.
+    // Leadership must move even from a node that an operator has chosen.
     transfer(&cluster, 1).await;
 
     wan.cut_link([EU, US]);
@@ -80,7 +81,7 @@ async fn global_resources_are_served_everywhere_while_one_link_is_cut() {
     eventually("leadership moves to the third region", has_moved).await;
     for node in ENTRY_NODES {
         let acquire = async || cluster.at(node).acquire("world", json!({})).await.status;
-        eventually("the region is served", async || (acquire().await == 200).then_some(())).await;
+        eventually("the region can acquire", async || (acquire().await == 200).then_some(())).await;
     }
 
     let links = cluster.at(7).get("/v1/cluster/links").await;

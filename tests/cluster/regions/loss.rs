@@ -77,14 +77,14 @@ async fn timed_the_cluster_survives_the_loss_of_a_region() {
         "loss: {lost} with the global leader: global gap {gap:.2?} at {} ms",
         wan::ROUND_TRIP_MS
     );
-    assert!(gap <= GLOBAL_GAP_MAX, "global resources stood still for {gap:.0?}");
+    assert!(gap <= GLOBAL_GAP_MAX, "the global resource granted nothing for {gap:.0?}");
     for (load, region) in locals.into_iter().zip(rest) {
         let history = load.stop().await;
         history.assert_no_failures();
         history.assert_within_limits(LIMITS);
         let gap = history.longest_gap(at, went_on);
         println!("loss: {region}: longest gap {gap:.0?}");
-        assert!(gap <= LOCAL_GAP_MAX, "{region} has noticed: {gap:.0?}");
+        assert!(gap <= LOCAL_GAP_MAX, "the loss stalled {region} for {gap:.0?}");
     }
     cluster.assert_converged_in(GLOBAL, &[1, 2, 3, 4, 5, 6, 7, 8, 9]).await;
 }

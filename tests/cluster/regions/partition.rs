@@ -19,6 +19,7 @@ const LOCAL_CALLERS: usize = 6;
 /// These limits are never reached, so the workers run as fast as their region can commit.
 const LOCAL: Limits = Limits { slots: 1_000, rate: 1_000_000, window: Duration::from_millis(50) };
 const GLOBAL_CALLERS: usize = 4;
+/// The limits of the global resource `everybodys`, which the workers of all regions share.
 const EVERYBODYS: Limits = Limits { slots: 5, rate: 20, window: Duration::from_millis(500) };
 
 /// The time for which a grant committed before the partition may still be in flight to its client.
@@ -60,7 +61,7 @@ async fn refused(answer: impl Future<Output = ApiResponse>) -> Duration {
     let answer = answer.await;
     answer.problem(503, "no-quorum");
     let took = begun.elapsed();
-    assert!(took <= ANSWER_WITHIN, "it took {took:.0?} to say no-quorum: {}", answer.call);
+    assert!(took <= ANSWER_WITHIN, "the no-quorum response took {took:.0?}: {}", answer.call);
     took
 }
 
@@ -164,7 +165,7 @@ async fn timed_fully_partitioned_regions_serve_their_own_resources() {
         "cut: global: {} grants, {meanwhile} of them while all links were cut",
         history.grants.len()
     );
-    assert_eq!(meanwhile, 0, "nobody has a majority");
+    assert_eq!(meanwhile, 0, "a global lease was granted without a majority");
     failed_for_a_reason(&history);
     history.assert_within_limits(EVERYBODYS);
     heals(&cluster).await;

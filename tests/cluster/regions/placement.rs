@@ -71,13 +71,13 @@ async fn every_lease_operation_works_from_another_region() {
         assert_eq!(
             again.is(200).id(),
             id,
-            "the same key means the same lease, through whatever node"
+            "an idempotency key returns the same lease through any node"
         );
         assert_eq!(far.lease(&id).await.is(200).str("state"), "held");
         assert_eq!(far.extend(&id, json!({"ttl_ms": 70_000})).await.is(200).str("state"), "held");
         let is_listed = || async { (far.leases(&name, "held").await.len() == 1).then_some(()) };
-        eventually("the list has it", is_listed).await;
-        let stats = eventually("the stats know it", || async {
+        eventually("the lease is listed", is_listed).await;
+        let stats = eventually("the stats count the lease", || async {
             let stats = far.stats(&name).await;
             (stats["held"] == 1).then_some(stats)
         });
@@ -87,7 +87,7 @@ async fn every_lease_operation_works_from_another_region() {
         assert_eq!(
             here.release(&id).await.is(200).str("state"),
             "released",
-            "again, the same answer"
+            "a retried release gets the same response"
         );
     }
 
@@ -131,7 +131,7 @@ async fn an_acquire_can_wait_in_the_queue_of_another_region() {
             let (client, path) = (cluster.at(5).clone(), path.clone());
             async move { client.post_idempotent(&path, "waits", json!({"wait_ms": 60_000})).await }
         });
-        eventually("it is in the queue", || async {
+        eventually("the acquire is queued", || async {
             (cluster.at(1).leases(placement, "waiting").await.len() == 1).then_some(())
         })
         .await;
@@ -154,8 +154,8 @@ async fn a_disconnected_client_loses_its_position_in_another_region() {
     let leaving = cluster.at(4).clone();
     let call = leaving.acquire("r", json!({"wait_ms": 600_000}));
     let _ = tokio::time::timeout(Duration::from_secs(2), call).await;
-    assert_eq!(cluster.at(1).leases("r", "waiting").await.len(), 1, "it has waited");
-    eventually("its place is given up", || async {
+    assert_eq!(cluster.at(1).leases("r", "waiting").await.len(), 1, "the acquire was queued");
+    eventually("the waiter has left the queue", || async {
         cluster.at(1).leases("r", "waiting").await.is_empty().then_some(())
     })
     .await;
@@ -175,7 +175,7 @@ async fn a_waiter_in_another_region_is_notified_when_its_node_stops() {
         tokio::spawn(
             async move { there.post_idempotent(path, "k", json!({"wait_ms": 600_000})).await },
         );
-    eventually("it is in the queue", || async {
+    eventually("the acquire is queued", || async {
         (cluster.at(1).leases("r", "waiting").await.len() == 1).then_some(())
     })
     .await;
@@ -288,7 +288,7 @@ async fn a_deleted_name_is_free_for_another_placement_at_once() {
             let client = cluster.at(ENTRY_NODES[(nth + 1) % 3]).clone();
             async move { client.acquire("r", json!({"wait_ms": 60_000})).await }
         });
-        eventually("it is in the queue", || async {
+        eventually("the acquire is queued", || async {
             (cluster.at(ENTRY_NODES[nth % 3]).stats("r").await["queue_depth"] == 1).then_some(())
         })
         .await;
@@ -319,7 +319,7 @@ async fn the_list_has_the_resources_of_all_regions_in_name_order() {
     }
     names.sort_unstable();
     for door in ENTRY_NODES {
-        eventually("all nodes know them", || async {
+        eventually("the node lists all resources", || async {
             (items(&cluster.at(door).get("/v1/resources").await) == owned(&names)).then_some(())
         })
         .await;
@@ -339,7 +339,7 @@ async fn the_list_has_the_resources_of_all_regions_in_name_order() {
         cluster.node_mut(id).kill().await;
     }
     let rest: Vec<_> = names.into_iter().filter(|(_, placement)| *placement != AP).collect();
-    let metrics = eventually("the metrics tell", || async {
+    let metrics = eventually("the metrics show the region as unreachable", || async {
         let text = cluster.at(1).get("/metrics").await.text;
         text.contains("ratequeue_region_reachable{region=\"ap-south-1\"} 0").then_some(text)
     })
@@ -356,7 +356,7 @@ async fn the_list_has_the_resources_of_all_regions_in_name_order() {
         "{}",
         stdout(&listed)
     );
-    let page = eventually("the region is missed", || async {
+    let page = eventually("the list reports an unreachable region", || async {
         let page = cluster.at(1).get("/v1/resources").await;
         (!page.body["unreachable"].is_null()).then_some(page)
     })

@@ -1,4 +1,5 @@
-//! The commands, the metrics and `doctor` show where a resource lives, and what distance costs it.
+//! The commands, the metrics and `doctor` show a resource's placement, and warn about the cost of
+//! using it from a distant region.
 
 use std::process::Output;
 
@@ -27,7 +28,7 @@ async fn the_commands_print_the_placement_that_they_chose() {
     let (in_eu, in_us) = (format!("placement: \"{EU}\""), format!("placement: \"{US}\""));
     let template = ["template", "create", "ai", "--match", "ai/*", "--rate", "9/1m"];
     assert!(assert_success(&run_at(&cluster, 1, &template).await).contains(&in_eu));
-    // An override lives where its template does.
+    // An override has the placement of its template.
     for (name, placement) in [("own", &in_us), ("ai/large", &in_eu)] {
         let created = run_at(&cluster, 2, &["resource", "create", name, "--rate", "9/1m"]).await;
         assert!(assert_success(&created).contains(placement), "{created:?}");
@@ -89,9 +90,11 @@ async fn doctor_finds_a_resource_that_is_mostly_used_from_another_region() {
         let report = stdout(&run_at(&cluster, 1, &["doctor"]).await);
         (report.contains(&expected) && !report.contains("mostly-local")).then_some(())
     };
-    eventually("doctor reports the template alone", is_reported).await;
+    eventually("doctor reports only the template", is_reported).await;
 }
 
+/// A global grant can reach its client some time after it was charged: up to 650 ms in this
+/// cluster. A PUT or PATCH warns if a limit's window is no longer than that margin.
 #[tokio::test]
 async fn a_put_warns_if_the_margin_of_a_global_grant_reaches_its_window() {
     let _turn = Turn::shared();

@@ -21,7 +21,7 @@ async fn a_new_cluster_survives_the_loss_of_a_node_and_then_of_another_region() 
     }
     for node in [1, 5] {
         let acquire = async || cluster.at(node).acquire("world", json!({})).await.status;
-        eventually("it is granted", async || (acquire().await == 200).then_some(())).await;
+        eventually("the acquire is granted", async || (acquire().await == 200).then_some(())).await;
     }
 
     cluster.configure_node_in(US, 10).start().await;

@@ -13,7 +13,7 @@ use crate::turn::Turn;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 async fn next(events: &mut EventReader) -> EventMessage {
-    tokio::time::timeout(PATIENCE, events.next()).await.expect("it is told soon").unwrap()
+    tokio::time::timeout(PATIENCE, events.next()).await.expect("a message arrives in time").unwrap()
 }
 
 async fn kinds(events: &mut EventReader, count: usize) -> Vec<EventKind> {
@@ -38,7 +38,9 @@ async fn events_of_another_region_are_streamed_and_its_loss_is_reported() {
     let region = EventsRequest { region: Some(EU.to_owned()), ..EventsRequest::default() };
     let mut readers = [client.events(&named), client.events(&region)];
     for reader in &mut readers {
-        let EventMessage::Ready(ready) = next(reader).await else { panic!("it begins so") };
+        let EventMessage::Ready(ready) = next(reader).await else {
+            panic!("the first message must be Ready")
+        };
         assert_eq!(ready.at.keys().collect::<Vec<_>>(), [EU]);
     }
 
