@@ -10,7 +10,8 @@ use crate::naive::daily::{Row, Rows};
 use crate::run::ensure;
 use crate::steps::translate::{DIMENSIONS, resource_name};
 
-/// The spend, the charges and the shadow budgets of a held lease.
+/// Checks the spend of a held lease, its charges to budgets, and the shadow budgets that it
+/// exceeds.
 pub fn check_held(model: &Model, lease: usize, grant: &Grant) -> Result<(), String> {
     let (bill, view) = (&model.bills[&lease], grant.bill.clone().unwrap_or_default());
     let charges = bill.charges.iter().filter(|charge| charge.charged.units > 0);
@@ -22,7 +23,7 @@ pub fn check_held(model: &Model, lease: usize, grant: &Grant) -> Result<(), Stri
     ensure(is_same && shown.eq(charges), || format!("{view:?} should be {bill:?}"))
 }
 
-/// The spend and the warning in the response to a release.
+/// Checks the spend and the `unpriced` warning in the response to a release.
 pub fn check_released(model: &Model, lease: usize, released: &Released) -> Result<(), String> {
     let bill = model.bills.get(&lease);
     let expected = bill.map_or((None, false), |bill| (bill.spend, bill.is_unpriced));
@@ -31,7 +32,7 @@ pub fn check_released(model: &Model, lease: usize, released: &Released) -> Resul
     })
 }
 
-/// The usage in the event of a lease that has just been released or has expired.
+/// Checks the usage in the event of a lease that has just been released or has expired.
 pub fn check_ended(model: &Model, lease: usize, details: &EndDetails) -> Result<(), String> {
     let units = details.dimensions.iter().flat_map(|load| load.dimensions());
     let units = units.map(|(name, units)| (name.to_string(), units)).collect();
@@ -41,7 +42,7 @@ pub fn check_ended(model: &Model, lease: usize, details: &EndDetails) -> Result<
     })
 }
 
-/// The usage of a resource's rate limits, which is 0 for an evicted instance.
+/// Checks the usage of a resource's rate limits. An evicted instance counts as having no usage.
 pub fn check_rates(model: &Model, id: usize, state: &State) -> Result<(), String> {
     let resource = &model.resources[id];
     let usage = state.usage(&resource_name(resource.name), state.now());
@@ -57,7 +58,7 @@ fn dimensions(units: &BTreeMap<String, u64>) -> [u64; 2] {
     DIMENSIONS.map(|name| units.get(name).copied().unwrap_or(0))
 }
 
-/// All rows of daily and monthly usage.
+/// Compares all rows of daily and monthly usage with the model.
 pub fn check_rows(model: &Model, state: &State) -> Result<(), String> {
     check_table(model, &model.rows, state.usage_rows(), |all, at| state.daily_usage(all, at, 3))?;
     check_table(model, &model.months, state.monthly_rows(), |all, at| {

@@ -15,7 +15,7 @@ impl Run {
     /// lease.
     fn same_lease(&mut self, lease: usize, id: LeaseId) -> Result<(), String> {
         if lease == self.ids.len() {
-            ensure(!self.ids.contains(&id), || format!("{id} was given out twice"))?;
+            ensure(!self.ids.contains(&id), || format!("{id} was issued twice"))?;
             self.ids.push(id);
         }
         let is_numbered = self.model.leases[lease].number == id.seq;
@@ -72,7 +72,7 @@ impl Run {
             _ => false,
         };
 
-        ensure(fits, || format!("should be {answer:?}, is {outcome:?}"))
+        ensure(fits, || format!("expected {answer:?}, got {outcome:?}"))
     }
 
     /// Compares the lease events of each resource, in order.
@@ -98,7 +98,9 @@ impl Run {
                     _ => None,
                 })
                 .collect();
-            ensure(mine == theirs, || format!("in {name} should happen {mine:?}, but {theirs:?}"))?;
+            ensure(mine == theirs, || {
+                format!("events of {name}: expected {mine:?}, got {theirs:?}")
+            })?;
         }
 
         Ok(())
@@ -119,7 +121,7 @@ pub fn life(state: LeaseState) -> LeaseStage {
 }
 
 fn violated(blocked: &Blocked) -> Result<Vec<String>, String> {
-    ensure(blocked.retry_after_ms >= 1, || "come back at once?".to_owned())?;
+    ensure(blocked.retry_after_ms >= 1, || "retry_after_ms must be at least 1".to_owned())?;
     Ok(blocked
         .violated
         .iter()

@@ -1,4 +1,5 @@
-//! Random commands against a naive model, with every invariant checked after every step.
+//! Model-based tests. They apply random commands to the limiter (the *core*) and to a naive model,
+//! compare the results, and check every invariant after every step.
 //!
 //! `RATEQUEUE_MODEL_SEQUENCES` (10,000), `RATEQUEUE_MODEL_COMMANDS` (80) and `RATEQUEUE_MODEL_SEED`
 //! (1) configure the run. A failure prints its seed, and its steps after shrinking.
@@ -11,7 +12,8 @@
 //!   state.rs    the state's invariants and views
 //!   billing.rs  bills, budgets and daily usage
 //!   history/    invariants of the event history, independent of the model
-//!   adaptive/   adaptive resources and the lanes of level 5, which are checked against bounds instead of the model
+//!   adaptive/   adaptive resources and the lanes of feature level 5, which are checked against
+//!               bounds instead of the model
 //!   kinds.rs    the cases that a long run must cover
 //! ```
 
@@ -44,10 +46,10 @@ use kinds::{BILLING_KINDS, KINDS, Tally};
 use run::run;
 use steps::Step;
 
-/// Runs steps, and returns the kinds of situation that they met.
+/// Runs a sequence of steps, and returns how often each kind of case occurred.
 type Check<'a> = &'a dyn Fn(&[Step]) -> Result<Tally, String>;
 
-/// Runs steps; a panic is a failure like any other.
+/// Runs a sequence of steps, and converts a panic into an error so that it can be shrunk too.
 fn outcome(steps: &[Step], check: Check<'_>) -> Result<Tally, String> {
     catch_unwind(AssertUnwindSafe(|| check(steps))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -106,7 +108,7 @@ fn report(error: &str, steps: Vec<Step>, check: Check<'_>, seed: u64, commands: 
     );
 }
 
-/// Runs the steps of some seeds, and checks that each of `kinds` has occurred.
+/// Runs the sequence of each seed. A run of at least 500 sequences must also cover each of `kinds`.
 fn sequences(
     seeds: impl Iterator<Item = u64>,
     steps_of: impl Fn(u64, usize) -> Vec<Step>,
@@ -131,11 +133,15 @@ fn sequences(
     // Check the coverage: the run proves little unless each case occurred.
     for kind in kinds.iter().filter(|_| count >= 500) {
         let seen = total.get(kind).copied().unwrap_or(0);
-        assert!(seen * 500 >= count, "only {seen} times in {count} sequences: {kind}");
+        assert!(
+            seen * 500 >= count,
+            "a case occurred only {seen} times in {count} sequences: {kind}"
+        );
     }
 }
 
-/// The first seeds of the run: one in `divisor`, and at least one.
+/// Returns the seeds for a test that runs `1 / divisor` of the configured number of sequences,
+/// rounded up.
 fn seeds(divisor: u64) -> Range<u64> {
     let first = setting("RATEQUEUE_MODEL_SEED", 1);
     first..first + setting("RATEQUEUE_MODEL_SEQUENCES", 10_000).div_ceil(divisor)
@@ -179,7 +185,7 @@ fn early_rejection_agrees_with_the_outcome_of_waiting() {
     sequences(seeds(20), steps::fail_fast_steps, check, &adaptive::trial::KINDS);
 }
 
-/// Cases that only longer runs have reached.
+/// Regression seeds for rare cases with lane reserves, which only longer runs have reached.
 #[test]
 fn rare_reserves_agree_with_the_model() {
     adaptive::run(&steps::tenant_steps(7369, 80), false).unwrap();
@@ -199,7 +205,7 @@ fn lanes_stay_within_their_bounds() {
 }
 
 #[test]
-fn lanes_in_use_follow_the_group_to_level_5() {
+fn lanes_in_use_survive_an_upgrade_from_level_4() {
     let check =
         |steps: &[Step], _| adaptive::run_from(ratequeue_limiter::LEVEL_SHARING, steps, true);
     sequences(seeds(20), steps::upgrade_steps, check, &["deferred", "withdrawn"]);
@@ -212,16 +218,17 @@ fn follow_the_group_from(level: u32) {
 }
 
 #[test]
-fn resources_in_use_follow_the_group_from_level_5() {
+fn resources_in_use_survive_an_upgrade_from_level_5() {
     follow_the_group_from(ratequeue_limiter::LEVEL_PACE);
 }
 
 #[test]
-fn resources_in_use_follow_the_group_from_level_6() {
+fn resources_in_use_survive_an_upgrade_from_level_6() {
     follow_the_group_from(ratequeue_limiter::LEVEL_NOISE);
 }
 
-/// The sums were computed by the limiter of commit 082aae7, and that of level 4 by release 0.2.0.
+/// Replays fixed sequences at levels 1 to 4, and compares the sums of their state digests. The
+/// expected sums come from the limiter of commit 082aae7, and for level 4 from release 0.2.0.
 #[test]
 fn earlier_levels_replay_as_they_did_in_the_last_release() {
     let sums = [1, 2, 3, 4].map(|level| {
@@ -245,13 +252,13 @@ fn sum_of_digests(level: u32) -> u64 {
     digests.fold(0, u64::wrapping_add)
 }
 
-/// The sum was computed by the rules of release 0.3.0.
+/// The expected sum of state digests was computed by the rules of release 0.3.0.
 #[test]
 fn level_5_replays_as_it_did_in_its_release() {
     assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_PACE), 15_612_752_784_212_427_988);
 }
 
-/// The sum was computed by the rules of release 0.4.0.
+/// The expected sum of state digests was computed by the rules of release 0.4.0.
 #[test]
 fn level_6_replays_as_it_did_in_its_release() {
     assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_NOISE), 2_888_818_903_337_653_527);

@@ -13,13 +13,13 @@ use crate::twins::Twins;
 
 pub struct Run {
     pub state: State,
-    /// States that are continually rebuilt and checkpointed. They are slow, so only some runs have
-    /// them.
+    /// Copies of the state that are continually rebuilt and checkpointed, and must stay equal to
+    /// it. They are slow, so only some runs have them.
     twins: Option<Twins>,
     pub model: Model,
     pub history: History,
     index: u64,
-    /// The core's id of each lease of the model.
+    /// The id in the core of each lease, indexed like the model's leases.
     pub ids: Vec<LeaseId>,
     /// The cost that a concurrency limit may hold beyond its quota because the quota was lowered,
     /// by resource and limit.
@@ -89,13 +89,15 @@ impl Run {
         self.entry(stamp, step)
     }
 
-    /// The time of an empty entry that the model needs before one at `stamp`, if any.
+    /// Returns the time of a tick (an empty log entry) that must be applied before the entry at
+    /// `stamp` to keep the model in step with the core, if one is needed.
     fn tick_before(&self, stamp: LogTime) -> Option<LogTime> {
         // Pools and budgets couple resources, so the order in which they became due matters.
         let due = self.state.next_due().filter(|due| *due < stamp);
         let has_pools = self.model.leases.iter().any(|lease| lease.pool.is_some());
         let is_coupled = match self.model.resources.iter().any(|it| is_budget(it.name)) {
-            // Such a sequence spans days, in which idle instances need no entries of their own.
+            // A sequence with budgets spans days, so skip the ticks while only idle instances are
+            // left.
             true => self.state.leases_live() > 0 || !self.model.blocks.is_empty(),
             false => has_pools,
         };
@@ -103,8 +105,9 @@ impl Run {
             return due;
         }
 
-        // The model learns of evictions only between entries. An expired lease that has outlived
-        // its retention can no longer report usage to an evicted instance.
+        // The model learns of evictions only between entries, so add a tick if the core may evict
+        // an instance by `stamp`. That can happen at each eviction interval, and when the retention
+        // of an expired lease ends, because the lease can then no longer report usage.
         let (now, interval) = (self.state.now().0, caps::INSTANCE_EVICTION_US);
         let has_instances = self.model.resources.iter().any(|resource| resource.template.is_some());
         let is_outlived = self.model.leases.iter().any(|lease| {
@@ -129,16 +132,17 @@ impl Run {
         let is_readable = commands.iter().all(|command| command.level() <= self.model.level);
         ensure(is_readable, || "a command needs a higher level".to_owned())?;
         let applied = self.state.apply(self.index, stamp, commands.clone());
-        // Hashing packs idle instances. The twins do it after every entry, and this state less often.
+        // Computing the digest packs idle instances as a side effect. The twins compute it after
+        // every entry. This state does so less often, so that unpacked instances are tested too.
         let is_hashed = self.model.level < LEVEL_SHARING || self.index.is_multiple_of(4);
         if is_hashed {
             self.digests = self.digests.wrapping_add(self.state.digest());
         }
         if let Some(twins) = &mut self.twins {
             let other = twins.apply(stamp, commands)?;
-            ensure(other == applied, || format!("a twin answers {other:?}, not {applied:?}"))?;
+            ensure(other == applied, || format!("a twin returned {other:?}, not {applied:?}"))?;
             ensure(!is_hashed || twins.state.digest() == self.state.digest(), || {
-                "a twin has another digest".to_owned()
+                "a twin has a different digest".to_owned()
             })?;
         }
 
@@ -147,7 +151,9 @@ impl Run {
             step.commands.iter().map(|command| self.model.decide(command)).collect();
         let forgotten = if self.model.level > 1 { 1_000 } else { 64 };
         self.model.end(forgotten + applied.events.len());
-        ensure(self.state.now() == now.max(stamp), || format!("now is {}", self.state.now()))?;
+        ensure(self.state.now() == now.max(stamp), || {
+            format!("wrong log time: {}", self.state.now())
+        })?;
 
         for ((command, answer), outcome) in
             step.commands.iter().zip(&answers).zip(&applied.outcomes)
@@ -197,7 +203,7 @@ impl Run {
                 .collect::<Vec<_>>()
         };
         let is_shared = |resource: &Resource| resource.lanes.is_on || resource.template.is_some();
-        // So are the blocks of a deleted resource.
+        // The blocks of a deleted resource also change without an event.
         let blocks = |state: &State| {
             let blocks = state.to_records().filter(|(key, _)| matches!(key, RecordKey::Block(_)));
             blocks.collect::<Vec<_>>()
@@ -224,7 +230,8 @@ impl Run {
     }
 }
 
-/// Checks that without clients the ticks eventually stop, and no lane or unpaused instance is left.
+/// Checks that the state becomes idle without clients: the ticks eventually stop, and every lane
+/// and every unpaused instance is evicted.
 pub fn comes_to_rest(state: &mut State, index: u64) -> Result<(), String> {
     for (index, number) in (index + 1..).zip(100..).take(TICKS_MAX) {
         let begin = |calendar: &core::Calendar| {
@@ -250,16 +257,18 @@ pub fn comes_to_rest(state: &mut State, index: u64) -> Result<(), String> {
 pub fn reload(state: &mut State) -> Result<(), String> {
     let mut rebuilt = rebuilt(state)?;
     ensure(rebuilt.digest() == state.digest(), || {
-        "the rebuilt state has another digest".to_owned()
+        "the rebuilt state has a different digest".to_owned()
     })?;
 
-    ensure(rebuilt.bytes() == state.bytes(), || "the rebuilt state has another size".to_owned())?;
+    ensure(rebuilt.bytes() == state.bytes(), || {
+        "the rebuilt state has a different size".to_owned()
+    })?;
     ensure(rebuilt.next_due() == state.next_due(), || {
-        "the rebuilt state has another next_due".to_owned()
+        "the rebuilt state has a different next_due".to_owned()
     })?;
 
     ensure(rebuilt.records() == state.records(), || {
-        "the rebuilt state has other records".to_owned()
+        "the rebuilt state has different records".to_owned()
     })?;
     *state = rebuilt;
     Ok(())

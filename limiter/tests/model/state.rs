@@ -28,7 +28,9 @@ impl Run {
         self.history.record(self.state.now(), &applied.events, known)
     }
 
-    /// Held and reserved cost is within the quota, or on its way down after the limit was lowered.
+    /// Checks that the held and reserved cost of each concurrency limit is within its quota. A
+    /// change of the limit may leave the cost above the quota, but the excess must not grow
+    /// afterwards.
     pub fn check_concurrency(&mut self, step: &Step) -> Result<(), String> {
         let settles = step.commands.iter().any(|command| matches!(command, Command::Sync(_)));
         for id in 0..self.model.resources.len() {
@@ -48,7 +50,8 @@ impl Run {
                     .get_key_value(limit.name.as_str())
                     .ok_or("no limit")?;
                 let excess = self.excess.entry((id, key)).or_insert(0);
-                // A permit reserves one slot, whatever it costs under a later limit.
+                // A permit reserves one slot. If the limit has since been changed to count loads,
+                // settling the permit can take more than that.
                 let may_grow = changed || (settles && limit.cost != Cost::One);
                 let most = limit.quota.max(if may_grow { u64::MAX } else { *excess });
                 let taken = limit.used + limit.reserved;
@@ -62,7 +65,8 @@ impl Run {
         Ok(())
     }
 
-    /// Tells the model which instances the core has evicted. They must equal new ones.
+    /// Marks the instances that the core has evicted as evicted in the model. Checks that each was
+    /// idle, and so equivalent to a new instance.
     pub fn note_evictions(&mut self) -> Result<(), String> {
         let now = self.model.now;
         for id in 0..self.model.resources.len() {
@@ -78,7 +82,7 @@ impl Run {
                 && !resource.lanes.is_on
                 && resource.pause.until() <= now
                 && resource.limits.values().all(|limit| limit.used(0, now) == 0);
-            ensure(is_fresh, || format!("{resource:?} is gone"))?;
+            ensure(is_fresh, || format!("{resource:?} was evicted while in use"))?;
             self.model.resources[id].is_evicted = true;
             self.model.resources[id].limits.values_mut().for_each(Tracked::forget_feedback);
             self.model.seen.push(if is_budget(self.model.resources[id].name) {
@@ -94,7 +98,9 @@ impl Run {
         let now = self.state.now();
         for (nth, (lease, id)) in self.model.leases.iter().zip(&self.ids).enumerate() {
             let Some(view) = self.state.lease(*id, now) else {
-                ensure(lease.forgotten, || format!("{id} is forgotten, but {lease:?}"))?;
+                ensure(lease.forgotten, || {
+                    format!("{id} was evicted, but the model has {lease:?}")
+                })?;
                 continue;
             };
             let same = !lease.forgotten && lease.shown() == life(view.state());
@@ -111,7 +117,9 @@ impl Run {
                 }
                 Phase::Ended(_) => true,
             };
-            ensure(timer, || format!("{id} has other times than {lease:?}: {:?}", view.phase))?;
+            ensure(timer, || {
+                format!("the timers of {id} differ from {lease:?}: {:?}", view.phase)
+            })?;
 
             let name = |id: usize| self.model.resources[id].name;
             let any_of = lease.pool.iter().flat_map(|_| lease.places()).map(name);
@@ -119,14 +127,16 @@ impl Run {
                 && view.is_fast == lease.permit.is_some()
                 && view.any_of.iter().map(|name| name.as_str()).eq(any_of)
                 && view.lane.as_ref().map_or("default", |lane| lane.as_str()) == lease.acquire.lane;
-            ensure(is_placed, || format!("{view:?} is not in the place of {lease:?}"))?;
+            ensure(is_placed, || {
+                format!("{view:?} differs in resource, lane or path from {lease:?}")
+            })?;
         }
 
         check_rows(&self.model, &self.state)?;
         (0..self.model.resources.len()).try_for_each(|id| self.check_resource(id))
     }
 
-    /// The template, the head of the queue and the lanes of a resource.
+    /// Compares a resource's template, queue head and lanes with the model.
     fn check_sharing(&self, id: usize) -> Result<(), String> {
         let (model, resource) = (&self.model, &self.model.resources[id]);
         let name = resource_name(resource.name);
@@ -201,11 +211,12 @@ impl Run {
         let skipped = (queue.len() - self.model.queue(id).len()) as u64;
         ensure(usage.skipped == skipped, || format!("{skipped} should be skipped"))?;
 
-        // With lanes, positions are estimates. A pool's lease shows that of its best queue.
+        // Check the queue positions where they are exact. With lanes they are estimates, and a
+        // pool's lease shows its position in its best queue.
         views.retain(|view| !resource.lanes.is_on && !self.state.is_skipped(view.id));
         for (view, position) in views.iter().zip(1..).filter(|(view, _)| view.any_of.is_empty()) {
             let right = matches!(&view.phase, Phase::Waiting(place) if place.position == position);
-            ensure(right, || format!("{} is not at place {position}", view.id))?;
+            ensure(right, || format!("{} is not at queue position {position}", view.id))?;
         }
 
         Ok(())

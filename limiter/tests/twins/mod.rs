@@ -43,9 +43,9 @@ impl Twins {
         let checkpointed = self.checkpointed.state.apply(self.index, stamp, commands);
 
         self.checkpointed.step()?;
-        same("the decoded answers", &decoded(&applied.outcomes), &applied.outcomes)?;
-        same("the answers of the rebuilt state", &rebuilt, &applied)?;
-        same("the answers of the checkpointed state", &checkpointed, &applied)?;
+        same("the decoded outcomes", &decoded(&applied.outcomes), &applied.outcomes)?;
+        same("the results of the rebuilt state", &rebuilt, &applied)?;
+        same("the results of the checkpointed state", &checkpointed, &applied)?;
 
         for (what, twin) in
             [("rebuilt", &mut self.rebuilt), ("checkpointed", &mut self.checkpointed.state)]
@@ -91,7 +91,8 @@ struct Checkpointed {
     begun: u64,
 }
 
-/// The records of a slot, and their checkpoint generation. Without one, the contents are unknown.
+/// The records of a slot, and their checkpoint generation. If the generation is `None`, the slot's
+/// contents are unknown.
 #[derive(Default)]
 struct Slot {
     records: BTreeMap<RecordKey, Record>,
@@ -166,12 +167,12 @@ impl Checkpointed {
     }
 }
 
-/// A value after a round trip through its stored form.
+/// Serializes and deserializes a value, as storage would.
 fn decoded<T: Serialize + DeserializeOwned>(value: &T) -> T {
     postcard::from_bytes(&postcard::to_stdvec(value).unwrap()).unwrap()
 }
 
-/// A state from the stored form of records.
+/// Rebuilds a state from records, after a round trip through their serialized form.
 fn rebuild(records: impl Iterator<Item = (RecordKey, Record)>) -> Result<State, String> {
     State::from_records(records.map(|record| decoded(&record))).map_err(|bad| bad.to_string())
 }

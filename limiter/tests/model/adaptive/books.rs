@@ -1,4 +1,5 @@
-//! The accounts of one resource, kept from the commands and the events of each entry.
+//! Tracks a lower bound ([`Floor`]) and an upper bound ([`Cover`]) on the usage of each rate limit
+//! of one resource, from the commands and events of each log entry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,10 +30,10 @@ pub struct Books {
     spec: Option<Arc<ResourceSpec>>,
     pub usage: Option<ResourceUsage>,
     accounts: BTreeMap<LimitName, Account>,
-    /// The latest end that a pause by the provider can have.
+    /// The latest time at which a pause caused by a `throttled` report can end.
     throttled_until: u64,
     now: u64,
-    /// The situations that it has met, for the tally.
+    /// The cases that have occurred, for the coverage tally.
     pub seen: Vec<&'static str>,
 }
 
@@ -160,7 +161,7 @@ impl Books {
         });
     }
 
-    /// Follows an event, and checks it if it is a grant.
+    /// Applies an event to the bounds. If it is a grant, first checks that the grant was allowed.
     pub fn follow(
         &mut self,
         event: &EventKind,
@@ -172,7 +173,8 @@ impl Books {
             match event {
                 EventKind::Granted { path: GrantPath::Adopted, .. } => cover.probed_at = now,
                 EventKind::Granted { lease: id, .. } | EventKind::Recharged { lease: id } => {
-                    // The test of the holders judges permits, which are charged after their grant.
+                    // Skip the check for permits, which are charged after their grant. The tests in
+                    // `tests/holders/` cover them.
                     let is_fast =
                         matches!(event, EventKind::Granted { path, .. } if path.is_fast());
                     if !is_fast && floor.check(limit, &leases[id], now)? {
@@ -209,7 +211,7 @@ impl Books {
         Ok(())
     }
 
-    /// Checks that the limits and the ceilings that hold a request back have a reason to.
+    /// Checks that each limit and each ceiling that blocks a request has a reason to block it.
     pub fn check_blocked(
         &mut self,
         lease: &Lease,
@@ -229,7 +231,7 @@ impl Books {
                 let is_shared = lanes.any(|lane| lane.reserve.contains_key(limit.name));
                 let remaining = limit.usage.map_or(0, |usage| usage.remaining);
                 ensure(is_shared || lease.load.cost(&limit.spec.cost).max(1) > remaining, || {
-                    format!("{lease:?} is held back although it fits what is shown as remaining")
+                    format!("{lease:?} is blocked although it fits the reported remaining units")
                 })?;
             }
             if ceilings.contains(limit.name) {
@@ -243,18 +245,21 @@ impl Books {
     }
 }
 
-/// The pace is within 1 and the lower of the quota and the provider's limit. Only a metered limit
-/// can be below that, and a resume leaves no pace but that of a slow start.
+/// Checks the pace of a limit. It must equal the lower of the quota and the provider's limit,
+/// except that a metered limit's pace may be as low as 1. A resume must clear all provider
+/// feedback, and may leave only the pace of a slow start.
 fn check_pace(limit: &Limit<'_>, changed: Option<Changed>) -> Result<(), String> {
     let Some(usage) = limit.usage else { return Ok(()) };
     let reported = usage.provider_limit.filter(|_| limit.resource.feedback.adaptive);
     let most = reported.unwrap_or(u64::MAX).min(limit.spec.rule.quota());
     let least = if limit.is_metered() { 1 } else { most };
     ensure((least..=most).contains(&limit.pace()) && usage.pace != Some(usage.quota), || {
-        format!("the pace is not within {least} and {most}")
+        format!("the pace is not between {least} and {most}")
     })?;
 
     let is_new = matches!(usage.pace_cause, None | Some(PaceCause::Starting))
         && (usage.provider_limit, usage.debited) == (None, 0);
-    ensure(changed != Some(Changed::Resumed) || is_new, || "feedback outlasts a resume".to_owned())
+    ensure(changed != Some(Changed::Resumed) || is_new, || {
+        "a resume kept provider feedback".to_owned()
+    })
 }

@@ -8,9 +8,9 @@ pub type Units = (u64, u128);
 /// The direction in which a capacity check may err.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
-    /// A cost that does not fit must not be granted.
+    /// Errs toward fitting, so a cost that still does not fit must not be granted.
     Lenient,
-    /// A cost that fits must be granted.
+    /// Errs toward not fitting, so a cost that still fits must be granted.
     Strict,
 }
 
@@ -23,7 +23,7 @@ pub fn sliding(rule: Rule, quota: u64) -> Rule {
     Rule::SlidingWindow { quota, window_ms: rule.window_ms().unwrap() }
 }
 
-/// The rule with a lower quota, and its burst in proportion.
+/// Returns the rule with a lower quota, and with its burst scaled in proportion.
 pub fn scaled(rule: Rule, quota: u64) -> Rule {
     let quota = quota.min(rule.quota());
     let burst = u128::from(rule.capacity()) * u128::from(quota) / u128::from(rule.quota());
@@ -43,7 +43,8 @@ pub fn overdrawn(rule: Rule) -> Rule {
     Rule::TokenBucket { quota, window_ms, burst: Some(quota.max(rule.capacity())) }
 }
 
-/// The rule of a ceiling, whose small bucket may bank an eighth of its quota.
+/// Returns the most permissive rule for a lane ceiling. If its burst is below its quota, its bucket
+/// may refill beyond the burst by an eighth of the quota while the lane waits.
 pub fn banked(rule: Rule) -> Rule {
     match rule {
         Rule::TokenBucket { quota, window_ms, burst: Some(burst) } if burst < quota => {
@@ -53,8 +54,8 @@ pub fn banked(rule: Rule) -> Rule {
     }
 }
 
-/// Returns true if a cost fits after the charges. One above the capacity needs all of it. For a
-/// fixed window, the charges must be those of the period.
+/// Returns true if a cost fits on top of the charges. A cost above the capacity fits only if
+/// nothing is in use. For a fixed window, pass only the charges of the current period.
 pub fn fits(
     rule: Rule,
     charges: impl Iterator<Item = Units>,

@@ -9,13 +9,15 @@ use crate::run::ensure;
 
 #[derive(Debug, Default)]
 pub struct Cover {
-    /// Each with its lane; `None` for one that may count in any.
+    /// The charges, each with its lane. A charge without a lane counts in every lane.
     charges: Vec<(Units, Option<String>)>,
-    /// The position of the first charge of the calendar period.
+    /// The index of the first charge of the current calendar period.
     period_from: usize,
-    /// The last time at which feedback or a saturated queue may have emptied the gate.
+    /// The last time at which provider feedback or a saturated queue may have used up the capacity
+    /// that the pace allows, or 0 for never.
     pub disturbed_at: u64,
-    /// The time from which the wait for the next probe counts.
+    /// The start of the current probe interval. A paced limit with a long window must admit at
+    /// least one request (a probe) per interval.
     pub probed_at: u64,
 }
 
@@ -41,10 +43,11 @@ impl Cover {
         fits(rule, charges.map(|(units, _)| *units), cost, now, Side::Strict)
     }
 
-    /// Checks that a limit has a reason to hold a request back.
+    /// Checks that a limit has a reason to block a request.
     pub fn check_blocked(&self, limit: &Limit<'_>, lease: &Lease, now: u64) -> Result<(), String> {
         let rule = limit.spec.rule;
-        // Beside reserves, only an unused limit is sure to have space.
+        // If lanes reserve a part of the limit, a request is certain to fit only when nothing is in
+        // use.
         let mut lanes = limit.resource.lanes.values();
         let has_reserves = lanes.any(|lane| lane.reserve.contains_key(limit.name));
         let cost = if has_reserves { u64::MAX } else { lease.load.cost(&limit.spec.cost).max(1) };
@@ -57,11 +60,14 @@ impl Cover {
         let has_reason = limit.usage.is_some_and(|usage| usage.reserved > 0)
             || is_paced_out
             || !self.fits(rule, None, cost, now);
-        ensure(has_reason, || format!("{lease:?} is held back at {now} after {self:?}"))
+        ensure(has_reason, || {
+            format!("{lease:?} is blocked without a reason at {now} after {self:?}")
+        })
     }
 
-    /// A metered limit has forgotten everything after two windows. Until then, it admits at least a
-    /// burst.
+    /// Returns true if a metered limit is certain to admit a cost. Charges and feedback affect such
+    /// a limit for at most two windows. The cost must therefore fit one burst together with the
+    /// charges of the last two windows, and `disturbed_at` must be at least that long ago.
     fn fits_meters(&self, limit: &Limit<'_>, cost: u64, now: u64) -> bool {
         let (rule, pace) = (limit.spec.rule, limit.pace());
         let burst = match limit.usage.and_then(|usage| usage.pace_cause) {
@@ -73,11 +79,12 @@ impl Cover {
             && self.fits(two_windows, None, cost, now)
     }
 
-    /// Checks that a ceiling has a reason to hold a request back, which the pace is not.
+    /// Checks that a lane's ceiling has a reason to block a request. A reduced pace is not a
+    /// reason, because ceilings do not depend on the pace.
     pub fn check_ceiling(&self, limit: &Limit<'_>, lease: &Lease, now: u64) -> Result<(), String> {
         let (ceiling, cost) = (limit.ceiling(lease), lease.load.cost(&limit.spec.cost).max(1));
         ensure(ceiling.is_some_and(|rule| !self.fits(rule, Some(&lease.lane), cost, now)), || {
-            format!("{lease:?} is held back by {ceiling:?} at {now} after {self:?}")
+            format!("{lease:?} is wrongly blocked by {ceiling:?} at {now} after {self:?}")
         })
     }
 }

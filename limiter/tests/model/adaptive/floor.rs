@@ -39,7 +39,8 @@ pub struct Floor {
     /// must also be later than the time `pace_after`.
     pace_from: usize,
     pace_after: u64,
-    /// True once grants may be evenly spaced. The spacing then keeps the headroom, on average.
+    /// True once the limiter may be spacing grants evenly. It then keeps the headroom free only on
+    /// average, so the headroom is not checked for each grant.
     pub may_be_spaced: bool,
 }
 
@@ -49,7 +50,8 @@ impl Floor {
         self.rule_from = self.rule_from.min(self.charges.len());
     }
 
-    /// Notes a change of the definition, or a new calendar period.
+    /// Stops counting earlier charges after a change of the definition or a new calendar period. If
+    /// `keeps_meters`, they still count against a metered limit's quota and pace.
     pub fn restart(&mut self, keeps_meters: bool) {
         (self.rule_from, self.pace_from) = (self.charges.len(), self.charges.len());
         if !keeps_meters {
@@ -76,7 +78,8 @@ impl Floor {
         }
         match found {
             Some(nth) if nth >= self.meter_from => change(&mut self.charges[nth]),
-            // The limiter's meters only have an estimate of that charge, and may refund more.
+            // The charge predates `meter_from`. The limiter's meters have only an estimate of it,
+            // and may refund more than it was charged, so restart the count.
             _ => {
                 found.into_iter().for_each(|nth| self.charges[nth].units = 0);
                 self.meter_from = self.charges.len();
@@ -148,14 +151,15 @@ impl Floor {
         let check = |bound: &str, rule: Rule, cost: u64, units: &mut dyn Iterator<Item = Units>| {
             let units: Vec<_> = units.collect();
             ensure(fits(rule, units.iter().copied(), cost, now, Side::Lenient), || {
-                format!("{cost} exceed the {bound}, {rule:?}, at {now} after {units:?}")
+                format!("a grant of {cost} exceeds the {bound}, {rule:?}, at {now} after {units:?}")
             })
         };
         if cost == 0 {
             return Ok(false);
         }
 
-        // A reserve does not wait for the overdraft of another lane.
+        // A lane with a reserve may be granted while another lane's overdraft is still draining, so
+        // allow a larger burst.
         let is_reserved =
             limit.spec.overdraft && limit.lane(lease).reserve.contains_key(limit.name);
         let widened = |rule| if is_reserved { overdrawn(rule) } else { rule };

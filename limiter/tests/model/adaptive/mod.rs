@@ -1,18 +1,18 @@
 //! Adaptive resources under random commands.
 //!
-//! A model of the controller would only repeat it. This test takes each pace from the core instead,
-//! and checks what is admitted under it from both sides:
+//! A model of the pace controller would only duplicate its code. This test reads each pace from the
+//! core instead, and checks that the core admits neither too much nor too little at that pace:
 //!
 //! ```text
-//!   books.rs  follows the commands and events of a resource
+//!   books.rs  tracks the charges of a resource from its commands and events
 //!   floor.rs  no grant exceeds the configured limit, a ceiling, or the quota or pace of a window
-//!   cover.rs  no limit holds a request back without a reason, or for long after any feedback
-//!   bound.rs  the arithmetic of both
+//!   cover.rs  no limit blocks a request without a reason, or for long after any feedback
+//!   bound.rs  the arithmetic that floor.rs and cover.rs share
 //! ```
 //! `tenants.rs` checks budgets in such a run, and `trial.rs` early rejection.
 //!
-//! Every command and every due time has its own entry, so the definition and the pace after an entry
-//! are those of its grants.
+//! Every command and every due time gets its own log entry. The definition and the pace that are
+//! read after an entry are therefore the ones under which its grants were made.
 
 mod books;
 mod bound;
@@ -37,7 +37,7 @@ use crate::twins::Twins;
 use books::{Books, Changed};
 use tenants::Tenants;
 
-/// The situations that a long run must have met.
+/// The cases that a long run must cover.
 pub const KINDS: [&str; 12] = [
     "provider_limit",
     "throttled",
@@ -55,7 +55,7 @@ pub const KINDS: [&str; 12] = [
 
 /// The most ticks between two steps.
 const TICKS_MAX: usize = 1_000;
-/// The most ticks without any lease that get their own entry.
+/// The most ticks between two steps that get their own entry while no lease is live.
 const IDLE_TICKS_MAX: usize = 20;
 
 /// A lease, or a request that did not become one.
@@ -64,7 +64,7 @@ struct Lease {
     load: Load,
     lane: String,
     priority: u8,
-    /// Its highest cost under any limit.
+    /// An upper bound on its cost under any limit.
     most: u64,
 }
 
@@ -132,7 +132,7 @@ struct Run {
     level: u32,
     /// True once the leader has reported a date.
     has_date: bool,
-    /// True once a lease has ended before that.
+    /// True if a lease ended before the leader reported a date.
     has_undated_end: bool,
     tally: Tally,
 }
@@ -141,8 +141,8 @@ pub fn run(steps: &[Step], twins: bool) -> Result<Tally, String> {
     run_from(LEVEL_MAX, steps, twins)
 }
 
-/// Starts at a feature level. A lower one is raised halfway, and then only the invariants of the state
-/// are checked.
+/// Runs steps from a given feature level. If that is below the highest level, the run upgrades to
+/// the highest level halfway, and checks only the state's invariants, not the bounds.
 pub fn run_from(level: u32, steps: &[Step], twins: bool) -> Result<Tally, String> {
     let mut run = Run::new(level, steps, twins);
     for (nth, step) in steps.iter().enumerate() {
@@ -192,9 +192,10 @@ impl Run {
             self.twins.as_mut().map_or(Ok(()), Twins::reload)?;
         }
         let now = self.state.now();
-        // Distant due times are those of evictions, which would skip the rest of most sequences.
+        // Ignore distant due times, which belong to evictions. Advancing that far would make the
+        // rest of most sequences trivial.
         let due = self.state.next_due().filter(|due| due.since_us(now) < 2 * caps::PACE_KEPT_US);
-        // Time 0 stands for never in the accounts.
+        // Start at time 1, because the accounts in `books.rs` use time 0 to mean "never".
         let stamp = now.max(LogTime(1)).max(match step.advance {
             Advance::By(us) => now.after_us(us),
             Advance::Back(_) => now,
@@ -204,7 +205,8 @@ impl Run {
         for ticks in 0.. {
             let Some(due) = self.state.next_due().filter(|due| *due <= stamp) else { break };
             ensure(ticks < TICKS_MAX, || format!("endless ticks: still due at {due}"))?;
-            // An instance whose calendar period is overdue is looked at again and again.
+            // The core repeatedly rechecks an instance whose calendar period is overdue, so skip
+            // ahead if no lease is live.
             let is_idle = ticks > IDLE_TICKS_MAX && self.state.leases_live() == 0;
             self.entry(if is_idle { stamp } else { due }, &Command::Tick)?;
         }
@@ -248,7 +250,8 @@ impl Run {
     /// Applies a command, and checks the state and its twins.
     fn apply(&mut self, stamp: LogTime, command: core::Command) -> Result<Applied, String> {
         self.index += 1;
-        // Lanes are converted, and rows of usage are dated, by the next entry.
+        // Two commands may leave work for the next entry: a level upgrade (converting lanes) and a
+        // new date (dating usage rows).
         let leaves_work = match &command {
             core::Command::RaiseLevel(_) => true,
             core::Command::BeginPeriod(begin) => begin.calendar == core::Calendar::UTC_DAYS,
@@ -259,12 +262,13 @@ impl Run {
         if let Some(twins) = &mut self.twins {
             let other = twins.apply(stamp, vec![command])?;
             let is_same = other == applied && twins.state.digest() == self.state.digest();
-            ensure(is_same, || format!("a twin answers {other:?}, not {applied:?}"))?;
+            ensure(is_same, || format!("a twin returned {other:?}, not {applied:?}"))?;
         }
 
         self.state.check().map_err(|broken| broken.to_string())?;
-        // If a lease expired before the group knew any date, its late report goes to today's row. With
-        // the steps of level 6, that can be a row without spend, which the next entry then rolls up.
+        // If a lease expired before the leader reported any date, its late report goes to today's
+        // row. With the steps of level 6, that can be a row without spend, which the next entry
+        // then adds to its month.
         self.has_undated_end |= !self.has_date
             && applied.events.iter().any(|event| matches!(event.kind, EventKind::Ended { .. }));
         let is_late_report = applied.outcomes == [Err(Refusal::LeaseExpired)];
@@ -273,7 +277,7 @@ impl Run {
         let due = self.state.next_due();
         ensure(
             self.state.defects() == 0 && (due.is_none_or(|due| due > stamp) || leaves_work),
-            || format!("a defect, or work that is due at {due:?}: {applied:?}"),
+            || format!("the state has a defect, or overdue work at {due:?}: {applied:?}"),
         )?;
         Ok(applied)
     }
@@ -364,14 +368,16 @@ impl Run {
     }
 }
 
-/// The estimate for the first waiter of a plain queue is the time of its fit, or at most a window later.
+/// Checks the `retry_after_ms` of the first waiter in a queue without pools, blocks, pauses, lanes
+/// or calendars. It must be the time until the waiter fits, or at most 61 s (about one window)
+/// more.
 fn check_estimate(state: &State, name: &ResourceName, head: &QueueHead) -> Result<(), String> {
     let (lease, usage) = (state.lease(head.lease, state.now()), state.usage(name, state.now()));
     let (lease, usage) = (lease.unwrap(), usage.unwrap());
     let is_plain = lease.any_of.is_empty()
         && (usage.blocks, &usage.paused) == (0, &None)
         && state.lane_usage(name, 1).is_empty()
-        // Only the estimate counts on the next calendar reset.
+        // `retry_after_ms` anticipates the next calendar reset, but `fits_in_ms` does not.
         && usage.limits.iter().all(|limit| limit.resets_in_ms.is_none());
     let (Phase::Waiting(place), Some(fits_in_ms), true) = (&lease.phase, head.fits_in_ms, is_plain)
     else {
@@ -379,7 +385,7 @@ fn check_estimate(state: &State, name: &ResourceName, head: &QueueHead) -> Resul
     };
     let expected = fits_in_ms.min(caps::DURATION_MS_MAX)..=fits_in_ms.saturating_add(61_000);
     ensure(expected.contains(&place.retry_after_ms), || {
-        format!("{head:?} has the estimate {place:?}")
+        format!("{head:?} has a wrong wait estimate in {place:?}")
     })
 }
 

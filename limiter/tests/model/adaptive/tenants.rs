@@ -1,7 +1,8 @@
 //! Budgets, prices and daily usage under lanes and adaptive paces.
 //!
-//! The naive model cannot tell when such a resource grants, so it takes that from the core's events.
-//! It still decides whether the budgets allow each grant, and keeps all bills, counters and rows.
+//! The naive model cannot predict when such a resource grants a lease, so it takes the grants from
+//! the core's events. It still checks that the budgets allow each grant, and keeps all bills,
+//! budget counters and usage rows.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ use crate::steps::{
     Acquire, Change, Command, Condition, LANES, Load, NAMES, USERS, is_budget, is_template,
 };
 
-/// The situations that a long run must have met.
+/// The cases that a long run must cover.
 pub const KINDS: [&str; 12] = [
     "budget charged",
     "budget debited",
@@ -75,7 +76,8 @@ impl Tenants {
         Self { model: Model::at_level(LEVEL_MAX), expired, held }
     }
 
-    /// Follows an entry with one command, and compares the state after it.
+    /// Applies a log entry with one command to the model, and compares the model with the core's
+    /// state.
     pub fn follow(
         &mut self,
         state: &State,
@@ -107,7 +109,8 @@ impl Tenants {
         check_rows(&self.model, state)
     }
 
-    /// Repeats a change in the model, without the settings that it cannot follow.
+    /// Applies a successful configuration change to the model, without the settings that the model
+    /// does not support.
     fn configure(&mut self, step: &Command) {
         let mut step = step.clone();
         match &mut step {
@@ -143,7 +146,9 @@ impl Tenants {
                 if released.state == LeaseState::Lapsed {
                     let is_unused = self.model.bills[&number(released.id)].is_unused(report);
                     let is_retry = report.is_unused && !self.held.contains(&released.id);
-                    return ensure(is_unused || is_retry, || format!("{released:?} was in use"));
+                    return ensure(is_unused || is_retry, || {
+                        format!("{released:?} lapsed although it was used")
+                    });
                 }
                 if self.held.remove(&released.id) {
                     self.model.release_bill(number(released.id), report);
@@ -165,7 +170,7 @@ impl Tenants {
         Ok(())
     }
 
-    /// The model's resource of an event.
+    /// Returns the model's index of the resource that an event belongs to.
     fn resource(&mut self, event: &Event) -> usize {
         let name = NAMES.into_iter().find(|name| *name == event.resource.as_str());
         self.model.find_or_instantiate(name.unwrap()).unwrap()
@@ -176,7 +181,8 @@ impl Tenants {
         self.model.billing_fault(id, acquire)
     }
 
-    /// A budget rejects a new request only for the reason that the model finds.
+    /// Checks that if a budget or a missing price rejects a new request, the model finds the same
+    /// reason.
     fn check_arrival(
         &mut self,
         acquire: &Acquire,

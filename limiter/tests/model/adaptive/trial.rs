@@ -1,8 +1,8 @@
-//! Checks early rejection by trying the wait in a copy of the state.
+//! Checks early rejection (`fail_fast`) by letting the request wait in a copy of the state.
 //!
-//! In the copy, `fail_fast` is off, the queue is empty, every block is returned, every held lease is
-//! refunded, and each calendar resets a second early. A request that was rejected early must not be
-//! granted even then. Conversely, if there is nothing to refund, no request may be queued that a
+//! In the copy, `fail_fast` is off, the queue is empty, every block is returned, every held lease
+//! is refunded, and each calendar resets a second early. A request that was rejected early must not
+//! be granted even then. Conversely, if there is nothing to refund, no request may be queued that a
 //! pause, a configured rate or a ceiling still blocks after its wait.
 
 use ratequeue_limiter::{
@@ -12,7 +12,7 @@ use ratequeue_limiter::{
 
 use crate::run::{ensure, rebuilt};
 
-/// The situations that a long run must have met.
+/// The cases that a long run must cover. A *hopeless* request is one that was rejected early.
 pub const KINDS: [&str; 11] = [
     "hopeless",
     "hopeless in a pause",
@@ -27,8 +27,9 @@ pub const KINDS: [&str; 11] = [
     "queued and blocked for another reason",
 ];
 
-/// A way to refund the held leases. None is always best: only a lapse refunds the cost `one`, and only
-/// a release refunds drained units of an overdraft.
+/// A way to refund the held leases. The trial tries each, because no single way always refunds the
+/// most: only a lapse refunds the cost `one`, and only a release refunds the drained units of an
+/// overdraft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Refund {
     Lapse,
@@ -43,7 +44,8 @@ struct Trial<'a> {
     resource: &'a ResourceName,
 }
 
-/// Checks the decision on a new acquire, given the state after it. Returns the situations met.
+/// Checks the decision to queue or reject a new acquire, given the state after it. Returns the
+/// cases that occurred, for the coverage tally.
 pub fn check(
     state: &State,
     acquire: &Acquire,
@@ -93,7 +95,9 @@ fn check_rejected(
     let mut blocked = Blocked::default();
     for refund in refunds.into_iter().take(if usage.held > 0 { 3 } else { 1 }) {
         blocked = match Trial::new(state, name)?.wait(acquire, wait_ms, refund) {
-            Ok(None) => return Err(format!("{name} rejects a wait that succeeds by {refund:?}")),
+            Ok(None) => {
+                return Err(format!("{name} rejected early, but waiting succeeds with {refund:?}"));
+            }
             Ok(Some(blocked)) => blocked,
             Err(Refusal::LoadExceedsCapacity { .. } | Refusal::DimensionNeeded { .. }) => {
                 return Ok(Vec::new());
@@ -146,7 +150,7 @@ fn check_queued(
     });
     let is_paused = usage.paused.as_ref().is_some_and(|pause| pause.remaining_ms.is_some());
     ensure(!is_paused && !is_full && !blocked.ceilings.iter().any(is_rate), || {
-        format!("{name} queues a request that ends {blocked:?} at {usage:?}")
+        format!("{name} queued a request that stays {blocked:?} at {usage:?}")
     })?;
     Ok(Some("queued and blocked for another reason"))
 }
@@ -188,7 +192,8 @@ impl<'a> Trial<'a> {
         self.state.apply(self.index, stamp, vec![command]).outcomes.remove(0)
     }
 
-    /// Lets a request wait. Returns what blocks it in its last microsecond; `None` if it is granted.
+    /// Lets a request wait. Returns the limits that still block it in the last microsecond of its
+    /// wait, or `None` if it is granted.
     fn wait(
         &mut self,
         acquire: &Acquire,
@@ -220,7 +225,8 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// Refunds a lease as far as it allows: it may have been delivered, or have expired meanwhile.
+    /// Refunds as much of a lease as possible. Errors are ignored, because the lease may have been
+    /// delivered, or may have expired meanwhile.
     fn refund(&mut self, held: &LeaseView, refund: Refund) {
         if let (Refund::Lapse, Some((call, _))) = (refund, self.state.caller(held.id)) {
             let calls = vec![(held.id, call)];
@@ -234,7 +240,8 @@ impl<'a> Trial<'a> {
         let _ = self.apply(Command::Release(core::Release::new(held.id, Some(used))));
     }
 
-    /// Acts as the leader and the waiter's client, until a time or until the wait ends.
+    /// Advances time to `until`, or until the waiter stops waiting. Meanwhile begins calendar
+    /// periods as the leader would, and sends the waiter's keepalives.
     fn pass_time(&mut self, waiter: LeaseId, until: LogTime) {
         while self.state.is_waiting(waiter) {
             let (now, margin_us) = (self.state.now(), caps::PERIOD_END_ERROR_MS * 1000);
@@ -242,7 +249,8 @@ impl<'a> Trial<'a> {
             let reset =
                 first.map(|(_, period)| LogTime(period.ends_at.0.saturating_sub(margin_us)));
             if let Some((calendar, period)) = first.filter(|_| reset <= Some(now)) {
-                // The first number only names a period, which may be about to end.
+                // The first report for a calendar resets nothing. Let that period end at once, so
+                // that the next report does.
                 let remaining_ms = period.number.map_or(1, |_| calendar.period.length_ms());
                 let (calendar, number) = (calendar.clone(), period.number.unwrap_or(0) + 1);
                 let begin = core::BeginPeriod { calendar, number, remaining_ms };

@@ -56,7 +56,7 @@ impl History {
                     let highest = self.tokens.last().copied().unwrap_or(0);
                     let is_in_order = fencing_token > highest || path.is_fast();
                     ensure(self.tokens.insert(fencing_token) && is_in_order, || {
-                        format!("token {fencing_token} after {highest}")
+                        format!("fencing token {fencing_token} is reused or below {highest}")
                     })?;
                     self.granted(event, lease, path, &known)?;
                 }
@@ -71,8 +71,8 @@ impl History {
         Ok(())
     }
 
-    /// Checks an event's counts of waiting and held leases. A lease that is passed over does not
-    /// count as waiting.
+    /// Checks an event's counts of waiting and held leases. A waiter that is passed over (skipped
+    /// because its client disconnected) does not count as waiting.
     fn counted(&self, event: &Event, of: &impl Fn(LeaseId) -> KnownLease) -> Result<(), String> {
         let Some(standing) = event.standing else { return Ok(()) };
         let (mut waiting, mut held) = (0..=0, 0);
@@ -89,7 +89,7 @@ impl History {
         }
 
         let fits = waiting.contains(&standing.queue_depth) && standing.held == held;
-        ensure(fits, || format!("{waiting:?} wait and {held} hold after {event:?}"))
+        ensure(fits, || format!("expected {waiting:?} waiting and {held} held leases in {event:?}"))
     }
 
     fn begin(&mut self, event: &Event, lease: LeaseId, known: KnownLease, state: LeaseState) {
@@ -104,7 +104,7 @@ impl History {
             return ensure(is_new, || format!("{lease} joined the queue again"));
         }
         ensure(self.leases.keys().all(|other| other.seq < lease.seq), || {
-            format!("{lease} is not a new number")
+            format!("{lease} is not numbered above all earlier leases")
         })?;
         self.begin(event, lease, known, LeaseState::Waiting);
         Ok(())
@@ -115,11 +115,14 @@ impl History {
             &mut self.leases.get_mut(&lease).ok_or("an unknown lease is withdrawn")?.places;
         let before = places.len();
         places.retain(|place| *place != event.resource);
-        ensure(before > 1 && places.len() == before - 1, || format!("{lease} waits in {places:?}"))
+        ensure(before > 1 && places.len() == before - 1, || {
+            format!("invalid withdrawal: {lease} now waits in {places:?}")
+        })
     }
 
-    /// No earlier lease of the lane with the same or a higher priority may still wait, unless the
-    /// grant is fast, and a pool's lease has left its other queues.
+    /// Records a grant, and checks its order. Unless the grant is fast, it must not overtake a
+    /// waiter of the same lane that has a higher priority, or the same priority and an earlier
+    /// arrival. A pool's lease must have left its other queues.
     fn granted(
         &mut self,
         event: &Event,
@@ -130,7 +133,7 @@ impl History {
         let known = of(lease);
         let before = self.leases.get(&lease).map(|seen| seen.state);
         ensure(before.is_none_or(|state| state == LeaseState::Waiting), || {
-            format!("{lease} was {before:?}")
+            format!("{lease} was granted in the state {before:?}")
         })?;
         let is_elsewhere = |seen: &Seen| seen.places != [event.resource.clone()];
         ensure(!self.leases.get(&lease).is_some_and(is_elsewhere), || {
@@ -173,7 +176,7 @@ impl History {
         };
 
         ensure(fitting, || {
-            format!("{lease} was {:?} and is {state:?} at {now}, {known:?}", seen.state)
+            format!("{lease} must not go from {:?} to {state:?} at {now}: {known:?}", seen.state)
         })?;
         seen.state = state;
         Ok(())

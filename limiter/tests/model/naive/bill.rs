@@ -12,7 +12,7 @@ pub const MAX: u64 = 1 << 53;
 
 pub type Prices = BTreeMap<&'static str, u64>;
 
-/// The price of one request; `None` if a part has none.
+/// Returns the price of one request, or `None` if one of its parts has no price.
 fn price(prices: &Prices, parts: &[(&str, u64)]) -> Option<u64> {
     let find = |name: &str| {
         let short = name.trim_end_matches("_tokens");
@@ -40,9 +40,10 @@ pub struct BudgetCharge {
     pub budget: usize,
     pub limit: &'static str,
     pub charged: Charged,
-    /// The usage that the limit has been charged or debited for, even if its debt cap dropped some.
+    /// The usage that has been applied to the limit, including units that were dropped because of
+    /// its debt cap.
     pub counted: u64,
-    /// The part of it that the limit took.
+    /// The part of `counted` that was really charged or debited.
     pub paid: u64,
 }
 
@@ -72,11 +73,11 @@ pub struct Bill {
     pub lane: &'static str,
     /// The load at the grant, which is 0 for an adopted permit.
     load: Load,
-    /// The load that counts without a report.
+    /// The load that counts as the usage if there is no report.
     estimate: Load,
     prices: Prices,
     pub spend: Option<u64>,
-    /// The price of the running totals.
+    /// The lower bound of the spend: the price of the running totals that extends have reported.
     floor: u64,
     /// True if the last report could not be priced.
     pub is_unpriced: bool,
@@ -85,18 +86,20 @@ pub struct Bill {
     reports: Vec<Used>,
     /// The usage according to the reports.
     reported: Option<Load>,
-    /// False while the lease has nothing to do with budgets, prices or daily usage.
+    /// True if a `throttled` report can waive the bill. That requires budgets, prices or daily
+    /// usage.
     pub heeds_throttling: bool,
     is_throttled: bool,
     has_output: bool,
     pub is_unsettled: bool,
     pub has_ended: bool,
     pub is_extended: bool,
-    /// True if its release has the real usage.
+    /// True if the release reported the real usage, not an estimate.
     pub is_measured: bool,
-    /// True if it has expired, and its release will still count in full.
+    /// True if the lease has expired, and a late release will still count in full.
     pub awaits_report: bool,
-    /// Its row and its part of that, with true for a daily row and for a monthly one.
+    /// The lease's contribution to the usage rows, as (row key, amounts, is in a daily row, is in a
+    /// monthly row).
     pub posted: Option<(Key, Row, bool, bool)>,
 }
 
@@ -154,7 +157,8 @@ impl Bill {
         Usage { used: usage.total(), dimensions: dimensions(usage), spend: self.spend }
     }
 
-    /// Records a report, and returns the complete usage if it has any.
+    /// Records a report. If it includes usage, returns that usage with any omitted dimensions
+    /// filled in.
     pub fn record(&mut self, report: &Report, is_final: bool) -> Option<Load> {
         let used = report.used.filter(|used| *used != Used::Map([None, None]));
         self.reports.extend(used);
@@ -164,7 +168,7 @@ impl Bill {
         self.is_throttled |= report.throttled.is_some() && self.heeds_throttling;
         self.is_throttled &= report.is_ok != Some(true);
 
-        // An extend without usage has only its outcome.
+        // An extend without usage reports only an outcome, which is recorded above.
         if report.used.is_none() && !is_final && !self.has_ended {
             return None;
         }
@@ -201,7 +205,8 @@ impl Bill {
         usage
     }
 
-    /// The price of `billed`, or else of the usage, if there is one.
+    /// Returns the price of `billed`, or else of the usage. Returns `None` if both are missing, or
+    /// if a part has no price.
     fn price_report(&mut self, report: &Report, usage: Option<&Load>) -> Option<u64> {
         let price = match report.billed {
             Some(parts) => price(&self.prices, parts),
@@ -238,8 +243,8 @@ impl Bill {
         }
     }
 
-    /// The usage after a report. A dimension that a map omits keeps its load. The result is a scalar
-    /// if the dimensions do not add up to it.
+    /// Returns the usage after a report. A dimension that the report omits counts at least its
+    /// load. The result is a scalar if the dimensions do not add up to the total.
     fn complete(&self, used: Used) -> Option<Load> {
         let total = actual(&self.load, &self.reports, Cost::Load)?;
         let highest = self.highest().map(Option::unwrap_or_default);

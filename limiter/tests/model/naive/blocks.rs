@@ -8,7 +8,7 @@ use super::{Answer, LeaseStage, Model};
 use crate::steps::{Acquire, COSTS, Cost, Kind, Load, Open, Sync};
 
 const SECOND_US: u64 = 1_000_000;
-/// The validity of a block and the grace period after it.
+/// The time after which a block is written off: its validity plus a grace period.
 const WRITE_OFF_US: u64 = 7_000_000;
 
 #[derive(Debug, Clone)]
@@ -21,22 +21,24 @@ pub struct Block {
     holder: u64,
     permits: u64,
     ttl_ms: u64,
-    /// By cost, in the order of [`COSTS`].
+    /// The units that are still reserved for each kind of cost, in the order of [`COSTS`].
     units: [u64; 3],
     adopted: BTreeSet<u64>,
     opened_at: u64,
     due: u64,
     is_written_off: bool,
-    /// The charges of its write-off, by limit.
+    /// The charges, by limit, for the units that were still reserved when the block was written
+    /// off.
     charges: BTreeMap<&'static str, Charged>,
-    /// True once a permit may exceed the limits, because they have changed or it was not reserved.
+    /// True once a permit may exceed the limits, because the limits have changed or a permit cost
+    /// more than the block had left.
     pub(super) is_overdrawn: bool,
 }
 
 /// The way in which a permit's lease is charged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Permit {
-    /// Within its reservation, so the bounds of the limits hold.
+    /// The permit fits the block's reservation, so the bounds of the limits must hold.
     Reserved,
     Overdrawn,
     Adopted,
@@ -57,14 +59,16 @@ impl Model {
         self.blocks_of(id).map(of).sum()
     }
 
-    /// The units of a limit that were charged for blocks which may still be returned.
+    /// Returns the units charged to a limit for written-off blocks. They are refunded if the holder
+    /// still closes the block.
     pub(super) fn written_off(&self, id: usize, limit: &str) -> u64 {
         let uid = self.resources[id].limits[limit].uid;
         let charges = self.blocks_of(id).filter_map(|block| block.charges.get(limit));
         charges.filter(|charge| charge.uid == uid).map(|charge| charge.units).sum()
     }
 
-    /// The block that a step means: one of those that a name had when the entry began.
+    /// Resolves a step's reference to a block: the `nth` newest block, wrapping around, of those
+    /// that the resource `name` had when the entry began.
     pub fn block_target(&self, name: &str, nth: usize) -> Option<&Block> {
         let is_named = |block: &&Block| self.resources[block.resource].name == name;
         let blocks: Vec<_> = self.block_targets.iter().rev().filter(is_named).collect();
@@ -112,7 +116,8 @@ impl Model {
         }
     }
 
-    /// Recalls the blocks of each resource that a rejected request would fit without them.
+    /// After a rejection, recalls the blocks of each resource on which the request would have fit
+    /// if no blocks had reserved capacity.
     pub(super) fn recall_after(&mut self, acquire: &Acquire, answer: &Answer) {
         let is_rejected = match answer {
             Answer::OneOf(refusals) => {
@@ -151,7 +156,7 @@ impl Model {
         !self.places(id, |_| true).is_empty() || self.first_deferred(id).is_some()
     }
 
-    /// Returns the lease that the permit has become, if any.
+    /// Settles one permit of a block. Returns the lease that this creates, if any.
     fn settle_permit(
         &mut self,
         block: usize,
@@ -205,13 +210,15 @@ impl Model {
         let lease = self.admit(acquire, call, &[id], number);
         (self.leases[lease].permit, self.leases[lease].salt) = (Some(permit), salt);
         self.leases[lease].ttl_ms = acquire.ttl_ms.unwrap();
-        // A permit never waits, so it is not in the queue that its lane is charged against.
+        // A permit never waits. Mark it as held first, so that charging its lane does not count it
+        // as a waiter.
         self.leases[lease].life = LeaseStage::Held;
         self.grant(lease, false);
         lease
     }
 
-    /// Charges an adopted lease its load, less what its release has debited.
+    /// Charges the load of an adopted permit when it is settled, minus the units that its release
+    /// has already debited.
     fn settle_adopted(&mut self, id: usize, number: u64, costs: [u64; 3]) {
         let lease = self.leases.iter_mut().find(|lease| lease.number == number).unwrap();
         let is_corrected = self.level > 4 && !lease.forgotten;
@@ -246,7 +253,8 @@ impl Model {
         }
     }
 
-    /// Adopts a permit. Later steps name its lease by `request`.
+    /// Adopts a permit: creates its lease before the block holder has settled it. Later steps refer
+    /// to the lease by `request`.
     pub(super) fn adopt(&mut self, request: u64, target: Option<&Block>, skip: i64) -> Answer {
         let none = Answer::Permits(Vec::new());
         let Some(target) = target else { return none };
@@ -333,7 +341,7 @@ impl Model {
         self.seen.push("block opened");
     }
 
-    /// Writes off and removes the blocks whose time has come, earliest first.
+    /// Writes off or removes the blocks whose timers are due, earliest first.
     pub(super) fn run_block_timers(&mut self) {
         loop {
             let due = (0..self.blocks.len()).filter(|nth| self.blocks[*nth].due <= self.now);

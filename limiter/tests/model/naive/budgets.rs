@@ -1,4 +1,5 @@
-//! Budgets: the two checks of a request, the charges of its grant, and their corrections.
+//! Budgets: the check of a request on arrival and again before its grant, the charges for the
+//! grant, and their corrections.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,8 @@ use super::limit::{Charged, cost, max_cost};
 use super::{Answer, LeaseStage, Model};
 use crate::steps::{ALL_NAMES, Acquire, Cost, Kind, Limit, Load, Report, TrueUp};
 
-/// The name of a request's budget. An entry that gives no valid name stays as it is.
+/// Expands the placeholders of a budget entry for a request. Returns the entry unchanged if the
+/// result is not a valid budget name.
 fn expand(entry: &'static str, acquire: &Acquire) -> &'static str {
     let user = acquire.user.unwrap_or("default").replace('|', "%7C");
     let name = entry.replace("{lane}", acquire.lane).replace("{metadata.user}", &user);
@@ -15,7 +17,8 @@ fn expand(entry: &'static str, acquire: &Acquire) -> &'static str {
 }
 
 impl Model {
-    /// The distinct budgets of a request, each with true if it is enforced.
+    /// Returns the distinct budgets of a request as (name, is enforced). A shadow budget is not
+    /// enforced.
     fn budgets_of(&mut self, id: usize, acquire: &Acquire) -> Vec<(&'static str, bool)> {
         let (billing, mut budgets) = (&self.resources[id].spec.billing, Vec::new());
         for (nth, entry) in billing.budgets.iter().chain(&billing.shadow_budgets).enumerate() {
@@ -29,7 +32,8 @@ impl Model {
         budgets
     }
 
-    /// The prices of a resource. From level 7, a price per request alone makes the load free.
+    /// Returns the prices of a resource. From level 7 on, if the only price is the one per request,
+    /// the load has a price of 0.
     pub fn prices(&self, id: usize) -> super::bill::Prices {
         let mut prices = self.resources[id].spec.billing.prices.clone();
         if self.level > 6 && prices.keys().eq(&["one"]) {
@@ -38,7 +42,8 @@ impl Model {
         prices
     }
 
-    /// The reason why the prices or the budgets of a resource reject a request now, if they do.
+    /// Returns the rejection that the prices or the budgets of a resource cause for a request now,
+    /// if any.
     pub fn billing_fault(&mut self, id: usize, acquire: &Acquire) -> Option<Answer> {
         let prices = self.prices(id);
         match price_of(&prices, &acquire.load) {

@@ -1,4 +1,4 @@
-//! Calendar periods. A reset reaches every counter at once.
+//! Calendar periods. When a new period begins, the model resets all of its counters at once.
 
 use super::{LeaseStage, Model};
 use crate::steps::DAYS;
@@ -10,9 +10,10 @@ pub struct Period {
     pub number: i64,
     began: u64,
     pub ends: u64,
-    /// The number for which the counters were last reset.
+    /// The number of the period for which the counters were last reset.
     counted: i64,
-    /// The time of a jump, and the number and the end of the period that it cut short.
+    /// A forward jump of the leader's clock: its log time, and the number and the end time of the
+    /// period that it cut short.
     jump: Option<(u64, i64, u64)>,
 }
 
@@ -26,7 +27,8 @@ impl Model {
         if !self.uses(calendar) {
             return;
         }
-        // The first number only names the period that is being counted.
+        // The first report for a calendar resets nothing. It only assigns a number to the period
+        // that is already being counted.
         let (now, ends) = (self.now, self.now + left_ms * 1000);
         let next = Period { number, began: now, ends, counted: number, jump: None };
         let period = self.periods.entry(calendar).or_insert(next);
@@ -64,7 +66,9 @@ impl Model {
         self.settle_all();
     }
 
-    /// The time until which a lease's observation of a calendar limit can hold, if there is one.
+    /// Returns the time at which a lease's observation of a calendar limit expires, if it may
+    /// describe the previous period. That is the case if the lease dates from that period, or if
+    /// the current period has only just begun.
     pub(super) fn observation_holds_until(&mut self, lease: usize, name: &str) -> Option<u64> {
         let lease = &self.leases[lease];
         let limit = &self.resources[lease.resource].limits[name];
@@ -95,7 +99,7 @@ impl Model {
         })
     }
 
-    /// Drops the numbers of the calendars that no limit uses any more.
+    /// Drops the periods of the calendars that no resource uses any more.
     pub(super) fn forget_calendars(&mut self) {
         let mut periods = std::mem::take(&mut self.periods);
         periods.retain(|calendar, _| self.uses(*calendar));

@@ -1,4 +1,5 @@
-//! Commands on resources: put, patch, delete, each carried out once.
+//! Commands on resources: put, patch, delete, pause and resume. A retry of a successful command
+//! returns the stored response, and is not applied again.
 
 use std::collections::BTreeMap;
 
@@ -251,7 +252,7 @@ fn patched(spec: &mut Spec, name: &'static str, change: &Change) -> bool {
     match (known, change) {
         (_, Change::Remove) => _ = spec.limits.remove(name),
         (_, Change::ClaimMs(_) | Change::Lane(..) | Change::Fast(_) | Change::Billing(_)) => {
-            unreachable!("done above")
+            unreachable!("handled above")
         }
         (_, Change::Feedback(..)) => unreachable!("the model has no adaptive resources"),
         (None, Change::Add(limit)) => _ = spec.limits.insert(name, limit.clone()),

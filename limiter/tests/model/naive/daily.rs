@@ -44,7 +44,8 @@ fn month(day: i64) -> (i64, i64) {
 }
 
 impl Model {
-    /// Counts a lease that has ended. An adopted permit must also have been settled.
+    /// Adds an ended lease to the usage rows. An adopted permit is added only once it has also been
+    /// settled.
     pub(super) fn count_lease(&mut self, lease: usize) {
         let bill = self.bills.get_mut(&lease).unwrap();
         bill.has_ended = true;
@@ -58,7 +59,8 @@ impl Model {
         Row { leases: 1, estimated, estimated_spend: estimated * usage.spend.unwrap_or(0), usage }
     }
 
-    /// Replaces the part of an expired lease in its rows.
+    /// Replaces an expired lease's contribution to its usage rows after a late release. If
+    /// `is_free`, only removes the contribution.
     pub(super) fn recount(&mut self, lease: usize, is_free: bool) {
         let new = if is_free { Row::default() } else { self.row_of(lease) };
         let bill = self.bills.get_mut(&lease).unwrap();
@@ -96,7 +98,8 @@ impl Model {
         }
     }
 
-    /// Gives an adopted permit its load and its lane.
+    /// Sets the load and the lane in the bill of an adopted permit, which are unknown until the
+    /// permit is settled.
     pub fn settle_bill(&mut self, lease: usize, acquire: &Acquire) {
         let Some(bill) = self.bills.get_mut(&lease).filter(|bill| bill.is_unsettled) else {
             return;
@@ -140,8 +143,9 @@ impl Model {
         (day_ends + days * DAY_US).next_multiple_of(MINUTE_US)
     }
 
-    /// Adds to a daily row. If the row now belongs in its month, returns the earlier sums that the
-    /// month lacks.
+    /// Adds to a daily row. From level 6 on, a row with spend also counts in its monthly row. For
+    /// such a row, returns the earlier sums that were left out of the month because they had no
+    /// spend.
     fn add_to_day(&mut self, key: Key, more: Row, until: u64) -> Option<Row> {
         let (row, expiry) = self.rows.entry(key).or_default();
         let unpriced = if row.usage.spend.is_none() { *row } else { Row::default() };
@@ -158,7 +162,7 @@ impl Model {
         *expiry = until.max(*expiry);
     }
 
-    /// Returns true if the next entry will give rows their day.
+    /// Returns true if the next entry will assign today's date to rows that have no date yet.
     pub fn has_rows_to_date(&self) -> bool {
         let mut keys = self.rows.keys().chain(self.months.keys());
         self.periods.contains_key(&DAYS) && keys.any(|(_, _, day)| day.is_none())

@@ -1,12 +1,13 @@
-//! Early rejection.
+//! Early rejection (`fail_fast`) of a *hopeless* request: one that cannot be granted before its
+//! wait ends.
 
 use super::Model;
 use super::limit::capacity;
 use crate::steps::{Acquire, Kind};
 
 impl Model {
-    /// Returns true if a resource with `fail_fast` finds that neither time nor refunds can admit a
-    /// request within its wait.
+    /// Returns true if the resource has `fail_fast`, and the request cannot be granted before its
+    /// wait ends, even if every outstanding charge is refunded.
     pub(super) fn is_hopeless(&self, id: usize, acquire: &Acquire) -> bool {
         let resource = &self.resources[id];
         if !resource.spec.fail_fast || acquire.wait_ms.min(resource.spec.max_wait_ms) == 0 {

@@ -1,4 +1,5 @@
-//! The order among lanes: virtual times, and whose turn it is.
+//! Weighted fair queuing among lanes. A grant advances its lane's virtual time by its load divided
+//! by the lane's weight. Within a priority, the waiter with the lowest virtual finish time is next.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use super::shares::{Counter, Part};
 use super::{LeaseStage, Model};
 use crate::steps::{Acquire, LANES};
 
-/// The virtual time of one unit at weight 1. Every weight of the steps divides it.
+/// The virtual time of one unit at weight 1. It is divisible by every weight that the steps use.
 const UNIT: u64 = 12;
 
 /// Virtual times by priority.
@@ -23,7 +24,7 @@ pub struct Lanes {
     pub is_on: bool,
     clock: Times,
     by_name: BTreeMap<&'static str, Lane>,
-    /// By lane, kind and limit.
+    /// The counters of ceilings and reserves, by lane, part and limit name.
     pub(super) parts: BTreeMap<(&'static str, Part, &'static str), Counter>,
 }
 
@@ -69,7 +70,8 @@ impl Model {
         load.max(1) * UNIT / self.resources[id].spec.lane(lane).weight
     }
 
-    /// The turn of the first request of a lane. A new one starts no earlier than the resource.
+    /// Returns the turn of a lane's first request. A new request starts no earlier than the
+    /// resource's virtual time.
     fn turn(&self, id: usize, lease: usize, acquire: &Acquire, is_new: bool) -> Turn {
         let (lanes, priority) = (&self.resources[id].lanes, acquire.priority);
         let floor = if is_new { at(&lanes.clock, priority) } else { 0 };
@@ -95,7 +97,7 @@ impl Model {
         self.ready(id).iter().filter(is_rival).all(|other| turn < *other)
     }
 
-    /// The waiter whose turn it is, or the first one if ceilings block every lane.
+    /// Returns the waiter whose turn it is, or the first waiter if ceilings block every lane.
     pub fn head(&self, id: usize) -> Option<usize> {
         self.ready(id).first().map(|turn| turn.2).or(self.queue(id).first().copied())
     }
@@ -122,7 +124,8 @@ impl Model {
         }
     }
 
-    /// Starts a lane no earlier than its resource if this is its only waiter of that priority.
+    /// Advances a lane's virtual time to the resource's if `lease` is the lane's only waiter of its
+    /// priority, so that the lane gets no credit for the time it was idle.
     pub(super) fn activate_lane(&mut self, id: usize, lease: usize) {
         let Acquire { lane, priority, .. } = self.leases[lease].acquire;
         let is_peer =
@@ -162,7 +165,8 @@ impl Model {
         }
     }
 
-    /// A permit always takes virtual time. It is older than all waiters, so it wins a tie.
+    /// Charges the lane of a permit. A permit always advances its lane's virtual time, even out of
+    /// turn. It is older than all waiters, so it wins a tie.
     fn charge_lane_for_permit(&mut self, id: usize, lease: usize, acquire: &Acquire) {
         let is_peer = |other: &usize| self.leases[*other].acquire.priority == acquire.priority;
         let is_new = !self.lane_queue(id, acquire.lane).iter().any(is_peer);
@@ -191,7 +195,7 @@ impl Model {
         lane.idle_since = None;
     }
 
-    /// Notes which lanes are blocked or idle, and drops the virtual times once none is in use.
+    /// Updates which lanes are blocked or idle, and drops the virtual times once no lane is in use.
     pub(super) fn refresh_lanes(&mut self, id: usize) {
         if !self.resources[id].lanes.is_on {
             return;

@@ -73,7 +73,7 @@ impl Model {
         }
     }
 
-    /// Creates a lease, and grants it or puts it in the queue of each place.
+    /// Creates a lease, and either grants it or adds it to the queue of each resource in `places`.
     pub(super) fn accept(
         &mut self,
         acquire: &Acquire,

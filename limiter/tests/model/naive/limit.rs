@@ -9,7 +9,7 @@ enum Happened {
     Charge { lease: Option<usize>, units: u64 },
     /// A refund by a lease.
     Refund { lease: usize, units: u64 },
-    /// Carried over from another window or algorithm, scaled.
+    /// A backlog carried over from a bucket with another window, scaled by the new window.
     Carry { scaled: u128 },
     /// Units removed from the front of a bucket, regardless of their lease.
     Drain { scaled: u128 },
@@ -25,14 +25,15 @@ pub struct Tracked {
     pub uid: u64,
     /// Identifies the history. It changes with the window or the algorithm.
     pub era: u64,
-    /// Unused units of the release under way that are not refunded yet.
+    /// The unused units that the current release has reported, and that are not refunded yet.
     pub surplus: u64,
     history: Vec<(u64, Happened)>,
     /// The grants since the limit last changed, less their refunds, as (time, lease, units).
     grants: Vec<(u64, usize, u64)>,
-    /// The calendar resets so far. Each also begins an era.
+    /// The number of calendar resets so far. Each reset also increments `era`.
     resets: u64,
-    /// A second history that also has the debits of observations, and the time at which they end.
+    /// A copy of the limit that also includes the debits from observations (the remaining quota
+    /// that a provider reports), and the time at which those debits end.
     debited: Option<(Box<Tracked>, Option<u64>)>,
     pub provider_limit: Option<u64>,
 }
@@ -74,8 +75,8 @@ fn window_us(limit: &Limit) -> u64 {
     limit.window_ms * 1000
 }
 
-/// The first instant at which nothing that happened at `at` is inside the window, counting in
-/// 64ths.
+/// Returns the time at which a charge made at `at` leaves a sliding window. The window moves in
+/// segments of 1/64 of its length.
 fn counts_until(at: u64, limit: &Limit) -> u64 {
     let width = window_us(limit).div_ceil(64);
     (at / width) * width + width + window_us(limit)
@@ -97,7 +98,7 @@ impl Tracked {
         }
     }
 
-    /// The history with the debits of observations, while they last.
+    /// Returns the copy that includes the debits from observations, unless they have ended.
     fn debited(&self, now: u64) -> Option<&Self> {
         let (debited, ends) = self.debited.as_ref()?;
         ends.is_none_or(|ends| now < ends).then_some(&**debited)
@@ -108,7 +109,8 @@ impl Tracked {
         self.debited.as_mut().map(|(debited, _)| &mut **debited)
     }
 
-    /// Drops debits that no longer add a unit or delay the time at which nothing is in use.
+    /// Drops the debits from observations once they have no effect: they neither add to the usage
+    /// nor delay the time at which it reaches zero.
     fn drop_drained_debits(&mut self, now: u64) {
         let matters = |debited: &Self| {
             self.observed_units(now) > 0 || debited.empty_at(now) > self.empty_at(now)
@@ -118,7 +120,7 @@ impl Tracked {
         }
     }
 
-    /// The time at which this history has drained or left the window.
+    /// Returns the time at which all charges have drained from the bucket or left the window.
     fn empty_at(&self, now: u64) -> u64 {
         match self.spec.kind {
             Kind::Bucket => {
@@ -137,13 +139,14 @@ impl Tracked {
         self.used(0, now) - self.own_used(0, now)
     }
 
-    /// Returns true if debits have ended that would still count.
+    /// Returns true if debits from observations have reached their end time, and would otherwise
+    /// still add to the usage.
     pub fn has_ended_debits(&self, now: u64) -> bool {
         self.debited.as_ref().is_some_and(|(debited, _)| debited.used(0, now) > self.used(0, now))
     }
 
-    /// Debits until at most `free` is free. Returns the units debited, and how many more could be
-    /// free.
+    /// Debits enough to leave at most `free` units free. Returns the units debited, and the amount
+    /// by which the free capacity was already below `free`.
     pub fn lower_to(&mut self, free: i128, now: u64) -> (u64, u64) {
         let excess = i128::from(capacity(&self.spec)) - i128::from(self.used(0, now)) - free;
         let slack = u64::try_from(-excess).unwrap_or(0);
@@ -151,7 +154,7 @@ impl Tracked {
         (self.debit(u64::try_from(excess).unwrap_or(0), now), slack)
     }
 
-    /// Like [`Tracked::lower_to`], with a debit that can end.
+    /// Like [`Tracked::lower_to`], but the debit ends at the time `ends`, if that is set.
     pub fn observe(&mut self, free: i128, ends: Option<u64>, now: u64) {
         self.debited_mut(now);
         let (mut debited, mut until) = self.debited.take().unwrap_or_else(|| {
@@ -160,7 +163,8 @@ impl Tracked {
             (copy, None)
         });
         let (units, slack) = debited.lower_to(free, now);
-        // A new debit replaces the end. An observation without one can only move or confirm it.
+        // An observation that debits units replaces the end time. One that debits nothing can move
+        // an existing end time, but sets a first one only if it matches the usage exactly.
         if units > 0 || (ends.is_some() && (until.is_some() || slack == 0)) {
             until = ends;
         }
@@ -277,7 +281,8 @@ impl Tracked {
         self.grants.clear();
     }
 
-    /// Returns true if a period has begun since a charge; `None` if the charge cannot tell.
+    /// Returns true if a new calendar period has begun since a charge. Returns `None` if the limit
+    /// was recreated since then, or its window or algorithm has changed.
     pub fn is_reset_since(&self, charge: &Charged) -> Option<bool> {
         let is_own = charge.uid == self.uid && charge.era - charge.resets == self.era - self.resets;
         is_own.then_some(charge.resets < self.resets)
@@ -294,7 +299,8 @@ impl Tracked {
         }
     }
 
-    /// Charges units that may exceed the bound: those of a reserve or of a block.
+    /// Charges units without checking the algorithm's bound, which the charges of a lane reserve or
+    /// of a block may exceed.
     pub fn count(&mut self, lease: usize, units: u64, now: u64) -> Charged {
         self.drop_drained_debits(now);
         if let Some(debited) = self.debited_mut(now) {
@@ -349,7 +355,8 @@ impl Tracked {
         units
     }
 
-    /// Refunds unused units: with overdraft, from whatever backlog there is.
+    /// Refunds units that a release reports as unused. With overdraft, the refund may come from any
+    /// part of the backlog, not only from the lease's own charge.
     pub fn refund_unused(&mut self, charged: &Charged, units: u64, now: u64) -> u64 {
         if !self.spec.overdraft || charged.era != self.era {
             return self.refund(charged, units, now);
@@ -407,7 +414,8 @@ impl Tracked {
         }
     }
 
-    /// One quota beyond the capacity may be owed, in all.
+    /// Returns the units that can still be debited. The usage may exceed the capacity by at most
+    /// one quota.
     fn debitable(&self, now: u64) -> u64 {
         let most = capacity(&self.spec) + self.spec.quota;
         match self.spec.kind {
@@ -455,7 +463,8 @@ impl Tracked {
         let quota = Happened::Quota { quota: new.quota };
         let same_window = old.window_ms == new.window_ms;
         let before = Self { spec: old.clone(), debited: None, ..self.clone() };
-        // Feedback is about one window, and its debits about one algorithm.
+        // Provider feedback is valid only for the same window length, and its debits only for the
+        // same algorithm too.
         self.provider_limit.take_if(|_| !same_window || new.kind == Kind::Concurrency);
         self.debited.take_if(|_| !same_window || old.kind != new.kind);
         self.debited_mut(now).into_iter().for_each(|debited| debited.respec(new.clone(), now));

@@ -1,5 +1,5 @@
-//! The plainest model of the contract: plain vectors, no index, no schedule, and no code of the
-//! core.
+//! A naive reference model of the limiter. It uses plain vectors, has no indexes or timer queues,
+//! and shares no code with the core.
 //!
 //! It predicts the outcome of each command and the events of every lease. Its work per entry is
 //! unbounded, but the sequences are too short to reach the core's bounds.
@@ -97,7 +97,7 @@ pub enum Answer {
     Unpriced,
     /// The rejections by a pool's resources. Estimates decide which one is reported.
     OneOf(Vec<Answer>),
-    /// The leases that permits have become.
+    /// The leases that were created for settled or adopted permits.
     Permits(Vec<usize>),
 }
 
@@ -115,7 +115,8 @@ pub enum Happens {
 #[derive(Debug, Clone)]
 pub struct Lease {
     pub acquire: Acquire,
-    /// Its number, which is out of order for a permit.
+    /// The lease's sequence number. A permit's number is reserved when its block opens, so it can
+    /// be lower than the numbers of earlier leases.
     pub number: u64,
     pub resource: usize,
     pub life: LeaseStage,
@@ -126,7 +127,7 @@ pub struct Lease {
     pub deadline: u64,
     call: u64,
     pub presence: Presence,
-    /// It was passed over once.
+    /// True if the queue has ever skipped this lease because its client had disconnected.
     pub passed_over: bool,
     pub claim_until: Option<u64>,
     charges: BTreeMap<&'static str, Charged>,
@@ -136,11 +137,11 @@ pub struct Lease {
     pub ended_at: u64,
     pub forgotten: bool,
     pub progress: Progress,
-    /// While a pool's lease waits: its resources besides `resource`.
+    /// The other resources in whose queues a pool's lease waits, besides `resource`.
     pub pool: Option<Vec<usize>>,
     lane_charges: Vec<Charged>,
     is_out_of_turn: bool,
-    /// `Some` if it was granted from a block, which has the salt.
+    /// `Some` if the lease was granted from a block. `salt` is then the salt of that block.
     pub permit: Option<Permit>,
     pub salt: u128,
     /// True if a retry of its request does not find it.
@@ -165,12 +166,13 @@ pub struct Resource {
     rank: u64,
     /// True until the waiters have been checked against a new spec.
     is_changed: bool,
-    /// The entry from which its spec is in effect.
+    /// The log entry in which the current spec took effect.
     changed_in: u64,
 }
 
 impl Resource {
-    /// Returns true if something still counts a lease at its expiry.
+    /// Returns true if a lease's charge outlasts its TTL, in a bill, in daily usage, or in a rate
+    /// limit with a longer window.
     fn outlasts(&self, lease: &Lease) -> bool {
         let Spec { limits, billing, .. } = &self.spec;
         let is_longer = |it: &Limit| it.kind != Kind::Concurrency && it.window_ms > lease.ttl_ms;
@@ -195,13 +197,14 @@ pub struct Model {
     pub resources: Vec<Resource>,
     memos: Vec<RememberedRequest>,
     limits_made: u64,
-    /// From level 7, the day that the undated rows were given.
+    /// The day assigned to the usage rows that were created before any date was known. Set from
+    /// level 7 on.
     first_date: Option<i64>,
     /// Each request's lease at the start of the entry. A release in the entry refers to that lease.
     pub targets: BTreeMap<u64, usize>,
     /// The events of the current entry, as (resource, lease, event).
     pub events: Vec<(usize, usize, Happens)>,
-    /// Rare situations that the entry has met, for the tally.
+    /// The rare cases that occurred in the current entry, for the coverage tally.
     pub seen: Vec<&'static str>,
     resources_made: u64,
     /// The current periods, by period length and time zone.
@@ -209,14 +212,14 @@ pub struct Model {
     /// The resources that have yet to be settled because a pool's lease changed them.
     touched: VecDeque<usize>,
     entries: u64,
-    /// The lease numbers that were issued or reserved.
+    /// The count of lease numbers that were issued or reserved.
     numbers: u64,
     pub blocks: Vec<Block>,
-    /// The end of the last recall by a rejection, by resource.
+    /// By resource, the time until which its blocks are recalled because they caused a rejection.
     recalled_until: BTreeMap<usize, u64>,
     /// The blocks as they were when the entry began.
     pub block_targets: Vec<Block>,
-    /// By lease, from its grant.
+    /// The bill of each granted lease, by lease.
     pub bills: BTreeMap<usize, Bill>,
     pub rows: Rows,
     /// Monthly rows, by the first day of their month.
@@ -321,7 +324,7 @@ impl Model {
         held.map(|lease| cost(spec, &lease.acquire.load)).sum()
     }
 
-    /// The limits that do not allow a load now.
+    /// Returns the limits that have too little free capacity for a load now.
     fn blocking(&self, id: usize, load: &Load) -> Vec<String> {
         let limits = self.resources[id].limits.iter();
         let blocking =
@@ -404,7 +407,8 @@ impl Model {
 
     pub fn decide(&mut self, command: &Command) -> Answer {
         let answer = self.answer(command);
-        // The response delivers a grant that the command itself has caused.
+        // If the command itself caused the grant, its response delivers the lease, so the client
+        // need not claim it.
         if self.level > 5
             && let Answer::Held(lease) | Answer::Attended(lease, LeaseStage::Held) = answer
         {

@@ -4,7 +4,7 @@ use super::{Answer, Happens, Lease, LeaseStage, Model};
 use crate::steps::Acquire;
 
 impl Lease {
-    /// The resources in which the lease is listed.
+    /// Returns the resources that the lease belongs to. Only a waiting lease of a pool has several.
     pub fn places(&self) -> Vec<usize> {
         std::iter::once(self.resource).chain(self.pool.iter().flatten().copied()).collect()
     }
@@ -46,7 +46,8 @@ impl Model {
                 }
                 Ok(false) => places.push(*id),
                 Err(refusal) => {
-                    // A member that rejects early still lends the pool its longest wait.
+                    // The `max_wait_ms` of a member that rejects the request early still counts
+                    // toward the pool's maximum wait.
                     if matches!(refusal, Answer::LimitExceeded(_) | Answer::Paused) {
                         wait_ms =
                             wait_ms.max(acquire.wait_ms.min(self.resources[*id].spec.max_wait_ms));
@@ -75,7 +76,7 @@ impl Model {
         Answer::OneOf(refusals)
     }
 
-    /// Rejects a waiter of one resource. It keeps its other places.
+    /// Rejects a waiter on one resource. A pool's lease keeps waiting in its other queues.
     pub(super) fn reject(&mut self, lease: usize, id: usize, why: Answer) {
         if self.leases[lease].places().len() > 1 {
             self.seen.push("rejected in one place");
@@ -108,14 +109,14 @@ impl Model {
         self.touched.push_back(id);
     }
 
-    /// Has every resource of a pool's lease settled.
+    /// Marks every resource of a pool's lease as needing to be settled.
     pub(super) fn touch_pool(&mut self, lease: usize) {
         if self.leases[lease].pool.is_some() {
             self.touched.extend(self.leases[lease].places());
         }
     }
 
-    /// Settles a resource, and then those that this has changed.
+    /// Settles a resource, and then every other resource that is affected as a result.
     pub(super) fn visit(&mut self, id: usize) {
         self.touched.push_back(id);
         self.settle_touched();

@@ -14,13 +14,14 @@ pub struct Progress {
     pub charged_at: u64,
     pub is_delivered: bool,
     pub released_late: bool,
-    /// True if it is kept only for a late report.
+    /// True if the lease is retained only so that it can accept a late usage report.
     pub is_archived: bool,
     recharges: usize,
-    /// The TTL that was left, and the refunds by limit uid.
+    /// `Some` while a grant that was delivered late waits to be charged again. Holds the remaining
+    /// TTL, and the refunded units by limit uid.
     pub deferral: Option<(u64, BTreeMap<u64, u64>)>,
     reports: Vec<Used>,
-    /// The usage already debited for, by limit uid.
+    /// The usage that has already been charged or debited, by limit uid.
     pub counted: BTreeMap<u64, u64>,
     throttled: Option<(u64, Option<u64>)>,
     /// The scalar usage according to the last report that had one.
@@ -41,7 +42,7 @@ impl Pause {
 }
 
 impl Lease {
-    /// The stage that its client sees.
+    /// Returns the stage that the client sees. A deferred lease appears to be waiting.
     pub fn shown(&self) -> LeaseStage {
         if self.progress.deferral.is_some() { LeaseStage::Waiting } else { self.life }
     }
@@ -51,7 +52,8 @@ impl Lease {
     }
 }
 
-/// The usage under a cost according to all reports so far; `None` if the last one omits it.
+/// Returns the usage for one kind of cost, according to all reports so far. Returns `None` if the
+/// last report does not cover that cost.
 pub(super) fn actual(load: &Load, reports: &[Used], cost: Cost) -> Option<u64> {
     let (mut scalar, mut highest) = (0, [0, 0]);
     for report in reports {
@@ -128,8 +130,8 @@ impl Model {
         }
     }
 
-    /// Ends the doubling of pauses for a release that succeeded. One without an outcome has, unless
-    /// its lease has reported a rejection.
+    /// Resets the exponential backoff of pauses if a release reports success. A release without an
+    /// outcome counts as a success, unless its lease has reported `throttled` before.
     pub(super) fn count_success(&mut self, lease: usize, report: &Report) {
         let lease = &self.leases[lease];
         let is_ok = report.is_ok.unwrap_or(lease.progress.throttled.is_none());

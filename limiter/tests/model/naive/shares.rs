@@ -13,7 +13,7 @@ pub enum Part {
 /// The counter of a ceiling or a reserve.
 #[derive(Debug)]
 pub struct Counter {
-    /// The uid of the whole limit.
+    /// The uid of the resource's limit that this ceiling or reserve is a part of.
     whole: u64,
     pub tracked: Tracked,
 }
@@ -78,7 +78,7 @@ impl Model {
         held.map(|lease| &lease.acquire).filter(move |acquire| acquire.lane == lane)
     }
 
-    /// A lane's ceilings or reserves, each with the cost of its held leases.
+    /// Returns a lane's ceilings or reserves as (limit name, counter, cost of the held leases).
     fn parts(&self, id: usize, lane: &str, part: Part) -> Vec<(&'static str, &Tracked, u64)> {
         let parts = self.resources[id].lanes.parts.iter();
         let own = parts.filter(|(key, _)| (key.0, key.1) == (lane, part));
@@ -89,7 +89,7 @@ impl Model {
         .collect()
     }
 
-    /// The reserves of the other lanes in a limit.
+    /// Returns the other lanes' reserves of a limit as (counter, cost of the held leases).
     fn reserves_beside(&self, id: usize, lane: &str, limit: &str) -> Vec<(&Tracked, u64)> {
         let others = LANES.iter().filter(|other| **other != lane);
         let reserves = others.flat_map(|other| self.parts(id, other, Part::Reserve));
@@ -150,7 +150,8 @@ impl Model {
         !self.is_paused(id) && names.all(|name| self.fits_beside(id, name, acquire))
     }
 
-    /// Returns true if a load fits out of turn, on the reserves of its lane.
+    /// Returns true if the reserves of a request's lane allow a grant even when it is not the
+    /// lane's turn.
     pub(super) fn fits_reserve(&self, id: usize, acquire: &Acquire) -> bool {
         let reserves = self.parts(id, acquire.lane, Part::Reserve);
         let fits = |(name, limit): (&&str, &Tracked)| {
@@ -168,7 +169,7 @@ impl Model {
         !reserves.is_empty() && !self.is_paused(id) && self.resources[id].limits.iter().all(fits)
     }
 
-    /// The ceilings of its lane that a load does not fit now.
+    /// Returns the names of the limits whose ceiling in the request's lane blocks the request now.
     pub(super) fn full_ceilings(&self, id: usize, acquire: &Acquire) -> Vec<&'static str> {
         let ceilings = self.parts(id, acquire.lane, Part::Ceiling).into_iter();
         let full = ceilings.filter(|(_, ceiling, held)| {
@@ -201,7 +202,8 @@ impl Model {
             lease.lane_charges.push(match part {
                 Part::Ceiling if lease.permit.is_some() => tracked.count(id, units, now),
                 Part::Ceiling => tracked.charge(id, units, now),
-                // The bucket of a reserve pays only for as much as it holds.
+                // If the grant does not fit the reserve, charge the reserve's bucket only for the
+                // units that it has free, so that it does not go into debt.
                 Part::Reserve if tracked.spec.kind == Kind::Bucket && !is_reserved => {
                     let free = capacity(&tracked.spec).saturating_sub(tracked.used(0, now));
                     tracked.count(id, units.min(free), now)
@@ -211,7 +213,7 @@ impl Model {
         }
     }
 
-    /// Charges the rates of a deferred lease to its lane again.
+    /// Charges a deferred lease again to its lane's ceilings and reserves of rate limits.
     pub(super) fn recharge_parts(&mut self, id: usize, owner: usize) {
         let (now, lease) = (self.now, &mut self.leases[id]);
         for ((lane, part, _), Counter { tracked, .. }) in

@@ -1,16 +1,18 @@
-//! Templates. Every instance is converted at once, and none is ever evicted.
+//! Templates. The model applies a template change to all instances at once, and never evicts an
+//! instance.
 
 use super::{LeaseStage, Model};
 use crate::steps::{ALL_NAMES, TEMPLATES};
 
 impl Model {
-    /// The template with the longest prefix of a name.
+    /// Returns the template with the longest prefix that matches a name.
     pub(super) fn template_for(&self, name: &str) -> Option<usize> {
         let matching = TEMPLATES.iter().rev().filter(|(_, prefix)| name.starts_with(prefix));
         matching.filter_map(|(template, _)| self.find(template)).next()
     }
 
-    /// From level 5, the template that takes over the instances of a deleted one.
+    /// Returns the broader template that takes over the instances when `template` is deleted. There
+    /// is none before level 5.
     pub(super) fn heir_of(&self, template: &str) -> Option<usize> {
         let (_, inner) = TEMPLATES.iter().find(|(name, _)| *name == template && self.level > 4)?;
         let outer = TEMPLATES.iter().rev().filter(|(_, it)| it != inner && inner.starts_with(it));

@@ -11,27 +11,29 @@ use super::{
 };
 
 const DAY_MS: u64 = 86_400_000;
-/// Leaves space for a lane ceiling above it.
+/// A very large quota. It is just below the maximum, so that a lane ceiling can still exceed it.
 const HUGE: u64 = caps::LOAD_MAX - 2;
 
-/// The steps of a seed. They have three times `commands` commands, since a pace needs traffic.
+/// Generates steps with adaptive resources. There are three times `commands` commands, because a
+/// pace adapts only under traffic.
 pub fn adaptive_steps(seed: u64, commands: usize) -> Vec<Step> {
     let features = Features { adaptive: true, ..Features::of(LEVEL_MAX, seed) };
     steps_with(features, LEVEL_MAX, seed, 3 * commands)
 }
 
-/// Steps with lanes on resources that are not adaptive.
+/// Generates steps with lanes on resources that are not adaptive.
 pub fn lane_steps(seed: u64, commands: usize) -> Vec<Step> {
     steps_with(Features { lanes: true, ..Features::of(LEVEL_MAX, seed) }, LEVEL_MAX, seed, commands)
 }
 
-/// Steps with lanes that level 4 accepts.
+/// Generates steps with lanes that are valid at feature level 4.
 pub fn upgrade_steps(seed: u64, commands: usize) -> Vec<Step> {
     let features = Features { lanes: true, ..Features::of(LEVEL_SHARING, seed) };
     steps_with(features, LEVEL_SHARING, seed, commands)
 }
 
-/// Steps with every feature of level 5 or 6. They must not change: their digests are pinned.
+/// Generates steps that cover every feature of level 5 or 6. They must not change, because tests
+/// pin their state digests.
 pub fn released_steps(level: u32, seed: u64, commands: usize) -> Vec<Step> {
     let [lanes, adaptive, billing, fail_fast] = [1, 2, 4, 8].map(|bit| seed & bit != 0);
     let features = Features { lanes, adaptive, billing, fail_fast, ..Features::of(level, seed) };
@@ -44,7 +46,8 @@ fn bucket(quota: u64, window_ms: u64, cost: Cost) -> Limit {
 }
 
 impl Dice {
-    /// Makes most resources of such a sequence adaptive, and replaces the limits of many.
+    /// In a sequence with adaptive resources, makes most specs adaptive, and often replaces their
+    /// limits with a preset or with extreme values.
     pub fn with_adaptive(&mut self, mut spec: Spec) -> Spec {
         if !self.features.adaptive {
             return spec;
@@ -58,7 +61,8 @@ impl Dice {
                 let quotas = [4..40, 8..100, 10..200].map(|range| self.rng.random_range(range));
                 self.make_preset(&mut spec, quotas);
             }
-            // The largest report would take longer to drain from such a bucket than log time lasts.
+            // Skip extreme limits in a sequence with billing. Its largest usage report would take
+            // longer to drain from such a bucket than log time can represent.
             3 if self.features.billing => {}
             3 => spec.limits.values_mut().for_each(|limit| self.make_extreme(limit)),
             _ => {}
@@ -85,7 +89,7 @@ impl Dice {
         }
     }
 
-    /// A small number, and occasionally an extreme one.
+    /// Picks a number from `small`, or occasionally an extreme value.
     fn number(&mut self, small: std::ops::Range<u64>) -> u64 {
         match self.one_in(12) {
             true => self.pick(&[1, caps::OPEN_QUOTA, HUGE, caps::LOAD_MAX]),
@@ -93,14 +97,15 @@ impl Dice {
         }
     }
 
-    /// Rarely, a time in which the effects of feedback must have worn off.
+    /// Occasionally advances time far enough for the effects of provider feedback to wear off.
     pub fn adaptive_advance(&mut self) -> Option<Advance> {
         let times_ms = [2_100, 2_100, 61_000, 61_000, 125_000, DAY_MS + 60_000];
         (self.features.adaptive && self.one_in(25))
             .then(|| Advance::By(self.pick(&times_ms) * 1000))
     }
 
-    /// Often, a request, the response of a provider, or a change of the feedback settings.
+    /// Generates two thirds of the commands of a sequence with adaptive resources: an acquire, a
+    /// recharge, a report of a provider's response, or a patch of the feedback settings.
     pub fn adaptive_command(&mut self, resource: &'static str) -> Option<Command> {
         if !self.features.adaptive || self.one_in(3) {
             return None;

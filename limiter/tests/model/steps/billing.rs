@@ -24,28 +24,31 @@ const BILLS: [&[(&str, u64)]; 6] = [
     &[("spend", 1)],
 ];
 
-/// Steps that the naive model can follow.
+/// Generates steps with billing and early rejection, but without lanes, so that the naive model can
+/// predict them.
 pub fn billing_steps(seed: u64, commands: usize) -> Vec<Step> {
     let features = Features::of(LEVEL_MAX, seed);
     let features = Features { billing: true, fail_fast: true, lanes: false, ..features };
     steps_with(features, LEVEL_MAX, seed, commands)
 }
 
-/// Steps with lanes, and partly with adaptive resources. No budget is acquired directly.
+/// Generates steps with billing and lanes, and for some seeds with adaptive resources. No step
+/// acquires a budget directly.
 pub fn tenant_steps(seed: u64, commands: usize) -> Vec<Step> {
     let (features, adaptive) = (Features::of(LEVEL_MAX, seed), seed.is_multiple_of(4));
     let features = Features { billing: true, lanes: true, adaptive, fast: false, ..features };
     steps_with(features, LEVEL_MAX, seed, commands)
 }
 
-/// Steps with early rejection, mostly with lanes or adaptive resources.
+/// Generates steps with early rejection, mostly with lanes or adaptive resources.
 pub fn fail_fast_steps(seed: u64, commands: usize) -> Vec<Step> {
     let (features, adaptive) = (Features::of(LEVEL_MAX, seed), seed.is_multiple_of(2));
     steps_with(Features { fail_fast: true, adaptive, ..features }, LEVEL_MAX, seed, commands)
 }
 
 impl Dice {
-    /// Gives a resource its settings, or makes it suitable as a budget.
+    /// Adds random billing and `fail_fast` settings to a spec. If the resource is a budget,
+    /// generates the spec of a budget instead.
     pub fn with_billing(&mut self, resource: &str, mut spec: Spec) -> Spec {
         if (self.features.billing || self.features.fail_fast) && !self.one_in(4) {
             (spec.max_waiting, spec.max_wait_ms) = (100, self.pick(&[5_000, 30_000]));
@@ -88,7 +91,8 @@ impl Dice {
         prices
     }
 
-    /// A budget, which is rarely ineligible.
+    /// Generates the spec of a budget. Occasionally it has a setting that makes it ineligible as a
+    /// budget, such as lanes or fast grants.
     fn budget(&mut self, spec: Spec) -> Spec {
         let count = self.rng.random_range(1..3);
         let limits = (0..count).map(|_| (self.pick(&LIMITS[..2]), self.budget_limit())).collect();
@@ -107,7 +111,8 @@ impl Dice {
             limit = self.limit();
         }
         if self.one_in(2) {
-            // A direct acquire would spell the output differently.
+            // Only sequences with lanes use `Cost::Output`, because they never acquire a budget
+            // directly. A direct acquire would name that dimension `output_tokens`.
             limit.cost =
                 if self.features.lanes && self.one_in(4) { Cost::Output } else { Cost::Spend };
         }
@@ -128,7 +133,8 @@ impl Dice {
         acquire
     }
 
-    /// Often no time, so that leases live to report, and rarely one in which rows of usage expire.
+    /// Chooses half of the time advances of a sequence with billing. Most are zero, so that leases
+    /// report usage before they expire. A few are long enough for usage rows to expire.
     pub fn billing_advance(&mut self) -> Option<Advance> {
         if !self.features.billing || self.one_in(2) {
             return None;
@@ -137,7 +143,8 @@ impl Dice {
         Some(Advance::By(ms * 1000))
     }
 
-    /// Often, a report, a date, or a command on a budget or on the settings of a resource.
+    /// Generates a third of the commands of a sequence with billing: an acquire, a usage report, a
+    /// new date, a command on a budget, or a patch of the billing settings.
     pub fn billing_command(&mut self, resource: &'static str) -> Option<Command> {
         if !self.features.billing || !self.one_in(3) {
             return None;
@@ -182,7 +189,8 @@ impl Dice {
         })
     }
 
-    /// Occasionally, a series of commands that chance alone would seldom produce.
+    /// Occasionally generates a scripted series of commands that random choice would seldom
+    /// produce.
     pub fn billing_episode(&mut self) -> Option<Vec<Command>> {
         if !self.features.billing || !self.one_in(30) {
             return None;
@@ -194,7 +202,8 @@ impl Dice {
         })
     }
 
-    /// Requests that pass their budgets on arrival, and then compete for them.
+    /// Queues requests on paused resources, and then resumes the resources. The requests pass the
+    /// budget check on arrival, and compete for the budgets when they are granted.
     fn rush(&mut self) -> Vec<Command> {
         let mut commands = Vec::new();
         for resource in ["x", "y"] {

@@ -1,4 +1,5 @@
-//! The random steps for fast grants. They include reports that no holder would send.
+//! The random steps for fast grants. They include reports that a correct block holder would never
+//! send.
 
 use rand::RngExt;
 use ratequeue_limiter::caps;
@@ -7,7 +8,8 @@ use super::dice::Dice;
 use super::{Acquire, Change, Command, Condition, Cost, Kind, Open, Spec, Sync};
 
 impl Dice {
-    /// Often, a command for fast grants, if the sequence uses them.
+    /// Generates a third of the commands of a sequence with fast grants: a block holder's report,
+    /// the adoption of a permit, or a patch that turns fast grants on or off.
     pub fn block_command(&mut self, resource: &'static str) -> Option<Command> {
         if !self.features.fast || !self.one_in(3) {
             return None;
@@ -37,7 +39,7 @@ impl Dice {
         })
     }
 
-    /// The request of a permit. Some repeat an earlier key.
+    /// Generates the acquire that a permit was granted for. Some reuse an earlier idempotency key.
     fn granted_acquire(&mut self, resource: &'static str) -> Acquire {
         let acquire = Acquire {
             request: if self.one_in(8) { self.known() } else { self.request() },
@@ -63,7 +65,8 @@ impl Dice {
         }
     }
 
-    /// Makes most resources of such a sequence fast, and gives them capacity for some blocks.
+    /// In a sequence with fast grants, enables them on most specs, and raises the quotas so that
+    /// several blocks fit.
     pub fn with_grants(&mut self, mut spec: Spec) -> Spec {
         if !self.features.fast || self.one_in(5) {
             return spec;

@@ -20,7 +20,8 @@ pub(super) struct Dice {
     pub features: Features,
     requests: u64,
     pub acquires: Vec<Acquire>,
-    /// If set, all rates are large and slow, so that there is much to refund.
+    /// If set, all limits are rate limits with large quotas and long windows, so that charges last
+    /// long enough to be refunded.
     roomy: bool,
     pub level: u32,
     pub puts: BTreeMap<&'static str, Spec>,
@@ -28,24 +29,26 @@ pub(super) struct Dice {
     pub day: i64,
 }
 
-/// The feature level of a seed: mostly the last one.
+/// Returns the feature level for a seed: 1, 3, 4 or the highest level.
 pub fn level(seed: u64) -> u32 {
     match seed % 7 {
         0 => 1,
         1 => 3,
         2 => 4,
-        // From level 5 on, lanes are checked against bounds and against their shares instead.
+        // The naive model covers lanes only up to level 4. From level 5 on, other tests check them
+        // against bounds and against their fair shares.
         _ if Features::of(LEVEL_MAX, seed).lanes => 4,
         _ => LEVEL_MAX,
     }
 }
 
-/// The steps of a seed: about `commands` commands.
+/// Generates the steps for a seed, with about `commands` commands in total.
 pub fn steps(seed: u64, commands: usize) -> Vec<Step> {
     steps_at(level(seed), seed, commands)
 }
 
-/// The steps at a given level. Those of levels 1 to 6 must not change: their digests are pinned.
+/// Generates the steps for a seed at a given feature level. The steps of levels 1 to 6 must not
+/// change, because tests pin their state digests.
 pub fn steps_at(level: u32, seed: u64, commands: usize) -> Vec<Step> {
     steps_with(Features::of(level, seed), level, seed, commands)
 }
@@ -107,7 +110,8 @@ impl Dice {
         self.requests
     }
 
-    /// The request of a lease, mostly a recent one; sometimes any request, or none that was made.
+    /// Picks the request id of an earlier acquire, usually a recent one. Occasionally picks the id
+    /// of any earlier request, or an id that was never used.
     pub fn known(&mut self) -> u64 {
         if self.acquires.is_empty() || self.one_in(20) {
             return self.rng.random_range(0..=self.requests);
@@ -228,7 +232,7 @@ impl Dice {
         report
     }
 
-    /// A limit that the resource of the latest acquire probably has.
+    /// Picks the name of a limit that the resource of the latest acquire probably has.
     pub fn known_limit(&mut self) -> &'static str {
         let resource = self.acquires.last().map_or("x", |acquire| acquire.resource);
         let spec = self.puts.get(resource).or(self.puts.get("*all")).unwrap_or(&self.puts["x"]);

@@ -16,7 +16,7 @@ pub use adaptive::{adaptive_steps, lane_steps, released_steps, upgrade_steps};
 pub use billing::{billing_steps, fail_fast_steps, tenant_steps};
 pub use dice::{level, steps, steps_at};
 
-/// The names that can be resources. Templates match the last two.
+/// The resource names that steps use. `u:a` and `u:b` match templates.
 pub const NAMES: [&str; 4] = ["x", "y", "u:a", "u:b"];
 /// [`NAMES`], followed by the names of the budgets.
 pub const ALL_NAMES: [&str; 9] =
@@ -187,7 +187,7 @@ pub enum LaneChange {
     Remove,
 }
 
-/// One change of one limit, by a patch.
+/// The change that a patch makes to one limit or to one setting of the resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     Quota(u64),
@@ -233,7 +233,7 @@ pub struct Report {
     pub used: Option<Used>,
     /// The outcome `throttled`, with its `retry_after_ms`.
     pub throttled: Option<Option<u64>>,
-    /// Without `throttled`: the outcome `ok` or `failed`.
+    /// The outcome `ok` (true) or `failed` (false). Ignored if `throttled` is set.
     pub is_ok: Option<bool>,
     pub observed: Option<(&'static str, u64)>,
     /// The provider's quota for the observed limit.
@@ -246,7 +246,8 @@ pub struct Report {
     pub counted_window_ms: Option<u64>,
     pub is_estimated: bool,
     pub is_unused: bool,
-    /// With `is_unused`: the client that releases the lease also sent all of its extends.
+    /// True if the client that releases the lease also sent all of its extends. Only read if
+    /// `is_unused` is set.
     pub is_extended: bool,
 }
 
@@ -271,7 +272,7 @@ pub struct Sync {
     pub block: usize,
     /// The offset of the first permit in `settles` from the block's next unsettled permit.
     pub skip: i64,
-    /// Requests with their call numbers.
+    /// The acquires of the permits to settle, each with its call number.
     pub settles: Vec<(Acquire, u64)>,
     /// If set, closes the block, and reports this many granted permits in addition to those that
     /// were settled before this log entry.
@@ -283,7 +284,7 @@ pub struct Sync {
 pub struct Open {
     pub holder: u64,
     pub salt: u128,
-    /// In the order of [`COSTS`].
+    /// The units to reserve for each kind of cost, in the order of [`COSTS`].
     pub units: [u64; 3],
     pub ttl_ms: u64,
 }
@@ -308,7 +309,8 @@ pub enum Command {
         resource: &'static str,
         force: bool,
     },
-    /// An acquire and its call number, or 0 for none.
+    /// An acquire and its call number, or 0 for none. The call number tells the attempts of one
+    /// request apart, so that a disconnect affects only its own attempt.
     Acquire(Acquire, u64),
     Reattach {
         request: u64,
@@ -376,7 +378,7 @@ pub enum Condition {
 pub enum Advance {
     By(u64),
     Back(u64),
-    /// To this many microseconds before the next due time.
+    /// Advances to this many microseconds before the next due time.
     Due(u64),
 }
 

@@ -20,7 +20,7 @@ pub struct Features {
     pub calendars: bool,
     pub pools: bool,
     pub fast: bool,
-    /// The naive model cannot follow a sequence with this feature.
+    /// Adaptive resources, whose behavior the naive model cannot predict.
     pub adaptive: bool,
     /// Budgets, prices and daily usage.
     pub billing: bool,
@@ -28,7 +28,8 @@ pub struct Features {
 }
 
 impl Features {
-    /// Every combination occurs, and a third of the seeds have none of the first four.
+    /// Derives the features from a seed. Every combination of lanes, templates, calendars and pools
+    /// occurs, and about a third of the seeds have none of these four.
     pub fn of(level: u32, seed: u64) -> Self {
         let bits = seed / 14 % 23;
         let has = |bit: u64| level >= LEVEL_SHARING && bits < 16 && bits & bit != 0;
@@ -48,7 +49,7 @@ impl Features {
 }
 
 impl Dice {
-    /// Occasionally, a command that only one of the features has.
+    /// Occasionally generates a command that is specific to calendars, templates or lanes.
     pub fn sharing_command(&mut self) -> Option<Command> {
         if self.features.calendars && self.one_in(12) {
             let (period_ms, zone) = self.pick(&CALENDARS);
@@ -112,7 +113,8 @@ impl Dice {
         Limit { kind: Kind::Fixed(zone), window_ms, burst: None, overdraft: false, ..limit }
     }
 
-    /// Adds valid lane settings. Lanes and pools matter only with waiters, so most get a queue.
+    /// Adds valid lane settings to a spec. Lanes and pools matter only when requests wait, so most
+    /// specs also get a long queue.
     pub fn with_lanes(&mut self, mut spec: Spec) -> Spec {
         if (self.features.lanes || self.features.pools) && !self.one_in(4) {
             (spec.max_waiting, spec.max_wait_ms) = (100, self.pick(&[5_000, 30_000]));
