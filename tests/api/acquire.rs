@@ -21,7 +21,11 @@ async fn a_grant_has_the_documented_fields_and_headers() {
     granted.has_fields(&GRANTED);
     assert_eq!(granted.str("state"), "held");
     assert_eq!(granted.str("resource"), "r");
-    assert!(granted.id().starts_with("local."), "an id names its group: {}", granted.id());
+    assert!(
+        granted.id().starts_with("local."),
+        "a lease id starts with its group: {}",
+        granted.id()
+    );
     assert_eq!(granted.body["charged"], json!({"slots": 1, "tpm": 48750}));
     assert!(just_under(granted.u64("expires_in_ms"), 30_000), "{granted:?}");
     assert_eq!(granted.u64("waited_ms"), 0);
@@ -49,7 +53,7 @@ async fn a_grant_has_the_documented_fields_and_headers() {
 }
 
 #[tokio::test]
-async fn an_empty_body_has_the_defaults() {
+async fn an_acquire_with_an_empty_body_uses_the_defaults() {
     let node = node_with(rate(3, 3_600_000)).await;
     let client = &node.client;
     let path = "/v1/resources/r/acquire";
@@ -111,13 +115,16 @@ async fn a_request_still_waiting_after_hold_ms_gets_202_with_its_position() {
 
     let start = Instant::now();
     let third = client.acquire("r", json!({"load": 5, "wait_ms": 60000, "hold_ms": 300})).await;
-    assert!(start.elapsed() >= Duration::from_millis(300), "it was held open");
+    assert!(start.elapsed() >= Duration::from_millis(300), "the long poll lasts for hold_ms");
     third.is(202).has_fields(&WAITING);
     assert_eq!(third.str("state"), "waiting");
     let place = |answer: &ApiResponse| (answer.u64("position"), answer.u64("load_ahead"));
 
     assert_eq!([place(&first), place(&second), place(&third)], [(1, 0), (2, 3), (3, 7)]);
-    assert!((1..=1000).contains(&third.u64("retry_after_ms")), "only concurrency blocks");
+    assert!(
+        (1..=1000).contains(&third.u64("retry_after_ms")),
+        "the retry delay is short when only a concurrency limit blocks"
+    );
     let location = third.header("location").unwrap();
     assert_eq!(location, format!("/v1/leases/{}", third.id()));
     let followed = client.get(location).await;
@@ -159,7 +166,10 @@ async fn a_request_that_cannot_wait_gets_429_with_the_violated_limits() {
     let retry = both.u64("retry_after_ms");
     assert!((50_000..=62_000).contains(&retry), "{retry}");
     assert_eq!(both.header("retry-after"), Some(retry.div_ceil(1000).to_string().as_str()));
-    assert!(both.body["request_id"].as_str().is_some_and(|id| !id.is_empty()), "one is made up");
+    assert!(
+        both.body["request_id"].as_str().is_some_and(|id| !id.is_empty()),
+        "the server generates a request id"
+    );
     both.log_index();
 
     client.release(&held.id()).await.is(200);
@@ -169,7 +179,7 @@ async fn a_request_that_cannot_wait_gets_429_with_the_violated_limits() {
     assert_eq!(
         empty.problem(429, "limit-exceeded").body["violated"],
         json!(["tpm"]),
-        "a load of 0 asks too"
+        "an exhausted limit also rejects a load of 0"
     );
     client.patch("/v1/resources/r", json!({"limits": {"tpm": {"quota": 20}}})).await.is(200);
     client.granted("r", json!({"load": 0})).await;
@@ -269,7 +279,7 @@ async fn a_full_queue_is_429() {
 }
 
 #[tokio::test]
-async fn an_ended_lease_is_410_for_its_key() {
+async fn retrying_the_acquire_of_an_ended_lease_returns_410() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let released = acquire_with_key(client, "a", json!({})).await;
@@ -312,7 +322,7 @@ async fn a_load_that_can_never_fit_is_422() {
 }
 
 #[tokio::test]
-async fn the_same_key_means_the_same_lease() {
+async fn the_same_idempotency_key_returns_the_same_lease() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let body = json!({"load": 1, "metadata": {"job": "42"}});
@@ -373,7 +383,7 @@ async fn all_long_polls_with_one_idempotency_key_get_the_grant() {
         })
         .into();
 
-    // This poll gives the others time to arrive. The end of its `hold_ms` must not end them.
+    // This short poll gives the long polls time to arrive. They must stay open when it times out.
     acquire_with_key(client, "k", body(200)).await.is(202);
     client.release(&held.id()).await.is(200);
 

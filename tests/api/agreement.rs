@@ -1,7 +1,8 @@
 //! Clients, events, stats, series and metrics report the same counts.
 //!
-//! Many clients take leases through every outcome, at random. The test then leaves each resource in
-//! a steady state, with holders and waiters, and compares each source with the clients' counts.
+//! Many clients send random acquires, which between them reach every possible outcome. The test
+//! then leaves each resource in a steady state, with holders and waiters. It compares the counts in
+//! the events, stats, series and metrics with those that the clients recorded.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,6 +22,7 @@ const RESOURCES: [&str; 2] = ["a", "b"];
 const SLOTS: u64 = 3;
 /// Concurrent clients per resource.
 const CALLERS: u64 = 8;
+/// Acquires per client.
 const CALLS: usize = 25;
 /// Waiters per resource in the final state.
 const WAITING: u64 = 2;
@@ -36,6 +38,7 @@ fn add(figures: &mut Figures, names: &[&'static str]) {
 async fn call(client: harness::Client, resource: &str, seed: u64) -> Figures {
     let (mut random, mut seen) = (StdRng::seed_from_u64(seed), Figures::new());
     for _ in 0..CALLS {
+        // `is_left` is true if the client lets the lease expire instead of releasing it.
         let (body, is_left) = match random.random_range(0..5) {
             0 => (json!({}), false),
             1 => (json!({"wait_ms": 60_000}), false),
@@ -75,8 +78,9 @@ async fn give_back(client: &harness::Client, got: &ApiResponse, seen: &mut Figur
 async fn told(mut events: EventReader) -> BTreeMap<String, Figures> {
     let mut told: BTreeMap<String, Figures> = BTreeMap::new();
     loop {
-        let next = tokio::time::timeout(PATIENCE, events.next()).await.expect("it is told soon");
-        let EventMessage::Event(event) = next.unwrap() else { panic!("no event") };
+        let next =
+            tokio::time::timeout(PATIENCE, events.next()).await.expect("an event arrives in time");
+        let EventMessage::Event(event) = next.unwrap() else { panic!("expected an event") };
         let name = event.resource.clone().unwrap_or_default();
         if name == "end" {
             return told;
@@ -101,6 +105,7 @@ async fn told(mut events: EventReader) -> BTreeMap<String, Figures> {
     }
 }
 
+/// Returns the numbers of holders and waiters in a resource's stats.
 async fn stats(client: &harness::Client, resource: &str) -> Figures {
     let stats = client.stats(resource).await;
     let head = &stats["head"];
@@ -109,6 +114,7 @@ async fn stats(client: &harness::Client, resource: &str) -> Figures {
     Figures::from([("held", held), ("waiting", waiting)])
 }
 
+/// Returns a resource's counts in `/metrics`.
 async fn metrics(client: &harness::Client, resource: &str) -> Figures {
     let text = client.get("/metrics").await.is(200).text.clone();
     let resource = format!("resource=\"{resource}\"");
@@ -185,10 +191,11 @@ async fn stand_still(client: &harness::Client, resource: &'static str, seen: &mu
         });
         add(seen, &["waiting"]);
     }
-    eventually("all wait", || async {
+    eventually("all waiters are in the queue", || async {
         (client.stats(resource).await["queue_depth"] == WAITING).then_some(())
     })
     .await;
+    // The series have one count, `rejected`, for both immediate rejections and wait timeouts.
     let refusals = ["refused", "timed_out"].map(|name| seen.get(name).copied().unwrap_or_default());
     seen.insert("rejected", refusals.iter().sum());
 }
@@ -211,7 +218,9 @@ async fn clients_events_stats_series_and_metrics_agree() {
     }
     let mut events =
         Client::new(&node.url(), None, PATIENCE).unwrap().events(&EventsRequest::default());
-    let EventMessage::Ready(_) = events.next().await.unwrap() else { panic!("it begins so") };
+    let EventMessage::Ready(_) = events.next().await.unwrap() else {
+        panic!("expected `ready` first")
+    };
     let telling = tokio::spawn(told(events));
 
     let mut all = load(client).await;
@@ -230,7 +239,7 @@ async fn clients_events_stats_series_and_metrics_agree() {
     }
 
     let granted: u64 = all.values().map(|seen| seen["granted"]).sum();
-    let body = eventually("the seconds with all of it are over", || async {
+    let body = eventually("the series include all grants and waiters", || async {
         let body = client.get("/v1/stats?range=1m").await.is(200).body.clone();
         let total = series(&body["total"]);
         (total["granted"] == granted && total["waiting"] == 2 * WAITING).then_some(body)

@@ -58,7 +58,7 @@ async fn each_item_gets_its_own_result_in_order() {
 }
 
 #[tokio::test]
-async fn the_same_key_means_the_same_leases() {
+async fn the_same_idempotency_key_returns_the_same_leases() {
     let node = node().await;
     let client = &node.client;
     let asked = json!({"items": [{"resource": "two"}, {"resource": "two", "key": "mine"}]});
@@ -130,7 +130,10 @@ async fn each_item_counts_against_the_rate_limit_of_the_api_key() {
     let slow = node.client.with_key(made.is(201).str("key"));
     let answer = slow.post(ACQUIRE, json!({"items": vec![json!({"resource": "a"}); 20]})).await;
     let refused = statuses(&answer).iter().filter(|status| **status == 429).count();
-    assert!((10..20).contains(&refused), "{refused} of 20, three a second are allowed");
+    assert!(
+        (10..20).contains(&refused),
+        "{refused} of 20 were rejected, at a limit of 3 per second"
+    );
 }
 
 #[tokio::test]

@@ -42,7 +42,7 @@ async fn a_calendar_limit_is_enforced_and_reports_its_reset() {
 }
 
 #[tokio::test]
-async fn invalid_calendar_limits_are_rejected_by_field() {
+async fn the_error_for_an_invalid_calendar_limit_names_the_field() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     let mars = json!({"period": "day", "time_zone": "Mars/Olympus"});

@@ -6,12 +6,13 @@ use serde_json::{Value, json};
 
 use crate::harness::{Client, InProcessNode, concurrency, eventually, rate};
 
+/// Returns the `blocked_by` field of each lease of `r` that is in this state.
 async fn blocked_by(client: &Client, state: &str) -> Vec<Value> {
     client.leases("r", state).await.iter().map(|lease| lease["blocked_by"].clone()).collect()
 }
 
 #[tokio::test]
-async fn a_timeout_and_a_waiter_name_the_pause() {
+async fn a_wait_timeout_and_a_waiter_report_a_pause_as_the_cause() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
@@ -52,7 +53,7 @@ async fn each_listed_waiter_has_its_own_cause() {
 }
 
 #[tokio::test]
-async fn a_timeout_and_a_waiter_name_the_reserves_of_other_lanes() {
+async fn a_wait_timeout_and_a_waiter_report_other_lanes_reserves_as_the_cause() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     let resource =
@@ -72,7 +73,7 @@ async fn a_timeout_and_a_waiter_name_the_reserves_of_other_lanes() {
 }
 
 #[tokio::test]
-async fn a_deferred_lease_is_counted_and_named() {
+async fn a_deferred_lease_is_counted_and_reported_as_a_cause() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", rate(100, 1_000)).await;
@@ -86,7 +87,8 @@ async fn a_deferred_lease_is_counted_and_named() {
             .await
     };
     retry().await.is(200);
-    // The grant becomes late, and the pause keeps it from being charged again.
+    // After the sleep, a retry counts as a late delivery of the grant, which must be charged again.
+    // The pause prevents that charge, so the lease is deferred.
     client.post("/v1/resources/r/pause", json!({})).await.is(200);
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     assert_eq!(retry().await.is(202).body["deferred"], true);
@@ -111,6 +113,7 @@ async fn the_total_counts_the_request_of_a_pool_once() {
     client.post("/v1/acquire", pool).await.is(202);
     client.waiting("c", json!({})).await;
 
+    // Waits for a sample in which `a` has the queue depth `of_a`, and the total has both requests.
     let sampled = async |of_a: Value| {
         let newest = |series: &Value| series["queue_depth"].as_array()?.last().cloned();
         eventually("the queues are sampled", || async {
@@ -123,7 +126,7 @@ async fn the_total_counts_the_request_of_a_pool_once() {
     };
     assert_eq!(sampled(json!(1)).await["resources"]["b"]["queue_duplicates"], 1);
 
-    // The next resource of the pool takes the place of the first.
+    // Once `a` is deleted, the pool request counts in `b`, where it is no longer a duplicate.
     client.delete("/v1/resources/a").await.is(204);
     eventually("the request counts in b", || async {
         let stats = sampled(Value::Null).await;

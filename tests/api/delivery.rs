@@ -1,4 +1,4 @@
-//! The time between a decision and its response: late grants, and waiters without an open request.
+//! Delivery of grants: grants that reach their clients late, and waiters without an open request.
 
 use std::time::{Duration, Instant};
 
@@ -98,9 +98,9 @@ async fn skipped_waiters_are_listed_and_counted() {
             async move { acquire_with_key(&waiter, "k", json!({"wait_ms": 60_000})).await },
         );
     let has = async |field: &str| (client.stats("r").await[field] == 1).then_some(());
-    eventually("it waits", || has("queue_depth")).await;
+    eventually("the request is queued", || has("queue_depth")).await;
 
     request.abort();
-    eventually("it is skipped", || has("skipped")).await;
+    eventually("the waiter is skipped", || has("skipped")).await;
     assert_eq!(client.leases("r", "waiting").await[0]["skipped"], true);
 }

@@ -15,6 +15,7 @@ const CLAIM: Duration = Duration::from_millis(1_500);
 /// The extra delay that a disconnect may cause for the next waiter.
 const MARGIN: Duration = Duration::from_secs(1);
 
+/// Starts an acquire in a task. Aborting the task disconnects the client.
 fn call(client: &Client, key: Option<&'static str>, body: Value) -> JoinHandle<ApiResponse> {
     let client = client.clone();
     tokio::spawn(async move {
@@ -27,7 +28,7 @@ fn call(client: &Client, key: Option<&'static str>, body: Value) -> JoinHandle<A
 async fn in_queue(client: &Client, key: Option<&'static str>) -> (JoinHandle<ApiResponse>, String) {
     let before = client.leases("r", "waiting").await.len();
     let call = call(client, key, json!({"wait_ms": 60_000, "hold_ms": 30_000}));
-    let last = eventually("it is in the queue", || async {
+    let last = eventually("the request is queued", || async {
         client.leases("r", "waiting").await.get(before).cloned()
     })
     .await;
@@ -40,7 +41,7 @@ async fn create(client: &Client, resource: Value) {
     let created = || async {
         (client.put("/v1/resources/r", resource.clone()).await.status == 201).then_some(())
     };
-    eventually("it is created", created).await;
+    eventually("the resource is created", created).await;
 }
 
 /// Starts a node whose resource has one slot and a `claim_ms` of [`CLAIM`]. Also returns the id of
@@ -74,15 +75,19 @@ async fn a_disconnect_without_an_idempotency_key_cancels_the_wait_at_once() {
     let (gone, id) = in_queue(client, None).await;
     gone.abort();
     let begun = Instant::now();
-    eventually("its place is gone", || async { (depth(client).await == 0).then_some(()) }).await;
+    eventually("the waiter leaves the queue", || async {
+        (depth(client).await == 0).then_some(())
+    })
+    .await;
     assert!(begun.elapsed() < MARGIN, "{:?}", begun.elapsed());
     assert_eq!(client.lease(&id).await.is(200).str("state"), "cancelled");
     let next = call(client, None, json!({"wait_ms": 60_000}));
-    eventually("it waits", || async { (depth(client).await == 1).then_some(()) }).await;
+    eventually("the request is queued", || async { (depth(client).await == 1).then_some(()) })
+        .await;
     release(client, &held).await.is(200);
     let freed = Instant::now();
     next.await.unwrap().is(200);
-    assert!(freed.elapsed() < MARGIN, "it cost the next one {:?}", freed.elapsed());
+    assert!(freed.elapsed() < MARGIN, "the next waiter was delayed by {:?}", freed.elapsed());
 }
 
 #[tokio::test]
@@ -100,7 +105,7 @@ async fn a_disconnected_waiter_with_a_key_delays_the_next_by_at_most_claim_ms() 
     .unwrap();
     let first =
         || async { client.leases("r", "waiting").await.first().map(|lease| lease["id"].clone()) };
-    let id = eventually("it is in the queue", first).await;
+    let id = eventually("the request is queued", first).await;
     let id = id.as_str().unwrap();
 
     let (next, _) = in_queue(client, Some("next")).await;
@@ -109,7 +114,7 @@ async fn a_disconnected_waiter_with_a_key_delays_the_next_by_at_most_claim_ms() 
     let freed = Instant::now();
     next.await.unwrap().is(200);
     let cost = freed.elapsed();
-    assert!(cost >= CLAIM / 2 && cost < CLAIM + MARGIN, "it cost the next one {cost:?}");
+    assert!(cost >= CLAIM / 2 && cost < CLAIM + MARGIN, "the next waiter was delayed by {cost:?}");
     assert_eq!(client.lease(id).await.is(200).str("state"), "lapsed");
     let again = client.post_idempotent(ACQUIRE, "dead", json!({"wait_ms": 60_000})).await;
     assert_eq!(again.problem(410, "lease-ended").str("state"), "lapsed");
@@ -124,8 +129,10 @@ async fn a_client_that_reconnects_in_time_gets_its_grant() {
     gone.abort();
     tokio::time::sleep(Duration::from_millis(200)).await;
     release(client, &held).await.is(200);
-    eventually("it is granted", || async { client.leases("r", "held").await.first().cloned() })
-        .await;
+    eventually("the lease is granted", || async {
+        client.leases("r", "held").await.first().cloned()
+    })
+    .await;
     let back = client.post_idempotent(ACQUIRE, "back", json!({"wait_ms": 60_000})).await;
     assert_eq!(back.is(200).id(), id);
     stays_held(client, &id).await;
@@ -147,7 +154,7 @@ async fn reading_a_lease_claims_its_grant() {
     );
 }
 
-/// Of two requests with the same key, the remaining one gets its grant as if it were the only one.
+/// Two requests have the same idempotency key, and one disconnects. The other still gets the grant.
 #[tokio::test]
 async fn a_disconnect_does_not_affect_another_request_with_the_same_key() {
     let (node, held) = node().await;
@@ -188,7 +195,7 @@ async fn disconnected_requests_without_a_key_leave_no_lease() {
         tokio::time::sleep(Duration::from_micros(delay_us)).await;
         gone.abort();
     }
-    eventually("nobody waits", || async { (depth(client).await == 0).then_some(()) }).await;
+    eventually("the queue is empty", || async { (depth(client).await == 0).then_some(()) }).await;
     release(client, &held).await.is(200);
     let free = eventually("the slot is free", || async {
         let stats = client.get("/v1/resources/r/stats").await;
@@ -209,12 +216,13 @@ async fn a_lapsed_lease_costs_no_tokens() {
 
     let body = json!({"load": 60, "wait_ms": 60_000, "hold_ms": 30_000});
     let gone = call(client, Some("dead"), body);
-    eventually("it waits", || async { (depth(client).await == 1).then_some(()) }).await;
+    eventually("the request is queued", || async { (depth(client).await == 1).then_some(()) })
+        .await;
     gone.abort();
     tokio::time::sleep(Duration::from_millis(200)).await;
     release(client, &held).await.is(200);
 
-    eventually("it lapses", || async {
+    eventually("the lease lapses and is refunded", || async {
         let stats = client.get("/v1/resources/r/stats").await;
         (stats.u64("held") == 0 && stats.body["limits"]["tpm"]["used"] == 10).then_some(())
     })

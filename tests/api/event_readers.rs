@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use crate::harness::{Client, Node, concurrency, eventually};
 
 const READERS: usize = 100;
+/// The number of streams that are never read.
 const DEAF: usize = 100;
 const CALLERS: usize = 16;
 const CALLS: usize = 100;
@@ -41,7 +42,7 @@ fn sockets(node: &Node) -> usize {
 /// Opens a stream of `granted` events, and waits for its `ready` message.
 async fn open(url: &str) -> Response {
     let mut stream = reqwest::get(format!("{url}/v1/events?kinds=granted")).await.unwrap();
-    let first = stream.chunk().await.unwrap().expect("it begins");
+    let first = stream.chunk().await.unwrap().expect("the stream starts");
     assert!(first.starts_with(b"event: ready"), "{first:?}");
     stream
 }
@@ -50,7 +51,7 @@ async fn open(url: &str) -> Response {
 async fn read(mut stream: Response, grants: usize) {
     let (mut seen, mut rest) = (0, Vec::new());
     while seen < grants {
-        rest.extend_from_slice(&stream.chunk().await.unwrap().expect("it goes on"));
+        rest.extend_from_slice(&stream.chunk().await.unwrap().expect("the stream stays open"));
         // Keep an incomplete last line for the next iteration.
         let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         let lines = rest[..end].split(|byte| *byte == b'\n');
@@ -88,12 +89,14 @@ async fn a_stalled_event_reader_is_disconnected_and_blocks_no_client() {
         });
     }
     callers.join_all().await;
-    tokio::time::timeout(Duration::from_secs(60), readers.join_all()).await.expect("all is told");
+    tokio::time::timeout(Duration::from_secs(60), readers.join_all())
+        .await
+        .expect("all readers finish");
     let taken = node.memory_mib().saturating_sub(before);
     println!("{taken} MiB for {READERS} readers and {DEAF} that never read");
     assert!(taken <= MEMORY_MIB_MAX, "{taken} MiB");
 
-    eventually("those who do not read are given up", || async {
+    eventually("the stalled streams are disconnected", || async {
         (sockets(&node) <= kept).then_some(())
     })
     .await;
@@ -107,7 +110,8 @@ async fn a_stalled_event_reader_is_disconnected_and_blocks_no_client() {
     }
 }
 
-/// A stream that paused after every 512 events of the journal would need 16 s for this backlog.
+/// The filter skips a backlog of about 41,000 events of another resource. If the stream paused
+/// after every 512 events that it skipped, it would need 16 s to catch up.
 #[tokio::test]
 async fn slow_a_filtered_stream_does_not_pause_behind_other_events() {
     let node = Node::start().await;

@@ -19,18 +19,20 @@ fn client(url: &str) -> Client {
 /// Opens an event stream, and waits for its `ready` message.
 async fn reader(url: &str, request: &EventsRequest) -> EventReader {
     let mut events = client(url).events(request);
-    let EventMessage::Ready(ready) = next(&mut events).await else { panic!("it begins so") };
+    let EventMessage::Ready(ready) = next(&mut events).await else {
+        panic!("expected `ready` first")
+    };
     assert_eq!(ready.at.keys().collect::<Vec<_>>(), ["global", "local"]);
     events
 }
 
 async fn next(events: &mut EventReader) -> EventMessage {
-    tokio::time::timeout(PATIENCE, events.next()).await.expect("it is told soon").unwrap()
+    tokio::time::timeout(PATIENCE, events.next()).await.expect("a message arrives in time").unwrap()
 }
 
 async fn event(events: &mut EventReader) -> Event {
     let told = next(events).await;
-    let EventMessage::Event(event) = told else { panic!("{told:?} is no event") };
+    let EventMessage::Event(event) = told else { panic!("expected an event, got {told:?}") };
     *event
 }
 
@@ -50,6 +52,8 @@ async fn events_arrive_in_order_with_the_state_of_the_resource() {
     node.client.patch("/v1/resources/r", json!({"limits": {"slots": {"quota": 2}}})).await.is(200);
     node.client.delete("/v1/resources/r").await.is(204);
 
+    // The expected events: the kind, the lease, and the resource's `(queue_depth, held)`
+    // afterwards.
     let told = [
         (EventKind::Granted, Some(&held), Some((0, 1))),
         (EventKind::Queued, Some(&waiting), Some((1, 1))),
@@ -91,7 +95,7 @@ async fn events_are_filtered_by_kind_and_resource() {
     let mut released =
         reader(&node.url(), &EventsRequest { kinds, ..EventsRequest::default() }).await;
     let mut other = client(&node.url()).events(&resource("other/one"));
-    let EventMessage::Ready(_) = next(&mut other).await else { panic!("it begins so") };
+    let EventMessage::Ready(_) = next(&mut other).await else { panic!("expected `ready` first") };
 
     for name in ["r", "other%2Fone"] {
         let path = format!("/v1/resources/{name}/acquire");
@@ -131,7 +135,7 @@ async fn an_interrupted_stream_resumes_at_its_last_event() {
     events = Resumed { url: node.url(), id: format!("local:{}:1", waiting.log_index()) };
     assert_eq!(events.told(1).await, ["gap"]);
     events.id = "local:999999:1".to_owned();
-    assert_eq!(events.told(1).await, ["gap"], "from another life of the cluster");
+    assert_eq!(events.told(1).await, ["gap"], "the cursor is beyond the end of this log");
 }
 
 #[tokio::test]
@@ -192,7 +196,8 @@ impl Wire {
                 return found.iter().map(|line| (*line).to_owned()).collect();
             }
             let chunk = tokio::time::timeout(PATIENCE, self.answer.chunk()).await.unwrap().unwrap();
-            self.text.push_str(std::str::from_utf8(&chunk.expect("it goes on")).unwrap());
+            self.text
+                .push_str(std::str::from_utf8(&chunk.expect("the stream stays open")).unwrap());
         }
     }
 }
@@ -261,7 +266,7 @@ async fn streams_are_bounded_and_free_their_slots_on_close() {
     node.client.get("/v1/events").await.problem(429, "too-many-requests");
     node.client.granted("r", json!({})).await;
     drop(open);
-    crate::harness::eventually("there is room again", async || {
+    crate::harness::eventually("a new stream is accepted", async || {
         http.get(&url).send().await.unwrap().status().is_success().then_some(())
     })
     .await;

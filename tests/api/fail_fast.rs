@@ -7,9 +7,10 @@ use crate::harness::billing::rest_of_day;
 use crate::harness::{InProcessNode, concurrency, eventually};
 
 #[tokio::test]
-async fn a_reserved_daily_quota_is_waited_for_and_a_spent_one_is_not() {
+async fn a_request_waits_for_a_reserved_daily_quota_but_fails_fast_on_a_spent_one() {
     let node = InProcessNode::start().await;
     let client = &node.client;
+    // Choose a time zone in which the day does not end during the test.
     let zone = if rest_of_day().as_secs() > 3_600 { "UTC" } else { "Asia/Tokyo" };
     let limits = json!({"day": {"kind": "rate", "quota": 100, "period": "day", "time_zone": zone}});
     client
@@ -24,11 +25,14 @@ async fn a_reserved_daily_quota_is_waited_for_and_a_spent_one_is_not() {
     .await;
 
     let body = json!({"load": 60, "wait_ms": 600_000});
+    // While the quota is only reserved by a held lease, a refund can free it, so a request may
+    // wait.
     let held = client.granted("r", json!({"load": 100})).await;
     let waiter = start_long_poll(client, body.clone()).await;
     client.release_with(&held, json!({"used": 40})).await.is(200);
     client.release(&waiter.await.unwrap().is(200).id()).await.is(200);
 
+    // Both leases have ended, so the quota is spent until the next day.
     let rejected = client.acquire("r", body.clone()).await;
     rejected.problem(429, "limit-exceeded").assert_detail(&["within its wait", "day"]);
     assert!(rejected.u64("retry_after_ms") > 600_000);

@@ -18,6 +18,7 @@ async fn fast_node(limits: Value) -> InProcessNode {
     node
 }
 
+/// Returns a client with a new API key that may only acquire `r`.
 async fn key_for_r(admin: &Client) -> Client {
     let body = json!({"name": "worker", "scopes": [{"action": "acquire", "resources": ["r"]}]});
     admin.with_key(admin.post("/v1/keys", body).await.is(201).str("key"))
@@ -51,7 +52,8 @@ async fn exactly_the_quota_is_granted() {
     let worker = async |_| {
         let mut leases = Vec::new();
         loop {
-            // A waiter recalls the blocks, and so gets the units that they reserve.
+            // A waiting request makes the node return its blocks (the capacity set aside for fast
+            // grants), so no part of the quota stays unused.
             let response = client.acquire("r", json!({"wait_ms": 1_500})).await;
             if response.status != 200 {
                 response.is(429);
@@ -156,10 +158,12 @@ async fn an_administrator_can_release_a_fast_grant_at_once() {
 }
 
 #[tokio::test]
-async fn a_resource_that_cannot_be_fast_says_why() {
+async fn a_limit_too_small_for_fast_grants_gets_a_warning() {
     let node = InProcessNode::start().await;
     let limit = |quota, window_ms| json!({"kind": "rate", "quota": quota, "window_ms": window_ms});
     let slots = |quota| json!({"kind": "concurrency", "quota": quota});
+    // Each case is a limit that is too small for fast grants, one that is just large enough, and
+    // the warning about the first.
     let cases = [
         (slots(31), slots(32), "has fewer than 32 slots"),
         (limit(1, 1_000), limit(2, 1_000), "has a capacity of 1"),
@@ -191,14 +195,15 @@ async fn slow_a_busy_resource_displaces_idle_holders() {
         let items = (first..first + 100).map(|nth| json!({"resource": format!("user:{nth}")}));
         client.post("/v1/acquire:batch", json!({"items": items.collect::<Vec<_>>()})).await.is(200);
     }
-    // Without being displaced, the holders would keep their places for 30 s.
+    // The idle instances above have filled the node's table of block holders. Unless `r` evicts one
+    // of them, it gets no fast grant for 30 s.
     let began = Instant::now();
     client.granted_fast("r", json!({})).await;
     assert!(began.elapsed() < Duration::from_secs(15));
 }
 
 #[tokio::test]
-async fn settings_that_blocks_cannot_reserve_are_rejected() {
+async fn settings_incompatible_with_fast_grants_are_rejected() {
     let node = fast_node(rate(1_000, HOUR_MS)).await;
     let client = &node.client;
     for change in [

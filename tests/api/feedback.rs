@@ -164,7 +164,7 @@ async fn a_request_limit_without_a_cost_gets_a_warning() {
 }
 
 #[tokio::test]
-async fn a_cost_that_reads_like_a_unit_gets_a_warning() {
+async fn a_cost_named_requests_or_tokens_gets_a_warning() {
     let node = InProcessNode::start().await;
     for (cost, advice) in [
         ("requests", Some(r#""cost": "one""#)),
@@ -181,7 +181,7 @@ async fn a_cost_that_reads_like_a_unit_gets_a_warning() {
 }
 
 #[tokio::test]
-async fn a_limit_whose_dimension_no_load_names_gets_a_warning() {
+async fn a_limit_on_a_dimension_that_no_request_uses_gets_a_warning() {
     let limit = |cost| json!({"kind": "rate", "quota": 999, "window_ms": 60_000, "cost": cost});
     let limits = json!({
         "tpm": limit("load"), "itpm": limit("input_tokens"), "otpm": limit("output"),
@@ -239,7 +239,7 @@ async fn a_patch_that_sets_a_quota_without_its_burst_gets_a_warning() {
 }
 
 #[tokio::test]
-async fn new_settings_are_stored_and_hidden_inside_a_limit_at_their_default() {
+async fn feedback_and_overdraft_are_stored_and_a_default_overdraft_is_omitted() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     let tpm = json!({
@@ -282,6 +282,7 @@ async fn a_providers_429_shows_in_stats_series_metrics_and_events() {
     let node = node_with(rate(1000, HOUR_MS)).await;
     let client = &node.client;
     let events = || bare_client().get(format!("{}/v1/events", node.url()));
+    // A request without a `User-Agent` is taken for a 0.1 client, and gets no newer event kinds.
     let mut current = events().header("user-agent", "test").send().await.unwrap();
     let mut released_client = events().send().await.unwrap();
 
@@ -296,10 +297,13 @@ async fn a_providers_429_shows_in_stats_series_metrics_and_events() {
     });
     let counted =
         async || Some(client.stats("r").await).filter(|stats| stats["recent"] == expected);
-    assert_eq!(eventually("it is counted", counted).await["paused"]["cause"], "throttled");
+    assert_eq!(
+        eventually("the stats count the 429", counted).await["paused"]["cause"],
+        "throttled"
+    );
 
     let sum = |row: &Value| row.as_array().into_iter().flatten().filter_map(Value::as_u64).sum();
-    let series = eventually("it is in the series", async || {
+    let series = eventually("the series count the 429", async || {
         let series = client.get("/v1/stats?range=1m").await.body;
         let columns = ["throttled", "load_reserved", "load_used"];
         let sums = |of: &Value| -> [u64; 3] { columns.map(|column| sum(&of[column])) };

@@ -24,13 +24,14 @@ fn attached(client: &Client, key: &str) -> JoinHandle<crate::harness::ApiRespons
 async fn in_queue(client: &Client, key: &str) -> (JoinHandle<crate::harness::ApiResponse>, String) {
     let before = client.leases("r", "waiting").await.len();
     let call = attached(client, key);
-    let last = eventually("it is in the queue", || async {
+    let last = eventually("the request is queued", || async {
         client.leases("r", "waiting").await.get(before).cloned()
     })
     .await;
     (call, last["id"].as_str().unwrap().to_owned())
 }
 
+/// Returns the lease if it is still in the queue.
 async fn state(client: &Client, id: &str) -> Option<Value> {
     let waiting = client.leases("r", "waiting").await;
     waiting.iter().find(|lease| lease["id"] == id).cloned()
@@ -76,10 +77,10 @@ async fn a_disconnected_waiter_is_cancelled_unless_it_reconnects() {
         let again =
             client.post_idempotent(ACQUIRE, "away", json!({"wait_ms": 60_000, "hold_ms": 0})).await;
         assert!(hung_up.elapsed() < KEEPALIVE, "the test itself was too slow");
-        assert_eq!(again.is(202).id(), away_id, "it came back within {KEEPALIVE:?}");
+        assert_eq!(again.is(202).id(), away_id, "the client reconnected within {KEEPALIVE:?}");
     };
     let given_up = async {
-        eventually("the place is given up", || async {
+        eventually("the abandoned waiter is cancelled", || async {
             state(client, &gone_id).await.is_none().then_some(())
         })
         .await;
@@ -92,7 +93,7 @@ async fn a_disconnected_waiter_is_cancelled_unless_it_reconnects() {
     let again =
         client.post_idempotent(ACQUIRE, "gone", json!({"wait_ms": 60_000, "hold_ms": 0})).await;
     assert_eq!(again.problem(410, "lease-ended").str("state"), "cancelled");
-    assert_eq!(state(client, &back_id).await.unwrap()["position"], 1, "those behind have moved up");
+    assert_eq!(state(client, &back_id).await.unwrap()["position"], 1, "the next waiter moves up");
 }
 
 #[tokio::test]

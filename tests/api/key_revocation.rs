@@ -66,8 +66,10 @@ async fn a_waiter_gets_no_grant_after_its_key_is_revoked() {
     let (id, key) = key(admin, "acquire").await;
     let worker = admin.with_key(&key);
     let call = tokio::spawn(async move { worker.acquire("r", json!({"wait_ms": 60_000})).await });
-    eventually("it waits", async || (admin.leases("r", "waiting").await.len() == 1).then_some(()))
-        .await;
+    eventually("the request is queued", async || {
+        (admin.leases("r", "waiting").await.len() == 1).then_some(())
+    })
+    .await;
 
     revoke(admin, &id).await;
     admin.release(&held).await.is(200);
@@ -92,7 +94,7 @@ async fn a_read_only_key_does_not_claim_a_grant() {
         caller.post_idempotent("/v1/resources/r/acquire", "job-1", body).await
     });
     let waits = async || admin.leases("r", "waiting").await.pop();
-    let gone = eventually("it waits", waits).await["id"].as_str().unwrap().to_owned();
+    let gone = eventually("the request is queued", waits).await["id"].as_str().unwrap().to_owned();
     call.abort();
     // The node reports the disconnect to the group a moment later.
     tokio::time::sleep(Duration::from_millis(300)).await;
@@ -101,7 +103,7 @@ async fn a_read_only_key_does_not_claim_a_grant() {
 
     admin.release(&held).await.is(200);
     let look = format!("/v1/leases/{gone}?wait_ms=1000");
-    eventually("nobody claims it", async || {
+    eventually("the unclaimed grant lapses", async || {
         (reader.get(&look).await.is(200).str("state") != "held").then_some(())
     })
     .await;

@@ -10,12 +10,14 @@ use crate::harness::{ApiResponse, Client, InProcessNode, bare_client, eventually
 
 /// The page with the table of scopes. A unit test keeps that table equal to the routes.
 const API: &str = include_str!("../../docs/reference/api-keys.md");
+/// The timeout of a request.
 const READ_AHEAD: Duration = Duration::from_secs(5);
 
 /// A valid, invalid or missing API key, with its scopes.
 struct Caller {
     name: &'static str,
     key: Option<String>,
+    /// True if the key is valid.
     counts: bool,
     scopes: Vec<(&'static str, &'static str)>,
 }
@@ -42,6 +44,7 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap().to_owned()
 }
 
+/// Returns valid keys with various scopes, and every kind of invalid key.
 async fn callers(admin: &Client) -> Vec<Caller> {
     let mut callers = Vec::new();
     for scopes in [
@@ -100,11 +103,12 @@ fn refusal(needs: &str, caller: &Caller) -> Option<u16> {
             has(&["a*", "*"]) || caller.scopes.contains(&("acquire", "a*"))
         }
         (_, " on `*`") => has(&["*"]),
-        // The body names the resources, and these requests have no valid one.
+        // The test's requests have no valid body and so name no resource. A scope with the right
+        // action on any resource therefore passes the check.
         (_, " on every name that the template matches" | " on every resource of the pool")
         | (_, " on any resource; others are omitted") => has(&["a*", "b*", "*"]),
         ("cluster", _) => has(&["*"]),
-        _ => panic!("nobody knows what {needs:?} means"),
+        _ => panic!("unknown requirement in the table: {needs:?}"),
     };
     (!may).then_some(403)
 }
@@ -204,7 +208,7 @@ async fn a_key_has_its_own_leases_and_idempotency_keys() {
     assert_eq!(one.post_idempotent(path, "job-1", json!({})).await.body["id"], mine.body["id"]);
     let theirs = other.post_idempotent(path, "job-1", json!({})).await;
     theirs.is(200);
-    assert_ne!(theirs.body["id"], mine.body["id"], "another key, another request");
+    assert_ne!(theirs.body["id"], mine.body["id"], "each API key has its own idempotency keys");
 
     let id = text(&mine.body["id"]);
     other.lease(&id).await.problem(404, "lease-not-found");
@@ -216,7 +220,10 @@ async fn a_key_has_its_own_leases_and_idempotency_keys() {
     refused.problem(403, "forbidden");
     assert!(text(&refused.body["detail"]).contains("`acquire`"), "{refused:?}");
     let nowhere = one.acquire("no-such-thing", json!({})).await;
-    assert_eq!(nowhere.body["detail"], refused.body["detail"], "it does not say what there is");
+    assert_eq!(
+        nowhere.body["detail"], refused.body["detail"],
+        "the error must not reveal which resources exist"
+    );
 }
 
 #[tokio::test]
@@ -242,7 +249,7 @@ async fn lists_series_and_events_show_only_readable_resources() {
     for name in ["a1", "b1"] {
         admin.granted(name, json!({})).await;
     }
-    let shown = eventually("the series of a1", async || {
+    let shown = eventually("a1 has a series", async || {
         let series = reader.get("/v1/stats?range=1m").await.body;
         series["resources"].get("a1").is_some().then_some(series)
     });
@@ -263,7 +270,7 @@ async fn a_rotated_secret_stays_valid_until_the_overlap_ends() {
     let new = admin.with_key(&text(&rotated.body["key"]));
 
     new.get("/v1/keys/self").await.is(200);
-    eventually("the old secret ends", async || {
+    eventually("the old secret expires", async || {
         (old.get("/v1/keys/self").await.status == 401).then_some(())
     })
     .await;
@@ -291,7 +298,7 @@ async fn a_key_is_limited_to_its_request_rate() {
             break;
         }
     }
-    let refused = refused.expect("20 calls take less than 5 s");
+    let refused = refused.expect("one of 20 quick requests is throttled");
     refused.problem(429, "too-many-requests");
     assert!(refused.body["retry_after_ms"].as_u64().unwrap() <= 334, "{refused:?}");
 }
@@ -336,7 +343,7 @@ async fn an_unsupported_method_is_405_for_any_key() {
 }
 
 #[tokio::test]
-async fn the_stream_limit_of_a_key_is_named() {
+async fn the_error_for_too_many_streams_names_the_limit_of_the_key() {
     let node = InProcessNode::with_keys().await;
     let made = create(&node.client, &[("read", "*")], None).await;
     let (http, mut streams) = (bare_client(), Vec::new());

@@ -28,6 +28,7 @@ async fn next_holders(client: &Client, count: usize) -> Vec<String> {
     lanes
 }
 
+/// Adds `count` waiters to a lane of `r`.
 async fn enqueue(client: &Client, lane: &str, count: usize) {
     let item = json!({"resource": "r", "lane": lane, "wait_ms": 60_000});
     let batch = client.post("/v1/acquire:batch", json!({"items": vec![item; count]})).await;
@@ -103,7 +104,7 @@ async fn lane_settings_are_shown_and_patched() {
 }
 
 #[tokio::test]
-async fn invalid_lanes_are_rejected_by_field() {
+async fn the_error_for_an_invalid_lane_names_the_field() {
     let node = node_with_lanes(rate(100, HOUR_MS), json!({"a": {"reserve": {"tpm": 60}}})).await;
     let client = &node.client;
     let before = client.get("/v1/resources/r").await.body;
@@ -194,6 +195,7 @@ async fn stats_and_metrics_have_a_bounded_number_of_lanes() {
     assert_eq!(lanes["idle"], lane(2, 0, 0, 0));
     assert_eq!(lanes["a"], lane(3, 0, 1, 7));
     assert_eq!(lanes["user39"], lane(1, 3, 1, 2));
+    // The stats list the 2 configured lanes, and only 20 of the 40 others.
     assert_eq!(lanes.as_object().unwrap().len(), 22);
 
     let text = client.get("/metrics").await.text;

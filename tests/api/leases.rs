@@ -92,7 +92,7 @@ async fn a_lease_reported_as_held_has_time_left() {
         assert!(repeated.status == 410 || repeated.u64("expires_in_ms") > 0, "{:?}", repeated.body);
         looks += 1;
     }
-    assert!(looks > 20, "{looks} looks do not come near the end");
+    assert!(looks > 20, "{looks} reads are too few to test the moment of expiry");
 }
 
 #[tokio::test]
@@ -331,7 +331,7 @@ async fn a_waiter_is_granted_once_expiry_and_refill_free_capacity() {
     let start = Instant::now();
     client.granted("r", json!({"ttl_ms": 300})).await;
     let next = client.granted("r", json!({"wait_ms": 60000})).await;
-    assert!(start.elapsed() >= Duration::from_millis(700), "not before the bucket has filled");
+    assert!(start.elapsed() >= Duration::from_millis(700), "the grant waits for the refill");
     assert!(next.u64("waited_ms") > 0);
 }
 
@@ -346,7 +346,7 @@ async fn expiries_without_waiters_are_batched() {
     assert_eq!(client.stats("r").await["held"], LEASES);
 
     let before = client.applied_index().await;
-    eventually("all have expired", || async {
+    eventually("all leases have expired", || async {
         (client.stats("r").await["held"] == 0).then_some(())
     })
     .await;

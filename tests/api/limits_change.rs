@@ -96,18 +96,19 @@ async fn no_decision_after_the_change_follows_the_old_quota() {
     let mut most: BTreeMap<u64, i64> = BTreeMap::new();
     for (index, held) in held_after_grants(&all) {
         let (since, quota) = quotas.range(..index).next_back().unwrap();
-        // The entry of a change can also contain decisions from before and after the change.
+        // The log entry of a change can also contain grants from before and after the change, so
+        // the larger of the two quotas applies to it.
         let allowed = quotas.get(&index).map_or(*quota, |new| *quota.max(new));
         assert!(
             held <= allowed,
-            "{held} are held after a grant at {index}, of {allowed} since {since}"
+            "{held} leases are held at index {index}, but the quota is {allowed} since {since}"
         );
         if !quotas.contains_key(&index) {
             let most = most.entry(*since).or_default();
             *most = held.max(*most);
         }
     }
-    assert_eq!(most.len(), quotas.len(), "each quota was followed for a while: {most:?}");
+    assert_eq!(most.len(), quotas.len(), "there are grants under each quota: {most:?}");
     for (since, quota) in &quotas {
         assert!(most[since] * 2 > *quota, "most of each quota was in use: {most:?} of {quotas:?}");
     }
@@ -126,7 +127,7 @@ async fn raising_a_quota_grants_waiters_at_once() {
     for number in 0..20 {
         let waiting = client.clone();
         line.spawn(async move { waiting.acquire("r", json!({"wait_ms": 60_000})).await });
-        eventually("it is in the queue", || async {
+        eventually("the request is queued", || async {
             (client.stats("r").await["queue_depth"] == number + 1).then_some(())
         })
         .await;
@@ -138,7 +139,7 @@ async fn raising_a_quota_grants_waiters_at_once() {
 
     for _ in 0..15 {
         let answer = line.join_next().await.unwrap().unwrap();
-        assert_eq!(answer.is(200).log_index(), index, "granted by the change itself");
+        assert_eq!(answer.is(200).log_index(), index, "granted in the log entry of the change");
         granted.push((answer.u64("fencing_token"), json!(answer.id())));
     }
 
@@ -189,7 +190,7 @@ async fn a_lowered_rate_limit_counts_earlier_usage() {
     // Each client stops at its first rejection.
     let ended = tokio::time::timeout(std::time::Duration::from_secs(60), callers.join_all()).await;
     stop.send_replace(true);
-    ended.expect("every caller is refused");
+    ended.expect("every client gets a rejection");
     while let Some(grant) = grants.recv().await {
         all.push(grant);
     }

@@ -17,6 +17,7 @@ pub fn samples<'a>(text: &'a str, name: &str) -> Vec<(&'a str, f64)> {
         .collect()
 }
 
+/// Returns the value of the only sample of a metric that has all of these labels.
 pub fn sample(text: &str, name: &str, labels: &[&str]) -> f64 {
     let found: Vec<_> = samples(text, name)
         .into_iter()
@@ -156,8 +157,8 @@ async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
     let text =
         metrics_with(&node, "ratequeue_acquires_total", &[busy, "outcome=\"granted\""]).await;
 
-    // The busy resource has counters and gauges, and the pinned resource is listed too. The
-    // remaining places are filled in name order.
+    // The metrics list 1,000 resources. The busy resource has counters and gauges, and the pinned
+    // resource is listed too. Idle resources fill the rest of the list in name order.
     let pinned = "resource=\"zzz-pinned\"";
     assert_eq!(sample(&text, "ratequeue_held", &[pinned]), 0.0);
     assert!(!text.contains("not-there"));
@@ -174,8 +175,8 @@ async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
     assert_eq!(sample(&text, "ratequeue_metrics_resources_left_out", &["group=\"local\""]), 6.0);
     assert_eq!(sample(&text, "ratequeue_metrics_resources_left_out", &["group=\"global\""]), 0.0);
 
-    // The busy resource stays listed when enough others with earlier names become active to fill
-    // every place.
+    // The busy resource stays listed even when more than 1,000 others, whose names sort before it,
+    // become active.
     for names in idle.chunks(50) {
         join_all(names.iter().map(|name| client.granted(name, json!({})))).await;
         client.acquire("zzz-busy", json!({})).await.problem(429, "limit-exceeded");
@@ -207,7 +208,8 @@ async fn metrics_list_the_busiest_and_the_fullest_instances_of_each_template() {
             .define(name, json!({"match": format!("{name}:*"), "limits": rate(100, 600_000)}))
             .await;
     }
-    // The interesting names come last, beyond those that one scrape examines.
+    // One scrape examines the first 1,000 instances by name. The instances that the test looks for
+    // sort after those.
     let mut loads: Vec<_> = (0..1_100).map(|n| (format!("user:{n}"), 10)).collect();
     let special = [("user:full", 90), ("user:pinned", 95), ("vendor:quiet", 1)];
     loads.extend(
@@ -266,7 +268,8 @@ async fn metrics_list_low_budgets_beside_exhausted_ones_and_other_templates() {
         let template = json!({"match": format!("{name}:*"), "limits": rate(1_000, 86_400_000)});
         node.client.define(name, template).await;
     }
-    // Among equally busy instances the first names win, so only their usage lists the low budgets.
+    // All instances are equally busy, and ties are broken by name. The budgets that are running low
+    // (80% used) sort too late for that, so they can be listed only because of their usage.
     for (prefix, count, load) in [
         ("tenant:empty", 150, 995),
         ("user:", 150, 1),

@@ -43,7 +43,7 @@ async fn the_served_openapi_document_matches_the_checked_in_file() {
     assert_eq!(served.is(200).header("content-type"), Some("application/json"));
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/openapi.json");
     let checked_in = std::fs::read_to_string(path).unwrap();
-    assert!(served.text == checked_in, "docs/openapi.json is not what the types say: run make fix");
+    assert!(served.text == checked_in, "docs/openapi.json is out of date: run make fix");
     assert!(served.str("openapi").starts_with("3.1."), "{}", served.str("openapi"));
     assert!(served.body["info"]["title"].as_str().is_some_and(|title| title == "RateQueue"));
 }
@@ -107,7 +107,7 @@ async fn the_openapi_document_has_every_route_and_error_code() {
 
     for reference in found {
         let pointer = reference.strip_prefix('#').unwrap();
-        assert!(description.pointer(pointer).is_some(), "{reference} leads nowhere");
+        assert!(description.pointer(pointer).is_some(), "{reference} does not resolve");
     }
 
     // The `ErrorCode` enum lists each code, spelled as in response bodies.
@@ -132,7 +132,10 @@ async fn the_document_suits_client_generators() {
     let schemas = &api["components"]["schemas"];
     assert_eq!(api["components"]["securitySchemes"]["apiKey"]["scheme"], "bearer");
     assert_eq!(api["paths"]["/healthz"]["get"]["security"], json!([]));
-    assert!(!document.text.contains("\"default\":"), "generators make such a field required");
+    assert!(
+        !document.text.contains("\"default\":"),
+        "generators treat a field with a default as required"
+    );
     assert!(schemas["EventKind"]["enum"].as_array().unwrap().contains(&json!("timed_out")));
     assert!(schemas["Lease"]["properties"]["granted_ago_ms"].is_object());
     let name = &api["paths"]["/v1/resources/{name}"]["get"]["parameters"][0];

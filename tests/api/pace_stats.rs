@@ -17,7 +17,8 @@ async fn put(client: &Client, name: &str, quota: u64, adaptive: bool) {
     client.put(&format!("/v1/resources/{name}"), body).await.is(201);
 }
 
-/// Uses `load` and reports the provider's headers. Returns the statistics of the limit.
+/// Acquires `load`, and releases the lease with `remaining` and `limit` as the provider's rate
+/// limit headers. Returns the statistics of the limit `tpm`.
 async fn observe(client: &Client, name: &str, load: u64, remaining: u64, limit: u64) -> Value {
     let lease = client.granted(name, json!({"load": load, "wait_ms": 10_000})).await;
     let report = json!({"observed": {"tpm": {"remaining": remaining, "limit": limit}}});
@@ -63,7 +64,7 @@ async fn utilization_is_relative_to_the_pace() {
 }
 
 #[tokio::test]
-async fn a_quota_that_differs_by_more_than_a_tenth_is_a_warning() {
+async fn a_quota_more_than_a_tenth_off_the_providers_limit_gets_a_warning() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     for (quota, advice) in [
@@ -121,7 +122,9 @@ async fn a_paced_event_reports_each_change() {
     }
     for (pace, cause) in [(Some(30_000), Some("provider_limit")), (None, None)] {
         let message = tokio::time::timeout(patience, events.next_detail()).await.unwrap().unwrap();
-        let StreamMessage::Event(event) = message else { panic!("{message:?} is no event") };
+        let StreamMessage::Event(event) = message else {
+            panic!("expected an event, got {message:?}")
+        };
         assert_eq!((event.kind.as_str(), event.pace), ("paced", pace));
         let names = [&event.resource, &event.limit, &event.cause].map(Option::as_deref);
         assert_eq!(names, [Some("r"), Some("tpm"), cause]);

@@ -78,7 +78,7 @@ async fn a_waiter_outlasts_the_deletion_of_one_resource() {
 }
 
 #[tokio::test]
-async fn a_disconnect_leaves_every_queue() {
+async fn a_disconnected_waiter_leaves_every_queue() {
     let node = node_with_two().await;
     let client = &node.client;
     client.granted("a", json!({})).await;
@@ -110,7 +110,7 @@ async fn a_batch_item_may_be_a_pool() {
 }
 
 #[tokio::test]
-async fn invalid_pools_are_rejected_by_field() {
+async fn the_error_for_an_invalid_pool_names_the_cause() {
     let node = node_with_two().await;
     let client = &node.client;
     let global = json!({"placement": "global", "limits": concurrency(1)});
@@ -132,7 +132,7 @@ async fn invalid_pools_are_rejected_by_field() {
 }
 
 #[tokio::test]
-async fn a_key_needs_every_resource_of_a_pool() {
+async fn a_key_needs_a_scope_for_every_resource_of_a_pool() {
     let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     for name in ["a1", "a2", "b"] {

@@ -1,4 +1,8 @@
 //! The limits of a preset on a resource that is not adaptive.
+//!
+//! A preset sends token buckets whose burst is the whole quota, and marks them with `preset_burst`.
+//! Without an adaptive pace such a bucket could admit twice its quota in a minute, so the server
+//! stores it as a sliding window. A limit whose burst the user has edited stays a token bucket.
 
 use serde_json::{Value, json};
 
@@ -6,7 +10,8 @@ use crate::harness::InProcessNode;
 
 const PATH: &str = "/v1/resources/r";
 
-/// A definition with only a preset's `tpm` of 6,000, and these edits of that limit.
+/// Returns a resource definition whose only limit is a preset's `tpm` of 6,000, with `edits`
+/// applied to that limit.
 fn edited(edits: &Value) -> Value {
     let mut tpm = json!({
         "kind": "rate", "algorithm": "token_bucket", "window_ms": 60_000, "overdraft": true,
@@ -16,6 +21,7 @@ fn edited(edits: &Value) -> Value {
     json!({"limits": {"tpm": tpm}})
 }
 
+/// Returns `[algorithm, burst, overdraft]` of the limit `tpm`.
 fn shape(resource: &Value) -> Value {
     let tpm = &resource["limits"]["tpm"];
     assert_eq!(tpm.get("preset_burst"), None, "clients of 0.1.0 reject unknown fields in a limit");
@@ -35,6 +41,7 @@ async fn only_a_presets_own_burst_becomes_a_window_in_a_put_or_a_patch() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.put(PATH, edited(&json!({}))).await.is(201);
+    // `is_bounded` is true if the limit becomes a sliding window when the resource is not adaptive.
     for (edits, is_bounded) in [
         (json!({}), true),
         (json!({"quota": 3000}), true),
@@ -92,7 +99,7 @@ async fn turning_the_pace_off_warns_about_a_full_burst() {
 }
 
 #[tokio::test]
-async fn a_preset_that_becomes_a_window_warns_about_its_silent_minute() {
+async fn a_preset_limit_that_becomes_a_sliding_window_gets_a_warning() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     let words = ["(tpm) is a sliding window"];

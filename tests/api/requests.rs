@@ -48,7 +48,7 @@ pub async fn start_long_poll(
         let client = client.clone();
         tokio::spawn(async move { client.acquire("r", body).await })
     };
-    eventually("the call is in the queue", || async {
+    eventually("the request is queued", || async {
         (client.stats("r").await["queue_depth"].as_u64().unwrap() > before).then_some(())
     })
     .await;

@@ -148,7 +148,7 @@ async fn get_shows_the_resource_with_its_etag() {
     got.is(200);
     assert_eq!(got.body, created.body);
     assert_eq!(got.header("etag"), Some("\"1\""));
-    assert_eq!(got.header("ratequeue-log-index"), None, "a read has no index");
+    assert_eq!(got.header("ratequeue-log-index"), None, "a read has no log index");
     let unknown = node.client.get("/v1/resources/unknown").await;
     unknown.problem(404, "resource-not-found").assert_detail(&["unknown"]);
     assert_eq!(unknown.body["resource"], "unknown");
@@ -270,7 +270,11 @@ async fn lists_page_through_all_resources_in_name_order() {
     sorted.sort_unstable();
     assert_eq!(found(&all), sorted);
     assert_eq!(all.body["next_cursor"], Value::Null);
-    assert_eq!(all.body["items"][0], client.get("/v1/resources/B").await.body, "items are views");
+    assert_eq!(
+        all.body["items"][0],
+        client.get("/v1/resources/B").await.body,
+        "a list item equals the response to a get"
+    );
 
     for limit in [1, 3, 7, 8] {
         let (mut collected, mut cursor) = (Vec::new(), String::new());
@@ -322,7 +326,7 @@ async fn delete_rejects_waiters_and_drops_held_leases() {
         let client = client.clone();
         tokio::spawn(async move { client.acquire("r", json!({"wait_ms": 60000})).await })
     };
-    eventually("two wait", || async {
+    eventually("two requests are queued", || async {
         (client.stats("r").await["queue_depth"] == 2).then_some(())
     })
     .await;
@@ -376,7 +380,7 @@ async fn retrying_a_change_with_its_key_returns_the_same_response() {
 }
 
 #[tokio::test]
-async fn every_name_in_the_grammar_is_allowed() {
+async fn accepts_every_kind_of_valid_name() {
     let node = InProcessNode::start().await;
     for name in ["A", "0", "a.b_c:d-E9", &"x".repeat(128)] {
         node.client.create(name, rate(1, 1000)).await;

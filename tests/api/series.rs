@@ -56,22 +56,22 @@ async fn ranges_are_bounded_and_after_ms_returns_only_new_buckets() {
     node.client.post("/v1/resources/g/acquire", json!({})).await.is(200);
     node.client.granted("r", json!({})).await;
     let names = |body: &Value| body["resources"].as_object().unwrap().len();
-    eventually("series of both groups", || async {
+    eventually("both groups have a series", || async {
         let body = node.client.get("/v1/stats?range=1m").await.is(200).body.clone();
         (names(&body) == 2).then_some(())
     })
     .await;
     let one = node.client.get("/v1/stats?range=1m&limit=1").await.is(200).body.clone();
-    assert_eq!(names(&one), 1, "limit holds for both groups together");
+    assert_eq!(names(&one), 1, "limit applies to the total of both groups");
 
-    let first = eventually("a bucket", || async {
+    let first = eventually("a bucket has both grants", || async {
         let body = node.client.get("/v1/stats?range=1m").await.is(200).body.clone();
         (sum(&body["total"]["granted"]) == 2).then_some(body)
     });
     let end = first.await["end_ms"].as_u64().unwrap();
     let path = format!("/v1/stats?range=6h&limit=1000&after_ms={end}");
     node.client.get(&path).await.is(200);
-    let next = eventually("one more", || async {
+    let next = eventually("there is a newer bucket", || async {
         let path = format!("/v1/stats?range=1m&region=local&after_ms={end}");
         let body = node.client.get(&path).await.is(200).body.clone();
         let row = body["total"]["held"].as_array().unwrap().clone();

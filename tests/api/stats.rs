@@ -64,7 +64,7 @@ async fn stats_show_recent_throughput_and_wait_times() {
 
     client.granted("r", json!({"ttl_ms": 300})).await;
     client.granted("r", json!({"wait_ms": 30000})).await;
-    let seen = eventually("what happened is counted", || async {
+    let seen = eventually("all grants are counted", || async {
         let stats = client.stats("r").await;
         (stats["throughput"]["granted_per_s"] == 1.2).then_some(stats)
     })
@@ -88,8 +88,10 @@ async fn the_oldest_wait_ignores_priority() {
     client.granted("r", json!({})).await;
     client.waiting("r", json!({"priority": 9})).await;
     let oldest = || async { client.stats("r").await["oldest_wait_ms"].as_u64().unwrap() };
-    let before =
-        eventually("time passes", || async { Some(oldest().await).filter(|ms| *ms >= 100) }).await;
+    let before = eventually("the waiter has waited 100 ms", || async {
+        Some(oldest().await).filter(|ms| *ms >= 100)
+    })
+    .await;
     client.waiting("r", json!({"priority": 0})).await;
     assert!(oldest().await >= before);
 }

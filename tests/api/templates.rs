@@ -232,7 +232,7 @@ async fn patching_a_matching_name_makes_it_an_override() {
     invalid.problem(422, "invalid-resource");
     assert_eq!(client.get("/v1/resources/user:1").await.str("template"), "users");
 
-    // The second name has no instance.
+    // `user:2` has never been acquired, so it has no instance yet.
     for (name, used) in [("user:1", 4), ("user:2", 0)] {
         let patch = json!({"limits": {"tpm": {"quota": 30}}});
         let patched = client.patch(&format!("/v1/resources/{name}"), patch).await;
@@ -260,7 +260,7 @@ async fn deleting_an_inner_template_returns_its_instances_to_the_outer_one() {
 }
 
 #[tokio::test]
-async fn an_instance_is_put_with_its_version() {
+async fn a_put_on_an_instance_checks_if_match_against_its_version() {
     let node = node_with_users(rate(10, HOUR_MS)).await;
     let client = &node.client;
     client.granted("user:1", json!({"load": 4})).await;

@@ -36,6 +36,7 @@ async fn spend(client: &Client, lane: &str, load: u64, report: Value) {
     client.post(&format!("/v1/leases/{}/release", lease.id()), report).await.is(200);
 }
 
+/// Returns the expected usage of a lane's ceiling or reserve on the limit `month`.
 fn part(quota: u64, used: u64) -> Value {
     json!({"month": {"quota": quota, "capacity": quota, "used": used, "remaining": quota - used}})
 }
@@ -73,7 +74,7 @@ async fn a_token_bucket_reports_the_usage_of_its_last_window() {
     assert_eq!(limits["rpm"], rpm);
     let metrics = client.get("/metrics").await.text;
     assert_eq!(sample(&metrics, "ratequeue_quota_utilization_ratio", &["limit=\"rpm\""]), 0.01);
-    eventually("the series has it", || async {
+    eventually("the series has the quota utilization", || async {
         let series = client.get("/v1/stats?range=1m").await.body["resources"]["r"].clone();
         (*series["quota_utilization"]["rpm"].as_array()?.last()? == 0.01).then_some(())
     })
@@ -81,7 +82,7 @@ async fn a_token_bucket_reports_the_usage_of_its_last_window() {
 
     let set = client.post(USAGE, json!({"used": {"rpm": 2}})).await;
     assert_eq!(set.is(200).body["limits"]["rpm"]["quota_used"], 2);
-    eventually("the window starts again", || async {
+    eventually("the stats count from the usage that was set", || async {
         drained().await.filter(|limits| limits["rpm"]["quota_used"] == 2)
     })
     .await;
@@ -114,7 +115,11 @@ async fn the_ceilings_and_reserves_of_any_lane_can_be_read() {
 
     assert_eq!(client.stats("r").await["lane_limits"]["pro:a+b"]["max"], part(5_000, 300));
     let metrics = client.get("/metrics").await.text;
-    assert_eq!(samples(&metrics, "ratequeue_lane_max_used").len(), 1, "only configured lanes");
+    assert_eq!(
+        samples(&metrics, "ratequeue_lane_max_used").len(),
+        1,
+        "only configured lanes have a series"
+    );
     assert_eq!(sample(&metrics, "ratequeue_lane_max_remaining", &["lane=\"vip\""]), 599_950.0);
     assert_eq!(sample(&metrics, "ratequeue_lane_reserve_used", &["lane=\"vip\""]), 50.0);
 }
@@ -186,7 +191,7 @@ async fn an_unused_instance_has_usage_but_is_not_created() {
 }
 
 #[tokio::test]
-async fn an_administrator_undoes_a_report_that_spent_the_month() {
+async fn setting_the_usage_undoes_a_report_that_exhausted_the_monthly_quota() {
     for report in [json!({"used": 2_000_000}), json!({"observed": {"month": {"remaining": 0}}})] {
         let node = node_with_tenants().await;
         let client = &node.client;
@@ -197,7 +202,11 @@ async fn an_administrator_undoes_a_report_that_spent_the_month() {
             async || client.post_idempotent(USAGE, "fix", json!({"used": {"month": 10}})).await;
         assert_eq!(set().await.is(200).body["limits"]["month"]["used"], 110);
         assert_eq!(client.lease(&waiter.id()).await.str("state"), "held");
-        assert_eq!(set().await.is(200).body["limits"]["month"]["used"], 110, "it applies once");
+        assert_eq!(
+            set().await.is(200).body["limits"]["month"]["used"],
+            110,
+            "a retry has no effect"
+        );
 
         let lane = client.post(USAGE, json!({"lane": "acme", "used": {"month": 10}})).await;
         assert_eq!(lane.is(200).body["lane"]["max"], part(1_000, 10));
@@ -207,7 +216,7 @@ async fn an_administrator_undoes_a_report_that_spent_the_month() {
 }
 
 #[tokio::test]
-async fn setting_the_usage_is_an_event() {
+async fn setting_the_usage_emits_an_event() {
     let node = node_with_tenants().await;
     let admin = client::Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
     let mut events = admin.events(&EventsRequest::default());
@@ -262,7 +271,7 @@ async fn giving_a_lane_its_own_settings_warns_about_lost_inherited_settings() {
         let warning = patch(lanes).await;
         assert!(warning.contains(lost), "{warning}");
     }
-    assert_eq!(patch(json!({"acme": {"weight": 5}})).await, "", "it has lost them before");
+    assert_eq!(patch(json!({"acme": {"weight": 5}})).await, "", "the lane had its own settings");
     assert_eq!(patch(json!({"whole": {"weight": 3, "max": {"month": 9}}})).await, "");
 
     let mut put = monthly();

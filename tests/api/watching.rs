@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 async fn the_cluster_view_shows_regions_nodes_and_groups() {
     let node = InProcessNode::start().await;
     // A new leader first raises the feature level.
-    let view = eventually("the level is raised", || async {
+    let view = eventually("the feature level is raised", || async {
         let view = node.client.get("/v1/cluster").await;
         view.is(200);
         (view.body["groups"]["local"]["feature_level"] == crate::harness::LEVEL).then_some(view)
@@ -91,8 +91,8 @@ async fn every_write_response_has_its_log_index() {
     let stale = [("If-Match", "\"9\"")];
     let key = [("Idempotency-Key", "k")];
 
-    // These need idempotency keys. Without one, a read returns the 404 for an unknown name, and a
-    // read has no log index.
+    // The requests for an unknown resource need idempotency keys. Without a key, the node returns
+    // the 404 from a read, without writing to the log, and the response has no log index.
     let (patch, delete) = ([("Idempotency-Key", "p")], [("Idempotency-Key", "d")]);
     for (method, path, headers, body, status) in [
         (Method::PUT, "/v1/resources/r", &[][..], limits.clone(), 200),

@@ -87,11 +87,12 @@ async fn a_dropped_request_is_not_retried_while_its_batch_is_in_flight() {
     let client = Client::new(&url, None, Duration::from_secs(30)).unwrap();
     let request = AcquireRequest::default();
     let both = join_all(["a", "b"].map(|key| client.acquire("r", &request, key, |_| ())));
-    let asked = eventually("it is asked", || async { (!log.lock().is_empty()).then_some(()) });
+    let asked =
+        eventually("the batch arrives", || async { (!log.lock().is_empty()).then_some(()) });
     tokio::select! {
         answered = both => panic!("{answered:?}"),
         () = asked => {}
     }
-    eventually("it is asked again", || async { (log.lock().len() > 2).then_some(()) }).await;
+    eventually("a retry arrives", || async { (log.lock().len() > 2).then_some(()) }).await;
     assert_eq!(log.lock()[..3], ["asked", "answered", "asked"]);
 }

@@ -92,7 +92,7 @@ async fn invalid_billed_usage_does_not_prevent_the_release() {
 }
 
 #[tokio::test]
-async fn a_hopeless_request_fails_without_joining_the_queue() {
+async fn fail_fast_rejects_a_request_without_queueing_it() {
     let (node, client) = start(1).await;
     node.client.create("r", rate(1, HOUR_MS)).await;
     let mut update = ResourceUpdate::default();
@@ -101,7 +101,7 @@ async fn a_hopeless_request_fails_without_joining_the_queue() {
     client.request("r").hold().await.unwrap().release_with(&Report::default()).await.unwrap();
 
     let mut acquisition = client.request("r").wait(WAIT).start();
-    let error = acquisition.hold(|_| panic!("the request waits")).await.unwrap_err();
+    let error = acquisition.hold(|_| panic!("the request must not be queued")).await.unwrap_err();
     assert_eq!((error.code(), error.budget()), (Some(ErrorCode::LimitExceeded), None));
 }
 
@@ -113,6 +113,7 @@ async fn an_abandoned_lease_counts_as_a_request_only_if_a_duplicate_may_use_it()
     client.abandon(&request(&client, "acme").acquire().await.unwrap().id).await.unwrap();
     assert_eq!([used("tenant:acme").await, used("user:ann").await], [0, 0]);
 
+    // With an explicit idempotency key, a duplicate request may be using the same lease.
     request(&client, "acme").key("job").hold().await.unwrap().abandon().await.unwrap();
     assert_eq!([used("tenant:acme").await, used("user:ann").await], [0, 1]);
 }

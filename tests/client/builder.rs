@@ -1,4 +1,4 @@
-//! The builder of an acquire.
+//! The client's builder for acquire requests.
 
 use std::time::Duration;
 
@@ -21,5 +21,9 @@ async fn the_client_builder_sends_its_settings_and_returns_the_whole_lease() {
     let stored = node.client.lease(&held.detail().id).await.is(200).body.clone();
     let sent = json!([stored["load"], stored["priority"], stored["metadata"]]);
     assert_eq!(sent, json!([3, 2, {"job": "7"}]));
-    assert_eq!(request.acquire().await.unwrap().id, held.detail().id, "one key, one lease");
+    assert_eq!(
+        request.acquire().await.unwrap().id,
+        held.detail().id,
+        "a retry gets the same lease"
+    );
 }

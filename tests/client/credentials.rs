@@ -59,6 +59,7 @@ async fn a_waiter_keeps_its_position_when_its_secret_expires() {
     assert_eq!(queued["id"], held.unwrap().lease().id);
 }
 
+/// Creates a CA and a node certificate in the subdirectory `name`, and returns its path.
 async fn certificates(tree: &TestDir, name: &str) -> PathBuf {
     let directory = tree.path().join(name);
     for args in [&["ca", "--name", "dev"][..], &["node", "--id", "1"]] {

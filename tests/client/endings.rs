@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use super::fake::{problem, serve};
 use crate::harness::eventually;
 
-/// A client of a node that, like 0.3.0, does not know `estimated`. Only `priced` has a spend.
+/// A client and a fake node. Like version 0.3.0, the node rejects the field `estimated`. Only
+/// leases of the resource `priced` have a spend.
 struct Setup {
     client: Client,
     state: Arc<Mutex<State>>,
@@ -20,7 +21,7 @@ struct Setup {
 
 #[derive(Default)]
 struct State {
-    /// The response to all releases.
+    /// If set, the node responds to every release with this error.
     error: Option<(u16, Value)>,
     accepted: Vec<Value>,
     warnings: Vec<String>,
@@ -60,6 +61,8 @@ impl Setup {
         self.client.request(resource).hold().await.unwrap()
     }
 
+    /// Asserts that the node accepts exactly one release, with this body, and that the client has
+    /// no warnings.
     async fn accepts_only(&self, body: Value) {
         eventually("a release arrives", || async { self.state.lock().accepted.first().cloned() })
             .await;
@@ -74,7 +77,7 @@ fn used(units: u64) -> Report {
 }
 
 #[tokio::test]
-async fn only_a_billed_release_outlasts_an_outage() {
+async fn only_the_release_of_a_priced_lease_is_retried_after_an_outage() {
     let setup = Setup::start(Some(problem(503, "no-leader")));
     let (plain, priced) = (setup.hold("plain").await, setup.hold("priced").await);
     plain.release_in_background(used(1));

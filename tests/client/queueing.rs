@@ -49,12 +49,12 @@ fn signal(child: &Child, signal: Signal) {
 /// Waits up to 30 s for the process to exit. Returns its exit code, and its stdout and stderr.
 async fn ends(child: Child) -> (Option<i32>, String) {
     let output = tokio::time::timeout(Duration::from_secs(30), child.wait_with_output()).await;
-    let Output { status, stdout, stderr } = output.expect("it ends").unwrap();
+    let Output { status, stdout, stderr } = output.expect("the process exits").unwrap();
     (status.code(), text(&stdout) + &text(&stderr))
 }
 
 async fn is_queued(client: &Client) {
-    eventually("it is in the queue", || async {
+    eventually("the request is queued", || async {
         (client.stats("r").await["queue_depth"] == 1).then_some(())
     })
     .await;
@@ -66,6 +66,7 @@ async fn is_left(client: &Client, held: u64) -> bool {
     stats["queue_depth"] == 0 && stats["held"] == held
 }
 
+/// A client whose retry timeout is `patience`.
 fn patient(url: &str, patience: Duration) -> client::Client {
     client::Client::new(url, None, patience).unwrap()
 }
@@ -93,7 +94,7 @@ async fn a_waiter_survives_a_proxy_with_a_three_second_idle_timeout() {
 
     assert_eq!(code, Some(0), "{output}");
     assert!(output.contains("mine"), "{output}");
-    assert_eq!(proxy.cuts(), 1, "calls are held for a shorter time after one was cut");
+    assert_eq!(proxy.cuts(), 1, "the client shortens its long polls after one is interrupted");
     assert!(is_left(&node.client, 0).await);
 }
 
@@ -106,6 +107,7 @@ async fn an_interrupted_long_poll_is_retried_beyond_the_retry_timeout() {
     }
 }
 
+/// Checks that a waiter keeps its position when a proxy interrupts its long poll in this way.
 async fn is_repeated_after(cut: Cut) {
     let (node, holder) = taken().await;
     let proxy = Proxy::start(&node.url()).await;
@@ -121,8 +123,12 @@ async fn is_repeated_after(cut: Cut) {
 
     let lease = waiting.await.unwrap().unwrap();
     assert_eq!((lease.state, lease.position), (LeaseState::Held, None), "{cut:?}");
-    assert!(lease.waited_ms >= Some(4_500), "{cut:?}: the place was kept: {lease:?}");
-    assert_eq!(proxy.cuts(), 1, "{cut:?}: calls are held for a shorter time after one was cut");
+    assert!(lease.waited_ms >= Some(4_500), "{cut:?}: the waiter keeps its position: {lease:?}");
+    assert_eq!(
+        proxy.cuts(),
+        1,
+        "{cut:?}: the client shortens its long polls after an interruption"
+    );
 }
 
 #[tokio::test]
@@ -154,7 +160,7 @@ async fn a_request_that_is_not_queued_fails_after_the_retry_timeout() {
         let begin = Instant::now();
         let key = client::Client::new_key();
         impatient(&url).acquire("r", &waits(60_000, 30_000), &key, |_| {}).await.unwrap_err();
-        assert!(begin.elapsed() >= Duration::from_millis(200), "{url}: it tried more than once");
+        assert!(begin.elapsed() >= Duration::from_millis(200), "{url}: the client must retry");
         assert!(begin.elapsed() < Duration::from_secs(7), "{url}: {:?}", begin.elapsed());
     }
 }
@@ -168,7 +174,8 @@ async fn a_signal_while_waiting_cancels_the_wait() {
 
         let child = acquire(&proxy.url(), &["r", "--wait", "60s", "--", "true"]);
         is_queued(&node.client).await;
-        eventually("a call is cut", || async { (proxy.cuts() > 0).then_some(()) }).await;
+        eventually("a long poll is interrupted", || async { (proxy.cuts() > 0).then_some(()) })
+            .await;
         let at = Instant::now();
         signal(&child, sent);
         let (code, output) = ends(child).await;
@@ -192,7 +199,7 @@ async fn a_signal_before_the_first_response_releases_the_lease() {
 
             // The node queues or grants the request, but the proxy withholds the response.
             let child = acquire(&proxy.url(), &["r", "--wait", "60s", "--", "true"]);
-            eventually("it is decided", || async {
+            eventually("the request is queued or granted", || async {
                 (!is_left(&node.client, held).await).then_some(())
             })
             .await;
@@ -251,7 +258,8 @@ async fn dropping_an_acquire_cancels_the_wait() {
 
     waiting.abort();
     let at = Instant::now();
-    eventually("nobody waits", || async { is_left(&node.client, 1).await.then_some(()) }).await;
+    eventually("the queue is empty", || async { is_left(&node.client, 1).await.then_some(()) })
+        .await;
     assert!(at.elapsed() < GIVE_UP_MAX, "{:?}", at.elapsed());
 }
 
@@ -299,10 +307,10 @@ async fn the_command_never_runs_without_the_lease() {
     assert_eq!(
         paths.last().map(String::as_str),
         Some("/v1/leases/local.1/release"),
-        "the place is given up"
+        "the wait is cancelled"
     );
     // This server ignores `hold_ms` and responds at once, so the client must pause between polls.
-    assert!(paths.len() < 60, "{} calls", paths.len());
+    assert!(paths.len() < 60, "{} requests", paths.len());
 }
 
 #[tokio::test]
@@ -333,7 +341,11 @@ async fn the_ttl_counts_from_when_the_request_was_sent() {
     proxy.mute(true);
     // Block the runtime so that no task runs, as in a process that gets no CPU time.
     std::thread::sleep(ttl.saturating_sub(sent.elapsed()));
-    assert!(held.is_lost(), "it is trusted {:?} after its call was sent", sent.elapsed());
+    assert!(
+        held.is_lost(),
+        "still considered held {:?} after the request was sent",
+        sent.elapsed()
+    );
     tokio::time::timeout(Duration::from_millis(500), held.lost()).await.unwrap();
 }
 
@@ -363,7 +375,7 @@ async fn loses_its_lease(args: &[&str], script: &str) -> (Option<i32>, String, D
     let script = script.replace("READY", ready.to_str().unwrap());
     let child =
         acquire(&node.url(), &[&["r", "--ttl", "1s"], args, &["--", "sh", "-c", &script]].concat());
-    eventually("it runs", || async { ready.exists().then_some(()) }).await;
+    eventually("the command has started", || async { ready.exists().then_some(()) }).await;
 
     let lease = node.client.leases("r", "held").await[0]["id"].as_str().unwrap().to_owned();
     node.client.release(&lease).await.is(200);

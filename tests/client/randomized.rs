@@ -1,5 +1,6 @@
-//! Random rows in the format of `sdk/conformance/rules.json`, and the invariants that hold for any
-//! row.
+//! Randomized tests of the client's retries. Each test case is a random row in the format of
+//! `sdk/conformance/rules.json`: a script of replies for each of three fake nodes. The tests check
+//! invariants that hold for any script.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -67,16 +68,20 @@ async fn check(seed: u64) -> String {
     let count = |wanted: &str| replies.iter().filter(|reply| *reply == wanted).count();
     let story = format!("seed {seed}: {row} gave {replies:?} and {seen:?}");
 
-    assert!(["held", "unavailable", "wait-over"].contains(&outcome), "nothing is final: {story}");
-    assert!(outcome != "held" || count(HELD) > 0, "only a grant is a lease: {story}");
+    assert!(
+        ["held", "unavailable", "wait-over"].contains(&outcome),
+        "no reply was a permanent error: {story}"
+    );
+    assert!(outcome != "held" || count(HELD) > 0, "held without a grant: {story}");
 
     let says_so = seen.get("no_effect") == Some(&json!(true));
-    assert!(had_no_effect(&replies) || !says_so, "a doubt stays: {story}");
+    assert!(had_no_effect(&replies) || !says_so, "wrongly reports no effect: {story}");
 
-    // Each hang uses up half of the remaining retry timeout.
+    // The client must reach a healthy node, unless another node has queued the request or several
+    // attempts have hung. Each hang uses up half of the remaining retry timeout.
     let is_in_reach = count(WAITING) == 0 && count(HANG) <= 1;
     let one_is_well = ["a", "b", "c"].iter().any(|node| row[node]["acquire"][0] == HELD);
-    assert!(outcome == "held" || !is_in_reach || !one_is_well, "one node is enough: {story}");
+    assert!(outcome == "held" || !is_in_reach || !one_is_well, "missed a healthy node: {story}");
     outcome.to_owned()
 }
 
@@ -84,7 +89,7 @@ async fn check(seed: u64) -> String {
 async fn an_acquire_reports_its_true_outcome_for_random_responses() {
     let rows = (0..ROWS).map(|seed| tokio::spawn(check(seed)));
     let outcomes = futures::future::try_join_all(rows).await.unwrap();
-    assert_eq!(outcomes.iter().collect::<BTreeSet<_>>().len(), 3, "every outcome has come");
+    assert_eq!(outcomes.iter().collect::<BTreeSet<_>>().len(), 3, "every outcome must occur");
 }
 
 /// Sends a release to three nodes, most of which fail. Returns true if its effect is unknown.
@@ -104,14 +109,17 @@ async fn check_release(seed: u64) -> bool {
 
     match result {
         Ok(_) => {
-            assert_eq!(replies.last().unwrap(), RELEASED, "only a node releases: {story}");
+            assert_eq!(replies.last().unwrap(), RELEASED, "no node confirmed it: {story}");
             false
         }
         Err(ClientError::Unavailable(error)) => {
-            assert!(had_no_effect(&replies) || !error.no_effect, "a doubt stays: {story}");
+            assert!(
+                had_no_effect(&replies) || !error.no_effect,
+                "wrongly reports no effect: {story}"
+            );
             !error.no_effect
         }
-        Err(_) => panic!("nothing is final: {story}"),
+        Err(_) => panic!("no reply was a permanent error: {story}"),
     }
 }
 
@@ -119,5 +127,5 @@ async fn check_release(seed: u64) -> bool {
 async fn a_release_reports_its_true_outcome_for_random_responses() {
     let rows = (0..ROWS).map(|seed| tokio::spawn(check_release(seed)));
     let doubts = futures::future::try_join_all(rows).await.unwrap();
-    assert!(doubts.contains(&true) && doubts.contains(&false), "every outcome has come");
+    assert!(doubts.contains(&true) && doubts.contains(&false), "every outcome must occur");
 }

@@ -32,7 +32,8 @@ async fn dead_idle_connections_cost_one_attempt() {
     let (socket, url) = port();
     let (accepted, reused) = (AtomicUsize::new(0), Arc::new(AtomicUsize::new(0)));
     let (all_open, counter) = (Arc::new(Barrier::new(IDLE)), Arc::clone(&reused));
-    // Each connection serves one request, and is closed at the next.
+    // The server responds to the first request on each connection, and closes the connection when a
+    // second one arrives. To the client, every idle connection is therefore dead.
     listen(socket, move |stream| {
         let is_early = accepted.fetch_add(1, SeqCst) < IDLE;
         let (all_open, reused) = (Arc::clone(&all_open), Arc::clone(&counter));
@@ -51,6 +52,7 @@ async fn dead_idle_connections_cost_one_attempt() {
     let client = Client::new(&url, None, Duration::from_secs(10)).unwrap();
     try_join_all((0..IDLE).map(|_| client.lease("g.1"))).await.unwrap();
     client.lease("g.1").await.unwrap();
+    // After one dead connection, the client must open a new one instead of trying the other 31.
     assert_eq!(reused.load(SeqCst), 1);
 }
 
@@ -67,7 +69,8 @@ async fn slow_returns_to_the_first_url_that_works() {
     let ((_closed, down), (socket, far)) = (port(), port());
     let client =
         Client::new(&format!("{down},{near},{far}"), None, Duration::from_secs(10)).unwrap();
-    // The distant node names itself as the leader, and its response arrives after the probe's.
+    // The far node reports itself as the leader. It responds slowly, so that its response arrives
+    // after the client's probe of the near node has succeeded.
     listen(socket, move |stream| {
         let (mut stream, far) = (BufReader::new(stream), far.clone());
         async move {

@@ -22,12 +22,13 @@ const QUIET: Duration = Duration::from_millis(500);
 struct Seen {
     node: &'static str,
     kind: String,
+    /// The idempotency key and the body, from [`Request::identity`].
     call: (String, String),
     /// True if the request arrived after the acquire had failed.
     is_after: bool,
 }
 
-/// The nodes of one row.
+/// The fake nodes of one test case, which is a row of `rules.json`.
 #[derive(Debug)]
 pub struct Fake {
     row: Value,
@@ -37,9 +38,10 @@ pub struct Fake {
 #[derive(Debug, Default)]
 struct State {
     seen: Vec<Seen>,
+    /// The number of scripted replies used so far, by node and kind of request.
     asked: BTreeMap<(&'static str, String), usize>,
-    /// The scripted replies that were sent, by kind of request. Acquires count only until
-    /// `is_over`.
+    /// The scripted replies that were sent, by kind of request. Replies to acquires are recorded
+    /// only until `is_over` is set.
     replies: BTreeMap<String, Vec<String>>,
     /// True once the acquire has failed. From then on, all nodes grant every acquire.
     is_over: bool,
@@ -142,6 +144,7 @@ async fn play(
     Ok(false)
 }
 
+/// Builds the HTTP response for a scripted reply, such as `200 held` or `503 no-quorum`.
 fn answer(reply: &str, ttl_ms: u64) -> String {
     let (status, what) = reply.split_once(' ').unwrap();
     let body = match what {
@@ -164,6 +167,7 @@ fn answer(reply: &str, ttl_ms: u64) -> String {
     format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
 }
 
+/// Converts an error to the format of a row's `expect`.
 fn outcome_of(error: &ClientError) -> Map<String, Value> {
     let code = if let ClientError::Problem(problem) = error {
         // Take the code from the problem's `type`, which also preserves a code that the client does
@@ -253,7 +257,7 @@ async fn check(row: Value) -> Option<String> {
     let calls = if row["again"] == json!(true) { 2 } else { 1 };
     if requests.len() > calls {
         return Some(format!(
-            "{}: one call has one key and one body, not {requests:?}",
+            "{}: all attempts of an acquire must have the same key and body: {requests:?}",
             row["name"]
         ));
     }

@@ -13,7 +13,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::fake::{Request, conformance, listen, port};
 
-/// Longer than any scenario.
+/// A timeout that is longer than any scenario, and so never expires.
 const NO_END_MS: u64 = 15_000;
 const HOLD_MS_MAX: u64 = 20_000;
 
@@ -29,7 +29,9 @@ struct Fake {
 struct Played {
     /// The number of steps taken so far.
     taken: usize,
+    /// The distinct acquires received, from [`Request::identity`].
     calls: BTreeSet<(String, String)>,
+    /// Descriptions of the requests that did not match the scenario.
     wrong: Vec<String>,
 }
 
@@ -78,7 +80,7 @@ impl Fake {
         if request.path.ends_with("/acquire") {
             played.calls.insert(request.identity());
             if request.body["hold_ms"].as_u64().is_none_or(|hold_ms| hold_ms > HOLD_MS_MAX) {
-                played.wrong.push(format!("{request:?} is held open for too long"));
+                played.wrong.push(format!("{request:?} has no valid hold_ms"));
             }
         }
 
@@ -90,7 +92,7 @@ impl Fake {
         let next = self.steps.get(played.taken).filter(|next| fits(next, node, request));
         match next {
             Some(_) => played.taken += 1,
-            None => played.wrong.push(format!("{request:?} at {node} fits no step")),
+            None => played.wrong.push(format!("{request:?} at {node} matches no step")),
         }
         next
     }
@@ -119,6 +121,7 @@ fn ms(value: &Value) -> Duration {
     Duration::from_millis(value.as_u64().unwrap_or_default())
 }
 
+/// Returns true if a request to `node` matches what the step expects.
 fn fits(step: &Value, node: &str, request: &Request) -> bool {
     let wanted = &step["request"];
     let sent = |name: &String| request.body.get(name).unwrap_or(&Value::Null);
@@ -233,7 +236,7 @@ async fn play(scenario: &Value) -> Vec<String> {
     let unexpected = |seen: &&Value| fields(&expect).any(|(name, value)| seen[name] != *value);
     wrong.extend(all_seen.iter().filter(unexpected).map(|seen| format!("{seen} is not {expect}")));
     wrong.extend(fake.steps.get(taken).map(|step| format!("{step} was not taken")));
-    wrong.extend((sent.len() > calls.len()).then(|| format!("a call has changed: {sent:?}")));
+    wrong.extend((sent.len() > calls.len()).then(|| format!("a retry differed: {sent:?}")));
     wrong.extend((begun.elapsed() > within).then(|| format!("it took {:?}", begun.elapsed())));
     wrong
 }

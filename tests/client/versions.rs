@@ -20,6 +20,7 @@ fn client(url: &str) -> Client {
     Client::new(url, None, Duration::from_secs(10)).unwrap()
 }
 
+/// Returns a client of a fake node that responds to every request with 200 and this body.
 fn always(body: Value) -> Client {
     client(&serve(move |_| (200, body.clone())).0)
 }
@@ -32,6 +33,7 @@ fn released() -> Value {
     json!({"id": "g.1", "state": "released", "refunded": {}, "debited": {}})
 }
 
+/// A resource as a newer server might send it, with unknown fields and an unknown kind of limit.
 fn future_resource() -> Value {
     json!({
         "name": "r", "placement": "g", "version": 1, "effective_index": 1, "new": 1,
@@ -163,7 +165,8 @@ fn take_bodies(log: &Log) -> Vec<Value> {
     log.lock().drain(..).map(|request| json!(request.body)).collect()
 }
 
-/// Returns a report, its body, and its body for a 0.2 server.
+/// Returns a report with an observation of `limit`, its full request body, and the reduced body
+/// that a 0.2 server accepts.
 fn detailed_report(limit: &str) -> (Report, Value, Value) {
     let observation = Observation::new(7).limit(90).reset_ms(4);
     let report = Report::default().used(Load::One(3)).throttled(Some(9));

@@ -7,7 +7,8 @@ use serde_json::json;
 
 use super::setup::{Setup, USAGE, per_minute, rejected};
 
-/// Starts a proxy for a resource like that of a preset without quotas.
+/// Starts a proxy for an adaptive resource whose quotas are open (not known yet), as in a preset
+/// without quotas.
 async fn without_numbers(flags: &[&str]) -> Setup {
     let setup = Setup::start(flags).await;
     let limits =
@@ -47,7 +48,7 @@ async fn openai_is_charged_the_prompt_on_arrival() {
 }
 
 #[tokio::test]
-async fn local_enforces_a_share_of_the_providers_quota_in_place_of_an_open_one() {
+async fn the_local_fallback_enforces_a_share_of_the_providers_quota_for_an_open_quota() {
     let mut setup = without_numbers(&["--on-unavailable", "local=0.5", "--wait", "0"]).await;
     let headers = "x-ratelimit-limit-requests: 4\r\nx-ratelimit-remaining-requests: 3\r\n";
     setup.load_of("m", setup.proxy.chat(), headers, USAGE).await;
@@ -60,7 +61,7 @@ async fn local_enforces_a_share_of_the_providers_quota_in_place_of_an_open_one()
 }
 
 #[tokio::test]
-async fn local_rejects_requests_while_every_quota_is_unknown() {
+async fn the_local_fallback_rejects_requests_while_every_quota_is_unknown() {
     let mut setup = without_numbers(&["--on-unavailable", "local=0.5"]).await;
     setup.load_of("m", setup.proxy.chat(), "", USAGE).await;
     setup.node.kill().await;

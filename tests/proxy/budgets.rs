@@ -23,6 +23,7 @@ async fn start(quota: u64, flags: &[&str]) -> Setup {
     setup
 }
 
+/// Waits until no lease is held, and returns the spend of the user `default`.
 async fn spent(setup: &Setup) -> Value {
     setup.stats_at("/held", 0).await;
     setup.node.client.stats("user:default").await["limits"]["cap"]["used"].take()
@@ -72,7 +73,7 @@ async fn a_budget_pays_for_cached_tokens_at_their_price_and_not_for_errors() {
     peer.chunk(&format!("data: {usage}\n\n")).await;
     response.chunk().await.unwrap();
     drop(peer);
-    assert_eq!(spent(&setup).await, 5_000, "a cut stream bills its known usage");
+    assert_eq!(spent(&setup).await, 5_000, "an interrupted stream is billed its reported usage");
 }
 
 #[tokio::test]
@@ -95,7 +96,9 @@ async fn a_rejection_by_a_budget_is_not_attributed_to_the_resource() {
     let tokens = |quota| json!({"t": {"kind": "rate", "quota": quota, "window_ms": 3_600_000}});
     client.create("user:small", tokens(100)).await;
     client.create("user:default", tokens(1_000)).await;
-    // The proxy cannot read an instance before its first grant, so it learns from rejections.
+    // The proxy cannot read a template's instance before its first grant, so it infers the
+    // instance's limits from rejections. It must not mistake a budget's rejection for one by the
+    // instance.
     let budgets = ["user:{metadata.user}"];
     let template = json!({"match": "new/*", "limits": tokens(1_000), "budgets": budgets});
     client.put("/v1/templates/new", template).await.is(201);
@@ -103,7 +106,8 @@ async fn a_rejection_by_a_budget_is_not_attributed_to_the_resource() {
 
     let small = proxy.chat().header("RateQueue-Metadata", "user=small");
     rejected(small, 400, "load-exceeds-capacity", false).await;
-    // The second request would be forwarded without a lease if its resource were missing.
+    // Only the budget is missing here. If the proxy took the resource to be missing, it would
+    // forward the second request without a lease.
     for request in [proxy.chat(), proxy.chat_at("/models/chat/completions")] {
         let request = request.header("RateQueue-Metadata", "user=unknown");
         rejected(request, 400, "resource-not-found", false).await;
@@ -133,6 +137,7 @@ async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximu
         peer.chunk("").await;
         response.text().await.unwrap();
     }
+    // Each stream without usage is billed 35: 10 tokens of input and the 1 token of its text.
     assert_eq!((spent(&setup).await, warnings()), (json!(400), [1, 0]));
 
     let body = r#"{"model": "m", "background": true, "max_output_tokens": 800}"#;
@@ -141,11 +146,14 @@ async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximu
         setup.upstream.next().await.1.respond(200, "", "{}").await;
         response.await.unwrap().text().await.unwrap();
     }
+    // The background response is billed its 800 `max_output_tokens`, and the speech requests
+    // nothing.
     assert_eq!((spent(&setup).await, warnings()), (json!(8_400), [1, 1]));
 }
 
 const TEXT: &str = "data: {\"choices\": [{\"delta\": {\"content\": \"42\"}}]}\n\n";
 
+/// Returns the part of the monthly spend that is based on estimates instead of reported usage.
 async fn estimated_spend(setup: &Setup) -> u64 {
     let usage = setup.node.client.get("/v1/usage?period=month").await.body;
     usage["items"]

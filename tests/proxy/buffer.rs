@@ -11,6 +11,7 @@ const BODY_BYTES: usize = 10_000;
 /// Space for three bodies.
 const FLAGS: [&str; 4] = ["--max-body", "20000", "--max-buffered", "30000"];
 
+/// Builds a chat request whose body is padded to [`BODY_BYTES`].
 fn request(setup: &Setup, model: &str, priority: u8, lane: &str) -> RequestBuilder {
     let body = format!("{:BODY_BYTES$}", json!({"model": model}).to_string());
     let request = setup.proxy.chat().header("RateQueue-Priority", priority.to_string());
@@ -28,6 +29,7 @@ async fn fill(setup: &Setup) -> Vec<JoinHandle<Response>> {
     backlog
 }
 
+/// Asserts that a waiter was evicted from the buffer with a retryable error.
 async fn assert_displaced(waiter: JoinHandle<Response>) {
     let response = waiter.await.unwrap();
     assert_eq!(response.headers()["ratequeue-error"], "buffer-full");
@@ -35,10 +37,11 @@ async fn assert_displaced(waiter: JoinHandle<Response>) {
 }
 
 #[tokio::test]
-async fn a_backlog_yields_its_last_waiter_to_another_resource_or_a_request_without_a_lease() {
+async fn a_request_for_another_resource_or_without_a_lease_displaces_the_last_waiter() {
     let setup = Setup::start(&FLAGS).await;
     setup.node.client.create("llm%2Fidle", concurrency(1)).await;
     let _holder = setup.stream("").await;
+    // The first request is for another resource. The second has no model, and so needs no lease.
     for model in ["idle", ""] {
         let mut backlog = fill(&setup).await;
         let response = send(request(&setup, model, 9, "a"));
@@ -56,7 +59,7 @@ async fn a_backlog_yields_its_last_waiter_to_another_resource_or_a_request_witho
 }
 
 #[tokio::test]
-async fn a_backlog_yields_to_other_lanes_and_earlier_priorities_but_not_to_itself() {
+async fn only_another_lane_or_a_more_urgent_priority_displaces_a_waiter() {
     let setup = Setup::start(&FLAGS).await;
     let holder = setup.stream("").await;
     let mut backlog = fill(&setup).await;

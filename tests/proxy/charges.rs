@@ -1,4 +1,4 @@
-//! The load of a request, and its charge after each kind of ending.
+//! The estimated load of a request, and its final charge after it succeeds, fails or is stopped.
 
 use reqwest::RequestBuilder;
 use serde_json::{Value, json};
@@ -66,6 +66,7 @@ async fn an_estimate_follows_a_quota_that_has_shrunk() {
 async fn the_maximum_is_reserved_once_the_headers_show_that_it_counts() {
     let setup = Setup::start(&[]).await;
     setup.define(json!({"limits": {"tokens": per_minute("load", 10_000)}})).await;
+    // These headers show that the provider has counted 500 tokens, the request's `max_tokens`.
     let headers = "x-ratelimit-limit-tokens: 90000\r\nx-ratelimit-remaining-tokens: 89500\r\n";
     assert_eq!(setup.load_of("m", setup.proxy.chat(), headers, USAGE).await, load(10, 200));
     assert_eq!(setup.load_of("m", setup.proxy.chat(), headers, USAGE).await, load(10, 490));

@@ -1,4 +1,4 @@
-//! The provider's rate limits reach the server.
+//! The proxy reports the provider's rate limit headers and rejections to the RateQueue server.
 
 use std::time::{Duration, Instant};
 

@@ -101,7 +101,8 @@ async fn passes_upstream_failures_on_and_releases_their_leases() {
     let (_, (_, _kept_open)) = tokio::join!(silent, setup.upstream.next());
     let down = ProxyProcess::start(&setup.node.url(), NOWHERE, "llm/m", &[]).await;
     let body = rejected(down.get("/?key=provider-key"), 502, "upstream-failed", true).await;
-    // The error and the broken stream are charged their input, and the timeout its whole load.
+    // The 500 and the truncated stream are each charged their 10 tokens of input. The request that
+    // timed out is charged its whole estimate of 210.
     assert_eq!(setup.tokens_used().await, 2 * 10 + 210 + 1);
     let text = format!("{body}{}{}", down.log(), setup.proxy.log());
     assert!(
@@ -135,7 +136,7 @@ async fn bounds_request_bodies() {
     let setup = Setup::start(&["--max-body", "128KiB", "--max-buffered", "200KiB"]).await;
     let post = "POST /v1/completions HTTP/1.1\r\n";
     let mut announced = setup.proxy.raw(&format!("{post}content-length: 131073\r\n\r\n")).await;
-    assert!(announced.read().await.starts_with("HTTP/1.1 413"), "before any of the body is sent");
+    assert!(announced.read().await.starts_with("HTTP/1.1 413"), "rejected before the body is sent");
     let mut chunked = setup.proxy.raw(&format!("{post}transfer-encoding: chunked\r\n\r\n")).await;
     chunked.chunk(&"x".repeat(131_073)).await;
     assert!(chunked.read().await.starts_with("HTTP/1.1 413"));
@@ -192,6 +193,8 @@ async fn verifies_the_certificate_of_the_upstream() {
     }
 }
 
+/// A bearer token can expire while its request waits in the queue. The proxy therefore marks a 401
+/// after a wait as retryable, if the request comes from a provider's SDK (`x-stainless-lang`).
 #[tokio::test]
 async fn an_sdk_is_asked_to_retry_a_token_that_is_rejected_after_a_wait() {
     let setup = Setup::start(&[]).await;
@@ -202,7 +205,7 @@ async fn an_sdk_is_asked_to_retry_a_token_that_is_rejected_after_a_wait() {
         setup.upstream.next().await.1.respond(status, "", "{}").await;
         response.await.unwrap().headers().contains_key("x-should-retry")
     };
-    assert!(!retries(from_sdk(), 401).await, "it has not waited");
+    assert!(!retries(from_sdk(), 401).await, "no retry for a request that did not wait");
 
     for (request, status, expected) in
         [(from_sdk(), 401, true), (from_sdk(), 400, false), (request(), 401, false)]

@@ -62,7 +62,7 @@ async fn a_stream_that_outlasts_the_drain_is_cut_and_released() {
 }
 
 #[tokio::test]
-async fn allow_forwards_without_a_node() {
+async fn the_allow_fallback_forwards_requests_while_the_node_is_down() {
     let mut setup = Setup::start(&["--on-unavailable", "allow"]).await;
     setup.node.kill().await;
     let _both_despite_one_slot = (setup.stream("").await, setup.stream("").await);
@@ -71,7 +71,7 @@ async fn allow_forwards_without_a_node() {
 }
 
 #[tokio::test]
-async fn local_enforces_the_last_known_limits() {
+async fn the_local_fallback_enforces_the_last_known_limits() {
     let mut setup = Setup::start(&["--on-unavailable", "local=1", "--wait", "0"]).await;
     setup.exchange(200, "", USAGE).await;
     assert_eq!(setup.tokens_used().await, 42);

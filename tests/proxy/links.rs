@@ -1,4 +1,4 @@
-//! The upstream's URLs in response headers.
+//! The proxy rewrites the upstream's URLs in response headers, so that they point to the proxy.
 
 use super::setup::{NOWHERE, ProxyProcess, Upstream};
 
@@ -7,6 +7,8 @@ async fn urls_below_the_upstream_point_to_the_proxy() {
     let upstream = Upstream::start().await;
     let base = format!("{}/base", upstream.url);
     let proxy = ProxyProcess::start(NOWHERE, &base, "llm/{model}", &[]).await;
+    // Makes the upstream respond with the header `line`, and returns the response that the client
+    // receives. `UP` stands for the upstream's `//host:port`.
     let exchange = async |request: &str, line: &str| {
         let request = format!("GET /x HTTP/1.1\r\nhost: localhost:9\r\n{request}\r\n");
         let mut client = proxy.raw(&request).await;
@@ -29,6 +31,7 @@ async fn urls_below_the_upstream_point_to_the_proxy() {
         let response = exchange("", sent).await;
         assert!(response.contains(&format!("\r\n{received}\r\n")), "{response}");
     }
+    // These headers pass through unchanged.
     for line in [
         "location: http:UP/basement",
         "location: http:UP/base/../a",

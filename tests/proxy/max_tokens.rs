@@ -1,4 +1,5 @@
-//! `max_tokens` against limits whose window is above a minute.
+//! How a request's `max_tokens` is reserved and charged, mainly under limits whose window is longer
+//! than a minute.
 
 use serde_json::{Value, json};
 
@@ -16,7 +17,8 @@ async fn concurrent_first_requests_reserve_their_maximum() {
     let template = json!({"match": "llm/new-*", "limits": limits});
     setup.node.client.put("/v1/templates/llm", template).await.is(201);
 
-    // The request that creates an instance has only its estimate.
+    // Each request reserves 510 tokens. The exception is the request that creates a template's
+    // instance: the proxy does not know the limits yet, so it reserves only the estimate of 210.
     for (model, held, used) in [("m", 9, 9 * 510), ("new-1", 10, 210 + 9 * 510)] {
         let body = CHAT.replace(r#""m""#, &json!(model).to_string());
         let requests: Vec<_> =

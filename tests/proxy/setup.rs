@@ -18,6 +18,7 @@ use crate::harness::{Client, Node, TestDir, bare_client, eventually, program, ur
 pub const NOWHERE: &str = "http://127.0.0.1:1";
 /// A request with 10 tokens of input and at most 500 of output. Its first estimate is 210.
 pub const CHAT: &str = r#"{"model": "m", "max_tokens": 500, "messages": [{"content": "a private prompt that is forty bytes big"}]}"#;
+/// A response body that reports 42 tokens of usage.
 pub const USAGE: &str = r#"{"usage": {"prompt_tokens": 12, "completion_tokens": 30}}"#;
 pub const STREAM_HEAD: &str =
     "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n";
@@ -84,6 +85,8 @@ impl ProxyProcess {
         .await
     }
 
+    /// Waits until the proxy's metrics contain this line, given without the prefix
+    /// `ratequeue_proxy_`.
     pub async fn has_metric(&self, line: &str) {
         let line = format!("ratequeue_proxy_{line}\n");
         eventually(&line, || async {
@@ -111,6 +114,7 @@ impl Peer {
         self.0.write_all(bytes.as_ref()).await.unwrap();
     }
 
+    /// Writes one chunk of a chunked body. An empty `text` ends the body.
     pub async fn chunk(&mut self, text: &str) {
         self.write(format!("{:x}\r\n{text}\r\n", text.len())).await;
     }
@@ -205,7 +209,7 @@ impl Setup {
         leases[0]["load"].take()
     }
 
-    /// Sends a chat request, and answers it at the upstream.
+    /// Sends a chat request, makes the upstream respond as given, and returns the proxy's response.
     pub async fn exchange(&self, status: u16, headers: &str, body: impl AsRef<[u8]>) -> Response {
         let response = send(self.proxy.chat());
         self.upstream.next().await.1.respond(status, headers, body).await;
@@ -247,7 +251,8 @@ pub fn send(request: RequestBuilder) -> JoinHandle<Response> {
     tokio::spawn(async move { in_time(request.send()).await.unwrap() })
 }
 
-/// Checks one of the proxy's own errors, and returns its body.
+/// Sends a request, asserts that the proxy itself rejects it with this status, error code and
+/// `x-should-retry` value, and returns the response body.
 pub async fn rejected(request: RequestBuilder, status: u16, code: &str, retry: bool) -> Value {
     let response = send(request).await.unwrap();
     let headers = response.headers().clone();

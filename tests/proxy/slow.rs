@@ -10,7 +10,7 @@ use super::setup::{NOWHERE, ProxyProcess, Setup, USAGE, Upstream, rejected, send
 use crate::harness::{Client, TestDir, eventually, program, run};
 
 #[tokio::test]
-async fn deny_rejects_once_the_cluster_stays_unavailable() {
+async fn rejects_requests_by_default_while_the_cluster_stays_unavailable() {
     let proxy = ProxyProcess::start(NOWHERE, NOWHERE, "r", &[]).await;
     let body = rejected(proxy.chat(), 503, "unavailable", false).await;
     assert!(body.to_string().contains("cannot connect to"), "{body}");
@@ -53,7 +53,7 @@ async fn no_request_fails_when_the_leader_is_killed_under_load() {
         node.args(["node", "--cluster", file, "--id", id, "--data"]).arg(tree.path().join(id));
         (format!("http://{host}:1100{id}"), node.spawn().unwrap())
     });
-    eventually("the cluster forms", || async {
+    eventually("the cluster is bootstrapped", || async {
         run(&["cluster", "init", "--cluster", file], &[]).await.status.success().then_some(())
     })
     .await;
@@ -80,7 +80,10 @@ async fn no_request_fails_when_the_leader_is_killed_under_load() {
         }
     }));
     let reach = async |count: u64| {
-        eventually("progress", || async { (served.load(Relaxed) >= count).then_some(()) }).await;
+        eventually("requests are served", || async {
+            (served.load(Relaxed) >= count).then_some(())
+        })
+        .await;
     };
     let fault = async {
         reach(100).await;

@@ -7,8 +7,9 @@ use crate::harness::{Client, Node, concurrency, eventually, rate, sleep_until};
 use serde_json::json;
 
 const MEASURED: Duration = Duration::from_secs(5);
-/// The CPU time that an idle node may use, even in a debug build: 1.5% of one core. One build uses
-/// 20 to 40 ms on similar machines, so the number of wakeups is the better test of idleness.
+/// The CPU time that an idle node may use, even in a debug build: 1.5% of one core. The same binary
+/// uses anywhere from 20 to 40 ms on similar machines, so the number of wakeups is the more
+/// reliable test of idleness.
 const CPU_MAX: Duration = Duration::from_millis(75);
 /// The maximum number of wakeups of all threads.
 const WAKEUPS_MAX: u64 = 200;
@@ -66,7 +67,7 @@ async fn work(client: &Client) {
     client.release(&place.id()).await.is(200);
     client.release(&waited.id()).await.is(200);
 
-    eventually("all that was short has expired", || async {
+    eventually("the leases with a short TTL have expired", || async {
         (client.stats("tokens").await["held"] == 0).then_some(())
     })
     .await;
@@ -83,7 +84,7 @@ async fn an_idle_node_does_nothing() {
     let worked = Used::of(&idle);
     assert!(worked.wakeups > WAKEUPS_MAX && worked.cpu > Duration::ZERO, "{worked:?}");
     // Writes that continue after the last response must not count as idle activity.
-    eventually("the work has come to rest", || async {
+    eventually("background activity has stopped", || async {
         let before = Used::of(&idle);
         sleep_until(Instant::now() + Duration::from_millis(500)).await;
         (Used::of(&idle).since(before).wakeups < WAKEUPS_MAX / 10).then_some(())
@@ -96,7 +97,7 @@ async fn an_idle_node_does_nothing() {
     let used = Used::of(&idle).since(before);
     let group = idle.client.group().await;
     let indexes = (&group["applied_index"], &group["last_log_index"]);
-    assert_eq!(indexes, (&json!(index), &json!(index)), "nothing was put into the log");
+    assert_eq!(indexes, (&json!(index), &json!(index)), "an idle node appends no log entries");
     assert!(used.cpu <= CPU_MAX && used.wakeups <= WAKEUPS_MAX, "in {MEASURED:?} {used:?}");
     println!("in {MEASURED:?} {used:?}");
 }

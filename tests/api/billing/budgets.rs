@@ -6,7 +6,7 @@ use crate::api::requests::{acquire_with_key, start_long_poll, wait_for_state};
 use crate::harness::billing::cap;
 use crate::harness::{InProcessNode, concurrency, rate};
 
-/// A node with a resource `r`, on which each tenant may use a load of 10.
+/// Starts a node with a resource `r`. Each lane of `r` is a tenant, with a budget of 10 load units.
 async fn tenants(limits: Value) -> InProcessNode {
     let node = InProcessNode::start().await;
     node.client.define("tenants", json!({"match": "tenant:*", "limits": cap(10, "load")})).await;
@@ -36,7 +36,7 @@ async fn a_grant_charges_its_budget_once_and_a_rejection_charges_nothing() {
 }
 
 #[tokio::test]
-async fn each_fault_has_the_same_error_alone_in_a_batch_and_in_a_pool() {
+async fn budget_errors_are_the_same_for_single_batch_and_pool_acquires() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     for name in ["r", "other"] {
@@ -60,6 +60,8 @@ async fn each_fault_has_the_same_error_alone_in_a_batch_and_in_a_pool() {
     client.waiting("b:queued", json!({"load": 10})).await;
     client.post("/v1/resources/b:paused/pause", json!({})).await.is(200);
 
+    // `value` is the request's `metadata.b`, which selects the budget. The rest is the expected
+    // error.
     for (value, budget, status, code, words) in [
         ("queued", "b:queued", 429, "limit-exceeded", "Blocked by: queue"),
         ("spent", "b:spent", 429, "limit-exceeded", "Blocked by: cap"),
@@ -118,7 +120,7 @@ async fn a_waiter_gets_the_error_of_the_budget_that_rejects_it_at_its_turn() {
 }
 
 #[tokio::test]
-async fn an_exhausted_tenant_with_1000_waiters_blocks_no_other() {
+async fn an_exhausted_tenant_with_1000_waiters_blocks_no_other_tenant() {
     let node = tenants(concurrency(1)).await;
     let client = &node.client;
     let held = client.granted("r", json!({})).await;

@@ -62,7 +62,7 @@ async fn the_setting_can_be_added_to_a_budget_in_use_and_warns_when_it_is_missin
         let usage = client.get("/v1/resources/b/usage").await.body;
         (usage["limits"]["cap"]["used"] == 10 && usage["regional_copies"] == true).then_some(())
     };
-    eventually("the region has reported", is_reported).await;
+    eventually("the region has reported its usage", is_reported).await;
 
     let dropped = client.put("/v1/resources/b", plain).await;
     assert!(dropped.text.contains("no longer has regional_copies"), "{}", dropped.text);

@@ -7,15 +7,18 @@ use serde_json::{Value, json};
 use crate::harness::billing::{prices, stable_day};
 use crate::harness::{Client, InProcessNode, eventually, rate};
 
+/// Acquires and releases one lease in a lane.
 async fn use_once(client: &Client, resource: &str, lane: &str) {
     let lease = client.granted(&segment(resource).to_string(), json!({"lane": lane})).await;
     client.release(&lease.id()).await.is(200);
 }
 
+/// Returns a resource definition that retains daily usage for 35 days.
 fn kept(placement: &str) -> Value {
     json!({"limits": rate(100_000, 60_000), "usage_days": 35, "placement": placement})
 }
 
+/// Returns the resource and the lane of each usage row that matches `query`, joined by a space.
 async fn names(client: &Client, query: &str) -> Vec<String> {
     let name = |row: &Value| ["resource", "lane"].map(|it| row[it].as_str().unwrap()).join(" ");
     client.daily_usage(query).await.iter().map(name).collect()
@@ -31,8 +34,10 @@ async fn a_row_sums_released_and_expired_leases_and_outlives_its_resource() {
     assert!(client.daily_usage("").await.is_empty());
     client.release_with(&lease, json!({"used": {"input": 300, "output": 100}})).await.is(200);
     client.granted("r", json!({"load": {"input": 10}, "ttl_ms": 500})).await;
-    eventually("it expires", || async { (client.stats("r").await["held"] == 0).then_some(()) })
-        .await;
+    eventually("the lease expires", || async {
+        (client.stats("r").await["held"] == 0).then_some(())
+    })
+    .await;
     client.delete("/v1/resources/r").await.is(204);
 
     let row = json!({
@@ -113,7 +118,7 @@ async fn a_key_reads_only_the_rows_of_its_resources() {
 }
 
 #[tokio::test]
-async fn a_bad_parameter_is_named() {
+async fn the_error_names_an_invalid_query_parameter() {
     let node = InProcessNode::start().await;
     for query in [
         "from=2026-02-29",

@@ -1,11 +1,11 @@
-//! `DELETE /v1/usage`, and a price for each request.
+//! Deleting usage rows with `DELETE /v1/usage`, and the per-request price `prices.one`.
 
 use serde_json::json;
 
 use crate::harness::{Node, concurrency, eventually};
 
 #[tokio::test]
-async fn rows_are_counted_and_deleted_but_budgets_stay() {
+async fn deleting_usage_reports_row_counts_and_does_not_change_budgets() {
     let node = Node::start().await;
     let client = &node.client;
     let cap = json!({"cap": {"kind": "rate", "quota": 99, "period": "month", "cost": "spend"}});
@@ -21,10 +21,13 @@ async fn rows_are_counted_and_deleted_but_budgets_stay() {
         let page = client.get(&format!("/v1/usage?from=2020-01-01&period={period}")).await.body;
         Vec::from_iter(page["items"].as_array().unwrap().iter().map(|row| row["lane"].clone()))
     };
-    eventually("the rows have a date", async || (lanes("month").await.len() == 2).then_some(()))
-        .await;
+    eventually("both lanes have a monthly row", async || {
+        (lanes("month").await.len() == 2).then_some(())
+    })
+    .await;
 
     let expected = json!({"daily_rows": 1, "monthly_rows": 1, "spend": 10, "next_cursor": null});
+    // A dry run reports the same counts as the real deletion, but keeps the rows of both lanes.
     for (flags, left) in [("&dry_run=true", 2), ("", 1)] {
         let deleted = client.delete(&format!("/v1/usage?placement=local&lane=acme{flags}")).await;
         assert_eq!(deleted.is(200).body, expected);
@@ -34,7 +37,7 @@ async fn rows_are_counted_and_deleted_but_budgets_stay() {
     assert_eq!(client.get("/v1/resources/all/usage").await.body["limits"]["cap"]["used"], 15);
     let is_audited =
         async || node.stderr().contains("\"query\":\"placement=local&lane=acme\"").then_some(());
-    eventually("the audit log has the selection", is_audited).await;
+    eventually("the audit log has the query of the deletion", is_audited).await;
 
     for (query, cause) in [
         ("lane=acme2", "placement"),

@@ -19,11 +19,14 @@ async fn priced() -> InProcessNode {
     node
 }
 
+/// Returns the body of an acquire that costs 1,100: 1,000 for the request and 100 for its input.
 fn request(ttl_ms: u64) -> Value {
     json!({"load": {"input": 100}, "wait_ms": 60_000, "hold_ms": 0, "ttl_ms": ttl_ms})
 }
 
-/// The leases, the estimated ones, the spend and its estimated part, once no lease is held.
+/// Waits until no lease is held, and returns the totals of the daily usage:
+/// `[leases, estimated leases, spend, estimated spend]`. Also checks that the budget was charged
+/// the same spend.
 async fn totals(client: &Client) -> [u64; 4] {
     eventually("no lease is held", || async {
         (client.stats("r").await["held"] == 0).then_some(())
@@ -37,6 +40,7 @@ async fn totals(client: &Client) -> [u64; 4] {
 
 #[tokio::test]
 async fn a_late_release_gives_the_same_bill_as_one_in_time() {
+    // Each case is the body of a release, and the `totals` of one lease that is released with it.
     for (report, due) in [
         (json!({}), [1, 1, 1_100, 1_100]),
         (json!({"unused": true}), [0, 0, 0, 0]),
@@ -49,6 +53,7 @@ async fn a_late_release_gives_the_same_bill_as_one_in_time() {
     ] {
         let node = priced().await;
         let client = &node.client;
+        // The first lease expires before its release, and the second is released in time.
         let late = client.granted("r", request(200)).await;
         assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
         let timely = client.granted("r", request(60_000)).await;
@@ -64,7 +69,7 @@ async fn a_late_release_gives_the_same_bill_as_one_in_time() {
 }
 
 #[tokio::test]
-async fn unused_excludes_a_report_and_does_not_undo_an_extend() {
+async fn an_unused_release_cannot_report_usage_and_is_still_billed_after_an_extend() {
     let node = priced().await;
     let client = &node.client;
     let lease = client.granted("r", request(60_000)).await;
@@ -88,6 +93,7 @@ async fn a_grant_from_the_queue_is_charged_only_if_a_poll_delivered_it() {
     let node = priced().await;
     let client = &node.client;
     let holder = client.granted("r", request(60_000)).await;
+    // No client polls the first waiter, so only the second one is billed.
     client.post_idempotent(ACQUIRE, "gone", request(200)).await.is(202);
     let waiter = client.post_idempotent(ACQUIRE, "polls", request(2_000)).await;
     let path = format!("/v1/leases/{}?wait_ms=30000", waiter.is(202).id());
@@ -109,7 +115,7 @@ async fn a_grant_that_another_key_may_have_used_is_charged() {
 }
 
 #[tokio::test]
-async fn the_senders_own_extend_keeps_the_charge_only_if_it_reported_usage() {
+async fn an_unused_release_with_extended_is_billed_only_if_an_extend_reported_usage() {
     let node = priced().await;
     let client = &node.client;
     let unused = json!({"unused": true, "extended": true});
@@ -143,6 +149,7 @@ async fn a_retried_acquire_names_its_expired_lease() {
     let node = priced().await;
     let client = &node.client;
     let mut body = json!({"load": {"input": 100}, "ttl_ms": 1_000});
+    // The response to this request is considered lost, so its lease expires.
     let lost = client.post_idempotent(ACQUIRE, "k", body.clone()).await;
     assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
 

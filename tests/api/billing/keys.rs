@@ -19,7 +19,7 @@ fn template(pattern: &str, budgets: &[&str]) -> Value {
 }
 
 #[tokio::test]
-async fn only_a_changed_entry_needs_the_scope_on_its_names() {
+async fn a_key_needs_a_scope_only_for_the_budgets_that_it_changes() {
     let node = InProcessNode::with_keys().await;
     let team = node.client.scoped("resources", &["team:*", "tenant:a*"]).await;
     let both = node.client.scoped("resources", &["team:*", "tenant:*"]).await;
@@ -52,7 +52,7 @@ async fn only_a_changed_entry_needs_the_scope_on_its_names() {
 }
 
 #[tokio::test]
-async fn an_override_or_a_narrower_template_escapes_no_budget() {
+async fn an_override_or_a_narrower_template_cannot_bypass_a_budget() {
     let node = InProcessNode::with_keys().await;
     let (admin, team) = (&node.client, node.client.scoped("resources", &["team:*"]).await);
     admin.define("tenants", template("tenant:*", &[])).await;

@@ -23,10 +23,12 @@ async fn priced() -> InProcessNode {
     node
 }
 
+/// Returns the body of an acquire whose load costs 7,500.
 fn chat(lane: &str) -> Value {
     json!({"lane": lane, "load": {"input": 1_000, "output": 500}})
 }
 
+/// Returns the body of a release whose usage costs 4,000.
 fn used() -> Value {
     json!({"used": {"input": 1_000, "output": 150}})
 }
@@ -92,7 +94,8 @@ async fn metrics_and_statistics_show_actual_usage_and_budgets() {
         let found = sample(&text, &format!("ratequeue_{metric}_total"), &[labels]);
         assert_eq!(found, f64::from(value), "{metric} {labels}");
     }
-    // A token bucket does not refund what has drained.
+    // The refund can be below 14,500, because a token bucket does not refund the part of a charge
+    // that it has already refilled.
     let refunded = sample(&text, "ratequeue_refunded_units_total", &["tenant:*"]);
     assert!((14_000.0..=14_500.0).contains(&refunded), "{refunded}");
 
@@ -115,6 +118,7 @@ async fn clients_cannot_add_series_without_bound() {
         node.client.release(&lease.id()).await.is(200);
     }
     let text = metrics_with(&node, r#"dimension="(other)"} 4"#).await;
+    // Of the 20 dimensions, 16 get their own series, and the other 4 share the series `(other)`.
     assert_eq!(samples(&text, "ratequeue_dimension_used_total").len(), 16 + 1);
 }
 

@@ -15,6 +15,7 @@ async fn priced(limits: Value) -> InProcessNode {
     node
 }
 
+/// Acquires a lease whose load is 1,500 tokens and costs 7,500.
 async fn chat(client: &Client) -> ApiResponse {
     client.granted("r", json!({"load": {"input": 1_000, "output": 500}, "wait_ms": 10_000})).await
 }
@@ -107,7 +108,7 @@ async fn spend_and_priced_dimensions_cause_no_warning() {
 }
 
 #[tokio::test]
-async fn the_name_and_the_cost_mark_a_limit_as_money() {
+async fn counts_spend_depends_on_both_the_name_and_the_cost_of_a_limit() {
     let node = priced(rate(90_000, 60_000)).await;
     let client = &node.client;
     let limit = |cost| cap(5_000, cost)["cap"].clone();

@@ -1,4 +1,5 @@
-//! The settings in a put, a patch and a response, with their errors and warnings.
+//! The billing settings of resources and templates: storing them with a put or a patch, and the
+//! errors and warnings that they can cause.
 
 use serde_json::{Map, Value, json};
 
@@ -7,6 +8,7 @@ use crate::harness::{InProcessNode, concurrency};
 
 const R: &str = "/v1/resources/r";
 
+/// Adds a limit to the settings if they have none, which makes them a complete definition.
 fn limited(mut settings: Value) -> Value {
     settings.as_object_mut().unwrap().entry("limits").or_insert(cap(100_000, "load"));
     settings
@@ -126,6 +128,7 @@ async fn a_put_warns_about_the_prices_and_lane_settings_that_it_drops() {
     let limits = json!({"tpm": {"kind": "rate", "quota": 100, "window_ms": 60_000}});
     let lane = |settings: Value| json!({"a": settings});
     let many: Map<_, _> = (10..30).map(|n| (format!("l{n}"), json!({"weight": 2}))).collect();
+    // Each case is a field, its old value, its new value, and the warnings expected for the change.
     let cases: [(_, _, _, &[&str]); 7] = [
         ("lanes", lane(json!({"max": {"tpm": 9}})), json!({}), &["has lanes.a.max.tpm=9, because"]),
         (
