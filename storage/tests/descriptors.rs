@@ -36,6 +36,7 @@ fn in_child(test: &str, run: impl FnOnce(&Path)) {
     let output =
         command.args(["--exact", test, "--nocapture"]).env(CHILD, dir.path()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("running 1 test"), "no test {test}");
 }
 
 /// Returns the highest open file descriptor of this process.

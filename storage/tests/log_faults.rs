@@ -71,6 +71,7 @@ fn checked(output: Output) -> String {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let (out, err) = (text(&output.stdout), text(&output.stderr));
     assert!(output.status.success(), "{}\n{out}\n{err}", output.status);
+    assert!(out.contains("running 1 test"), "the child found no test of that name:\n{out}");
     out
 }
 

@@ -94,7 +94,8 @@ async fn a_holder_returns_its_blocks_on_shutdown() {
     // Had the holder not closed its block on shutdown, the block would keep some of the slots
     // reserved for over a minute.
     let client = cluster.at(leader);
-    client.patch("/v1/resources/r", json!({"grants": "committed", "limits": concurrency(2)})).await;
+    let patch = json!({"grants": "committed", "limits": concurrency(2)});
+    client.patch("/v1/resources/r", patch).await.is(200);
     assert_eq!(client.leases("r", "held").await[0]["id"], lease.body["id"]);
     client.granted("r", json!({})).await;
 }

@@ -43,6 +43,8 @@ fn frames() -> Vec<(&'static str, Bytes)> {
 
     let transfer_leadership = TransferLeaderRequest::new(vote(true), 5, Some(id(9)));
     let records = vec![Record { kind: 2, id: 4, value: vec![1, 2, 3] }];
+    let page_request = PageRequest { sequence: 1, reach: 9, after: Some((2, 4)) };
+    let page = Page { sequence: 1, header: Bytes::from_static(b"head"), records: records.clone() };
     let conflict = AppendError::Conflict { log_id: id(6), hint: None };
     let answered = VoteResponse { vote: vote(true), vote_granted: true, last_log_id: Some(id(1)) };
 
@@ -64,13 +66,15 @@ fn frames() -> Vec<(&'static str, Bytes)> {
         ("handed over", Response::TransferLeader(Ok(())).encode()),
         ("snapshot installed", Response::Snapshot(vote(true)).encode()),
         ("refused", Response::Refused("why".to_owned()).encode()),
+        ("page request", Request::Page(page_request).encode().unwrap()),
+        ("page", Response::Page(page).encode()),
     ]
 }
 
 /// Decodes a frame with the decoder for its kind, and returns its debug representation.
 fn read(frame: &Bytes) -> Result<String, WireError> {
     match frame[2] {
-        1..=4 => Request::decode(frame.clone()).map(|request| format!("{request:?}")),
+        1..=4 | 8 => Request::decode(frame.clone()).map(|request| format!("{request:?}")),
         5..=7 => SnapshotFrame::decode(frame.clone()).map(|piece| format!("{piece:?}")),
         _ => Response::decode(frame.clone()).map(|response| format!("{response:?}")),
     }
