@@ -104,7 +104,7 @@ fn detects_every_flipped_bit_and_truncation() {
             damaged[at] ^= 1 << bit;
             assert!(verify(&damaged).is_err(), "bit {bit} of byte {at}");
         }
-        assert!(matches!(verify(&bytes[..at]), Err(CodecError::Cut { .. })), "cut at {at}");
+        assert!(matches!(verify(&bytes[..at]), Err(CodecError::Cut { .. })), "truncated at {at}");
     }
     assert_eq!(verify(&[bytes.clone(), vec![0]].concat()), Err(CodecError::Trailing(1)));
     assert!(verify(&[]).is_err());
@@ -144,7 +144,7 @@ fn rejects_trailing_bytes_in_a_payload() {
 }
 
 #[test]
-fn sizes_are_limited_both_ways() {
+fn encoding_and_decoding_both_limit_the_size() {
     let too_large = vec![0_u8; schema::LEASE.bytes_max + 1];
     let error = encode(schema::LEASE, &too_large).unwrap_err();
     assert_eq!(error, CodecError::TooLarge { schema: "lease", max: schema::LEASE.bytes_max });

@@ -77,8 +77,9 @@ impl Group {
         );
     }
 
+    /// The number of retained records of ended leases and of changes.
     fn remembered(&self) -> u64 {
-        // One record each of the group and of the resource; the rest are leases and changes.
+        // The group and the resource have one record each. The rest are leases and changes.
         self.state.records() - 2 - self.state.leases_live() as u64
     }
 }
@@ -102,11 +103,11 @@ fn at_most_a_million_ended_leases_are_retained() {
     assert_eq!(
         group.ensure(BATCH..BATCH + 1),
         [],
-        "the request of a remembered lease is granted again"
+        "a retry of a retained lease's request was granted again"
     );
 
     let anew = group.ensure(0..BATCH);
-    assert_eq!(anew.len() as u64, BATCH, "the oldest were not forgotten");
+    assert_eq!(anew.len() as u64, BATCH, "the oldest leases were not evicted");
     let held = group.ensure(most * 2..most * 2 + 2 * BATCH);
     assert_eq!(held.len() as u64, 2 * BATCH);
     group.now = LogTime(2_000_000);
@@ -115,7 +116,10 @@ fn at_most_a_million_ended_leases_are_retained() {
         group.apply(vec![Command::Tick]);
         assert!(group.remembered() <= most);
         let left = group.state.next_due().filter(|due| *due <= group.now);
-        assert!(left.is_none() || group.state.next_tick() == left, "what is left can wait");
+        assert!(
+            left.is_none() || group.state.next_tick() == left,
+            "the tick for overdue work is delayed"
+        );
     }
 
     assert_eq!(group.state.leases_live(), 0);
@@ -192,8 +196,8 @@ fn the_oldest_large_leases_lose_their_metadata() {
     group.state.check().unwrap();
 }
 
-/// Names and request ids are indexed by hash and compared by text. A sizable state must load from
-/// its records in any order.
+/// Names and request ids are indexed by hash and compared by text. A state with hundreds of leases
+/// must load from its records in any order.
 #[test]
 fn records_load_in_any_order() {
     let mut group = Group::new();
@@ -207,17 +211,17 @@ fn records_load_in_any_order() {
     assert_eq!(rebuilt.next_due(), group.state.next_due());
     rebuilt.check().unwrap();
     records.push(records[0].clone());
-    assert!(State::from_records(records.clone()).is_err(), "a record came twice");
+    assert!(State::from_records(records.clone()).is_err(), "a duplicate record was accepted");
     records.truncate(100);
 
     assert!(
         State::from_records(records).is_err(),
-        "the resource and the group's own record are missing"
+        "the state loaded without the records of the resource and the group"
     );
 }
 
-/// At full load, most leases are created and evicted between two checkpoints. Deleting records that
-/// it never contained would cost a checkpoint more than writing its contents.
+/// At full load, most leases are created and evicted between two checkpoints. If a checkpoint
+/// recorded a deletion for each of them, the deletions would cost more than its actual contents.
 #[test]
 fn a_checkpoint_omits_leases_created_and_evicted_since_the_last() {
     let mut group = Group::new();

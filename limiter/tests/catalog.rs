@@ -1,6 +1,8 @@
-//! Concurrent creations and deletions across the states of several groups. However their steps are
-//! interleaved, retried or interrupted, a name never exists in two groups, and can always be
-//! created again.
+//! Concurrent creations and deletions of resources, across the states of several groups.
+//!
+//! Each operation takes several steps, because a name is claimed in the global group and the
+//! resource is created in its own group. However the steps are interleaved, retried or interrupted,
+//! a name never exists in two groups, and can always be created again.
 
 use std::collections::BTreeMap;
 
@@ -38,6 +40,7 @@ enum Step {
     Unclaim { claim: u64, token: u64 },
 }
 
+/// A simulated node that is creating or deleting one resource.
 struct Agent {
     name: &'static str,
     wanted: &'static str,
@@ -55,7 +58,8 @@ struct World {
     /// The highest fencing token that was ever issued under each name.
     tokens: BTreeMap<&'static str, u64>,
     created: u64,
-    /// The number of claims that were rejected until the sender checked the name's earlier groups.
+    /// The number of claims that were rejected with `NamePast`: the name was released recently, so
+    /// the sender must check its earlier groups first.
     past: u64,
 }
 
@@ -177,8 +181,8 @@ impl World {
         }
     }
 
-    /// Asserts that a grant has a higher fencing token than all earlier grants of the name, in any
-    /// group.
+    /// Acquires a lease. If it is granted, asserts that its fencing token is higher than those of
+    /// all earlier grants under this name, in any group.
     fn grant(&mut self, name: &'static str, place: &str) {
         let acquire = ratequeue_limiter::Acquire {
             request: self.request(),
@@ -253,7 +257,7 @@ fn a_name_never_exists_in_two_groups() {
             let who = world.random.random_range(0..AGENTS);
             let next = world.act(&agents[who]);
             world.check();
-            // A message may be sent twice, and an agent may die between two of them.
+            // A message may be sent twice, and an agent may crash between two steps.
             let fate = world.random.random_range(0..10);
             match next {
                 _ if fate == 0 => {}
@@ -266,5 +270,5 @@ fn a_name_never_exists_in_two_groups() {
     }
 
     assert!(created > SEEDS * 10, "only {created} resources were created");
-    assert!(past > SEEDS, "only {past} names were remembered");
+    assert!(past > SEEDS, "only {past} claims were rejected for a recently released name");
 }

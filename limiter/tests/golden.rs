@@ -18,9 +18,9 @@ use crate::language::fast::{self, Holders, Reporting};
 use crate::language::{self, Result, print};
 use crate::twins::Twins;
 
-/// The most outcomes of one entry that are listed. Beyond that, they are only counted.
+/// The maximum number of outcomes that are listed for one entry. More are only counted.
 const OUTCOMES_LISTED_MAX: usize = 12;
-/// Reports that `sync` applies before it fails.
+/// The maximum number of reports that `sync` applies before it fails.
 const REPORTS_MAX: usize = 5;
 /// The expected number of scripts, so that a missing script fails the test.
 const SCRIPTS: usize = 355;
@@ -29,7 +29,7 @@ struct Script {
     twins: Twins,
     stamp: LogTime,
     labels: print::Labels,
-    /// The lease that each request key stands for.
+    /// The lease of each request key.
     keys: BTreeMap<String, LeaseId>,
     /// The commands of the entry that is being built.
     batch: Option<Vec<(String, Command)>>,
@@ -104,7 +104,7 @@ impl Script {
         Ok((key.clone(), self.lease(&key)?))
     }
 
-    /// Commands that enter the log; `None` for other words.
+    /// Parses a script command that becomes a log command. Returns `None` for any other `name`.
     fn command(
         &mut self,
         name: &str,
@@ -151,7 +151,7 @@ impl Script {
         }))
     }
 
-    /// Commands on leases; `None` for other words.
+    /// Parses a command on a lease. Returns `None` for any other `name`.
     fn on_lease(
         &self,
         name: &str,
@@ -235,7 +235,7 @@ impl Script {
         self.apply(entry)
     }
 
-    /// Asks a holder for a permit. A second lease of a key is labelled with a prime.
+    /// Requests a permit from a block holder. A second lease with the same key is labelled `key'`.
     fn fast(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         self.serial += 1;
         let replica = (&self.twins.state, self.stamp);
@@ -250,7 +250,7 @@ impl Script {
         })
     }
 
-    /// Applies the reports of a holder until it has none.
+    /// Applies a holder's reports until it has nothing left to report.
     fn sync(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         let (asked, mut lines) = (Reporting::parse(args)?, Vec::new());
         for _ in 0..REPORTS_MAX {
@@ -386,7 +386,7 @@ impl Script {
     }
 }
 
-/// Commands on resources and their names; `None` for other words.
+/// Parses a command on a resource or on its name. Returns `None` for any other `name`.
 fn on_resource(
     name: &str,
     args: &mut ArgumentConsumer<'_>,
@@ -514,5 +514,5 @@ fn golden_scripts() {
     }
 
     assert!(failed.is_empty(), "{} scripts\n{failed}", paths.len());
-    assert_eq!(paths.len(), SCRIPTS, "scripts came or went: say so in SCRIPTS");
+    assert_eq!(paths.len(), SCRIPTS, "the number of scripts changed: update SCRIPTS");
 }

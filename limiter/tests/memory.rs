@@ -82,7 +82,8 @@ fn bytes_each(state: &mut State, at: LogTime, command: impl Fn(u64) -> Command) 
     grown.bytes_current / i64::try_from(MADE).unwrap()
 }
 
-/// Returns the growth per object over two checkpoints, which end the tracking of earlier changes.
+/// Takes two checkpoints, which frees the tracking of earlier changes. Returns the resulting change
+/// in bytes per object.
 fn bytes_after_checkpoints(state: &mut State) -> i64 {
     let freed = allocation_counter::measure(|| {
         for _ in 0..2 {
@@ -93,7 +94,7 @@ fn bytes_after_checkpoints(state: &mut State) -> i64 {
     freed.bytes_current / i64::try_from(MADE).unwrap()
 }
 
-/// Asserts that `bytes` is at most 50 below its bound, because a loose bound would prove nothing.
+/// Asserts that `bytes` is within `bound`, and at most 50 below it, so that the bound stays tight.
 fn assert_takes(what: &str, bytes: i64, bound: i64) {
     println!("{what}: {bytes} bytes");
     assert!((bound - 50..=bound).contains(&bytes), "{what} takes {bytes} bytes, not {bound}");
@@ -103,7 +104,7 @@ fn assert_takes(what: &str, bytes: i64, bound: i64) {
 fn a_resource_stays_within_its_memory_bound_once_its_put_is_evicted() {
     let mut state = State::new();
     let made = bytes_each(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
-    assert_takes("a resource that was just made", made, 670);
+    assert_takes("a new resource", made, 670);
 
     let later = LogTime(2 * caps::REMEMBERED_US_MIN);
     let given_back = bytes_each(&mut state, later, |_| Command::Tick);
@@ -126,7 +127,7 @@ fn bytes_loaded(state: &State) -> i64 {
 fn a_loaded_resource_stays_within_its_memory_bound() {
     let mut state = State::new();
     bytes_each(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
-    assert_takes("one that was just made", bytes_loaded(&state), 640);
+    assert_takes("a loaded new resource", bytes_loaded(&state), 640);
     bytes_each(&mut state, LogTime(2 * caps::REMEMBERED_US_MIN), |_| Command::Tick);
     assert_takes("a loaded resource", bytes_loaded(&state), 348);
 }
@@ -180,7 +181,7 @@ fn a_lease_stays_within_its_memory_bound_in_every_stage() {
         assert_takes(what, live, bound);
 
         let given_back = bytes_each(&mut state, LogTime(60_000_000), |_| Command::Tick);
-        assert_takes("one that has ended", live + given_back, 358);
+        assert_takes("an ended lease", live + given_back, 358);
     }
 }
 
@@ -218,7 +219,7 @@ fn unused_permits_take_one_page_until_their_neighbor_is_evicted() {
         bytes += bytes_each(&mut state, LogTime(0).after_ms(minutes * 61_000), |_| Command::Tick);
     }
     bytes += bytes_after_checkpoints(&mut state);
-    assert_takes("one that was evicted", bytes, 50);
+    assert_takes("an evicted lease", bytes, 50);
 }
 
 #[test]
@@ -237,7 +238,8 @@ fn a_usage_row_takes_at_most_300_bytes_and_its_names() {
             let lane = LaneName::new(&format!("{nth:08}")).ok();
             Command::Acquire(Acquire { lane, load: load.clone(), ..acquire })
         });
-        // The leases expire, and are then kept for a late report.
+        // The leases expire, and are then retained for a while in case their usage is reported
+        // late.
         for minutes in [1, 11] {
             bytes +=
                 bytes_each(&mut state, LogTime(0).after_ms(minutes * 61_000), |_| Command::Tick);

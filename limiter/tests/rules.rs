@@ -1,4 +1,4 @@
-//! The rules of the core by example, its bounds, and its stored forms.
+//! Tests of the limiter's rules by example, of its size bounds, and of its storage formats.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 

@@ -1,4 +1,4 @@
-//! The core under simulated clients, nodes and providers.
+//! Tests of the limiter with simulated clients, nodes and providers.
 
 mod fairness;
 mod holders;

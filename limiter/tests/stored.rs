@@ -167,10 +167,10 @@ fn level_4_fields_have_fixed_numbers_and_set_the_level() {
     assert_eq!(stored(Command::Extend(extend)), (4, bytes));
 }
 
-/// The commands of [`pace_commands`], a line each.
+/// The encoded commands of [`pace_commands`], one per line.
 const PACE: &str = include_str!("stored/pace.hex");
 
-/// Uses every field that the pace has added to commands.
+/// Commands that use every field that was added for the adaptive pace.
 fn pace_commands() -> Vec<Command> {
     let Command::PutResource(mut put) = put("api") else { unreachable!() };
     put.spec.feedback.adaptive = true;
@@ -266,7 +266,8 @@ fn a_resource_with_a_cut_pace_keeps_its_bytes() {
 #[test]
 fn a_resource_between_two_rests_keeps_its_bytes() {
     let (mut state, mut index) = (State::at_level(LEVEL_RESTS), 0);
-    // One command every 0.6 s, so that each rest has ended before the next request.
+    // A rest is a short pause with which the pace probes for a provider limit. One command is
+    // applied every 0.6 s, so that each rest has ended before the next request.
     let mut apply = |command| {
         index += 1;
         state.apply(index, LogTime(index * 600_000), vec![command]).outcomes.remove(0).unwrap()
@@ -329,10 +330,10 @@ fn a_nested_field_sets_the_level_of_its_command() {
     );
 }
 
-/// The commands of [`sharing_commands`] and the records that they leave, a line each.
+/// The encoded commands of [`sharing_commands`] and the resulting records, one per line.
 const SHARING: &str = include_str!("stored/sharing.hex");
 
-/// Uses every field that lanes, templates, calendar windows and pools have added to commands.
+/// Commands that use every field that was added for lanes, templates, calendar windows and pools.
 #[expect(clippy::too_many_lines, reason = "a list of commands")]
 fn sharing_commands() -> Vec<Command> {
     let name = |name| ResourceName::new(name).unwrap();
@@ -445,10 +446,10 @@ fn the_commands_and_records_of_sharing_keep_their_bytes() {
     assert_eq!(lines, SHARING, "\nthe format changed:\n{lines}");
 }
 
-/// The commands, permits and records of fast grants, a line each.
+/// The encoded commands, permits and records of fast grants, one per line.
 const FAST: &str = include_str!("stored/fast.hex");
 
-/// A put of a fast resource, and a patch that repeats its setting.
+/// A put of a resource with fast grants, and a patch that sets `grants` to the same value.
 fn fast_changes() -> [Command; 2] {
     let Command::PutResource(mut put) = put("api") else { unreachable!() };
     let mut limits = limits();
@@ -511,7 +512,7 @@ fn the_commands_and_records_of_fast_grants_keep_their_bytes() {
 }
 
 #[test]
-fn setting_the_usage_and_the_causes_of_a_refusal_keep_their_bytes() {
+fn setting_the_usage_and_the_causes_of_a_rejection_keep_their_bytes() {
     use ratequeue_limiter::{Blocked, LEVEL_FAIRNESS, LaneName, PauseCause, SetUsage};
 
     let set = Command::SetUsage(SetUsage {

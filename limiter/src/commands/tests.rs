@@ -44,18 +44,19 @@ fn put(limit: LimitDraft) -> Command {
     })
 }
 
-/// One slot, which is held, and a waiting lease whose record is not indexed.
+/// Builds a corrupt state: the only slot is held, and a waiter is still indexed although its record
+/// was removed. Also returns the held lease.
 fn broken() -> (State, LeaseId) {
     let mut state = State::at_level(2);
     let slots =
         LimitDraft { kind: Some(Kind::Concurrency), quota: Some(1), ..LimitDraft::default() };
     apply(&mut state, 1, put(slots)).unwrap();
     let Ok(Reply::Acquired(held)) = apply(&mut state, 2, acquire("held")) else {
-        panic!("it is not held")
+        panic!("the first acquire failed")
     };
 
     let Ok(Reply::Acquired(waiting)) = apply(&mut state, 3, acquire("waits")) else {
-        panic!("it does not wait")
+        panic!("the second acquire failed")
     };
 
     assert!(state.records.leases.remove(waiting.id.number()).is_some());
@@ -63,7 +64,7 @@ fn broken() -> (State, LeaseId) {
 }
 
 #[test]
-fn asks_for_the_time_until_the_usage_has_left_its_window() {
+fn requests_clock_entries_until_the_usage_has_left_its_window() {
     for (window_s, quiet_s, interval_us) in [(60, 60, 5_000_000), (86_400, 90_000, 60_000_000)] {
         let mut state = State::at_level(LEVEL_MAX);
         let (kind, window_ms) = (Some(Kind::Rate), Some(window_s * 1000));
@@ -71,7 +72,7 @@ fn asks_for_the_time_until_the_usage_has_left_its_window() {
         apply(&mut state, 1, put(limit)).unwrap();
         assert_eq!(state.clock_interval_us(), None);
         let Ok(Reply::Acquired(held)) = apply(&mut state, 2, acquire("held")) else {
-            panic!("it is not held")
+            panic!("the acquire failed")
         };
         assert_eq!(state.clock_interval_us(), Some(5_000_000));
         apply(&mut state, 3, Command::Release(Release::new(held.id, None))).unwrap();
@@ -85,7 +86,7 @@ fn asks_for_the_time_until_the_usage_has_left_its_window() {
 }
 
 #[test]
-fn a_violation_in_a_command_refuses_it_and_is_reported() {
+fn a_violation_in_a_command_rejects_it_and_is_reported() {
     let (mut state, held) = broken();
     let applied =
         state.apply(4, LogTime(4_000_000), vec![Command::Release(Release::new(held, None))]);

@@ -1,8 +1,9 @@
-//! A lane that always has waiters gets its weighted max-min share of the limit that binds, between
-//! its reserve and its ceiling, in reported usage.
+//! Fairness between lanes. A lane that always has waiters must get its weighted max-min share of
+//! the binding limit, but at least its reserve and at most its ceiling. Shares are measured in
+//! reported usage, not in estimated load.
 //!
-//! The expected shares come from water-filling, which knows nothing of the scheduler.
-//! `RATEQUEUE_FAIRNESS_SEEDS` (60) changes the number of random scenarios.
+//! The expected shares are computed by water-filling, independently of the scheduler.
+//! `RATEQUEUE_FAIRNESS_SEEDS` sets the number of random scenarios (default 60).
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, missing_docs)]
 #![allow(clippy::wildcard_enum_match_arm, clippy::float_arithmetic)]
@@ -30,7 +31,8 @@ fn usage(scenario: &Scenario, level: u32) -> Vec<[f64; 3]> {
     run::run(scenario, level, &mut |_, _, _, _| {})
 }
 
-/// The largest relative error of a share. The quota counts without the headroom of a preset.
+/// Returns the largest relative error of any lane's share, and details for the failure message. The
+/// expected shares exclude the 5 % headroom of an adaptive preset.
 fn error(scenario: &Scenario, level: u32) -> (f64, String) {
     let used: Vec<_> = usage(scenario, level).iter().map(|used| used[scenario.binding]).collect();
     let quota = scenario.quotas[scenario.binding] as f64;
@@ -38,7 +40,8 @@ fn error(scenario: &Scenario, level: u32) -> (f64, String) {
     let bounds = [false, true].map(|is_generous| scenario.shares(quota, is_generous));
     let errors = used.iter().enumerate().map(|(nth, used)| {
         let (low, high) = (bounds[0][nth].min(bounds[1][nth]), bounds[0][nth].max(bounds[1][nth]));
-        // A lane behind a higher priority has no share to compare with.
+        // A lane that is starved by a higher priority has an expected share of 0, so its error is
+        // relative to a tenth of the quota.
         (used - used.clamp(low, high)).abs() / if high > 0.0 { high } else { quota / 10.0 }
     });
     (errors.fold(0.0, f64::max), format!("used {used:.0?}, expected {bounds:.0?} in {scenario:?}"))
@@ -49,8 +52,9 @@ fn assert_fair(scenario: &Scenario) {
     assert!(error <= TOLERANCE, "off by {error:.2}: {details}");
 }
 
+/// Asserts that a scenario is unfair at feature level 4, and fair at the current level.
 fn assert_fixed(scenario: &Scenario) {
-    assert!(error(scenario, LEVEL_SHARING).0 > TOLERANCE, "level 4 is fair too");
+    assert!(error(scenario, LEVEL_SHARING).0 > TOLERANCE, "level 4 is unexpectedly fair");
     assert_fair(scenario);
 }
 
@@ -58,7 +62,7 @@ fn seeds() -> u64 {
     std::env::var("RATEQUEUE_FAIRNESS_SEEDS").map_or(60, |text| text.parse().unwrap())
 }
 
-/// Every second seed, so that two tests share the work.
+/// Runs every second seed, starting at `first`, so that two tests can split the seeds.
 fn random_scenarios(first: u64) {
     let seeds = (first..=seeds()).step_by(2);
     let errors: Vec<_> =
@@ -70,7 +74,7 @@ fn random_scenarios(first: u64) {
     let unfair = errors.iter().filter(|(error, _)| *error > TOLERANCE);
     let unfair: Vec<_> =
         unfair.map(|(error, details)| format!("off by {error:.2}: {details}")).collect();
-    assert!(unfair.is_empty(), "{} are unfair:\n{}", unfair.len(), unfair.join("\n"));
+    assert!(unfair.is_empty(), "{} scenarios are unfair:\n{}", unfair.len(), unfair.join("\n"));
 }
 
 #[test]
@@ -91,7 +95,7 @@ fn the_random_scenarios_find_the_faults_of_level_4() {
     assert!(errors.filter(|error| *error > TOLERANCE).count() >= 3);
 }
 
-/// The sum was computed by the rules of release 0.3.0.
+/// The expected sum of state digests was recorded with release 0.3.0.
 #[test]
 fn saturated_lanes_replay_at_level_5_as_they_did_in_its_release() {
     let mut sum = 0_u64;
@@ -106,13 +110,14 @@ fn saturated_lanes_replay_at_level_5_as_they_did_in_its_release() {
 }
 
 #[test]
-fn lanes_share_requests_when_those_bind() {
+fn lanes_share_the_request_limit_when_it_is_binding() {
     let tenants = [(1, 20.0), (1, 4_000.0)];
     assert_fixed(&Scenario::plain(Shape::PacedPreset, [500, 2_000_000], 0, &tenants));
     assert_fair(&Scenario::plain(Shape::Preset, [500, 1_200_000], 0, &tenants));
 }
 
-/// Equal requests would exhaust the tokens, and equal tokens the requests.
+/// One lane sends small requests and the other large ones. An equal number of requests for each
+/// lane would exhaust the token limit, and an equal number of tokens the request limit.
 #[test]
 fn two_limits_that_bind_are_both_used() {
     for shape in [Shape::Preset, Shape::PacedPreset, Shape::Buckets, Shape::Windows] {
@@ -125,7 +130,7 @@ fn two_limits_that_bind_are_both_used() {
 }
 
 #[test]
-fn a_ceiling_above_the_share_keeps_the_weight() {
+fn a_lane_whose_ceiling_exceeds_its_share_gets_its_weighted_share() {
     let tenants = [(9, 3_600.0), (1, 3_600.0)];
     let mut scenario = Scenario::plain(Shape::PacedPreset, [500, 90_000], 1, &tenants);
     scenario.tenants[0].ceiling = Some((1, 80_000));
@@ -148,7 +153,8 @@ fn a_lane_gets_its_whole_ceiling_despite_refunds_and_rivals() {
     }
 }
 
-/// The estimates in flight fill the ceiling, and meanwhile the rival takes what the window frees.
+/// The overestimated loads of a lane's running requests fill its ceiling. Until they are refunded,
+/// the other lane takes the capacity that the sliding window frees.
 #[test]
 fn large_estimates_cost_a_lane_part_of_its_ceiling_in_a_window() {
     for (estimate, least) in [(1.0, 0.95), (2.0, 0.85), (5.0, 0.65)] {
@@ -156,7 +162,7 @@ fn large_estimates_cost_a_lane_part_of_its_ceiling_in_a_window() {
         (scenario.tenants[0].estimate, scenario.tenants[0].ceiling) = (estimate, Some((1, 15_000)));
         let used = usage(&scenario, LEVEL_MAX);
         let (own, all) = (used[0][1] / 15_000.0, (used[0][1] + used[1][1]) / 60_000.0);
-        assert!((least..1.05).contains(&own) && all > 0.9, "{estimate} times: {own}, {all}");
+        assert!((least..1.05).contains(&own) && all > 0.9, "estimate x{estimate}: {own}, {all}");
     }
 }
 

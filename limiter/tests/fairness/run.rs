@@ -12,17 +12,19 @@ use ratequeue_limiter::{
 
 use super::scenario::{LIMITS, Scenario, Shape, Tenant, WINDOW_S, name};
 
-/// The windows before the measurement, which hold the first burst and the first headers.
+/// The number of warm-up windows, which are not measured. They cover the initial burst and the
+/// first response headers.
 pub const WARM_UP: f64 = 2.0;
 pub const WINDOWS: f64 = 10.0;
 const NAMES: [&str; 2] = ["api:a", "api:b"];
 
-/// Sees every entry: its index, its commands, its result and the state after it.
+/// A callback for every applied entry. It gets the index, the commands, the result and the new
+/// state.
 pub type Observer<'a> = &'a mut dyn FnMut(u64, &[Command], &Applied, &State);
 
 enum Step {
     Release(LeaseId),
-    /// A retry, long after the grant.
+    /// Charges a lease again, as a client does when it sends its request long after the grant.
     Recharge(LeaseId),
     Keepalive,
 }
@@ -35,21 +37,22 @@ struct Run<'a> {
     index: u64,
     requests: u64,
     dice: SmallRng,
-    /// By time in microseconds, and order of scheduling.
+    /// The pending steps, ordered by time in microseconds and then by order of scheduling.
     steps: BTreeMap<(u64, u64), Step>,
     scheduled: u64,
-    /// The tenants of the leases.
+    /// The tenant of each waiting lease. `held` is the same for granted leases.
     waiting: BTreeMap<LeaseId, usize>,
     held: BTreeMap<LeaseId, usize>,
-    /// By tenant: the waiters that it has yet to add.
+    /// The number of acquires that each tenant must still submit to refill its backlog.
     missing: Vec<usize>,
     used: Vec<[f64; 3]>,
 }
 
-/// Returns the usage that each tenant reports in a window, by limit and for each resource.
+/// Returns each tenant's reported usage of each limit, as a mean per window and resource.
 pub fn run(scenario: &Scenario, level: u32, observer: Observer<'_>) -> Vec<[f64; 3]> {
     let shares = scenario.shares(scenario.quotas[scenario.binding] as f64, true);
-    // More than a window's grants, which a bucket or a window may admit at once.
+    // Each backlog exceeds the grants of one window, because a limit may admit all of those at
+    // once.
     let backlog = |(share, tenant): (&f64, &Tenant)| {
         (1.5 * share / tenant.usage[scenario.binding]) as usize * scenario.resources + 10
     };
@@ -129,7 +132,7 @@ impl Run<'_> {
                     .collect()
             }
         };
-        // The tenants take turns, so that none is alone for long.
+        // Interleave the tenants' acquires, so that no tenant has the queue to itself for long.
         while self.missing.iter().any(|missing| *missing > 0) {
             for tenant in 0..self.missing.len() {
                 if self.missing[tenant] > 0 {
@@ -206,7 +209,7 @@ impl Run<'_> {
     fn release(&mut self, lease: LeaseId) -> Command {
         let (scenario, tenant) = (self.scenario, self.held.remove(&lease).unwrap());
         let mut usage = scenario.tenants[tenant].usage;
-        // The scenarios without a seed reproduce exact numbers.
+        // Vary the token usage, except in fixed scenarios (seed 0), whose usage must be exact.
         for units in usage.iter_mut().skip(1).filter(|_| scenario.seed > 0) {
             *units = (*units * self.dice.random_range(0.5..1.5)).round();
         }

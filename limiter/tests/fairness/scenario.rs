@@ -9,7 +9,7 @@ use ratequeue_limiter::{
     QueueSpec, ResourceSpec, caps,
 };
 
-/// The limits, in the order of every array here.
+/// The names of the limits. Every per-limit array in these tests has this order.
 pub const LIMITS: [&str; 3] = ["rpm", "itpm", "otpm"];
 pub const WINDOW_S: f64 = 60.0;
 
@@ -49,7 +49,8 @@ pub struct Scenario {
     pub binding: usize,
     /// The provider's quotas, by limit.
     pub quotas: [u64; 3],
-    /// The configured quotas are this many times higher, and headers correct them.
+    /// The factor by which the configured quotas exceed the provider's. Response headers report the
+    /// real quotas.
     pub overstated: u64,
     pub tenants: Vec<Tenant>,
     pub is_template: bool,
@@ -64,7 +65,8 @@ pub fn pick<T: Copy>(dice: &mut SmallRng, options: &[T]) -> T {
 }
 
 impl Scenario {
-    /// A scenario whose tenants have nothing but a weight and a usage.
+    /// A fixed scenario. Each tenant is given as its weight and its tokens per request, and has no
+    /// ceiling or reserve.
     pub fn plain(shape: Shape, quotas: [u64; 2], binding: usize, tenants: &[(u64, f64)]) -> Self {
         let tenant = |(nth, (weight, tokens)): (usize, &(u64, f64))| Tenant {
             name: format!("t{nth}"),
@@ -171,7 +173,8 @@ impl Scenario {
         }
     }
 
-    /// Sizes the other quotas so that they never bind, even if a reserve goes unused.
+    /// Sizes the quotas of the other limits so that they are never binding, even if a reserve goes
+    /// unused.
     fn widen_others(&mut self, dice: &mut SmallRng) {
         let total = self.quotas[self.binding] as f64;
         let binding = self.binding;
@@ -230,7 +233,8 @@ impl Scenario {
                     .into_iter()
                     .collect()
             };
-            // A reserve is scaled to the pace, and a ceiling is not.
+            // The limiter scales a reserve down with the pace, but not a ceiling. So only the
+            // reserve is overstated along with the quota.
             let (max, reserve) =
                 (amounts(tenant.ceiling, 1), amounts(tenant.reserve, self.overstated));
             let lane = LaneSpec { weight: tenant.weight, max, reserve, max_waiting: None };

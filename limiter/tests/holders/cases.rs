@@ -1,4 +1,4 @@
-//! Cases that neither a script nor a random run reaches.
+//! Edge cases of block holders that neither the golden scripts nor the random runs reach.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use ratequeue_limiter::{
 const ID: HolderId = HolderId { node: 1, process: 1 };
 const OWNER: KeyId = KeyId(0xabc);
 
-/// A fast resource with many slots, and a holder that has a block of the largest size.
+/// A resource with fast grants and many slots, and a holder that has a block of the maximum size.
 struct Case {
     state: State,
     holder: Holder,
@@ -95,7 +95,7 @@ impl Case {
 }
 
 #[test]
-fn reports_keep_their_bounds_and_the_close_comes_last() {
+fn reports_stay_within_the_size_limit_and_close_a_block_last() {
     let long = |prefix: usize, len: usize| format!("{prefix:a<len$}");
     let dimension = |nth| (LimitName::new(&format!("d{}", long(nth, 31))).unwrap(), 1 << 48);
     let large = Acquire {
@@ -126,7 +126,7 @@ fn reports_keep_their_bounds_and_the_close_comes_last() {
 }
 
 #[test]
-fn a_holder_takes_up_a_block_only_once() {
+fn a_holder_does_not_reuse_a_block_that_it_has_closed() {
     let mut case = Case::new();
     let earlier = copy(&case.state);
     case.grant(&acquire("a")).unwrap();
@@ -193,7 +193,8 @@ fn block_timers_are_spread_over_entries() {
     }
     assert_eq!(case.blocks(), blocks);
 
-    // Each block has two timers, and due work gets half of an entry's budget.
+    // Each block has two timers, and timers may use only half of an entry's work budget. So it
+    // takes three entries to end all blocks.
     for _ in 0..3 {
         assert!(case.state.next_due().is_some());
         case.apply_at(LogTime(100_000_000), Command::Tick);

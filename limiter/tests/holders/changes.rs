@@ -1,4 +1,5 @@
-//! Changes of the resource. Each binds from its response, which waits for the holders.
+//! Changes to the resource. A change must be in force from the time of its response, so the leader
+//! holds that response back until no holder can grant under the old settings.
 
 use std::ops::RangeInclusive;
 
@@ -28,24 +29,24 @@ impl Change {
     }
 }
 
-/// One state of the resource.
+/// One version of the resource.
 #[derive(Debug, Clone, Copy)]
 pub struct Version {
     index: u64,
     /// The true time of its commit.
     pub at: u64,
-    /// The scale of its quotas; 0 after a delete.
+    /// The scale of its quotas, in percent. It is 0 after a delete.
     pub percent: u64,
-    /// The number of deletes up to this version. Usage does not outlast one.
+    /// The number of deletes up to this version. A delete resets the usage.
     pub deletes: usize,
 }
 
-/// A response that is being held.
+/// The response to a change, which the leader is holding back.
 #[derive(Debug)]
 struct Held {
     name: ResourceName,
     index: u64,
-    /// The newest version at that entry.
+    /// The newest version after the entry `index`.
     version: usize,
     is_pause: bool,
 }
@@ -61,11 +62,12 @@ pub struct Changes {
 }
 
 impl Changes {
+    /// The versions that may be in effect: from the last confirmed one to the newest.
     pub fn in_effect(&self) -> RangeInclusive<usize> {
         self.confirmed..=self.versions.len() - 1
     }
 
-    /// The version that a grant or a block of this entry was decided by.
+    /// The version that applied to a grant or a block in the log entry `index`.
     pub fn version_at(&self, index: u64) -> usize {
         self.versions.iter().rposition(|version| version.index < index).unwrap()
     }
@@ -76,7 +78,7 @@ impl Changes {
 }
 
 impl World {
-    /// Commits a change, in one entry after some other commands.
+    /// Commits `commands` and then a change, in one entry.
     pub fn change(&mut self, change: Change, mut commands: Vec<Command>) {
         let (request, Version { percent: before, mut deletes, .. }) =
             (self.request(), self.newest());
@@ -120,7 +122,7 @@ impl World {
         if is_new {
             self.changes.versions.push(Version { index, at: self.now, percent, deletes });
         }
-        // The queue may have been granted before or after the change.
+        // Waiters that this entry granted may have been granted before or after the change.
         let version = self.changes.versions.len() - 1;
         for grant in &mut self.grants[granted..] {
             grant.versions = *grant.versions.start()..=version;
@@ -151,7 +153,7 @@ impl World {
         }
     }
 
-    /// Sends the responses that need not be held any longer.
+    /// Sends the responses that no longer have to wait for a holder.
     pub fn release_responses(&mut self) {
         let (now, Changes { held, confirmed, is_paused, .. }) =
             (self.log_time(), &mut self.changes);

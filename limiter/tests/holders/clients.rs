@@ -10,7 +10,7 @@ use super::nodes::Shot;
 use super::setup::{LOAD_MAX, MS, SECOND, pick};
 use super::world::{Action, World};
 
-/// The TTL of a rare request that outlasts most blocks.
+/// The TTL of an occasional long lease, which outlives most blocks.
 pub const LONG_TTL_MS: u64 = 12_000;
 const OWNERS: [Option<KeyId>; 3] = [None, Some(KeyId(1)), Some(KeyId(2))];
 
@@ -26,9 +26,9 @@ pub struct Grant {
     /// The load, or the usage if the client reported less.
     pub load: u64,
     pub period: i64,
-    /// The version that granted it.
+    /// The version of the resource under which the lease was granted.
     pub version: usize,
-    /// The versions that could be in effect: from the last that had a response to the newest.
+    /// The versions that may have been in effect: from the last confirmed one to the newest.
     pub versions: std::ops::RangeInclusive<usize>,
 }
 
@@ -47,7 +47,7 @@ impl World {
         }
     }
 
-    /// An ordinary call: to a holder, and after a miss to the leader.
+    /// Sends an ordinary acquire to a random holder. After a miss, sends it to the leader.
     pub fn call(&mut self) {
         let nth = self.rng.random_range(0..self.nodes.len());
         let load = self.rng.random_range(1..=LOAD_MAX);
@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// Takes all that a holder grants.
+    /// Acquires from one holder until it grants nothing more.
     pub fn burst(&mut self, nth: usize, shot: Shot) {
         let ttl_ms = self.setup.ttl_ms;
         let long = self.rng.random_ratio(1, 4).then_some((1, LONG_TTL_MS));
@@ -102,7 +102,7 @@ impl World {
         Ok(())
     }
 
-    /// Takes all that the leader grants.
+    /// Acquires from the leader until it grants nothing more.
     pub fn saturate(&mut self) {
         let ttl_ms = self.setup.ttl_ms.min(1_500);
         for load in [64, 8, 1] {
@@ -116,7 +116,7 @@ impl World {
         }
     }
 
-    /// Queues a request that needs about all of a limit, and so waits for several seconds.
+    /// Queues a request that needs a large part of a quota, and so waits for several seconds.
     pub fn wait(&mut self) {
         self.saturate();
         let most = self.setup.limits.iter().map(|limit| limit.quota(50)).min().unwrap();
@@ -124,7 +124,7 @@ impl World {
         self.commit(vec![Command::Acquire(acquire)]);
     }
 
-    /// Hands a grant to its client, which may use the lease again later.
+    /// Checks and records a grant as its client receives it. May schedule a later use of the lease.
     pub fn receive(&mut self, view: &LeaseView, owner: Option<KeyId>) {
         let Phase::Held(held) = &view.phase else { panic!("{view:?} is not held") };
         self.note(if view.is_fast { "fast grant" } else { "committed grant" });
@@ -157,7 +157,7 @@ impl World {
         }
     }
 
-    /// Releases, extends or reads a lease, which must be held for as long as it was promised.
+    /// Releases, extends or reads a lease. Asserts that it is held until the promised deadline.
     pub fn use_lease(&mut self, nth: usize) {
         let Grant { lease, owner, until, load, version, .. } = self.grants[nth];
         if self.now >= until || self.changes.is_deleted_since(version) {
@@ -190,7 +190,8 @@ impl World {
         }
     }
 
-    /// Adopts a permit twice, after other clients have failed to.
+    /// Adopts a permit, twice to check idempotence. First checks that adoption fails with another
+    /// owner or a forged lease id.
     fn adopt(&mut self, lease: LeaseId, owner: Option<KeyId>) {
         assert!(self.leader.is_unsettled(lease, owner), "{lease:?} is lost at {}", self.now);
         let forged = LeaseId { tag: lease.tag ^ 1, ..lease };

@@ -1,4 +1,5 @@
-//! The bounds that all grants together must keep, in true time and without any code of the core.
+//! Checks that all grants together stay within the limits, in true time. The checks share no code
+//! with the limiter.
 
 use std::collections::BTreeSet;
 
@@ -32,12 +33,16 @@ impl World {
     }
 }
 
-/// Lease numbers and tokens are unique, and a token is above all that are over 2 s older.
+/// Asserts that lease numbers and fencing tokens are unique, and that each token is higher than all
+/// tokens that were granted more than 2 s earlier.
 fn check_numbers(grants: &[Grant]) {
     let (mut numbers, mut tokens) = (BTreeSet::new(), BTreeSet::new());
     let (mut older, mut floor) = (grants.iter().peekable(), 0);
     for grant in grants {
-        assert!(numbers.insert(grant.lease.seq) && tokens.insert(grant.token), "{grant:?} repeats");
+        assert!(
+            numbers.insert(grant.lease.seq) && tokens.insert(grant.token),
+            "duplicate: {grant:?}"
+        );
         while let Some(old) = older.next_if(|old| old.at + caps::BLOCK_VALID_US < grant.at) {
             floor = floor.max(old.token);
         }
@@ -45,8 +50,8 @@ fn check_numbers(grants: &[Grant]) {
     }
 }
 
-/// Checks each grant against the highest quota that could be in effect. Returns the number of
-/// grants that reached it.
+/// Checks each grant against the highest quota that may have been in effect. Returns the number of
+/// grants that filled that quota exactly.
 fn check_limit(limit: &Limit, grants: &[&Grant], versions: &[Version], deletes: usize) -> u64 {
     let is_own = |version: &&Version| version.deletes == deletes && version.percent > 0;
     let mut changes = versions.iter().filter(is_own).peekable();
@@ -71,7 +76,7 @@ fn check_limit(limit: &Limit, grants: &[&Grant], versions: &[Version], deletes: 
                 while let Some(change) = changes.next_if(|change| change.at <= grant.at) {
                     bucket.drain(change.at);
                     bucket.quota = limit.quota(change.percent);
-                    // A change forgives what is owed beyond one quota.
+                    // A change forgives any debt beyond one quota.
                     bucket.level = bucket.level.min(2 * bucket.quota * window_us);
                 }
                 bucket.drain(grant.at);

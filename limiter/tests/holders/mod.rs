@@ -1,22 +1,26 @@
-//! Real holders on replicas of the state, under random faults, judged by true time.
+//! Simulates fast grants: real block holders run on replicas of the state, under random faults. All
+//! grants are checked against the limits in *true time*, the simulation's own exact clock.
 //!
-//! Reports are delayed, repeated and lost. Nodes are partitioned and restarted, their clocks drift
-//! by up to 500 ppm, and log time stops while there is no leader. Random faults rarely meet the
-//! edge of a block, so the test also aims: it partitions a holder that has just received a block,
-//! changes, pauses or saturates the resource, and calls the holder in the block's last microseconds
-//! and after them.
+//! Reports are delayed, duplicated and lost. Nodes are partitioned and restarted, their clocks
+//! drift by up to 500 ppm, and log time stops while there is no leader.
 //!
-//! `RATEQUEUE_HOLDERS_RUNS` (150) and `RATEQUEUE_HOLDERS_SEED` (1) change the run.
+//! Random faults rarely coincide with the expiry of a block, so the test also targets that moment.
+//! It partitions a holder that has just received a block, and then changes, pauses or saturates the
+//! resource. It sends requests to the holder in the block's last microseconds, and after the block
+//! has expired.
+//!
+//! `RATEQUEUE_HOLDERS_RUNS` sets the number of seeds (default 150), and `RATEQUEUE_HOLDERS_SEED`
+//! the first seed (default 1).
 //!
 //! ```text
-//!   setup.rs    the limits and the traffic of a seed
+//!   setup.rs    the limits and the traffic generated from a seed
 //!   world.rs    true time, the log and the schedule
 //!   nodes.rs    replicas, holders and their faults
 //!   clients.rs  acquires, releases and extends
-//!   changes.rs  changes of the resource, and their held responses
-//!   paces.rs    limits that the provider reports, and the blocks that a cut recalls
-//!   judge.rs    the bounds that all grants together must keep
-//!   cases.rs    single cases that no random run reaches
+//!   changes.rs  changes to the resource, and their delayed responses
+//!   paces.rs    quotas that the provider reports, and the recall of blocks after a pace cut
+//!   judge.rs    the check that all grants together stay within the limits
+//!   cases.rs    edge cases that no random run reaches
 //!   share.rs    the share of fast grants without faults
 //! ```
 
@@ -44,7 +48,7 @@ use std::collections::BTreeMap;
 
 use world::World;
 
-/// The situations that a default run must have met, each at least once in 20 seeds.
+/// The situations that a default run must cover, each at least once per 20 seeds on average.
 const SITUATIONS: [&str; 18] = [
     "fast grant",
     "committed grant",
@@ -71,14 +75,14 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 #[test]
-fn holders_keep_the_limits_in_true_time() {
+fn holders_stay_within_the_limits_in_true_time() {
     let first = setting("RATEQUEUE_HOLDERS_SEED", 1);
     let runs = setting("RATEQUEUE_HOLDERS_RUNS", 150);
     let mut total: BTreeMap<&str, u64> = BTreeMap::new();
     for seed in first..first + runs {
         let Ok(tally) = std::panic::catch_unwind(|| World::new(seed).run()) else {
             panic!(
-                "again: RATEQUEUE_HOLDERS_SEED={seed} RATEQUEUE_HOLDERS_RUNS=1 \
+                "to reproduce: RATEQUEUE_HOLDERS_SEED={seed} RATEQUEUE_HOLDERS_RUNS=1 \
                  cargo test -p ratequeue-limiter --test simulations holders::"
             );
         };

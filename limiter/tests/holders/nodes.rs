@@ -14,19 +14,19 @@ const MILLION: u64 = 1_000_000;
 /// A report without a response is sent again after this time.
 const RETRY_US: u64 = 300 * MS;
 
-/// The time of a burst of calls, relative to the block that was aimed at.
+/// The timing of a burst of requests, relative to the expiry of the targeted block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shot {
     LastMicrosecond,
     Other,
 }
 
-/// A report that has no response yet.
+/// A report that is in flight: the node has sent it, and has not applied its entry yet.
 struct Flight {
     number: u64,
     sync: SyncBlocks,
     retry_at: u64,
-    /// The entry that applied it, once the node has heard of it.
+    /// The index of the entry that applied the report, once the node has received the response.
     index: Option<usize>,
 }
 
@@ -35,14 +35,14 @@ pub struct Node {
     pub applied: usize,
     /// The time that an entry takes to reach the replica.
     delay_us: u64,
-    /// The last partition from the leader.
+    /// The interval of the node's latest partition from the leader.
     partitioned: std::ops::Range<u64>,
-    /// The reading of its clock at true time 0, and its microseconds in a true second.
+    /// The node's clock: its reading at true time 0, and its microseconds per true second.
     clock: (u64, u64),
     id: HolderId,
     pub holder: Holder,
     flight: Option<Flight>,
-    /// True if it is to be partitioned as soon as it has a new block.
+    /// True if the node will be partitioned as soon as it has a new block. See `World::aim`.
     pub is_aimed_at: bool,
 }
 
@@ -93,7 +93,8 @@ impl Node {
 }
 
 impl World {
-    /// Builds the next report of a node once it has applied the last, or sends that one again.
+    /// Builds and sends a node's next report once its replica has applied the previous one.
+    /// Otherwise retries the previous report when that is due.
     pub fn report(&mut self, nth: usize) {
         let (node, now) = (&mut self.nodes[nth], self.now);
         node.catch_up(&self.log, now);
@@ -104,7 +105,8 @@ impl World {
                 opened = sync.opens.first().map(|open| (open.sent_us, self.log[index - 1].stamp));
             }
             Some(flight) if flight.index.is_some() || now < flight.retry_at => return,
-            // A node that gives up leaves copies that later reports overtake.
+            // Sometimes the node gives up on the report. Copies that are still in flight may then
+            // arrive after later reports.
             Some(_) if self.rng.random_ratio(1, 3) => {}
             Some(_) => return self.send(nth),
         }
@@ -124,7 +126,7 @@ impl World {
         self.send(nth);
     }
 
-    /// Sends the node's report, if it has one. The network may lose, delay or repeat it.
+    /// Sends the node's report, if it has one. The network may lose, delay or duplicate it.
     fn send(&mut self, nth: usize) {
         let is_partitioned = self.nodes[nth].is_partitioned(self.now);
         let Some(flight) = &mut self.nodes[nth].flight else { return };
@@ -159,8 +161,8 @@ impl World {
         }
     }
 
-    /// Partitions a node that has just taken up a block, and schedules calls around the block's end
-    /// while the resource is changed or saturated elsewhere.
+    /// Partitions a node that has just received a block. Schedules requests to it around the
+    /// block's expiry, while the resource is changed or saturated through the leader.
     fn aim(&mut self, nth: usize, sent_us: u64, stamp: LogTime) {
         let (now, expired) = (self.now, self.true_time(stamp.after_us(caps::BLOCK_VALID_US)));
         let length_us = pick(&mut self.rng, &[2_500 * MS, 8 * SECOND, 20 * SECOND]);
@@ -168,7 +170,8 @@ impl World {
         node.is_aimed_at = false;
         node.partition(now, length_us);
         let last = node.last_before(sent_us + caps::BLOCK_VALID_US - caps::BLOCK_MARGIN_US);
-        // Without the last microsecond, the block has permits left for the later calls.
+        // Sometimes skip the burst in the last microsecond, so that the block still has permits
+        // when the later requests arrive.
         if self.rng.random_ratio(2, 3) {
             self.at(last, Action::Burst(nth, Shot::LastMicrosecond));
         }

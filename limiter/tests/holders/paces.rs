@@ -1,4 +1,5 @@
-//! Limits that the provider reports to an adaptive resource, and the blocks that a cut recalls.
+//! Quotas that the provider reports to an adaptive resource. A report that lowers the pace is a
+//! *cut*, and recalls the open blocks.
 
 use ratequeue_limiter::{
     Command, Feedback, LeaseView, LimitName, Phase, ProviderQuota, Release, Reply,
@@ -9,7 +10,8 @@ use super::setup::{MS, Rule, pick};
 use super::world::{Action, World};
 
 impl World {
-    /// Reports a limit through a committed lease, and calls every holder soon after a cut.
+    /// Reports a provider quota in the release of a committed lease. If that cuts the pace,
+    /// schedules bursts of requests to every holder shortly afterwards.
     pub fn report_limit(&mut self) {
         let acquire = self.acquire(1, 300, 0);
         let Ok(Reply::Acquired(view)) = self.commit(vec![Command::Acquire(acquire)]).remove(0)
@@ -26,7 +28,7 @@ impl World {
             ..Feedback::default()
         };
 
-        // The client does not use the lease again, which has no slot from now on.
+        // The lease is released below, so the client stops using its slot now.
         let grant = self.grants.iter_mut().rfind(|grant| grant.lease == view.id).unwrap();
         grant.until = self.now;
         let before = self.pace(nth);
@@ -60,7 +62,7 @@ impl World {
         usage.limits[nth].pace.unwrap_or(usage.limits[nth].quota)
     }
 
-    /// A holder that has applied a cut grants nothing from a block that is older.
+    /// Asserts that a holder that has applied a cut grants nothing from a block opened before it.
     pub fn check_recall(&self, node: usize, view: &LeaseView) {
         let Phase::Held(held) = &view.phase else { panic!("{view:?} is not held") };
         let known = held.log_index..=self.nodes[node].applied as u64;

@@ -1,4 +1,4 @@
-//! The limits and the traffic of a seed.
+//! The limits and the traffic, generated from a seed.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -52,7 +52,7 @@ impl Limit {
         self.quota * percent / 100
     }
 
-    /// The window in which the limit admits at most its quota when it is adaptive.
+    /// The window within which an adaptive resource admits at most this limit's quota.
     pub fn metered_us(&self) -> Option<u64> {
         match self.rule {
             Rule::Window(us) | Rule::Bucket(us) => Some(us),
@@ -97,9 +97,9 @@ impl Limit {
 #[derive(Debug)]
 pub struct Setup {
     pub limits: Vec<Limit>,
-    /// The resource that clients call.
+    /// The resource that clients acquire from.
     pub resource: ResourceName,
-    /// The resource itself, or its template.
+    /// The target of puts and deletes: the resource itself, or its template.
     pub changed: ResourceName,
     pub ttl_ms: u64,
     /// The mean time between two requests.

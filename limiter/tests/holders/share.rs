@@ -1,4 +1,5 @@
-//! The share of fast grants for ordinary quotas, and what a holder costs, in simulated time.
+//! Measures, in simulated time, the share of grants that are fast under typical quotas, and how
+//! long a holder keeps renewing its blocks.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use super::setup::{MS, SECOND};
 
 const ID: HolderId = HolderId { node: 1, process: 1 };
 const MINUTE: u64 = 60 * SECOND;
-/// The time that a report takes, which is also the shortest time between two.
+/// The round trip of a report, which is also the shortest time between two reports.
 const ROUND_TRIP_US: u64 = 5 * MS;
 /// The time after which an idle holder checks its blocks.
 const POLL_US: u64 = 100 * MS;
@@ -27,7 +28,8 @@ struct Node {
     now: u64,
     entries: u64,
     requests: u64,
-    /// The time of the next report, and the report that is applied just before it.
+    /// The time of the holder's next report, and the report in flight, which is applied just
+    /// before.
     next: (u64, Option<SyncBlocks>),
 }
 
@@ -141,7 +143,7 @@ impl Traffic {
         Self { rpm, tpm, requests_per_minute, burst: 1, is_embedding: false }
     }
 
-    /// The percentage of fast grants in five minutes, after one to warm up.
+    /// The percentage of grants that are fast over five minutes, after a minute of warm-up.
     fn fast_percent(self) -> u64 {
         let (mut node, mut rng) = (Node::new(self.rpm, self.tpm), StdRng::seed_from_u64(1));
         let gap_us = MINUTE * self.burst / self.requests_per_minute;
@@ -157,7 +159,8 @@ impl Traffic {
                 }
                 node.run(node.now + 200);
             }
-            // Single requests are a Poisson process. Bursts keep apart, or they would be larger ones.
+            // Single requests are a Poisson process. Bursts are spaced out, because two overlapping
+            // bursts would act as one larger burst.
             start += match self.burst {
                 1 => (0..).take_while(|_| !rng.random_ratio(1, 65)).map(|_: u64| gap_us / 64).sum(),
                 _ => rng.random_range(gap_us * 3 / 4..gap_us * 5 / 4),
@@ -178,7 +181,7 @@ fn nine_in_ten_grants_are_fast_up_to_half_the_quota() {
         Traffic { is_embedding: true, ..half },
         Traffic { burst: 10, ..half },
         Traffic { burst: 20, ..half },
-        // The cap is 83,333 tokens.
+        // A burst of 40 averages 80,000 tokens, just below the cap on blocks of 83,333 tokens.
         Traffic { burst: 40, ..half },
         Traffic::chat(500, 2_000_000, 250),
         Traffic { burst: 80, ..Traffic::chat(500, 2_000_000, 250) },
@@ -192,7 +195,7 @@ fn nine_in_ten_grants_are_fast_up_to_half_the_quota() {
 }
 
 #[test]
-fn a_burst_gets_no_more_fast_grants_than_the_cap_holds() {
+fn the_cap_on_blocks_limits_the_fast_grants_of_a_burst() {
     let mut node = Node::new(500, 500_000);
     let mut burst = |at| {
         node.run(at);
@@ -214,7 +217,7 @@ fn blocks_are_renewed_for_longer_the_more_requests_there_were() {
 }
 
 #[test]
-fn only_a_holder_with_few_recent_requests_makes_way() {
+fn only_a_holder_with_few_recent_requests_can_be_evicted() {
     let (mut rare, mut busy) = (Node::new(500, 500_000), Node::new(500, 500_000));
     (0..2).for_each(|_| _ = rare.acquire(Load::Scalar(100)));
     (0..6).for_each(|_| _ = busy.acquire(Load::Scalar(100)));

@@ -1,4 +1,4 @@
-//! True time, the log and the schedule of everything that happens.
+//! The simulation's event loop: true time, the log and the schedule of actions.
 
 use std::collections::BTreeMap;
 
@@ -20,24 +20,24 @@ const END_US: u64 = 40 * SECOND;
 
 #[derive(Debug)]
 pub enum Action {
-    /// A client calls a random node.
+    /// A client sends an acquire to a random node.
     Call,
-    /// Clients call a node until its holder misses.
+    /// Clients send acquires to one node until its holder misses.
     Burst(usize, Shot),
-    /// Committed acquires take all that fits.
+    /// Clients acquire through the leader until a limit is exhausted.
     Saturate,
     /// A large acquire joins the queue.
     Wait,
     /// The client of a grant releases or extends it.
     Use(usize),
-    /// A node claims the grant from the queue that it delivers.
+    /// A node claims a lease that was granted from the queue, to deliver it to the client.
     Claim(LeaseId),
-    /// A node follows its replica and reports.
+    /// A node catches up with the log, and sends its holder's report.
     Report(usize),
     /// A report reaches the leader.
     Arrive(usize, u64, SyncBlocks),
     Change(Change),
-    /// The provider reports another limit.
+    /// The provider reports a different quota.
     Pace,
     Restart(usize),
     Fault,
@@ -60,13 +60,14 @@ pub struct World {
     serial: u64,
     pub leader: State,
     pub log: Vec<Entry>,
-    /// The end of the last time without a leader, and the sum of all such times.
+    /// The end of the latest period without a leader. `lag_us` is the total length of all such
+    /// periods, by which log time lags behind true time.
     pub leaderless_until: u64,
     lag_us: u64,
     pub nodes: Vec<Node>,
     pub changes: Changes,
     pub grants: Vec<Grant>,
-    /// The entries that have lowered a pace.
+    /// The indexes of the entries that lowered a pace.
     pub cuts: Vec<u64>,
     /// The waiting leases, with the time of their arrival.
     pub waiters: BTreeMap<LeaseId, u64>,
@@ -100,7 +101,8 @@ impl World {
         }
     }
 
-    /// Runs the seed, and panics if a guarantee is broken. Returns the situations that it met.
+    /// Runs the simulation, and panics if a guarantee is violated. Returns how often each situation
+    /// occurred.
     pub fn run(mut self) -> BTreeMap<&'static str, u64> {
         self.change(Change::Put, Vec::new());
         let reports = (0..NODES).map(Action::Report);
@@ -222,13 +224,13 @@ impl World {
         (at.0 + self.lag_us).max(self.leaderless_until)
     }
 
-    /// Commits an entry, and follows its events.
+    /// Commits an entry, and processes its events.
     pub fn commit(&mut self, commands: Vec<Command>) -> Vec<Outcome> {
         assert!(self.now >= self.leaderless_until, "there is no leader");
         let stamp = self.log_time();
         self.log.push(Entry { at: self.now, stamp, commands: commands.clone() });
         let applied = self.leader.apply(self.log.len() as u64, stamp, commands);
-        assert!(self.leader.next_due().is_none_or(|due| due > stamp), "endless ticks");
+        assert!(self.leader.next_due().is_none_or(|due| due > stamp), "work is still due");
         if self.log.len().is_multiple_of(256) {
             self.leader.check().unwrap();
         }
@@ -258,7 +260,7 @@ impl World {
         applied.outcomes
     }
 
-    /// Without clients, the ticks end with no block or lease left, and all replicas agree.
+    /// Ticks with no clients until no block or lease is left. Then asserts that all replicas agree.
     fn come_to_rest(&mut self) {
         self.now = self.now.max(self.leaderless_until);
         for _ in 0..10_000 {

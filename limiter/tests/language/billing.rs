@@ -1,4 +1,4 @@
-//! The words for budgets, prices, daily usage and early rejection.
+//! The script commands for budgets, prices, daily usage and early rejection.
 //!
 //! ```text
 //! put and patch: [budgets='ENTRY ENTRY'] [shadow='ENTRY ENTRY'] [prices=KEY.N/KEY.null] [usage_days=N] [fail_fast=true]
@@ -16,7 +16,7 @@ use ratequeue_limiter::{
 
 use super::{Result, load, number, set, sharing, take};
 
-/// Adds one of these settings to a patch. Returns false for any other argument.
+/// Adds a billing setting to a patch. Returns false for any other argument.
 pub fn add_setting(arg: &Argument, patch: &mut ResourcePatch) -> Result<bool> {
     let entries = |text: &str| text.split(' ').map(|entry| Ok(BudgetEntry::new(entry)?)).collect();
     let price = |text: &str| {

@@ -1,17 +1,19 @@
-//! The words for fast grants. Real holders read the script's state, and their clock is log time.
+//! The script commands for fast grants. They drive real block holders, which read the script's
+//! state and use log time as their clock.
 //!
 //! ```text
 //! put and patch: [grants=fast|committed]
-//! fast NAME [owner=N] [call=N] [as acquire]: asks the holder for a permit
+//! fast NAME [owner=N] [call=N] [as acquire]: requests a permit from the holder
 //! sync NAME [units=UNITS] [stop=true]: applies the holder's reports until it has none
-//! report NAME LABEL [units=UNITS] [stop=true]: only builds one      deliver LABEL: applies it
+//! report NAME LABEL [units=UNITS] [stop=true]: builds a report      deliver LABEL: applies it
 //! restart NAME [same_process=true]: replaces the holder
 //!     fast, sync, report and restart: [node=N]
-//! open NAME UNITS [ttl=T] [node=N] [salt=N]: for a holder that never reports
+//! open NAME UNITS [ttl=T] [node=N] [salt=N]: opens a block for a holder that never reports
 //! close BLOCK GRANTED      adopt KEY [owner=N] [forged=true]
-//! awaits NAME INDEX: shows if the response to a change in that entry is held
+//! awaits NAME INDEX: shows whether the response to the change at INDEX still waits for holders
 //! ```
-//! `UNITS` is `one.10/load.100/input.5`. In a report it replaces the amounts that the holder wants.
+//! `UNITS` has the form `one.10/load.100/input.5`. In a report, it replaces the amounts that the
+//! holder requests for its next block.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +61,7 @@ pub fn close(args: &mut ArgumentConsumer<'_>) -> Result<SyncBlocks> {
     Ok(SyncBlocks { closes, ..SyncBlocks::new(HolderId { node: 0, process: 0 }) })
 }
 
-/// The items of a report.
+/// Formats the items of a report as one line.
 pub fn summary(sync: &SyncBlocks) -> String {
     let settles = sync.settles.iter().map(|settle| format!("settle {}", settle.acquire.request));
     let closes = sync.closes.iter().map(|close| format!("close {}", close.block));
@@ -99,7 +101,7 @@ impl Holders {
         self.salts << 64
     }
 
-    /// Asks a holder for a permit. Returns the key of the request, and the result.
+    /// Requests a permit from a holder. Returns the key of the request, and the result.
     pub fn grant(
         &mut self,
         (state, now): (&State, LogTime),

@@ -1,4 +1,4 @@
-//! The words of the golden scripts, and how they become commands.
+//! The language of the golden scripts, and its parser, which produces log commands.
 //!
 //! ```text
 //! put NAME LIMIT=RULE... [max_waiting=N max_wait=T ttl=T max_ttl=T] [if=absent|present|VERSION] [id=REQUEST]
@@ -6,7 +6,8 @@
 //! patch NAME [LIMIT=CHANGE|null ...] [queue=null lease=null max_waiting=N|null ...] [if=...] [id=REQUEST]
 //! delete NAME [if=...] [id=REQUEST]
 //! acquire NAME [load=N|DIM.N/DIM.N] [wait=T] [prio=N] [ttl=T] [key=REQUEST] [meta.NAME=VALUE]
-//! call NAME [call=N] [as acquire]: in a call of this number      attend KEY N      detach KEY N      raise LEVEL
+//! call NAME [call=N] [as acquire]: an acquire with a call number
+//! attend KEY N      detach KEY N      raise LEVEL
 //! release KEY [used=LOAD]      extend KEY [ttl=T]      keepalive KEY...      tick
 //!     release and extend: [used=LOAD|{}] [outcome=ok|failed|throttled] [retry=T] [observed=LIMIT.N/LIMIT.N]
 //!     for each observed limit: [limit=N] [reset=T]
@@ -21,13 +22,13 @@
 //! blockers NAME KEY: the reasons why a lease waits, or timed out
 //! period PERIOD NUMBER left=T [zone=ZONE]: the leader reports the period of a calendar
 //! ```
-//! `SETTINGS` is `weight.3/max.tpm.10/reserve.tpm.5/max_waiting.2`. A calendar window is
-//! `fixed/10/period.day/zone.CET`. `fast.rs` has the words for fast grants, and `billing.rs` those
-//! for budgets.
+//! `SETTINGS` has the form `weight.3/max.tpm.10/reserve.tpm.5/max_waiting.2`. `fast.rs` describes
+//! the commands for fast grants, and `billing.rs` those for budgets.
 //!
-//! `RULE` is `window/10/60s`, `bucket/10/60s`, `concurrency/2` or `rate/10/60s`, and then fields:
-//! `/burst.5`, `/cost.input`, `/true_up.none`, `/overdraft.true`. `CHANGE` is fields: `quota.20/burst.null`. A lease
-//! is named by the key of its request.
+//! `RULE` is `window/10/60s`, `bucket/10/60s`, `concurrency/2` or `rate/10/60s`, followed by
+//! optional fields: `/burst.5`, `/cost.input`, `/true_up.none`, `/overdraft.true`. A calendar
+//! window is `fixed/10/period.day/zone.CET`. `CHANGE` consists only of fields, as in
+//! `quota.20/burst.null`. A script refers to a lease by the key of its request.
 
 pub mod api_key;
 pub mod billing;
@@ -50,7 +51,7 @@ use serde::de::{DeserializeOwned, IntoDeserializer};
 
 pub type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// `90s`, `2.5ms`, `7us`, `1m`, `31d` as microseconds.
+/// Parses a duration such as `90s`, `2.5ms`, `7us`, `1m` or `31d` into microseconds.
 pub fn time_us(text: &str) -> Result<u64> {
     let split = text
         .find(|c: char| c.is_ascii_alphabetic())
@@ -82,12 +83,12 @@ fn time_ms(text: &str) -> Result<u64> {
     Ok(time_us(text)? / 1000)
 }
 
-/// A time of the log.
+/// Parses a log time.
 pub fn log_time(text: &str) -> Result<LogTime> {
     Ok(LogTime(time_us(text)?))
 }
 
-/// `10`, or `input.12/output.5`.
+/// Parses a load such as `10` or `input.12/output.5`.
 fn load(text: &str) -> Result<Load> {
     if let Ok(number) = text.parse() {
         return Ok(Load::Scalar(number));
@@ -136,7 +137,7 @@ fn number<T: std::str::FromStr<Err: Error + 'static>>(text: &str) -> Result<T> {
     Ok(text.parse()?)
 }
 
-/// `quota.20/burst.null`
+/// Parses a change to a limit, such as `quota.20/burst.null`.
 fn limit_patch(text: &str) -> Result<LimitPatch> {
     let mut patch = LimitPatch::default();
     for part in text.split('/') {
@@ -166,7 +167,7 @@ fn limit_patch(text: &str) -> Result<LimitPatch> {
     Ok(patch)
 }
 
-/// `window/10/60s/cost.one`; the quota and the window may be left out.
+/// Parses a limit such as `window/10/60s/cost.one`. The quota and the window are optional.
 fn limit_draft(text: &str) -> Result<LimitDraft> {
     let mut parts = text.split('/').peekable();
     let (kind, algorithm) = kind(parts.next().unwrap_or_default())?;
@@ -205,7 +206,7 @@ fn take<'a>(args: &mut ArgumentConsumer<'a>, key: &str) -> Option<&'a str> {
     args.lookup(key).map(|arg| arg.value.as_str())
 }
 
-/// The name of a resource, or `*NAME` for a template.
+/// Parses the name of a resource, or `*NAME` for a template.
 pub fn resource(args: &mut ArgumentConsumer<'_>) -> Result<ResourceName> {
     let name = &args.next_pos().ok_or("which resource?")?.value;
     Ok(match name.strip_prefix('*') {
@@ -255,13 +256,13 @@ pub fn put(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PutResource> 
     Ok(PutResource { request, resource, spec, condition, pattern })
 }
 
-/// The claim, and the fencing token, of a put that needs one.
+/// Parses the claim number and the fencing token of a put, if it has a `claim` argument.
 pub fn claim_of_put(args: &mut ArgumentConsumer<'_>) -> Result<Option<(u64, u64)>> {
     let token = take(args, "token").map(number).transpose()?.unwrap_or(0);
     Ok(take(args, "claim").map(number).transpose()?.map(|claim| (claim, token)))
 }
 
-/// A put, under a claim or not.
+/// Builds a `PutClaimed` command if there is a claim, and a plain `PutResource` otherwise.
 pub fn under(claim: Option<(u64, u64)>, put: PutResource, scope: BudgetScope) -> Command {
     match claim {
         Some((claim, fencing_token)) => {
@@ -275,7 +276,7 @@ pub fn number_next(args: &mut ArgumentConsumer<'_>) -> Result<u64> {
     number(&args.next_pos().ok_or("which number?")?.value)
 }
 
-/// A claim.
+/// Parses the arguments of `claim`.
 pub fn claim(args: &mut ArgumentConsumer<'_>) -> Result<ClaimName> {
     let resource = resource(args)?;
     let placement = Placement::new(&args.next_pos().ok_or("for which group?")?.value)?;
@@ -287,7 +288,7 @@ pub fn claim(args: &mut ArgumentConsumer<'_>) -> Result<ClaimName> {
     })
 }
 
-/// The end of a claim.
+/// Parses the arguments of `unclaim`.
 pub fn unclaim(args: &mut ArgumentConsumer<'_>) -> Result<UnclaimName> {
     let (resource, number) = (resource(args)?, number_next(args)?);
     Ok(UnclaimName {
@@ -297,7 +298,7 @@ pub fn unclaim(args: &mut ArgumentConsumer<'_>) -> Result<UnclaimName> {
     })
 }
 
-/// A fence.
+/// Parses the arguments of `fence`.
 pub fn fence(args: &mut ArgumentConsumer<'_>) -> Result<FenceClaims> {
     Ok(FenceClaims { resource: resource(args)?, number: number_next(args)? })
 }
@@ -306,7 +307,7 @@ fn limit_name(arg: &Argument) -> Result<LimitName> {
     Ok(LimitName::new(arg.key.as_deref().unwrap_or_default())?)
 }
 
-/// A patch.
+/// Parses the arguments of `patch`.
 pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResource> {
     let (resource, request, condition) =
         (resource(args)?, request(args, serial)?, condition(args)?);
@@ -351,7 +352,7 @@ pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResour
     Ok(PatchResource { request, resource, patch, condition, scope })
 }
 
-/// A delete.
+/// Parses the arguments of `delete`.
 pub fn delete(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<DeleteResource> {
     Ok(DeleteResource {
         resource: resource(args)?,
@@ -362,7 +363,7 @@ pub fn delete(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<DeleteReso
     })
 }
 
-/// An acquire.
+/// Parses the arguments of `acquire`.
 pub fn acquire(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Acquire> {
     let acquire = Acquire {
         resource: resource(args)?,
@@ -398,17 +399,17 @@ fn logged<T: DeserializeOwned>(
     Ok(T::deserialize(value.into_deserializer())?)
 }
 
-/// The `used` of a release.
+/// Parses the `used` argument.
 pub fn used(args: &mut ArgumentConsumer<'_>) -> Result<Option<Load>> {
     take(args, "used").map(load).transpose()
 }
 
-/// The `ttl` of an acquire or an extend.
+/// Parses the `ttl` argument of an acquire or an extend.
 pub fn ttl(args: &mut ArgumentConsumer<'_>) -> Result<Option<TtlMs>> {
     take(args, "ttl").map(|text| logged(time_ms(text)?)).transpose()
 }
 
-/// The feedback of a release or an extend.
+/// Parses the feedback of a release or an extend.
 pub fn feedback(args: &mut ArgumentConsumer<'_>) -> Result<Feedback> {
     let outcomes = [WorkOutcome::Ok, WorkOutcome::Failed, WorkOutcome::Throttled];
     let outcome = take(args, "outcome")
@@ -430,7 +431,7 @@ pub fn feedback(args: &mut ArgumentConsumer<'_>) -> Result<Feedback> {
     })
 }
 
-/// A pause.
+/// Parses the arguments of `pause`.
 pub fn pause(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Pause> {
     Ok(Pause {
         resource: resource(args)?,
@@ -440,12 +441,12 @@ pub fn pause(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Pause> {
     })
 }
 
-/// A resume.
+/// Parses the arguments of `resume`.
 pub fn resume(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Resume> {
     Ok(Resume { resource: resource(args)?, request: request(args, serial)? })
 }
 
-/// A correction of the usage.
+/// Parses the arguments of `set_usage`.
 pub fn set_usage(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<SetUsage> {
     let Some(Load::Map(units)) = used(args)? else { return Err("used names limits".into()) };
     Ok(SetUsage {

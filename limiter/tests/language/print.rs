@@ -1,5 +1,5 @@
-//! How the golden scripts show outcomes, events and views: one short line each, with leases named
-//! by their request keys.
+//! Formats outcomes, events and views for the golden scripts. Each takes one short line, in which
+//! leases are labelled with their request keys.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -14,7 +14,7 @@ use ratequeue_limiter::{
 /// More events than this are counted rather than listed.
 const EVENTS_LISTED_MAX: usize = 12;
 
-/// The names of the leases.
+/// The label of each lease in a script's output.
 #[derive(Default)]
 pub struct Labels(BTreeMap<LeaseId, String>);
 
@@ -26,7 +26,7 @@ pub fn time(us: u64) -> String {
     }
 }
 
-/// An optional value after a label.
+/// Formats a value after a label, or returns an empty string if there is no value.
 fn prefixed(label: &str, value: Option<impl Display>) -> String {
     value.map_or(String::new(), |value| format!("{label}{value}"))
 }
@@ -70,7 +70,7 @@ fn blocked(blocked: &Blocked) -> String {
     format!("{}, retry after {}", names.join(" "), ms(blocked.retry_after_ms))
 }
 
-/// All the reasons why a request is blocked.
+/// Formats all the reasons why a request is blocked.
 pub fn blockers(blocked: &Blocked) -> String {
     let pause = blocked.pause.map(|cause| format!("pause:{}", cause.as_str()));
     let limits = blocked.violated.iter().flatten().map(ToString::to_string);
@@ -80,7 +80,7 @@ pub fn blockers(blocked: &Blocked) -> String {
     if all.is_empty() { "its turn".to_owned() } else { all.join(", ") }
 }
 
-/// The usage of a lane's ceilings and reserves.
+/// Formats the usage of a lane's ceilings and reserves.
 pub fn parts(LaneLimits { ceilings, reserves }: &LaneLimits) -> String {
     let kinds = [("max", ceilings), ("reserve", reserves)].into_iter();
     let parts = kinds.flat_map(|(kind, parts)| {
@@ -155,7 +155,7 @@ fn bill(BillView { spend, budgets, over_budget, unpriced }: &BillView) -> String
     prefixed(", spend ", *spend) + &budgets + &prefixed(", warning: ", unpriced.as_ref())
 }
 
-/// A lease without its name.
+/// Formats a lease, without its label.
 pub fn lease(view: &LeaseView) -> String {
     match &view.phase {
         Phase::Waiting(place) if place.deferred => format!(
@@ -190,7 +190,7 @@ pub fn lease(view: &LeaseView) -> String {
     }
 }
 
-/// The age of a grant, and whether it is late.
+/// Formats the age of a grant, and whether it is late.
 pub fn age(view: &LeaseView) -> String {
     let Phase::Held(grant) = &view.phase else { return view.state().as_str().to_owned() };
     let margin =
@@ -205,7 +205,7 @@ fn pause(pause: &PauseView) -> String {
     format!("paused {end} ({}{reason})", pause.cause.as_str())
 }
 
-/// The pause, if any, after a comma.
+/// Formats the pause, if any, with a leading comma.
 fn paused(paused: Option<&PauseView>) -> String {
     paused.map_or(String::new(), |view| format!(", {}", pause(view)))
 }
@@ -224,7 +224,7 @@ pub fn said(view: &LeaseView) -> String {
     format!("{}{others} load {load} prio {}{lane}{}", view.resource, view.priority, meta.concat())
 }
 
-/// A claim.
+/// Formats a claim on a name.
 pub fn claim(view: &ClaimView) -> String {
     let token = if view.fencing_token > 0 {
         format!(", tokens after {}", view.fencing_token)
@@ -241,7 +241,7 @@ pub fn claim(view: &ClaimView) -> String {
     )
 }
 
-/// A resource, a line for each limit.
+/// Formats a resource, with one line for each limit and lane.
 pub fn resource(view: &ResourceView) -> String {
     let claim = match view.spec.queue.claim_ms {
         caps::CLAIM_MS_DEFAULT => String::new(),
@@ -432,7 +432,7 @@ impl Labels {
                 format!("{name}: limits changed, version {version}")
             }
             EventKind::Deleted => format!("{name}: deleted"),
-            // The tests of the pace judge how far it is cut and raised.
+            // The new pace is not printed for these causes. The tests in `pace/` check its value.
             EventKind::Paced {
                 limit,
                 cause: Some(cause @ (PaceCause::Throttled | PaceCause::Starting)),
@@ -508,7 +508,8 @@ impl Labels {
         }
     }
 
-    /// A line for each event, or for each kind of event and template when there are many.
+    /// Formats one line per event. If there are many, counts them by kind and by resource or
+    /// template instead.
     pub fn events(&self, events: &[Event]) -> Vec<String> {
         if events.len() <= EVENTS_LISTED_MAX {
             return events

@@ -1,4 +1,4 @@
-//! The words for lanes, templates, calendar windows and pools.
+//! The script arguments for lanes, templates, calendar windows and pools.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A state machine with one resource, and the definitions that presets give.
+//! A state machine with one resource, and a resource definition like those of the presets.
 
 use ratequeue_limiter::{
     Acquire, Algorithm, Applied, Command, Condition, Cost, FeedbackSpec, Kind, LEVEL_MAX, LaneName,
@@ -40,7 +40,7 @@ impl Group {
         RequestId::new(&format!("r{}", self.index)).unwrap()
     }
 
-    /// An acquire that waits as long as it takes. An empty lane is the default one.
+    /// Builds an acquire with the maximum wait. An empty `lane` selects the default lane.
     pub fn wait(&self, lane: &str, priority: Priority, load: u64) -> Command {
         Command::Acquire(Acquire {
             request: self.request(),
@@ -75,7 +75,7 @@ pub fn name(limit: &str) -> LimitName {
     LimitName::new(limit).unwrap()
 }
 
-/// A preset with these requests and tokens per minute. Infinity stands for no number.
+/// A preset with these quotas of requests and tokens per minute. Infinity means an open quota.
 pub fn preset(quotas: [f64; 2]) -> ResourceSpec {
     let limits =
         LIMITS.iter().zip([Cost::One, Cost::Load]).zip(quotas).map(|((limit, cost), quota)| {

@@ -1,5 +1,9 @@
-//! The adaptive pace over simulated hours: a resource uses nearly all of the provider's real quota
-//! with few rejections, whether or not its numbers are right, and is invisible below that quota.
+//! Tests of the adaptive pace, in simulated time. A resource must use nearly all of the provider's
+//! real quota with few rejections, even if its configured quotas are wrong. It must not delay
+//! traffic that stays below the real quota.
+//!
+//! *Noise* means rejections that do not depend on the request rate, as from a busy provider. A
+//! *cut* is a reduction of the pace.
 //!
 //! Run with `--nocapture` to see the figures.
 
@@ -20,11 +24,12 @@ use provider::{Delay, MINUTE, Provider};
 use ratequeue_limiter::ResourceSpec;
 use run::{History, Workload, run, run_with};
 
+/// An open quota: none is configured, so only the pace limits requests.
 const NO_NUMBERS: f64 = f64::INFINITY;
-/// The configured quota as a multiple of the real one.
+/// Wrongly configured quotas, as multiples of the real quota.
 const WRONG: [f64; 3] = [2.0, 10.0, NO_NUMBERS];
 
-/// A preset whose numbers are a multiple of the provider's.
+/// A preset whose quotas are `factor` times the provider's.
 fn configured(provider: &Provider, factor: f64) -> ResourceSpec {
     preset(provider.quotas.map(|quota| quota * factor))
 }
@@ -35,8 +40,8 @@ fn saturating(provider: &Provider, seed: u64) -> Workload {
     Workload::saturating((per_minute as u32 / 4).clamp(20, 500), [0.3, 3.0][seed as usize % 2])
 }
 
-/// Providers without headers, each with a small, a usual and a large quota of requests, and with
-/// one of tokens.
+/// Providers that send no rate limit headers. Each kind comes with a small, a medium and a large
+/// request quota, and with a binding token quota.
 fn providers() -> impl Iterator<Item = Provider> {
     let kinds = [
         (Bucket(2.0), Delay::None),
@@ -59,6 +64,8 @@ fn providers() -> impl Iterator<Item = Provider> {
 struct Verdicts(Vec<String>);
 
 impl Verdicts {
+    /// Records a miss if, during `minutes`, less than `share` percent of the quota was used, or
+    /// more than `rejected` percent of the requests were rejected.
     fn judge(
         &mut self,
         label: &str,
@@ -87,11 +94,12 @@ fn label(provider: &Provider, factor: f64) -> String {
 }
 
 #[test]
-fn correct_numbers_use_the_quota_without_rejections() {
+fn a_correctly_configured_quota_is_used_without_rejections() {
     let mut verdicts = Verdicts::default();
     for (seed, provider) in (0..).zip(providers()) {
         for has_headers in [false, true] {
-            // A bucket of two seconds has no meaningful `remaining` for a minute.
+            // A bucket that holds two seconds of quota cannot report a meaningful `remaining` per
+            // minute.
             let has_headers = has_headers && provider.algorithm != Bucket(2.0);
             let provider = provider.clone().with(|it| it.has_headers = has_headers);
             let (spec, workload) = (configured(&provider, 1.0), saturating(&provider, seed));
@@ -163,11 +171,12 @@ fn rejections_find_a_quota_that_is_configured_ten_times_too_high() {
 }
 
 #[test]
-fn rejections_find_a_quota_without_numbers() {
+fn rejections_find_a_quota_that_is_not_configured() {
     assert_rejections_find_the_quota(NO_NUMBERS);
 }
 
-/// Without numbers or headers, nothing shows whether the provider counts requests or tokens.
+/// Without configured quotas or headers, the limiter cannot see whether the provider limits
+/// requests or tokens.
 #[test]
 fn a_small_quota_of_either_kind_is_found_when_each_rejection_costs_a_minute() {
     for quotas in [[500.0, 24_000.0], [48.0, 1e10]] {
@@ -183,13 +192,14 @@ fn a_small_quota_of_either_kind_is_found_when_each_rejection_costs_a_minute() {
             let mut shares: Vec<_> = shares.collect();
             shares.sort_unstable();
             println!("{quotas:?}, {minutes} minutes: {shares:?}");
-            // One more rejection costs a short run a sixth of its time, so two of 40 may miss.
+            // One extra rejection pauses a short run for a sixth of its measured time, so two of
+            // the 40 runs may miss the target.
             assert!(shares[2] >= 75, "{quotas:?}, {minutes} minutes: {shares:?}");
         }
     }
 }
 
-/// A nearly full window of tokens still accepts small requests, so its rejections look like noise.
+/// A nearly full token window still accepts small requests, so its rejections look like noise.
 #[test]
 fn a_small_window_of_tokens_is_found_with_few_rejections() {
     let rejected = (0..60).map(|seed| {
@@ -257,9 +267,9 @@ fn the_pace_survives_an_outage() {
     verdicts.assert_met();
 }
 
-/// At a high rate, many requests are in flight, and chance makes many streaks.
+/// At a high rate, many requests are in flight, and streaks of rejections often occur by chance.
 #[test]
-fn noise_hides_no_outage_and_costs_little_at_a_high_rate() {
+fn noise_does_not_mask_an_outage_and_costs_little_at_a_high_rate() {
     for (seed, random_delay) in [(0, None), (1, Some(2.0))] {
         let provider = Provider::new(Bucket(MINUTE), 20_000).with(|it| {
             (it.random, it.random_delay, it.outage) =
@@ -275,7 +285,7 @@ fn noise_hides_no_outage_and_costs_little_at_a_high_rate() {
 }
 
 #[test]
-fn noise_hides_no_long_delay() {
+fn noise_does_not_mask_a_long_retry_after() {
     let provider = Provider::new(Fixed(0.0), 600).with(|it| {
         (it.random, it.random_delay, it.delay) = (0.2, Some(1.0), Delay::Minute);
         it.change = (5.0 * MINUTE, 0.1);
@@ -288,7 +298,7 @@ fn noise_hides_no_long_delay() {
 }
 
 #[test]
-fn an_outage_after_a_burst_leaves_no_cut() {
+fn the_pace_recovers_from_an_outage_after_a_burst() {
     let mut verdicts = Verdicts::default();
     for from in [20.0, 60.0, 75.0] {
         let provider = Provider::new(Sliding, 0)
@@ -311,7 +321,7 @@ fn rejected_tokens_do_not_let_the_next_request_through() {
 }
 
 #[test]
-fn a_limit_that_is_no_longer_stated_does_not_hold_the_pace_down() {
+fn a_limit_that_is_no_longer_reported_does_not_hold_the_pace_down() {
     let provider = Provider::new(Sliding, 60).with(|it| {
         (it.has_headers, it.headers_until, it.change) = (true, MINUTE, (2.0 * MINUTE, 10.0));
     });
@@ -342,7 +352,7 @@ fn a_quota_that_changes_without_headers_is_found_again() {
     verdicts.assert_met();
 }
 
-/// Bursts of 88 % of a quota of 600, with 70 seconds between them.
+/// The arrival times of eight bursts, 70 seconds apart. Each is 88 % of a quota of 600.
 fn bursts(from: f64) -> Vec<f64> {
     (0..8).flat_map(|nth| (0..528).map(move |_| from + 70.0 * f64::from(nth))).collect()
 }
@@ -383,7 +393,7 @@ fn bursts_start_at_once_when_the_quota_is_learned() {
 }
 
 #[test]
-fn a_cold_start_is_no_stampede() {
+fn a_cold_start_ramps_up_gradually() {
     let provider = Provider::new(Bucket(MINUTE), 100_000);
     let jobs = vec![5.0 * MINUTE; 1_000];
     let history = run(&configured(&provider, NO_NUMBERS), provider, Workload::of_jobs(jobs), 6, 0);

@@ -1,8 +1,9 @@
-//! Providers with the usual algorithms. They share no code with the limiter.
+//! Simulated providers with the common rate limiting algorithms. They share no code with the
+//! limiter.
 
 use std::collections::VecDeque;
 
-/// A minute in seconds, the unit of all times here.
+/// One minute. All times in these tests are in seconds.
 pub const MINUTE: f64 = 60.0;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -10,7 +11,7 @@ pub enum Algorithm {
     /// A token bucket that holds this many seconds of its quota, and at least one request.
     Bucket(f64),
     Sliding,
-    /// A fixed minute that begins at this offset.
+    /// A fixed window of one minute, whose boundaries are shifted by this many seconds.
     Fixed(f64),
 }
 
@@ -18,7 +19,7 @@ pub enum Algorithm {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Delay {
     None,
-    /// The whole seconds until the request fits.
+    /// The time until the request would be accepted, rounded up to whole seconds.
     Exact,
     Minute,
 }
@@ -29,13 +30,13 @@ pub enum Reset {
     None,
     /// The time until the whole quota is free.
     Full,
-    /// The same in whole seconds, as a date gives it.
+    /// Like `Full`, but in whole seconds, as when the header is a date.
     FullSeconds,
     /// The time until the oldest request leaves a window.
     Oldest,
 }
 
-/// The headers on one quota.
+/// The rate limit headers for one quota.
 #[derive(Debug, Clone, Copy)]
 pub struct Headers {
     pub limit: f64,
@@ -50,28 +51,31 @@ pub struct Provider {
     pub quotas: [f64; 2],
     pub delay: Delay,
     pub has_headers: bool,
-    /// The time from which it sends no headers.
+    /// The time at which the provider stops sending headers.
     pub headers_until: f64,
-    /// The share of requests that it rejects whatever the quota.
+    /// The share of requests that are rejected at random, regardless of the quota.
     pub random: f64,
-    /// The time in which it does so.
+    /// The interval in which random rejections occur.
     pub random_during: std::ops::Range<f64>,
-    /// It does so only in this many first seconds of each minute.
+    /// Random rejections occur only in the first `wave` seconds of each minute.
     pub wave: f64,
-    /// The `Retry-After` of those rejections.
+    /// The `Retry-After` of a random rejection.
     pub random_delay: Option<f64>,
-    /// True if they are 429s, which have the usual headers. A 529 has none.
+    /// True if random rejections are 429s, with the usual headers. Otherwise they are 529s, without
+    /// rate limit headers.
     pub random_is_429: bool,
     pub reset: Reset,
-    /// The time in which it rejects everything.
+    /// The interval in which the provider rejects every request.
     pub outage: std::ops::Range<f64>,
-    /// The time from which the quotas are multiplied by a factor.
+    /// A change of the quotas: its time, and the factor by which they are multiplied.
     pub change: (f64, f64),
-    /// Earlier requests arrive at this time, because their clients have to connect first.
+    /// Requests that are sent before this time arrive at this time, because their clients have to
+    /// connect first.
     pub connects_at: f64,
-    /// A further limit that no header states, and its window, which stands in for the minute.
+    /// An additional limit that no header reports, and the length of its window. The inner
+    /// provider's time is scaled so that its minute lasts for one such window.
     pub omitted: Option<(Box<Provider>, f64)>,
-    /// False if the headers state only the quota of requests.
+    /// False if the headers report only the request quota.
     pub states_tokens: bool,
     counts: [Count; 2],
 }
@@ -87,7 +91,7 @@ struct Count {
 pub struct Response {
     pub is_ok: bool,
     pub retry_after: Option<f64>,
-    /// On requests and on tokens.
+    /// The headers for the request quota and for the token quota.
     pub headers: Option<[Option<Headers>; 2]>,
 }
 
@@ -124,7 +128,7 @@ impl Provider {
         self.quotas.map(|quota| if now < self.change.0 { quota } else { quota * self.change.1 })
     }
 
-    /// Answers a request. `dice` is uniform in 0 to 1.
+    /// Handles a request. `dice` is a uniform random number between 0 and 1.
     pub fn request(&mut self, tokens: f64, now: f64, dice: f64) -> Response {
         let now = now.max(self.connects_at);
         if self.outage.contains(&now) {

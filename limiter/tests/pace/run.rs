@@ -13,26 +13,26 @@ use ratequeue_limiter::{
 use super::group::{Group, LIMITS, level, name, preset};
 use super::provider::{MINUTE, Provider, Response};
 
-/// The retries of the providers' SDKs.
+/// The number of times that the providers' SDKs retry a request.
 const RETRIES: u32 = 2;
 
 #[derive(Debug, Clone)]
 pub struct Workload {
     /// The times at which jobs arrive.
     pub jobs: Vec<f64>,
-    /// The times at which workers start, each of which runs one job after another.
+    /// The start time of each worker. A worker runs one job after another.
     pub workers: Vec<f64>,
-    /// The mean time of a successful request.
+    /// The mean latency of a successful request.
     pub latency: f64,
-    /// The mean tokens of a job at a time.
+    /// The mean tokens of a job, as a function of its start time.
     pub tokens: fn(f64) -> f64,
-    /// The lanes that those jobs take in turn.
+    /// The lanes to which jobs are assigned, round-robin.
     pub lanes: &'static [&'static str],
-    /// Further jobs, each with its own terms.
+    /// Additional jobs, each with its own size, lane and priority.
     pub guests: Vec<Arrival>,
 }
 
-/// The terms of one job.
+/// The arrival time and the parameters of one job.
 #[derive(Debug, Clone, Copy)]
 pub struct Arrival {
     pub at: f64,
@@ -77,7 +77,7 @@ pub struct History {
     queued: Vec<Arrival>,
     end: f64,
     provider: Provider,
-    /// The times in which a response had asked for a pause. They do not overlap.
+    /// The intervals that responses asked to pause for, with `Retry-After`. They do not overlap.
     pauses: Vec<Range<f64>>,
 }
 
@@ -87,7 +87,7 @@ impl History {
         self.sent.iter().filter(move |sent| seconds.contains(&sent.at))
     }
 
-    /// The percentage that was used of the provider's quota that binds.
+    /// The percentage of the provider's binding quota that was used.
     pub fn share(&self, minutes: &Range<u32>) -> f64 {
         let [rpm, tpm] = self.provider.quotas_at(f64::from(minutes.start) * MINUTE);
         let accepted = || self.within(minutes).filter(|sent| sent.is_ok);
@@ -105,7 +105,8 @@ impl History {
         self.within(minutes).filter(|sent| sent.is_ok).count() as f64
     }
 
-    /// A quantile of the time from the start of a job until the provider accepts it, or the run ends.
+    /// A quantile of the time from the start of a job until the provider accepts it, or the run
+    /// ends. Includes only the jobs for which `counts` returns true.
     pub fn wait(&self, quantile: f64, counts: impl Fn(&Arrival) -> bool) -> f64 {
         let accepted = self.sent.iter().filter(|sent| sent.is_ok).map(|sent| (&sent.job, sent.at));
         let jobs = accepted.chain(self.queued.iter().map(|job| (job, self.end)));
@@ -128,7 +129,7 @@ impl History {
         waits[((waits.len() - 1) as f64 * quantile).round() as usize]
     }
 
-    /// The largest part of a quota that the requests of any minute asked for, including retries.
+    /// The peak demand in any minute, including retries, as a fraction of the provider's quota.
     pub fn busiest_minute(&self) -> f64 {
         let [rpm, tpm] = self.provider.quotas;
         let (mut oldest, mut tokens, mut most) = (0, 0.0, 0.0_f64);
@@ -147,7 +148,7 @@ impl History {
         self.sent.iter().filter(|sent| !sent.is_ok && sent.is_last).count()
     }
 
-    /// The accepted requests in each of the first minutes, for a failure's message.
+    /// The number of accepted requests in each of the first 20 minutes, for failure messages.
     pub fn series(&self) -> Vec<usize> {
         (0..20).map(|m| self.within(&(m..m + 1)).filter(|sent| sent.is_ok).count()).collect()
     }
@@ -166,12 +167,12 @@ enum Step {
     Keepalive,
 }
 
-/// What stands between the workers and the provider.
+/// The rate limiter between the workers and the provider.
 #[derive(Clone, Copy)]
 pub enum Limiter<'a> {
-    /// Nothing but the SDK's retries.
+    /// No limiter. The SDK still retries.
     None,
-    /// A client that holds back all requests for each `Retry-After`.
+    /// A client that pauses all its requests for each `Retry-After`.
     Obedient,
     /// A resource at a feature level.
     Resource(&'a ResourceSpec, u32),
@@ -185,7 +186,7 @@ struct Run {
     provider: Provider,
     workload: Workload,
     dice: SmallRng,
-    /// By time in microseconds, and order of scheduling.
+    /// The pending steps, ordered by time in microseconds and then by order of scheduling.
     steps: BTreeMap<(u64, u64), Step>,
     scheduled: u64,
     started: usize,
@@ -333,7 +334,8 @@ impl Run {
         self.schedule(at + latency, Step::Release(lease, job, response));
     }
 
-    /// Schedules what follows a response.
+    /// Handles a response: records its `Retry-After`, and schedules a retry or the worker's next
+    /// job.
     fn finish(&mut self, job: Job, response: Response) {
         let now = self.group.seconds();
         match (response.retry_after, self.pauses.last_mut()) {
@@ -350,7 +352,7 @@ impl Run {
     }
 }
 
-/// The release that reports a response, as the clients do.
+/// Builds the release that reports a response to the limiter, as the client libraries do.
 fn release(lease: LeaseId, response: Response) -> Command {
     let mut feedback = Feedback {
         outcome: (!response.is_ok).then_some(WorkOutcome::Throttled),

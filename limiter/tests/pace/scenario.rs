@@ -1,4 +1,4 @@
-//! Draws a provider, a preset and a workload from a seed.
+//! Generates a random provider, preset and workload from a seed.
 
 use std::fmt;
 use std::ops::Range;
@@ -47,7 +47,7 @@ impl Dice {
         self.0.random_range(range)
     }
 
-    /// Draws each order of magnitude equally often.
+    /// Draws from a log-uniform distribution, so each order of magnitude is equally likely.
     pub fn magnitude(&mut self, range: Range<f64>) -> f64 {
         self.within(range.start.ln()..range.end.ln()).exp()
     }
@@ -62,7 +62,7 @@ impl Dice {
 #[derive(Clone)]
 pub struct Scenario {
     pub provider: Provider,
-    /// The preset's numbers as a multiple of the provider's. Infinity stands for none.
+    /// The configured quotas as a multiple of the provider's. Infinity means open quotas.
     pub numbers: f64,
     pub workload: Workload,
     shape: Shape,
@@ -71,7 +71,7 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// A provider without noise, a preset, and no work yet.
+    /// Draws a provider without noise and a preset. The workload is still empty.
     pub fn draw(dice: &mut Dice) -> Self {
         let offset = dice.within(0.0..MINUTE).round();
         let algorithm = dice.pick(&[Bucket(MINUTE), Sliding, Fixed(offset)]);
@@ -99,7 +99,7 @@ impl Scenario {
         }
     }
 
-    /// The jobs that the provider accepts in a minute.
+    /// The number of jobs that the provider accepts per minute.
     pub fn capacity(&self) -> f64 {
         self.provider.quotas[0].min(self.provider.quotas[1] / TOKENS)
     }
@@ -111,7 +111,7 @@ impl Scenario {
         self.provider.random_delay = dice.pick(&[None, None, Some(1.0), Some(2.0)]);
     }
 
-    /// Adds work that begins at `from`, and asks for this multiple of the quota.
+    /// Adds work that begins at `from`, and needs `demand` times the quota.
     pub fn add_work(&mut self, shape: Shape, demand: f64, from: f64, dice: &mut Dice) {
         (self.shape, self.demand) = (shape, demand);
         let (per_minute, work) = (demand * self.capacity(), &mut self.workload);
@@ -124,7 +124,7 @@ impl Scenario {
                 let every = dice.within(10.0..90.0);
                 let size = (per_minute * (every / MINUTE).min(1.0)).ceil() as usize;
                 let starts = (0..).map(|nth| from + every * f64::from(nth));
-                // The last burst has time for its retries.
+                // Leave time for the retries of the last burst.
                 let starts = starts.take_while(|at| *at < END - 10.0);
                 work.jobs.extend(starts.flat_map(|at| vec![at; size]));
             }
@@ -132,7 +132,8 @@ impl Scenario {
         }
     }
 
-    /// The same scenario with other sizes and latencies of its jobs, unless `nth` is 0.
+    /// The same scenario with different random job sizes and latencies. If `nth` is 0, they are
+    /// unchanged.
     pub fn redrawn(&self, nth: u64) -> Self {
         Self { seed: self.seed.wrapping_add(nth), ..self.clone() }
     }

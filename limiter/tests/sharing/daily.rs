@@ -30,7 +30,7 @@ fn first_rows(group: &Group) -> Vec<UsageRow> {
 }
 
 #[test]
-fn a_row_keeps_16_dimensions_and_sums_that_json_holds() {
+fn a_row_is_limited_to_16_dimensions_and_to_sums_that_fit_a_json_number() {
     let mut group = counting();
     for nth in 0..34 {
         let units = (LimitName::new(&format!("d{}", nth / 2)).unwrap(), caps::LOAD_MAX);
@@ -45,7 +45,8 @@ fn a_row_keeps_16_dimensions_and_sums_that_json_holds() {
 fn usage_beyond_a_million_rows_overflows_and_rows_expire_in_bounded_steps() {
     let mut group = counting();
     run(&mut group, "z", Load::Scalar(1));
-    // Copies of that row for later days fill the table much sooner than leases would.
+    // Fill the table with copies of that row for later days, which is much faster than running
+    // leases.
     let (_, row) = group.state.to_records().last().unwrap();
     let stored = postcard::to_stdvec(&row).unwrap();
     let ((kind, key), sums) = postcard::take_from_bytes::<(u8, UsageKey)>(&stored).unwrap();

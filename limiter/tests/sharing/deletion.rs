@@ -9,8 +9,9 @@ use super::Group;
 use super::months::{DECEMBER, JANUARY, days, priced};
 
 impl Group {
-    /// Deletes in steps, each of which must do what its preview has said. Returns the daily rows, the
-    /// monthly rows, their spend and the steps.
+    /// Deletes the matching rows in steps, and asserts that each step matches its preview. Returns
+    /// the number of daily rows, the number of monthly rows, the deleted spend and the number of
+    /// steps.
     fn delete(&mut self, filter: &UsageFilter) -> [u64; 4] {
         let (mut sums, mut next) = ([0; 4], Some(UsageCursor::Months(None)));
         while let Some(from) = next {
@@ -52,7 +53,7 @@ fn a_month_is_deleted_only_if_the_dates_cover_all_of_it() {
     let elsewhere = UsageFilter { prefix: "apis".to_owned(), ..days(0, i32::MAX) };
     assert_eq!(group.delete(&elsewhere), [0, 0, 0, 2]);
     assert_eq!(group.delete(&of_a(DECEMBER + 1, JANUARY)), [1, 0, 3, 2]);
-    // The current month is whole if the dates reach today.
+    // The current month counts as fully covered if the dates extend to today.
     assert_eq!(group.delete(&of_a(JANUARY, JANUARY + 1)), [1, 1, 3, 2]);
 
     let row = |lane: &str, day| (lane.to_owned(), day);

@@ -1,4 +1,5 @@
-//! No lane can stop the others. Where level 4 differs, a test also shows its result.
+//! Isolation between lanes: no lane can block the others. Where feature level 4 behaves
+//! differently, a test runs at both levels and asserts both results.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +34,7 @@ fn grants(applied: Applied) -> Vec<(LeaseId, String)> {
     grants.collect()
 }
 
-/// The calls of one lane.
+/// The requests of one lane: their estimated load, their real usage and their duration.
 #[derive(Clone, Copy)]
 struct Call {
     lane: &'static str,
@@ -51,7 +52,7 @@ impl Call {
 impl Group {
     fn enqueue(&mut self, lane: &str, load: u64) -> LeaseView {
         let acquire = Command::Acquire(self.wait(lane, load));
-        let Ok(Reply::Acquired(view)) = self.decide(acquire) else { panic!("refused") };
+        let Ok(Reply::Acquired(view)) = self.decide(acquire) else { panic!("rejected") };
         view
     }
 
@@ -60,7 +61,7 @@ impl Group {
         self.decide(Command::Acquire(acquire))
     }
 
-    /// Returns the lanes of the grants in this time, during which nothing is released.
+    /// Advances the time by `ms` without releasing any lease. Returns the lane of each grant.
     fn run_for(&mut self, ms: u64) -> Vec<String> {
         let (until, mut lanes) = (self.now.after_ms(ms), Vec::new());
         while let Some(due) = self.state.next_due().filter(|due| *due <= until) {
@@ -98,7 +99,7 @@ impl Group {
         counts
     }
 
-    /// Returns the lanes of the next grants, each of which is released at once with this usage.
+    /// Returns the lanes of the next `count` grants. Releases each at once, with the usage `used`.
     fn serve(&mut self, mut held: Vec<LeaseId>, count: usize, used: u64) -> Vec<String> {
         let mut lanes = Vec::new();
         while lanes.len() < count {
@@ -140,7 +141,7 @@ fn a_late_grant_at_its_ceiling_delays_only_its_lane() {
         assert_eq!((usage.unwrap().deferred, head.lease, head.is_deferred), (1, late, true));
         assert_eq!((head.ceilings, head.fits_in_ms), (vec![units()], Some(53_600)));
         let Err(Refusal::LimitExceeded(own)) = group.attempt("trial", 1) else {
-            panic!("not refused")
+            panic!("not rejected")
         };
         assert!(own.retry_after_ms >= 53_600, "{own:?}");
         group.attempt("other", 100).is_ok()
@@ -163,7 +164,8 @@ fn a_new_lane_is_served_within_two_grants_after_refunds() {
     assert!(!served[0].0 && served[1].0 && (18..=22).contains(&served[1].1), "{served:?}");
 }
 
-/// Fifty requests of 4,000 are in flight when the new lane arrives, and each then uses 300.
+/// Fifty requests with a load of 4,000 are in flight when the new lane arrives. Each then reports a
+/// usage of only 300.
 #[test]
 fn refunds_of_earlier_grants_do_not_shut_out_a_new_lane() {
     let served = LEVELS.map(|level| {
@@ -222,7 +224,8 @@ fn a_lane_with_few_waiters_joins_a_queue_that_another_has_filled() {
     assert_eq!(queued, [[101, 0, 0], [101, 10, 90]]);
 }
 
-/// The request of `large` fits its reserve in `rpm`, but never the `units` that `bulk` leaves.
+/// The request in the lane `large` fits that lane's reserve in `rpm`. But it never fits in the
+/// `units` limit, because the lane `bulk` has a higher priority and leaves too little.
 #[test]
 fn a_large_request_on_one_reserve_does_not_block_another_reserve() {
     let served = LEVELS.map(|level| {
@@ -244,13 +247,15 @@ fn a_large_request_on_one_reserve_does_not_block_another_reserve() {
 
         group.run_for(9_000).iter().filter(|lane| *lane == "small").count()
     });
-    // A tenth of `units` is 45 requests in 9 s, and as much as 15 more at once.
+    // The reserve is a tenth of `rpm`, which entitles `small` to a tenth of `units`. That is 45
+    // requests in 9 s, plus a burst of up to 15.
     assert!(served[0] == 100 && (45..=62).contains(&served[1]), "{served:?}");
 }
 
-/// Both lanes' calls are still running, so only the predictions decide.
+/// After one usage report from each lane, no lease is released. So the order of the grants depends
+/// only on each lane's predicted usage.
 #[test]
-fn one_small_report_does_not_make_the_turns_of_a_lane_free() {
+fn one_small_usage_report_does_not_give_a_lane_extra_grants() {
     for used in [0, 1] {
         let mut group = Group::with(&spec(paced(10_000, 1_000, 1_000), &[]));
         for (lane, used) in [("rival", 1_000), ("failed", used)] {
@@ -268,7 +273,7 @@ fn one_small_report_does_not_make_the_turns_of_a_lane_free() {
 }
 
 #[test]
-fn usage_that_a_limit_does_not_refund_buys_no_turns() {
+fn usage_that_a_limit_does_not_refund_earns_no_extra_grants() {
     let limit = LimitDraft { true_up: Some(TrueUp::None), ..paced(30_000, 2_000, 2_000) };
     let mut group = Group::with(&spec(limit, &[]));
     let calls = [Call::new("frugal", 1_000, 50, 10), Call::new("exact", 1_000, 1_000, 10)];
@@ -285,7 +290,7 @@ fn lanes_share_the_time_of_slots_that_bind() {
         let long = Call::new("long", long_load, long_load, 1_000);
         let short = Call::new("short", short_load, short_load, 50);
         let [long, short] = Group::with(&spec).saturate([long, short], 120_000);
-        // Each lane has four slots on average.
+        // Each lane should hold four slots on average, which is 400 in hundredths of a slot.
         let slots = [long * 1_000, short * 50].map(|ms| ms / 1_200);
         assert!(slots.iter().all(|it| (360..=440).contains(it)), "{slots:?} hundredths");
     }

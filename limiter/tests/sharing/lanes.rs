@@ -41,11 +41,11 @@ impl Turnstile {
 
     fn enqueue(&mut self, lane: &str, load: u64) -> LeaseId {
         let acquire = Command::Acquire(self.group.wait(lane, load));
-        let Ok(Reply::Acquired(view)) = self.group.decide(acquire) else { panic!("refused") };
+        let Ok(Reply::Acquired(view)) = self.group.decide(acquire) else { panic!("rejected") };
         view.id
     }
 
-    /// Releases the holder, and returns the grant that follows.
+    /// Releases the current lease, and returns the grant that follows.
     fn next(&mut self, used: Option<u64>) -> Grant {
         let release = Command::Release(Release::new(self.holder.lease, used.map(Load::Scalar)));
         self.holder = self.group.apply(vec![release]).events.iter().find_map(grant_of).unwrap();
@@ -54,7 +54,7 @@ impl Turnstile {
 }
 
 #[test]
-fn a_new_lane_passes_a_backlog_within_two_grants() {
+fn a_new_lane_overtakes_a_backlog_within_two_grants() {
     let mut api = Turnstile::new(&[]);
     (0..10_100).for_each(|_| _ = api.enqueue("bulk", 7));
     for round in 0..20 {
@@ -63,11 +63,12 @@ fn a_new_lane_passes_a_backlog_within_two_grants() {
         let lease = api.enqueue(&format!("new{round}"), 7);
         let grants = (1..).find(|_| api.next(None).lease == lease).unwrap();
         println!("granted with grant {grants}");
-        assert!(grants <= 2, "granted with grant {grants}");
+        assert!(grants <= 2, "the new lane had to wait for {grants} grants");
     }
 }
 
-/// Each lane in turn declares a tenth of what it uses, while the other declares double.
+/// The first case has exact estimates. In the other two, one lane declares a tenth of its real
+/// usage, and the other lane declares twice its real usage.
 #[test]
 fn weights_divide_the_corrected_load() {
     for percents in [[100, 100], [1_000, 50], [50, 1_000]] {
@@ -93,8 +94,9 @@ fn weights_divide_the_corrected_load() {
     }
 }
 
-/// While two lanes wait, their loads divided by their weights differ by at most the sum of their
-/// largest loads divided by their weights. Lanes come and go, and some waiters give up.
+/// While two lanes both have waiters, their granted loads per weight differ by at most
+/// `largest_a / weight_a + largest_b / weight_b`, where `largest` is a lane's largest load. During
+/// the test, lanes become idle and active again, and some waiters cancel.
 #[test]
 fn the_fairness_bound_holds_for_random_loads() {
     const NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -104,7 +106,8 @@ fn the_fairness_bound_holds_for_random_loads() {
         let largest = NAMES.map(|_| [1, 10, 100][random.random_range(0..3_usize)]);
         let share = |lane: usize, load: u64| i64::try_from(load * 100 / weights[lane].1).unwrap();
         let (mut api, mut queues) = (Turnstile::new(&weights), NAMES.map(|_| Vec::new()));
-        // By pair: the largest lead of the first lane over any interval that ends now.
+        // For each pair of lanes, the largest lead of the first over the second in any interval
+        // that ends now.
         let mut leads = [[0_i64; 4]; 4];
 
         for _ in 0..1_000 {
@@ -150,15 +153,16 @@ fn a_stream_of_new_lanes_starves_no_one() {
         api.enqueue(&format!("new{n}"), 1);
         api.next(None).lease == large
     });
-    assert!(grants.is_some(), "each of the ten may get a load of 100 first, but no more");
+    assert!(grants.is_some(), "the large request was overtaken by a load of over 10 x 100");
 }
 
-/// The reserve is a fifth of the limit, and its lane asks for exactly that at the lowest priority.
+/// The lane `chat` reserves a fifth of the limit, and requests exactly that at the lowest priority.
 #[test]
 fn a_reserve_is_granted_at_once_while_the_rest_is_saturated() {
     let bucket = rate(Algorithm::TokenBucket, 100, 1_000);
     let paced = LimitDraft { burst: Some(10), overdraft: Some(true), ..bucket.clone() };
-    // The limit, the load of the other traffic, and the requests of the lane with their interval.
+    // Each case has the limit, the load of a competing request, the number of requests in `chat`,
+    // and the interval between them.
     for (limit, rival, requests, interval_ms) in [
         (slots(100, Cost::Load), 1, 20, 100),
         (rate(Algorithm::FixedWindow, 100, 0), 1, 20, 100),
@@ -200,7 +204,7 @@ fn the_number_of_lanes_is_bounded() {
     let lanes = 0..caps::LANES_PER_RESOURCE_MAX;
     let crowd = lanes.map(|n| Command::Acquire(group.wait(&format!("l{n}"), 1))).collect();
     let Ok(Reply::Acquired(last)) = group.apply(crowd).outcomes.pop().unwrap() else {
-        panic!("the last lane is refused")
+        panic!("the last lane was rejected")
     };
 
     let acquire = |group: &mut Group, lane| {

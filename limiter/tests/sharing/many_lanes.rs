@@ -1,4 +1,5 @@
-//! Changes, resets and the upgrade to level 5 reach many lanes in bounded steps, and bind at once.
+//! Changes, period resets and the upgrade to level 5 on a resource with thousands of lanes. A sweep
+//! updates the lanes in bounded steps, but the change must be enforced on every lane at once.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ impl Group {
         Command::BeginPeriod(BeginPeriod { calendar, number, remaining_ms: 60_000 })
     }
 
-    /// Lanes with a ceiling of 10, each of which has used 6 and waits for 6 more.
+    /// A group with many lanes that have a ceiling of 10. Each has used 6, and waits for 6 more.
     fn crowded(level: u32) -> Self {
         let mut group = Self::at_level(level, &capped(10));
         group.apply(vec![group.begin_period(1)]);
@@ -33,8 +34,8 @@ impl Group {
         group
     }
 
-    /// Applies an entry here and on a reloaded copy, which must agree. Returns the lanes that it
-    /// granted to, and the number of those that it changed.
+    /// Applies an entry to the state and to a reloaded copy, and asserts that they agree. Returns
+    /// the lane of each grant, and the number of lanes that the entry changed.
     fn step(&mut self, commands: Vec<Command>) -> (Vec<LaneName>, usize) {
         let mut copy = State::from_records(self.state.to_records()).unwrap();
         let generation = self.state.freeze(Extent::Full).unwrap().generation;
@@ -90,7 +91,7 @@ fn assert_one_each(granted: &BTreeMap<LaneName, u64>) {
 }
 
 #[test]
-fn a_change_binds_a_lane_before_the_sweep_reaches_it() {
+fn a_change_applies_to_a_lane_before_the_sweep_reaches_it() {
     let mut group = Group::crowded(LEVEL_MAX);
     let put = group.put("api", &capped(7));
     group.step(vec![put]);
@@ -146,7 +147,7 @@ fn a_lane_beyond_the_limit_is_rejected_until_the_reset() {
     group.apply(vec![group.begin_period(1)]);
     for nth in 0..caps::LANES_PER_RESOURCE_MAX {
         let acquire = Command::Acquire(group.wait(&format!("l{nth}"), 1));
-        let Ok(Reply::Acquired(view)) = group.decide(acquire) else { panic!("refused") };
+        let Ok(Reply::Acquired(view)) = group.decide(acquire) else { panic!("rejected") };
         group.decide(Command::Release(Release::new(view.id, None))).unwrap();
     }
     group.now = group.now.after_ms(15_000);

@@ -1,4 +1,5 @@
-//! The promises of lanes, templates, copies and daily usage that take many leases or groups to test.
+//! Guarantees of lanes, templates, regional copies and daily usage whose tests need many leases or
+//! several groups.
 
 mod copies;
 mod daily;
@@ -53,7 +54,7 @@ impl Group {
         RequestId::new(&format!("r{}", self.requests)).unwrap()
     }
 
-    /// A put of a resource, or of a template if the name is a `match`.
+    /// Builds a put of a resource, or of a template if `name` ends in `*`.
     fn put(&mut self, name: &str, spec: &ResourceSpec) -> Command {
         let prefix = name.strip_suffix('*');
         Command::PutResource(PutResource {
@@ -101,7 +102,7 @@ fn slots(quota: u64, cost: Cost) -> LimitDraft {
     LimitDraft { kind, quota, cost, ..LimitDraft::default() }
 }
 
-/// A rate. The period of a fixed window is a minute.
+/// A rate limit. A fixed window ignores `window_ms`, and has a period of one minute.
 fn rate(algorithm: Algorithm, quota: u64, window_ms: u64) -> LimitDraft {
     let is_fixed = algorithm == Algorithm::FixedWindow;
     LimitDraft {
@@ -114,7 +115,7 @@ fn rate(algorithm: Algorithm, quota: u64, window_ms: u64) -> LimitDraft {
     }
 }
 
-/// A resource with one limit, `units`, and the longest queue.
+/// A resource with one limit, named `units`, and the maximum queue length.
 fn spec(limit: LimitDraft, lanes: &[(&str, LaneSpec)]) -> ResourceSpec {
     let queue = QueueSpec { max_waiting: caps::MAX_WAITING_MAX, ..QueueSpec::default() };
     let lanes = lanes.iter().map(|(key, lane)| (LaneKey::new(key).unwrap(), lane.clone()));

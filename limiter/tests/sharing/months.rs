@@ -11,11 +11,11 @@ use ratequeue_limiter::{
 use super::{Group, slots, spec};
 
 const DAY_MS: u64 = 86_400_000;
-/// 2027-01-01.
+/// 2027-01-01, in days since the Unix epoch.
 pub(super) const JANUARY: i32 = 20_819;
 pub(super) const DECEMBER: i32 = JANUARY - 31;
 
-/// A group in which a unit costs 1.
+/// A group with one resource, on which one unit of load has a price of 1.
 pub(super) fn priced(level: u32, usage_days: u64) -> Group {
     let prices = BTreeMap::from([(PriceKey::new("load").unwrap(), caps::PRICE_UNITS)]).into();
     Group::at_level(level, &ResourceSpec { usage_days, prices, ..spec(slots(1, Cost::One), &[]) })
@@ -33,7 +33,7 @@ impl Group {
         self.decide(Command::BeginPeriod(begin)).unwrap();
     }
 
-    /// Runs a lease with a load of 10.
+    /// Acquires a lease with a load of 10, and releases it with the usage `used`.
     pub(super) fn spend(&mut self, lane: &str, used: Option<u64>) {
         let acquire = Command::Acquire(self.wait(lane, 10));
         let Ok(Reply::Acquired(lease)) = self.decide(acquire) else { panic!("rejected") };
@@ -116,7 +116,7 @@ fn an_upgrade_rolls_rows_up_in_bounded_steps_while_leases_end() {
 }
 
 #[test]
-fn a_full_table_warns_and_does_not_affect_the_other() {
+fn a_full_usage_table_reports_a_gap_and_does_not_affect_the_other_table() {
     use UsagePeriod::{Auto, Day, Month};
     let (days_full, months_full) = (&[GapCause::DaysFull][..], &[GapCause::MonthsFull][..]);
     for (row, max, lane, gaps) in [

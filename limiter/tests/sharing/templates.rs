@@ -1,4 +1,5 @@
-//! Lazy conversion, eviction and the bound on template changes.
+//! Templates: the lazy update of instances after a change, the eviction of idle instances, and the
+//! bound on pending changes.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -31,8 +32,9 @@ fn random_spec(random: &mut StdRng) -> ResourceSpec {
     spec(rate(algorithms[random.random_range(0..3_usize)], quota, window_ms), &[("a", ceiling)])
 }
 
-/// Each `user:z` instance has an ordinary twin that gets every change as a put. The other instances
-/// use up the work budget, so the sweep lags many changes and resets behind.
+/// Each instance `user:zN` has a twin `twin:zN`, an ordinary resource that gets every change as a
+/// direct put. Thousands of other instances use up each entry's work budget, so the sweep that
+/// updates instances lags behind by many changes and period resets.
 #[test]
 fn a_lazy_instance_decides_like_a_resource_that_is_changed_at_once() {
     const PAIRS: [&str; 2] = ["user:z", "twin:z"];
@@ -126,7 +128,7 @@ fn an_unused_instance_is_evicted_within_a_minute() {
         group.decide(put).unwrap();
         group.instantiate(3_000);
         let acquire = Command::Acquire(group.acquire("user:z", 10));
-        let Ok(Reply::Acquired(view)) = group.decide(acquire) else { panic!("refused") };
+        let Ok(Reply::Acquired(view)) = group.decide(acquire) else { panic!("rejected") };
         group.decide(Command::Release(Release::new(view.id, None))).unwrap();
 
         let deadline = group.now.after_ms(60_000);

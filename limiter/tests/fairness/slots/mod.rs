@@ -1,4 +1,5 @@
-//! Lanes share the time of slots by weight, from the first request of a new resource.
+//! Fairness under a concurrency limit. Lanes must share slot time by weight, starting with the
+//! first request to a new resource. A *hold* is the time for which one lease occupies a slot.
 
 mod run;
 mod workload;
@@ -12,8 +13,10 @@ use workload::{Tenant, Workload, tokens};
 /// The lengths of the measured intervals, in multiples of the longest hold.
 const INTERVALS: [f64; 4] = [5.0, 15.0, 50.0, 150.0];
 
-/// The largest error of a share in intervals that start at `from_s`, as a multiple of the allowed one.
-/// A slot cannot be preempted, so two holds of every slot are allowed besides the tolerance.
+/// Returns the largest error of any share in the intervals that start at `from_s`, divided by the
+/// allowed error. A result above 1 is unfair.
+///
+/// A slot cannot be preempted, so the allowed error is the tolerance plus two holds per slot.
 fn error(workload: &Workload, mut run: Run<'_>, from_s: f64) -> f64 {
     let (hold_s, mut error) = (workload.longest_hold_s(), 0.0_f64);
     for length_s in INTERVALS.map(|holds| holds * hold_s) {
@@ -34,7 +37,8 @@ fn cold_error(workload: &Workload, level: u32) -> f64 {
 /// Random workloads in which every tenant always has waiters.
 fn workloads() -> impl Iterator<Item = Workload> {
     (1..=crate::fairness::seeds()).map(Workload::random).map(|mut workload| {
-        // Equal holds free all slots in one instant, before any of their workers acquires again.
+        // With equal hold times, all slots are freed at the same instant, before their workers
+        // acquire again. Extra workers keep every tenant's queue from running empty.
         if workload.spread == 0.0 {
             workload.tenants.iter_mut().for_each(|tenant| tenant.workers += workload.slots);
         }
@@ -45,25 +49,25 @@ fn workloads() -> impl Iterator<Item = Workload> {
 fn assert_fair(workloads: impl Iterator<Item = Workload>, error: impl Fn(&Workload) -> f64) {
     let errors = workloads.map(|workload| (error(&workload), workload));
     let unfair = errors.filter(|(error, _)| *error > 1.0);
-    let unfair: Vec<_> = unfair.map(|(error, it)| format!("{error:.2} times: {it:?}")).collect();
-    assert!(unfair.is_empty(), "{} are unfair:\n{}", unfair.len(), unfair.join("\n"));
+    let unfair: Vec<_> = unfair.map(|(error, it)| format!("error x{error:.2}: {it:?}")).collect();
+    assert!(unfair.is_empty(), "{} workloads are unfair:\n{}", unfair.len(), unfair.join("\n"));
 }
 
-/// A batch with weight 10, and just after it a tenant with weight 1.
+/// A batch tenant with weight 10, and a tenant with weight 1 that starts just after it.
 fn paid_and_free() -> Workload {
     let paid = Tenant { weight: 10, workers: 5, load: Load::Scalar(1), hold_s: 0.3, start_s: 0.0 };
     let free = Tenant { weight: 1, workers: 2, start_s: 0.1, ..paid.clone() };
     Workload::two_slots(Some(6_000), [paid, free])
 }
 
-/// A batch of small loads, and one worker with a large load that takes no longer.
+/// A batch of small loads, and one chat worker with a large load. Both hold a slot equally long.
 fn batch_and_chat(load: fn(u64) -> Load) -> Workload {
     let batch = Tenant { weight: 1, workers: 8, load: load(40), hold_s: 4.0, start_s: 0.0 };
     let chat = Tenant { workers: 1, load: load(1_500), start_s: 1.0, ..batch.clone() };
     Workload::two_slots(None, [batch, chat])
 }
 
-/// The longest series of grants to the first tenant.
+/// The largest number of consecutive grants to the first tenant.
 fn longest_series(run: &Run<'_>) -> usize {
     run.holds.split(|hold| hold.tenant != 0).map(<[_]>::len).max().unwrap()
 }
@@ -73,10 +77,11 @@ fn lanes_get_their_shares_from_a_cold_start() {
     assert_fair(workloads(), |workload| cold_error(workload, LEVEL_MAX));
 }
 
-/// The measurement starts once the turns that level 5 has predicted are over. Short holds would need
-/// too many leases until then.
+/// The feature level is raised from 5 during the run. The measurement starts two minutes later,
+/// once the turns that were scheduled with level 5's predictions are over. Workloads with short
+/// holds are skipped, because they would need too many leases to get there.
 #[test]
-fn lanes_with_waiters_and_held_leases_get_their_shares_after_a_raise() {
+fn lanes_with_waiters_and_held_leases_get_their_shares_after_an_upgrade() {
     assert_fair(workloads().filter(|it| it.longest_hold_s() >= 2.0), |workload| {
         let holds = [0.01, 1.5, 20.0][workload.seed as usize % 3];
         let at_s = workload.start_s() + holds * workload.longest_hold_s();
@@ -85,7 +90,7 @@ fn lanes_with_waiters_and_held_leases_get_their_shares_after_a_raise() {
 }
 
 #[test]
-fn a_raise_serves_a_lane_that_level_5_has_starved() {
+fn an_upgrade_serves_a_lane_that_level_5_has_starved() {
     for (workload, by_s) in [(paid_and_free(), 12.0), (batch_and_chat(tokens), 20.0)] {
         let served = |run: Run<'_>| run.until(by_s).slot_time(1, 0.0, by_s) > 0.0;
         assert!(!served(Run::new(&workload, LEVEL_FAIRNESS)));
@@ -101,7 +106,7 @@ fn the_random_workloads_find_both_faults_of_level_5() {
     }
 }
 
-/// The sum was computed by the rules of release 0.3.0.
+/// The expected sum of state digests was recorded with release 0.3.0.
 #[test]
 fn slots_replay_at_level_5_as_they_did_in_its_release() {
     let digests = (1..=30).map(Workload::random).map(|workload| {
@@ -113,7 +118,8 @@ fn slots_replay_at_level_5_as_they_did_in_its_release() {
 #[test]
 fn a_low_weight_is_served_when_a_batch_starts() {
     let mut workload = paid_and_free();
-    // With an early start, the low weight has the first waiter of the resource.
+    // In the second case, the tenant with weight 1 starts first, and so has the resource's first
+    // waiter.
     for (paid_start_s, free_workers) in [(0.0, 2), (0.2, 3)] {
         (workload.tenants[0].start_s, workload.tenants[1].workers) = (paid_start_s, free_workers);
         let grants = |level| Run::new(&workload, level).until(28.0).slot_time(1, 0.4, 28.0) / 0.3;
@@ -135,12 +141,13 @@ fn a_long_prompt_does_not_wait_longer_for_a_slot() {
     let workload = batch_and_chat(tokens);
     let series = |level| longest_series(&Run::new(&workload, level).until(300.0));
     assert!(series(LEVEL_FAIRNESS) > 25);
-    // The batch takes both slots before the single worker asks again. Arrival order would give 8.
+    // The batch takes both slots before the chat worker acquires again. A FIFO queue would give the
+    // batch 8 consecutive grants.
     assert!(series(LEVEL_MAX) <= 4, "{}", series(LEVEL_MAX));
 }
 
 #[test]
-fn plain_loads_on_only_slots_keep_the_order_of_level_5() {
+fn scalar_loads_with_only_a_concurrency_limit_keep_the_grant_order_of_level_5() {
     let workload = batch_and_chat(Load::Scalar);
     let order =
         |run: Run<'_>| -> Vec<_> { run.until(600.0).holds.iter().map(|it| it.tenant).collect() };

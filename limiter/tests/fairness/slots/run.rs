@@ -1,4 +1,5 @@
-//! Runs workers against a new resource with slots. Each acquires, holds and releases in a loop.
+//! Runs workers against a new resource with a concurrency limit. Each worker acquires, holds and
+//! releases a slot in a loop.
 
 use std::collections::BTreeMap;
 
@@ -60,6 +61,7 @@ impl<'a> Run<'a> {
         run
     }
 
+    /// Schedules an upgrade to the highest feature level.
     pub fn raised_at(mut self, at_s: f64) -> Self {
         self.schedule(at_s, Step::Raise);
         self

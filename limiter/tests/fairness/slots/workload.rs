@@ -1,4 +1,4 @@
-//! Random tenants on a resource whose slots bind.
+//! Random tenants on a resource whose concurrency limit is the binding limit.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub struct Tenant {
     pub weight: u64,
     pub workers: u64,
     pub load: Load,
-    /// The mean time for which it holds a slot.
+    /// The mean time for which one of the tenant's leases holds a slot.
     pub hold_s: f64,
     pub start_s: f64,
 }
@@ -24,16 +24,16 @@ pub struct Tenant {
 pub struct Workload {
     pub seed: u64,
     pub slots: u64,
-    /// Requests per minute, which never bind.
+    /// An optional limit on requests per minute, which is too high to be binding.
     pub rpm: Option<u64>,
-    /// The largest deviation of a hold from its mean, as a fraction.
+    /// The largest deviation of a hold time from its mean, as a fraction of the mean.
     pub spread: f64,
     /// No work starts before this time, as on a server that loads its model.
     pub warm_up_s: f64,
     pub tenants: Vec<Tenant>,
 }
 
-/// A load like those that the clients estimate.
+/// A load with `input` and `output` dimensions, like the estimates of the client libraries.
 pub fn tokens(input: u64) -> Load {
     Load::Map(BTreeMap::from([(name("input"), input), (name("output"), 10)]).into())
 }
@@ -43,7 +43,7 @@ impl Workload {
         Self { seed: 0, slots: 2, rpm, spread: 0.0, warm_up_s: 0.0, tenants: tenants.into() }
     }
 
-    /// Every tenant has more workers than there are slots.
+    /// A random workload in which every tenant has more workers than there are slots.
     pub fn random(seed: u64) -> Self {
         let dice = &mut SmallRng::seed_from_u64(seed);
         let (slots, hold_s) = (pick(dice, &[1, 2, 2, 4, 8]), pick(dice, &[0.02, 0.3, 2.0, 25.0]));

@@ -1,5 +1,7 @@
-//! Rejections that contradict the provider's headers. Believing the headers must not hide a limit that
-//! they omit, so those scenarios run beside feature level 6, which believed every rejection.
+//! Rejections that contradict the provider's headers, which show free quota.
+//!
+//! The limiter trusts the headers, but must still detect a limit that they omit. These scenarios
+//! are therefore compared with feature level 6, which trusted every rejection.
 
 use ratequeue_limiter::LEVEL_NOISE;
 
@@ -12,7 +14,7 @@ use super::{
     ALL, Figures, Target, WARM, added_failures, beside_level_6, percent_of_jobs, saturate, sweep,
 };
 
-/// Makes the provider state its quotas, in the response to a first job.
+/// Turns on the provider's headers, and adds an initial job whose response reports the quotas.
 fn state_quotas(scenario: &mut Scenario) {
     scenario.provider.has_headers = true;
     scenario.workload.jobs.push(0.0);
@@ -48,11 +50,11 @@ fn a_busy_provider_costs_only_its_pauses() {
     });
 }
 
-/// Compares a run with level 6, given the target for further failed jobs.
+/// Compares a run with feature level 6. `failures` is the target for additional failed jobs.
 ///
-/// At a limit of a few requests a second, chance alone changes the jobs of either level by a fifth or
-/// more. So a seed must come close to the worst of three runs at level 6, which differ only in the sizes
-/// and latencies of their jobs.
+/// At a limit of a few requests per second, chance alone changes the number of completed jobs by a
+/// fifth or more, at either level. So a run only has to come close to the worst of three runs at
+/// level 6, which differ only in the sizes and latencies of their jobs.
 fn costs(scenario: &Scenario, failures: Target) -> Figures {
     let run = scenario.limited(MINUTES);
     let before = [0, 1, 2].map(|nth| scenario.redrawn(nth).at_level(LEVEL_NOISE, MINUTES));
@@ -71,7 +73,8 @@ fn costs(scenario: &Scenario, failures: Target) -> Figures {
     ]
 }
 
-/// Adds a limit with this window, of 5 to 100 % of the stated quota, and more work than it accepts.
+/// Adds a limit with this window that the headers omit, at 5 to 100 % of the reported quota. Also
+/// adds a workload that is close to that limit or exceeds it.
 fn omit_limit(scenario: &mut Scenario, window: f64, dice: &mut Dice) -> Option<()> {
     state_quotas(scenario);
     let share = dice.magnitude(0.05..1.0);
@@ -87,16 +90,17 @@ fn omit_limit(scenario: &mut Scenario, window: f64, dice: &mut Dice) -> Option<(
 }
 
 #[test]
-fn a_limit_per_second_is_found_behind_the_headers() {
+fn a_limit_per_second_that_the_headers_omit_is_detected() {
     sweep("an omitted limit per second", |scenario, dice| {
         omit_limit(scenario, 1.0, dice)?;
         Some(costs(scenario, Target::AtMost(10.0)))
     });
 }
 
-/// Such a limit can pass for noise while it accepts over a quarter of the requests.
+/// A limit with a longer window can be mistaken for noise while it accepts over a quarter of the
+/// requests.
 #[test]
-fn a_longer_limit_behind_the_headers_keeps_its_jobs() {
+fn a_longer_limit_that_the_headers_omit_keeps_its_throughput() {
     sweep("an omitted limit per 10 or 60 seconds", |scenario, dice| {
         omit_limit(scenario, dice.pick(&[10.0, MINUTE]), dice)?;
         Some(costs(scenario, Target::None))
@@ -104,7 +108,7 @@ fn a_longer_limit_behind_the_headers_keeps_its_jobs() {
 }
 
 #[test]
-fn headers_that_omit_the_tokens_do_not_hide_them() {
+fn a_token_quota_that_the_headers_omit_is_detected() {
     sweep("an omitted quota of tokens", |scenario, dice| {
         state_quotas(scenario);
         scenario.provider.states_tokens = false;
@@ -114,7 +118,7 @@ fn headers_that_omit_the_tokens_do_not_hide_them() {
 }
 
 #[test]
-fn free_quota_hides_no_outage() {
+fn an_outage_is_detected_while_the_headers_show_free_quota() {
     sweep("an outage while the headers show free quota", |scenario, dice| {
         state_quotas(scenario);
         let from = dice.within(MINUTE..3.0 * MINUTE);

@@ -1,10 +1,11 @@
-//! Seeded combinations of providers, presets and workloads, each beside a run with no limiter or no
-//! noise. Everything counts from the first second. *Noise* is rejections that do not depend on the rate.
+//! Seeded combinations of providers, presets and workloads. Most are compared with a control run
+//! that has no limiter or no noise. *Noise* means rejections that do not depend on the request
+//! rate. Unless a figure says otherwise, it is measured from the first second, with no warm-up.
 //!
-//! A scenario must meet its targets in 95 % of the seeds, and no seed may get less than half of its
-//! target for jobs. `RATEQUEUE_PACE_SEEDS` sets the number of seeds, `RATEQUEUE_PACE_SEED` the first
-//! one, `RATEQUEUE_PACE_QUOTA` the largest quota in jobs a minute, and `RATEQUEUE_PACE_LEVEL` an older
-//! feature level to compare with.
+//! A scenario must meet its targets in 95 % of the seeds, and no seed may complete less than half
+//! of its target for jobs. `RATEQUEUE_PACE_SEEDS` sets the number of seeds, `RATEQUEUE_PACE_SEED`
+//! the first seed, `RATEQUEUE_PACE_QUOTA` the largest quota in jobs per minute, and
+//! `RATEQUEUE_PACE_LEVEL` an older feature level to compare with.
 
 mod headers;
 
@@ -23,15 +24,16 @@ use super::scenario::{Dice, MINUTES, Scenario, TOKENS};
 const ALL: Range<u32> = 0..MINUTES;
 /// The headroom of a preset.
 const HEADROOM: f64 = 0.05;
-/// The time by which a request from the start of a run has its response.
+/// The time by which a request that is sent at the start of a run has received its response.
 const WARM: f64 = 20.0;
 
 #[derive(Clone, Copy)]
 enum Target {
-    /// The least jobs, in percent.
+    /// The minimum of completed jobs, as a percentage of the control run's.
     Jobs(f64),
     AtMost(f64),
-    /// A percentage of the jobs at feature level 6. A seed below 90 is listed, but is no miss.
+    /// The completed jobs as a percentage of those at feature level 6. A seed below 90 is printed,
+    /// but does not count as a miss.
     Level6,
     /// The figure is only reported.
     None,
@@ -40,7 +42,8 @@ enum Target {
 type Figure = (&'static str, f64, Target);
 type Figures = Vec<Figure>;
 
-/// Runs one trial for each seed. A trial returns `None` for a draw outside its conditions.
+/// Runs one trial for each seed. A trial returns `None` if the scenario does not meet its
+/// preconditions, and another scenario is then drawn.
 fn sweep(title: &str, trial: impl Fn(&mut Scenario, &mut Dice) -> Option<Figures>) {
     let first = setting("RATEQUEUE_PACE_SEED").unwrap_or(0);
     let count = setting("RATEQUEUE_PACE_SEEDS").unwrap_or(20);
@@ -90,7 +93,7 @@ fn beside_level_6(run: &History, scenario: &Scenario) -> Figure {
     ("% of the jobs of level 6", percent_of_jobs(run, &before, &ALL), Target::Level6)
 }
 
-/// The failed jobs beyond those of the control, in percent of its jobs.
+/// The failed jobs in excess of the control run's, as a percentage of its completed jobs.
 fn added_failures(run: &History, control: &History) -> f64 {
     100.0 * (run.failed_jobs() as f64 - control.failed_jobs() as f64) / control.jobs(&ALL)
 }
@@ -107,7 +110,8 @@ fn noise_below_the_quota_costs_few_jobs() {
         let ends = dice.pick(&[None, None, Some(3), Some(5)]);
         scenario.provider.random_during = dice.pick(&[0.0, MINUTE])
             ..ends.map_or(f64::INFINITY, |minute| f64::from(minute) * MINUTE);
-        // Only workers lose jobs to every delay. Arrivals can catch up.
+        // Workers are drawn most often, because only they lose jobs to every delay. Jobs that
+        // arrive independently can catch up later.
         let shape = dice.pick(&[Workers, Workers, Workers, Steady, Bursts, Batch]);
         scenario.add_work(shape, dice.within(0.03..0.9), 0.0, dice);
         let free = Some(scenario.unlimited(MINUTES)).filter(|run| run.busiest_minute() < 0.9)?;
@@ -136,7 +140,7 @@ fn saturate(scenario: &mut Scenario, dice: &mut Dice) {
 }
 
 #[test]
-fn a_quota_is_found_beneath_noise() {
+fn a_quota_is_found_despite_noise() {
     sweep("saturated, with noise", |scenario, dice| {
         saturate(scenario, dice);
         let calm = scenario.limited(MINUTES);
@@ -151,14 +155,16 @@ fn a_quota_is_found_beneath_noise() {
 }
 
 #[test]
-fn a_quota_is_not_taken_for_noise() {
+fn a_quota_is_not_mistaken_for_noise() {
     sweep("saturated, without noise", |scenario, dice| {
         saturate(scenario, dice);
         let (free, run) = (scenario.unlimited(MINUTES), scenario.limited(MINUTES));
         Some(vec![
-            // Without a limiter, small jobs crowd out large ones, so this compares the quota in use.
+            // Without a limiter, small jobs crowd out large ones, so compare the used quota instead
+            // of the number of jobs.
             ("% of the usage", 100.0 * run.share(&ALL) / free.share(&ALL), Target::Jobs(80.0)),
-            // With wrong numbers, the first burst alone can cause more rejections than this.
+            // With wrongly configured quotas, the first burst alone can exceed this target, so the
+            // first minute is excluded.
             ("% rejected after a minute", run.rejected(&(1..MINUTES)), Target::AtMost(6.0)),
             ("% rejected", run.rejected(&ALL), Target::None),
             ("% more failed", added_failures(&run, &free), Target::AtMost(0.0)),
@@ -206,8 +212,9 @@ fn a_bucket_that_refills_is_followed() {
     });
 }
 
-/// Adds a batch of at least the quota. Returns `None` unless the numbers or the headers state that
-/// quota: otherwise the batch exhausts it before any headroom can be kept.
+/// Adds a batch of at least the quota. Returns `None` unless the limiter knows the real quota, from
+/// its configuration or from headers. Otherwise the batch would exhaust the quota before the
+/// limiter could keep any headroom.
 fn add_batch(scenario: &mut Scenario, at: f64, dice: &mut Dice) -> Option<()> {
     scenario.workload.jobs.push(0.0);
     let (shape, demand) = dice.pick(&[(Batch, 1.0), (Batch, 3.0), (Workers, 10.0)]);
@@ -216,12 +223,12 @@ fn add_batch(scenario: &mut Scenario, at: f64, dice: &mut Dice) -> Option<()> {
 }
 
 #[test]
-fn priority_and_new_lanes_pass_a_batch() {
+fn priority_and_new_lanes_overtake_a_batch() {
     sweep("priority 0 or a new lane after a batch", |scenario, dice| {
         add_batch(scenario, WARM, dice)?;
         let urgent = (scenario.workload.lanes[0], Priority::new(0).unwrap());
         let (lane, priority) = dice.pick(&[urgent, ("new", Priority::DEFAULT)]);
-        // The last job of a burst may reach into the headroom, by up to twice the mean.
+        // The last job of the batch's burst may use up to two mean jobs' worth of the headroom.
         let count = (scenario.capacity() * HEADROOM - 2.0).min(dice.within(1.0..10.0)) as usize;
         let from = WARM + dice.within(0.1..100.0);
         scenario.workload.guests.extend((0..count).map(|_| {
@@ -251,7 +258,7 @@ fn a_steady_lane_is_not_stalled_by_a_batch() {
             priority: Priority::DEFAULT,
         }));
 
-        // At a small quota, even three turns of every lane take several seconds.
+        // At a small quota, even three rounds of grants to all lanes take several seconds.
         let turns = 3.0 * MINUTE / (scenario.capacity() * share);
         let run = scenario.limited(5);
         let wait = run.wait(1.0, |job| job.lane == "steady" && job.at > MINUTE);

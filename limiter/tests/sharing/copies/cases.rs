@@ -1,4 +1,4 @@
-//! The changes of a global budget, and the bounds of its copies.
+//! Changes to a global budget that has regional copies, and the bounds on those copies.
 
 use std::ops::Bound;
 
@@ -19,7 +19,7 @@ fn monthly() -> World {
 }
 
 impl World {
-    /// Commits a command, and gives it to every replica.
+    /// Commits a command in the global group, and applies it on every replica.
     fn change(&mut self, command: Command) {
         self.commit(command).unwrap();
         self.catch_up_all();
@@ -30,6 +30,7 @@ impl World {
         self.change(put);
     }
 
+    /// Asserts that the budget of `acme` rejects an acquire of `load`, and returns the reason.
     fn fault(&mut self, at: (usize, usize), load: u64) -> BudgetFault {
         let Err(Refusal::Budget(refusal)) = self.acquire(at, "acme", load) else {
             panic!("no budget rejected a load of {load}")
@@ -38,7 +39,7 @@ impl World {
         refusal.fault
     }
 
-    /// Checks that exactly `units` remain for `acme`, and takes them.
+    /// Asserts that exactly `units` remain in the budget of `acme`, and acquires them.
     fn take_exactly(&mut self, at: (usize, usize), units: u64) {
         assert!(matches!(
             self.fault(at, units + 1),
@@ -123,7 +124,7 @@ fn unreported_amounts_apply_on_top_of_a_usage_that_was_set() {
 }
 
 #[test]
-fn a_budget_without_the_setting_is_not_found_but_gets_its_amounts() {
+fn a_budget_without_regional_copies_is_not_found_but_gets_the_pending_charges() {
     let mut world = monthly();
     world.acquire(EU, "acme", 40).unwrap();
     let own = budget(CAP, CalendarPeriod::Month);
@@ -166,7 +167,7 @@ fn an_amount_is_dropped_if_its_limit_has_another_calendar() {
 }
 
 #[test]
-fn a_region_that_is_cut_off_ends_the_period_and_keeps_the_new_spend() {
+fn a_partitioned_region_ends_the_period_and_keeps_the_new_spend() {
     let mut world = World::new(CalendarPeriod::Minute);
     world.take_exactly(EU, CAP);
     world.pass(60_000 + caps::PERIOD_OVERDUE_MS - 1);
@@ -208,7 +209,8 @@ fn a_new_region_with_the_name_of_a_removed_one_is_not_ignored() {
 fn idle_copies_are_evicted_in_bounded_steps_unless_a_lease_can_correct_them() {
     let (mut world, tenants) = (monthly(), 3 * caps::SYNC_BUDGETS_MAX);
     let held = world.acquire(EU, "acme", 50).unwrap();
-    // These requests exceed the cap, so that their copies have no bills.
+    // These requests exceed the cap and are rejected. They create copies that no lease is charged
+    // to.
     let calls = (0..tenants).map(|nth| Command::Call(world.call(EU, &format!("t{nth}"), CAP + 1)));
     let calls = calls.collect();
     world.regions[0].group.apply(calls);
@@ -216,7 +218,7 @@ fn idle_copies_are_evicted_in_bounded_steps_unless_a_lease_can_correct_them() {
     assert_eq!(world.global.state.resources_len(), tenants + 1);
 
     world.pass(caps::COPY_KEPT_US / 1000);
-    assert_eq!(world.settle(), 0, "an idle region reports nothing");
+    assert_eq!(world.settle(), 0, "an idle region sent a report");
     for remaining in [caps::SYNC_BUDGETS_MAX + 3, 2] {
         world.acquire(EU, "active", 1).unwrap();
         world.settle();

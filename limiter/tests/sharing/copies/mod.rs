@@ -1,4 +1,5 @@
-//! A global budget with copies in three regions, whose nodes have replicas that lag.
+//! A global budget with copies in three regions. Each region has two nodes, whose replicas of the
+//! global group may lag. An argument named `at` is a pair of a region and a node.
 
 mod cases;
 mod random;
@@ -41,7 +42,8 @@ fn tenant(lane: &str) -> ResourceName {
     resource(&format!("tenant:{lane}"))
 }
 
-/// The periods of these tests have their nominal length, and are numbered by their start in seconds.
+/// Predicts a later period, and returns its number and remaining milliseconds. In these tests,
+/// periods have their nominal length, and are numbered by their start in seconds.
 fn later(calendar: &Calendar, number: i64, overdue_ms: u64) -> Option<(i64, u64)> {
     let length_ms = calendar.period.length_ms();
     let skipped_s = (1 + overdue_ms / length_ms) * length_ms / 1000;
@@ -111,7 +113,7 @@ impl World {
         outcome
     }
 
-    /// Gives a node's replica up to `entries` more of the global log.
+    /// Applies up to `entries` more entries of the global log to a node's replica.
     fn catch_up(&mut self, (region, node): (usize, usize), entries: usize) {
         let replica = &mut self.regions[region].replicas[node];
         for (at, command) in self.log.iter().skip(replica.index.try_into().unwrap()).take(entries) {
@@ -160,7 +162,8 @@ impl World {
         self.decide(region, Command::Release(release)).unwrap();
     }
 
-    /// Builds the command with which a region's leader confirms and opens reports.
+    /// Builds the command with which a region's leader confirms its previous usage report and opens
+    /// the next one.
     fn sync(&self, at: (usize, usize)) -> SyncBudgets {
         let Region { name, group, replicas } = &self.regions[at.0];
         let Group { state, index, .. } = &replicas[at.1];
@@ -173,7 +176,7 @@ impl World {
         self.regions[region].group.state.report(&self.regions[region].name)
     }
 
-    /// Connects all regions until none has anything left to report. Returns the number of reports.
+    /// Exchanges reports until no region has anything left to report. Returns the number of rounds.
     fn settle(&mut self) -> usize {
         for reports in 0..100 {
             self.catch_up_all();

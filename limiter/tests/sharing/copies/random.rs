@@ -1,5 +1,5 @@
-//! Random requests, while every message is delayed, lost or repeated. A ledger of the bills, which
-//! knows nothing of reports, judges each decision and the final usage.
+//! Random requests, while messages are delayed, lost or duplicated. Each decision and the final
+//! usage are checked against a ledger of all charges, which is independent of the regions' reports.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,10 @@ use super::{CAP, REGIONS, World, tenant};
 
 const SEEDS: u64 = 120;
 const STEPS: usize = 700;
-/// The first tenants each use only the region with their number.
+/// `a`, `b` and `c` use only region 0, 1 and 2 respectively. The other two tenants use all regions.
 const TENANTS: [&str; 5] = ["a", "b", "c", "roaming", "roving"];
 
-/// A tenant's spend in one period, by region: now, and at its highest.
+/// A tenant's spend in one period. Each region has a pair of its current and its peak spend.
 type Spend = [(u64, u64); REGIONS];
 
 struct Held {
@@ -39,9 +39,10 @@ struct Run {
     in_flight: Vec<Message>,
     held: Vec<Held>,
     ledger: BTreeMap<(&'static str, i64), Spend>,
-    /// The latest period that a region has been shown for a tenant.
+    /// The latest period that each region has seen in a view of each tenant's budget.
     periods: BTreeMap<(usize, String), i64>,
-    /// The node whose replica is cut off, by region. 2 stands for both, and 3 for none.
+    /// For each region, the node (0 or 1) that is partitioned from the global group. 2 means both
+    /// nodes, and 3 means neither.
     cut_off: [usize; REGIONS],
     seen: BTreeMap<&'static str, u32>,
 }
@@ -126,7 +127,7 @@ impl Run {
         let others_most: u64 = (0..REGIONS).filter(|it| *it != region).map(|it| spend[it].1).sum();
         match result {
             Ok(id) => {
-                assert!(own + load <= CAP, "{lane} got {load} beside {own} in its own region");
+                assert!(own + load <= CAP, "{lane} got {load} on top of {own} in one region");
                 self.count(region, lane, period, load.try_into().unwrap());
                 self.held.push(Held { region, lane, id, load, period });
             }
@@ -135,7 +136,7 @@ impl Run {
                 self.note("replica below the floor");
             }
             Err(refusal) => {
-                assert!(own + others_most + load > CAP, "{lane} beside {spend:?}: {refusal}");
+                assert!(own + others_most + load > CAP, "{lane} at {spend:?}: {refusal}");
                 self.note(if others_most == 0 { "exact rejection" } else { "shared rejection" });
             }
         }
@@ -146,7 +147,8 @@ impl Run {
         let Held { region, lane, id, load, period } = self.held.swap_remove(nth);
         let used = self.rng.random_range(0..2 * load);
         self.world.release(region, id, used);
-        // An excess counts when it is reported, and a refund only in the period of its charge.
+        // Excess usage counts in the period in which it is reported. A refund counts only if the
+        // period of its charge is still current.
         let current = self.period_of(region, lane);
         if used > load || current == period {
             let [used, load] = [used, load].map(|units| i64::try_from(units).unwrap());
@@ -160,7 +162,8 @@ impl Run {
         *most = (*most).max(*now);
     }
 
-    /// Once all regions are connected, the global usage is the sum of the bills, and each knows it.
+    /// Reconnects all regions. Asserts that the global usage and every region's copy then equal the
+    /// sum of the charges.
     fn finish(&mut self) {
         for region in (0..4 * REGIONS).map(|nth| nth % REGIONS) {
             self.world.catch_up_all();
