@@ -37,7 +37,8 @@ const SEQUENCES: u64 = 2_000;
 /// The number of times that each case occurred in a run.
 type Seen = BTreeMap<&'static str, u64>;
 
-/// Runs one sequence per seed. Each case in `enough` must occur at least once per ten sequences.
+/// Runs one random sequence per seed. As a coverage check, each case named in `enough` must occur
+/// at least once per ten sequences on average. `test` is the test filter that a failure prints.
 fn sequences(test: &str, enough: &[&str], run: impl Fn(&mut StdRng, &mut Seen)) {
     let setting = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let only = setting("RATEQUEUE_MEMBERS_SEED");
@@ -49,13 +50,16 @@ fn sequences(test: &str, enough: &[&str], run: impl Fn(&mut StdRng, &mut Seen)) 
         let ran = catch_unwind(AssertUnwindSafe(|| run(&mut random, &mut seen)));
         assert!(
             ran.is_ok(),
-            "again: RATEQUEUE_MEMBERS_SEED={seed} cargo test -p ratequeue --lib {test}"
+            "to reproduce: RATEQUEUE_MEMBERS_SEED={seed} cargo test -p ratequeue --lib {test}"
         );
     }
 
     println!("{seen:?}");
     for what in enough {
         let times = seen.get(what).copied().unwrap_or_default();
-        assert!(only.is_some() || times * 10 >= count, "only {times} times in {count}: {what}");
+        assert!(
+            only.is_some() || times * 10 >= count,
+            "the case '{what}' occurred only {times} times in {count} sequences"
+        );
     }
 }

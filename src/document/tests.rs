@@ -11,7 +11,7 @@ fn error(text: &str, format: Format) -> String {
 }
 
 #[test]
-fn the_extension_or_else_the_content_selects_the_format() {
+fn the_format_is_detected_from_the_extension_or_the_content() {
     for (name, text, format) in [
         ("-", "{\"resources\":{}}", Json),
         ("-", "  [ {\"name\":\"a\"} ]", Json),

@@ -30,7 +30,7 @@ struct Group {
     requests: u64,
     leases: Vec<LeaseId>,
     ttl_ms: u64,
-    /// Makes later puts adaptive.
+    /// If true, [`Group::put`] defines the resource as adaptive.
     is_adaptive: bool,
 }
 
@@ -67,7 +67,7 @@ impl Group {
         let spec = ResourceSpec {
             limits: limits.into_iter().zip(rules.map(limit)).collect(),
             queue: QueueSpec::default(),
-            // The TTL differs every time, so that each put is a change.
+            // The TTL differs every time, so that each put changes the resource.
             lease: LeaseSpec { default_ttl_ms: 100 + self.requests, max_ttl_ms: 3_000 },
             feedback: FeedbackSpec {
                 max_pause_ms: 100,
@@ -125,7 +125,8 @@ impl Group {
         self.audit.observe(&replayed, &self.state)
     }
 
-    /// Shows the verifier an entry with an event that the limiter did not emit.
+    /// Passes the verifier a forged log entry, with one event of any kind that the limiter did not
+    /// emit.
     fn granted(&mut self, kind: EventKind) {
         self.index += 1;
         let events = vec![Event {
@@ -148,14 +149,16 @@ fn api() -> ResourceName {
     ResourceName::new("api").unwrap()
 }
 
-/// A bucket whose burst is below its quota has overdraft.
+/// Returns a limit with this rule. Overdraft is enabled for a token bucket whose burst is below its
+/// quota.
 fn limit(rule: Rule) -> LimitSpec {
     let overdraft = rule.capacity() < rule.quota();
     let time_zone = matches!(rule, Rule::FixedWindow { .. }).then_some(ZoneName::UTC);
     LimitSpec { rule, cost: Cost::Load, true_up: TrueUp::Both, overdraft, time_zone }
 }
 
-/// A running total with feedback, or a late delivery.
+/// Returns a random command for a held lease: either a recharge, as for a grant that was delivered
+/// late, or an extend that reports the usage so far with provider feedback.
 fn report(random: &mut StdRng, lease: LeaseId) -> Command {
     if random.random_bool(0.7) {
         return Command::Recharge(Recharge { lease });
@@ -186,15 +189,15 @@ fn random_history(level: u32, seed: u64, feedback: bool) -> (Group, Vec<Decision
     let mut group = Group::at_level(level);
     let mut decisions = Vec::new();
     if feedback {
-        // Leaves time for grants to become late.
+        // Use a longer TTL, so that a grant can count as late before its lease expires.
         group.ttl_ms = 400;
     }
     for _ in 0..300 {
         let mut commands = Vec::new();
         for _ in 0..random.random_range(1..4) {
             commands.push(match random.random_range(0..20) {
-                // Only every second history changes its bounds. The others keep them, and so reach
-                // them.
+                // Only histories with an even seed change their limits. The others keep the same
+                // limits for long enough to fill them.
                 0 if seed.is_multiple_of(2) => {
                     let (quota, window_ms) =
                         (random.random_range(5..30), random.random_range(200..2_000));
@@ -207,7 +210,7 @@ fn random_history(level: u32, seed: u64, feedback: bool) -> (Group, Vec<Decision
                     }
                     group.put(rules)
                 }
-                // A change that leaves the limits as they are.
+                // Change the resource, but keep its limits.
                 0 => group.put(rules(QUOTA, 1_000)),
                 1..8 if !group.leases.is_empty() => {
                     let at = random.random_range(0..group.leases.len());
@@ -230,8 +233,8 @@ fn random_history(level: u32, seed: u64, feedback: bool) -> (Group, Vec<Decision
     (group, decisions)
 }
 
-/// Pauses, observations and small bursts keep the limits from filling up, so these histories are
-/// separate from those that must reach every bound.
+/// Pauses, provider observations and small bursts prevent the limits from filling up. Histories
+/// with feedback are therefore tested separately from the histories that must fill every limit.
 #[test]
 fn slow_feedback_and_recharges_hold_every_bound() {
     [LEVEL_FEEDBACK, LEVEL_MAX].into_iter().for_each(assert_feedback_holds_every_bound);
@@ -249,7 +252,8 @@ fn assert_feedback_holds_every_bound(level: u32) {
 #[test]
 fn slow_the_limiters_decisions_satisfy_every_bound() {
     assert_bounds_are_reached_and_hold(LEVEL_KEYS, 300);
-    // Level 4 also debits the usage of expired leases, so fewer histories fill the slots.
+    // From level 4, the usage of expired leases is also debited. Fewer histories then fill the
+    // concurrency limit, so more are needed.
     assert_bounds_are_reached_and_hold(LEVEL_MAX, 400);
 }
 
@@ -269,7 +273,7 @@ fn assert_bounds_are_reached_and_hold(level: u32, histories: u64) {
 }
 
 #[test]
-fn a_grant_too_many_is_a_breach_of_every_limit_that_it_exceeds() {
+fn an_excess_grant_is_a_breach_of_every_limit_that_it_exceeds() {
     let mut group = Group::new();
     let (held, queued) = (group.acquire(QUOTA), group.acquire(QUOTA));
     group.apply(1_000, vec![held, queued]);
@@ -311,7 +315,7 @@ fn a_grant_during_a_pause_is_a_breach() {
 }
 
 #[test]
-fn a_recharge_that_does_not_fit_is_a_breach_of_the_rates_only() {
+fn a_recharge_that_does_not_fit_breaches_only_the_rate_limits() {
     let mut group = Group::new();
     let acquire = group.acquire(QUOTA);
     group.apply(0, vec![acquire]);
@@ -320,7 +324,7 @@ fn a_recharge_that_does_not_fit_is_a_breach_of_the_rates_only() {
 }
 
 #[test]
-fn a_fencing_token_that_does_not_grow_is_a_breach() {
+fn a_fencing_token_that_does_not_increase_is_a_breach() {
     let mut group = Group::new();
     let acquire = group.acquire(1);
     group.apply(0, vec![acquire]);
@@ -343,12 +347,14 @@ fn refunding_drained_units_is_a_breach() {
     let mut count = Count::new(&limit(rules(QUOTA, 1_000)[2]));
     let lease = LeaseId { seq: 1, tag: 0 };
     assert_eq!(count.charge(0, lease, QUOTA, 1, LogTime(1), true), Check::Ok);
-    // Half of it has drained after half of the window.
+    // After half of the window, half of the charge has drained from the bucket. Only the other half
+    // may be refunded.
     assert_eq!(count.refund(lease, LogTime(1), QUOTA / 2, LogTime(500_001)), Check::Ok);
     let over = count.refund(lease, LogTime(1), 1, LogTime(500_001));
     assert!(matches!(over, Check::Breach(_)), "{over:?}");
 
-    // A recount that starts at a checkpoint does not know the charges before it.
+    // A recount that starts at a checkpoint does not know the earlier charges, so it cannot tell
+    // how much has drained and must accept a full refund.
     let mut count = Count::new(&limit(rules(QUOTA, 1_000)[2]));
     count.resume();
     assert_eq!(count.charge(0, lease, QUOTA, 1, LogTime(1), true), Check::Ok);

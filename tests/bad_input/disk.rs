@@ -34,11 +34,11 @@ impl SmallDisk {
             .arg(&path)
             .output();
 
-        let mounted = mounted.expect("the program mount runs");
+        let mounted = mounted.expect("failed to run mount");
         assert!(
             mounted.status.success(),
             "a full disk is tested on a small tmpfs, which cannot be mounted here: {}. Run as root, or set \
-             RATEQUEUE_TEST_NO_MOUNT=1 to leave this test out",
+             RATEQUEUE_TEST_NO_MOUNT=1 to skip this test",
             String::from_utf8_lossy(&mounted.stderr)
         );
         Some(Self { path, _tree: tree })
@@ -60,7 +60,7 @@ fn free(path: &Path) -> u64 {
 /// Fills the disk until `left` bytes are free, and returns the path of the filler file.
 fn fill(path: &Path, left: u64) -> PathBuf {
     let file = path.join("filler");
-    let bytes = free(path).checked_sub(left).expect("there is more room than that");
+    let bytes = free(path).checked_sub(left).expect("the disk has less free space than requested");
     let zeros = vec![0; usize::try_from(bytes).unwrap()];
     fs::write(&file, zeros).unwrap();
     assert!(free(path) < left + MIB, "{}", free(path));
@@ -77,7 +77,7 @@ async fn a_full_disk_rejects_new_work_and_recovers() {
         (client.granted("r", json!({})).await, client.granted("r", json!({})).await);
 
     let filler = fill(&disk.path, FREE_MIN / 2);
-    let full = eventually("the disk is seen to be full", || async {
+    let full = eventually("the node detects the full disk", || async {
         let answer = client.acquire("r", json!({})).await;
         match answer.status {
             200 => client.release(&answer.id()).await.is(200),
@@ -97,7 +97,7 @@ async fn a_full_disk_rejects_new_work_and_recovers() {
     client.get("/healthz").await.is(200);
 
     fs::remove_file(filler).unwrap();
-    let granted = eventually("it goes on by itself", || async {
+    let granted = eventually("the node accepts acquires again", || async {
         let answer = client.acquire("r", json!({})).await;
         (answer.status != 507).then_some(answer)
     })
@@ -105,7 +105,7 @@ async fn a_full_disk_rejects_new_work_and_recovers() {
     granted.is(200);
     // The name is reserved in the global group, which checks the disk separately and may recover a
     // moment later.
-    let created = eventually("names are claimed again", || async {
+    let created = eventually("resources can be created again", || async {
         let answer = client.put("/v1/resources/new", more.clone()).await;
         (answer.status != 507).then_some(answer)
     })
@@ -150,7 +150,11 @@ async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
     {
         node.kill().await;
     } else {
-        assert_eq!(node.wait_for_exit().await.code(), Some(1), "a node whose disk failed ends");
+        assert_eq!(
+            node.wait_for_exit().await.code(),
+            Some(1),
+            "a node must exit with code 1 after a disk failure"
+        );
     }
 
     node.start_again().await;
@@ -164,7 +168,7 @@ async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
 }
 
 #[tokio::test]
-async fn the_queue_continues_below_the_reserve_and_reads_end_on_a_full_disk() {
+async fn waiters_are_granted_below_the_disk_reserve_and_reads_fail_on_a_full_disk() {
     let Some(disk) = SmallDisk::mount() else { return };
     let node = Start::dev().data(&disk.path.join("data")).run().await;
     let client = &node.client;

@@ -33,12 +33,17 @@ async fn accepts_only_json_content_types() {
     }
 }
 
-/// Asserts that the error has a request id that the server generated, by which the request can be
+/// Asserts that the error response has a server-generated request id, so that the request can be
 /// traced.
 #[track_caller]
 fn has_made_up_id(answer: &ApiResponse) {
     let id = answer.str("request_id");
-    assert!(id.starts_with("made-") && id.len() == 37, "{}\nanswered {}", answer.call, answer.text);
+    assert!(
+        id.starts_with("made-") && id.len() == 37,
+        "{}\nresponse: {}",
+        answer.call,
+        answer.text
+    );
 }
 
 #[tokio::test]

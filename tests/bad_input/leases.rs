@@ -1,5 +1,5 @@
-//! Lease ids, idempotency keys and loads that are well-formed enough to reach the group, which
-//! rejects them.
+//! Invalid lease ids, idempotency keys and loads that pass the HTTP layer's validation, and are
+//! rejected by the Raft group.
 
 use serde_json::json;
 
@@ -125,7 +125,7 @@ async fn ended_leases_cannot_be_extended() {
     client.extend(&released, json!({})).await.problem(409, "lease-not-held");
 
     let expired = client.granted("r", json!({"ttl_ms": 50})).await.id();
-    eventually("it expires", || async {
+    eventually("the lease expires", || async {
         (client.lease(&expired).await.str("state") == "expired").then_some(())
     })
     .await;

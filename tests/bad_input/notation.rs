@@ -7,7 +7,7 @@ use super::requests::{ACQUIRE, assert_unchanged, node, raw};
 use crate::harness::{Node, concurrency};
 
 #[tokio::test]
-async fn an_unknown_query_parameter_is_rejected_except_by_a_read_that_takes_none() {
+async fn an_unknown_query_parameter_is_rejected_except_by_get_routes_without_parameters() {
     let (node, before) = node().await;
     let client = &node.client;
     let api = client.get("/openapi.json").await.body;
@@ -110,7 +110,7 @@ async fn a_resource_that_was_read_can_be_put_back() {
 }
 
 #[tokio::test]
-async fn a_trailing_slash_is_named() {
+async fn the_error_for_a_trailing_slash_mentions_it() {
     let node = Node::start().await;
     for path in ["/v1/resources/", "/v1/resources/r/acquire/", "/v1/keys/"] {
         let response = node.client.post(path, json!({})).await;

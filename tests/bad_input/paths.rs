@@ -1,4 +1,4 @@
-//! Names, queries, methods and paths.
+//! Invalid resource names, query parameters, methods and paths.
 
 use reqwest::Method;
 use serde_json::json;
@@ -30,7 +30,7 @@ async fn rejects_invalid_resource_names() {
         }
     }
 
-    // Not UTF-8 at all.
+    // These names do not decode to valid UTF-8.
     for path in ["/v1/resources/%FF", "/v1/resources/a%C3/stats"] {
         client.get(path).await.problem(400, "bad-request").assert_detail(&["UTF-8"]);
     }
@@ -67,7 +67,7 @@ async fn rejects_invalid_query_parameters() {
         ("/v1/resources/r/leases?cursor=held.x", &["cursor"]),
         ("/v1/resources/r/leases?cursor=held.1.2", &["cursor"]),
         ("/v1/resources/r/leases?cursor=waiting.256.1", &["cursor"]),
-        // A cursor that belongs to the list of the other state.
+        // A cursor from the list of held leases is invalid for waiting leases, and vice versa.
         ("/v1/resources/r/leases?state=waiting&cursor=held.1", &["cursor"]),
         ("/v1/resources/r/leases?state=held&cursor=waiting.5.1", &["cursor"]),
     ] {

@@ -14,7 +14,7 @@ fn failed(output: &Output, code: i32, words: &[&str]) {
     assert_eq!(output.status.code(), Some(code), "{stderr}");
     assert!(output.stdout.is_empty(), "{}", String::from_utf8_lossy(&output.stdout));
     for word in words {
-        assert!(stderr.contains(word), "must say {word:?}: {stderr}");
+        assert!(stderr.contains(word), "stderr must contain {word:?}: {stderr}");
     }
     assert!(!stderr.contains("panicked"), "{stderr}");
 }
@@ -35,7 +35,7 @@ async fn a_foreign_directory_is_rejected_and_left_unchanged() {
     );
     let left: Vec<_> =
         fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    assert_eq!(left, ["holiday.jpg"], "nothing of ours was put into it");
+    assert_eq!(left, ["holiday.jpg"], "the node must not write to the directory");
 }
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn rejects_a_corrupt_identity_file() {
         ("[]".to_owned(), &["identity.json", "cannot be read", advice]),
         (good.replace(&format, "\"format\": 99"), &["format 99", "newer version"]),
     ] {
-        assert_ne!(damage, good, "the test changes something");
+        assert_ne!(damage, good, "the test case must modify the file");
         fs::write(&path, damage).unwrap();
         failed(&dev(node.data()).await, 78, words);
     }
@@ -86,7 +86,8 @@ async fn rejects_a_corrupt_identity_file() {
 #[tokio::test]
 async fn rejects_a_purged_log_without_its_checkpoints() {
     let mut node = Node::start().await;
-    // Each copy writes a checkpoint, after which the log is purged up to the previous checkpoint.
+    // Each request for a copy of the group writes a checkpoint. The log is then purged up to the
+    // previous checkpoint.
     let copy = format!("{}/v1/cluster/groups/local/copy", node.url());
     for name in ["a", "b", "c", "d", "e"] {
         node.client.create(name, concurrency(1)).await;
@@ -127,7 +128,7 @@ async fn a_port_in_use_is_reported_with_the_flag_to_change() {
     let (address, data) = (node.client.address(), tree.path().join("data"));
     let output = run(&["dev", "--http", &address, "--data", data.to_str().unwrap()], &[]).await;
     failed(&output, 1, &[&address, "in use", "--http"]);
-    assert!(!data.exists(), "nothing was made");
+    assert!(!data.exists(), "the data directory must not be created");
 }
 
 #[tokio::test]
@@ -214,7 +215,7 @@ async fn rejects_invalid_cluster_files() {
         (good.replace(']', ""), &["line"]),
         (String::new(), &["name"]),
     ] {
-        assert_ne!(text, good, "the test changes something");
+        assert_ne!(text, good, "the test case must modify the file");
         let file = tree.file("cluster.toml", &text);
         let data = tree.path().join("data");
         let args = [
@@ -227,7 +228,7 @@ async fn rejects_invalid_cluster_files() {
             data.to_str().unwrap(),
         ];
         failed(&run(&args, &[]).await, 2, &[&["cluster.toml"], words].concat());
-        assert!(!data.exists(), "nothing was made");
+        assert!(!data.exists(), "the data directory must not be created");
     }
 
     let args = ["node", "--cluster", "/nowhere/cluster.toml", "--id", "1", "--data", "x"];

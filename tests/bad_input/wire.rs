@@ -23,7 +23,7 @@ async fn send(client: &Client, bytes: &[u8]) -> String {
     let _ = stream.write_all(bytes).await;
     let mut got = Vec::new();
     let read = tokio::time::timeout(DEADLINE, stream.read_to_end(&mut got)).await;
-    assert!(read.is_ok(), "the server closes the connection");
+    assert!(read.is_ok(), "the server must close the connection");
     String::from_utf8_lossy(&got).into_owned()
 }
 
@@ -47,7 +47,8 @@ async fn malformed_http_is_rejected_and_the_connection_closed() {
     ] {
         let answer = send(client, bytes).await;
         let shown = String::from_utf8_lossy(bytes);
-        // The server may also close the connection without a response, as for another protocol.
+        // The server may also close the connection without a response, for example if the bytes
+        // belong to another protocol.
         assert!(answer.is_empty() || answer.starts_with("HTTP/1.1 4"), "{shown:?} got {answer:?}");
     }
 
@@ -77,8 +78,8 @@ async fn rejects_oversized_or_too_many_headers() {
     client.get("/healthz").await.is(200);
 }
 
-/// hyper rejects these heads before any handler runs. The response must still have the usual
-/// headers and problem body.
+/// hyper rejects these request heads (the request line and the headers) before any handler runs.
+/// The response must still have the usual headers and problem body.
 #[tokio::test]
 async fn a_rejected_request_head_gets_a_problem_response() {
     let node = Node::start().await;
@@ -129,7 +130,7 @@ async fn a_truncated_request_has_no_effect() {
     client.create("r", concurrency(1)).await;
     let before = client.group().await;
 
-    // Requests that end within the head, and within the body.
+    // Some requests are truncated in the head, and others in the body.
     for half in [
         "POST /v1/resources/r/acqui",
         "POST /v1/resources/r/acquire HTTP/1.1\r\nhost: x\r\n",
@@ -142,7 +143,7 @@ async fn a_truncated_request_has_no_effect() {
         stream.shutdown().await.unwrap();
         let mut got = Vec::new();
         let read = tokio::time::timeout(DEADLINE, stream.read_to_end(&mut got)).await;
-        assert!(read.is_ok(), "the server closes the connection after {half:?}");
+        assert!(read.is_ok(), "the server must close the connection after {half:?}");
         let got = String::from_utf8_lossy(&got);
         assert!(got.is_empty() || got.starts_with("HTTP/1.1 400"), "{half:?} got {got:?}");
     }
@@ -201,12 +202,12 @@ async fn one_answer(stream: &mut TcpStream) -> String {
         let text = String::from_utf8_lossy(&got).into_owned();
         if let Some((head, body)) = text.split_once("\r\n\r\n") {
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-            if body.len() >= length.expect("a length").parse().unwrap() {
+            if body.len() >= length.expect("the response has no content-length").parse().unwrap() {
                 return text;
             }
         }
         let read = stream.read_buf(&mut got).await.unwrap();
-        assert!(read > 0, "it breaks off: {text:?}");
+        assert!(read > 0, "the response is truncated: {text:?}");
     }
 }
 
@@ -226,8 +227,8 @@ async fn an_oversized_content_length_is_rejected_at_once() {
         let head = format!("{target} HTTP/1.1\r\nhost: x\r\ncontent-length: {length}\r\n\r\n");
         stream.write_all(head.as_bytes()).await.unwrap();
         let answer = tokio::time::timeout(AT_ONCE, one_answer(&mut stream)).await;
-        let answer =
-            answer.unwrap_or_else(|_| panic!("{target} of {length} bytes is not refused at once"));
+        let answer = answer
+            .unwrap_or_else(|_| panic!("{target} of {length} bytes was not rejected at once"));
         assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
         assert!(
             answer.contains("body-too-large") && answer.contains("connection: close"),
@@ -236,7 +237,7 @@ async fn an_oversized_content_length_is_rejected_at_once() {
 
         // The server also closes its side of the connection at once.
         let end = tokio::time::timeout(AT_ONCE, stream.read(&mut [0])).await;
-        assert_eq!(end.expect("the server closes its side").unwrap(), 0);
+        assert_eq!(end.expect("the server must close the connection").unwrap(), 0);
     }
 }
 
@@ -253,7 +254,7 @@ async fn an_oversized_chunked_body_is_rejected_before_its_end() {
     stream.write_all(chunk.as_bytes()).await.unwrap();
     let answer = tokio::time::timeout(AT_ONCE, one_answer(&mut stream))
         .await
-        .expect("it is refused at once");
+        .expect("the request must be rejected at once");
     assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
 }
 
@@ -275,7 +276,7 @@ async fn a_client_that_keeps_sending_still_receives_the_413() {
 
     for part in body.chunks(512 * 1024) {
         tokio::time::sleep(Duration::from_millis(20)).await;
-        stream.write_all(part).await.expect("the server reads on");
+        stream.write_all(part).await.expect("the server must keep reading the body");
     }
 
     let answer = tokio::time::timeout(DEADLINE, one_answer(&mut stream)).await.unwrap();

@@ -11,14 +11,14 @@ use super::{assert_exit, assert_stderr, held_count, node, run_cli, signal, text}
 use crate::harness::{Client, Node, eventually, program_at_terminal, run};
 
 #[tokio::test]
-async fn acquire_passes_the_exit_code_on_and_releases() {
+async fn acquire_propagates_the_exit_code_and_releases_the_lease() {
     let node = node().await;
     let client = &node.client;
     for code in [0, 1, 7, 75, 255] {
         let script = format!("exit {code}");
         let output = run_cli(client, &["acquire", "r", "--", "sh", "-c", &script]).await;
         assert_exit(&output, code);
-        assert_eq!(held_count(client).await, 0, "the lease was released");
+        assert_eq!(held_count(client).await, 0, "the lease must be released");
     }
 
     let output =
@@ -26,7 +26,7 @@ async fn acquire_passes_the_exit_code_on_and_releases() {
     assert_eq!(
         (assert_exit(&output, 0).as_str(), text(&output.stderr).as_str()),
         ("out\n", "err\n"),
-        "and nothing of ours"
+        "acquire must add nothing to the command's output"
     );
 }
 
@@ -46,7 +46,7 @@ async fn acquire_exports_the_lease_to_the_command() {
     let node = node().await;
     let client = &node.client;
 
-    // While the command runs the lease is held.
+    // Run twice: with the URL in the environment, and with the URL in `--url`.
     let url = client.url();
     let script = "echo $RATEQUEUE_LEASE_ID $RATEQUEUE_FENCING_TOKEN";
     let first = assert_exit(&run_cli(client, &["acquire", "r", "--", "sh", "-c", script]).await, 0);
@@ -59,7 +59,7 @@ async fn acquire_exports_the_lease_to_the_command() {
     };
 
     let (first, second) = (parse(&first), parse(&second));
-    assert!(second.1 > first.1, "fencing tokens rise");
+    assert!(second.1 > first.1, "fencing tokens must increase");
     for (id, _) in [first, second] {
         assert_eq!(client.lease(&id).await.is(200).str("state"), "released");
     }
@@ -105,7 +105,7 @@ async fn acquire_sends_the_load_and_priority_of_its_flags() {
 }
 
 #[tokio::test]
-async fn acquire_exits_with_75_when_the_wait_ran_out() {
+async fn acquire_exits_with_75_when_the_wait_times_out() {
     let node = node().await;
     let client = &node.client;
     client.granted("r", json!({})).await;
@@ -121,7 +121,7 @@ async fn acquire_exits_with_75_when_the_wait_ran_out() {
     }
 
     assert!(start.elapsed() >= Duration::from_millis(700));
-    assert!(!marker.exists(), "the command was not run");
+    assert!(!marker.exists(), "the command must not run");
     assert_eq!(client.stats("r").await["queue_depth"], 0);
 }
 
@@ -138,7 +138,7 @@ async fn acquire_waits_in_the_queue() {
         })
     };
 
-    eventually("it is in the queue", || async {
+    eventually("the request is queued", || async {
         (client.stats("r").await["queue_depth"] == 1).then_some(())
     })
     .await;
@@ -169,16 +169,17 @@ async fn acquire_keeps_the_lease_while_the_command_runs_longer_than_the_ttl() {
         tokio::spawn(async move { run_cli(&client, &args).await })
     };
 
-    let lease =
-        eventually("it is held", || async { client.leases("r", "held").await.first().cloned() })
-            .await;
+    let lease = eventually("the lease is held", || async {
+        client.leases("r", "held").await.first().cloned()
+    })
+    .await;
 
     // No other client gets the slot before the command ends, although the TTL has long passed.
     let next = client.granted("r", json!({"wait_ms": 30_000})).await;
     assert!(next.u64("waited_ms") > 2000, "{}", next.text);
     let output = running.await.unwrap();
     assert_eq!(assert_exit(&output, 0).trim(), lease["id"]);
-    assert_eq!(text(&output.stderr), "", "the lease was never lost");
+    assert_eq!(text(&output.stderr), "", "acquire must not report a lost lease");
     assert_eq!(client.lease(lease["id"].as_str().unwrap()).await.str("state"), "released");
 }
 
@@ -199,14 +200,14 @@ where
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     let child = command.spawn().unwrap();
-    eventually("it is as far", ready).await;
+    eventually("the process is ready for the signal", ready).await;
     signal(&child, sent);
     let output = tokio::time::timeout(Duration::from_secs(30), child.wait_with_output()).await;
-    output.expect("it ends").unwrap()
+    output.expect("the process must exit").unwrap()
 }
 
 #[tokio::test]
-async fn acquire_passes_sigterm_and_sighup_on_to_the_command() {
+async fn acquire_forwards_sigterm_and_sighup_to_the_command() {
     let node = node().await;
     let client = &node.client;
     for (sent, name) in [(Signal::TERM, "TERM"), (Signal::HUP, "HUP")] {
@@ -219,7 +220,7 @@ async fn acquire_passes_sigterm_and_sighup_on_to_the_command() {
         let output =
             signalled(client, &["acquire", "r", "--", "sh", "-c", &script], sent, ready).await;
         assert_exit(&output, 9);
-        assert_eq!(held_count(client).await, 0, "the lease was released");
+        assert_eq!(held_count(client).await, 0, "the lease must be released");
     }
 }
 
@@ -254,7 +255,7 @@ async fn under_nohup_acquire_outlives_its_terminal() {
 
     command.env("RATEQUEUE_URL", client.url()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = command.spawn().unwrap();
-    eventually("it runs", || async { marker.exists().then_some(()) }).await;
+    eventually("the command starts", || async { marker.exists().then_some(()) }).await;
     signal(&child, Signal::HUP);
     let output = child.wait_with_output().await.unwrap();
     assert_eq!(assert_exit(&output, 0), "done\n");

@@ -19,7 +19,8 @@ async fn resource(client: &Client, name: &str) -> Value {
     client.get(&format!("/v1/resources/{name}")).await.is(200).body.clone()
 }
 
-/// Reports the provider's limit for `tpm`, with all of it remaining.
+/// Acquires and releases a lease, to report that the provider's `tpm` limit is `limit` and that
+/// none of it is used.
 async fn observe(client: &Client, name: &str, limit: u64) {
     let lease = client.granted(name, json!({"load": 0, "wait_ms": 10_000})).await;
     let report = json!({"observed": {"tpm": {"remaining": limit, "limit": limit}}});
@@ -34,7 +35,7 @@ fn fallback_case(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn flags_settings_and_files_switch_adaptive() {
+async fn adaptive_can_be_toggled_by_flags_settings_and_files() {
     let node = Node::start().await;
     let client = &node.client;
     assert_exit(&cli(client, "resource create r --rate 100/1m --adaptive").await, 0);
@@ -75,7 +76,8 @@ async fn set_rescales_the_bursts_of_both_preset_forms() {
         ("tpm.quota=50000", 500, 50_000),
         ("feedback.adaptive=null rpm.quota=600", 10, 2000),
         ("tpm.burst=50000", 10, 50_000),
-        // The resource is not adaptive, so this burst is the user's.
+        // The preset's burst equals the quota only on an adaptive resource. This resource is not
+        // adaptive, so the burst counts as set by the user and is not rescaled.
         ("tpm.quota=60000", 10, 50_000),
         ("feedback.adaptive=true", 600, 50_000),
     ] {
@@ -134,7 +136,7 @@ async fn the_command_in_a_warning_corrects_the_quota() {
     observe(client, "r", 30_000).await;
     let line = "r  paced tpm at 30000 (the provider reports this limit)";
     let paced = async { while !lines.next_line().await.unwrap().unwrap().contains(line) {} };
-    timeout(Duration::from_secs(10), paced).await.expect("tail shows the pace");
+    timeout(Duration::from_secs(10), paced).await.expect("tail must show the pace");
 
     let shown = assert_exit(&cli(client, "stats").await, 0);
     let command = shown.split('`').nth(1).unwrap().strip_prefix("ratequeue ").unwrap();

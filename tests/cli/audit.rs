@@ -143,7 +143,8 @@ async fn usage_reports_and_pauses_are_dumped_and_verified() {
 
     let verdicts = assert_exit(&run(&[&["verify-log"], &source[..]].concat(), &[]).await, 0);
     let verdicts: Value = serde_json::from_str(&verdicts).unwrap();
-    // The resume has cleared the debit from `observed`.
+    // The peak is the usage of 30 plus the grant of 50. The resume has cleared the 20 units that
+    // `observed` debited.
     assert_eq!(verdicts[0]["limits"][0]["most"], 80, "{verdicts}");
 }
 
@@ -183,7 +184,8 @@ async fn checks_the_decisions_before_the_checkpoint_of_a_clean_stop() {
     assert_eq!(grants().await, 3);
     assert_eq!(assert_stderr(&run(&verify, &[]).await, 0, &[]), "");
 
-    // Each backup writes another checkpoint. The replay then starts from the second newest.
+    // Each backup writes another checkpoint. The replay then starts from the second newest
+    // checkpoint, and covers only the last grant.
     node.start_again().await;
     for quota in [3, 4] {
         let change = json!({"limits": {"slots": {"quota": quota}}});

@@ -62,7 +62,7 @@ async fn measures_the_null_server_as_a_baseline() {
     let args = [&SHORT[..], &["--json", "--call", "null", "--rate", "500", "--url", url]].concat();
     let report = report(&assert_exit(&run(&args, &[]).await, 0));
     let calls = report["calls"].as_u64().unwrap();
-    assert!((100..=151).contains(&calls), "500 a second for 0.3 s: {report}");
+    assert!((100..=151).contains(&calls), "expected 500 requests per second for 0.3 s: {report}");
 }
 
 #[tokio::test]

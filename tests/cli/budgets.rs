@@ -15,7 +15,8 @@ const TENANTS: &str = "template create tenants --match tenant:* --spend 0.01/mon
 const LLM: &str = "resource create llm --preset openai --tpm 90k --budget tenant:{lane} \
     --price input=2.50,output=10 --price cache_read=1.25 --fail-fast";
 
-/// Checks the output of a command, with its columns separated by single spaces.
+/// Runs a command, and asserts that it succeeds and that its output contains each of `parts`.
+/// Whitespace in the output is collapsed to single spaces.
 async fn shows(client: &Client, line: &str, parts: &[&str]) {
     let shown =
         assert_exit(&cli(client, line).await, 0).split_whitespace().collect::<Vec<_>>().join(" ");
@@ -79,7 +80,8 @@ async fn set_merges_prices_and_replaces_lists() {
     let line = "resource set tenant:acme --spend 500/month --spend 20/day";
     shows(client, line, &["10000 (0.01) -> 500000000 (500.00)", "- -> 20000000 (20.00)"]).await;
 
-    // A limit may have the name of a setting.
+    // A limit may be named `prices`, like the setting. `prices=null` then removes the limit and
+    // keeps the prices.
     assert_exit(&cli(client, "resource set llm prices.kind=concurrency prices.quota=5").await, 0);
     shows(client, "resource set llm prices=null", &["limits.prices.quota: 5 -> -"]).await;
     assert_eq!(resource(client, "llm").await["prices"], llm["prices"]);
@@ -287,7 +289,7 @@ async fn spend_is_rejected_with_a_preset_or_budgets() {
 }
 
 #[tokio::test]
-async fn doubtful_prices_get_a_warning() {
+async fn suspicious_prices_get_a_warning() {
     let node = Node::start().await;
     let client = &node.client;
     for line in [
@@ -339,7 +341,7 @@ async fn a_price_for_a_single_unit_gets_a_warning() {
 }
 
 #[tokio::test]
-async fn a_new_cap_follows_the_other_caps_of_its_budget() {
+async fn a_new_spend_cap_inherits_the_time_zone_and_warns_about_a_duplicate_cap() {
     let node = Node::start().await;
     let client = &node.client;
     let monthly = "{kind: rate, quota: 50M, period: month, cost: spend, time_zone: Europe/Berlin}";

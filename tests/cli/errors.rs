@@ -12,8 +12,8 @@ use super::resources::FILE;
 use super::{assert_exit, assert_stderr, node, run_cli, text};
 use crate::harness::{InProcessNode, Node, concurrency, program, run};
 
-/// Well below the retry timeout of 10 s. It is also well above the second that a dead node costs,
-/// because the machine is shared.
+/// The deadline for reporting a dead node, which normally takes about a second. It leaves a margin
+/// for a busy machine, but is well below the retry timeout of 10 s.
 const SOON: Duration = Duration::from_secs(5);
 
 #[tokio::test]
@@ -46,7 +46,7 @@ async fn an_unreachable_server_is_reported_promptly() {
         assert_stderr(&output, code, &[&format!("cannot connect to {url}"), "Connection refused"]);
     }
 
-    assert!(start.elapsed() < SOON, "a dead node has cost {:?}", start.elapsed());
+    assert!(start.elapsed() < SOON, "reporting the dead node took {:?}", start.elapsed());
 }
 
 /// The URL points to some other HTTP server.
@@ -101,7 +101,7 @@ async fn slow_a_failed_connection_reports_its_cause() {
 /// The first URL is a dead node, or one that accepts connections but never responds. The second URL
 /// is a healthy node.
 #[tokio::test]
-async fn one_dead_node_of_several_costs_about_a_second() {
+async fn failover_from_a_dead_node_takes_about_a_second() {
     let node = node().await;
     let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let hung = format!("http://{}", hung.local_addr().unwrap());
@@ -142,7 +142,7 @@ async fn error_messages_contain_no_http_details() {
         let said = text(&output.stderr);
         assert!(!output.status.success() && said.starts_with("ratequeue: "), "{args:?}: {said}");
         for word in ["PUT", "POST", "/v1/", "wait_ms", "request is malformed", "HTTP"] {
-            assert!(!said.contains(word), "{args:?} says {word}: {said}");
+            assert!(!said.contains(word), "the error of {args:?} contains {word}: {said}");
         }
     }
 }

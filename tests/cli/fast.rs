@@ -46,7 +46,7 @@ async fn grants_are_set_by_flags_keys_and_files() {
 }
 
 #[tokio::test]
-async fn acquire_tells_the_command_whether_its_grant_is_fast() {
+async fn acquire_exports_whether_the_grant_is_fast() {
     let node = Node::start().await;
     node.client.put("/v1/resources/committed", large_limits()).await.is(201);
     node.client.create_fast("fast", large_limits()).await;
@@ -57,7 +57,7 @@ async fn acquire_tells_the_command_whether_its_grant_is_fast() {
     };
 
     assert_eq!(exported("committed").await.trim(), "0");
-    // The first acquires are committed, until the node has a block.
+    // Grants go through the log until the node has opened a block, so retry until one is fast.
     eventually("a grant is fast", || async {
         node.client.release(&node.client.granted_fast("fast", json!({})).await.id()).await.is(200);
         (exported("fast").await.trim() == "1").then_some(())

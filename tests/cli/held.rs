@@ -1,4 +1,4 @@
-//! A node that is held at an older feature level.
+//! A helper that starts a node pinned to an older feature level.
 
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
@@ -18,7 +18,7 @@ impl HeldNode {
         let nodes = "nodes = [{id = 1, http = '127.0.0.1:1', peer = '127.0.0.1:2'}]";
         let file = start.tree().file("cluster.toml", &format!("name = 'a'\n[regions.eu]\n{nodes}"));
         let start = start.env("RATEQUEUE_CLUSTER", file.to_str().unwrap());
-        // `Start::run` would wait for the highest level.
+        // Start the process directly, because `Start::run` waits for the highest feature level.
         let start = start.env("RATEQUEUE_PEER", "127.0.0.1:0");
         let mut process = start.process();
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();

@@ -73,7 +73,7 @@ async fn an_invalid_resource_file_is_reported_with_its_cause_and_line() {
 #[tokio::test]
 async fn a_directory_reports_skipped_entries() {
     let (node, tree) = (Node::start().await, TestDir::new());
-    // The layout of a mounted ConfigMap.
+    // Mimic a mounted Kubernetes ConfigMap, whose files are symlinks into `..data`.
     for directory in ["..data", "sub"] {
         fs::create_dir(tree.path().join(directory)).unwrap();
     }
@@ -139,7 +139,7 @@ async fn a_directory_skips_the_yaml_of_other_tools_but_not_an_invalid_resource_f
 }
 
 #[tokio::test]
-async fn a_dry_run_reaches_the_verdict_of_the_real_run() {
+async fn a_dry_run_reports_the_same_result_as_the_real_run() {
     let (node, tree) = (node().await, TestDir::new());
     let rate = |name: &str| json!({name: {"kind": "rate", "quota": 1}});
     let resources = json!({
@@ -252,7 +252,7 @@ async fn an_api_key_is_trimmed_and_an_invalid_one_is_not_printed() {
 }
 
 #[tokio::test]
-async fn a_blank_variable_is_unset_and_an_invalid_one_is_named() {
+async fn a_blank_environment_variable_is_ignored_and_an_invalid_one_is_reported() {
     let blank = ["CERTS", "AUTH", "LOG", "BASE_PATH", "CHECKPOINT_INTERVAL", "METRICS_PIN"];
     let start = Start::dev().env("RATEQUEUE_CORS_ORIGIN", "https://a.example, https://b.example\n");
     let start = blank.iter().fold(start, |start, name| start.env(&format!("RATEQUEUE_{name}"), ""));
@@ -382,7 +382,7 @@ async fn a_file_takes_the_flags_of_create_as_keys() {
 }
 
 #[tokio::test]
-async fn a_dot_between_thousands_keeps_its_value_and_gets_a_warning() {
+async fn a_dot_that_looks_like_a_thousands_separator_is_a_decimal_point_and_gets_a_warning() {
     let (node, tree) = (Node::start().await, TestDir::new());
     let warning = "resources.a.limits.tpm.quota: 900.000 means 900. Write 900 or 900000";
     assert_exit(&apply(&node.client, &tree.file("a.toml", TOML), &[]).await, 0);

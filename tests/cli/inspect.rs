@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{assert_exit, assert_stderr, node, run_cli};
 use crate::harness::{Node, concurrency};
 
-/// The cells of each row of a table.
+/// Splits a printed table into rows of cells.
 fn rows(table: &str) -> Vec<Vec<&str>> {
     table.lines().map(|line| line.split_whitespace().collect()).collect()
 }
@@ -38,7 +38,10 @@ async fn stats_show_holders_waiters_and_usage() {
 
     let output = run_cli(client, &["stats", "r", "none"]).await;
     assert_stderr(&output, 1, &["none: ", "resource-not-found", "1 of 2 could not be shown: none"]);
-    assert!(super::text(&output.stdout).contains("slots"), "the other is shown");
+    assert!(
+        super::text(&output.stdout).contains("slots"),
+        "the existing resource must still be shown"
+    );
 }
 
 #[tokio::test]
@@ -128,7 +131,7 @@ async fn more_leases_than_fit_on_a_page_are_listed() {
 }
 
 #[tokio::test]
-async fn get_shows_all_of_a_resource() {
+async fn resource_get_shows_every_setting() {
     let node = Node::start().await;
     let client = &node.client;
     let resource = json!({

@@ -19,11 +19,12 @@ use crate::harness::{Client, Node, concurrency, eventually, program_at_terminal}
 /// The seed for the signals and their timing. It is printed, and `RATEQUEUE_SEED` overrides it.
 const SEED: u64 = 20_261_129;
 const RUNS: usize = 200;
-/// Concurrent processes. There are more than slots, so some wait while others hold a lease.
+/// The number of concurrent processes. It exceeds `SLOTS`, so some processes wait while others hold
+/// a lease.
 const AT_ONCE: usize = 16;
 const SLOTS: u64 = 4;
-/// The longest delay before a signal, by which most processes have exited. Short delays are more
-/// frequent.
+/// The longest delay before a signal. Most processes have exited by then. The random delays are
+/// biased toward short ones.
 const LAST: Duration = Duration::from_secs(4);
 
 /// The stage that a process had reached when it was interrupted.
@@ -59,7 +60,7 @@ async fn interrupted(client: &Client, note: &Path, sent: Signal, after: Duration
     }
     let output = tokio::time::timeout(Duration::from_secs(60), ending)
         .await
-        .expect("it ends")
+        .expect("the process must exit")
         .unwrap()
         .unwrap();
 
@@ -68,14 +69,17 @@ async fn interrupted(client: &Client, note: &Path, sent: Signal, after: Duration
         .and_then(|pid| pid.trim().parse().ok())
         .and_then(Pid::from_raw);
     let is_orphan = ran.is_some_and(|pid| test_kill_process(pid).is_ok());
-    assert!(!is_orphan, "{sent:?} after {after:?}: the command outlived it");
+    assert!(!is_orphan, "{sent:?} after {after:?}: the command outlived acquire");
     match (output.status.code(), ran) {
         (None, None) => Stage::Starting,
         (Some(129 | 130 | 143), None) => Stage::BeforeTheCommand,
         (Some(129 | 143), Some(_)) => Stage::InTheCommand,
         (Some(0), Some(_)) => Stage::Done,
         (code, _) => {
-            panic!("{sent:?} after {after:?}: it ended with {code:?}: {}", text(&output.stderr))
+            panic!(
+                "{sent:?} after {after:?}: acquire exited with {code:?}: {}",
+                text(&output.stderr)
+            )
         }
     }
 }
@@ -110,16 +114,19 @@ async fn signals_at_200_random_times_leak_no_lease_or_process() {
     let claim = Duration::from_millis(
         client.get("/v1/resources/r").await.body["queue"]["claim_ms"].as_u64().unwrap(),
     );
-    let free = eventually("nobody holds and nobody waits", || async {
+    let free = eventually("no lease is held or waiting", || async {
         let stats = client.stats("r").await;
         (stats["held"] == 0 && stats["queue_depth"] == 0).then_some(())
     });
     tokio::time::timeout(claim, free)
         .await
-        .unwrap_or_else(|_| panic!("something is left after {claim:?}: {stages:?}"));
+        .unwrap_or_else(|_| panic!("a lease is still held or waiting after {claim:?}: {stages:?}"));
     println!("{stages:?}");
     // The run proves little unless the signals hit each of these stages.
     for stage in [Stage::BeforeTheCommand, Stage::InTheCommand, Stage::Done] {
-        assert!(stages.contains_key(&stage), "none was interrupted {stage:?}: {stages:?}");
+        assert!(
+            stages.contains_key(&stage),
+            "no process was interrupted in stage {stage:?}: {stages:?}"
+        );
     }
 }

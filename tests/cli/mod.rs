@@ -76,7 +76,7 @@ pub fn assert_stderr(output: &Output, code: i32, words: &[&str]) -> String {
     assert_exit(output, code);
     let said = text(&output.stderr);
     for word in words {
-        assert!(said.contains(word), "it must say {word:?}, and says: {said}");
+        assert!(said.contains(word), "stderr must contain {word:?}: {said}");
     }
     said
 }
@@ -86,7 +86,7 @@ pub fn signal(child: &Child, signal: Signal) {
     kill_process(pid, signal).unwrap();
 }
 
-/// A node with a resource `r` of one slot.
+/// Starts a node with a resource `r` that has a concurrency limit of 1.
 pub async fn node() -> Node {
     let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;

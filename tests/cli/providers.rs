@@ -32,7 +32,7 @@ async fn every_preset_is_accepted_and_survives_get_and_apply() {
             assert_stderr(&output, 2, &["--rpm"]);
             continue;
         }
-        assert_eq!(assert_stderr(&output, 0, &[]), "", "a preset causes no warning");
+        assert_eq!(assert_stderr(&output, 0, &[]), "", "a preset must not cause a warning");
 
         let file = json!({"resources": {format!("r{n}"): case["resource"]}}).to_string();
         let printed = assert_exit(&cli(&node, &format!("resource get r{n} --json")).await, 0);
@@ -75,7 +75,7 @@ async fn create_counts_requests_and_never_overwrites() {
 }
 
 #[tokio::test]
-async fn set_changes_only_what_it_names() {
+async fn set_changes_only_the_given_settings() {
     let node = Node::start().await;
     assert_exit(&cli(&node, "resource create r --preset openai --rpm 500 --tpm 90000").await, 0);
     let before = resource(&node, "r").await;
@@ -96,7 +96,7 @@ async fn set_changes_only_what_it_names() {
     );
     assert_exit(&set("rpm=null slots.kind=concurrency slots.quota=2").await, 0);
     let after = resource(&node, "r").await;
-    assert_eq!(after["limits"]["tpm"]["burst"], 7, "a burst that the user set is kept");
+    assert_eq!(after["limits"]["tpm"]["burst"], 7, "a burst that the user set must be kept");
     assert_eq!(after["feedback"]["max_pause_ms"], 30_000);
     assert_eq!(after["feedback"]["headroom_percent"], before["feedback"]["headroom_percent"]);
     assert_eq!(after["queue"]["max_wait_ms"], 60_000);
@@ -185,10 +185,10 @@ async fn a_report_of_the_rust_client_shows_in_stats_top_and_tail() {
         words.iter().all(|word| shown.contains(word)).then_some(())
     };
     let words = ["(provider returned 429)", "r: provider 429s in the last 10s: 1"];
-    eventually("stats shows it", || shows("stats", &words)).await;
-    eventually("top shows it", || shows("top --once", &["paused:429"])).await;
+    eventually("stats shows the pause", || shows("stats", &words)).await;
+    eventually("top shows the pause", || shows("top --once", &["paused:429"])).await;
     let paused = async {
         while !lines.next_line().await.unwrap().unwrap().contains("(provider returned 429)") {}
     };
-    tokio::time::timeout(pause * 50, paused).await.expect("tail shows it");
+    tokio::time::timeout(pause * 50, paused).await.expect("tail must show the pause");
 }

@@ -49,7 +49,7 @@ async fn resource_apply_creates_and_updates_resources_from_a_file() {
     let index = client.applied_index().await;
     let again = assert_exit(&run_cli(client, &["resource", "apply", "-f", path]).await, 0);
     assert_eq!(again, "openai: unchanged\nplain: unchanged\n");
-    assert_eq!(client.applied_index().await, index, "and nothing was sent");
+    assert_eq!(client.applied_index().await, index, "an unchanged file must add no log entry");
 
     node.tree()
         .file("limits.toml", &FILE.replace("90000", "120000").replace("max_waiting = 5", ""));
@@ -105,7 +105,7 @@ async fn resource_apply_accepts_a_directory() {
         for word in words {
             assert!(text(&output.stderr).contains(word), "{word}: {}", text(&output.stderr));
         }
-        assert_eq!(client.applied_index().await, index, "nothing was sent");
+        assert_eq!(client.applied_index().await, index, "an invalid file must add no log entry");
     }
 
     tree.file("c.toml", "[resources.bad]\nlimits = {}\n");

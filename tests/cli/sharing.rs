@@ -26,7 +26,8 @@ resources:
       '*': {max: {tpm: 45000}, max_waiting: 100}
 ";
 
-/// Runs a command line that has no quotes, and returns its output with single spaces.
+/// Runs the CLI with `line` split at spaces, and asserts that it succeeds. Returns stdout, with the
+/// whitespace in each line collapsed to single spaces.
 pub async fn cli(client: &Client, line: &str) -> String {
     let output = assert_exit(&run_cli(client, &line.split(' ').collect::<Vec<_>>()).await, 0);
     output
@@ -79,7 +80,7 @@ async fn a_file_defines_lanes_calendar_limits_and_templates() {
 }
 
 #[tokio::test]
-async fn printed_lists_apply_back_and_keep_instances_attached() {
+async fn applying_list_output_changes_nothing_and_keeps_instances_on_their_template() {
     let node = node_with_file().await;
     let client = &node.client;
     client.granted("user:1", json!({})).await;
@@ -136,7 +137,7 @@ async fn a_dry_run_rejects_what_the_real_run_rejects() {
 }
 
 #[tokio::test]
-async fn a_dry_run_knows_the_feature_level() {
+async fn a_dry_run_checks_the_feature_level() {
     let node = HeldNode::start(3).await;
     let client = &node.client;
     let output = run_with_stdin(client, &["resource", "apply", "-", "--dry-run"], FILE).await;
@@ -252,7 +253,7 @@ async fn lanes_appear_in_leases_stats_and_events() {
         &["LANE WEIGHT HELD WAITING GRANTED", "r batch 1 1 0 "],
     );
     assert_fails(client, "acquire r --lane batch -- true", 75, &["lane:concurrency"]).await;
-    // Encoded, these 43 characters are 129.
+    // The lane name is too long: 43 commas are 129 characters when percent-encoded.
     assert_fails(client, &format!("acquire r --lane {} -- true", ",".repeat(43)), 64, &["--lane"])
         .await;
 
@@ -274,7 +275,7 @@ async fn lanes_appear_in_leases_stats_and_events() {
 }
 
 #[tokio::test]
-async fn an_id_is_shown_as_text_and_found_in_either_form() {
+async fn a_percent_encoded_id_is_shown_decoded_and_accepted_in_either_form() {
     let node = Node::start().await;
     let client = &node.client;
     let file = "templates: {t: {match: 'u:*', rate: 9/1h, lanes: {a|1: {max: {rate: 5}}, é*: {}}}}";

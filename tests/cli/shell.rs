@@ -76,7 +76,7 @@ async fn prints_completions_and_the_openapi_document() {
         std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/openapi.json"));
     let description = assert_exit(&run(&["openapi"], &[]).await, 0);
     let is_same = description == documented.unwrap();
-    assert!(is_same, "docs/openapi.json is not what the types say: run make fix");
+    assert!(is_same, "docs/openapi.json is out of date: run make fix");
 }
 
 /// The help and the documentation must describe each code in the same words.
@@ -127,7 +127,8 @@ async fn bash_completes_commands_flags_and_resource_names() {
     terminal.shows("ready>").await;
 
     let mut completes = async |typed: &str, completed: &str| {
-        // Tab, then Ctrl-A to put `show` before the line.
+        // Press Tab to complete. Then press Ctrl-A and prefix the line with `show`, which prints
+        // the completed arguments instead of running them.
         terminal.press(&format!("ratequeue {typed}\t\x01show \r"));
         terminal.shows(&format!("[ratequeue {completed}]")).await;
     };

@@ -15,7 +15,7 @@ fn top(client: &Client) -> Terminal {
     Terminal::run(command, 80, 24)
 }
 
-/// A node with a resource `r` whose only slot is held.
+/// Starts a node with a resource `r` whose only slot is held.
 async fn node_in_use() -> Node {
     let node = node().await;
     let held = json!({"ttl_ms": 600_000, "metadata": {"job": "42"}});
@@ -126,7 +126,7 @@ async fn without_a_terminal_top_needs_once_or_json() {
         let depths = series["resources"]["r"]["queue_depth"].as_array().cloned();
         (depths?.last() == Some(&json!(1))).then_some(())
     };
-    crate::harness::eventually("the last second has the queue", is_counted).await;
+    crate::harness::eventually("the latest sample includes the waiter", is_counted).await;
 
     let table = assert_exit(&run_cli(client, &["top", "--once"]).await, 0);
     let rows: Vec<Vec<&str>> =

@@ -1,4 +1,4 @@
-//! `apply --dry-run` and `doctor` report a budget exactly if an acquire cannot use it.
+//! `apply --dry-run` and `doctor` report a budget if and only if an acquire cannot use it.
 
 use serde_json::{Value, json};
 

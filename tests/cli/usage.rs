@@ -97,7 +97,7 @@ async fn a_total_needs_only_prices_and_shows_its_estimated_part() {
 }
 
 #[tokio::test]
-async fn a_dot_between_thousands_and_the_loss_of_budgets_get_warnings() {
+async fn warns_about_a_dot_as_thousands_separator_and_about_deleting_budget_usage() {
     let node = Node::start().await;
     let client = &node.client;
     let create = async |flags: &str| cli(client, &format!("template create {flags}")).await;

@@ -1,4 +1,4 @@
-//! The `max_wait` of `--rate` and `--load-rate`.
+//! The default `max_wait` of a resource that is defined with `--rate` or `--load-rate`.
 
 use serde_json::json;
 
@@ -27,7 +27,7 @@ async fn a_request_above_a_quota_per_minute_may_wait_for_the_next_window() {
 }
 
 #[tokio::test]
-async fn a_file_stays_unchanged_with_either_wait() {
+async fn apply_reports_no_change_with_the_old_or_the_new_default_max_wait() {
     let node = node().await;
     let client = &node.client;
     assert_exit(&cli(client, "resource create older --rate 20/1m --max-wait 1m").await, 0);
@@ -43,7 +43,7 @@ async fn a_file_stays_unchanged_with_either_wait() {
 }
 
 #[tokio::test]
-async fn a_longer_window_keeps_the_default_and_names_the_wait_that_it_needs() {
+async fn a_longer_window_keeps_the_default_max_wait_and_suggests_a_longer_one() {
     let node = node().await;
     let client = &node.client;
     let created = cli(client, "resource create hourly --rate 5000/1h").await;

@@ -1,5 +1,6 @@
-//! A program written against the `ratequeue-api` of 082aae7 still compiles and works. Do not adapt
-//! these files to a change of the crate: add a `#[non_exhaustive]` type or a method instead.
+//! A program written against `ratequeue-api` as of commit 082aae7 must still compile and work. If a
+//! change to the crate breaks these files, do not adapt them: add a `#[non_exhaustive]` type or a
+//! method to the crate instead.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
 #[path = "../harness/mod.rs"]
@@ -75,7 +76,7 @@ async fn a_released_program_works() -> Result<(), ClientError> {
     Ok(())
 }
 
-/// The remaining methods, which only have to compile.
+/// Calls the remaining client methods to check their signatures. It is compiled, but never run.
 #[expect(dead_code)]
 async fn signatures(
     keys: (&key::CreateKeyRequest, &key::RotateKeyRequest),

@@ -1,5 +1,6 @@
-//! Every public struct and enum of 082aae7, written out in full. This file stops compiling when a
-//! field or a variant is added, removed or retyped, as a struct literal or a `match` of a user would.
+//! Every public struct and enum of `ratequeue-api` as of commit 082aae7, written out in full. This
+//! file stops compiling when a field or a variant is added, removed or retyped, just as a user's
+//! struct literal or `match` would.
 
 use std::collections::BTreeMap;
 

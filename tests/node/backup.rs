@@ -1,4 +1,5 @@
-//! Backups of a single node: to streams, from its stopped directory, and back into `dev`.
+//! Backups of a single node: streaming a backup, backing up the data directory of a stopped node,
+//! and restoring a backup for `ratequeue dev`.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{FileTypeExt, symlink};
@@ -25,7 +26,8 @@ async fn back_up(node: &Node, to: &str) -> Output {
     run(&["backup", "--url", &node.url(), "--to", to], &[]).await
 }
 
-/// Checks that these bytes are exactly a backup with one resource.
+/// Asserts that `bytes` is a valid backup of one resource with no trailing data: it verifies, but
+/// fails to verify without its last byte.
 async fn assert_backup(bytes: &[u8]) {
     let tree = TestDir::new();
     let file = tree.path().join("backup");
@@ -94,7 +96,7 @@ async fn dev_starts_from_a_backup_restored_through_a_pipe_without_a_cluster_file
 }
 
 #[tokio::test]
-async fn dev_never_drops_the_region_of_another_backup() {
+async fn dev_rejects_a_backup_of_another_region() {
     let tree = TestDir::new();
     let nodes = r#"nodes = [{ id = 1, http = "127.0.0.1:1", peer = "127.0.0.1:2" }]"#;
     let file = tree.file("eu.toml", &format!("name = \"one\"\n[regions.eu]\n{nodes}\n"));
@@ -131,7 +133,8 @@ async fn an_offline_backup_keeps_resources_that_the_catalog_has_not_seen() {
     let lease = node.client.granted("late", json!({"ttl_ms": 600_000})).await;
     node.kill().await;
 
-    // As on a node that lagged in the global group only.
+    // Put the earlier log of the global group back, to simulate a node that lags only in that
+    // group.
     fs::remove_dir_all(&log).unwrap();
     fs::rename(&earlier, &log).unwrap();
     fs::remove_dir_all(node.data().join("state")).unwrap();
@@ -190,7 +193,7 @@ async fn an_offline_backup_salvages_a_corrupt_log_and_leaves_it_unchanged() {
     assert_exit(&run(&args[..5], &[]).await, 78, "still readable, add --allow-partial");
     let salvaged = format!("salvaged group local up to entry {};", leases[4].log_index() - 1);
     assert_exit(&run(&args, &[]).await, 0, &salvaged);
-    assert!(contents() == before, "the source has changed");
+    assert!(contents() == before, "the backup modified the data directory");
 
     let start = Start::dev();
     let args = ["restore", "--from", text(&backup), "--data", text(&start.data)];

@@ -58,7 +58,7 @@ async fn idle_and_unread_connections_do_not_lock_out_new_clients() {
         idle.push(
             timeout(PROMPT, TcpStream::connect(node.client.address()))
                 .await
-                .expect("it is accepted")
+                .expect("the connection must be accepted")
                 .unwrap(),
         );
     }
@@ -68,10 +68,10 @@ async fn idle_and_unread_connections_do_not_lock_out_new_clients() {
             client.get("/healthz").await.is(200);
             client.granted("r", json!({})).await;
         };
-        timeout(PROMPT, calls).await.expect("a caller is answered");
+        timeout(PROMPT, calls).await.expect("a new client must get a response");
     }
 
-    assert!(node.open_files() < FILES, "the log has descriptors left");
+    assert!(node.open_files() < FILES, "the node must keep descriptors free for its log");
     assert!(!node.stderr().contains("cannot accept connections"), "{}", node.stderr());
     drop((unread, idle));
 }
@@ -81,11 +81,11 @@ async fn slow_a_connection_with_an_unread_response_is_closed() {
     let node = node("true").await;
     let before = node.open_files();
     let connections = join_all((0..UNREAD).map(|_| unread(&node))).await;
-    eventually("the node has them", || async {
+    eventually("the node has accepted the connections", || async {
         (node.open_files() >= before + UNREAD).then_some(())
     })
     .await;
-    eventually("all of them are closed", || async {
+    eventually("the node closes the unread connections", || async {
         (node.open_files() < before + UNREAD / 2).then_some(())
     })
     .await;
@@ -118,14 +118,20 @@ async fn health_checks_succeed_while_all_connections_are_busy() {
         if number == 30 {
             let depth =
                 || async { (node.client.stats("r").await["queue_depth"] == 30).then_some(()) };
-            eventually("they wait", depth).await;
+            eventually("30 requests are queued", depth).await;
         }
         waiting.spawn(wait(newcomer(&node)));
     }
-    let refused = eventually("there is no room", || async {
+    let refused = eventually("the node is at its connection limit", || async {
         let client = newcomer(&node);
-        timeout(PROMPT, client.get("/healthz")).await.expect("health is answered").is(200);
-        timeout(PROMPT, client.get("/readyz")).await.expect("health is answered").is(200);
+        timeout(PROMPT, client.get("/healthz"))
+            .await
+            .expect("health checks must get a response")
+            .is(200);
+        timeout(PROMPT, client.get("/readyz"))
+            .await
+            .expect("health checks must get a response")
+            .is(200);
         let answer = client.get("/v1/resources/r").await;
         (answer.status != 200).then_some(answer)
     })
@@ -137,7 +143,7 @@ async fn health_checks_succeed_while_all_connections_are_busy() {
     waiting.abort_all();
     while waiting.join_next().await.is_some() {}
     let client = newcomer(&node);
-    eventually("there is room again", || async {
+    eventually("the node accepts requests again", || async {
         let answer = client.try_call(Method::GET, "/v1/resources/r", &[], None).await;
         answer.is_ok_and(|answer| answer.status == 200).then_some(())
     })
@@ -166,11 +172,11 @@ async fn the_soft_limit_is_raised() {
 #[tokio::test]
 async fn too_low_a_descriptor_limit_is_rejected_with_advice() {
     let start = Start::dev().after("ulimit -n 100");
-    let ended = timeout(PROMPT, start.process().wait()).await.expect("it ends").unwrap();
+    let ended = timeout(PROMPT, start.process().wait()).await.expect("the node must exit").unwrap();
     assert_eq!(ended.code(), Some(2));
     let stderr = start.stderr();
     assert!(stderr.contains("may open 100 files") && stderr.contains("ulimit -n"), "{stderr}");
-    assert!(!start.data.exists(), "nothing was made");
+    assert!(!start.data.exists(), "the data directory must not be created");
 }
 
 #[tokio::test]
@@ -183,7 +189,7 @@ async fn a_node_survives_running_out_of_descriptors() {
     let before = prlimit(pid, Resource::Nofile, Rlimit { current: Some(10), ..limit }).unwrap();
     let refused = newcomer(&node);
     let waiting = tokio::spawn(async move { refused.get("/healthz").await.status });
-    eventually("it is out of descriptors", || async {
+    eventually("the node runs out of descriptors", || async {
         node.stderr().contains("cannot accept connections").then_some(())
     })
     .await;
@@ -193,6 +199,13 @@ async fn a_node_survives_running_out_of_descriptors() {
     }
 
     prlimit(pid, Resource::Nofile, before).unwrap();
-    assert_eq!(timeout(PROMPT, waiting).await.expect("it is accepted").unwrap(), 200);
-    assert_eq!(node.stderr().matches("cannot accept connections").count(), 1, "it is said once");
+    assert_eq!(
+        timeout(PROMPT, waiting).await.expect("the connection must be accepted").unwrap(),
+        200
+    );
+    assert_eq!(
+        node.stderr().matches("cannot accept connections").count(),
+        1,
+        "the error must be logged only once"
+    );
 }

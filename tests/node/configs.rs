@@ -28,7 +28,7 @@ async fn every_file_parses() {
 }
 
 #[tokio::test]
-async fn one_node_starts_and_starts_again() {
+async fn the_one_node_config_starts_and_restarts() {
     let file = configs().join("one-node.toml");
     let mut node =
         Start::with(&["node", "--cluster", file.to_str().unwrap(), "--id", "1"]).run().await;

@@ -55,7 +55,7 @@ async fn flood(first: Vec<u8>, mut next: impl FnMut() -> Vec<u8> + Send + 'stati
     let call = frame(HEADERS, WHOLE, 1, HEAD);
     let begin = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frame(SETTINGS, 0, 0, b"")[..], &call];
     writer.write_all(&begin.concat()).await.unwrap();
-    timeout(PROMPT, answered(&mut reader)).await.expect("a call is answered");
+    timeout(PROMPT, answered(&mut reader)).await.expect("the first request must get a response");
 
     let reading = tokio::spawn(async move {
         let mut answers = vec![0; 64 * 1024];
@@ -69,9 +69,12 @@ async fn flood(first: Vec<u8>, mut next: impl FnMut() -> Vec<u8> + Send + 'stati
 
     while !flooding.is_finished() {
         let caller = Client::new(node.url());
-        timeout(PROMPT, caller.get("/healthz")).await.expect("others are served").is(200);
+        timeout(PROMPT, caller.get("/healthz"))
+            .await
+            .expect("other clients must be served")
+            .is(200);
         let more = node.memory_mib().saturating_sub(before);
-        assert!(more < MORE_MAX, "the flood costs {more} MiB");
+        assert!(more < MORE_MAX, "the flood increased memory use by {more} MiB");
     }
     reading.abort();
     flooding.await.unwrap()
@@ -96,5 +99,5 @@ async fn rapidly_reset_http_2_streams_use_bounded_resources() {
 async fn endless_continuation_frames_close_the_connection() {
     let more = frame(CONTINUATION, 0, 3, &[0x82; 16 * 1024]);
     let is_ended = flood(frame(HEADERS, 0, 3, HEAD), move || more.clone()).await;
-    assert!(is_ended, "the node reads the head for ever");
+    assert!(is_ended, "the node kept reading headers instead of closing the connection");
 }

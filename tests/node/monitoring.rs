@@ -1,4 +1,4 @@
-//! Conditions that `doctor` and the metrics must not hide.
+//! Problems that `doctor` and the metrics must report, such as an expiring certificate.
 
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,7 +10,7 @@ use crate::harness::{Client, Node, Start, TestDir, concurrency, run};
 
 const DAY_S: f64 = 86_400.0;
 
-/// Returns the value of a series.
+/// Returns the current value of a series in `/metrics`.
 async fn sample(client: &Client, series: &str) -> f64 {
     let metrics = client.get("/metrics").await.text;
     let value = metrics.lines().find_map(|line| line.strip_prefix(series));
@@ -82,7 +82,8 @@ async fn a_checkpoint_that_is_lost_at_startup_is_a_metric_and_a_warning() {
         let series = "ratequeue_checkpoint_read_errors_total{group=\"local\"}";
         (sample(&node.client, series).await, String::from_utf8(report).unwrap())
     };
-    // sled cannot open a database with a corrupt `conf`, and takes an empty `db` for a new one.
+    // Checkpoints are sled databases. sled cannot open a database with a corrupt `conf` file, and
+    // treats an empty `db` file as a new database.
     let rounds = [Some(("conf", "x".repeat(99))), None, None, Some(("db", String::new())), None];
     for (round, corruption) in rounds.iter().enumerate() {
         node.client.create(&format!("r{round}"), concurrency(1)).await;

@@ -9,14 +9,14 @@ use ratequeue_api::path::segment;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-/// In name order.
+/// The names under test, sorted as the API lists them.
 const NAMES: [&str; 5] =
     ["+x", "a+b=c~[1]", "azure/gpt-4.1-ptu", "models/gemini-1.5-pro", "user@example.com"];
 
 async fn node() -> Node {
     let node = Node::start().await;
     // A new leader rejects such names until it has raised the feature level.
-    eventually("it is at its level", || async {
+    eventually("the node reaches the highest feature level", || async {
         node.client.is_at_max_level().await.then_some(())
     })
     .await;
@@ -175,8 +175,8 @@ async fn an_invalid_name_is_rejected_with_its_cause() {
     assert_eq!(node.client.put(&path, limits).await.is(201).str("name"), longest);
 }
 
-/// A request for an unknown name does not enter the log unless it has an idempotency key, which may
-/// be retained from a deleted resource of that name.
+/// A request for an unknown resource adds a log entry only if it has an idempotency key. Such a
+/// request may be a retry, whose key is still retained from a deleted resource of that name.
 #[tokio::test]
 async fn an_unknown_name_adds_no_log_entry_without_an_idempotency_key() {
     let node = node().await;

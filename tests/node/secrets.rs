@@ -21,7 +21,7 @@ pub async fn started(start: &Start) -> (Child, String, String) {
     let mut said = BufReader::new(node.stdout.take().unwrap()).lines();
     let (mut url, mut key) = (None, None);
     while key.is_none() {
-        let line = said.next_line().await.unwrap().expect("it prints its key");
+        let line = said.next_line().await.unwrap().expect("the node must print its admin key");
         url = url.or_else(|| url_in(&line));
         key = key_in(&line).map(str::to_owned);
     }
@@ -51,7 +51,7 @@ async fn an_api_key_is_in_no_log_metric_file_or_error() {
     let (mut node, url, key) = started(&start).await;
     let nobody = Client::new(url);
     let admin = nobody.with_key(&key);
-    eventually("it is ready", async || admin.is_at_max_level().await.then_some(())).await;
+    eventually("the node is ready", async || admin.is_at_max_level().await.then_some(())).await;
 
     admin.create("r", concurrency(1)).await;
     admin.granted("r", json!({})).await;

@@ -46,7 +46,8 @@ async fn opening() -> Opening {
     let listening = || start.stderr().lines().filter_map(address).collect::<Vec<_>>();
     let before = listening().len();
     let child = start.process();
-    let address = eventually("it listens", || async { listening().get(before).cloned() }).await;
+    let address =
+        eventually("the node is listening", || async { listening().get(before).cloned() }).await;
     Opening {
         client: Client::new(format!("http://{address}")),
         start: start.clone(),
@@ -75,14 +76,14 @@ async fn health_checks_succeed_while_the_data_directory_is_opened() {
     assert_eq!(refused.problem(503, "no-quorum").str("request_id"), "mine");
 
     fs::write(&pipe, identity).unwrap();
-    eventually("it is ready", || async {
+    eventually("the node is ready", || async {
         (client.get("/readyz").await.status == 200).then_some(())
     })
     .await;
     client.get("/startupz").await.is(200);
     client.create("r", concurrency(1)).await;
     signal(&child, Signal::TERM);
-    let ended = timeout(PROMPT, child.wait()).await.expect("it ends").unwrap();
+    let ended = timeout(PROMPT, child.wait()).await.expect("the node must exit").unwrap();
     assert_eq!(ended.code(), Some(0), "{}", start.stderr());
 }
 
@@ -92,7 +93,7 @@ async fn sigterm_while_the_data_directory_is_opened_exits_cleanly() {
         let Opening { start, mut child, client, .. } = opening().await;
         client.get("/healthz").await.is(200);
         signal(&child, ending);
-        let ended = timeout(PROMPT, child.wait()).await.expect("it ends").unwrap();
+        let ended = timeout(PROMPT, child.wait()).await.expect("the node must exit").unwrap();
         assert_eq!(ended.code(), Some(0), "{}", start.stderr());
     }
 }
@@ -108,17 +109,17 @@ async fn draining(drain: &str) -> Node {
 }
 
 #[tokio::test]
-async fn a_node_that_stops_is_unready_before_it_closes() {
+async fn a_stopping_node_fails_readiness_checks_before_it_stops_serving() {
     let mut node = draining("3s").await;
     node.signal(Signal::TERM);
 
     // Each probe opens a new connection, as a load balancer's does.
     let fresh = || Client::new(node.url());
-    let unready = eventually("it is unready", || async {
+    let unready = eventually("the readiness check fails", || async {
         let answer = fresh()
             .try_call(Method::GET, "/readyz", &[], None)
             .await
-            .expect("connections are accepted");
+            .expect("a draining node must accept connections");
         (answer.status != 200).then_some(answer)
     })
     .await;
@@ -136,19 +137,22 @@ async fn a_second_signal_stops_a_draining_node_at_once() {
     let lease = node.client.granted("r", json!({})).await;
     node.signal(Signal::TERM);
 
-    eventually("it stops", || async {
+    eventually("the node starts draining", || async {
         (node.client.get("/readyz").await.status == 503).then_some(())
     })
     .await;
 
     node.signal(Signal::INT);
-    assert_eq!(timeout(PROMPT, node.wait_for_exit()).await.expect("at once").code(), Some(130));
+    assert_eq!(
+        timeout(PROMPT, node.wait_for_exit()).await.expect("the node must exit at once").code(),
+        Some(130)
+    );
     node.start_again().await;
 
     assert_eq!(
         node.client.lease(&lease.id()).await.is(200).str("state"),
         "held",
-        "and nothing is lost"
+        "the lease must survive the restart"
     );
 }
 
@@ -160,7 +164,7 @@ async fn says_it_is_at(client: &Client, url: &str) {
         let answer = client.get("/v1/resources/r").await;
         (node == url && answer.is(200).header("ratequeue-leader") == Some(url)).then_some(())
     };
-    eventually(&format!("it says that it is at {url}"), told).await;
+    eventually(&format!("the node advertises {url}"), told).await;
 }
 
 #[tokio::test]
@@ -186,10 +190,10 @@ async fn a_node_advertises_the_configured_address() {
     says_it_is_at(&node.client, "http://box.example:7600").await;
 }
 
-/// The tables described in docs/internals/decisions/0043-base2histogram-patch.md would alone exceed
-/// this bound.
+/// Fails if a dependency bypasses the `base2histogram` patch, because the unpatched crate computes
+/// 26 MB of tables. See docs/internals/decisions/0043-base2histogram-patch.md.
 #[tokio::test]
-async fn a_node_begins_with_little_memory() {
+async fn a_node_uses_little_memory_after_startup() {
     // Fix the number of threads, because each uses memory and the default depends on the core
     // count.
     let node = Start::dev().env("TOKIO_WORKER_THREADS", "2").run().await;

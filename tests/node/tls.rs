@@ -50,7 +50,7 @@ async fn reloaded_certificates_apply_to_new_connections() {
 
     tree.file("certs/node-1.crt", "broken");
     let said = || async { node.stderr().contains("cannot be used").then_some(()) };
-    eventually("the log says that a certificate is broken", said).await;
+    eventually("the node logs the invalid certificate", said).await;
     Client::trusting(node.url(), &certs.join("ca.crt")).get("/healthz").await.is(200);
 
     // Replace the CA too, so that only a client that trusts the new CA accepts the new certificate.
@@ -60,8 +60,11 @@ async fn reloaded_certificates_apply_to_new_connections() {
     let seen = || async {
         renewed.try_call(Method::GET, "/healthz", &[], None).await.is_ok().then_some(())
     };
-    eventually("the new certificate is shown", seen).await;
-    assert!(before.try_call(Method::GET, "/healthz", &[], None).await.is_err(), "the old is gone");
+    eventually("the node serves the new certificate", seen).await;
+    assert!(
+        before.try_call(Method::GET, "/healthz", &[], None).await.is_err(),
+        "the old certificate must no longer be served"
+    );
     held_open.granted("r", json!({})).await;
 }
 
@@ -99,15 +102,20 @@ async fn stalled_handshakes_do_not_lock_out_other_clients() {
         let _ = stream.write_all(&BEGUN).await;
         stream
     }));
-    let stopped = timeout(PROMPT * 2, stopped).await.expect("all are accepted");
+    let stopped = timeout(PROMPT * 2, stopped).await.expect("all connections must be accepted");
     for _ in 0..10 {
         let client = Client::trusting(node.url(), &certs.join("ca.crt"));
-        timeout(PROMPT, client.get("/healthz")).await.expect("a caller is answered").is(200);
+        timeout(PROMPT, client.get("/healthz"))
+            .await
+            .expect("a new client must get a response")
+            .is(200);
     }
 
     let ends = stopped.into_iter().map(|mut stream| async move {
         let mut rest = Vec::new();
-        let _ = timeout(PROMPT * 3, stream.read_to_end(&mut rest)).await.expect("it is closed");
+        let _ = timeout(PROMPT * 3, stream.read_to_end(&mut rest))
+            .await
+            .expect("the node must close a stalled connection");
     });
     join_all(ends).await;
     println!("{STOPPED} handshakes that stopped were over after {:.1?}", began.elapsed());
@@ -125,7 +133,7 @@ async fn an_expired_certificate_is_reported_to_clients_and_in_the_log() {
     tree.file("certs/node-1.key", &expired.key);
     tree.file("certs/node-1.crt", &expired.certificate);
     let said = || async { node.stderr().contains("node-1.crt has expired").then_some(()) };
-    eventually("the log says that it has expired", said).await;
+    eventually("the node logs the expired certificate", said).await;
     let ca = certs.join("ca.crt");
     Client::trusting(node.url(), &ca).get("/healthz").await.is(200);
 
@@ -180,14 +188,17 @@ async fn sighup_reloads_the_certificates_and_the_node_keeps_running() {
     let certs = certify(&tree, false).await;
     let node = start(&certs).await;
 
-    // The files are unchanged, so only the signal can cause this.
+    // Run the systemd unit's reload command. The certificate files are unchanged, so only its
+    // signal can cause the reload.
     let unit = include_str!("../../packaging/ratequeue.service");
     let reload = unit.lines().find_map(|line| line.strip_prefix("ExecReload=")).unwrap();
     let mut shell = std::process::Command::new("sh");
     shell.args(["-c", reload]).env("MAINPID", node.pid().to_string());
     assert!(shell.status().unwrap().success());
-    eventually("a reload", async || node.stderr().contains("reloaded certificates").then_some(()))
-        .await;
+    eventually("the node reloads its certificates", async || {
+        node.stderr().contains("reloaded certificates").then_some(())
+    })
+    .await;
     Client::trusting(node.url(), &certs.join("ca.crt")).get("/readyz").await.is(200);
 }
 

@@ -1,4 +1,4 @@
-//! How proxies, web pages and other protocols reach a node.
+//! Access to a node through proxies, from web pages, and over HTTP/2 or pipelined HTTP/1.1.
 
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ async fn serves_the_api_under_a_base_path() {
 
     let url = format!("{}/Rate/queue", node.client.url());
     let wrong = ratequeue_api::client::Client::new(&url, None, Duration::from_secs(5));
-    assert!(wrong.unwrap().cluster().await.is_err(), "paths are told apart by case");
+    assert!(wrong.unwrap().cluster().await.is_err(), "the base path must be case-sensitive");
     let url = format!("{}/rate/queue", node.client.url());
     let client = ratequeue_api::client::Client::new(&url, None, Duration::from_secs(5));
     assert_eq!(client.unwrap().cluster().await.unwrap().name, "dev");
@@ -207,6 +207,12 @@ async fn slow_an_idle_http_2_connection_is_closed() {
     let (connection, driving) = h2::client::handshake(stream).await.unwrap();
     let mut driving = tokio::spawn(driving);
     assert_eq!(call(connection.clone(), &host, Method::GET, "/v1/cluster", json!({})).await.0, 200);
-    assert!(timeout(Duration::from_secs(70), &mut driving).await.is_err(), "closed too early");
-    assert!(timeout(Duration::from_secs(25), driving).await.is_ok(), "still open");
+    assert!(
+        timeout(Duration::from_secs(70), &mut driving).await.is_err(),
+        "the idle connection was closed too early"
+    );
+    assert!(
+        timeout(Duration::from_secs(25), driving).await.is_ok(),
+        "the idle connection is still open"
+    );
 }

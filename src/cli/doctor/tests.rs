@@ -28,7 +28,7 @@ fn report() -> NodeReport {
     }
 }
 
-/// Three healthy nodes, led by the first.
+/// Returns the probes of three healthy nodes, with node 1 as the leader.
 fn healthy() -> Vec<NodeProbe> {
     let group = json!({
         "role": "follower", "leader": 1, "term": 4, "settled": true, "followers": {}, "voters": [1, 2, 3],
@@ -60,7 +60,8 @@ fn healthy() -> Vec<NodeProbe> {
     [1, 2, 3].map(probe).into()
 }
 
-/// Returns the warnings and failures after `harm`.
+/// Applies `harm` to the probes of a healthy cluster, and returns the text of the resulting
+/// warnings and failures.
 fn reported(harm: impl FnOnce(&mut [NodeProbe])) -> String {
     let mut probes = healthy();
     harm(&mut probes);
@@ -167,7 +168,7 @@ fn a_fault_is_reported_from_its_threshold() {
 }
 
 #[test]
-fn a_table_of_usage_gets_a_warning_at_80_percent() {
+fn a_usage_table_gets_a_warning_when_80_percent_full() {
     for (metric, rows) in [("usage_rows", 800_000), ("usage_monthly_rows", 1_200_000)] {
         let at = |rows| fault(1, &format!("ratequeue_{metric}{{group=\"eu\"}} {rows}"));
         assert_eq!(at(rows - 1), None);
@@ -176,7 +177,7 @@ fn a_table_of_usage_gets_a_warning_at_80_percent() {
 }
 
 #[test]
-fn a_member_without_data_is_one_finding_and_no_broken_link() {
+fn a_wiped_member_is_reported_once_and_not_as_a_broken_link() {
     let wiped = reported(|nodes| {
         let view = nodes[1].view.as_mut().unwrap();
         (view.cluster_id, view.groups) = (None, BTreeMap::new());
@@ -191,7 +192,7 @@ fn a_member_without_data_is_one_finding_and_no_broken_link() {
 }
 
 #[test]
-fn the_global_voters_get_a_warning_only_if_others_would_survive_more() {
+fn the_global_voters_get_a_warning_only_if_another_set_would_tolerate_more_failures() {
     let all: Vec<u64> = (1..=9).collect();
     for (regions, voting, expected) in [
         ("aaa", &[1, 2, 3][..], None),

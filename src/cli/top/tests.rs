@@ -1,4 +1,4 @@
-//! Tests of how each state is rendered.
+//! Tests of how `ratequeue top` renders each of its states and handles key presses.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 
 use std::time::Duration;
@@ -15,7 +15,8 @@ use super::draw::draw;
 use super::poll::{Detail, Inventory, Overview, Update};
 use super::state::{Action, State};
 
-/// The series of a resource whose queue has grown by one waiter per second, up to `depth`.
+/// Returns a minute of statistics for a resource whose queue has grown by one waiter per second, up
+/// to `depth`.
 fn series(depth: u32, held: u32, granted: u32, used: f64) -> Value {
     let depths: Vec<Option<u32>> = (0..60).map(|second| (depth + second).checked_sub(59)).collect();
     let all = |n: u32| vec![Some(n); 60];
@@ -177,7 +178,7 @@ async fn shows_a_lost_connection_until_a_node_responds() {
     let mut state = busy();
     state.apply(Update::Overview(Err(error)));
     state.now = Duration::from_secs(3);
-    assert_eq!(lines(&state)[3], OMITTED, "a short outage is not shown");
+    assert_eq!(lines(&state)[3], OMITTED, "a short outage must not be shown");
     state.now = Duration::from_secs(75);
     let said = lines(&state)[3].clone();
     assert!(said.starts_with("No response for 1 min 15 s, showing old data: "), "{said}");
@@ -186,7 +187,7 @@ async fn shows_a_lost_connection_until_a_node_responds() {
     assert_eq!(lines(&state)[3], OMITTED);
 }
 
-/// The state with the detail view of `openai/gpt-5` open.
+/// Returns a state in which the detail view of `openai/gpt-5` is open.
 fn near() -> State {
     let lease = |place: u64| {
         json!({"id": format!("eu.0000000000000{place}zemyqa"), "resource": "openai/gpt-5",
@@ -362,7 +363,7 @@ fn the_detail_view_shows_lanes_and_the_cause_of_each_wait() {
 }
 
 #[test]
-fn both_views_lead_with_the_use_of_the_quota() {
+fn both_views_show_quota_utilization_instead_of_bucket_utilization() {
     let mut bucket = series(0, 0, 3, 0.0);
     bucket["quota_utilization"] = json!({"tpm": vec![0.4; 60]});
     let row = lines(&State::new(overview(json!({"r": bucket}))))[5].clone();

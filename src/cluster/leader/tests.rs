@@ -17,9 +17,10 @@ const AP: usize = 2;
 /// Three regions of three nodes: 1 to 3 in eu, 4 to 6 in us, and 7 to 9 in ap.
 #[derive(Debug, Clone)]
 struct World {
-    /// The round trip of the link that is opposite each region: us–ap, eu–ap and eu–us.
+    /// The round-trip times of the links us–ap, eu–ap and eu–us. Each link has the index of the one
+    /// region that it does not connect.
     opposite_ms: [u64; 3],
-    /// The links that are cut, in the same order.
+    /// True for each link that is down, in the same order as `opposite_ms`.
     cut: [bool; 3],
     voters: Vec<NodeId>,
     ineligible: Vec<NodeId>,
@@ -58,7 +59,9 @@ impl World {
         (0..3).all(|region| self.link_ms(region_of(node), region).is_some())
     }
 
-    /// The sum of an acquire's time over the regions, in a network without a cut.
+    /// Returns the acquire latency under this leader, summed over the three regions. Each acquire
+    /// takes a round trip to the leader, plus the leader's round trip to the nearest other region
+    /// to commit. Assumes that all links are up.
     fn acquires_ms(&self, leader: NodeId) -> u64 {
         let links = (0..3).filter_map(|region| self.link_ms(region_of(leader), region));
         links.clone().sum::<u64>() + 3 * links.filter(|ms| *ms > 0).min().unwrap()
@@ -88,7 +91,8 @@ impl World {
         }
     }
 
-    /// Follows the advice until there is none, and returns each leader in turn.
+    /// Transfers leadership as [`Survey::advice`] recommends until it recommends no further move.
+    /// Returns the sequence of leaders, starting with `first`.
     fn leaders(&self, first: NodeId) -> Vec<NodeId> {
         let next = |leader: &NodeId| Some(self.survey(*leader).advice(false)?.0);
         std::iter::successors(Some(first), next).take(10).collect()
@@ -133,7 +137,7 @@ fn a_leader_moves_if_only_the_connections_to_it_are_blocked() {
 }
 
 #[test]
-fn a_leader_does_not_return_over_a_link_that_failed_lately() {
+fn leadership_does_not_move_to_a_node_whose_link_failed_recently() {
     let mut survey = World::new().survey(7);
     (1..=6).for_each(|node| survey.standings.get_mut(&node).unwrap().is_steady = false);
     assert_eq!(survey.advice(false), None);
@@ -159,7 +163,7 @@ fn the_successor_is_the_most_up_to_date_eligible_voter_of_the_best_region() {
 }
 
 #[test]
-fn in_any_network_the_leader_settles_in_a_good_place_after_at_most_one_move() {
+fn in_any_network_leadership_reaches_a_near_optimal_node_in_at_most_one_move() {
     for seed in 0..5_000 {
         let rng = &mut StdRng::seed_from_u64(seed);
         let world = World::random(rng);

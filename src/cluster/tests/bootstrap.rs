@@ -37,7 +37,7 @@ struct Founder {
 struct World {
     founders: BTreeMap<NodeId, Founder>,
     whole: Founding,
-    /// The conflicting file that some nodes have instead.
+    /// A conflicting cluster file, which some nodes have instead of the correct file `whole`.
     other: Founding,
     /// The initial nodes of every global group, and of every regional group, that was ever formed.
     globals: Vec<BTreeSet<NodeId>>,
@@ -203,19 +203,31 @@ impl World {
     /// region.
     fn check(&self) {
         let founded: BTreeSet<_> = self.founded.iter().collect();
-        assert_eq!(founded.len(), self.founded.len(), "founded twice: {:?}", self.founded);
-        assert!(!founded.contains(&ELSEWHERE), "founded by who was to join it");
+        assert_eq!(
+            founded.len(),
+            self.founded.len(),
+            "a cluster was bootstrapped twice: {:?}",
+            self.founded
+        );
+        assert!(
+            !founded.contains(&ELSEWHERE),
+            "a cluster was bootstrapped by nodes that should only have joined it"
+        );
 
         let mut seen = BTreeSet::new();
         for cluster in &self.globals {
             for id in cluster {
-                assert!(seen.insert(*id), "node {id} is in two of {:?}", self.globals);
+                assert!(seen.insert(*id), "node {id} is in two global groups: {:?}", self.globals);
             }
         }
         let mut seen = BTreeSet::new();
         for (region, voters) in &self.regions {
             for id in voters {
-                assert!(seen.insert(*id), "node {id} is in two of {:?}", self.regions);
+                assert!(
+                    seen.insert(*id),
+                    "node {id} is in two regional groups: {:?}",
+                    self.regions
+                );
                 assert_eq!(self.founders[id].node.region, *region);
             }
         }
@@ -293,11 +305,11 @@ fn finish(world: &mut World, count: &mut impl FnMut(&'static str)) {
     });
     if let Some(file) = begun.and_then(|founder| founder.founding.clone()) {
         // Bootstrap began with another file, and only that file can complete it.
-        assert!(!is_admitted, "a file is admitted with which nothing is formed");
+        assert!(!is_admitted, "init accepted a file that cannot complete the bootstrap");
         for node in &file.nodes {
             world.founders.get_mut(&node.id).unwrap().file = file.clone();
         }
-        assert!(world.init(&file, usize::MAX), "nor is the file with which it was begun");
+        assert!(world.init(&file, usize::MAX), "init rejected the file that began the bootstrap");
         world.run_to_completion();
         count("begun with another file");
     }
@@ -316,7 +328,7 @@ fn finish(world: &mut World, count: &mut impl FnMut(&'static str)) {
         // If a cluster was formed from only some of the nodes, the others must join with
         // `add-node`, which reports the nodes that first need an empty data directory.
         let is_whole = in_clusters == whole.nodes.len();
-        assert!(is_whole || before > 0, "init was admitted, and forms nothing");
+        assert!(is_whole || before > 0, "init succeeded, but did not form the cluster");
         count(match (before, is_whole) {
             (0, _) => "formed at once",
             (_, true) => "formed",
@@ -332,13 +344,13 @@ fn finish(world: &mut World, count: &mut impl FnMut(&'static str)) {
                 let joins = founder.cluster_id.is_some() && founder.founding.is_none();
                 joins || !founder.global.is_empty() || !founder.region.is_empty()
             });
-        assert!(odd, "init is refused without a reason");
+        assert!(odd, "init was rejected without a reason");
         count("refused at the end");
     }
 }
 
 #[test]
-fn a_late_node_of_five_accepts_the_voters_of_either_release() {
+fn a_node_that_bootstraps_late_accepts_three_or_five_global_voters() {
     let node = |id| {
         let (http, peer) = (format!("http://n{id}:1"), format!("n{id}:2"));
         NodeView { id, region: "eu".to_owned(), http, peer }

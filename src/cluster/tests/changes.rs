@@ -22,7 +22,8 @@ impl Cluster {
         }
     }
 
-    /// Returns true if a request about this node can be recorded now.
+    /// Returns true if a membership request for node `about` can be recorded now: the global group
+    /// has a leader, and no other node has a change in progress.
     fn takes_requests(&self, about: NodeId) -> bool {
         let book = self.book();
         let is_other = book.changes().any(|(id, _)| id != about);
@@ -135,7 +136,8 @@ impl Cluster {
                 self.group(name).finish();
                 true
             }
-            // The recorded change is first reread from the global leader, so there must be one.
+            // Before each step, the region's leader rereads the recorded change from the global
+            // leader. It cannot continue while the global group has no leader.
             Some(_) if self.global.leader.is_none() => false,
             Some(region::Step::Join(entry, replaces)) => {
                 let id = entry.node.id;
@@ -279,7 +281,10 @@ impl Cluster {
     }
 
     fn forget(&mut self, id: NodeId) {
-        assert!(!self.global.all_voters().contains(&id), "node {id} votes and is to be forgotten");
+        assert!(
+            !self.global.all_voters().contains(&id),
+            "node {id} is removed while still a voter"
+        );
         self.global.learners.remove(&id);
         self.members.remove(&id);
     }

@@ -75,12 +75,16 @@ impl Group {
         if wanted == now {
             return Ok(());
         }
-        assert!(self.before.is_none(), "{}: a change on top of one that is half way", self.name);
+        assert!(
+            self.before.is_none(),
+            "{}: a voter change began during joint consensus",
+            self.name
+        );
 
         let after = tolerated_losses(wanted.len());
         assert!(
             after >= self.floor || change.shrink,
-            "{}: from {now:?} to {wanted:?}, and it has to tolerate {} losses",
+            "{}: voters changed from {now:?} to {wanted:?}, but must tolerate {} failures",
             self.name,
             self.floor
         );
@@ -175,7 +179,8 @@ impl Cluster {
         if name == GLOBAL { &mut self.global } else { self.regions.get_mut(name).unwrap() }
     }
 
-    /// Deposes each leader that is down or has no majority, and elects one in each group that can.
+    /// Deposes each leader that is down or has lost its majority. Then elects a random leader in
+    /// each leaderless group that has a live majority.
     pub fn elect(&mut self) {
         for group in self.regions.values_mut().chain([&mut self.global]) {
             let leads = |id: &NodeId| self.alive.contains(id) && group.has_majority(&self.alive);

@@ -13,7 +13,8 @@ use super::super::votes::next_voters;
 use super::cluster::Cluster;
 use super::{Seen, sequences};
 
-/// The number of steps per sequence, and the further steps within which all changes must complete.
+/// The number of random steps per sequence. After them, all pending changes must complete within
+/// `STEPS_TO_THE_END` rounds.
 const STEPS: usize = 40;
 const STEPS_TO_THE_END: usize = 60;
 
@@ -39,7 +40,8 @@ fn survives_each_region(voters: &BTreeSet<NodeId>, regions: &BTreeMap<&str, usiz
     regions.values().all(|count| (voters.len() - count) * 2 > voters.len())
 }
 
-/// Performs one random action of an operator, a node or a leader.
+/// Performs one random action: a membership request, a failure, a restart or a leader's step.
+/// Returns the action's name for the coverage counts, or `None` if it had no effect.
 fn step(cluster: &mut Cluster, random: &mut StdRng) -> Option<&'static str> {
     let members = || cluster.members.keys().copied();
     let region = format!("r{}", random.random_range(0..6));
@@ -105,11 +107,11 @@ fn check(cluster: &Cluster) {
         );
     }
     for id in &cluster.global.all_voters() {
-        assert!(cluster.members.contains_key(id), "node {id} votes and is in no book");
+        assert!(cluster.members.contains_key(id), "voter {id} is missing from the address book");
     }
     let is_under_way = |address: &&Address| address.0.split(' ').count() > 3;
     let under_way = cluster.members.values().filter(is_under_way).count();
-    assert!(under_way <= 1, "{under_way} changes are under way");
+    assert!(under_way <= 1, "{under_way} changes are in progress at once");
 }
 
 /// Restarts all nodes, and asserts that every pending change completes. Also checks that adding a
@@ -130,14 +132,17 @@ fn check_end(cluster: &mut Cluster) {
     let book = cluster.book();
     for (region, group) in &cluster.regions {
         let members = book.region(region);
-        assert!(group.voters == members || members.is_empty(), "{group:?} of {members:?}");
+        assert!(
+            group.voters == members || members.is_empty(),
+            "the voters of {group:?} differ from the members {members:?}"
+        );
     }
 
     // The global voters differ from the ideal set only if changing them would cost fault tolerance.
     let (now, wanted) = (&cluster.global.voters, global_voters(book.nodes(), cluster.per_region));
     assert!(
         *now == wanted || tolerated_losses(wanted.len()) < tolerated_losses(now.len()),
-        "{now:?} instead of {wanted:?}"
+        "the global voters are {now:?} instead of {wanted:?}"
     );
 }
 
@@ -162,9 +167,13 @@ fn run_to_completion(cluster: &mut Cluster) {
 
     let groups = || cluster.regions.values().chain([&cluster.global]);
     let under_way: Vec<_> = cluster.book().changes().collect();
-    assert!(under_way.is_empty(), "no end: {under_way:?} {:?}", groups().collect::<Vec<_>>());
+    assert!(
+        under_way.is_empty(),
+        "changes did not complete: {under_way:?} {:?}",
+        groups().collect::<Vec<_>>()
+    );
     for group in groups() {
-        assert_eq!(group.before, None, "a change of voters is left half way in {}", group.name);
+        assert_eq!(group.before, None, "group {} is still in joint consensus", group.name);
     }
 }
 

@@ -38,7 +38,7 @@ fn the_metrics_reference_matches_the_table() {
     } else {
         assert!(
             found == expected,
-            "docs/reference/metrics.md is not what the table says: run make fix"
+            "docs/reference/metrics.md does not match the metrics table: run make fix"
         );
     }
 }
@@ -93,6 +93,6 @@ fn the_grafana_dashboard_and_the_alerts_use_only_existing_metrics() {
         let used = names_in(&text);
         assert!(used.len() > 5, "{file}: {used:?}");
         let unknown: Vec<_> = used.iter().filter(|name| !told.contains(**name)).collect();
-        assert!(unknown.is_empty(), "{file} uses {unknown:?}, which no node tells");
+        assert!(unknown.is_empty(), "{file} uses {unknown:?}, which no node exports");
     }
 }

@@ -1,4 +1,5 @@
-//! Budgets, prices, daily usage and early rejection, in histories with one doctored entry.
+//! The audit of budgets, prices, daily usage and early rejection. Most tests tamper with one log
+//! entry, and check that the verifier reports the breach.
 
 use ratequeue_limiter::{
     Applied, BeginPeriod, Blocked, BudgetEntry, BudgetEvent, BudgetFault, BudgetRefusal, Calendar,
@@ -19,7 +20,7 @@ pub(super) fn day(number: i64) -> Command {
     Command::BeginPeriod(BeginPeriod { calendar, number, remaining_ms: DAY_MS })
 }
 
-/// The name of a resource, or of the template for a name that ends with `:*`.
+/// Parses a resource name. A name that ends with `:*` refers to a template.
 fn resource(name: &str) -> ResourceName {
     match name.strip_suffix(":*") {
         Some(template) => resource(template).of_template(),
@@ -69,7 +70,8 @@ fn model(input_price: u64) -> ResourceSpec {
 }
 
 impl Group {
-    /// A model whose tenant has two leases with a spend of 7,500 each, and a user who is over budget.
+    /// Creates a group with the priced resource `gpt`. The tenant `acme` holds two leases with a
+    /// spend of 7,500 each, and the default user has exceeded its shadow budget.
     fn billed() -> Self {
         let mut group = Self::new();
         let commands = vec![
@@ -101,7 +103,8 @@ impl Group {
         Command::Release(Release::new(self.leases[0], Some(tokens(1_000, output))))
     }
 
-    /// Applies a command, but shows the verifier an edited entry.
+    /// Applies a command to the limiter, and lets `edit` tamper with the log entry before the
+    /// verifier sees it.
     fn doctor(&mut self, mut command: Command, edit: impl FnOnce(&mut Command, &mut Applied)) {
         self.index += 1;
         let mut applied = self.state.apply(self.index, LogTime(self.now), vec![command.clone()]);
@@ -109,7 +112,8 @@ impl Group {
         self.observe(vec![command], applied);
     }
 
-    /// Shows the verifier a rejection that the limiter did not make.
+    /// Passes the verifier a forged rejection of `acquire`. The rejection is attributed to `budget`
+    /// if one is given, and otherwise to the resource's own limits.
     fn forge_rejection(&mut self, acquire: Command, budget: Option<&str>) {
         let budget = budget.map(str::to_owned);
         let refusal = budget.clone().map_or(Refusal::LimitExceeded(Blocked::default()), |budget| {
@@ -190,7 +194,7 @@ fn an_overrun_is_a_breach_even_if_most_of_the_usage_precedes_the_checkpoint() {
 }
 
 #[test]
-fn a_release_is_corrected_and_priced_as_it_reports() {
+fn a_release_is_corrected_and_priced_by_its_reported_usage() {
     let cases: [(u64, Edit, &str); 7] = [
         (100, |it| corrections(it).refunded[0].1 += 1, "refunded 4001 in cap of tenant:acme"),
         (100, |it| omit(it, "tenant:acme"), "refunded 0 in cap of tenant:acme, but 4000 were due"),

@@ -1,4 +1,5 @@
-//! The audit of fast grants against real holders, and against forged events.
+//! The audit of fast grants. The decisions of real block holders must pass it, and forged events
+//! must be reported as breaches.
 
 use ratequeue_limiter::{
     Adopt, BlockEvent, CloseBlock, DeleteResource, FastRequest, Holder, HolderId, LEVEL_FAST,
@@ -14,7 +15,8 @@ const NODE: HolderId = HolderId { node: 7, process: 1 };
 const SALT: u128 = 987_654_321_987_654_321;
 
 impl Group {
-    /// A group with a fast resource, at the level whose blocks may take much of a long window.
+    /// Creates a group with a fast resource at feature level 4. That level does not cap the size of
+    /// blocks, so a block may reserve much of the quota of a long window.
     fn fast(window_ms: u64) -> Self {
         let mut group = Self::at_level(LEVEL_FAST);
         let put = group.put_fast(CAPACITY, window_ms);
@@ -35,7 +37,7 @@ impl Group {
         acquire
     }
 
-    /// Opens a block of 10 permits and a load of 40, and returns its id.
+    /// Opens a block with 10 permits and 40 units of load. Returns its id and the decisions.
     fn open(&mut self) -> (u64, Vec<Decision>) {
         let units = vec![(Cost::One, 10), (Cost::Load, 40)];
         let open = OpenBlock { resource: api(), sent_us: 0, salt: SALT, units, ttl_ms: 1_000 };
@@ -44,7 +46,7 @@ impl Group {
         (self.state.blocks_of(&api()).last().unwrap().id, decisions)
     }
 
-    /// Settles a permit, which the state charges whether or not its block has the units.
+    /// Settles a permit. The limiter charges its load even if the block has too few units left.
     fn settle(&mut self, seq: u64, load: u64) -> Vec<Decision> {
         let (lease, acquire) = (LeaseId { seq, tag: 0 }, self.request_for(load));
         let settle = Settle { lease, acquire, ttl_ms: 1_000, call: 0 };
@@ -70,7 +72,7 @@ impl Group {
     }
 }
 
-/// A holder that is sometimes partitioned for longer than its blocks last.
+/// A block holder that is sometimes partitioned for long enough that its blocks expire.
 struct Node {
     id: HolderId,
     holder: Holder,
@@ -133,7 +135,7 @@ fn random_history(seed: u64, is_adaptive: bool) -> Vec<Decision> {
         commands.insert(random.random_range(0..=commands.len()), command);
         decisions.extend(group.apply(random.random_range(0..200_000), commands));
 
-        // Starts again as from a checkpoint.
+        // Restart the verifier from the current state, as if it had loaded a checkpoint.
         if step == 150 && seed.is_multiple_of(2) {
             assert_eq!(group.details(), [""; 0], "seed {seed}");
             group.audit = Verifier::new("eu", &group.state);
@@ -144,7 +146,7 @@ fn random_history(seed: u64, is_adaptive: bool) -> Vec<Decision> {
 }
 
 #[test]
-fn real_holders_keep_the_pace() {
+fn real_block_holders_stay_within_the_pace() {
     let decisions: Vec<_> = (0..60).flat_map(|seed| random_history(seed, true)).collect();
     pace::assert_frequent(&decisions, &["block_opened", "fast", "adopted", "throttled", "paced"]);
 }
@@ -165,12 +167,15 @@ fn a_block_beyond_the_pace_is_a_breach() {
 }
 
 #[test]
-fn real_holders_keep_every_bound() {
+fn real_block_holders_stay_within_every_bound() {
     let decisions = (0..30).flat_map(|seed| random_history(seed, false));
     let dump: String = decisions.map(|one| serde_json::to_string(&one).unwrap()).collect();
     let kinds = ["block_opened", "block_written_off", "block_ended", "settled_late", "queued"];
     for kind in kinds.into_iter().chain(["fast", "fast_duplicate", "adopted"]) {
-        assert!(dump.matches(&format!("\"{kind}\"")).count() >= 10, "too few of {kind}");
+        assert!(
+            dump.matches(&format!("\"{kind}\"")).count() >= 10,
+            "too few decisions of kind {kind}"
+        );
     }
 }
 
@@ -229,7 +234,7 @@ fn a_block_that_does_not_fit_or_omits_a_cost_is_a_breach() {
 }
 
 #[test]
-fn a_late_close_frees_its_write_off_and_no_more() {
+fn closing_a_block_late_refunds_at_most_its_write_off() {
     let mut group = Group::fast(HOUR_MS);
     let (block, _) = group.open();
     group.apply(7_000_000, vec![Command::Tick]);
@@ -260,7 +265,7 @@ fn a_write_off_frees_no_slots() {
 }
 
 #[test]
-fn settles_beyond_their_block_are_a_breach_even_after_a_write_off() {
+fn settling_more_than_a_block_reserved_is_a_breach_even_after_a_write_off() {
     for wait_us in [0, 7_000_000] {
         let mut group = Group::fast(HOUR_MS);
         let (block, _) = group.open();
@@ -301,7 +306,7 @@ fn a_permit_that_is_forged_or_repeated_is_a_breach() {
 }
 
 #[test]
-fn a_committed_grant_with_a_token_of_a_block_is_a_breach() {
+fn a_committed_grant_that_reuses_a_fencing_token_of_a_block_is_a_breach() {
     let mut group = Group::fast(HOUR_MS);
     let acquire = group.acquire(1);
     group.apply(0, vec![acquire]);
@@ -311,7 +316,7 @@ fn a_committed_grant_with_a_token_of_a_block_is_a_breach() {
 }
 
 #[test]
-fn a_pause_forbids_an_open_but_no_settle() {
+fn a_pause_forbids_opening_a_block_but_allows_settling_a_permit() {
     let mut group = Group::fast(HOUR_MS);
     let (block, _) = group.open();
     let pause = Pause { request: group.request(), resource: api(), for_ms: None, reason: None };

@@ -1,4 +1,5 @@
-//! The recount of lanes, against the limiter's random histories and against grants that break a bound.
+//! The audit of lane ceilings and reserves. Random histories of the real limiter must pass it, and
+//! grants that exceed a lane's bound must be reported as breaches.
 
 use ratequeue_limiter::{Applied, LaneKey, LaneName, LaneSpec};
 
@@ -38,14 +39,17 @@ fn slow_saturated_lanes_cause_no_breach() {
             *percent = (report.most * 100 / report.bound.max(1)).max(*percent);
         }
     }
-    // A recount that stayed far from its bounds would prove little.
+    // Check the coverage: the histories must reach at least 99 % of a ceiling and of a reserve.
     assert!(closest["lane_max"] >= 99 && closest["lane_reserve"] >= 99, "{closest:?}");
 }
 
 impl Group {
-    /// Puts one limit, in which `capped` has a ceiling of 5 and `chat` a reserve of 8.
+    /// Returns a put of a resource with one limit. With `has_parts`, the lane `capped` has a
+    /// ceiling of 5 units and the lane `chat` has a reserve of 8 units.
     fn put_lanes(&mut self, rule: Rule, has_parts: bool) -> Command {
-        let Command::PutResource(mut put) = self.put(rules(QUOTA, 1_000)) else { panic!("no put") };
+        let Command::PutResource(mut put) = self.put(rules(QUOTA, 1_000)) else {
+            panic!("expected a put")
+        };
         let name = LimitName::new("units").unwrap();
         put.spec.limits = [(name.clone(), limit(rule))].into();
         let capped = LaneSpec { max: [(name.clone(), 5)].into(), ..LaneSpec::default() };
@@ -56,12 +60,13 @@ impl Group {
     }
 
     fn acquire_in(&mut self, lane: &str, load: u64) -> Command {
-        let Command::Acquire(acquire) = self.acquire(load) else { panic!("no acquire") };
+        let Command::Acquire(acquire) = self.acquire(load) else { panic!("expected an acquire") };
         Command::Acquire(Acquire { lane: LaneName::new(lane).ok(), ..acquire })
     }
 }
 
-/// The limiter runs without the lane settings that the verifier has seen.
+/// A second put, which the verifier does not see, removes the lane settings. The limiter then makes
+/// a grant that violates the settings that the verifier knows.
 #[test]
 fn a_grant_beyond_a_ceiling_or_into_a_reserve_is_a_breach() {
     for rule in rules(QUOTA, 1_000) {
@@ -86,7 +91,7 @@ fn a_grant_beyond_a_ceiling_or_into_a_reserve_is_a_breach() {
 }
 
 #[test]
-fn a_reserve_beside_an_overdraft_is_no_breach() {
+fn using_a_reserve_while_another_lane_overdraws_is_not_a_breach() {
     let mut group = Group::new();
     let put =
         group.put_lanes(Rule::TokenBucket { quota: QUOTA, window_ms: 1_000, burst: Some(5) }, true);
@@ -96,24 +101,27 @@ fn a_reserve_beside_an_overdraft_is_no_breach() {
     assert_eq!((group.report("units").most, group.audit.breaches().0), (12, 0));
 }
 
-/// The refund exceeds the backlog, and its rest pays for the waiter that gets the slot.
+/// The first release refunds more units than the bucket's backlog. It also frees the slot for the
+/// next waiter, and the surplus of the refund is applied after that grant.
 #[test]
-fn a_refund_that_is_spent_after_the_next_grant_is_no_breach() {
+fn a_refund_that_is_applied_after_the_next_grant_is_not_a_breach() {
     let mut group = Group::new();
     let bucket = Rule::TokenBucket { quota: QUOTA, window_ms: 1_000, burst: Some(5) };
-    let Command::PutResource(mut put) = group.put_lanes(bucket, true) else { panic!("no put") };
+    let Command::PutResource(mut put) = group.put_lanes(bucket, true) else {
+        panic!("expected a put")
+    };
     let slot = LimitSpec { cost: Cost::One, ..limit(Rule::Concurrency { quota: 1 }) };
     put.spec.limits.insert(LimitName::new("slots").unwrap(), slot);
     put.spec.lease = LeaseSpec::default();
     group.apply(0, vec![Command::PutResource(put)]);
 
     let mut wait = |load| {
-        let Command::Acquire(acquire) = group.acquire(load) else { panic!("no acquire") };
+        let Command::Acquire(acquire) = group.acquire(load) else { panic!("expected an acquire") };
         Command::Acquire(Acquire { wait_ms: WaitMs::new(60_000).unwrap(), ttl_ms: None, ..acquire })
     };
     let acquires = vec![wait(12), wait(12), wait(1)];
     group.apply(2_000_000, acquires);
-    let [first, second, _] = group.leases[..] else { panic!("not three leases") };
+    let [first, second, _] = group.leases[..] else { panic!("expected three leases") };
     let release = Release::new(first, Some(Load::Scalar(1)));
     let decisions = group.apply(700_000, vec![Command::Release(release)]);
     let is_surplus = |it: &Decision| matches!(it.kind, DecisionKind::Refunded(_));

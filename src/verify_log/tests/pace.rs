@@ -1,4 +1,5 @@
-//! The recount of metered limits against the limiter, and against forged grants.
+//! The audit of metered limits, which are adaptive limits with a window of at most a minute. The
+//! real limiter's decisions must pass it, and forged grants must be reported as breaches.
 
 use ratequeue_limiter::{
     DeleteResource, NamePattern, PaceCause, ProviderQuota, Resume, caps::OPEN_QUOTA,
@@ -15,7 +16,7 @@ fn name(name: &str) -> LimitName {
 }
 
 impl Group {
-    /// A group whose resource has only the adaptive limit `bucket`, with a headroom of 10 %.
+    /// Creates a group whose resource has only the adaptive limit `bucket`, with 10 % headroom.
     fn adaptive(quota: u64, window_ms: u64) -> Self {
         let mut group = Self::new();
         (group.is_adaptive, group.ttl_ms) = (true, 3_000);
@@ -52,7 +53,8 @@ impl Group {
     fn force(mut self, load: u64) -> Vec<String> {
         let pause = Pause { request: self.request(), resource: api(), for_ms: None, reason: None };
         let acquire = self.acquire(load);
-        // The verifier sees neither the pause nor the waiter.
+        // Pause the resource, so that the acquire is queued and gets a lease id without a grant.
+        // Both commands bypass the verifier.
         let applied =
             self.state.apply(1_000, LogTime(self.now), vec![Command::Pause(pause), acquire]);
         let Ok(Reply::Acquired(view)) = &applied.outcomes[1] else { panic!("{applied:?}") };
@@ -66,7 +68,7 @@ fn provider_limit(limit: u64) -> Feedback {
     Feedback { observed: [(name("bucket"), limit)].into(), quotas, ..Feedback::default() }
 }
 
-/// Asserts that `most` is the largest load that can be granted after the steps of `history`.
+/// Asserts that `most` is the largest grant that the verifier accepts after the steps of `history`.
 #[track_caller]
 fn assert_admits(most: u64, history: impl Fn() -> Group) {
     assert_eq!(history().force(most), [""; 0]);
@@ -84,7 +86,8 @@ fn a_refund_above_the_charge_is_a_breach() {
     }
 }
 
-/// A group that granted 80 of 100 units 0.9 s ago, so that its bucket has refilled.
+/// Returns a group that granted 80 of 100 units 0.9 s ago. Its bucket has refilled, but the grant
+/// is still within the window of one second.
 fn refilled() -> Group {
     let mut group = Group::adaptive(100, 1_000);
     group.take(80);
@@ -120,7 +123,7 @@ fn unused_units_leave_the_window_although_the_bucket_refunds_none() {
 }
 
 #[test]
-fn a_dimension_keeps_its_own_usage_under_either_name() {
+fn the_usage_of_a_dimension_is_trued_up_under_its_name_or_its_alias() {
     let load = |key, units| Load::Map(Arc::new([(name(key), units), (name("output"), 7)].into()));
     for (key, kept) in [("input_tokens", 30), ("input", 30), ("cached", 80)] {
         let mut limit = limit(rules(100, 1_000)[2]);
@@ -157,7 +160,8 @@ fn the_limit_of_a_provider_is_exact_until_a_resume() {
         group
     };
     assert_admits(400, || paced(|_| {}));
-    // Neither a checkpoint nor a change of the limits has a `paced` event.
+    // The verifier must still know the pace after a checkpoint and after a change of the limits,
+    // although neither emits a `paced` event.
     assert_admits(400, || paced(|group| group.audit = Verifier::new("eu", &group.state)));
     assert_admits(400, || {
         paced(|group| {
@@ -193,7 +197,7 @@ fn only_a_lower_limit_restarts_the_accepted_count() {
 }
 
 #[test]
-fn an_estimated_pace_may_be_a_little_ahead_of_its_event() {
+fn an_estimated_pace_may_slightly_exceed_the_last_paced_event() {
     assert_admits(435, || {
         let mut group = Group::adaptive(1_000, 1_000);
         group.take(100);
@@ -203,7 +207,7 @@ fn an_estimated_pace_may_be_a_little_ahead_of_its_event() {
 }
 
 #[test]
-fn only_a_limit_without_a_number_may_admit_twice_a_reported_pace() {
+fn only_a_limit_with_an_open_quota_may_admit_twice_a_reported_pace() {
     for (quota, most) in [(1_000, 50), (OPEN_QUOTA, 250)] {
         assert_admits(most, || {
             let mut group = Group::adaptive(quota, 1_000);
@@ -266,7 +270,8 @@ fn a_dump_shows_the_pace() {
     assert_eq!(json!(decisions.last().unwrap().kind), paced);
 }
 
-/// A release or an extend with random feedback, or a late delivery.
+/// Returns a release or an extend with random feedback, or a recharge, as for a grant that was
+/// delivered late.
 pub(super) fn report(random: &mut StdRng, lease: LeaseId, limit_max: u64) -> Command {
     let mut feedback = Feedback::default();
     if random.random_bool(0.2) {
@@ -302,7 +307,7 @@ fn random_load(random: &mut StdRng, most: u64) -> Load {
     Load::Map(Arc::new(dimensions.into()))
 }
 
-/// A put of random limits. Some are open, not adaptive, or have an overdraft.
+/// Returns a put of random limits. Some have an open quota or overdraft, and some are not adaptive.
 fn random_put(group: &mut Group, random: &mut StdRng) -> Command {
     let quota = if random.random_bool(0.2) { OPEN_QUOTA } else { random.random_range(10..80) };
     let window_ms = if random.random_bool(0.8) { 1_000 } else { 700 };
@@ -351,7 +356,7 @@ fn random_history(seed: u64) -> (Vec<Decision>, bool) {
         }
         decisions.extend(group.apply(random.random_range(0..60_000), commands));
 
-        // Starts again as from a checkpoint.
+        // Restart the verifier from the current state, as if it had loaded a checkpoint.
         if step == 150 && seed.is_multiple_of(3) {
             assert_eq!(group.audit.breaches().1, [], "seed {seed}");
             group.audit = Verifier::new("eu", &group.state);
@@ -365,7 +370,10 @@ fn random_history(seed: u64) -> (Vec<Decision>, bool) {
 pub(super) fn assert_frequent(decisions: &[Decision], words: &[&str]) {
     let dump = serde_json::to_string(decisions).unwrap();
     for word in words {
-        assert!(dump.matches(&format!("\"{word}\"")).count() >= 10, "too few of {word}");
+        assert!(
+            dump.matches(&format!("\"{word}\"")).count() >= 10,
+            "too few decisions contain {word}"
+        );
     }
 }
 

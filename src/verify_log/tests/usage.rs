@@ -1,4 +1,4 @@
-//! The recount across commands that set the usage.
+//! The audit of logs with `SetUsage` commands, which overwrite the usage of a limit.
 
 use ratequeue_limiter::{LaneKey, LaneName, LaneSpec, SetUsage};
 

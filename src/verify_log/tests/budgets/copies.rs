@@ -1,4 +1,5 @@
-//! The log of a region that charges copies, and that of the global group that receives its reports.
+//! The audit of regional copies of a global budget. A region charges its own copy, and reports the
+//! usage to the global group. The logs of both groups are verified.
 
 use ratequeue_limiter::{Call, Placement, Receipt, SyncBudgets};
 
@@ -39,7 +40,7 @@ impl Pair {
 }
 
 #[test]
-fn views_reports_and_the_periods_of_both_groups_cause_no_breach() {
+fn budget_views_reports_and_new_periods_cause_no_breach_in_either_group() {
     for seed in 0..20 {
         let (mut pair, mut rng, mut days) = (Pair::new(), StdRng::seed_from_u64(seed), [1, 1]);
         for _ in 0..200 {

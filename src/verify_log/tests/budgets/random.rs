@@ -180,7 +180,7 @@ fn run(seed: u64) -> Vec<Decision> {
             });
         let commands: Vec<_> = commands.collect();
         let History { group, random, .. } = &mut history;
-        // Instances and ended leases are evicted in the long gaps.
+        // Occasionally leave a gap that is long enough to evict instances and ended leases.
         let gap_us = if random.random_bool(0.01) { 100_000_000 } else { 100_000 };
         decisions.extend(group.apply(random.random_range(0..gap_us), commands));
         assert_eq!((group.audit.breaches().1, group.state.defects()), (&[][..], 0), "seed {seed}");
