@@ -326,7 +326,7 @@ bench-etcd: release-build ## Compare with etcd, and measure failover and idle co
 	scripts/bench/compare.py --binary target/release/ratequeue --only speed --etcd
 	python3 scripts/bench/promises.py --binary target/release/ratequeue
 
-bench-copies: release-build ## Compare a regional budget with regional copies in three regions (needs root, about five minutes)
+bench-copies: release-build ## Compare a regional budget with regional copies in three regions (needs root, about ten minutes)
 	scripts/bench/regional_copies.py --binary target/release/ratequeue $(if $(TENANTS),--tenants $(TENANTS))
 
 bench-full: ## Compare the binary of `make dist` with Redis and etcd (over half an hour)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares a regional budget with a global one that has regional copies. Needs root, and takes about five minutes.
+"""Compares a regional budget with a global one that has regional copies. Needs root, and takes about ten minutes.
 
 Three regions of three nodes are 80 ms apart, and every tenant has spend in both kinds of budget. The measured region
 does not have the global leader. The tenants' global spend comes from a second such region, so the measured one has
@@ -36,6 +36,8 @@ IDLE_S = 65
 SETTLE_S = 2
 REPORTED_WITHIN_S = 90
 ISOLATED_S = 12
+# The nodes are quiet once they use less than this share of a core together.
+QUIET_CORES = 0.3
 TEN_DOLLARS = {"input": 0, "output": 1_000_000}
 
 
@@ -44,6 +46,7 @@ class Benchmark:
 
     def __init__(self, cluster: testnet.Cluster, tenants: int) -> None:
         self._tag = cluster.plan.tag
+        self._pids = [process.pid for process in cluster.processes.values()]
         regions = [Region(cluster, number) for number in cluster.plan.region_numbers()]
         home = regions[0].leader("global").region
         self._here, self._other = (region for region in regions if region.number != home)
@@ -79,6 +82,18 @@ class Benchmark:
         self._latencies[row] += filter(None, latencies)
         time.sleep(SETTLE_S / 2)
 
+    def _await_quiet(self) -> None:
+        """Waits for the checkpoints and evictions after a fill, since all nodes share the machine's cores."""
+
+        def is_quiet() -> bool:
+            before = sum(map(servers.cpu_s, self._pids))
+            time.sleep(SETTLE_S)
+            return bool(sum(map(servers.cpu_s, self._pids)) - before < QUIET_CORES * SETTLE_S)
+
+        time.sleep(IDLE_S)
+        waited_s = IDLE_S + wait_until("the nodes are quiet", is_quiet, REPORTED_WITHIN_S)
+        print(f"       the nodes were quiet after {waited_s:.0f} s", flush=True)
+
     def _idle_entries(self) -> dict[str, int]:
         time.sleep(SETTLE_S)
         before = self._here.log_indexes()
@@ -92,6 +107,7 @@ class Benchmark:
         began = time.monotonic()
         self._here.fill(REGIONAL, self._tenants)
         print(f"       billed every tenant's regional budget in {time.monotonic() - began:.1f} s", flush=True)
+        self._await_quiet()
         for _ in range(ROUNDS):
             self._time("regional, before any copy exists", self._here, REGIONAL, self._active)
         return self._idle_entries()
@@ -114,9 +130,11 @@ class Benchmark:
         print(f"       a node here grew by {grown:.1f} MiB for its global replica, from {before:.1f} MiB")
 
     def _compare_latencies(self) -> None:
-        here, before = self._here, self._here.memory_mib()
-        here.fill(COPIES, self._active)
         print(f"       {self._other.name} has {self._other.copies():,} copies", flush=True)
+        self._await_quiet()
+        here, before = self._here, self._here.memory_mib()
+        for region in (here, self._other):
+            region.fill(COPIES, self._active)
         for turn in range(ROUNDS):
             self._time("regional", here, REGIONAL, self._active)
             self._time("copies", here, COPIES, self._active)

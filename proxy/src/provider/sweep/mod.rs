@@ -3,6 +3,7 @@
 //!
 //! Each test must meet its targets in 95 % of the seeds. `RATEQUEUE_PACE_SEEDS` sets the number of
 //! seeds, and `RATEQUEUE_PACE_SEED` the first one.
+#![expect(clippy::cast_possible_truncation, reason = "the simulation rounds small numbers")]
 
 mod provider;
 mod resource;
