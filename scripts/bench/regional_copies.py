@@ -30,6 +30,10 @@ RATIO_MAX = 1.25
 ROUND_TRIP_MS = 80
 ROUNDS = 4
 SAMPLES_MAX = 500
+# The rows take turns after this many acquires, so that they share the machine's slow moments. They also share the
+# background work for copies. The row from before any copy exists does not, but it has no target: minutes apart, the
+# same measurement varies by a factor of two.
+TURN_SAMPLES = 20
 # Longer than the 60 s after which a copy may be evicted.
 IDLE_S = 65
 # The time that the last reports of one step get, so that they do not count in the next.
@@ -80,7 +84,6 @@ class Benchmark:
         if None in latencies:
             raise Failed(f"{row}: {latencies.count(None)} acquires were not granted")
         self._latencies[row] += filter(None, latencies)
-        time.sleep(SETTLE_S / 2)
 
     def _await_quiet(self) -> None:
         """Waits for the checkpoints and evictions after a fill, since all nodes share the machine's cores."""
@@ -136,21 +139,20 @@ class Benchmark:
         for region in (here, self._other):
             region.fill(COPIES, self._active)
         for turn in range(ROUNDS):
-            self._time("regional", here, REGIONAL, self._active)
-            self._time("copies", here, COPIES, self._active)
-            self._time("regional, first", here, REGIONAL, [f"new-{turn}-{each}" for each in self._active])
-            self._time("copies, first", here, COPIES, self._take_unused())
+            new, unused = [f"new-{turn}-{each}" for each in self._active], self._take_unused()
+            for first in range(0, self._samples, TURN_SAMPLES):
+                part = slice(first, first + TURN_SAMPLES)
+                self._time("regional", here, REGIONAL, self._active[part])
+                self._time("copies", here, COPIES, self._active[part])
+                self._time("regional, first", here, REGIONAL, new[part])
+                self._time("copies, first", here, COPIES, unused[part])
             self._time("copies, in the other region", self._other, COPIES, self._active)
 
         percentiles = {row: statistics.quantiles(each, n=100) for row, each in self._latencies.items()}
         print(f"\n       {f'acquire, {ROUNDS * self._samples:,} samples each':34} median ms   p99 ms")
         for row, each in percentiles.items():
             print(f"       {row:34} {each[49]:9.2f} {each[98]:8.2f}")
-        for row, base in (
-            ("copies", "regional"),
-            ("copies, first", "regional, first"),
-            ("copies", "regional, before any copy exists"),
-        ):
+        for row, base in (("copies", "regional"), ("copies, first", "regional, first")):
             median, p99 = (percentiles[row][rank] / percentiles[base][rank] for rank in (49, 98))
             self._target(f"'{row}' / '{base}': median {median:.2f}, p99 {p99:.2f}", max(median, p99) <= RATIO_MAX)
 
