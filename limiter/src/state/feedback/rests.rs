@@ -77,7 +77,8 @@ impl Rests {
             self.find_noise(now);
             Finding::Noise
         } else if even.saturating_mul(self.count) >= self.total.saturating_mul(EVEN_RESTS) {
-            *self = Self { has_limit: true, ..Self::default() };
+            *self =
+                Self { has_limit: true, closed_at: self.recent_closure(now), ..Self::default() };
             Finding::Limit
         } else {
             Finding::Open
@@ -89,7 +90,7 @@ impl Rests {
         *self = Self { noise_until, closed_at: self.closed_at, ..Self::default() };
     }
 
-    /// Takes a limit for noise after all, unless it comes from a closed provider. Returns true if
+    /// Takes a limit for noise after all, unless the provider was closed too. Returns true if
     /// there was one. Otherwise one run of luck in hours of noise would last as long as the noise.
     pub fn withdraw_limit(&mut self, now: LogTime) -> bool {
         let is_from_rests = self.has_limit && self.closed_at.is_none();
@@ -101,9 +102,37 @@ impl Rests {
 
     /// Records that the provider is closed. Returns true if it was so recently too, like a window.
     pub fn close(&mut self, now: LogTime) -> bool {
-        let has_limit =
-            self.closed_at.is_some_and(|at| now < at.after_ms(caps::REJECTION_REPEATS_MS));
+        let has_limit = self.recent_closure(now).is_some();
         *self = Self { has_limit, is_closed: true, closed_at: Some(now), ..Self::default() };
         has_limit
+    }
+
+    fn recent_closure(&self, now: LogTime) -> Option<LogTime> {
+        self.closed_at.filter(|at| now < at.after_ms(caps::REJECTION_REPEATS_MS))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Finds a limit by even rests, this many milliseconds after the provider was closed.
+    fn limit_after_closure(ms: u64) -> (Rests, LogTime) {
+        let (mut rests, now) = (Rests::default(), LogTime(0).after_ms(ms));
+        assert!(!rests.close(LogTime(0)));
+        let findings = (0..EVEN_RESTS).map(|_| {
+            rests.begin();
+            rests.count_rejection(1, now)
+        });
+        assert_eq!(findings.fold(Finding::None, |_, finding| finding), Finding::Limit);
+        (rests, now)
+    }
+
+    #[test]
+    fn a_limit_is_withdrawn_unless_the_provider_was_recently_closed() {
+        let (mut rests, now) = limit_after_closure(caps::REJECTION_REPEATS_MS - 1);
+        assert!(!rests.withdraw_limit(now));
+        let (mut rests, now) = limit_after_closure(caps::REJECTION_REPEATS_MS);
+        assert!(rests.withdraw_limit(now));
     }
 }
