@@ -24,12 +24,15 @@ impl State {
                 }
                 LeaseStage::Held(_) => {
                     state.check_feedback(id, feedback)?;
+                    let end_lease = |state: &mut Self, entry: &mut Entry| {
+                        state.release_live(entry, lease.number(), report)
+                    };
                     Ok(state.with_feedback(
                         entry,
                         *lease,
                         feedback,
                         ReportKind::Final,
-                        |state, entry| state.release_live(entry, lease.number(), report),
+                        end_lease,
                     )?)
                 }
                 LeaseStage::Ended(end) if end.state == LeaseState::Expired => {
@@ -84,20 +87,15 @@ impl State {
                 let ttl_ms = state.records.resource(id)?.spec.lease.ttl_ms(ttl_ms.map(TtlMs::get));
                 state.set_deadline(entry.now, seq, entry.now.after_ms(ttl_ms))?;
             }
-            Ok(state.with_feedback(
-                entry,
-                *lease,
-                feedback,
-                ReportKind::Running,
-                |state, entry| {
-                    let Some(used) = used else { return Ok(()) };
-                    let report = UsageReport { used: Some(used), ..UsageReport::default() };
-                    let usage = state.debit_usage(entry, *lease, report)?;
-                    state
-                        .correct_bill(entry, seq, report, usage.as_ref(), ReportKind::Running)
-                        .map(drop)
-                },
-            )?)
+            let charge = |state: &mut Self, entry: &mut Entry| {
+                let Some(used) = used else { return Ok(()) };
+                let report = UsageReport { used: Some(used), ..UsageReport::default() };
+                let usage = state.debit_usage(entry, *lease, report)?;
+                state
+                    .correct_bill(entry, seq, report, usage.as_ref(), ReportKind::Running)
+                    .map(drop)
+            };
+            Ok(state.with_feedback(entry, *lease, feedback, ReportKind::Running, charge)?)
         })?;
         self.lease_reply(seq, entry.now).map(Reply::Extended)
     }
