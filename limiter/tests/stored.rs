@@ -228,71 +228,57 @@ fn the_commands_of_the_pace_keep_their_bytes() {
     assert_eq!(lines, PACE, "\nthe format changed:\n{lines}");
 }
 
-#[test]
-fn a_resource_with_a_cut_pace_keeps_its_bytes() {
-    let (mut state, mut index) = (State::at_level(LEVEL_PACE), 0);
+/// Creates a resource with a pace, and releases one lease of this load with each report. Commands are
+/// `every_us` apart.
+fn after_reports(level: u32, every_us: u64, load: u64, reports: Vec<Feedback>) -> State {
+    let (mut state, mut index) = (State::at_level(level), 0);
     let mut apply = |command| {
         index += 1;
-        state.apply(index, LogTime(index * 1_000), vec![command]).outcomes.remove(0).unwrap()
+        state.apply(index, LogTime(index * every_us), vec![command]).outcomes.remove(0).unwrap()
     };
     apply(pace_commands().remove(0));
+    for (nth, feedback) in reports.into_iter().enumerate() {
+        let acquired = apply(acquire(&format!("r{nth}"), Load::Scalar(load)));
+        let Reply::Acquired(lease) = acquired else { unreachable!() };
+        apply(Command::Release(Release { feedback, ..Release::new(lease.id, None) }));
+    }
+    state
+}
+
+fn resource_hex(state: &State) -> String {
+    hex(&state.to_records().find(|(key, _)| matches!(key, RecordKey::Resource(_))).unwrap())
+}
+
+fn throttled_for(retry_after_ms: u64) -> Feedback {
+    let (outcome, retry_after_ms) = (Some(WorkOutcome::Throttled), Some(retry_after_ms));
+    Feedback { outcome, retry_after_ms, ..Feedback::default() }
+}
+
+#[test]
+fn a_resource_with_a_cut_pace_keeps_its_bytes() {
     let tpm = LimitName::new("tpm").unwrap();
     let observed = Feedback { observed: [(tpm, 500)].into(), ..Feedback::default() };
-    let throttled = Feedback {
-        outcome: Some(WorkOutcome::Throttled),
-        retry_after_ms: Some(60_000),
-        ..Feedback::default()
-    };
-    for (key, feedback) in [("a", observed), ("b", throttled)] {
-        let Reply::Acquired(lease) = apply(acquire(key, Load::Scalar(200))) else { unreachable!() };
-        apply(Command::Release(Release {
-            billed: None,
-            counted: None,
-            counted_window_ms: None,
-            basis: ratequeue_limiter::Basis::Unstated,
-            lease: lease.id,
-            used: None,
-            feedback,
-        }));
-    }
+    let state = after_reports(LEVEL_PACE, 1_000, 200, vec![observed, throttled_for(60_000)]);
 
     let usage = state.usage(&ResourceName::new("api").unwrap(), state.now()).unwrap();
     assert!(usage.limits[1].pace.is_some(), "{usage:?}");
-    let record = state.to_records().find(|(key, _)| matches!(key, RecordKey::Resource(_)));
-    let expected = std::fs::read_to_string("tests/stored/paced_resource.hex").unwrap();
-    assert_eq!(hex(&record.unwrap()), expected.trim_end());
+    assert_eq!(resource_hex(&state), include_str!("stored/paced_resource.hex").trim_end());
 }
 
 #[test]
 fn a_resource_between_two_rests_keeps_its_bytes() {
-    let (mut state, mut index) = (State::at_level(LEVEL_RESTS), 0);
-    // A rest is a short pause with which the pace probes for a provider limit. One command is
-    // applied every 0.6 s, so that each rest has ended before the next request.
-    let mut apply = |command| {
-        index += 1;
-        state.apply(index, LogTime(index * 600_000), vec![command]).outcomes.remove(0).unwrap()
-    };
-    apply(pace_commands().remove(0));
     let tpm = LimitName::new("tpm").unwrap();
     let free = Feedback {
         observed: [(tpm.clone(), 900)].into(),
         quotas: [(tpm, ProviderQuota { limit: Some(1_000), reset_ms: None })].into(),
         ..Feedback::default()
     };
-    let throttled = Feedback {
-        outcome: Some(WorkOutcome::Throttled),
-        retry_after_ms: Some(500),
-        ..Feedback::default()
-    };
-    for (nth, feedback) in [&free, &throttled, &free, &free, &throttled].into_iter().enumerate() {
-        let acquired = apply(acquire(&format!("r{nth}"), Load::Scalar(1)));
-        let Reply::Acquired(lease) = acquired else { unreachable!() };
-        let feedback = feedback.clone();
-        apply(Command::Release(Release { feedback, ..Release::new(lease.id, None) }));
-    }
+    let reports = vec![free.clone(), throttled_for(500), free.clone(), free, throttled_for(500)];
+    // A rest is a short pause with which the pace probes for a provider limit. One command is
+    // applied every 0.6 s, so that each rest has ended before the next request.
+    let state = after_reports(LEVEL_RESTS, 600_000, 1, reports);
 
-    let record = state.to_records().find(|(key, _)| matches!(key, RecordKey::Resource(_)));
-    assert_eq!(hex(&record.unwrap()), include_str!("stored/rests.hex").trim_end());
+    assert_eq!(resource_hex(&state), include_str!("stored/rests.hex").trim_end());
 }
 
 #[test]
