@@ -120,6 +120,7 @@ test-system: setup-system ## Run the slow tests and those that need root: cluste
 
 test-core: setup ## Run the limiter's tests, with its model and simulations, and the log verifier's; needs no root
 	$(CARGO) test --locked --package ratequeue-limiter
+	$(CARGO) test --locked --package ratequeue-proxy --lib ::sweep::
 	$(CARGO) test --locked --package ratequeue --lib verify_log
 
 test-rust-timed: ## Run the Rust tests that need an idle machine

@@ -10,7 +10,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation)]
 #![allow(clippy::float_arithmetic, clippy::disallowed_types, missing_docs)]
 
-mod group;
+mod harness;
 mod provider;
 mod run;
 mod scenario;
@@ -18,7 +18,7 @@ mod sweep;
 
 use std::ops::Range;
 
-use group::preset;
+use harness::group::preset;
 use provider::Algorithm::{Bucket, Fixed, Sliding};
 use provider::{Delay, MINUTE, Provider};
 use ratequeue_limiter::ResourceSpec;

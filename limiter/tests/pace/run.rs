@@ -1,16 +1,16 @@
 //! Runs workers against a provider in simulated time, through the state machine or with no limiter.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{
-    Command, EventKind, Feedback, Keepalive, LeaseId, LogTime, Priority, ProviderQuota, Release,
-    ResourceSpec, WorkOutcome, caps,
+    Command, Feedback, LeaseId, Load, Priority, ProviderQuota, Release, ResourceSpec, WorkOutcome,
 };
 
-use super::group::{Group, LIMITS, level, name, preset};
+use super::harness::agenda::{Agenda, Grant, Next};
+use super::harness::group::{Group, LIMITS, level, name, preset};
+use super::harness::seeds;
 use super::provider::{MINUTE, Provider, Response};
 
 /// The number of times that the providers' SDKs retry a request.
@@ -110,10 +110,8 @@ impl History {
     pub fn wait(&self, quantile: f64, counts: impl Fn(&Arrival) -> bool) -> f64 {
         let accepted = self.sent.iter().filter(|sent| sent.is_ok).map(|sent| (&sent.job, sent.at));
         let jobs = accepted.chain(self.queued.iter().map(|job| (job, self.end)));
-        let mut waits: Vec<_> =
-            jobs.filter(|(job, _)| counts(job)).map(|(job, until)| until - job.at).collect();
-        waits.sort_by(f64::total_cmp);
-        waits[((waits.len() - 1) as f64 * quantile).round() as usize]
+        let waits = jobs.filter(|(job, _)| counts(job)).map(|(job, until)| until - job.at);
+        seeds::quantile(waits, quantile)
     }
 
     /// A quantile of the time that requests spent in the queue outside the provider's pauses.
@@ -124,9 +122,7 @@ impl History {
                 |pause: &Range<f64>| pause.end.min(wait.end) - pause.start.max(wait.start);
             wait.end - wait.start - self.pauses.iter().map(|it| overlap(it).max(0.0)).sum::<f64>()
         });
-        let mut waits: Vec<_> = waits.collect();
-        waits.sort_by(f64::total_cmp);
-        waits[((waits.len() - 1) as f64 * quantile).round() as usize]
+        seeds::quantile(waits, quantile)
     }
 
     /// The peak demand in any minute, including retries, as a fraction of the provider's quota.
@@ -164,7 +160,6 @@ struct Job {
 enum Step {
     Acquire(Job),
     Release(Option<LeaseId>, Job, Response),
-    Keepalive,
 }
 
 /// The rate limiter between the workers and the provider.
@@ -179,18 +174,14 @@ pub enum Limiter<'a> {
 }
 
 struct Run {
-    group: Group,
+    agenda: Agenda<Step, Job>,
     is_limited: bool,
     is_obedient: bool,
     pauses: Vec<Range<f64>>,
     provider: Provider,
     workload: Workload,
     dice: SmallRng,
-    /// The pending steps, ordered by time in microseconds and then by order of scheduling.
-    steps: BTreeMap<(u64, u64), Step>,
-    scheduled: u64,
     started: usize,
-    waiting: BTreeMap<LeaseId, Job>,
     sent: Vec<Sent>,
 }
 
@@ -224,102 +215,73 @@ pub fn run_through(
     seed: u64,
 ) -> History {
     let mut run = Run {
-        group: match limiter {
+        agenda: Agenda::new(match limiter {
             Limiter::Resource(spec, level) => Group::with(spec, level),
             Limiter::None | Limiter::Obedient => Group::with(&preset([f64::INFINITY; 2]), level()),
-        },
+        }),
         is_limited: matches!(limiter, Limiter::Resource(..)),
         is_obedient: matches!(limiter, Limiter::Obedient),
         pauses: Vec::new(),
         provider,
         workload: workload.clone(),
         dice: SmallRng::seed_from_u64(seed),
-        steps: BTreeMap::new(),
-        scheduled: 0,
         started: 0,
-        waiting: BTreeMap::new(),
         sent: Vec::new(),
     };
     workload.jobs.iter().for_each(|at| run.start_job(*at, false));
     workload.workers.iter().for_each(|at| run.start_job(*at, true));
     for &arrival in &workload.guests {
-        run.schedule(arrival.at, Step::Acquire(Job { arrival, retries: 0, is_of_worker: false }));
+        run.agenda
+            .schedule(arrival.at, Step::Acquire(Job { arrival, retries: 0, is_of_worker: false }));
     }
-    run.schedule(0.0, Step::Keepalive);
-    while run.group.seconds() < f64::from(minutes) * MINUTE {
+    while run.agenda.seconds() < f64::from(minutes) * MINUTE {
         run.step();
     }
-    run.group.check();
-    let queued = run.waiting.values().map(|job| job.arrival).collect();
-    let end = run.group.seconds();
+    run.agenda.group.check();
+    let queued = run.agenda.waiting.values().map(|job| job.arrival).collect();
+    let end = run.agenda.seconds();
     History { sent: run.sent, queued, end, provider: run.provider, pauses: run.pauses }
 }
 
 impl Run {
-    fn schedule(&mut self, at: f64, step: Step) {
-        self.scheduled += 1;
-        self.steps.insert(((at * 1e6) as u64, self.scheduled), step);
-    }
-
     fn start_job(&mut self, at: f64, is_of_worker: bool) {
         let tokens = ((self.workload.tokens)(at) * self.dice.random_range(0.2..1.8)).ceil();
         let lane = self.workload.lanes[self.started % self.workload.lanes.len()];
         self.started += 1;
         let arrival = Arrival { at, tokens, lane, priority: Priority::DEFAULT };
-        self.schedule(at, Step::Acquire(Job { arrival, retries: 0, is_of_worker }));
+        self.agenda.schedule(at, Step::Acquire(Job { arrival, retries: 0, is_of_worker }));
     }
 
     fn step(&mut self) {
-        let next = LogTime(self.steps.first_key_value().unwrap().0.0);
-        let tick = self.group.state.next_tick().filter(|tick| *tick < next);
-        self.group.now = self.group.now.max(tick.unwrap_or(next));
-        let step = if tick.is_some() { None } else { self.steps.pop_first().map(|(_, step)| step) };
-        match step {
-            None => self.apply(Command::Tick, None),
-            Some(Step::Acquire(job)) if self.is_limited => {
+        let grants = match self.agenda.advance() {
+            Next::Grants(grants) => grants,
+            Next::Step(Step::Acquire(job)) if self.is_limited => {
                 let Arrival { lane, priority, tokens, .. } = job.arrival;
-                self.apply(self.group.wait(lane, priority, tokens as u64), Some(job));
+                let acquire = self.agenda.group.wait(lane, priority, Load::Scalar(tokens as u64));
+                self.agenda.apply(acquire, Some(job))
             }
-            Some(Step::Acquire(job)) => {
-                let pause = self.pauses.last().filter(|_| self.is_obedient);
-                match pause.map(|it| it.end + 1e-5).filter(|end| self.group.seconds() + 1e-5 < *end)
-                {
-                    Some(end) => self.schedule(end, Step::Acquire(job)),
-                    None => self.send(None, job, 0.0),
-                }
-            }
-            Some(Step::Release(lease, job, response)) => {
+            Next::Step(Step::Acquire(job)) => return self.send_without_lease(job),
+            Next::Step(Step::Release(lease, job, response)) => {
                 self.finish(job, response);
-                if let Some(lease) = lease {
-                    self.apply(release(lease, response), None);
-                }
+                let Some(lease) = lease else { return };
+                self.agenda.apply(release(lease, response), None)
             }
-            Some(Step::Keepalive) => {
-                self.schedule(self.group.seconds() + 10.0, Step::Keepalive);
-                let leases: Vec<_> = self.waiting.keys().copied().collect();
-                for leases in leases.chunks(caps::KEEPALIVE_LEASES_MAX) {
-                    self.apply(Command::Keepalive(Keepalive { leases: leases.into() }), None);
-                }
-            }
+        };
+        for Grant { lease, job, waited } in grants {
+            self.send(Some(lease), job, waited);
         }
     }
 
-    /// Applies a command, and sends the requests that it grants. `new` is the job of an acquire.
-    fn apply(&mut self, command: Command, mut new: Option<Job>) {
-        let applied = self.group.apply(command);
-        assert!(applied.outcomes[0].is_ok(), "{:?}", applied.outcomes);
-        for event in applied.events {
-            if let EventKind::Queued { lease, .. } = event.kind {
-                self.waiting.insert(lease, new.take().unwrap());
-            } else if let EventKind::Granted { lease, waited_us, .. } = event.kind {
-                let job = self.waiting.remove(&lease).or_else(|| new.take()).unwrap();
-                self.send(Some(lease), job, waited_us as f64 / 1e6);
-            }
+    fn send_without_lease(&mut self, job: Job) {
+        let pause = self.pauses.last().filter(|_| self.is_obedient);
+        match pause.map(|it| it.end + 1e-5).filter(|end| self.agenda.seconds() + 1e-5 < *end) {
+            Some(end) => self.agenda.schedule(end, Step::Acquire(job)),
+            None => self.send(None, job, 0.0),
         }
     }
 
     fn send(&mut self, lease: Option<LeaseId>, job: Job, waited: f64) {
-        let at = self.group.seconds();
+        let at = self.agenda.seconds();
         let response = self.provider.request(job.arrival.tokens, at, self.dice.random());
         let Response { is_ok, .. } = response;
         self.sent.push(Sent {
@@ -331,13 +293,13 @@ impl Run {
         });
         let latency = if is_ok { self.workload.latency } else { 0.05 };
         let latency = latency * self.dice.random_range(0.5..1.5);
-        self.schedule(at + latency, Step::Release(lease, job, response));
+        self.agenda.schedule(at + latency, Step::Release(lease, job, response));
     }
 
     /// Handles a response: records its `Retry-After`, and schedules a retry or the worker's next
     /// job.
     fn finish(&mut self, job: Job, response: Response) {
-        let now = self.group.seconds();
+        let now = self.agenda.seconds();
         match (response.retry_after, self.pauses.last_mut()) {
             (Some(delay), Some(last)) if now <= last.end => last.end = last.end.max(now + delay),
             (Some(delay), _) => self.pauses.push(now..now + delay),
@@ -345,7 +307,8 @@ impl Run {
         }
         if !response.is_ok && job.retries < RETRIES {
             let backoff = response.retry_after.unwrap_or(0.5 * f64::from(1 << job.retries));
-            self.schedule(now + backoff, Step::Acquire(Job { retries: job.retries + 1, ..job }));
+            self.agenda
+                .schedule(now + backoff, Step::Acquire(Job { retries: job.retries + 1, ..job }));
         } else if job.is_of_worker {
             self.start_job(now, true);
         }
@@ -366,6 +329,6 @@ fn release(lease: LeaseId, response: Response) -> Command {
         feedback.observed.insert(name(limit), headers.remaining as u64);
         feedback.quotas.insert(name(limit), quota);
     }
-    let used = (!response.is_ok).then_some(ratequeue_limiter::Load::Scalar(0));
+    let used = (!response.is_ok).then_some(Load::Scalar(0));
     Command::Release(Release { feedback, ..Release::new(lease, used) })
 }

@@ -1,12 +1,10 @@
 //! Generates a random provider, preset and workload from a seed.
 
 use std::fmt;
-use std::ops::Range;
 
-use rand::rngs::SmallRng;
-use rand::{RngExt, SeedableRng};
-
-use super::group::{level, preset, setting};
+use super::harness::dice::Dice;
+use super::harness::group::{level, preset};
+use super::harness::seeds::setting;
 use super::provider::Algorithm::{Bucket, Fixed, Sliding};
 use super::provider::{Delay, MINUTE, Provider, Reset};
 use super::run::{History, Limiter, Workload, run_through};
@@ -26,37 +24,6 @@ pub enum Shape {
     Bursts,
     /// A single batch.
     Batch,
-}
-
-pub struct Dice(SmallRng);
-
-impl Dice {
-    pub fn new(seed: u64) -> Self {
-        Self(SmallRng::seed_from_u64(seed))
-    }
-
-    pub fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.0.random_range(0..choices.len())]
-    }
-
-    pub fn flip(&mut self) -> bool {
-        self.0.random()
-    }
-
-    pub fn within(&mut self, range: Range<f64>) -> f64 {
-        self.0.random_range(range)
-    }
-
-    /// Draws from a log-uniform distribution, so each order of magnitude is equally likely.
-    pub fn magnitude(&mut self, range: Range<f64>) -> f64 {
-        self.within(range.start.ln()..range.end.ln()).exp()
-    }
-
-    /// The times of independent arrivals.
-    pub fn arrivals(&mut self, per_minute: f64, during: Range<f64>) -> Vec<f64> {
-        let count = (per_minute * (during.end - during.start) / MINUTE).ceil() as usize;
-        (0..count).map(|_| self.within(during.clone())).collect()
-    }
 }
 
 #[derive(Clone)]
@@ -89,14 +56,7 @@ impl Scenario {
         let numbers = dice.pick(&[1.0, wrong, f64::INFINITY]);
         let lanes = dice.pick(&[&[""][..], &["a", "b", "c"]]);
         let workload = Workload { lanes, ..Workload::saturating(0, dice.magnitude(0.3..10.0)) };
-        Self {
-            provider,
-            numbers,
-            workload,
-            shape: Shape::Batch,
-            demand: 0.0,
-            seed: dice.0.random(),
-        }
+        Self { provider, numbers, workload, shape: Shape::Batch, demand: 0.0, seed: dice.seed() }
     }
 
     /// The number of jobs that the provider accepts per minute.

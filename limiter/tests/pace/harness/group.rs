@@ -6,6 +6,8 @@ use ratequeue_limiter::{
     RequestId, ResourceName, ResourceSpec, State, WaitMs, caps,
 };
 
+use super::seeds::setting;
+
 pub const LIMITS: [&str; 2] = ["rpm", "tpm"];
 
 pub struct Group {
@@ -41,11 +43,11 @@ impl Group {
     }
 
     /// Builds an acquire with the maximum wait. An empty `lane` selects the default lane.
-    pub fn wait(&self, lane: &str, priority: Priority, load: u64) -> Command {
+    pub fn wait(&self, lane: &str, priority: Priority, load: Load) -> Command {
         Command::Acquire(Acquire {
             request: self.request(),
             resource: resource(),
-            load: Load::Scalar(load),
+            load,
             priority,
             wait_ms: WaitMs::new(caps::DURATION_MS_MAX).unwrap(),
             ttl_ms: None,
@@ -59,12 +61,6 @@ impl Group {
 /// The feature level under test.
 pub fn level() -> u32 {
     setting("RATEQUEUE_PACE_LEVEL").unwrap_or(LEVEL_MAX)
-}
-
-/// The number in an environment variable, if it is set.
-#[expect(clippy::disallowed_methods, reason = "the test, not the core, reads the environment")]
-pub fn setting(variable: &str) -> Option<u32> {
-    std::env::var(variable).ok().map(|value| value.parse().unwrap())
 }
 
 fn resource() -> ResourceName {

@@ -9,9 +9,10 @@ use super::super::provider::Algorithm::{Bucket, Fixed, Sliding};
 use super::super::provider::{Delay, MINUTE, Provider};
 use super::super::run::Limiter;
 use super::super::scenario::Shape::{Batch, Bursts, Steady, Workers};
-use super::super::scenario::{Dice, MINUTES, Scenario};
+use super::super::scenario::{MINUTES, Scenario};
 use super::{
-    ALL, Figures, Target, WARM, added_failures, beside_level_6, percent_of_jobs, saturate, sweep,
+    ALL, Dice, Figures, Target, WARM, added_failures, beside_level_6, percent_of_jobs, saturate,
+    sweep,
 };
 
 /// Turns on the provider's headers, and adds an initial job whose response reports the quotas.

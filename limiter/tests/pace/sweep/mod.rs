@@ -2,24 +2,22 @@
 //! that has no limiter or no noise. *Noise* means rejections that do not depend on the request
 //! rate. Unless a figure says otherwise, it is measured from the first second, with no warm-up.
 //!
-//! A scenario must meet its targets in 95 % of the seeds, and no seed may complete less than half
-//! of its target for jobs. `RATEQUEUE_PACE_SEEDS` sets the number of seeds, `RATEQUEUE_PACE_SEED`
-//! the first seed, `RATEQUEUE_PACE_QUOTA` the largest quota in jobs per minute, and
-//! `RATEQUEUE_PACE_LEVEL` an older feature level to compare with.
+//! `RATEQUEUE_PACE_QUOTA` sets the largest quota in jobs per minute, and `RATEQUEUE_PACE_LEVEL` an
+//! older feature level to compare with. `harness/seeds.rs` describes the seeds and the targets.
 
 mod headers;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ratequeue_limiter::{LEVEL_NOISE, Priority};
 
-use super::group::setting;
+use super::harness::dice::Dice;
+use super::harness::seeds::{Figure, Figures, Target, check_seeds};
 use super::provider::Algorithm::Bucket;
 use super::provider::{MINUTE, Reset};
 use super::run::{Arrival, History};
 use super::scenario::Shape::{Batch, Bursts, Steady, Workers};
-use super::scenario::{Dice, MINUTES, Scenario, TOKENS};
+use super::scenario::{MINUTES, Scenario, TOKENS};
 
 const ALL: Range<u32> = 0..MINUTES;
 /// The headroom of a preset.
@@ -27,61 +25,14 @@ const HEADROOM: f64 = 0.05;
 /// The time by which a request that is sent at the start of a run has received its response.
 const WARM: f64 = 20.0;
 
-#[derive(Clone, Copy)]
-enum Target {
-    /// The minimum of completed jobs, as a percentage of the control run's.
-    Jobs(f64),
-    AtMost(f64),
-    /// The completed jobs as a percentage of those at feature level 6. A seed below 90 is printed,
-    /// but does not count as a miss.
-    Level6,
-    /// The figure is only reported.
-    None,
-}
-
-type Figure = (&'static str, f64, Target);
-type Figures = Vec<Figure>;
-
-/// Runs one trial for each seed. A trial returns `None` if the scenario does not meet its
-/// preconditions, and another scenario is then drawn.
+/// Runs one trial for each seed. A trial completes a random scenario, and returns `None` if that does
+/// not meet its preconditions.
 fn sweep(title: &str, trial: impl Fn(&mut Scenario, &mut Dice) -> Option<Figures>) {
-    let first = setting("RATEQUEUE_PACE_SEED").unwrap_or(0);
-    let count = setting("RATEQUEUE_PACE_SEEDS").unwrap_or(20);
-    let (mut missed, mut starved, mut all) = (0, 0, BTreeMap::<_, Vec<_>>::new());
-    for seed in first..first + count {
-        let mut dice = Dice::new(seed.into());
-        let (scenario, figures) = loop {
-            let mut scenario = Scenario::draw(&mut dice);
-            if let Some(figures) = trial(&mut scenario, &mut dice) {
-                break (scenario, figures);
-            }
-        };
-        let mut misses = Vec::new();
-        for (name, value, target) in figures {
-            all.entry(name).or_default().push(value);
-            let is_met = match target {
-                Target::Jobs(least) => value >= least,
-                Target::AtMost(most) => value <= most,
-                Target::Level6 | Target::None => true,
-            };
-            if matches!(target, Target::Level6) && value < 90.0 {
-                println!("seed {seed} has {value:.1} % of the jobs of level 6; {scenario}");
-            }
-            starved += u32::from(matches!(target, Target::Jobs(least) if value < least / 2.0));
-            misses.extend((!is_met).then(|| format!("{name}: {value:.1}")));
-        }
-        if !misses.is_empty() {
-            missed += 1;
-            println!("seed {seed}: {}; {scenario}", misses.join(", "));
-        }
-    }
-    println!("{title}: {} of {count} seeds met the targets", count - missed);
-    for (name, mut values) in all {
-        values.sort_by(f64::total_cmp);
-        let quantiles = [0, 5, 50, 95, 100].map(|at| values[(values.len() - 1) * at / 100]);
-        println!("  {name} (least, p5, p50, p95, most): {quantiles:.1?}");
-    }
-    assert!(missed * 20 <= count && starved == 0, "{missed} seeds missed, {starved} by over half");
+    check_seeds(title, 20, |dice| {
+        let mut scenario = Scenario::draw(dice);
+        let figures = trial(&mut scenario, dice)?;
+        Some((scenario, figures))
+    });
 }
 
 fn percent_of_jobs(run: &History, control: &History, minutes: &Range<u32>) -> f64 {

@@ -1,18 +1,20 @@
 //! Runs the jobs of a scenario against its provider, through a resource or with no limiter.
 
-use std::collections::BTreeMap;
+use std::fmt;
 use std::time::{Instant, UNIX_EPOCH};
 
-use rand::rngs::SmallRng;
-use rand::{RngExt, SeedableRng};
-use ratequeue_limiter::{Command, EventKind, Keepalive, LeaseId, LogTime, caps};
+use ratequeue_limiter::{LeaseId, Priority};
 use reqwest::Url;
 use serde_json::json;
 
+use super::harness::agenda::{Agenda, Grant, Next};
+use super::harness::dice::Dice;
+use super::harness::group::{Group, level, preset};
 use super::provider::{MINUTE, Provider, RPM, Response};
-use super::resource::Resource;
+use super::resource::{convert, definition, release};
 use crate::provider::attempt::{Attempt, End};
 use crate::provider::estimate::Estimates;
+use crate::provider::limits::Definition;
 use crate::provider::request::Request;
 
 pub const END: f64 = 7.0 * MINUTE;
@@ -49,6 +51,12 @@ pub struct Scenario {
     pub seed: u64,
 }
 
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self:.2?}")
+    }
+}
+
 /// One request to the provider.
 pub struct Sent {
     pub at: f64,
@@ -59,8 +67,8 @@ pub struct Sent {
 
 pub struct History {
     pub sent: Vec<Sent>,
-    /// The start of each job that was still in the queue at the end.
-    queued: Vec<f64>,
+    /// The start of each job that used up its retries, or was still in the queue at the end.
+    unfinished: Vec<f64>,
 }
 
 impl History {
@@ -77,7 +85,7 @@ impl History {
     pub fn waits(&self, from: f64) -> impl Iterator<Item = f64> {
         let accepted =
             self.sent.iter().filter(|sent| sent.is_ok).map(|sent| (sent.job_at, sent.at));
-        let jobs = accepted.chain(self.queued.iter().map(|at| (*at, END)));
+        let jobs = accepted.chain(self.unfinished.iter().map(|at| (*at, END)));
         jobs.filter(move |(began, _)| *began >= from).map(|(began, ended)| ended - began)
     }
 }
@@ -97,32 +105,27 @@ type Leased = (LeaseId, Attempt);
 enum Step {
     Acquire(Job),
     Finish(Job, Box<(Option<Leased>, Response)>),
-    Keepalive,
 }
 
 struct Run<'a> {
     scenario: &'a Scenario,
     provider: Provider,
     request: Request,
-    resource: Option<Resource>,
+    /// `None` without a limiter.
+    definition: Option<Definition>,
     estimates: Vec<Estimates>,
-    rng: SmallRng,
-    now: LogTime,
-    /// By time in microseconds, and order of scheduling.
-    steps: BTreeMap<(u64, u64), Step>,
-    scheduled: u64,
+    dice: Dice,
+    agenda: Agenda<Step, (Job, Attempt)>,
     started: usize,
-    waiting: BTreeMap<LeaseId, (Job, Attempt)>,
-    sent: Vec<Sent>,
+    history: History,
 }
 
 pub fn limited(scenario: &Scenario) -> History {
-    let quotas = scenario.has_quotas.then_some([RPM, scenario.provider.tpm]);
-    run(scenario, Some(Resource::new(quotas)))
+    run(scenario, true)
 }
 
 pub fn unlimited(scenario: &Scenario) -> History {
-    run(scenario, None)
+    run(scenario, false)
 }
 
 /// The request of every job, apart from its prompt.
@@ -137,125 +140,104 @@ fn request(scenario: &Scenario) -> Request {
     Request::inspect(profile, true, &url, body.to_string().as_bytes())
 }
 
-fn run(scenario: &Scenario, resource: Option<Resource>) -> History {
+fn run(scenario: &Scenario, is_limited: bool) -> History {
+    let quotas =
+        if scenario.has_quotas { [RPM, scenario.provider.tpm] } else { [f64::INFINITY; 2] };
     let mut run = Run {
         scenario,
         provider: scenario.provider.clone(),
         request: request(scenario),
-        resource,
+        definition: is_limited.then(|| definition(quotas)),
         estimates: (0..scenario.processes).map(|_| Estimates::default()).collect(),
-        rng: SmallRng::seed_from_u64(scenario.seed),
-        now: LogTime(0),
-        steps: BTreeMap::new(),
-        scheduled: 0,
+        dice: Dice::new(scenario.seed),
+        agenda: Agenda::new(Group::with(&preset(quotas), level())),
         started: 0,
-        waiting: BTreeMap::new(),
-        sent: Vec::new(),
+        history: History { sent: Vec::new(), unfinished: Vec::new() },
     };
     run.plan();
-    while run.seconds() < END {
+    while run.agenda.seconds() < END {
         run.step();
     }
-    History { sent: run.sent, queued: run.waiting.values().map(|(job, _)| job.at).collect() }
+    run.agenda.group.check();
+    run.history.unfinished.extend(run.agenda.waiting.values().map(|(job, _)| job.at));
+    run.history
 }
 
 impl Run<'_> {
-    fn seconds(&self) -> f64 {
-        self.now.0 as f64 / 1e6
-    }
-
-    fn schedule(&mut self, at: f64, step: Step) {
-        self.scheduled += 1;
-        self.steps.insert(((at * 1e6) as u64, self.scheduled), step);
-    }
-
     fn plan(&mut self) {
         let Scenario { processes, from, jobs_per_minute, latency, shape, .. } = *self.scenario;
         (0..processes).for_each(|_| self.start_job(0.0, false));
         let jobs_in = |seconds: f64| (jobs_per_minute * seconds / MINUTE).ceil() as usize;
         let starts: Vec<_> = match shape {
             Shape::Workers => vec![from; jobs_in(latency)],
-            Shape::Steady => {
-                (0..jobs_in(END - from)).map(|_| self.rng.random_range(from..END)).collect()
-            }
+            Shape::Steady => self.dice.arrivals(jobs_per_minute, from..END),
             Shape::Bursts(every) => {
                 let starts = (0..).map(|nth| from + every * f64::from(nth));
                 starts.take_while(|at| *at < END).flat_map(|at| vec![at; jobs_in(every)]).collect()
             }
         };
         starts.into_iter().for_each(|at| self.start_job(at, matches!(shape, Shape::Workers)));
-        self.schedule(0.0, Step::Keepalive);
     }
 
     fn start_job(&mut self, at: f64, is_of_worker: bool) {
         let Scenario { prompt, spread, processes, .. } = *self.scenario;
-        let prompt = (prompt * (1.0 + self.rng.random_range(-spread..spread))).ceil();
+        let prompt = (prompt * (1.0 + self.dice.within(-spread..spread))).ceil();
         let process = self.started % processes;
         self.started += 1;
-        self.schedule(at, Step::Acquire(Job { at, prompt, process, retries: 0, is_of_worker }));
+        self.agenda
+            .schedule(at, Step::Acquire(Job { at, prompt, process, retries: 0, is_of_worker }));
     }
 
     fn step(&mut self) {
-        let next = LogTime(self.steps.first_key_value().unwrap().0.0);
-        let tick = self.resource.as_ref().and_then(|resource| resource.state.next_tick());
-        let tick = tick.filter(|tick| *tick < next);
-        self.now = self.now.max(tick.unwrap_or(next));
-        let step = if tick.is_some() { None } else { self.steps.pop_first().map(|(_, step)| step) };
-        match step {
-            None => self.apply(Command::Tick, None),
-            Some(Step::Acquire(job)) => self.acquire(job),
-            Some(Step::Finish(job, exchange)) => self.finish(job, exchange.0, &exchange.1),
-            Some(Step::Keepalive) => {
-                self.schedule(self.seconds() + 10.0, Step::Keepalive);
-                let leases: Vec<_> = self.waiting.keys().copied().collect();
-                for leases in leases.chunks(caps::KEEPALIVE_LEASES_MAX) {
-                    self.apply(Command::Keepalive(Keepalive { leases: leases.into() }), None);
-                }
-            }
+        match self.agenda.advance() {
+            Next::Grants(grants) => self.send_granted(grants),
+            Next::Step(Step::Acquire(job)) => self.acquire(job),
+            Next::Step(Step::Finish(job, exchange)) => self.finish(job, exchange.0, &exchange.1),
         }
     }
 
     fn acquire(&mut self, job: Job) {
-        let Some(resource) = &self.resource else { return self.send(job, None) };
+        let Some(definition) = &self.definition else { return self.send(job, None) };
         let mut request = self.request.clone();
         request.prompt.as_mut().unwrap().measured = job.prompt as u64;
-        let estimates = &mut self.estimates[job.process];
-        let load = estimates.estimate(&request, &resource.definition, Instant::now());
-        self.apply(resource.acquire(request.load(load)), Some((job, Attempt::new(request, load))));
+        let load = self.estimates[job.process].estimate(&request, definition, Instant::now());
+        let acquire = self.agenda.group.wait("", Priority::DEFAULT, convert(request.load(load)));
+        let grants = self.agenda.apply(acquire, Some((job, Attempt::new(request, load))));
+        self.send_granted(grants);
     }
 
-    /// Applies a command, and sends the requests that it grants. `new` is the job of an acquire.
-    fn apply(&mut self, command: Command, mut new: Option<(Job, Attempt)>) {
-        for event in self.resource.as_mut().unwrap().apply(command, self.now) {
-            if let EventKind::Queued { lease, .. } = event {
-                self.waiting.insert(lease, new.take().unwrap());
-            } else if let EventKind::Granted { lease, .. } = event {
-                let (job, attempt) = self.waiting.remove(&lease).or_else(|| new.take()).unwrap();
-                self.send(job, Some((lease, attempt)));
-            }
+    fn send_granted(&mut self, grants: Vec<Grant<(Job, Attempt)>>) {
+        for Grant { lease, job: (job, attempt), .. } in grants {
+            self.send(job, Some((lease, attempt)));
         }
     }
 
     fn send(&mut self, job: Job, leased: Option<Leased>) {
-        let at = self.seconds();
+        let at = self.agenda.seconds();
         let response = self.provider.request(job.prompt, self.scenario.maximum, at);
         let is_ok = response.retry_after.is_none();
-        self.sent.push(Sent { at, is_ok, charge: response.charge, job_at: job.at });
+        self.history.sent.push(Sent { at, is_ok, charge: response.charge, job_at: job.at });
         let latency = if is_ok { self.scenario.latency } else { 0.05 };
-        let latency = latency * self.rng.random_range(0.5..1.5);
-        self.schedule(at + latency, Step::Finish(job, Box::new((leased, response))));
+        let latency = latency * self.dice.within(0.5..1.5);
+        self.agenda.schedule(at + latency, Step::Finish(job, Box::new((leased, response))));
     }
 
     fn finish(&mut self, job: Job, leased: Option<Leased>, response: &Response) {
-        let now = self.seconds();
+        let now = self.agenda.seconds();
+        if response.retry_after.is_some() && job.retries == RETRIES {
+            self.history.unfinished.push(job.at);
+        }
         match response.retry_after.filter(|_| job.retries < RETRIES) {
             Some(delay) => {
-                self.schedule(now + delay, Step::Acquire(Job { retries: job.retries + 1, ..job }));
+                self.agenda
+                    .schedule(now + delay, Step::Acquire(Job { retries: job.retries + 1, ..job }));
             }
             None if job.is_of_worker => self.start_job(now, true),
             None => {}
         }
-        let (Some((lease, mut attempt)), Some(resource)) = (leased, &self.resource) else { return };
+        let (Some((lease, mut attempt)), Some(definition)) = (leased, &self.definition) else {
+            return;
+        };
         let usage = json!({"prompt_tokens": job.prompt as u64, "completion_tokens": 150});
         let (status, body) = match response.retry_after {
             None => (200, json!({"choices": [], "usage": usage})),
@@ -264,7 +246,8 @@ impl Run<'_> {
         let estimates = &mut self.estimates[job.process];
         attempt.receive(status, &response.headers, "api", estimates, UNIX_EPOCH);
         attempt.push(body.to_string().as_bytes());
-        let feedback = attempt.finish(End::Eof, estimates, &resource.definition);
-        self.apply(resource.release(lease, &feedback), None);
+        let feedback = attempt.finish(End::Eof, estimates, definition);
+        let grants = self.agenda.apply(release(lease, &feedback, definition), None);
+        self.send_granted(grants);
     }
 }

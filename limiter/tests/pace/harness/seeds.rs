@@ -1,0 +1,79 @@
+//! Runs a trial for each seed, and checks its figures against their targets.
+//!
+//! A trial must meet its targets in 95 % of the seeds, and no seed may complete less than half of a
+//! target for [jobs](Target::Jobs). `RATEQUEUE_PACE_SEEDS` sets the number of seeds, and
+//! `RATEQUEUE_PACE_SEED` the first one.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use super::dice::Dice;
+
+#[derive(Clone, Copy)]
+pub enum Target {
+    /// The minimum of completed jobs, as a percentage of the control run's.
+    Jobs(f64),
+    #[allow(dead_code, reason = "only the proxy's sweep uses it")]
+    AtLeast(f64),
+    AtMost(f64),
+    /// The completed jobs as a percentage of those at feature level 6. A seed below 90 is printed,
+    /// but does not count as a miss.
+    Level6,
+    /// The figure is only reported.
+    None,
+}
+
+pub type Figure = (&'static str, f64, Target);
+pub type Figures = Vec<Figure>;
+
+/// The number in an environment variable, if it is set.
+#[allow(clippy::disallowed_methods, reason = "the test, not the core, reads the environment")]
+pub fn setting(variable: &str) -> Option<u32> {
+    std::env::var(variable).ok().map(|value| value.parse().unwrap())
+}
+
+pub fn quantile(values: impl IntoIterator<Item = f64>, at: f64) -> f64 {
+    let mut values: Vec<_> = values.into_iter().collect();
+    values.sort_by(f64::total_cmp);
+    values[((values.len() - 1) as f64 * at).round() as usize]
+}
+
+/// Runs `count` seeds, unless the environment sets another number. A trial returns its scenario and
+/// figures, or `None` if the scenario does not meet its preconditions. It is then drawn again.
+pub fn check_seeds<Scenario: Display>(
+    title: &str,
+    count: u32,
+    trial: impl Fn(&mut Dice) -> Option<(Scenario, Figures)>,
+) {
+    let first = setting("RATEQUEUE_PACE_SEED").unwrap_or(0);
+    let count = setting("RATEQUEUE_PACE_SEEDS").unwrap_or(count);
+    let (mut missed, mut starved, mut all) = (0, 0, BTreeMap::<_, Vec<_>>::new());
+    for seed in first..first + count {
+        let mut dice = Dice::new(seed.into());
+        let (scenario, figures) = (0..).find_map(|_| trial(&mut dice)).unwrap();
+        let mut misses = Vec::new();
+        for (name, value, target) in figures {
+            all.entry(name).or_default().push(value);
+            let is_met = match target {
+                Target::Jobs(least) | Target::AtLeast(least) => value >= least,
+                Target::AtMost(most) => value <= most,
+                Target::Level6 | Target::None => true,
+            };
+            if matches!(target, Target::Level6) && value < 90.0 {
+                println!("seed {seed} has {value:.1} % of the jobs of level 6; {scenario}");
+            }
+            starved += u32::from(matches!(target, Target::Jobs(least) if value < least / 2.0));
+            misses.extend((!is_met).then(|| format!("{name}: {value:.1}")));
+        }
+        if !misses.is_empty() {
+            missed += 1;
+            println!("seed {seed}: {}; {scenario}", misses.join(", "));
+        }
+    }
+    println!("{title}: {} of {count} seeds met the targets", count - missed);
+    for (name, values) in all {
+        let quantiles = [0.0, 0.05, 0.5, 0.95, 1.0].map(|at| quantile(values.iter().copied(), at));
+        println!("  {name} (least, p5, p50, p95, most): {quantiles:.1?}");
+    }
+    assert!(missed * 20 <= count && starved == 0, "{missed} seeds missed, {starved} by over half");
+}
