@@ -98,21 +98,24 @@ fn values_round_trip() {
 #[test]
 fn detects_every_flipped_bit_and_truncation() {
     let bytes = encode(schema::LEASE, &sample()).unwrap();
-    for at in 0..bytes.len() {
+    for offset in 0..bytes.len() {
         for bit in 0..8 {
-            let mut damaged = bytes.clone();
-            damaged[at] ^= 1 << bit;
-            assert!(verify(&damaged).is_err(), "bit {bit} of byte {at}");
+            let mut corrupted = bytes.clone();
+            corrupted[offset] ^= 1 << bit;
+            assert!(verify(&corrupted).is_err(), "bit {bit} of byte {offset}");
         }
-        assert!(matches!(verify(&bytes[..at]), Err(CodecError::Cut { .. })), "truncated at {at}");
+        assert!(
+            matches!(verify(&bytes[..offset]), Err(CodecError::Cut { .. })),
+            "truncated at {offset}"
+        );
     }
     assert_eq!(verify(&[bytes.clone(), vec![0]].concat()), Err(CodecError::Trailing(1)));
     assert!(verify(&[]).is_err());
 }
 
 /// Overwrites one byte of an encoded value, and recomputes the checksum.
-fn forge(mut bytes: Vec<u8>, at: usize, value: u8) -> Vec<u8> {
-    bytes[at] = value;
+fn with_byte(mut bytes: Vec<u8>, offset: usize, value: u8) -> Vec<u8> {
+    bytes[offset] = value;
     let crc = crc32c::crc32c_append(crc32c::crc32c(&bytes[..8]), &bytes[ENVELOPE_BYTES..]);
     bytes[8..12].copy_from_slice(&crc.to_le_bytes());
     bytes
@@ -126,14 +129,18 @@ fn each_kind_of_invalid_envelope_has_its_own_error() {
         error(b"{\"a\": \"some json\"}", schema::META),
         CodecError::BadMagic { found: *b"{\"" }
     );
-    assert_eq!(error(&forge(bytes.clone(), 2, 2), schema::META), CodecError::UnknownCodec(2));
-    assert_eq!(error(&forge(bytes.clone(), 3, 200), schema::META), CodecError::UnknownSchema(200));
-    let other = CodecError::OtherSchema { expected: "lease", found: "meta" };
-    assert_eq!(error(&bytes, schema::LEASE), other);
+    // Byte 2 of an envelope is the codec, and byte 3 is the ordinal of the schema.
+    assert_eq!(error(&with_byte(bytes.clone(), 2, 2), schema::META), CodecError::UnknownCodec(2));
+    assert_eq!(
+        error(&with_byte(bytes.clone(), 3, 200), schema::META),
+        CodecError::UnknownSchema(200)
+    );
+    let wrong_schema = CodecError::OtherSchema { expected: "lease", found: "meta" };
+    assert_eq!(error(&bytes, schema::LEASE), wrong_schema);
     // Set the boolean field to a value that is neither true nor false.
-    let flag = ENVELOPE_BYTES + 11;
-    let payload = error(&forge(bytes, flag, 2), schema::META);
-    assert!(matches!(payload, CodecError::Payload { .. }), "{payload}");
+    let flag_offset = ENVELOPE_BYTES + 11;
+    let payload_error = error(&with_byte(bytes, flag_offset, 2), schema::META);
+    assert!(matches!(payload_error, CodecError::Payload { .. }), "{payload_error}");
 }
 
 #[test]
@@ -150,7 +157,7 @@ fn encoding_and_decoding_both_limit_the_size() {
     assert_eq!(error, CodecError::TooLarge { schema: "lease", max: schema::LEASE.bytes_max });
     // A corrupt or malicious value may declare a length that exceeds its bytes. It must be rejected
     // before anything is allocated.
-    let claims = encode(schema::LEASE, &u64::MAX).unwrap();
-    assert!(decode::<Vec<u64>>(schema::LEASE, &claims).is_err());
-    assert!(decode::<String>(schema::LEASE, &claims).is_err());
+    let huge_length = encode(schema::LEASE, &u64::MAX).unwrap();
+    assert!(decode::<Vec<u64>>(schema::LEASE, &huge_length).is_err());
+    assert!(decode::<String>(schema::LEASE, &huge_length).is_err());
 }

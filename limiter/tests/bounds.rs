@@ -8,6 +8,7 @@ use ratequeue_limiter::{
     Release, Reply, RequestId, ResourceName, ResourceSpec, State, TtlMs, WaitMs, caps,
 };
 
+/// The number of acquires in one log entry.
 const BATCH: u64 = 1_000;
 
 struct Group {
@@ -24,6 +25,7 @@ impl Group {
         group
     }
 
+    /// Builds a put of the resource `api`, with the largest possible concurrency limit.
     fn put(request: &str, cost: Cost) -> Command {
         let slots = LimitDraft {
             kind: Some(Kind::Concurrency),
@@ -62,7 +64,7 @@ impl Group {
 
     /// Submits the acquires with these request numbers, and returns the leases of those that
     /// succeed.
-    fn ensure(&mut self, numbers: std::ops::Range<u64>) -> Vec<LeaseId> {
+    fn acquire_all(&mut self, numbers: std::ops::Range<u64>) -> Vec<LeaseId> {
         let applied = self.apply(numbers.map(Self::acquire).collect());
         let held = applied.outcomes.iter().filter_map(|outcome| match outcome {
             Ok(Reply::Acquired(view)) => Some(view.id),
@@ -78,7 +80,7 @@ impl Group {
     }
 
     /// The number of retained records of ended leases and of changes.
-    fn remembered(&self) -> u64 {
+    fn retained(&self) -> u64 {
         // The group and the resource have one record each. The rest are leases and changes.
         self.state.records() - 2 - self.state.leases_live() as u64
     }
@@ -88,36 +90,36 @@ impl Group {
 /// are counted. The bound holds after each entry, even one in which a thousand leases expire.
 #[test]
 fn at_most_a_million_ended_leases_are_retained() {
-    let most = caps::REMEMBERED_MAX as u64;
+    let max_retained = caps::REMEMBERED_MAX as u64;
     let mut group = Group::new();
-    for batch in 0..=most / BATCH {
-        let leases = group.ensure(batch * BATCH..(batch + 1) * BATCH);
+    for batch in 0..=max_retained / BATCH {
+        let leases = group.acquire_all(batch * BATCH..(batch + 1) * BATCH);
         assert_eq!(leases.len() as u64, BATCH);
         group.release(leases);
-        assert!(group.remembered() <= most);
+        assert!(group.retained() <= max_retained);
     }
 
-    assert_eq!(group.remembered(), most);
+    assert_eq!(group.retained(), max_retained);
     // The oldest record was the change that created the resource.
     assert_eq!(group.state.forgotten_early(), BATCH + 1);
     assert_eq!(
-        group.ensure(BATCH..BATCH + 1),
+        group.acquire_all(BATCH..BATCH + 1),
         [],
         "a retry of a retained lease's request was granted again"
     );
 
-    let anew = group.ensure(0..BATCH);
-    assert_eq!(anew.len() as u64, BATCH, "the oldest leases were not evicted");
-    let held = group.ensure(most * 2..most * 2 + 2 * BATCH);
+    let granted_again = group.acquire_all(0..BATCH);
+    assert_eq!(granted_again.len() as u64, BATCH, "the oldest leases were not evicted");
+    let held = group.acquire_all(max_retained * 2..max_retained * 2 + 2 * BATCH);
     assert_eq!(held.len() as u64, 2 * BATCH);
     group.now = LogTime(2_000_000);
 
     while group.state.next_due().is_some_and(|due| due <= group.now) {
         group.apply(vec![Command::Tick]);
-        assert!(group.remembered() <= most);
-        let left = group.state.next_due().filter(|due| *due <= group.now);
+        assert!(group.retained() <= max_retained);
+        let overdue = group.state.next_due().filter(|due| *due <= group.now);
         assert!(
-            left.is_none() || group.state.next_tick() == left,
+            overdue.is_none() || group.state.next_tick() == overdue,
             "the tick for overdue work is delayed"
         );
     }
@@ -133,7 +135,7 @@ fn ended_leases_do_not_evict_changes() {
     let mut group = Group::new();
     group.apply(vec![Command::RaiseLevel(LEVEL_MAX)]);
     for batch in 0..=caps::REMEMBERED_MAX as u64 / BATCH {
-        let leases = group.ensure(batch * BATCH..(batch + 1) * BATCH);
+        let leases = group.acquire_all(batch * BATCH..(batch + 1) * BATCH);
         group.release(leases);
     }
     assert_eq!(group.state.forgotten_early(), BATCH);
@@ -149,13 +151,14 @@ fn the_cost_of_held_leases_may_exceed_64_bits() {
         let Command::Acquire(acquire) = Group::acquire(n) else { unreachable!("an acquire") };
         Command::Acquire(Acquire { load: Load::Scalar(caps::LOAD_MAX), ..acquire })
     };
+    // 2,304 loads of about 2^53 add up to more than 2^64.
     group.apply((0..2_304).map(heavy).collect());
     group.apply(vec![Group::put("count-load", Cost::Load)]);
 
     let held = group.state.held(&ResourceName::new("api").unwrap(), None, 2_048, group.now);
     group.release(held.unwrap().iter().map(|view| view.id).collect());
     assert_eq!(group.state.leases_live(), 256);
-    assert_eq!(group.ensure(9_000..9_001), []);
+    assert_eq!(group.acquire_all(9_000..9_001), []);
     group.state.check().unwrap();
 }
 
@@ -201,7 +204,7 @@ fn the_oldest_large_leases_lose_their_metadata() {
 #[test]
 fn records_load_in_any_order() {
     let mut group = Group::new();
-    let mut leases = group.ensure(0..500);
+    let mut leases = group.acquire_all(0..500);
     group.release(leases.split_off(250));
     let mut records: Vec<_> = group.state.to_records().collect();
     records.reverse();
@@ -226,22 +229,22 @@ fn records_load_in_any_order() {
 fn a_checkpoint_omits_leases_created_and_evicted_since_the_last() {
     let mut group = Group::new();
     let checkpoint = |group: &mut Group, extent| {
-        let mut out = Vec::new();
-        let cut = group.state.freeze(extent).unwrap();
-        while group.state.drain(100, &mut out) {}
-        (cut.generation, out)
+        let mut records = Vec::new();
+        let frozen = group.state.freeze(extent).unwrap();
+        while group.state.drain(100, &mut records) {}
+        (frozen.generation, records)
     };
-    let kept = group.ensure(0..1);
+    let kept = group.acquire_all(0..1);
     let (before, _) = checkpoint(&mut group, Extent::Full);
 
-    let leases = group.ensure(1..BATCH);
+    let leases = group.acquire_all(1..BATCH);
     group.release(leases.into_iter().chain(kept).collect());
     group.now = LogTime(2 * caps::REMEMBERED_US_MIN);
-    while group.remembered() > 0 {
+    while group.retained() > 0 {
         group.apply(vec![Command::Tick]);
     }
 
-    let (_, out) = checkpoint(&mut group, Extent::Since(before));
-    let gone = out.iter().filter(|(_, record)| record.is_none()).map(|(key, _)| *key);
-    assert_eq!(gone.collect::<Vec<_>>(), [RecordKey::RememberedRequest(1), RecordKey::Lease(1)]);
+    let (_, records) = checkpoint(&mut group, Extent::Since(before));
+    let deleted = records.iter().filter(|(_, record)| record.is_none()).map(|(key, _)| *key);
+    assert_eq!(deleted.collect::<Vec<_>>(), [RecordKey::RememberedRequest(1), RecordKey::Lease(1)]);
 }

@@ -17,16 +17,19 @@ use ratequeue_limiter::{
 const SEEDS: u64 = 300;
 const STEPS: usize = 400;
 const AGENTS: usize = 6;
-const PLACES: [&str; 3] = ["eu", "us", "global"];
+const PLACEMENTS: [&str; 3] = ["eu", "us", "global"];
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// A group: its state and its log index.
-struct Group(State, u64);
+struct Group {
+    state: State,
+    index: u64,
+}
 
 impl Group {
     fn apply(&mut self, command: Command) -> Outcome {
-        self.1 += 1;
-        self.0.apply(self.1, LogTime(self.1), vec![command]).outcomes.remove(0)
+        self.index += 1;
+        self.state.apply(self.index, LogTime(self.index), vec![command]).outcomes.remove(0)
     }
 }
 
@@ -34,80 +37,85 @@ impl Group {
 #[derive(Debug, Clone)]
 enum Step {
     Claim { after: u64 },
-    Create { place: &'static str, claim: u64, token: u64 },
-    Delete { place: &'static str },
-    Fence { place: &'static str, claim: u64 },
+    Create { placement: &'static str, claim: u64, token: u64 },
+    Delete { placement: &'static str },
+    Fence { placement: &'static str, claim: u64 },
     Unclaim { claim: u64, token: u64 },
 }
 
 /// A simulated node that is creating or deleting one resource.
 struct Agent {
     name: &'static str,
-    wanted: &'static str,
+    target_placement: &'static str,
     step: Step,
 }
 
-fn place(text: &str) -> &'static str {
-    PLACES.into_iter().find(|place| *place == text).unwrap()
+/// Returns the entry of `PLACEMENTS` that equals `text`, for its static lifetime.
+fn known_placement(text: &str) -> &'static str {
+    PLACEMENTS.into_iter().find(|placement| *placement == text).unwrap()
 }
 
 struct World {
     groups: BTreeMap<&'static str, Group>,
-    random: StdRng,
+    rng: StdRng,
     requests: u64,
     /// The highest fencing token that was ever issued under each name.
     tokens: BTreeMap<&'static str, u64>,
     created: u64,
     /// The number of claims that were rejected with `NamePast`: the name was released recently, so
     /// the sender must check its earlier groups first.
-    past: u64,
+    name_past_rejections: u64,
 }
 
 impl World {
     fn new(seed: u64) -> Self {
         let level = if seed.is_multiple_of(3) { LEVEL_FIRST } else { LEVEL_MAX };
-        let groups =
-            PLACES.into_iter().map(|place| (place, Group(State::at_level(level), 0))).collect();
+        let groups = PLACEMENTS
+            .into_iter()
+            .map(|placement| (placement, Group { state: State::at_level(level), index: 0 }))
+            .collect();
         Self {
             groups,
-            random: StdRng::seed_from_u64(seed),
+            rng: StdRng::seed_from_u64(seed),
             requests: 0,
             tokens: BTreeMap::new(),
             created: 0,
-            past: 0,
+            name_past_rejections: 0,
         }
     }
 
-    fn at(&mut self, place: &str) -> &mut Group {
-        self.groups.get_mut(place).unwrap()
+    fn group_mut(&mut self, placement: &str) -> &mut Group {
+        self.groups.get_mut(placement).unwrap()
     }
 
     fn pick(&mut self, from: &[&'static str]) -> &'static str {
-        from[self.random.random_range(0..from.len())]
+        from[self.rng.random_range(0..from.len())]
     }
 
     /// Returns an agent with a new task: to create a name in some group, or to delete it from the
     /// group that has claimed it.
-    fn agent(&mut self) -> Agent {
-        let (name, wanted) = (self.pick(&NAMES), self.pick(&PLACES));
-        let claim = self.at("global").0.claim(&ResourceName::new(name).unwrap());
+    fn new_agent(&mut self) -> Agent {
+        let (name, target_placement) = (self.pick(&NAMES), self.pick(&PLACEMENTS));
+        let claim = self.group_mut("global").state.claim(&ResourceName::new(name).unwrap());
         let step = match claim {
-            Some(claim) if self.random.random_bool(0.4) => {
-                Step::Delete { place: place(claim.placement.as_str()) }
+            Some(claim) if self.rng.random_bool(0.4) => {
+                Step::Delete { placement: known_placement(claim.placement.as_str()) }
             }
             // Reuse an existing claim. Its number may be stale by the time the agent acts.
-            Some(claim) if self.random.random_bool(0.5) => {
-                let (place, token) = (place(claim.placement.as_str()), claim.fencing_token);
-                Step::Create { place, claim: claim.number, token }
+            Some(claim) if self.rng.random_bool(0.5) => {
+                let (placement, token) =
+                    (known_placement(claim.placement.as_str()), claim.fencing_token);
+                Step::Create { placement, claim: claim.number, token }
             }
             // Clean up a creation that may have been interrupted.
-            Some(claim) if self.random.random_bool(0.5) => {
-                Step::Fence { place: place(claim.placement.as_str()), claim: claim.number }
-            }
+            Some(claim) if self.rng.random_bool(0.5) => Step::Fence {
+                placement: known_placement(claim.placement.as_str()),
+                claim: claim.number,
+            },
             Some(_) | None => Step::Claim { after: 0 },
         };
 
-        Agent { name, wanted, step }
+        Agent { name, target_placement, step }
     }
 
     /// Sends the agent's message. Returns its next step, or `None` when it is done.
@@ -117,55 +125,56 @@ impl World {
             Step::Claim { after } => {
                 let claim = ClaimName {
                     resource,
-                    placement: Placement::new(agent.wanted).unwrap(),
+                    placement: Placement::new(agent.target_placement).unwrap(),
                     after,
                     pattern: None,
                 };
-                let claim = match self.at("global").apply(Command::Claim(claim)) {
+                let claim = match self.group_mut("global").apply(Command::Claim(claim)) {
                     Ok(Reply::Claimed { claim, .. }) => claim,
                     Err(Refusal::NamePast(past)) => {
-                        self.past += 1;
+                        self.name_past_rejections += 1;
                         assert!(past.number > after && !past.placements.is_empty(), "{past:?}");
                         return Some(Step::Claim { after: past.number });
                     }
                     other => panic!("{other:?}"),
                 };
-                let place = place(claim.placement.as_str());
-                Some(Step::Create { place, claim: claim.number, token: claim.fencing_token })
+                let placement = known_placement(claim.placement.as_str());
+                Some(Step::Create { placement, claim: claim.number, token: claim.fencing_token })
             }
-            Step::Create { place, claim, token } => {
-                let put = put(resource, self.request());
+            Step::Create { placement, claim, token } => {
+                let put = put(resource, self.next_request_id());
                 let put = PutClaimed { put, claim, fencing_token: token, scope: None };
-                match self.at(place).apply(Command::PutClaimed(put)) {
+                match self.group_mut(placement).apply(Command::PutClaimed(put)) {
                     Err(Refusal::ClaimOutdated { fence }) => Some(Step::Claim { after: fence }),
                     Ok(Reply::Put { created, .. }) => {
                         self.created += u64::from(created);
-                        self.grant(agent.name, place);
+                        self.check_fencing_token(agent.name, placement);
                         None
                     }
                     other => panic!("{other:?}"),
                 }
             }
-            Step::Delete { place } => {
+            Step::Delete { placement } => {
                 let delete = DeleteResource {
-                    request: self.request(),
+                    request: self.next_request_id(),
                     resource,
                     condition: Condition::Any,
                     force: false,
                     scope: None,
                 };
-                let deleted = self.at(place).apply(Command::DeleteResource(delete));
+                let deleted = self.group_mut(placement).apply(Command::DeleteResource(delete));
                 assert!(
                     matches!(deleted, Ok(Reply::Deleted) | Err(Refusal::ResourceNotFound)),
                     "{deleted:?}"
                 );
-                let claim = self.at("global").0.claim(&ResourceName::new(agent.name).unwrap())?;
-                (claim.placement.as_str() == place)
-                    .then_some(Step::Fence { place, claim: claim.number })
+                let resource = ResourceName::new(agent.name).unwrap();
+                let claim = self.group_mut("global").state.claim(&resource)?;
+                (claim.placement.as_str() == placement)
+                    .then_some(Step::Fence { placement, claim: claim.number })
             }
-            Step::Fence { place, claim } => {
+            Step::Fence { placement, claim } => {
                 let fence = FenceClaims { resource, number: claim };
-                match self.at(place).apply(Command::Fence(fence)) {
+                match self.group_mut(placement).apply(Command::Fence(fence)) {
                     Ok(Reply::Fenced { fencing_token }) => {
                         Some(Step::Unclaim { claim, token: fencing_token })
                     }
@@ -175,7 +184,8 @@ impl World {
             }
             Step::Unclaim { claim, token } => {
                 let unclaim = UnclaimName { resource, number: claim, fencing_token: token };
-                assert_eq!(self.at("global").apply(Command::Unclaim(unclaim)), Ok(Reply::Noted));
+                let outcome = self.group_mut("global").apply(Command::Unclaim(unclaim));
+                assert_eq!(outcome, Ok(Reply::Noted));
                 None
             }
         }
@@ -183,9 +193,9 @@ impl World {
 
     /// Acquires a lease. If it is granted, asserts that its fencing token is higher than those of
     /// all earlier grants under this name, in any group.
-    fn grant(&mut self, name: &'static str, place: &str) {
+    fn check_fencing_token(&mut self, name: &'static str, placement: &str) {
         let acquire = ratequeue_limiter::Acquire {
-            request: self.request(),
+            request: self.next_request_id(),
             resource: ResourceName::new(name).unwrap(),
             load: ratequeue_limiter::Load::Scalar(1),
             priority: ratequeue_limiter::Priority::DEFAULT,
@@ -196,7 +206,8 @@ impl World {
             alternatives: Vec::new(),
         };
 
-        let Ok(Reply::Acquired(view)) = self.at(place).apply(Command::Acquire(acquire)) else {
+        let Ok(Reply::Acquired(view)) = self.group_mut(placement).apply(Command::Acquire(acquire))
+        else {
             return;
         };
 
@@ -209,30 +220,34 @@ impl World {
         );
     }
 
-    fn request(&mut self) -> RequestId {
+    fn next_request_id(&mut self) -> RequestId {
         self.requests += 1;
         RequestId::new(&format!("r{}", self.requests)).unwrap()
     }
 
+    /// Asserts that each name exists in at most one group, and only in the group that claimed it.
     fn check(&self) {
         for name in NAMES {
             let name = ResourceName::new(name).unwrap();
-            let homes: Vec<_> =
-                self.groups.iter().filter(|(_, group)| group.0.resource(&name).is_some()).collect();
+            let hosts: Vec<_> = self
+                .groups
+                .iter()
+                .filter(|(_, group)| group.state.resource(&name).is_some())
+                .collect();
             assert!(
-                homes.len() <= 1,
+                hosts.len() <= 1,
                 "{name} is in {:?}",
-                homes.iter().map(|(place, _)| place).collect::<Vec<_>>()
+                hosts.iter().map(|(placement, _)| placement).collect::<Vec<_>>()
             );
-            let claim = self.groups["global"].0.claim(&name);
+            let claim = self.groups["global"].state.claim(&name);
             let claimed = claim.as_ref().map(|claim| claim.placement.as_str());
             assert!(
-                homes.iter().all(|(place, _)| claimed == Some(**place)),
+                hosts.iter().all(|(placement, _)| claimed == Some(**placement)),
                 "{name} is claimed for {claimed:?}"
             );
         }
 
-        self.groups.values().for_each(|group| group.0.check().unwrap());
+        self.groups.values().for_each(|group| group.state.check().unwrap());
     }
 }
 
@@ -249,26 +264,30 @@ fn put(resource: ResourceName, request: RequestId) -> PutResource {
 
 #[test]
 fn a_name_never_exists_in_two_groups() {
-    let (mut created, mut past) = (0, 0);
+    let (mut created, mut name_past_rejections) = (0, 0);
     for seed in 0..SEEDS {
         let mut world = World::new(seed);
-        let mut agents: Vec<Agent> = (0..AGENTS).map(|_| world.agent()).collect();
+        let mut agents: Vec<Agent> = (0..AGENTS).map(|_| world.new_agent()).collect();
         for _ in 0..STEPS {
-            let who = world.random.random_range(0..AGENTS);
-            let next = world.act(&agents[who]);
+            let agent_index = world.rng.random_range(0..AGENTS);
+            let next = world.act(&agents[agent_index]);
             world.check();
             // A message may be sent twice, and an agent may crash between two steps.
-            let fate = world.random.random_range(0..10);
+            // A roll of 0 repeats the step, and a roll of 1 replaces the agent.
+            let roll = world.rng.random_range(0..10);
             match next {
-                _ if fate == 0 => {}
-                Some(step) if fate > 1 => agents[who].step = step,
-                _ => agents[who] = world.agent(),
+                _ if roll == 0 => {}
+                Some(step) if roll > 1 => agents[agent_index].step = step,
+                _ => agents[agent_index] = world.new_agent(),
             }
         }
         created += world.created;
-        past += world.past;
+        name_past_rejections += world.name_past_rejections;
     }
 
     assert!(created > SEEDS * 10, "only {created} resources were created");
-    assert!(past > SEEDS, "only {past} claims were rejected for a recently released name");
+    assert!(
+        name_past_rejections > SEEDS,
+        "only {name_past_rejections} claims were rejected for a recently released name"
+    );
 }

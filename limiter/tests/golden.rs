@@ -14,7 +14,7 @@ use ratequeue_limiter::{
     RequestId, ResourceName, ResourceView, SyncBlocks,
 };
 
-use crate::language::fast::{self, Holders, Reporting};
+use crate::language::fast::{self, Holders, ReportArgs};
 use crate::language::{self, Result, print};
 use crate::twins::Twins;
 
@@ -27,12 +27,14 @@ const SCRIPTS: usize = 355;
 
 struct Script {
     twins: Twins,
+    /// The log time of the next entry. The script command `at` sets it.
     stamp: LogTime,
     labels: print::Labels,
     /// The lease of each request key.
     keys: BTreeMap<String, LeaseId>,
     /// The commands of the entry that is being built.
     batch: Option<Vec<(String, Command)>>,
+    /// A counter for the request ids that a script leaves out.
     serial: u64,
     holders: Holders,
     /// The reports that holders have built, by label.
@@ -71,10 +73,11 @@ impl Script {
                 self.keys.insert(subject.clone(), view.id);
             }
         }
-        Ok(self.report(&subjects, &applied))
+        Ok(self.format_entry(&subjects, &applied))
     }
 
-    fn report(&self, subjects: &[String], applied: &Applied) -> String {
+    /// Formats an entry's outcomes and events. A subject is the label of a command in the output.
+    fn format_entry(&self, subjects: &[String], applied: &Applied) -> String {
         let mut lines = Vec::new();
         if applied.outcomes.len() <= OUTCOMES_LISTED_MAX {
             for (subject, outcome) in subjects.iter().zip(&applied.outcomes) {
@@ -83,7 +86,7 @@ impl Script {
         } else {
             let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
             for outcome in &applied.outcomes {
-                *counts.entry(kind(outcome)).or_default() += 1;
+                *counts.entry(outcome_kind(outcome)).or_default() += 1;
             }
             lines.extend(counts.iter().map(|(kind, n)| format!("{n} times {kind}")));
         }
@@ -105,22 +108,22 @@ impl Script {
     }
 
     /// Parses a script command that becomes a log command. Returns `None` for any other `name`.
-    fn command(
+    fn parse_command(
         &mut self,
         name: &str,
         args: &mut ArgumentConsumer<'_>,
     ) -> Result<Option<(String, Command)>> {
         self.serial += 1;
-        if let Some(on_resource) = on_resource(name, args, self.serial)? {
-            return Ok(Some(on_resource));
+        if let Some(parsed) = resource_command(name, args, self.serial)? {
+            return Ok(Some(parsed));
         }
-        if let Some(on_lease) = self.on_lease(name, args)? {
-            return Ok(Some(on_lease));
+        if let Some(parsed) = self.lease_command(name, args)? {
+            return Ok(Some(parsed));
         }
 
         Ok(Some(match name {
             "raise" => {
-                let level = u32::try_from(language::number_next(args)?)?;
+                let level = u32::try_from(language::next_number(args)?)?;
                 ("raise".to_owned(), Command::RaiseLevel(level))
             }
             "acquire" => {
@@ -152,7 +155,7 @@ impl Script {
     }
 
     /// Parses a command on a lease. Returns `None` for any other `name`.
-    fn on_lease(
+    fn lease_command(
         &self,
         name: &str,
         args: &mut ArgumentConsumer<'_>,
@@ -162,12 +165,12 @@ impl Script {
                 let (key, lease) = self.next_lease(args)?;
                 (
                     format!("attend {key}"),
-                    Command::Reattach(Reattach { lease, call: language::number_next(args)? }),
+                    Command::Reattach(Reattach { lease, call: language::next_number(args)? }),
                 )
             }
             "detach" | "forsake" => {
                 let (key, lease) = self.next_lease(args)?;
-                let calls = vec![(lease, language::number_next(args)?)];
+                let calls = vec![(lease, language::next_number(args)?)];
                 (
                     format!("{name} {key}"),
                     Command::Detach(Detach { calls, for_good: name == "forsake" }),
@@ -244,7 +247,7 @@ impl Script {
                 self.labels.name(view.id, &key);
                 let label = self.labels.of(view.id);
                 self.keys.insert(label.to_owned(), view.id);
-                format!("{label}: {}; {}", print::lease(&view), print::said(&view))
+                format!("{label}: {}; {}", print::lease(&view), print::request_summary(&view))
             }
             (key, Err(miss)) => format!("{key}: missed, {miss:?}"),
         })
@@ -252,9 +255,9 @@ impl Script {
 
     /// Applies a holder's reports until it has nothing left to report.
     fn sync(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
-        let (asked, mut lines) = (Reporting::parse(args)?, Vec::new());
+        let (report_args, mut lines) = (ReportArgs::parse(args)?, Vec::new());
         for _ in 0..REPORTS_MAX {
-            let sync = self.holders.report((&self.twins.state, self.stamp), &asked);
+            let sync = self.holders.report((&self.twins.state, self.stamp), &report_args);
             if sync.items() == 0 {
                 return Ok(if lines.is_empty() {
                     "no report".to_owned()
@@ -269,7 +272,7 @@ impl Script {
 
     /// Builds the next report of a holder, for `deliver`.
     fn build_report(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
-        let sync = self.holders.report((&self.twins.state, self.stamp), &Reporting::parse(args)?);
+        let sync = self.holders.report((&self.twins.state, self.stamp), &ReportArgs::parse(args)?);
         let label = args.next_pos().ok_or("which label?")?.value.clone();
         let line = format!("{label}: {}", fast::summary(&sync));
         self.reports.insert(label, sync);
@@ -278,7 +281,7 @@ impl Script {
 
     /// Runs the script commands that only read the state.
     #[expect(clippy::too_many_lines, reason = "one arm for each word")]
-    fn look(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Result<String> {
+    fn query(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         let state = &mut self.twins.state;
         let mut resource = || language::resource(args);
 
@@ -316,22 +319,26 @@ impl Script {
             "parts" => {
                 let (name, lane) = (resource()?, language::sharing::lane(args)?);
                 let limits = state.lane_limits(&name, &lane.ok_or("which lane?")?, self.stamp);
-                limits.map_or("none".to_owned(), |limits| print::parts(&limits))
+                limits.map_or("none".to_owned(), |limits| print::lane_limits(&limits))
             }
             "blockers" => {
                 let (name, key) = (resource()?, &args.next_pos().ok_or("which lease?")?.value);
                 let lease = *self.keys.get(key).ok_or("no such lease")?;
                 let blocked = match state.lease(lease, self.stamp).map(|view| view.phase) {
-                    Some(Phase::Ended(End { refusal: Some(Refusal::WaitTimeout(by)), .. })) => {
-                        Some(by)
-                    }
+                    Some(Phase::Ended(End {
+                        refusal: Some(Refusal::WaitTimeout(blocked_by)),
+                        ..
+                    })) => Some(blocked_by),
                     _ => state.blockers(&name, lease, self.stamp),
                 };
-                format!("{key}: {}", blocked.map_or("none".to_owned(), |by| print::blockers(&by)))
+                format!(
+                    "{key}: {}",
+                    blocked.map_or("none".to_owned(), |blocked_by| print::blockers(&blocked_by))
+                )
             }
             "api_keys" => {
                 let keys: Vec<_> =
-                    state.api_keys(None, 100).iter().map(language::api_key::show).collect();
+                    state.api_keys(None, 100).iter().map(language::api_key::format_key).collect();
                 if keys.is_empty() { "no API keys".to_owned() } else { keys.join("\n") }
             }
             "show" => state
@@ -354,7 +361,7 @@ impl Script {
                 let key = args.next_pos().ok_or("which lease?")?.value.clone();
                 let view = state.lease(*self.keys.get(&key).ok_or("no such lease")?, self.stamp);
                 let text = view.map_or("none".to_owned(), |v| {
-                    format!("{}; {}", print::lease(&v), print::said(&v))
+                    format!("{}; {}", print::lease(&v), print::request_summary(&v))
                 });
                 format!("{key}: {text}")
             }
@@ -364,7 +371,7 @@ impl Script {
                 format!("{key}: {}", print::age(&view.ok_or("the lease is gone")?))
             }
             "awaits" => {
-                let (name, index) = (resource()?, language::number_next(args)?);
+                let (name, index) = (resource()?, language::next_number(args)?);
                 let is_held = state.awaits_holders(&name, index, self.stamp);
                 format!("@{index}: {}", if is_held { "held" } else { "answered" })
             }
@@ -387,7 +394,7 @@ impl Script {
 }
 
 /// Parses a command on a resource or on its name. Returns `None` for any other `name`.
-fn on_resource(
+fn resource_command(
     name: &str,
     args: &mut ArgumentConsumer<'_>,
     serial: u64,
@@ -398,7 +405,7 @@ fn on_resource(
             let scope = language::billing::scope(args)?;
             let put = language::put(args, serial)?;
             let subject = format!("put {}", put.resource);
-            (subject, language::under(claim, put, scope))
+            (subject, language::put_command(claim, put, scope))
         }
         "claim" => {
             let claim = language::claim(args)?;
@@ -436,7 +443,7 @@ fn on_resource(
     }))
 }
 
-fn kind(outcome: &Outcome) -> &'static str {
+fn outcome_kind(outcome: &Outcome) -> &'static str {
     match outcome {
         Ok(Reply::Acquired(view)) => view.state().as_str(),
         Ok(_) => "done",
@@ -461,7 +468,7 @@ impl goldenscript::Runner for Script {
                 self.apply(batch)?
             }
             "level" => {
-                self.twins = Twins::at_level(u32::try_from(language::number_next(&mut args)?)?);
+                self.twins = Twins::at_level(u32::try_from(language::next_number(&mut args)?)?);
                 String::new()
             }
             "crowd" => self.crowd(&mut args)?,
@@ -473,9 +480,9 @@ impl goldenscript::Runner for Script {
                 self.twins.reload()?;
                 String::new()
             }
-            name => match self.command(name, &mut args)? {
+            name => match self.parse_command(name, &mut args)? {
                 Some((subject, command)) => self.submit(subject, command)?,
-                None => self.look(name, &mut args)?,
+                None => self.query(name, &mut args)?,
             },
         };
 
@@ -488,24 +495,24 @@ impl goldenscript::Runner for Script {
     }
 }
 
-fn scripts(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).unwrap() {
+fn collect_scripts(dir: &Path, found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() { scripts(&path, found) } else { found.push(path) }
+        if path.is_dir() { collect_scripts(&path, found) } else { found.push(path) }
     }
 }
 
 #[test]
 fn golden_scripts() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let mut paths = Vec::new();
-    scripts(&folder, &mut paths);
+    collect_scripts(&dir, &mut paths);
     paths.sort();
     let mut failed = String::new();
 
     for path in &paths {
         let run = || goldenscript::run(&mut Script::new(), path);
-        let name = path.strip_prefix(&folder).unwrap().display();
+        let name = path.strip_prefix(&dir).unwrap().display();
         match std::panic::catch_unwind(run) {
             Ok(Ok(())) => {}
             Ok(Err(error)) => _ = writeln!(failed, "{name}: {error}"),

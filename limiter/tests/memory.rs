@@ -19,7 +19,7 @@ use ratequeue_limiter::{
 };
 
 /// The number of objects of each kind that a test creates.
-const MADE: u64 = 10_000;
+const OBJECTS: u64 = 10_000;
 
 fn limits() -> BTreeMap<LimitName, LimitDraft> {
     let requests = LimitDraft {
@@ -71,31 +71,31 @@ fn acquire(resource: &str, nth: u64) -> Command {
 
 /// Returns the state's growth in bytes per object. Each command creates one object in its own
 /// entry, and all entries have the same log time.
-fn bytes_each(state: &mut State, at: LogTime, command: impl Fn(u64) -> Command) -> i64 {
-    let grown = allocation_counter::measure(|| {
-        for nth in 0..MADE {
+fn bytes_per_object(state: &mut State, at: LogTime, command: impl Fn(u64) -> Command) -> i64 {
+    let allocations = allocation_counter::measure(|| {
+        for nth in 0..OBJECTS {
             let outcome = state.apply(nth + 1, at, vec![command(nth)]).outcomes.remove(0);
             assert!(outcome.is_ok(), "{outcome:?}");
         }
         state.digest();
     });
-    grown.bytes_current / i64::try_from(MADE).unwrap()
+    allocations.bytes_current / i64::try_from(OBJECTS).unwrap()
 }
 
 /// Takes two checkpoints, which frees the tracking of earlier changes. Returns the resulting change
 /// in bytes per object.
 fn bytes_after_checkpoints(state: &mut State) -> i64 {
-    let freed = allocation_counter::measure(|| {
+    let allocations = allocation_counter::measure(|| {
         for _ in 0..2 {
             state.freeze(Extent::Full).unwrap();
             state.abandon();
         }
     });
-    freed.bytes_current / i64::try_from(MADE).unwrap()
+    allocations.bytes_current / i64::try_from(OBJECTS).unwrap()
 }
 
 /// Asserts that `bytes` is within `bound`, and at most 50 below it, so that the bound stays tight.
-fn assert_takes(what: &str, bytes: i64, bound: i64) {
+fn assert_size(what: &str, bytes: i64, bound: i64) {
     println!("{what}: {bytes} bytes");
     assert!((bound - 50..=bound).contains(&bytes), "{what} takes {bytes} bytes, not {bound}");
 }
@@ -103,12 +103,13 @@ fn assert_takes(what: &str, bytes: i64, bound: i64) {
 #[test]
 fn a_resource_stays_within_its_memory_bound_once_its_put_is_evicted() {
     let mut state = State::new();
-    let made = bytes_each(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
-    assert_takes("a new resource", made, 670);
+    let new_bytes =
+        bytes_per_object(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
+    assert_size("a new resource", new_bytes, 670);
 
     let later = LogTime(2 * caps::REMEMBERED_US_MIN);
-    let given_back = bytes_each(&mut state, later, |_| Command::Tick);
-    assert_takes("an idle resource", made + given_back, 410);
+    let change_in_bytes = bytes_per_object(&mut state, later, |_| Command::Tick);
+    assert_size("an idle resource", new_bytes + change_in_bytes, 410);
 }
 
 /// Returns the bytes per object after the state is stored and loaded again.
@@ -116,20 +117,20 @@ fn bytes_loaded(state: &State) -> i64 {
     let stored: Vec<_> =
         state.to_records().map(|pair| postcard::to_stdvec(&pair).unwrap()).collect();
     let mut loaded = None;
-    let taken = allocation_counter::measure(|| {
+    let allocations = allocation_counter::measure(|| {
         let records = stored.iter().map(|bytes| postcard::from_bytes(bytes).unwrap());
         loaded = Some(State::from_records(records).unwrap());
     });
-    taken.bytes_current / i64::try_from(MADE).unwrap()
+    allocations.bytes_current / i64::try_from(OBJECTS).unwrap()
 }
 
 #[test]
 fn a_loaded_resource_stays_within_its_memory_bound() {
     let mut state = State::new();
-    bytes_each(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
-    assert_takes("a loaded new resource", bytes_loaded(&state), 640);
-    bytes_each(&mut state, LogTime(2 * caps::REMEMBERED_US_MIN), |_| Command::Tick);
-    assert_takes("a loaded resource", bytes_loaded(&state), 348);
+    bytes_per_object(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
+    assert_size("a loaded new resource", bytes_loaded(&state), 640);
+    bytes_per_object(&mut state, LogTime(2 * caps::REMEMBERED_US_MIN), |_| Command::Tick);
+    assert_size("a loaded resource", bytes_loaded(&state), 348);
 }
 
 #[test]
@@ -146,16 +147,16 @@ fn an_idle_instance_takes_at_most_200_bytes_and_its_name() {
     state.apply(1, start, vec![Command::PutResource(template)]);
 
     let name = |nth| format!("user:{nth:08}");
-    let mut bytes = bytes_each(&mut state, start, |nth| acquire(&name(nth), nth));
+    let mut bytes = bytes_per_object(&mut state, start, |nth| acquire(&name(nth), nth));
     for minutes in 1..=2 {
-        bytes += bytes_each(&mut state, start.after_ms(minutes * 61_000), |_| Command::Tick);
+        bytes += bytes_per_object(&mut state, start.after_ms(minutes * 61_000), |_| Command::Tick);
     }
     bytes += bytes_after_checkpoints(&mut state);
 
-    assert_eq!((state.resources_len() as u64, state.leases_live()), (MADE, 0));
+    assert_eq!((state.resources_len() as u64, state.leases_live()), (OBJECTS, 0));
     let bound = 200 + i64::try_from(name(0).len()).unwrap();
-    assert_takes("an idle instance", bytes, bound);
-    assert_takes("a loaded instance", bytes_loaded(&state), bound);
+    assert_size("an idle instance", bytes, bound);
+    assert_size("a loaded instance", bytes_loaded(&state), bound);
 }
 
 #[test]
@@ -169,19 +170,19 @@ fn a_name_reservation_stays_within_its_memory_bound() {
             pattern: None,
         })
     };
-    assert_takes("a claim", bytes_each(&mut State::new(), LogTime(0), claim), 210);
+    assert_size("a claim", bytes_per_object(&mut State::new(), LogTime(0), claim), 210);
 }
 
 #[test]
 fn a_lease_stays_within_its_memory_bound_in_every_stage() {
-    for (quota, what, bound) in [(MADE + 1, "a held lease", 430), (1, "a waiting lease", 458)] {
+    for (quota, what, bound) in [(OBJECTS + 1, "a held lease", 430), (1, "a waiting lease", 458)] {
         let mut state = State::new();
-        state.apply(1, LogTime(0), vec![put("api", slots(quota)), acquire("api", MADE)]);
-        let live = bytes_each(&mut state, LogTime(0), |nth| acquire("api", nth));
-        assert_takes(what, live, bound);
+        state.apply(1, LogTime(0), vec![put("api", slots(quota)), acquire("api", OBJECTS)]);
+        let live = bytes_per_object(&mut state, LogTime(0), |nth| acquire("api", nth));
+        assert_size(what, live, bound);
 
-        let given_back = bytes_each(&mut state, LogTime(60_000_000), |_| Command::Tick);
-        assert_takes("an ended lease", live + given_back, 358);
+        let change_in_bytes = bytes_per_object(&mut state, LogTime(60_000_000), |_| Command::Tick);
+        assert_size("an ended lease", live + change_in_bytes, 358);
     }
 }
 
@@ -197,7 +198,7 @@ fn unused_permits_take_one_page_until_their_neighbor_is_evicted() {
     let sync = |nth: u64| {
         let Command::Acquire(acquire) = acquire("api", nth) else { panic!("not an acquire") };
         let mut sync = SyncBlocks::new(HolderId { node: 1, process: 1 });
-        sync.opens.extend((nth + 1 < MADE).then(|| OpenBlock {
+        sync.opens.extend((nth + 1 < OBJECTS).then(|| OpenBlock {
             resource: acquire.resource.clone(),
             sent_us: 0,
             salt: nth.into(),
@@ -211,21 +212,22 @@ fn unused_permits_take_one_page_until_their_neighbor_is_evicted() {
         }
         Command::SyncBlocks(sync)
     };
-    let mut bytes = bytes_each(&mut state, LogTime(0), sync);
-    assert_eq!(state.leases_live() as u64, MADE - 1);
-    assert_takes("a lease among unused permits", bytes, 1_030);
+    let mut bytes = bytes_per_object(&mut state, LogTime(0), sync);
+    assert_eq!(state.leases_live() as u64, OBJECTS - 1);
+    assert_size("a lease among unused permits", bytes, 1_030);
 
     for minutes in 1..=2 {
-        bytes += bytes_each(&mut state, LogTime(0).after_ms(minutes * 61_000), |_| Command::Tick);
+        bytes +=
+            bytes_per_object(&mut state, LogTime(0).after_ms(minutes * 61_000), |_| Command::Tick);
     }
     bytes += bytes_after_checkpoints(&mut state);
-    assert_takes("an evicted lease", bytes, 50);
+    assert_size("an evicted lease", bytes, 50);
 }
 
 #[test]
 fn a_usage_row_takes_at_most_300_bytes_and_its_names() {
     for (dimensions, bound) in [(2, 210), (16, 300)] {
-        let Command::PutResource(mut put) = put("api", slots(MADE)) else { panic!("not a put") };
+        let Command::PutResource(mut put) = put("api", slots(OBJECTS)) else { panic!("not a put") };
         put.spec.usage_days = 35;
         let day = BeginPeriod { calendar: Calendar::UTC_DAYS, number: 0, remaining_ms: 1_000_000 };
         let mut state = State::at_level(LEVEL_MAX);
@@ -233,7 +235,7 @@ fn a_usage_row_takes_at_most_300_bytes_and_its_names() {
 
         let units = |n| (LimitName::new(&format!("d{n:02}")).unwrap(), 10_000_000_000);
         let load = Load::Map((0..dimensions).map(units).collect::<BTreeMap<_, _>>().into());
-        let mut bytes = bytes_each(&mut state, LogTime(0), |nth| {
+        let mut bytes = bytes_per_object(&mut state, LogTime(0), |nth| {
             let Command::Acquire(acquire) = acquire("api", nth) else { panic!("not an acquire") };
             let lane = LaneName::new(&format!("{nth:08}")).ok();
             Command::Acquire(Acquire { lane, load: load.clone(), ..acquire })
@@ -241,14 +243,16 @@ fn a_usage_row_takes_at_most_300_bytes_and_its_names() {
         // The leases expire, and are then retained for a while in case their usage is reported
         // late.
         for minutes in [1, 11] {
-            bytes +=
-                bytes_each(&mut state, LogTime(0).after_ms(minutes * 61_000), |_| Command::Tick);
+            bytes += bytes_per_object(&mut state, LogTime(0).after_ms(minutes * 61_000), |_| {
+                Command::Tick
+            });
         }
         bytes += bytes_after_checkpoints(&mut state);
 
-        assert_eq!(state.usage_rows() as u64, MADE);
+        assert_eq!(state.usage_rows() as u64, OBJECTS);
+        // The bytes of the resource name, the lane name and the name of each dimension.
         let names = 3 + 8 + 3 * dimensions;
-        assert_takes("a row", bytes - names, bound);
-        assert_takes("a loaded row", bytes_loaded(&state) - names, bound);
+        assert_size("a row", bytes - names, bound);
+        assert_size("a loaded row", bytes_loaded(&state) - names, bound);
     }
 }

@@ -14,8 +14,9 @@ use ratequeue_limiter::{
     ResourceSpec, State, TtlMs, WaitMs, WorkOutcome, ZoneName,
 };
 
-/// Digests of a state at level 1 after each entry of [`work`], as commit 66656ad computes them.
-const LEVEL_1: [u64; 11] = [
+/// Digests of a state at level 1 after each entry of [`apply_level_1_commands`], as commit 66656ad
+/// computes them.
+const LEVEL_1_DIGESTS: [u64; 11] = [
     12_601_613_584_367_557_791,
     4_991_062_422_078_383_756,
     2_775_314_583_223_026_532,
@@ -45,13 +46,13 @@ fn limits() -> BTreeMap<LimitName, LimitDraft> {
     ])
 }
 
-fn request(key: &str) -> RequestId {
+fn request_id(key: &str) -> RequestId {
     RequestId::new(key).unwrap()
 }
 
 fn put(name: &str) -> Command {
     Command::PutResource(PutResource {
-        request: request(&format!("put-{name}")),
+        request: request_id(&format!("put-{name}")),
         resource: ResourceName::new(name).unwrap(),
         spec: ResourceSpec::new(limits(), QueueSpec::default(), LeaseSpec::default()).unwrap(),
         condition: Condition::Any,
@@ -61,7 +62,7 @@ fn put(name: &str) -> Command {
 
 fn acquire(key: &str, load: Load) -> Command {
     Command::Acquire(Acquire {
-        request: request(key),
+        request: request_id(key),
         resource: ResourceName::new("api").unwrap(),
         load,
         priority: Priority::new(3).unwrap(),
@@ -75,7 +76,7 @@ fn acquire(key: &str, load: Load) -> Command {
 
 /// Applies each command that clients send in its own entry, including those whose responses are
 /// retained. Returns the digest after each entry.
-fn work(state: &mut State) -> Vec<u64> {
+fn apply_level_1_commands(state: &mut State) -> Vec<u64> {
     let mut digests = Vec::new();
     let mut leases: Vec<LeaseId> = Vec::new();
     let mut apply = |state: &mut State, command: Command| {
@@ -84,7 +85,7 @@ fn work(state: &mut State) -> Vec<u64> {
         match &applied.outcomes[0] {
             Ok(Reply::Acquired(view)) => leases.push(view.id),
             Ok(_) => {}
-            Err(refusal) => panic!("{refusal:?}"),
+            Err(rejection) => panic!("{rejection:?}"),
         }
         digests.push(state.digest());
         leases.clone()
@@ -108,7 +109,7 @@ fn work(state: &mut State) -> Vec<u64> {
     apply(
         state,
         Command::PatchResource(PatchResource {
-            request: request("patch"),
+            request: request_id("patch"),
             resource,
             patch,
             condition: Condition::Any,
@@ -120,7 +121,7 @@ fn work(state: &mut State) -> Vec<u64> {
     apply(
         state,
         Command::DeleteResource(DeleteResource {
-            request: request("delete"),
+            request: request_id("delete"),
             resource,
             condition: Condition::Any,
             force: false,
@@ -139,16 +140,18 @@ fn work(state: &mut State) -> Vec<u64> {
 
 #[test]
 fn level_1_records_keep_their_bytes() {
-    assert_eq!(work(&mut State::new()), LEVEL_1);
+    assert_eq!(apply_level_1_commands(&mut State::new()), LEVEL_1_DIGESTS);
 }
 
 #[test]
 fn level_4_fields_have_fixed_numbers_and_set_the_level() {
+    // `u64::MAX` as a varint. It introduces the numbered fields that were added after level 1.
     const MARKER: [u8; 10] = [255, 255, 255, 255, 255, 255, 255, 255, 255, 1];
     let lease = LeaseId { seq: 7, tag: 8 };
-    let stored = |command: Command| (command.level(), postcard::to_stdvec(&command).unwrap());
-    assert_eq!(stored(Command::Release(Release::new(lease, None))), (1, vec![4, 7, 8, 0]));
-    assert_eq!(stored(Command::Extend(Extend::new(lease, None))), (1, vec![5, 7, 8, 0]));
+    let level_and_bytes =
+        |command: Command| (command.level(), postcard::to_stdvec(&command).unwrap());
+    assert_eq!(level_and_bytes(Command::Release(Release::new(lease, None))), (1, vec![4, 7, 8, 0]));
+    assert_eq!(level_and_bytes(Command::Extend(Extend::new(lease, None))), (1, vec![5, 7, 8, 0]));
 
     let feedback = Feedback { outcome: Some(WorkOutcome::Throttled), ..Feedback::default() };
     let release = Release {
@@ -161,10 +164,10 @@ fn level_4_fields_have_fixed_numbers_and_set_the_level() {
         feedback: feedback.clone(),
     };
     let bytes = [&[4, 7, 8][..], &MARKER, &[1, 1, 2, 0, 0], &[0, 0]].concat();
-    assert_eq!(stored(Command::Release(release)), (4, bytes));
+    assert_eq!(level_and_bytes(Command::Release(release)), (4, bytes));
     let extend = Extend { lease, ttl_ms: None, used: Some(Load::Scalar(9)), feedback };
     let bytes = [&[5, 7, 8][..], &MARKER, &[1, 1, 0, 9], &[2, 1, 2, 0, 0], &[0, 0]].concat();
-    assert_eq!(stored(Command::Extend(extend)), (4, bytes));
+    assert_eq!(level_and_bytes(Command::Extend(extend)), (4, bytes));
 }
 
 /// The encoded commands of [`pace_commands`], one per line.
@@ -177,7 +180,7 @@ fn pace_commands() -> Vec<Command> {
     let patch = |adaptive| {
         let feedback = Patch::Set(FeedbackPatch { adaptive, ..FeedbackPatch::default() });
         Command::PatchResource(PatchResource {
-            request: request("patch"),
+            request: request_id("patch"),
             resource: ResourceName::new("api").unwrap(),
             patch: ResourcePatch { feedback, ..ResourcePatch::default() },
             condition: Condition::Any,
@@ -228,9 +231,9 @@ fn the_commands_of_the_pace_keep_their_bytes() {
     assert_eq!(lines, PACE, "\nthe format changed:\n{lines}");
 }
 
-/// Creates a resource with a pace, and releases one lease of this load with each report. Commands are
-/// `every_us` apart.
-fn after_reports(level: u32, every_us: u64, load: u64, reports: Vec<Feedback>) -> State {
+/// Creates a resource with a pace, and releases one lease of this load with each report. Commands
+/// are `every_us` apart.
+fn state_after_reports(level: u32, every_us: u64, load: u64, reports: Vec<Feedback>) -> State {
     let (mut state, mut index) = (State::at_level(level), 0);
     let mut apply = |command| {
         index += 1;
@@ -258,7 +261,7 @@ fn throttled_for(retry_after_ms: u64) -> Feedback {
 fn a_resource_with_a_cut_pace_keeps_its_bytes() {
     let tpm = LimitName::new("tpm").unwrap();
     let observed = Feedback { observed: [(tpm, 500)].into(), ..Feedback::default() };
-    let state = after_reports(LEVEL_PACE, 1_000, 200, vec![observed, throttled_for(60_000)]);
+    let state = state_after_reports(LEVEL_PACE, 1_000, 200, vec![observed, throttled_for(60_000)]);
 
     let usage = state.usage(&ResourceName::new("api").unwrap(), state.now()).unwrap();
     assert!(usage.limits[1].pace.is_some(), "{usage:?}");
@@ -268,15 +271,21 @@ fn a_resource_with_a_cut_pace_keeps_its_bytes() {
 #[test]
 fn a_resource_between_two_rests_keeps_its_bytes() {
     let tpm = LimitName::new("tpm").unwrap();
-    let free = Feedback {
+    let unthrottled = Feedback {
         observed: [(tpm.clone(), 900)].into(),
         quotas: [(tpm, ProviderQuota { limit: Some(1_000), reset_ms: None })].into(),
         ..Feedback::default()
     };
-    let reports = vec![free.clone(), throttled_for(500), free.clone(), free, throttled_for(500)];
+    let reports = vec![
+        unthrottled.clone(),
+        throttled_for(500),
+        unthrottled.clone(),
+        unthrottled,
+        throttled_for(500),
+    ];
     // A rest is a short pause with which the pace probes for a provider limit. One command is
     // applied every 0.6 s, so that each rest has ended before the next request.
-    let state = after_reports(LEVEL_RESTS, 600_000, 1, reports);
+    let state = state_after_reports(LEVEL_RESTS, 600_000, 1, reports);
 
     assert_eq!(resource_hex(&state), include_str!("stored/rests.hex").trim_end());
 }
@@ -297,7 +306,7 @@ fn a_nested_field_sets_the_level_of_its_command() {
     );
 
     let level_of_patch = |patch| {
-        let (request, resource) = (request("patch"), ResourceName::new("api").unwrap());
+        let (request, resource) = (request_id("patch"), ResourceName::new("api").unwrap());
         Command::PatchResource(PatchResource {
             request,
             resource,
@@ -371,7 +380,7 @@ fn sharing_commands() -> Vec<Command> {
             pattern: pattern.clone(),
         }),
         Command::PutResource(PutResource {
-            request: request("put"),
+            request: request_id("put"),
             resource: template.clone(),
             spec,
             condition,
@@ -381,7 +390,7 @@ fn sharing_commands() -> Vec<Command> {
         pooled("b"),
         pooled("c"),
         Command::PatchResource(PatchResource {
-            request: request("patch"),
+            request: request_id("patch"),
             resource: template,
             patch,
             condition,
@@ -389,7 +398,7 @@ fn sharing_commands() -> Vec<Command> {
         }),
         Command::BeginPeriod(BeginPeriod { calendar, number: 20_000, remaining_ms: 5_000 }),
         Command::DeleteResource(DeleteResource {
-            request: request("delete"),
+            request: request_id("delete"),
             resource: name("other").of_template(),
             condition,
             force: true,
@@ -398,6 +407,7 @@ fn sharing_commands() -> Vec<Command> {
     ]
 }
 
+/// Serializes a value, and formats its bytes in hexadecimal.
 pub fn hex(value: &impl serde::Serialize) -> String {
     postcard::to_stdvec(value).unwrap().iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -415,7 +425,7 @@ fn the_commands_and_records_of_sharing_keep_their_bytes() {
     }
 
     // A template change is stored only while it has more instances than one entry can convert.
-    let crowd = (0..3_000).map(|n| {
+    let acquires = (0..3_000).map(|n| {
         let Command::Acquire(acquire) = acquire(&format!("k{n}"), Load::Scalar(1)) else {
             unreachable!()
         };
@@ -425,8 +435,8 @@ fn the_commands_and_records_of_sharing_keep_their_bytes() {
         })
     });
     let Command::PutResource(put) = sharing_commands().remove(1) else { unreachable!() };
-    let put = Command::PutResource(PutResource { request: request("again"), ..put });
-    state.apply(9, LogTime(9_000), crowd.chain([put]).collect());
+    let put = Command::PutResource(PutResource { request: request_id("again"), ..put });
+    state.apply(9, LogTime(9_000), acquires.chain([put]).collect());
     let change = state.to_records().find(|(key, _)| matches!(key, RecordKey::TemplateChange(_)));
     lines += &format!("TemplateChange: {}\n", hex(&change.unwrap()));
     assert_eq!(lines, SHARING, "\nthe format changed:\n{lines}");
@@ -445,7 +455,7 @@ fn fast_changes() -> [Command; 2] {
     let spec = ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap();
     put.spec = spec.with_grants(Grants::Fast).unwrap();
     let patch = PatchResource {
-        request: request("patch"),
+        request: request_id("patch"),
         resource: put.resource.clone(),
         patch: ResourcePatch { grants: Patch::Set(Grants::Fast), ..ResourcePatch::default() },
         condition: Condition::Any,
@@ -502,7 +512,7 @@ fn setting_the_usage_and_the_causes_of_a_rejection_keep_their_bytes() {
     use ratequeue_limiter::{Blocked, LEVEL_FAIRNESS, LaneName, PauseCause, SetUsage};
 
     let set = Command::SetUsage(SetUsage {
-        request: request("k"),
+        request: request_id("k"),
         resource: ResourceName::new("r").unwrap(),
         lane: Some(LaneName::new("a").unwrap()),
         used: [(LimitName::new("t").unwrap(), 7)].into(),
@@ -531,7 +541,7 @@ fn budgets_prices_and_daily_usage_keep_their_bytes() {
     };
     let (resource, condition) = (ResourceName::new("api").unwrap(), Condition::Any);
     let patch = Command::PatchResource(PatchResource {
-        request: request("p"),
+        request: request_id("p"),
         resource,
         patch,
         condition,

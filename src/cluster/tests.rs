@@ -35,31 +35,32 @@ use rand::rngs::StdRng;
 const SEQUENCES: u64 = 2_000;
 
 /// The number of times that each case occurred in a run.
-type Seen = BTreeMap<&'static str, u64>;
+type Coverage = BTreeMap<&'static str, u64>;
 
-/// Runs one random sequence per seed. As a coverage check, each case named in `enough` must occur
-/// at least once per ten sequences on average. `test` is the test filter that a failure prints.
-fn sequences(test: &str, enough: &[&str], run: impl Fn(&mut StdRng, &mut Seen)) {
-    let setting = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let only = setting("RATEQUEUE_MEMBERS_SEED");
-    let count = setting("RATEQUEUE_MEMBERS_SEQUENCES").unwrap_or(SEQUENCES);
+/// Runs one random sequence per seed. As a coverage check, each case named in `required_cases` must
+/// occur at least once per ten sequences on average. A failure prints `test` as the test filter.
+fn run_sequences(test: &str, required_cases: &[&str], run: impl Fn(&mut StdRng, &mut Coverage)) {
+    let env_number =
+        |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let only_seed = env_number("RATEQUEUE_MEMBERS_SEED");
+    let count = env_number("RATEQUEUE_MEMBERS_SEQUENCES").unwrap_or(SEQUENCES);
 
-    let mut seen = Seen::new();
-    for seed in only.map_or(0..count, |only| only..only + 1) {
+    let mut coverage = Coverage::new();
+    for seed in only_seed.map_or(0..count, |only_seed| only_seed..only_seed + 1) {
         let mut random = StdRng::seed_from_u64(seed);
-        let ran = catch_unwind(AssertUnwindSafe(|| run(&mut random, &mut seen)));
+        let result = catch_unwind(AssertUnwindSafe(|| run(&mut random, &mut coverage)));
         assert!(
-            ran.is_ok(),
+            result.is_ok(),
             "to reproduce: RATEQUEUE_MEMBERS_SEED={seed} cargo test -p ratequeue --lib {test}"
         );
     }
 
-    println!("{seen:?}");
-    for what in enough {
-        let times = seen.get(what).copied().unwrap_or_default();
+    println!("{coverage:?}");
+    for case in required_cases {
+        let times = coverage.get(case).copied().unwrap_or_default();
         assert!(
-            only.is_some() || times * 10 >= count,
-            "the case '{what}' occurred only {times} times in {count} sequences"
+            only_seed.is_some() || times * 10 >= count,
+            "the case '{case}' occurred only {times} times in {count} sequences"
         );
     }
 }

@@ -6,13 +6,15 @@ use serde_json::json;
 use super::Format::{Json, Toml, Yaml};
 use super::*;
 
-fn error(text: &str, format: Format) -> String {
+/// Parses an invalid resource configuration, and returns the error message.
+fn parse_error(text: &str, format: Format) -> String {
     Document::parse::<ResourceConfig>(text, format).unwrap_err().to_string()
 }
 
 #[test]
 fn the_format_is_detected_from_the_extension_or_the_content() {
     for (name, text, format) in [
+        // Without a known extension, the content decides. The name `-` is standard input.
         ("-", "{\"resources\":{}}", Json),
         ("-", "  [ {\"name\":\"a\"} ]", Json),
         ("-", "[]", Json),
@@ -26,7 +28,9 @@ fn the_format_is_detected_from_the_extension_or_the_content() {
         ("LIMITS.JSON", "nonsense", Json),
         ("limits.json.txt", "{}", Json),
         ("limits.YML", "{a: 1}", Yaml),
+        // TOML content is recognized under any extension, for compatibility with version 0.1.
         ("cluster.yaml", "name = 'a'", Toml),
+        // Otherwise, a known extension takes precedence over the content.
         ("limits.toml", "a: 1", Toml),
     ] {
         assert_eq!(Format::detect(Path::new(name), text), format, "{name}: {text}");
@@ -35,6 +39,9 @@ fn the_format_is_detected_from_the_extension_or_the_content() {
 
 #[test]
 fn all_formats_accept_the_same_notations() {
+    // The limit is named `no` to check that YAML reads the name as a string, not as `false`. Each
+    // case writes the same quota and window differently. Top-level keys that start with `x-` are
+    // ignored, and a null field has its default value.
     let expected = json!({"limits": {"no": {"kind": "rate", "quota": 2000, "window_ms": 90_000}}});
     for (format, text) in [
         (Toml, "[limits.no]\r\nkind = 'rate'\r\nquota = 2000.0\r\nwindow_ms = '1m30s'"),
@@ -50,7 +57,7 @@ fn all_formats_accept_the_same_notations() {
 
 #[test]
 fn an_error_names_its_line_and_cause() {
-    for (format, text, parts) in [
+    for (format, text, expected_parts) in [
         (Toml, "[limits.a]\nkind = 'rate'\nqouta = 1", ["line 3", "limits.a.qouta", "`quota`"]),
         (Toml, "\n[limits.a]\nkind = 'rate'", ["line 2", "limits.a", "missing field `quota`"]),
         (Toml, "[limits.a]\nquota = 1\nquota = 2", ["line 3", "TOML", "quota is given twice"]),
@@ -74,8 +81,8 @@ fn an_error_names_its_line_and_cause() {
         (Yaml, "lanes:\n  *: {weight: 2}\n", ["line 2", "alias", "Quote"]),
         (Yaml, "\nlimits: !include a.yaml\n", ["line 2", "YAML", "tag"]),
     ] {
-        let error = error(text, format);
-        assert!(parts.iter().all(|part| error.contains(part)), "{text}: {error}");
+        let error = parse_error(text, format);
+        assert!(expected_parts.iter().all(|part| error.contains(part)), "{text}: {error}");
     }
 }
 
@@ -85,14 +92,14 @@ fn nesting_aliases_and_messages_are_bounded() {
     for (format, text) in
         [(Json, list.clone()), (Toml, format!("a = {list}")), (Yaml, format!("a: {list}"))]
     {
-        assert!(error(&text, format).contains("more than 32 levels"), "{format:?}");
+        assert!(parse_error(&text, format).contains("more than 32 levels"), "{format:?}");
     }
 
     let doubling = (1..30).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1));
     let text = format!("a0: &a0 x\n{}", doubling.collect::<String>());
-    let expanded = error(&text, Yaml);
+    let expanded = parse_error(&text, Yaml);
     assert!(expanded.contains("aliases may expand to 1000000 items"), "{expanded}");
 
-    let long = error(&format!("[limits.a]\nkind = \"\\n{}\"", "x".repeat(200_000)), Toml);
+    let long = parse_error(&format!("[limits.a]\nkind = \"\\n{}\"", "x".repeat(200_000)), Toml);
     assert!(long.len() < 600 && long.ends_with("...") && !long.contains('\n'), "{long}");
 }

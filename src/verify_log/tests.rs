@@ -28,6 +28,7 @@ struct Group {
     index: u64,
     now: u64,
     requests: u64,
+    /// The lease ids that acquires have returned, in order. They may be held or waiting.
     leases: Vec<LeaseId>,
     ttl_ms: u64,
     /// If true, [`Group::put`] defines the resource as adaptive.
@@ -39,6 +40,7 @@ impl Group {
         Self::at_level(LEVEL_MAX)
     }
 
+    /// Creates a group with the resource `api`, whose three limits each have a quota of [`QUOTA`].
     fn at_level(level: u32) -> Self {
         let state = State::at_level(level);
         let audit = Verifier::new("eu", &state);
@@ -57,11 +59,13 @@ impl Group {
         group
     }
 
-    fn request(&mut self) -> RequestId {
+    fn next_request_id(&mut self) -> RequestId {
         self.requests += 1;
         RequestId::new(&self.requests.to_string()).unwrap()
     }
 
+    /// Returns a put of `api` with the limits `slots`, `window` and `bucket`, in the order of
+    /// `rules`.
     fn put(&mut self, rules: [Rule; 3]) -> Command {
         let limits = ["slots", "window", "bucket"].map(|name| LimitName::new(name).unwrap());
         let spec = ResourceSpec {
@@ -78,7 +82,7 @@ impl Group {
             grants: Grants::Committed,
             ..ResourceSpec::default()
         };
-        let request = self.request();
+        let request = self.next_request_id();
         let resource = api();
         Command::PutResource(PutResource {
             request,
@@ -91,7 +95,7 @@ impl Group {
 
     fn acquire(&mut self, load: u64) -> Command {
         Command::Acquire(Acquire {
-            request: self.request(),
+            request: self.next_request_id(),
             resource: api(),
             load: Load::Scalar(load),
             priority: Priority::DEFAULT,
@@ -103,6 +107,7 @@ impl Group {
         })
     }
 
+    /// Advances log time by `after_us`, applies the commands as one log entry, and audits it.
     fn apply(&mut self, after_us: u64, commands: Vec<Command>) -> Vec<Decision> {
         let stamp = LogTime(self.now + after_us);
         let applied = self.state.apply(self.index + 1, stamp, commands.clone());
@@ -115,6 +120,7 @@ impl Group {
         self.observe(commands, applied)
     }
 
+    /// Passes a log entry and its result to the verifier, and returns the decisions in it.
     fn observe(
         &mut self,
         commands: Vec<Command>,
@@ -140,6 +146,7 @@ impl Group {
         self.observe(Vec::new(), ratequeue_limiter::Applied { events, ..Default::default() });
     }
 
+    /// Returns the verifier's report on one limit.
     fn report(&self, limit: &str) -> Report {
         self.audit.reports().into_iter().find(|report| report.limit == limit).unwrap()
     }
@@ -159,7 +166,7 @@ fn limit(rule: Rule) -> LimitSpec {
 
 /// Returns a random command for a held lease: either a recharge, as for a grant that was delivered
 /// late, or an extend that reports the usage so far with provider feedback.
-fn report(random: &mut StdRng, lease: LeaseId) -> Command {
+fn random_report(random: &mut StdRng, lease: LeaseId) -> Command {
     if random.random_bool(0.7) {
         return Command::Recharge(Recharge { lease });
     }
@@ -174,6 +181,7 @@ fn report(random: &mut StdRng, lease: LeaseId) -> Command {
     Command::Extend(Extend { lease, ttl_ms: None, used, feedback })
 }
 
+/// Returns a concurrency limit, a sliding window and a token bucket, all with the same quota.
 fn rules(quota: u64, window_ms: u64) -> [Rule; 3] {
     [
         Rule::Concurrency { quota },
@@ -213,14 +221,14 @@ fn random_history(level: u32, seed: u64, feedback: bool) -> (Group, Vec<Decision
                 // Change the resource, but keep its limits.
                 0 => group.put(rules(QUOTA, 1_000)),
                 1..8 if !group.leases.is_empty() => {
-                    let at = random.random_range(0..group.leases.len());
+                    let index = random.random_range(0..group.leases.len());
                     let used = random.random_bool(0.6).then(|| random.random_range(0..12));
-                    let lease = group.leases.swap_remove(at);
+                    let lease = group.leases.swap_remove(index);
                     Command::Release(Release::new(lease, used.map(Load::Scalar)))
                 }
                 8..11 if feedback && seed.is_multiple_of(3) => {
                     let held = group.state.held(&api(), None, 1, group.state.now()).unwrap();
-                    held.first().map_or(Command::Tick, |view| report(&mut random, view.id))
+                    held.first().map_or(Command::Tick, |view| random_report(&mut random, view.id))
                 }
                 _ => group.acquire(random.random_range(0..8)),
             });
@@ -241,8 +249,10 @@ fn slow_feedback_and_recharges_hold_every_bound() {
 }
 
 fn assert_feedback_holds_every_bound(level: u32) {
-    let kinds: Vec<_> =
-        (0..100).flat_map(|seed| random_history(level, seed, true).1).map(|one| one.kind).collect();
+    let kinds: Vec<_> = (0..100)
+        .flat_map(|seed| random_history(level, seed, true).1)
+        .map(|decision| decision.kind)
+        .collect();
     assert!(kinds.iter().any(|kind| matches!(kind, DecisionKind::Recharged { .. })));
     assert!(kinds.iter().any(|kind| matches!(kind, DecisionKind::Observed(_))));
     assert!(kinds.iter().any(|kind| matches!(kind, DecisionKind::Debited(_))));
@@ -299,7 +309,8 @@ fn an_excess_grant_is_a_breach_of_every_limit_that_it_exceeds() {
 #[test]
 fn a_grant_during_a_pause_is_a_breach() {
     let mut group = Group::new();
-    let pause = Pause { request: group.request(), resource: api(), for_ms: None, reason: None };
+    let pause =
+        Pause { request: group.next_request_id(), resource: api(), for_ms: None, reason: None };
     let acquire = group.acquire(1);
     group.apply(0, vec![Command::Pause(pause), acquire]);
     let (lease, load, priority, path) = (group.leases[0], 1, 5, GrantPath::Committed);
@@ -350,8 +361,8 @@ fn refunding_drained_units_is_a_breach() {
     // After half of the window, half of the charge has drained from the bucket. Only the other half
     // may be refunded.
     assert_eq!(count.refund(lease, LogTime(1), QUOTA / 2, LogTime(500_001)), Check::Ok);
-    let over = count.refund(lease, LogTime(1), 1, LogTime(500_001));
-    assert!(matches!(over, Check::Breach(_)), "{over:?}");
+    let excess_refund = count.refund(lease, LogTime(1), 1, LogTime(500_001));
+    assert!(matches!(excess_refund, Check::Breach(_)), "{excess_refund:?}");
 
     // A recount that starts at a checkpoint does not know the earlier charges, so it cannot tell
     // how much has drained and must accept a full refund.

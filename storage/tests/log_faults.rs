@@ -22,7 +22,8 @@ use common::{entries, id, indexes, vote};
 use ratequeue_storage::{Header, LogError, LogOptions, LogStore, Slot, StateError};
 use sink::{fill, group, header};
 
-const CHILD: &str = "RATEQUEUE_TEST_DIR";
+/// Set only in the child process. It names the directory that the test uses.
+const CHILD_DIR_ENV: &str = "RATEQUEUE_TEST_DIR";
 
 /// A library that fails the process's `fdatasync` calls numbered `FAIL_FROM` to `FAIL_TO`. While
 /// the file `FAIL_WHILE` exists, it fails every `fdatasync` and `fsync`.
@@ -46,7 +47,8 @@ int fsync(int fd) {
 }
 "#;
 
-fn shim(dir: &Path) -> PathBuf {
+/// Compiles [`SHIM`] in `dir`, and returns the path of the library for `LD_PRELOAD`.
+fn build_shim(dir: &Path) -> PathBuf {
     let (source, library) = (dir.join("shim.c"), dir.join("shim.so"));
     std::fs::write(&source, SHIM).unwrap();
     let built = Command::new("cc")
@@ -60,23 +62,23 @@ fn shim(dir: &Path) -> PathBuf {
 }
 
 /// Returns a command that runs one test of this binary on `dir`, in a child process.
-fn child(test: &str, dir: &Path) -> Command {
+fn child_command(test: &str, dir: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", test, "--nocapture"]).env(CHILD, dir);
+    command.args(["--exact", test, "--nocapture"]).env(CHILD_DIR_ENV, dir);
     command
 }
 
 /// Asserts that a child succeeded, and returns its standard output.
-fn checked(output: Output) -> String {
+fn stdout_of_success(output: Output) -> String {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    let (out, err) = (text(&output.stdout), text(&output.stderr));
-    assert!(output.status.success(), "{}\n{out}\n{err}", output.status);
-    assert!(out.contains("running 1 test"), "the child found no test of that name:\n{out}");
-    out
+    let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
+    assert!(output.status.success(), "{}\n{stdout}\n{stderr}", output.status);
+    assert!(stdout.contains("running 1 test"), "the child found no test of that name:\n{stdout}");
+    stdout
 }
 
 /// Returns the number that follows `name` at the start of a line of `text`.
-fn number(text: &str, name: &str) -> u64 {
+fn number_after(text: &str, name: &str) -> u64 {
     let line = text.lines().find_map(|line| line.strip_prefix(name));
     line.unwrap_or_else(|| panic!("no '{name}' in:\n{text}")).trim().parse().unwrap()
 }
@@ -120,23 +122,24 @@ fn append_until_it_fails(dir: &Path) {
     println!("\nacked {acked}");
 }
 
+/// Reopens the log, and asserts that it has at least the first `acked` entries, and no vote.
 fn assert_acked_survived(dir: &Path, acked: u64) {
     let (log, state) = LogStore::open(dir, LogOptions::default()).unwrap();
-    let held = indexes(&log.read(..).unwrap());
-    assert!(held.len() as u64 >= acked, "{} of {acked}", held.len());
-    assert_eq!(held, (0..held.len() as u64).collect::<Vec<_>>());
+    let stored = indexes(&log.read(..).unwrap());
+    assert!(stored.len() as u64 >= acked, "{} of {acked}", stored.len());
+    assert_eq!(stored, (0..stored.len() as u64).collect::<Vec<_>>());
     assert_eq!(state.vote, None);
 }
 
 #[test]
 fn a_failed_write_is_the_end() {
-    if let Some(dir) = std::env::var_os(CHILD) {
+    if let Some(dir) = std::env::var_os(CHILD_DIR_ENV) {
         return append_until_it_fails(Path::new(&dir));
     }
 
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
-    let inner = child("a_failed_write_is_the_end", &log);
+    let inner = child_command("a_failed_write_is_the_end", &log);
     let mut shell = Command::new("sh");
 
     // Limit files to 100 blocks. Ignore SIGXFSZ, so that the write fails instead of killing the
@@ -146,43 +149,48 @@ fn a_failed_write_is_the_end() {
         .arg(inner.get_program())
         .args(inner.get_args());
 
-    let output = shell.env(CHILD, &log).output().unwrap();
-    let acked = number(&checked(output), "acked ");
+    let output = shell.env(CHILD_DIR_ENV, &log).output().unwrap();
+    let acked = number_after(&stdout_of_success(output), "acked ");
     assert!(acked > 50, "{acked}");
     assert_acked_survived(&log, acked);
 }
 
 #[test]
 fn a_failed_fsync_is_the_end_even_if_the_next_would_not_fail() {
-    if let Some(dir) = std::env::var_os(CHILD) {
+    if let Some(dir) = std::env::var_os(CHILD_DIR_ENV) {
         return append_until_it_fails(Path::new(&dir));
     }
     let dir = tempfile::tempdir().unwrap();
-    let library = shim(dir.path());
-    for fail in ["2", "3", "17"] {
-        let log = dir.path().join(format!("log-{fail}"));
-        let mut command = child("a_failed_fsync_is_the_end_even_if_the_next_would_not_fail", &log);
-        command.env("LD_PRELOAD", &library).env("FAIL_FROM", fail).env("FAIL_TO", fail);
-        let acked = number(&checked(command.output().unwrap()), "acked ");
+    let library = build_shim(dir.path());
+    for failing_call in ["2", "3", "17"] {
+        let log = dir.path().join(format!("log-{failing_call}"));
+        let mut command =
+            child_command("a_failed_fsync_is_the_end_even_if_the_next_would_not_fail", &log);
+        command
+            .env("LD_PRELOAD", &library)
+            .env("FAIL_FROM", failing_call)
+            .env("FAIL_TO", failing_call);
+        let acked = number_after(&stdout_of_success(command.output().unwrap()), "acked ");
         // Opening the log takes one fsync, and so does each of these appends.
-        assert_eq!(acked, fail.parse::<u64>().unwrap() - 2);
+        assert_eq!(acked, failing_call.parse::<u64>().unwrap() - 2);
         assert_acked_survived(&log, acked);
     }
 }
 
 #[test]
 fn a_log_that_cannot_be_synced_does_not_open() {
-    if let Some(dir) = std::env::var_os(CHILD) {
+    if let Some(dir) = std::env::var_os(CHILD_DIR_ENV) {
         let opened = LogStore::open(Path::new(&dir), LogOptions::default());
         assert!(matches!(opened, Err(LogError::Failed { .. })), "{opened:?}");
         return;
     }
 
     let dir = tempfile::tempdir().unwrap();
-    let library = shim(dir.path());
-    let mut command = child("a_log_that_cannot_be_synced_does_not_open", &dir.path().join("log"));
+    let library = build_shim(dir.path());
+    let mut command =
+        child_command("a_log_that_cannot_be_synced_does_not_open", &dir.path().join("log"));
 
-    checked(
+    stdout_of_success(
         command
             .env("LD_PRELOAD", library)
             .env("FAIL_FROM", "1")
@@ -194,30 +202,30 @@ fn a_log_that_cannot_be_synced_does_not_open() {
 
 #[test]
 fn a_checkpoint_that_cannot_be_synced_does_not_count_and_is_not_tried_again() {
-    if let Some(dir) = std::env::var_os(CHILD) {
+    if let Some(dir) = std::env::var_os(CHILD_DIR_ENV) {
         let (store, _) = sink::open(Path::new(&dir));
         let mut writer = store.begin(&group(), Slot::One).unwrap();
         writer.put(1, 1, &sink::value(1, 1)).unwrap();
-        let failed = writer.commit(&Header { records: 1, ..header(1) }).unwrap_err();
-        assert!(failed.is_final(), "{failed}");
+        let error = writer.commit(&Header { records: 1, ..header(1) }).unwrap_err();
+        assert!(error.is_final(), "{error}");
         for slot in Slot::ALL {
-            let again = store.begin(&group(), slot).unwrap_err();
-            assert!(matches!(again, StateError::Failed(_)), "{again}");
+            let retry_error = store.begin(&group(), slot).unwrap_err();
+            assert!(matches!(retry_error, StateError::Failed(_)), "{retry_error}");
         }
         return;
     }
 
     let dir = tempfile::tempdir().unwrap();
-    let library = shim(dir.path());
+    let library = build_shim(dir.path());
     let (store, _) = sink::open(dir.path());
-    let whole = fill(&store, Slot::Zero, 1, 50);
+    let written = fill(&store, Slot::Zero, 1, 50);
     drop(store);
     let test = "a_checkpoint_that_cannot_be_synced_does_not_count_and_is_not_tried_again";
 
-    let mut command = child(test, dir.path());
+    let mut command = child_command(test, dir.path());
     // Fail the third fsync, which commits the checkpoint. The first two come from opening the two
     // slots' databases.
-    checked(
+    stdout_of_success(
         command
             .env("LD_PRELOAD", library)
             .env("FAIL_FROM", "3")
@@ -229,17 +237,17 @@ fn a_checkpoint_that_cannot_be_synced_does_not_count_and_is_not_tried_again() {
     let (store, _) = sink::open(dir.path());
     let mut sink = sink::Sink::default();
     store.read_slot(&group(), Slot::Zero, &mut sink).unwrap();
-    assert_eq!(sink, whole);
+    assert_eq!(sink, written);
 }
 
 /// Shows why the store calls fsync itself: sled's `flush` reports success without an fsync. If this
 /// test fails, sled has changed, and its `flush` may be sufficient.
 #[test]
 fn sled_calls_flushed_what_was_never_synced() {
-    if let Some(dir) = std::env::var_os(CHILD) {
-        let (dir, fail) = (PathBuf::from(dir), std::env::var_os("FAIL_WHILE").unwrap());
+    if let Some(dir) = std::env::var_os(CHILD_DIR_ENV) {
+        let (dir, trigger_file) = (PathBuf::from(dir), std::env::var_os("FAIL_WHILE").unwrap());
         let db = sled::Config::new().path(&dir).flush_every_ms(None).open().unwrap();
-        std::fs::write(&fail, "").unwrap();
+        std::fs::write(&trigger_file, "").unwrap();
         assert!(
             std::fs::File::open(dir.join("db")).unwrap().sync_all().is_err(),
             "the injected fault must be active"
@@ -248,13 +256,14 @@ fn sled_calls_flushed_what_was_never_synced() {
             db.insert(id.to_be_bytes(), b"value").unwrap();
             db.flush().unwrap();
         }
-        std::fs::remove_file(&fail).unwrap();
+        std::fs::remove_file(&trigger_file).unwrap();
         return;
     }
 
     let dir = tempfile::tempdir().unwrap();
-    let library = shim(dir.path());
-    let mut command = child("sled_calls_flushed_what_was_never_synced", &dir.path().join("sled"));
+    let library = build_shim(dir.path());
+    let mut command =
+        child_command("sled_calls_flushed_what_was_never_synced", &dir.path().join("sled"));
     command.env("LD_PRELOAD", &library).env("FAIL_WHILE", dir.path().join("fail"));
-    checked(command.output().unwrap());
+    stdout_of_success(command.output().unwrap());
 }

@@ -16,7 +16,7 @@ async fn a_grant_has_the_documented_fields_and_headers() {
         "slots": {"kind": "concurrency", "quota": 20}
     });
     let node = node_with(limits).await;
-    let asked = Instant::now();
+    let start = Instant::now();
     let granted = node.client.granted("r", json!({"load": 48750, "ttl_ms": 30000})).await;
     granted.has_fields(&GRANTED);
     assert_eq!(granted.str("state"), "held");
@@ -42,13 +42,14 @@ async fn a_grant_has_the_documented_fields_and_headers() {
             "\"tpm\";q=90000;w=60;ratequeue-unit=\"load\""
         ]
     );
-    let mut left = list("ratelimit");
-    left.sort_unstable();
-    assert_eq!(left[0], "\"slots\";r=19");
+    let mut remaining = list("ratelimit");
+    remaining.sort_unstable();
+    assert_eq!(remaining[0], "\"slots\";r=19");
     // The bucket refills between the grant and the response.
-    let (units, seconds) = left[1].strip_prefix("\"tpm\";r=").unwrap().split_once(";t=").unwrap();
-    let filled = (asked.elapsed().as_millis() + 1) * 90_000 / 60_000;
-    assert!((41_250..=41_250 + filled).contains(&units.parse::<u128>().unwrap()), "{units}");
+    let (units, seconds) =
+        remaining[1].strip_prefix("\"tpm\";r=").unwrap().split_once(";t=").unwrap();
+    let refilled = (start.elapsed().as_millis() + 1) * 90_000 / 60_000;
+    assert!((41_250..=41_250 + refilled).contains(&units.parse::<u128>().unwrap()), "{units}");
     assert!((1..=60).contains(&seconds.parse::<u64>().unwrap()), "{seconds}");
 }
 
@@ -57,10 +58,10 @@ async fn an_acquire_with_an_empty_body_uses_the_defaults() {
     let node = node_with(rate(3, 3_600_000)).await;
     let client = &node.client;
     let path = "/v1/resources/r/acquire";
-    let nothing = client.call(reqwest::Method::POST, path, &[], None).await;
-    let object = client.acquire("r", json!({})).await;
-    let lease = client.lease(&nothing.id()).await;
-    for granted in [&nothing, &object] {
+    let no_body = client.request(reqwest::Method::POST, path, &[], None).await;
+    let empty_object = client.acquire("r", json!({})).await;
+    let lease = client.lease(&no_body.id()).await;
+    for granted in [&no_body, &empty_object] {
         assert_eq!(granted.is(200).body["charged"], json!({"tpm": 1}));
         assert!(just_under(granted.u64("expires_in_ms"), 60_000), "{granted:?}");
     }
@@ -118,9 +119,13 @@ async fn a_request_still_waiting_after_hold_ms_gets_202_with_its_position() {
     assert!(start.elapsed() >= Duration::from_millis(300), "the long poll lasts for hold_ms");
     third.is(202).has_fields(&WAITING);
     assert_eq!(third.str("state"), "waiting");
-    let place = |answer: &ApiResponse| (answer.u64("position"), answer.u64("load_ahead"));
+    let queue_position =
+        |response: &ApiResponse| (response.u64("position"), response.u64("load_ahead"));
 
-    assert_eq!([place(&first), place(&second), place(&third)], [(1, 0), (2, 3), (3, 7)]);
+    assert_eq!(
+        [queue_position(&first), queue_position(&second), queue_position(&third)],
+        [(1, 0), (2, 3), (3, 7)]
+    );
     assert!(
         (1..=1000).contains(&third.u64("retry_after_ms")),
         "the retry delay is short when only a concurrency limit blocks"
@@ -137,9 +142,9 @@ async fn a_long_poll_returns_when_its_lease_is_granted() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
-    let call = start_long_poll(client, json!({"ttl_ms": 7000})).await;
+    let long_poll = start_long_poll(client, json!({"ttl_ms": 7000})).await;
     client.release(&held.id()).await.is(200);
-    let granted = call.await.unwrap();
+    let granted = long_poll.await.unwrap();
     granted.is(200).has_fields(&GRANTED);
     assert!(granted.u64("fencing_token") > held.u64("fencing_token"));
     assert_eq!(granted.u64("log_index"), granted.log_index());
@@ -215,15 +220,15 @@ async fn grants_by_priority_and_then_in_arrival_order() {
         ids.push(client.waiting("r", json!({"priority": priority})).await.id());
     }
 
-    let line: Vec<Value> = client.leases("r", "waiting").await;
-    let expected: Vec<&String> = [2, 4, 0, 3, 1].iter().map(|at| &ids[*at]).collect();
+    let waiters: Vec<Value> = client.leases("r", "waiting").await;
+    let expected: Vec<&String> = [2, 4, 0, 3, 1].iter().map(|index| &ids[*index]).collect();
     assert_eq!(
-        line.iter().map(|lease| lease["id"].as_str().unwrap()).collect::<Vec<_>>(),
+        waiters.iter().map(|lease| lease["id"].as_str().unwrap()).collect::<Vec<_>>(),
         expected
     );
 
     assert_eq!(
-        line.iter().map(|lease| lease["position"].as_u64().unwrap()).collect::<Vec<_>>(),
+        waiters.iter().map(|lease| lease["position"].as_u64().unwrap()).collect::<Vec<_>>(),
         [1, 2, 3, 4, 5]
     );
 
@@ -245,12 +250,12 @@ async fn an_expired_wait_is_429() {
     client.granted("r", json!({})).await;
     let body = json!({"wait_ms": 400});
     let start = Instant::now();
-    let out = acquire_with_key(client, "k", body.clone()).await;
-    out.problem(429, "wait-timeout");
+    let timed_out = acquire_with_key(client, "k", body.clone()).await;
+    timed_out.problem(429, "wait-timeout");
     assert!(start.elapsed() >= Duration::from_millis(400));
-    assert_eq!(out.body["violated"], json!(["slots"]));
-    assert_eq!(out.header("retry-after"), Some("1"));
-    assert!(out.u64("retry_after_ms") >= 1);
+    assert_eq!(timed_out.body["violated"], json!(["slots"]));
+    assert_eq!(timed_out.header("retry-after"), Some("1"));
+    assert!(timed_out.u64("retry_after_ms") >= 1);
     // The ended lease is retained, so a retry gets the same error. It has also left the queue.
     acquire_with_key(client, "k", body).await.problem(429, "wait-timeout");
     assert_eq!(client.stats("r").await["queue_depth"], 0);
@@ -316,9 +321,9 @@ async fn a_load_that_can_never_fit_is_422() {
     client.granted("r", json!({"load": 5})).await;
 
     // Lowering a limit below a waiter's load rejects the waiter with the same error.
-    let call = start_long_poll(client, json!({"load": 4})).await;
+    let long_poll = start_long_poll(client, json!({"load": 4})).await;
     client.patch("/v1/resources/r", json!({"limits": {"slots": {"quota": 3}}})).await.is(200);
-    call.await.unwrap().problem(422, "load-exceeds-capacity").assert_detail(&["slots"]);
+    long_poll.await.unwrap().problem(422, "load-exceeds-capacity").assert_detail(&["slots"]);
 }
 
 #[tokio::test]
@@ -328,20 +333,20 @@ async fn the_same_idempotency_key_returns_the_same_lease() {
     let body = json!({"load": 1, "metadata": {"job": "42"}});
     let first = acquire_with_key(client, "k", body.clone()).await;
 
-    let calls: Vec<_> = (0..8)
+    let requests: Vec<_> = (0..8)
         .map(|_| {
             let (client, body) = (client.clone(), body.clone());
             tokio::spawn(async move { acquire_with_key(&client, "k", body).await })
         })
         .collect();
 
-    for call in calls {
-        let again = call.await.unwrap();
-        assert_eq!(again.is(200).id(), first.id());
+    for request in requests {
+        let retried = request.await.unwrap();
+        assert_eq!(retried.is(200).id(), first.id());
         for field in ["fencing_token", "log_index", "charged", "waited_ms"] {
-            assert_eq!(again.body[field], first.body[field], "{field}");
+            assert_eq!(retried.body[field], first.body[field], "{field}");
         }
-        assert_eq!(again.log_index(), first.log_index());
+        assert_eq!(retried.log_index(), first.log_index());
     }
 
     assert_eq!(client.stats("r").await["held"], 1);
@@ -354,9 +359,9 @@ async fn the_same_idempotency_key_returns_the_same_lease() {
     ] {
         let mut other = body.clone();
         other[field] = value;
-        let answer = acquire_with_key(client, "k", other).await;
-        answer.problem(422, "idempotency-conflict");
-        assert_eq!(answer.str("request_id"), "k");
+        let response = acquire_with_key(client, "k", other).await;
+        response.problem(422, "idempotency-conflict");
+        assert_eq!(response.str("request_id"), "k");
     }
 
     client.create("s", concurrency(1)).await;
@@ -372,11 +377,11 @@ async fn all_long_polls_with_one_idempotency_key_get_the_grant() {
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
     let body = |hold_ms: u64| json!({"wait_ms": 60000, "hold_ms": hold_ms});
-    let place = acquire_with_key(client, "k", body(0)).await;
-    place.is(202);
+    let waiter = acquire_with_key(client, "k", body(0)).await;
+    waiter.is(202);
 
     // `hold_ms` is not part of a request's identity, so these requests do not conflict.
-    let calls: Vec<_> = [20000, 25000, 30000]
+    let requests: Vec<_> = [20000, 25000, 30000]
         .map(|hold_ms| {
             let client = client.clone();
             tokio::spawn(async move { acquire_with_key(&client, "k", body(hold_ms)).await })
@@ -387,9 +392,9 @@ async fn all_long_polls_with_one_idempotency_key_get_the_grant() {
     acquire_with_key(client, "k", body(200)).await.is(202);
     client.release(&held.id()).await.is(200);
 
-    for call in calls {
-        let granted = call.await.unwrap();
-        assert_eq!(granted.is(200).id(), place.id());
+    for request in requests {
+        let granted = request.await.unwrap();
+        assert_eq!(granted.is(200).id(), waiter.id());
     }
 
     assert_eq!(client.stats("r").await["held"], 1);
@@ -413,9 +418,9 @@ async fn requests_without_an_idempotency_key_get_separate_leases() {
     let second = node.client.granted("r", json!({})).await;
     assert_ne!(first.id(), second.id());
     assert!(second.u64("fencing_token") > first.u64("fencing_token"));
-    let refused = node.client.acquire("r", json!({})).await;
+    let rejected = node.client.acquire("r", json!({})).await;
     assert_ne!(
-        refused.str("request_id"),
+        rejected.str("request_id"),
         node.client.acquire("r", json!({})).await.str("request_id")
     );
 }

@@ -17,29 +17,29 @@ use tokio::task::JoinSet;
 use super::metrics::sample;
 use crate::harness::{self, ApiResponse, InProcessNode, concurrency, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const RESOURCES: [&str; 2] = ["a", "b"];
 const SLOTS: u64 = 3;
 /// Concurrent clients per resource.
-const CALLERS: u64 = 8;
+const CLIENTS: u64 = 8;
 /// Acquires per client.
-const CALLS: usize = 25;
+const ACQUIRES_PER_CLIENT: usize = 25;
 /// Waiters per resource in the final state.
 const WAITING: u64 = 2;
 
 /// The counts of one resource, by name: each outcome, and the current holders and waiters.
-type Figures = BTreeMap<&'static str, u64>;
+type Counts = BTreeMap<&'static str, u64>;
 
-fn add(figures: &mut Figures, names: &[&'static str]) {
-    names.iter().for_each(|name| *figures.entry(name).or_default() += 1);
+fn increment(counts: &mut Counts, names: &[&'static str]) {
+    names.iter().for_each(|name| *counts.entry(name).or_default() += 1);
 }
 
 /// Runs one client's random acquires, and returns the outcomes that it saw.
-async fn call(client: harness::Client, resource: &str, seed: u64) -> Figures {
-    let (mut random, mut seen) = (StdRng::seed_from_u64(seed), Figures::new());
-    for _ in 0..CALLS {
-        // `is_left` is true if the client lets the lease expire instead of releasing it.
-        let (body, is_left) = match random.random_range(0..5) {
+async fn run_client(client: harness::Client, resource: &str, seed: u64) -> Counts {
+    let (mut random, mut client_counts) = (StdRng::seed_from_u64(seed), Counts::new());
+    for _ in 0..ACQUIRES_PER_CLIENT {
+        // `lets_expire` is true if the client lets the lease expire instead of releasing it.
+        let (body, lets_expire) = match random.random_range(0..5) {
             0 => (json!({}), false),
             1 => (json!({"wait_ms": 60_000}), false),
             2 => (json!({"wait_ms": 5}), false),
@@ -47,78 +47,86 @@ async fn call(client: harness::Client, resource: &str, seed: u64) -> Figures {
             _ => (json!({"wait_ms": 60_000, "ttl_ms": 20}), true),
         };
 
-        let answer = client.acquire(resource, body).await;
-        if answer.status == 429 {
-            let is_late = answer.str("code") == "wait-timeout";
-            add(&mut seen, &[if is_late { "timed_out" } else { "refused" }]);
-        } else if is_left {
+        let response = client.acquire(resource, body).await;
+        if response.status == 429 {
+            let is_timeout = response.str("code") == "wait-timeout";
+            increment(&mut client_counts, &[if is_timeout { "timed_out" } else { "refused" }]);
+        } else if lets_expire {
             // On a slow machine the lease can expire before the response is built.
-            assert!(answer.status == 200 || answer.str("state") == "expired", "{}", answer.text);
-            add(&mut seen, &["granted", "expired"]);
+            assert!(
+                response.status == 200 || response.str("state") == "expired",
+                "{}",
+                response.text
+            );
+            increment(&mut client_counts, &["granted", "expired"]);
         } else {
-            give_back(&client, &answer, &mut seen).await;
+            release_and_count(&client, &response, &mut client_counts).await;
         }
     }
-    seen
+    client_counts
 }
 
 /// Releases a held or waiting lease, and counts the outcome.
-async fn give_back(client: &harness::Client, got: &ApiResponse, seen: &mut Figures) {
-    assert!(got.status == 200 || got.status == 202, "{}", got.text);
+async fn release_and_count(
+    client: &harness::Client,
+    lease: &ApiResponse,
+    client_counts: &mut Counts,
+) {
+    assert!(lease.status == 200 || lease.status == 202, "{}", lease.text);
     tokio::time::sleep(Duration::from_millis(1)).await;
-    let released = client.release(&got.id()).await;
+    let released = client.release(&lease.id()).await;
     // A waiting lease may have been granted in the meantime.
     match released.is(200).str("state") {
-        "cancelled" => add(seen, &["cancelled"]),
-        _ => add(seen, &["granted", "released"]),
+        "cancelled" => increment(client_counts, &["cancelled"]),
+        _ => increment(client_counts, &["granted", "released"]),
     }
 }
 
 /// Counts the events of each resource, until the resource `end` is created.
-async fn told(mut events: EventReader) -> BTreeMap<String, Figures> {
-    let mut told: BTreeMap<String, Figures> = BTreeMap::new();
+async fn count_events(mut events: EventReader) -> BTreeMap<String, Counts> {
+    let mut event_counts: BTreeMap<String, Counts> = BTreeMap::new();
     loop {
         let next =
-            tokio::time::timeout(PATIENCE, events.next()).await.expect("an event arrives in time");
+            tokio::time::timeout(TIMEOUT, events.next()).await.expect("an event arrives in time");
         let EventMessage::Event(event) = next.unwrap() else { panic!("expected an event") };
         let name = event.resource.clone().unwrap_or_default();
         if name == "end" {
-            return told;
+            return event_counts;
         }
 
-        let figures = told.entry(name).or_default();
+        let counts = event_counts.entry(name).or_default();
         match event.kind {
-            EventKind::Granted => add(figures, &["granted"]),
-            EventKind::Released => add(figures, &["released"]),
-            EventKind::Expired => add(figures, &["expired"]),
-            EventKind::Cancelled => add(figures, &["cancelled"]),
-            EventKind::TimedOut => add(figures, &["timed_out"]),
-            EventKind::Rejected => add(figures, &["refused"]),
+            EventKind::Granted => increment(counts, &["granted"]),
+            EventKind::Released => increment(counts, &["released"]),
+            EventKind::Expired => increment(counts, &["expired"]),
+            EventKind::Cancelled => increment(counts, &["cancelled"]),
+            EventKind::TimedOut => increment(counts, &["timed_out"]),
+            EventKind::Rejected => increment(counts, &["refused"]),
             EventKind::Queued => {}
             EventKind::Lapsed
             | EventKind::LimitChanged
             | EventKind::Deleted
             | EventKind::LeaderChanged => panic!("{event:?} was not expected"),
         }
-        figures.insert("held", event.held.unwrap());
-        figures.insert("waiting", event.queue_depth.unwrap());
+        counts.insert("held", event.held.unwrap());
+        counts.insert("waiting", event.queue_depth.unwrap());
     }
 }
 
 /// Returns the numbers of holders and waiters in a resource's stats.
-async fn stats(client: &harness::Client, resource: &str) -> Figures {
+async fn stats_counts(client: &harness::Client, resource: &str) -> Counts {
     let stats = client.stats(resource).await;
     let head = &stats["head"];
     assert_eq!((&head["violated"], &head["fits_at_release"]), (&json!(["slots"]), &json!(true)));
     let [held, waiting] = ["held", "queue_depth"].map(|name| stats[name].as_u64().unwrap());
-    Figures::from([("held", held), ("waiting", waiting)])
+    Counts::from([("held", held), ("waiting", waiting)])
 }
 
 /// Returns a resource's counts in `/metrics`.
-async fn metrics(client: &harness::Client, resource: &str) -> Figures {
+async fn metrics_counts(client: &harness::Client, resource: &str) -> Counts {
     let text = client.get("/metrics").await.is(200).text.clone();
     let resource = format!("resource=\"{resource}\"");
-    let of = |metric: &str, outcome: Option<&str>| {
+    let value_of = |metric: &str, outcome: Option<&str>| {
         let outcome = outcome.map(|outcome| format!("outcome=\"{outcome}\""));
         let labels: Vec<&str> =
             [Some(&*resource), outcome.as_deref()].into_iter().flatten().collect();
@@ -126,54 +134,59 @@ async fn metrics(client: &harness::Client, resource: &str) -> Figures {
     };
 
     let acquires = ["granted", "refused", "timed_out", "cancelled"];
-    let mut seen: Figures =
-        acquires.map(|name| (name, of("ratequeue_acquires_total", Some(name)))).into();
-    seen.extend(
-        ["released", "expired"].map(|name| (name, of("ratequeue_leases_ended_total", Some(name)))),
+    let mut counts: Counts =
+        acquires.map(|name| (name, value_of("ratequeue_acquires_total", Some(name)))).into();
+    counts.extend(
+        ["released", "expired"]
+            .map(|name| (name, value_of("ratequeue_leases_ended_total", Some(name)))),
     );
-    seen.insert("held", of("ratequeue_held", None));
-    seen.insert("waiting", of("ratequeue_queue_depth", None));
-    seen
+    counts.insert("held", value_of("ratequeue_held", None));
+    counts.insert("waiting", value_of("ratequeue_queue_depth", None));
+    counts
 }
 
 /// Sums the outcomes in a one-minute series, and takes the last value of each gauge.
-fn series(row: &Value) -> Figures {
+fn series_counts(row: &Value) -> Counts {
     let values = |name: &str| row[name].as_array().unwrap().iter().map(Value::as_u64);
     let sum = |name: &'static str| (name, values(name).flatten().sum());
     // On a busy machine, a second may have no sample and therefore no value.
     let last = |name: &str| values(name).flatten().next_back().unwrap_or_default();
-    let mut seen = Figures::from(["granted", "released", "rejected", "expired"].map(sum));
-    seen.extend([("held", last("held")), ("waiting", last("queue_depth"))]);
-    seen
+    let mut counts = Counts::from(["granted", "released", "rejected", "expired"].map(sum));
+    counts.extend([("held", last("held")), ("waiting", last("queue_depth"))]);
+    counts
 }
 
 /// Runs the clients of all resources concurrently, and returns their counts by resource.
-async fn load(client: &harness::Client) -> BTreeMap<&'static str, Figures> {
-    let mut callers = JoinSet::new();
+async fn run_clients(client: &harness::Client) -> BTreeMap<&'static str, Counts> {
+    let mut clients = JoinSet::new();
     for resource in RESOURCES {
-        for seed in 0..CALLERS {
+        for seed in 0..CLIENTS {
             let client = client.clone();
-            callers.spawn(async move { (resource, call(client, resource, seed).await) });
+            clients.spawn(async move { (resource, run_client(client, resource, seed).await) });
         }
     }
 
-    let mut all: BTreeMap<&str, Figures> = BTreeMap::new();
-    for (resource, seen) in callers.join_all().await {
+    let mut all: BTreeMap<&str, Counts> = BTreeMap::new();
+    for (resource, client_counts) in clients.join_all().await {
         let sum = all.entry(resource).or_default();
-        seen.into_iter().for_each(|(name, n)| *sum.entry(name).or_default() += n);
+        client_counts.into_iter().for_each(|(name, n)| *sum.entry(name).or_default() += n);
     }
     all
 }
 
 /// Leaves a resource with all slots held and [`WAITING`] waiters.
-async fn stand_still(client: &harness::Client, resource: &'static str, seen: &mut Figures) {
+async fn reach_steady_state(
+    client: &harness::Client,
+    resource: &'static str,
+    client_counts: &mut Counts,
+) {
     for _ in 0..SLOTS {
         client.granted(resource, json!({"wait_ms": 60_000, "ttl_ms": 600_000})).await;
-        add(seen, &["granted", "held"]);
+        increment(client_counts, &["granted", "held"]);
     }
 
     // Cancel one waiter, because the random clients may not have cancelled any.
-    give_back(client, &client.waiting(resource, json!({})).await, seen).await;
+    release_and_count(client, &client.waiting(resource, json!({})).await, client_counts).await;
 
     for _ in 0..WAITING {
         let client = client.clone();
@@ -181,7 +194,7 @@ async fn stand_still(client: &harness::Client, resource: &'static str, seen: &mu
         tokio::spawn(async move {
             let body = json!({"wait_ms": 600_000, "hold_ms": 30_000});
             client
-                .try_call(
+                .try_request(
                     reqwest::Method::POST,
                     &format!("/v1/resources/{resource}/acquire"),
                     &[],
@@ -189,23 +202,27 @@ async fn stand_still(client: &harness::Client, resource: &'static str, seen: &mu
                 )
                 .await
         });
-        add(seen, &["waiting"]);
+        increment(client_counts, &["waiting"]);
     }
     eventually("all waiters are in the queue", || async {
         (client.stats(resource).await["queue_depth"] == WAITING).then_some(())
     })
     .await;
     // The series have one count, `rejected`, for both immediate rejections and wait timeouts.
-    let refusals = ["refused", "timed_out"].map(|name| seen.get(name).copied().unwrap_or_default());
-    seen.insert("rejected", refusals.iter().sum());
+    let rejections =
+        ["refused", "timed_out"].map(|name| client_counts.get(name).copied().unwrap_or_default());
+    client_counts.insert("rejected", rejections.iter().sum());
 }
 
 /// Asserts that each count of a source equals the clients' count.
 #[track_caller]
-fn agrees(source: &str, resource: &str, counted: &Figures, seen: &Figures) {
+fn assert_agrees(source: &str, resource: &str, counted: &Counts, client_counts: &Counts) {
     for (name, n) in counted {
-        let expected = seen.get(name).copied().unwrap_or_default();
-        assert_eq!(*n, expected, "{name} of {resource}, by {source}: {counted:?}, seen: {seen:?}");
+        let expected = client_counts.get(name).copied().unwrap_or_default();
+        assert_eq!(
+            *n, expected,
+            "{name} of {resource}, by {source}: {counted:?}, seen: {client_counts:?}"
+        );
     }
 }
 
@@ -217,31 +234,34 @@ async fn clients_events_stats_series_and_metrics_agree() {
         client.create(resource, concurrency(SLOTS)).await;
     }
     let mut events =
-        Client::new(&node.url(), None, PATIENCE).unwrap().events(&EventsRequest::default());
+        Client::new(&node.url(), None, TIMEOUT).unwrap().events(&EventsRequest::default());
     let EventMessage::Ready(_) = events.next().await.unwrap() else {
         panic!("expected `ready` first")
     };
-    let telling = tokio::spawn(told(events));
+    let event_counter = tokio::spawn(count_events(events));
 
-    let mut all = load(client).await;
-    for (resource, seen) in &mut all {
-        stand_still(client, resource, seen).await;
+    let mut all = run_clients(client).await;
+    for (resource, client_counts) in &mut all {
+        reach_steady_state(client, resource, client_counts).await;
         for kind in ["granted", "released", "refused", "timed_out", "cancelled", "expired"] {
-            assert!(seen.get(kind).is_some_and(|n| *n > 0), "no {kind} of {resource}: {seen:?}");
+            assert!(
+                client_counts.get(kind).is_some_and(|n| *n > 0),
+                "no {kind} of {resource}: {client_counts:?}"
+            );
         }
     }
     client.create("end", concurrency(1)).await;
 
-    let told = telling.await.unwrap();
-    for (resource, seen) in &all {
-        agrees("events", resource, &told[*resource], seen);
-        agrees("stats", resource, &stats(client, resource).await, seen);
+    let event_counts = event_counter.await.unwrap();
+    for (resource, client_counts) in &all {
+        assert_agrees("events", resource, &event_counts[*resource], client_counts);
+        assert_agrees("stats", resource, &stats_counts(client, resource).await, client_counts);
     }
 
-    let granted: u64 = all.values().map(|seen| seen["granted"]).sum();
+    let granted: u64 = all.values().map(|client_counts| client_counts["granted"]).sum();
     let body = eventually("the series include all grants and waiters", || async {
         let body = client.get("/v1/stats?range=1m").await.is(200).body.clone();
-        let total = series(&body["total"]);
+        let total = series_counts(&body["total"]);
         (total["granted"] == granted && total["waiting"] == 2 * WAITING).then_some(body)
     })
     .await;
@@ -249,10 +269,10 @@ async fn clients_events_stats_series_and_metrics_agree() {
         (&body["step_ms"], body["total"]["held"].as_array().unwrap().len()),
         (&json!(1000), 60)
     );
-    for (resource, seen) in &all {
+    for (resource, client_counts) in &all {
         let row = &body["resources"][*resource];
-        agrees("series", resource, &series(row), seen);
+        assert_agrees("series", resource, &series_counts(row), client_counts);
         assert_eq!(row["utilization"]["slots"].as_array().unwrap().last(), Some(&json!(1.0)));
-        agrees("metrics", resource, &metrics(client, resource).await, seen);
+        assert_agrees("metrics", resource, &metrics_counts(client, resource).await, client_counts);
     }
 }

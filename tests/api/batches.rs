@@ -8,14 +8,15 @@ use crate::harness::{ApiResponse, Client, InProcessNode, concurrency};
 const ACQUIRE: &str = "/v1/acquire:batch";
 const RELEASE: &str = "/v1/release:batch";
 
-fn items(answer: &ApiResponse) -> &[Value] {
-    answer.is(200).body["items"].as_array().unwrap()
+fn items(response: &ApiResponse) -> &[Value] {
+    response.is(200).body["items"].as_array().unwrap()
 }
 
-fn statuses(answer: &ApiResponse) -> Vec<u64> {
-    items(answer).iter().map(|item| item["status"].as_u64().unwrap()).collect()
+fn statuses(response: &ApiResponse) -> Vec<u64> {
+    items(response).iter().map(|item| item["status"].as_u64().unwrap()).collect()
 }
 
+/// Starts a node with the resources `one` and `two`, which have that many slots.
 async fn node() -> InProcessNode {
     let node = InProcessNode::start().await;
     node.client.create("two", concurrency(2)).await;
@@ -26,7 +27,7 @@ async fn node() -> InProcessNode {
 #[tokio::test]
 async fn each_item_gets_its_own_result_in_order() {
     let node = node().await;
-    let asked = json!({"items": [
+    let batch = json!({"items": [
         {"resource": "two", "metadata": {"job": "7"}},
         {"resource": "one"},
         {"resource": "one"},
@@ -36,24 +37,24 @@ async fn each_item_gets_its_own_result_in_order() {
         {"resource": "two", "key": "mine"},
         "two",
     ]});
-    let answer = node.client.post_idempotent(ACQUIRE, "job", asked).await;
-    assert_eq!(statuses(&answer), [200, 200, 429, 404, 400, 400, 200, 400]);
+    let response = node.client.post_idempotent(ACQUIRE, "job", batch).await;
+    assert_eq!(statuses(&response), [200, 200, 429, 404, 400, 400, 200, 400]);
 
-    let items = items(&answer);
+    let items = items(&response);
     for field in GRANTED {
         assert!(!items[0][field].is_null(), "{field}: {}", items[0]);
     }
     assert_eq!(items[2]["code"], "limit-exceeded");
     assert_eq!((&items[2]["request_id"], &items[6]["resource"]), (&json!("job#2"), &json!("two")));
     assert!(items[4]["detail"].as_str().unwrap().starts_with("load: "), "{}", items[4]);
-    let seen = node.client.lease(items[0]["id"].as_str().unwrap()).await;
-    assert_eq!(seen.body["metadata"], json!({"job": "7"}));
+    let lease = node.client.lease(items[0]["id"].as_str().unwrap()).await;
+    assert_eq!(lease.body["metadata"], json!({"job": "7"}));
 
     let ids = [&items[0]["id"], &items[1]["id"], &json!("local.0000000000000000")];
     let released = json!({"items": ids.map(|id| json!({"id": id}))});
-    let answer = node.client.post(RELEASE, released).await;
-    assert_eq!(statuses(&answer), [200, 200, 404]);
-    assert_eq!(answer.body["items"][0]["state"], "released");
+    let response = node.client.post(RELEASE, released).await;
+    assert_eq!(statuses(&response), [200, 200, 404]);
+    assert_eq!(response.body["items"][0]["state"], "released");
     assert_eq!(node.client.stats("one").await["held"], 0);
 }
 
@@ -61,52 +62,52 @@ async fn each_item_gets_its_own_result_in_order() {
 async fn the_same_idempotency_key_returns_the_same_leases() {
     let node = node().await;
     let client = &node.client;
-    let asked = json!({"items": [{"resource": "two"}, {"resource": "two", "key": "mine"}]});
-    let first = client.post_idempotent(ACQUIRE, "job", asked.clone()).await;
-    let again = client.post_idempotent(ACQUIRE, "job", asked).await;
-    let ids = |answer: &ApiResponse| {
-        items(answer).iter().map(|item| item["id"].clone()).collect::<Vec<_>>()
+    let batch = json!({"items": [{"resource": "two"}, {"resource": "two", "key": "mine"}]});
+    let first = client.post_idempotent(ACQUIRE, "job", batch.clone()).await;
+    let retried = client.post_idempotent(ACQUIRE, "job", batch).await;
+    let ids = |response: &ApiResponse| {
+        items(response).iter().map(|item| item["id"].clone()).collect::<Vec<_>>()
     };
-    assert_eq!(ids(&first), ids(&again));
+    assert_eq!(ids(&first), ids(&retried));
     let full = client.post(ACQUIRE, json!({"items": [{"resource": "two", "key": "late"}]})).await;
     assert_eq!((statuses(&full), &items(&full)[0]["request_id"]), (vec![429], &json!("late")));
     // A single acquire with an item's key also returns that item's lease.
     for (key, item) in [("job#0", 0), ("mine", 1)] {
-        let alone = client.post_idempotent("/v1/resources/two/acquire", key, json!({})).await;
-        assert_eq!(alone.is(200).body["id"], ids(&first)[item], "{key}");
+        let single = client.post_idempotent("/v1/resources/two/acquire", key, json!({})).await;
+        assert_eq!(single.is(200).body["id"], ids(&first)[item], "{key}");
     }
 }
 
 #[tokio::test]
 async fn an_item_that_may_wait_is_queued_and_returns_at_once() {
     let node = node().await;
-    let asked = json!({"items": [
+    let batch = json!({"items": [
         {"resource": "one", "key": "first"},
         {"resource": "one", "key": "second", "wait_ms": 60_000},
         {"resource": "one", "key": "third"},
     ]});
-    let answer = node.client.post(ACQUIRE, asked.clone()).await;
-    assert_eq!(statuses(&answer), [200, 202, 429]);
-    let (held, waiting) = (&items(&answer)[0], &items(&answer)[1]);
+    let response = node.client.post(ACQUIRE, batch.clone()).await;
+    assert_eq!(statuses(&response), [200, 202, 429]);
+    let (held, waiting) = (&items(&response)[0], &items(&response)[1]);
     assert_eq!((&waiting["state"], &waiting["position"]), (&json!("waiting"), &json!(1)));
 
     // Retry the waiter in a batch, and then as a single request.
-    let again = node.client.post(ACQUIRE, asked).await;
-    assert_eq!((statuses(&again)[1], &items(&again)[1]["id"]), (202, &waiting["id"]));
+    let retried = node.client.post(ACQUIRE, batch).await;
+    assert_eq!((statuses(&retried)[1], &items(&retried)[1]["id"]), (202, &waiting["id"]));
     node.client.release(held["id"].as_str().unwrap()).await.is(200);
-    let alone = json!({"wait_ms": 60_000});
-    let granted = node.client.post_idempotent("/v1/resources/one/acquire", "second", alone).await;
+    let single = json!({"wait_ms": 60_000});
+    let granted = node.client.post_idempotent("/v1/resources/one/acquire", "second", single).await;
     assert_eq!(json!(granted.is(200).id()), waiting["id"]);
 }
 
 #[tokio::test]
 async fn rejects_oversized_and_malformed_batches() {
     let node = node().await;
-    let of = |n: usize| json!({"items": vec![json!({"resource": "nowhere"}); n]});
-    let full = node.client.post(ACQUIRE, of(256)).await;
+    let batch_of = |n: usize| json!({"items": vec![json!({"resource": "nowhere"}); n]});
+    let full = node.client.post(ACQUIRE, batch_of(256)).await;
     assert_eq!(statuses(&full), [404; 256]);
     node.client
-        .post(ACQUIRE, of(257))
+        .post(ACQUIRE, batch_of(257))
         .await
         .problem(400, "bad-request")
         .assert_detail(&["257", "256"]);
@@ -116,8 +117,8 @@ async fn rejects_oversized_and_malformed_batches() {
         .problem(400, "bad-request")
         .assert_detail(&["items"]);
     let long = "x".repeat(125);
-    let refused = node.client.post_idempotent(ACQUIRE, &long, json!({"items": []})).await;
-    refused.problem(400, "bad-request").assert_detail(&["124"]);
+    let rejected = node.client.post_idempotent(ACQUIRE, &long, json!({"items": []})).await;
+    rejected.problem(400, "bad-request").assert_detail(&["124"]);
     assert!(statuses(&node.client.post(RELEASE, json!({"items": []})).await).is_empty());
 }
 
@@ -126,13 +127,13 @@ async fn each_item_counts_against_the_rate_limit_of_the_api_key() {
     let node = InProcessNode::with_keys().await;
     node.client.create("a", concurrency(100)).await;
     let body = json!({"name": "slow", "scopes": [{"action": "acquire"}], "requests_per_s": 3});
-    let made = node.client.post("/v1/keys", body).await;
-    let slow = node.client.with_key(made.is(201).str("key"));
-    let answer = slow.post(ACQUIRE, json!({"items": vec![json!({"resource": "a"}); 20]})).await;
-    let refused = statuses(&answer).iter().filter(|status| **status == 429).count();
+    let created = node.client.post("/v1/keys", body).await;
+    let slow = node.client.with_key(created.is(201).str("key"));
+    let response = slow.post(ACQUIRE, json!({"items": vec![json!({"resource": "a"}); 20]})).await;
+    let rejected = statuses(&response).iter().filter(|status| **status == 429).count();
     assert!(
-        (10..20).contains(&refused),
-        "{refused} of 20 were rejected, at a limit of 3 per second"
+        (10..20).contains(&rejected),
+        "{rejected} of 20 were rejected, at a limit of 3 per second"
     );
 }
 
@@ -166,15 +167,15 @@ async fn each_item_needs_the_scope_of_a_single_request() {
         admin.create(name, concurrency(2)).await;
     }
     let scopes = json!([{"action": "acquire", "resources": ["a*"]}]);
-    let made = admin.post("/v1/keys", json!({"name": "worker", "scopes": scopes})).await;
-    let worker = admin.with_key(made.is(201).str("key"));
+    let created = admin.post("/v1/keys", json!({"name": "worker", "scopes": scopes})).await;
+    let worker = admin.with_key(created.is(201).str("key"));
 
-    let asked = json!({"items": [{"resource": "a1"}, {"resource": "b1"}, {"resource": "bx"}]});
-    let answer = worker.post(ACQUIRE, asked).await;
-    assert_eq!(statuses(&answer), [200, 403, 403]);
+    let batch = json!({"items": [{"resource": "a1"}, {"resource": "b1"}, {"resource": "bx"}]});
+    let response = worker.post(ACQUIRE, batch).await;
+    assert_eq!(statuses(&response), [200, 403, 403]);
 
-    let theirs = admin.granted("b1", json!({})).await;
-    let released = json!({"items": [{"id": items(&answer)[0]["id"]}, {"id": theirs.id()}]});
+    let admin_lease = admin.granted("b1", json!({})).await;
+    let released = json!({"items": [{"id": items(&response)[0]["id"]}, {"id": admin_lease.id()}]});
     assert_eq!(statuses(&worker.post(RELEASE, released).await), [200, 404]);
     Client::new(admin.url())
         .post(ACQUIRE, json!({"items": []}))

@@ -4,8 +4,10 @@ use serde_json::{Value, json};
 
 use crate::harness::InProcessNode;
 
+/// The longest month: 31 days, plus the hour that the end of daylight saving time adds.
 const MONTH_MS_MAX: u64 = (31 * 24 + 1) * 3_600_000;
 
+/// Returns a definition whose only limit, `calls`, allows 2 requests and has these extra fields.
 fn limits(fields: Value) -> Value {
     let mut limit = json!({"kind": "rate", "quota": 2, "cost": "one"});
     limit.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
@@ -32,8 +34,8 @@ async fn a_calendar_limit_is_enforced_and_reports_its_reset() {
     assert!((1..=MONTH_MS_MAX).contains(&resets_in_ms), "{resets_in_ms}");
     let is_reset = |ms: u64| ms.abs_diff(resets_in_ms) < 60_000;
     assert!(is_reset(rejected.u64("retry_after_ms")), "{} for {resets_in_ms}", rejected.text);
-    let (left, reset_s) = granted.header("ratelimit").unwrap().split_once(";t=").unwrap();
-    assert!(left == "\"calls\";r=1" && is_reset(reset_s.parse::<u64>().unwrap() * 1_000));
+    let (remaining, reset_s) = granted.header("ratelimit").unwrap().split_once(";t=").unwrap();
+    assert!(remaining == "\"calls\";r=1" && is_reset(reset_s.parse::<u64>().unwrap() * 1_000));
     assert!(granted.header("ratelimit-policy").unwrap().contains(";w="));
 
     let patch = json!({"limits": {"calls": {"quota": 3, "time_zone": "America/Los_Angeles"}}});

@@ -67,20 +67,20 @@ async fn revoking_a_key_ends_its_waiters_without_a_charge() {
     let key = admin.post("/v1/keys", json!({"name": "worker", "scopes": scopes})).await;
     let worker = admin.with_key(key.str("key"));
 
-    let open = start_long_poll(&worker, json!({"load": 300})).await;
+    let long_poll = start_long_poll(&worker, json!({"load": 300})).await;
     worker.waiting("r", json!({"load": 50})).await;
-    let innocent = admin.waiting("r", json!({"load": 2})).await.id();
-    let path = format!("/v1/leases/{innocent}?wait_ms=20000");
+    let admin_waiter = admin.waiting("r", json!({"load": 2})).await.id();
+    let path = format!("/v1/leases/{admin_waiter}?wait_ms=20000");
     let observer = tokio::spawn(async move { worker.get(&path).await });
     sleep(Duration::from_millis(100)).await;
     admin.delete(&format!("/v1/keys/{}", key.str("id"))).await.is(204);
 
-    open.await.unwrap().problem(401, "unauthenticated");
+    long_poll.await.unwrap().problem(401, "unauthenticated");
     observer.await.unwrap().problem(401, "unauthenticated");
     let cancelled = async || (admin.stats("r").await["queue_depth"] == 1).then_some(());
     eventually("only the other key's waiter is left", cancelled).await;
     admin.release(&holder).await.is(200);
-    assert_eq!(admin.lease(&innocent).await.str("state"), "held");
+    assert_eq!(admin.lease(&admin_waiter).await.str("state"), "held");
     assert_eq!(admin.stats("r").await["limits"]["tpm"]["used"], 3);
 }
 
@@ -97,10 +97,10 @@ async fn skipped_waiters_are_listed_and_counted() {
         tokio::spawn(
             async move { acquire_with_key(&waiter, "k", json!({"wait_ms": 60_000})).await },
         );
-    let has = async |field: &str| (client.stats("r").await[field] == 1).then_some(());
-    eventually("the request is queued", || has("queue_depth")).await;
+    let count_is_one = async |field: &str| (client.stats("r").await[field] == 1).then_some(());
+    eventually("the request is queued", || count_is_one("queue_depth")).await;
 
     request.abort();
-    eventually("the waiter is skipped", || has("skipped")).await;
+    eventually("the waiter is skipped", || count_is_one("skipped")).await;
     assert_eq!(client.leases("r", "waiting").await[0]["skipped"], true);
 }

@@ -16,23 +16,27 @@ const CLAIM: Duration = Duration::from_millis(1_500);
 const MARGIN: Duration = Duration::from_secs(1);
 
 /// Starts an acquire in a task. Aborting the task disconnects the client.
-fn call(client: &Client, key: Option<&'static str>, body: Value) -> JoinHandle<ApiResponse> {
+fn spawn_acquire(
+    client: &Client,
+    key: Option<&'static str>,
+    body: Value,
+) -> JoinHandle<ApiResponse> {
     let client = client.clone();
     tokio::spawn(async move {
         let headers: Vec<_> = key.into_iter().map(|key| ("Idempotency-Key", key)).collect();
-        client.call(Method::POST, ACQUIRE, &headers, Some(body)).await
+        client.request(Method::POST, ACQUIRE, &headers, Some(body)).await
     })
 }
 
 /// Starts a long poll and waits until it joins the queue. Returns its task and its lease id.
-async fn in_queue(client: &Client, key: Option<&'static str>) -> (JoinHandle<ApiResponse>, String) {
+async fn enqueue(client: &Client, key: Option<&'static str>) -> (JoinHandle<ApiResponse>, String) {
     let before = client.leases("r", "waiting").await.len();
-    let call = call(client, key, json!({"wait_ms": 60_000, "hold_ms": 30_000}));
+    let long_poll = spawn_acquire(client, key, json!({"wait_ms": 60_000, "hold_ms": 30_000}));
     let last = eventually("the request is queued", || async {
         client.leases("r", "waiting").await.get(before).cloned()
     })
     .await;
-    (call, last["id"].as_str().unwrap().to_owned())
+    (long_poll, last["id"].as_str().unwrap().to_owned())
 }
 
 /// Creates the resource `r`. Retries, because a new leader may not have raised the feature level
@@ -55,16 +59,16 @@ async fn node() -> (InProcessNode, String) {
 }
 
 async fn release(client: &Client, id: &str) -> ApiResponse {
-    client.call(Method::POST, &format!("/v1/leases/{id}/release"), &[], None).await
+    client.request(Method::POST, &format!("/v1/leases/{id}/release"), &[], None).await
 }
 
 /// Asserts that the lease is still held after an unclaimed grant would have lapsed.
-async fn stays_held(client: &Client, id: &str) {
+async fn assert_stays_held(client: &Client, id: &str) {
     tokio::time::sleep(CLAIM + MARGIN).await;
     assert_eq!(client.lease(id).await.is(200).str("state"), "held");
 }
 
-async fn depth(client: &Client) -> u64 {
+async fn queue_depth(client: &Client) -> u64 {
     client.get("/v1/resources/r/stats").await.is(200).u64("queue_depth")
 }
 
@@ -72,22 +76,28 @@ async fn depth(client: &Client) -> u64 {
 async fn a_disconnect_without_an_idempotency_key_cancels_the_wait_at_once() {
     let (node, held) = node().await;
     let client = &node.client;
-    let (gone, id) = in_queue(client, None).await;
-    gone.abort();
-    let begun = Instant::now();
+    let (abandoned, id) = enqueue(client, None).await;
+    abandoned.abort();
+    let start = Instant::now();
     eventually("the waiter leaves the queue", || async {
-        (depth(client).await == 0).then_some(())
+        (queue_depth(client).await == 0).then_some(())
     })
     .await;
-    assert!(begun.elapsed() < MARGIN, "{:?}", begun.elapsed());
+    assert!(start.elapsed() < MARGIN, "{:?}", start.elapsed());
     assert_eq!(client.lease(&id).await.is(200).str("state"), "cancelled");
-    let next = call(client, None, json!({"wait_ms": 60_000}));
-    eventually("the request is queued", || async { (depth(client).await == 1).then_some(()) })
-        .await;
+    let next = spawn_acquire(client, None, json!({"wait_ms": 60_000}));
+    eventually("the request is queued", || async {
+        (queue_depth(client).await == 1).then_some(())
+    })
+    .await;
     release(client, &held).await.is(200);
-    let freed = Instant::now();
+    let released_at = Instant::now();
     next.await.unwrap().is(200);
-    assert!(freed.elapsed() < MARGIN, "the next waiter was delayed by {:?}", freed.elapsed());
+    assert!(
+        released_at.elapsed() < MARGIN,
+        "the next waiter was delayed by {:?}",
+        released_at.elapsed()
+    );
 }
 
 #[tokio::test]
@@ -95,11 +105,11 @@ async fn a_disconnected_waiter_with_a_key_delays_the_next_by_at_most_claim_ms() 
     let (node, held) = node().await;
     let client = &node.client;
     // A raw socket closes as soon as it is dropped, whereas the HTTP client may close it later.
-    let mut gone = TcpStream::connect(client.address()).unwrap();
+    let mut socket = TcpStream::connect(client.address()).unwrap();
     let body = r#"{"wait_ms":60000,"hold_ms":30000}"#;
     let length = body.len();
     write!(
-        gone,
+        socket,
         "POST {ACQUIRE} HTTP/1.1\r\nHost: node\r\nIdempotency-Key: dead\r\nContent-Length: {length}\r\n\r\n{body}"
     )
     .unwrap();
@@ -108,16 +118,19 @@ async fn a_disconnected_waiter_with_a_key_delays_the_next_by_at_most_claim_ms() 
     let id = eventually("the request is queued", first).await;
     let id = id.as_str().unwrap();
 
-    let (next, _) = in_queue(client, Some("next")).await;
-    drop(gone);
+    let (next, _) = enqueue(client, Some("next")).await;
+    drop(socket);
     release(client, &held).await.is(200);
-    let freed = Instant::now();
+    let released_at = Instant::now();
     next.await.unwrap().is(200);
-    let cost = freed.elapsed();
-    assert!(cost >= CLAIM / 2 && cost < CLAIM + MARGIN, "the next waiter was delayed by {cost:?}");
+    let delay = released_at.elapsed();
+    assert!(
+        delay >= CLAIM / 2 && delay < CLAIM + MARGIN,
+        "the next waiter was delayed by {delay:?}"
+    );
     assert_eq!(client.lease(id).await.is(200).str("state"), "lapsed");
-    let again = client.post_idempotent(ACQUIRE, "dead", json!({"wait_ms": 60_000})).await;
-    assert_eq!(again.problem(410, "lease-ended").str("state"), "lapsed");
+    let retried = client.post_idempotent(ACQUIRE, "dead", json!({"wait_ms": 60_000})).await;
+    assert_eq!(retried.problem(410, "lease-ended").str("state"), "lapsed");
     release(client, id).await.problem(410, "lease-ended");
 }
 
@@ -125,29 +138,29 @@ async fn a_disconnected_waiter_with_a_key_delays_the_next_by_at_most_claim_ms() 
 async fn a_client_that_reconnects_in_time_gets_its_grant() {
     let (node, held) = node().await;
     let client = &node.client;
-    let (gone, id) = in_queue(client, Some("back")).await;
-    gone.abort();
+    let (abandoned, id) = enqueue(client, Some("back")).await;
+    abandoned.abort();
     tokio::time::sleep(Duration::from_millis(200)).await;
     release(client, &held).await.is(200);
     eventually("the lease is granted", || async {
         client.leases("r", "held").await.first().cloned()
     })
     .await;
-    let back = client.post_idempotent(ACQUIRE, "back", json!({"wait_ms": 60_000})).await;
-    assert_eq!(back.is(200).id(), id);
-    stays_held(client, &id).await;
+    let retried = client.post_idempotent(ACQUIRE, "back", json!({"wait_ms": 60_000})).await;
+    assert_eq!(retried.is(200).id(), id);
+    assert_stays_held(client, &id).await;
 }
 
 #[tokio::test]
 async fn reading_a_lease_claims_its_grant() {
     let (node, held) = node().await;
     let client = &node.client;
-    let (gone, id) = in_queue(client, Some("looks")).await;
-    gone.abort();
+    let (abandoned, id) = enqueue(client, Some("looks")).await;
+    abandoned.abort();
     tokio::time::sleep(Duration::from_millis(200)).await;
     release(client, &held).await.is(200);
     assert_eq!(client.lease(&id).await.is(200).str("state"), "held");
-    stays_held(client, &id).await;
+    assert_stays_held(client, &id).await;
     assert_eq!(
         client.lease(&id).await.is(200).body["expires_in_ms"].as_u64().map(|left| left > 50_000),
         Some(true)
@@ -159,14 +172,15 @@ async fn reading_a_lease_claims_its_grant() {
 async fn a_disconnect_does_not_affect_another_request_with_the_same_key() {
     let (node, held) = node().await;
     let client = &node.client;
-    let (first, id) = in_queue(client, Some("twice")).await;
-    let second = call(client, Some("twice"), json!({"wait_ms": 60_000, "hold_ms": 30_000}));
+    let (first, id) = enqueue(client, Some("twice")).await;
+    let second =
+        spawn_acquire(client, Some("twice"), json!({"wait_ms": 60_000, "hold_ms": 30_000}));
     tokio::time::sleep(Duration::from_millis(300)).await;
     second.abort();
     tokio::time::sleep(Duration::from_millis(300)).await;
     release(client, &held).await.is(200);
     assert_eq!(first.await.unwrap().is(200).id(), id);
-    stays_held(client, &id).await;
+    assert_stays_held(client, &id).await;
 }
 
 /// Two jobs use the same key, and the second one dies. The first job must keep its lease.
@@ -178,11 +192,11 @@ async fn a_duplicate_request_that_disconnects_does_not_release_the_lease() {
     let id =
         client.post_idempotent(ACQUIRE, "shared", json!({"ttl_ms": 60_000})).await.is(200).id();
     for delay_us in (0..60).map(|n| n * 100) {
-        let second = call(client, Some("shared"), json!({"ttl_ms": 60_000}));
+        let second = spawn_acquire(client, Some("shared"), json!({"ttl_ms": 60_000}));
         tokio::time::sleep(Duration::from_micros(delay_us)).await;
         second.abort();
     }
-    stays_held(client, &id).await;
+    assert_stays_held(client, &id).await;
 }
 
 /// The requests disconnect at many different moments, including while they are being decided.
@@ -191,11 +205,12 @@ async fn disconnected_requests_without_a_key_leave_no_lease() {
     let (node, held) = node().await;
     let client = &node.client;
     for delay_us in (0..40).map(|n| n * 500) {
-        let gone = call(client, None, json!({"wait_ms": 60_000, "hold_ms": 30_000}));
+        let abandoned = spawn_acquire(client, None, json!({"wait_ms": 60_000, "hold_ms": 30_000}));
         tokio::time::sleep(Duration::from_micros(delay_us)).await;
-        gone.abort();
+        abandoned.abort();
     }
-    eventually("the queue is empty", || async { (depth(client).await == 0).then_some(()) }).await;
+    eventually("the queue is empty", || async { (queue_depth(client).await == 0).then_some(()) })
+        .await;
     release(client, &held).await.is(200);
     let free = eventually("the slot is free", || async {
         let stats = client.get("/v1/resources/r/stats").await;
@@ -215,10 +230,12 @@ async fn a_lapsed_lease_costs_no_tokens() {
     let held = client.granted("r", json!({"load": 10})).await.id();
 
     let body = json!({"load": 60, "wait_ms": 60_000, "hold_ms": 30_000});
-    let gone = call(client, Some("dead"), body);
-    eventually("the request is queued", || async { (depth(client).await == 1).then_some(()) })
-        .await;
-    gone.abort();
+    let abandoned = spawn_acquire(client, Some("dead"), body);
+    eventually("the request is queued", || async {
+        (queue_depth(client).await == 1).then_some(())
+    })
+    .await;
+    abandoned.abort();
     tokio::time::sleep(Duration::from_millis(200)).await;
     release(client, &held).await.is(200);
 

@@ -15,14 +15,14 @@ use crate::harness::{Client, Node, concurrency, eventually};
 
 const READERS: usize = 100;
 /// The number of streams that are never read.
-const DEAF: usize = 100;
-const CALLERS: usize = 16;
-const CALLS: usize = 100;
+const STALLED_READERS: usize = 100;
+const CLIENTS: usize = 16;
+const ACQUIRES_PER_CLIENT: usize = 100;
 /// The most that the node's memory may grow during the test.
 const MEMORY_MIB_MAX: u64 = 200;
 
 /// Opens an event stream that is never read.
-fn deaf(address: SocketAddr) -> Socket {
+fn open_stalled_stream(address: SocketAddr) -> Socket {
     let stream = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     // Imitate a real network. On loopback the kernel would buffer megabytes for this socket.
     stream.set_recv_buffer_size(4_096).unwrap();
@@ -33,14 +33,14 @@ fn deaf(address: SocketAddr) -> Socket {
 }
 
 /// Counts the node's sockets, both connections and listeners.
-fn sockets(node: &Node) -> usize {
+fn socket_count(node: &Node) -> usize {
     let files = fs::read_dir(format!("/proc/{}/fd", node.pid())).unwrap();
     let targets = files.filter_map(|file| fs::read_link(file.ok()?.path()).ok());
     targets.filter(|target| target.to_string_lossy().starts_with("socket:")).count()
 }
 
 /// Opens a stream of `granted` events, and waits for its `ready` message.
-async fn open(url: &str) -> Response {
+async fn open_stream(url: &str) -> Response {
     let mut stream = reqwest::get(format!("{url}/v1/events?kinds=granted")).await.unwrap();
     let first = stream.chunk().await.unwrap().expect("the stream starts");
     assert!(first.starts_with(b"event: ready"), "{first:?}");
@@ -48,15 +48,15 @@ async fn open(url: &str) -> Response {
 }
 
 /// Reads a stream until it has delivered `grants` grants.
-async fn read(mut stream: Response, grants: usize) {
-    let (mut seen, mut rest) = (0, Vec::new());
+async fn read_grants(mut stream: Response, grants: usize) {
+    let (mut seen, mut buffer) = (0, Vec::new());
     while seen < grants {
-        rest.extend_from_slice(&stream.chunk().await.unwrap().expect("the stream stays open"));
+        buffer.extend_from_slice(&stream.chunk().await.unwrap().expect("the stream stays open"));
         // Keep an incomplete last line for the next iteration.
-        let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-        let lines = rest[..end].split(|byte| *byte == b'\n');
+        let end = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let lines = buffer[..end].split(|byte| *byte == b'\n');
         seen += lines.filter(|line| *line == b"event: granted").count();
-        rest.drain(..end);
+        buffer.drain(..end);
     }
 }
 
@@ -65,48 +65,49 @@ async fn a_stalled_event_reader_is_disconnected_and_blocks_no_client() {
     let node = Node::start().await;
     node.client.create("r", concurrency(1_000)).await;
     let address: SocketAddr = node.client.address().parse().unwrap();
-    let (before, others, kept) = (node.memory_mib(), node.open_files(), sockets(&node));
+    let (memory_before, files_before, sockets_before) =
+        (node.memory_mib(), node.open_files(), socket_count(&node));
     let mut readers = JoinSet::new();
     for _ in 0..READERS {
-        readers.spawn(read(open(&node.url()).await, CALLERS * CALLS));
+        readers.spawn(read_grants(open_stream(&node.url()).await, CLIENTS * ACQUIRES_PER_CLIENT));
     }
-    let deaf: Vec<Socket> = (0..DEAF).map(|_| deaf(address)).collect();
+    let stalled: Vec<Socket> = (0..STALLED_READERS).map(|_| open_stalled_stream(address)).collect();
     eventually("all streams are open", || async {
-        (node.open_files() >= others + READERS + DEAF).then_some(())
+        (node.open_files() >= files_before + READERS + STALLED_READERS).then_some(())
     })
     .await;
 
-    let mut callers = JoinSet::new();
-    for _ in 0..CALLERS {
+    let mut clients = JoinSet::new();
+    for _ in 0..CLIENTS {
         // A separate client closes its connection when its task ends, so the socket count below
         // cannot mistake that connection for a stream.
         let client = Client::new(node.url());
-        callers.spawn(async move {
-            for _ in 0..CALLS {
+        clients.spawn(async move {
+            for _ in 0..ACQUIRES_PER_CLIENT {
                 let lease = client.granted("r", json!({})).await;
                 client.release(&lease.id()).await.is(200);
             }
         });
     }
-    callers.join_all().await;
+    clients.join_all().await;
     tokio::time::timeout(Duration::from_secs(60), readers.join_all())
         .await
         .expect("all readers finish");
-    let taken = node.memory_mib().saturating_sub(before);
-    println!("{taken} MiB for {READERS} readers and {DEAF} that never read");
-    assert!(taken <= MEMORY_MIB_MAX, "{taken} MiB");
+    let growth_mib = node.memory_mib().saturating_sub(memory_before);
+    println!("{growth_mib} MiB for {READERS} readers and {STALLED_READERS} that never read");
+    assert!(growth_mib <= MEMORY_MIB_MAX, "{growth_mib} MiB");
 
     eventually("the stalled streams are disconnected", || async {
-        (sockets(&node) <= kept).then_some(())
+        (socket_count(&node) <= sockets_before).then_some(())
     })
     .await;
-    for stream in deaf {
+    for stream in stalled {
         stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
-        let mut told = Vec::new();
+        let mut received = Vec::new();
         // Expect the buffered data, and then a clean close or a reset.
-        let ended = (&stream).read_to_end(&mut told);
+        let ended = (&stream).read_to_end(&mut received);
         assert!(!ended.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock));
-        assert!(told.starts_with(b"HTTP/1.1 200"));
+        assert!(received.starts_with(b"HTTP/1.1 200"));
     }
 }
 
@@ -128,6 +129,6 @@ async fn slow_a_filtered_stream_does_not_pause_behind_other_events() {
     let stream = reqwest::Client::new()
         .get(format!("{}/v1/events?resource=quiet", node.url()))
         .header("last-event-id", format!("local:{start}:0"));
-    let caught_up = read(stream.send().await.unwrap(), 1);
+    let caught_up = read_grants(stream.send().await.unwrap(), 1);
     tokio::time::timeout(Duration::from_secs(10), caught_up).await.expect("the grant arrives");
 }

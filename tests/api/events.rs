@@ -10,40 +10,40 @@ use serde_json::json;
 use super::requests::node_with;
 use crate::harness::{Node, bare_client, concurrency};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn client(url: &str) -> Client {
-    Client::new(url, None, PATIENCE).unwrap()
+    Client::new(url, None, TIMEOUT).unwrap()
 }
 
 /// Opens an event stream, and waits for its `ready` message.
-async fn reader(url: &str, request: &EventsRequest) -> EventReader {
+async fn open_reader(url: &str, request: &EventsRequest) -> EventReader {
     let mut events = client(url).events(request);
-    let EventMessage::Ready(ready) = next(&mut events).await else {
+    let EventMessage::Ready(ready) = next_message(&mut events).await else {
         panic!("expected `ready` first")
     };
     assert_eq!(ready.at.keys().collect::<Vec<_>>(), ["global", "local"]);
     events
 }
 
-async fn next(events: &mut EventReader) -> EventMessage {
-    tokio::time::timeout(PATIENCE, events.next()).await.expect("a message arrives in time").unwrap()
+async fn next_message(events: &mut EventReader) -> EventMessage {
+    tokio::time::timeout(TIMEOUT, events.next()).await.expect("a message arrives in time").unwrap()
 }
 
-async fn event(events: &mut EventReader) -> Event {
-    let told = next(events).await;
-    let EventMessage::Event(event) = told else { panic!("expected an event, got {told:?}") };
+async fn next_event(events: &mut EventReader) -> Event {
+    let message = next_message(events).await;
+    let EventMessage::Event(event) = message else { panic!("expected an event, got {message:?}") };
     *event
 }
 
-fn resource(name: &str) -> EventsRequest {
+fn resource_filter(name: &str) -> EventsRequest {
     EventsRequest { resources: vec![name.to_owned()], ..EventsRequest::default() }
 }
 
 #[tokio::test]
 async fn events_arrive_in_order_with_the_state_of_the_resource() {
     let node = node_with(concurrency(1)).await;
-    let mut events = reader(&node.url(), &EventsRequest::default()).await;
+    let mut events = open_reader(&node.url(), &EventsRequest::default()).await;
     let held = node.client.granted("r", json!({"load": 3})).await;
     let waiting = node.client.waiting("r", json!({"priority": 2})).await;
     node.client.acquire("r", json!({})).await.problem(429, "limit-exceeded");
@@ -54,7 +54,7 @@ async fn events_arrive_in_order_with_the_state_of_the_resource() {
 
     // The expected events: the kind, the lease, and the resource's `(queue_depth, held)`
     // afterwards.
-    let told = [
+    let expected = [
         (EventKind::Granted, Some(&held), Some((0, 1))),
         (EventKind::Queued, Some(&waiting), Some((1, 1))),
         (EventKind::Rejected, None, Some((1, 1))),
@@ -64,14 +64,14 @@ async fn events_arrive_in_order_with_the_state_of_the_resource() {
         (EventKind::LimitChanged, None, Some((0, 0))),
         (EventKind::Deleted, None, None),
     ];
-    let mut place = (0, 0);
-    for (kind, lease, standing) in told {
-        let event = event(&mut events).await;
+    let mut previous = (0, 0);
+    for (kind, lease, counts) in expected {
+        let event = next_event(&mut events).await;
         assert_eq!((event.kind, &event.id), (kind, &lease.map(|lease| lease.id())), "{event:?}");
-        assert_eq!(event.queue_depth.zip(event.held), standing, "{event:?}");
+        assert_eq!(event.queue_depth.zip(event.held), counts, "{event:?}");
         assert_eq!((event.group.as_str(), event.resource.as_deref()), ("local", Some("r")));
-        assert!((event.log_index, event.ordinal) > place, "{event:?} after {place:?}");
-        place = (event.log_index, event.ordinal);
+        assert!((event.log_index, event.ordinal) > previous, "{event:?} after {previous:?}");
+        previous = (event.log_index, event.ordinal);
         if kind == EventKind::Granted && lease.unwrap().id() == held.id() {
             assert_eq!((event.load, event.priority), (Some(3), Some(5)));
             assert_eq!(event.waited_ms, Some(0));
@@ -93,19 +93,21 @@ async fn events_are_filtered_by_kind_and_resource() {
     node.client.create("other%2Fone", concurrency(1)).await.is(201);
     let kinds = vec![EventKind::Released];
     let mut released =
-        reader(&node.url(), &EventsRequest { kinds, ..EventsRequest::default() }).await;
-    let mut other = client(&node.url()).events(&resource("other/one"));
-    let EventMessage::Ready(_) = next(&mut other).await else { panic!("expected `ready` first") };
+        open_reader(&node.url(), &EventsRequest { kinds, ..EventsRequest::default() }).await;
+    let mut other = client(&node.url()).events(&resource_filter("other/one"));
+    let EventMessage::Ready(_) = next_message(&mut other).await else {
+        panic!("expected `ready` first")
+    };
 
     for name in ["r", "other%2Fone"] {
         let path = format!("/v1/resources/{name}/acquire");
         let granted = node.client.post(&path, json!({})).await;
         node.client.release(&granted.id()).await.is(200);
     }
-    assert_eq!(event(&mut released).await.resource.as_deref(), Some("r"));
-    assert_eq!(event(&mut released).await.resource.as_deref(), Some("other/one"));
+    assert_eq!(next_event(&mut released).await.resource.as_deref(), Some("r"));
+    assert_eq!(next_event(&mut released).await.resource.as_deref(), Some("other/one"));
     for kind in [EventKind::Granted, EventKind::Released] {
-        let event = event(&mut other).await;
+        let event = next_event(&mut other).await;
         assert_eq!((event.kind, event.resource.as_deref()), (kind, Some("other/one")));
     }
 }
@@ -114,17 +116,18 @@ async fn events_are_filtered_by_kind_and_resource() {
 async fn an_interrupted_stream_resumes_at_its_last_event() {
     let mut node = Node::start().await;
     node.client.create("r", concurrency(1)).await.is(201);
-    let mut events = reader(&node.url(), &EventsRequest::default()).await;
+    let mut events = open_reader(&node.url(), &EventsRequest::default()).await;
     let first = node.client.granted("r", json!({"ttl_ms": 600_000})).await;
-    assert_eq!(event(&mut events).await.id, Some(first.id()));
+    assert_eq!(next_event(&mut events).await.id, Some(first.id()));
 
     // After a crash the node replays its log, so the events in the log are available again.
     let waiting = node.client.waiting("r", json!({"wait_ms": 60_000})).await;
     node.kill().await;
     node.start_again().await;
     node.client.release(&first.id()).await.is(200);
-    let mut events = Resumed { url: node.url(), id: format!("local:{}:1", first.log_index()) };
-    let kinds = events.told(4).await;
+    let mut events =
+        ResumeRequest { url: node.url(), id: format!("local:{}:1", first.log_index()) };
+    let kinds = events.first_kinds(4).await;
     let leader = kinds.iter().position(|kind| *kind == "leader_changed").unwrap();
     let others: Vec<_> = kinds.iter().filter(|kind| *kind != "leader_changed").collect();
     assert_eq!(others, ["queued", "released", "granted"], "{leader}");
@@ -132,10 +135,10 @@ async fn an_interrupted_stream_resumes_at_its_last_event() {
     // A clean stop writes a checkpoint, so the node replays nothing and the older events are gone.
     node.stop().await;
     node.start_again().await;
-    events = Resumed { url: node.url(), id: format!("local:{}:1", waiting.log_index()) };
-    assert_eq!(events.told(1).await, ["gap"]);
+    events = ResumeRequest { url: node.url(), id: format!("local:{}:1", waiting.log_index()) };
+    assert_eq!(events.first_kinds(1).await, ["gap"]);
     events.id = "local:999999:1".to_owned();
-    assert_eq!(events.told(1).await, ["gap"], "the cursor is beyond the end of this log");
+    assert_eq!(events.first_kinds(1).await, ["gap"], "the cursor is beyond the end of this log");
 }
 
 #[tokio::test]
@@ -143,37 +146,37 @@ async fn a_stream_without_matching_events_reports_its_progress() {
     let node = node_with(concurrency(1)).await;
     let kinds = vec![EventKind::Deleted];
     let request = EventsRequest { kinds, ..EventsRequest::default() };
-    let mut events = reader(&node.url(), &request).await;
-    let answer = reqwest::get(format!("{}/v1/events?kinds=deleted", node.url())).await.unwrap();
-    let mut wire = Wire { answer, text: String::new() };
-    wire.read("id: ", 1).await;
+    let mut events = open_reader(&node.url(), &request).await;
+    let response = reqwest::get(format!("{}/v1/events?kinds=deleted", node.url())).await.unwrap();
+    let mut raw_stream = RawStream { response, text: String::new() };
+    raw_stream.read("id: ", 1).await;
 
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     let granted = node.client.granted("r", json!({})).await;
     let next = format!("local:{}:0", granted.log_index() + 1);
-    let ids = wire.read("id: ", 2).await;
-    assert!(ids[1].split(',').any(|place| place == next), "{next} is not in {ids:?}");
+    let ids = raw_stream.read("id: ", 2).await;
+    assert!(ids[1].split(',').any(|cursor| cursor == next), "{next} is not in {ids:?}");
     node.client.delete("/v1/resources/r").await.is(204);
-    assert_eq!(event(&mut events).await.kind, EventKind::Deleted);
+    assert_eq!(next_event(&mut events).await.kind, EventKind::Deleted);
 }
 
 /// A request that resumes a stream at the event `id`. The response is read as raw text.
-struct Resumed {
+struct ResumeRequest {
     url: String,
     id: String,
 }
 
-impl Resumed {
-    async fn open(&self) -> Wire {
+impl ResumeRequest {
+    async fn open(&self) -> RawStream {
         let url = format!("{}/v1/events?region=local", self.url);
         let request = bare_client().get(url).header("last-event-id", &self.id);
-        let answer = request.send().await.unwrap();
-        assert_eq!(answer.headers()["content-type"], "text/event-stream");
-        Wire { answer, text: String::new() }
+        let response = request.send().await.unwrap();
+        assert_eq!(response.headers()["content-type"], "text/event-stream");
+        RawStream { response, text: String::new() }
     }
 
     /// Returns the kinds of the first `count` messages after `ready`.
-    async fn told(&self, count: usize) -> Vec<String> {
+    async fn first_kinds(&self, count: usize) -> Vec<String> {
         let mut kinds = self.open().await.read("event: ", count + 1).await;
         assert_eq!(kinds.remove(0), "ready");
         kinds
@@ -181,21 +184,24 @@ impl Resumed {
 }
 
 /// An open stream, and the text that it has delivered so far.
-struct Wire {
-    answer: Response,
+struct RawStream {
+    response: Response,
     text: String,
 }
 
-impl Wire {
-    /// Waits for `count` lines that start with `begin`, and returns them without that prefix.
-    async fn read(&mut self, begin: &str, count: usize) -> Vec<String> {
+impl RawStream {
+    /// Waits for `count` lines that start with `prefix`, and returns them without that prefix.
+    async fn read(&mut self, prefix: &str, count: usize) -> Vec<String> {
         loop {
-            let whole = self.text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
-            let found: Vec<_> = whole.filter_map(|line| line.strip_prefix(begin)).collect();
+            let complete_lines =
+                self.text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+            let found: Vec<_> =
+                complete_lines.filter_map(|line| line.strip_prefix(prefix)).collect();
             if let Some(found) = found.get(..count) {
                 return found.iter().map(|line| (*line).to_owned()).collect();
             }
-            let chunk = tokio::time::timeout(PATIENCE, self.answer.chunk()).await.unwrap().unwrap();
+            let chunk =
+                tokio::time::timeout(TIMEOUT, self.response.chunk()).await.unwrap().unwrap();
             self.text
                 .push_str(std::str::from_utf8(&chunk.expect("the stream stays open")).unwrap());
         }
@@ -205,7 +211,8 @@ impl Wire {
 #[tokio::test]
 async fn a_cursor_from_another_log_yields_a_gap_and_then_events() {
     let node = node_with(concurrency(1)).await;
-    let mut events = Resumed { url: node.url(), id: "local:1000000:0".to_owned() }.open().await;
+    let mut events =
+        ResumeRequest { url: node.url(), id: "local:1000000:0".to_owned() }.open().await;
     assert_eq!(events.read("event: ", 2).await, ["ready", "gap"]);
     node.client.granted("r", json!({})).await;
     assert_eq!(events.read("event: ", 3).await[2], "granted");
@@ -214,19 +221,19 @@ async fn a_cursor_from_another_log_yields_a_gap_and_then_events() {
 #[tokio::test]
 async fn a_stream_interrupted_before_its_first_event_loses_nothing() {
     let node = node_with(concurrency(1)).await;
-    let mut events = Resumed { url: node.url(), id: "local:1000000:0".to_owned() };
+    let mut events = ResumeRequest { url: node.url(), id: "local:1000000:0".to_owned() };
     let ids = events.open().await.read("id: ", 2).await;
     node.client.granted("r", json!({})).await;
     // The id of `ready` is the requested position. The id of `gap` is where the stream really
     // resumes.
     events.id = ids[1].clone();
-    assert_eq!(events.told(1).await, ["granted"], "{ids:?}");
+    assert_eq!(events.first_kinds(1).await, ["granted"], "{ids:?}");
 
     events.id = String::new();
     let ids = events.open().await.read("id: ", 1).await;
     node.client.acquire("r", json!({})).await.problem(429, "limit-exceeded");
     events.id = ids[0].clone();
-    assert_eq!(events.told(1).await, ["rejected"], "{ids:?}");
+    assert_eq!(events.first_kinds(1).await, ["rejected"], "{ids:?}");
 }
 
 #[tokio::test]
@@ -249,8 +256,8 @@ async fn rejects_invalid_filters_and_cursors() {
 
     for id in ["7", "local:1", "local:x:1"] {
         let request = bare_client().get(format!("{}/v1/events", node.url()));
-        let answer = request.header("last-event-id", id).send().await.unwrap();
-        assert_eq!(answer.status(), StatusCode::BAD_REQUEST, "{id}");
+        let response = request.header("last-event-id", id).send().await.unwrap();
+        assert_eq!(response.status(), StatusCode::BAD_REQUEST, "{id}");
     }
 }
 

@@ -170,9 +170,10 @@ async fn a_limit_too_small_for_fast_grants_gets_a_warning() {
         (limit(99, HOUR_MS), limit(100, HOUR_MS), "has a quota below 100"),
         (limit(5, 60_000), limit(6, 60_000), "refills less than one unit in 10 s"),
     ];
-    for (nth, (small, enough, reason)) in cases.into_iter().enumerate() {
+    for (nth, (too_small, large_enough, reason)) in cases.into_iter().enumerate() {
         let (client, name) = (&node.client, format!("r{nth}"));
-        let created = client.create_fast(&name, json!({"limits": {"a": small, "b": enough}})).await;
+        let created =
+            client.create_fast(&name, json!({"limits": {"a": too_small, "b": large_enough}})).await;
         let warning = created.body["warnings"][0].as_str().unwrap();
         assert!(warning.contains("limit \"a\"") && warning.contains(reason), "{warning}");
         assert_eq!(created.body["warnings"], json!([warning]));
@@ -180,8 +181,8 @@ async fn a_limit_too_small_for_fast_grants_gets_a_warning() {
         assert_eq!(stats.body["limits"]["a"]["warning"], warning);
         assert_eq!(stats.body["limits"]["b"]["warning"], Value::Null);
 
-        client.create_fast(&format!("{name}b"), json!({"limits": {"b": enough}})).await;
-        client.granted_fast_refunding_others(&format!("{name}b"), json!({})).await;
+        client.create_fast(&format!("{name}b"), json!({"limits": {"b": large_enough}})).await;
+        client.acquire_until_fast_with_refunds(&format!("{name}b"), json!({})).await;
     }
 }
 
@@ -197,9 +198,9 @@ async fn slow_a_busy_resource_displaces_idle_holders() {
     }
     // The idle instances above have filled the node's table of block holders. Unless `r` evicts one
     // of them, it gets no fast grant for 30 s.
-    let began = Instant::now();
+    let start = Instant::now();
     client.granted_fast("r", json!({})).await;
-    assert!(began.elapsed() < Duration::from_secs(15));
+    assert!(start.elapsed() < Duration::from_secs(15));
 }
 
 #[tokio::test]

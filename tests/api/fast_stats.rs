@@ -9,16 +9,16 @@ use serde_json::json;
 use super::metrics::{sample, samples};
 use crate::harness::{InProcessNode, concurrency, eventually, large_limits};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn stats_and_events_show_fast_grants() {
     let node = InProcessNode::start().await;
-    let typed = Client::new(&node.url(), None, PATIENCE).unwrap();
-    let mut events = typed.events_of_kinds(&EventsRequest::default(), &[EventType::Granted]);
+    let typed_client = Client::new(&node.url(), None, TIMEOUT).unwrap();
+    let mut events = typed_client.events_of_kinds(&EventsRequest::default(), &[EventType::Granted]);
     assert!(matches!(events.next_detail().await.unwrap(), StreamMessage::Ready(_)));
     node.client.create_fast("r", large_limits()).await;
-    let lease = node.client.granted_fast_refunding_others("r", json!({"load": 7})).await;
+    let lease = node.client.acquire_until_fast_with_refunds("r", json!({"load": 7})).await;
 
     let stats = eventually("the grant is settled", || async {
         let stats = node.client.stats("r").await;
@@ -27,15 +27,15 @@ async fn stats_and_events_show_fast_grants() {
     .await;
     assert!(stats["throughput"]["granted_per_s"].as_f64() >= Some(0.2), "{stats}");
     for (name, used, quota) in [("slots", 1, 1_000), ("units", 7, 100_000)] {
-        let of = |field: &str| stats["limits"][name][field].as_u64().unwrap();
-        assert!(of("reserved") > 0, "{stats}");
-        assert_eq!((of("used"), of("reserved") + of("remaining")), (used, quota - used));
+        let stat = |field: &str| stats["limits"][name][field].as_u64().unwrap();
+        assert!(stat("reserved") > 0, "{stats}");
+        assert_eq!((stat("used"), stat("reserved") + stat("remaining")), (used, quota - used));
     }
     // The client types of version 0.1 can still parse these stats.
-    assert_eq!(typed.stats("r").await.unwrap().limits["units"].used, 7);
+    assert_eq!(typed_client.stats("r").await.unwrap().limits["units"].used, 7);
 
     loop {
-        let message = tokio::time::timeout(PATIENCE, events.next_detail()).await.unwrap().unwrap();
+        let message = tokio::time::timeout(TIMEOUT, events.next_detail()).await.unwrap().unwrap();
         let StreamMessage::Event(event) = message else { panic!("{message:?}") };
         assert_eq!(event.fast, event.id == Some(lease.id()), "{event:?}");
         if event.fast {
@@ -54,7 +54,7 @@ async fn metrics_count_fast_grants_by_resource_or_template() {
     client.put("/v1/templates/users", template).await.is(201);
     client.granted("plain", json!({})).await;
     for name in ["r", "user:1", "user:2"] {
-        client.granted_fast_refunding_others(name, json!({})).await;
+        client.acquire_until_fast_with_refunds(name, json!({})).await;
     }
     client.granted("r", json!({"load": 0})).await;
     eventually("the last instance is tracked", || async {

@@ -12,7 +12,7 @@ const PAUSE: &str = "/v1/resources/r/pause";
 const RESUME: &str = "/v1/resources/r/resume";
 const HOUR_MS: u64 = 3_600_000;
 
-fn dimensions() -> Value {
+fn input_and_output_limits() -> Value {
     let limit = |cost| json!({"kind": "rate", "quota": 1000, "window_ms": HOUR_MS, "cost": cost});
     json!({"itpm": limit("input"), "otpm": limit("output")})
 }
@@ -61,17 +61,17 @@ async fn bad_pauses_and_reports_are_rejected_with_their_cause() {
     let node =
         node_with(json!({"slots": concurrency(1)["slots"], "tpm": rate(9, 1000)["tpm"]})).await;
     let client = &node.client;
-    for (body, word) in [
+    for (body, expected) in [
         (json!({"for_ms": 0}), "for_ms"),
         (json!({"reason": "x".repeat(257)}), "reason"),
         (json!({"until": 1}), "until"),
     ] {
-        client.post(PAUSE, body).await.problem(400, "bad-request").assert_detail(&[word]);
+        client.post(PAUSE, body).await.problem(400, "bad-request").assert_detail(&[expected]);
     }
     client.post("/v1/resources/none/pause", json!({})).await.problem(404, "resource-not-found");
 
     let id = client.granted("r", json!({})).await.id();
-    for (body, word) in [
+    for (body, expected) in [
         (json!({"outcome": "slow"}), "throttled"),
         (json!({"retry_after_ms": -1}), "retry_after_ms"),
         (json!({"observed": {"none": {"remaining": 1}}}), "none"),
@@ -79,12 +79,16 @@ async fn bad_pauses_and_reports_are_rejected_with_their_cause() {
         (json!({"observed": {"tpm": {"remaining": -1}}}), "remaining"),
         (json!({"observed": {"tpm": {"remaining": 1, "reset": 1}}}), "reset"),
     ] {
-        client.extend(&id, body.clone()).await.problem(400, "bad-request").assert_detail(&[word]);
+        client
+            .extend(&id, body.clone())
+            .await
+            .problem(400, "bad-request")
+            .assert_detail(&[expected]);
         client
             .post(&release_path(&id), body)
             .await
             .problem(400, "bad-request")
-            .assert_detail(&[word]);
+            .assert_detail(&[expected]);
     }
     assert_eq!(client.lease(&id).await.str("state"), "held");
 }
@@ -116,23 +120,23 @@ async fn usage_after_expiry_is_debited() {
 
 #[tokio::test]
 async fn a_misspelled_dimension_keeps_its_charge_and_is_reported_everywhere() {
-    let node = node_with(dimensions()).await;
+    let node = node_with(input_and_output_limits()).await;
     let client = &node.client;
-    let warns = |body: &Value| {
+    let assert_warns = |body: &Value| {
         let warning = body["warnings"][0].as_str().unwrap_or_default();
         assert!(warning.contains("inptu") && warning.contains("input, output"), "{body}");
     };
     let typo = json!({"inptu": 5});
 
-    warns(&client.granted("r", json!({"load": typo})).await.body);
+    assert_warns(&client.granted("r", json!({"load": typo})).await.body);
     let items = json!({"items": [{"resource": "r", "load": typo}, {"resource": "r", "load": {"input": 70}}]});
     let items = &client.post("/v1/acquire:batch", items).await.body["items"];
-    warns(&items[0]);
+    assert_warns(&items[0]);
     assert!(items[1].get("warnings").is_none());
 
     let id = items[1]["id"].as_str().unwrap();
-    warns(&client.extend(id, json!({"used": typo})).await.body);
-    warns(&client.post(&release_path(id), json!({"used": typo})).await.body);
+    assert_warns(&client.extend(id, json!({"used": typo})).await.body);
+    assert_warns(&client.post(&release_path(id), json!({"used": typo})).await.body);
     assert_eq!(used(client, "itpm").await, 70);
     let counted = async || (client.stats("r").await["recent"]["usage_warnings"] == 4).then_some(());
     eventually("the warnings are counted", counted).await;
@@ -284,7 +288,7 @@ async fn a_providers_429_shows_in_stats_series_metrics_and_events() {
     let events = || bare_client().get(format!("{}/v1/events", node.url()));
     // A request without a `User-Agent` is taken for a 0.1 client, and gets no newer event kinds.
     let mut current = events().header("user-agent", "test").send().await.unwrap();
-    let mut released_client = events().send().await.unwrap();
+    let mut old_client = events().send().await.unwrap();
 
     let first = client.granted("r", json!({"load": 100})).await.id();
     let second = client.granted("r", json!({"load": 20})).await.id();
@@ -306,7 +310,7 @@ async fn a_providers_429_shows_in_stats_series_metrics_and_events() {
     let series = eventually("the series count the 429", async || {
         let series = client.get("/v1/stats?range=1m").await.body;
         let columns = ["throttled", "load_reserved", "load_used"];
-        let sums = |of: &Value| -> [u64; 3] { columns.map(|column| sum(&of[column])) };
+        let sums = |counts: &Value| -> [u64; 3] { columns.map(|column| sum(&counts[column])) };
         let is_complete =
             [&series["resources"]["r"], &series["total"]].map(sums) == [[1, 120, 50]; 2];
         is_complete.then_some(series)
@@ -323,7 +327,7 @@ async fn a_providers_429_shows_in_stats_series_metrics_and_events() {
     client.post(RESUME, json!({})).await.is(200);
     client.delete("/v1/resources/r").await.is(204);
     let current = read_until(&mut current, "deleted").await;
-    let old = read_until(&mut released_client, "deleted").await;
+    let old = read_until(&mut old_client, "deleted").await;
     assert!(current.contains("\"used\":30") && current.contains("\"cause\":\"throttled\""));
     for kind in ["event: throttled", "event: paused", "event: resumed"] {
         assert!(current.contains(kind) && !old.contains(kind), "{kind}\n{current}\n{old}");

@@ -11,11 +11,11 @@ use tokio::net::TcpStream;
 use crate::harness::{Client, InProcessNode, bare_client, concurrency, eventually};
 
 /// Creates a key with this scope on every resource. Returns its id and its secret.
-async fn key(admin: &Client, action: &str) -> (String, String) {
+async fn create_key(admin: &Client, action: &str) -> (String, String) {
     let body = json!({"name": action, "scopes": [{"action": action}]});
-    let made = admin.post("/v1/keys", body).await;
-    made.is(201);
-    (made.str("id").to_owned(), made.str("key").to_owned())
+    let created = admin.post("/v1/keys", body).await;
+    created.is(201);
+    (created.str("id").to_owned(), created.str("key").to_owned())
 }
 
 async fn revoke(admin: &Client, id: &str) {
@@ -25,30 +25,30 @@ async fn revoke(admin: &Client, id: &str) {
 #[tokio::test]
 async fn a_key_revoked_while_the_body_is_sent_is_rejected() {
     let node = InProcessNode::with_keys().await;
-    let (id, key) = key(&node.client, "cluster").await;
+    let (id, key) = create_key(&node.client, "cluster").await;
     let body = r#"{"name": "thief", "scopes": [{"action": "cluster"}]}"#;
     let head = format!(
         "POST /v1/keys HTTP/1.1\r\nHost: node\r\nAuthorization: Bearer {key}\r\nContent-Length: {}\r\n\
          Content-Type: application/json\r\nConnection: close\r\n\r\n",
         body.len()
     );
-    let mut call = TcpStream::connect(node.client.address()).await.unwrap();
-    let (first, last) = body.split_at(body.len() - 1);
-    call.write_all(format!("{head}{first}").as_bytes()).await.unwrap();
+    let mut connection = TcpStream::connect(node.client.address()).await.unwrap();
+    let (body_start, last_byte) = body.split_at(body.len() - 1);
+    connection.write_all(format!("{head}{body_start}").as_bytes()).await.unwrap();
     tokio::time::sleep(Duration::from_millis(200)).await;
 
     revoke(&node.client, &id).await;
-    call.write_all(last.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    call.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 401"), "{answer}");
+    connection.write_all(last_byte.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    connection.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 401"), "{response}");
     assert_eq!(node.client.get("/v1/keys").await.body["items"].as_array().unwrap().len(), 1);
 }
 
 #[tokio::test]
 async fn an_event_stream_ends_when_its_key_is_revoked() {
     let node = InProcessNode::with_keys().await;
-    let (id, key) = key(&node.client, "read").await;
+    let (id, key) = create_key(&node.client, "read").await;
     let url = format!("{}/v1/events", node.url());
     let stream = bare_client().get(url).bearer_auth(key).send().await.unwrap();
     assert_eq!(stream.status(), 200);
@@ -63,9 +63,10 @@ async fn a_waiter_gets_no_grant_after_its_key_is_revoked() {
     let admin = &node.client;
     admin.create("r", concurrency(1)).await;
     let held = admin.granted("r", json!({})).await.id();
-    let (id, key) = key(admin, "acquire").await;
+    let (id, key) = create_key(admin, "acquire").await;
     let worker = admin.with_key(&key);
-    let call = tokio::spawn(async move { worker.acquire("r", json!({"wait_ms": 60_000})).await });
+    let long_poll =
+        tokio::spawn(async move { worker.acquire("r", json!({"wait_ms": 60_000})).await });
     eventually("the request is queued", async || {
         (admin.leases("r", "waiting").await.len() == 1).then_some(())
     })
@@ -73,7 +74,7 @@ async fn a_waiter_gets_no_grant_after_its_key_is_revoked() {
 
     revoke(admin, &id).await;
     admin.release(&held).await.is(200);
-    call.await.unwrap().problem(401, "unauthenticated");
+    long_poll.await.unwrap().problem(401, "unauthenticated");
     eventually("the slot is free", async || {
         admin.leases("r", "held").await.is_empty().then_some(())
     })
@@ -85,26 +86,27 @@ async fn a_waiter_gets_no_grant_after_its_key_is_revoked() {
 async fn a_read_only_key_does_not_claim_a_grant() {
     let node = InProcessNode::with_keys().await;
     let admin = &node.client;
-    let short = json!({"limits": concurrency(1), "queue": {"claim_ms": 1_000}});
-    admin.put("/v1/resources/r", short).await.is(201);
+    let resource = json!({"limits": concurrency(1), "queue": {"claim_ms": 1_000}});
+    admin.put("/v1/resources/r", resource).await.is(201);
     let held = admin.granted("r", json!({})).await.id();
-    let caller = admin.clone();
-    let call = tokio::spawn(async move {
+    let client = admin.clone();
+    let long_poll = tokio::spawn(async move {
         let body = json!({"wait_ms": 60_000, "ttl_ms": 600_000});
-        caller.post_idempotent("/v1/resources/r/acquire", "job-1", body).await
+        client.post_idempotent("/v1/resources/r/acquire", "job-1", body).await
     });
-    let waits = async || admin.leases("r", "waiting").await.pop();
-    let gone = eventually("the request is queued", waits).await["id"].as_str().unwrap().to_owned();
-    call.abort();
+    let queued_lease = async || admin.leases("r", "waiting").await.pop();
+    let abandoned_id =
+        eventually("the request is queued", queued_lease).await["id"].as_str().unwrap().to_owned();
+    long_poll.abort();
     // The node reports the disconnect to the group a moment later.
     tokio::time::sleep(Duration::from_millis(300)).await;
-    let (_, key) = key(admin, "read").await;
+    let (_, key) = create_key(admin, "read").await;
     let reader = admin.with_key(&key);
 
     admin.release(&held).await.is(200);
-    let look = format!("/v1/leases/{gone}?wait_ms=1000");
+    let poll_path = format!("/v1/leases/{abandoned_id}?wait_ms=1000");
     eventually("the unclaimed grant lapses", async || {
-        (reader.get(&look).await.is(200).str("state") != "held").then_some(())
+        (reader.get(&poll_path).await.is(200).str("state") != "held").then_some(())
     })
     .await;
 }
@@ -113,18 +115,18 @@ async fn a_read_only_key_does_not_claim_a_grant() {
 async fn the_last_permanent_admin_key_cannot_be_revoked() {
     let node = InProcessNode::with_keys().await;
     let admin = &node.client;
-    let own = admin.get("/v1/keys/self").await.str("id").to_owned();
-    let refused = admin.delete(&format!("/v1/keys/{own}")).await;
-    refused.problem(403, "forbidden").assert_detail(&["Create another one first"]);
+    let own_id = admin.get("/v1/keys/self").await.str("id").to_owned();
+    let rejected = admin.delete(&format!("/v1/keys/{own_id}")).await;
+    rejected.problem(403, "forbidden").assert_detail(&["Create another one first"]);
     let expiring = json!({"name": "k", "scopes": [{"action": "cluster"}], "expires_in_ms": 1_000});
     let expiring = admin.with_key(admin.post("/v1/keys", expiring).await.str("key"));
     let has_expired = async || (expiring.get("/v1/keys/self").await.status == 401).then_some(());
     eventually("the other key expires", has_expired).await;
-    admin.delete(&format!("/v1/keys/{own}")).await.problem(403, "forbidden");
+    admin.delete(&format!("/v1/keys/{own_id}")).await.problem(403, "forbidden");
     Client::new(node.url()).post("/v1/keys", json!({})).await.problem(401, "unauthenticated");
 
-    let (_, key) = key(admin, "cluster").await;
-    revoke(&admin.with_key(&key), &own).await;
+    let (_, key) = create_key(admin, "cluster").await;
+    revoke(&admin.with_key(&key), &own_id).await;
     admin.get("/v1/keys/self").await.problem(401, "unauthenticated");
 }
 
@@ -135,13 +137,14 @@ async fn rejects_cross_origin_requests() {
     let node = InProcessNode::start().await;
     node.client.create("r", concurrency(1)).await;
     let acquire = async |headers: &[(&str, &str)]| {
-        node.client.call(Method::POST, "/v1/resources/r/acquire", headers, None).await
+        node.client.request(Method::POST, "/v1/resources/r/acquire", headers, None).await
     };
-    let own = format!("http://{}", node.client.address());
+    let own_origin = format!("http://{}", node.client.address());
     for foreign in ["http://evil.example", "null"] {
         acquire(&[("Origin", foreign)]).await.problem(403, "forbidden");
     }
-    let rebound = [("Origin", "http://evil.example:7600"), ("Host", "evil.example:7600")];
-    acquire(&rebound).await.problem(403, "forbidden");
-    acquire(&[("Origin", &own)]).await.is(200);
+    // After DNS rebinding, a foreign name resolves to the node, so `Origin` and `Host` agree.
+    let dns_rebinding = [("Origin", "http://evil.example:7600"), ("Host", "evil.example:7600")];
+    acquire(&dns_rebinding).await.problem(403, "forbidden");
+    acquire(&[("Origin", &own_origin)]).await.is(200);
 }

@@ -9,20 +9,21 @@ use serde_json::{Value, json};
 use crate::harness::{ApiResponse, Client, InProcessNode, bare_client, eventually};
 
 /// The page with the table of scopes. A unit test keeps that table equal to the routes.
-const API: &str = include_str!("../../docs/reference/api-keys.md");
+const API_KEYS_PAGE: &str = include_str!("../../docs/reference/api-keys.md");
 /// The timeout of a request.
-const READ_AHEAD: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A valid, invalid or missing API key, with its scopes.
-struct Caller {
+struct Credential {
     name: &'static str,
     key: Option<String>,
     /// True if the key is valid.
-    counts: bool,
+    is_valid: bool,
     scopes: Vec<(&'static str, &'static str)>,
 }
 
-async fn create(
+/// Creates an API key with one scope for each `(action, resource pattern)`.
+async fn create_key(
     admin: &Client,
     scopes: &[(&str, &str)],
     expires_in_ms: Option<u64>,
@@ -35,9 +36,9 @@ async fn create(
     if let Some(ms) = expires_in_ms {
         body["expires_in_ms"] = json!(ms);
     }
-    let made = admin.post("/v1/keys", body).await;
-    made.is(201);
-    made
+    let created = admin.post("/v1/keys", body).await;
+    created.is(201);
+    created
 }
 
 fn text(value: &Value) -> String {
@@ -45,8 +46,8 @@ fn text(value: &Value) -> String {
 }
 
 /// Returns valid keys with various scopes, and every kind of invalid key.
-async fn callers(admin: &Client) -> Vec<Caller> {
-    let mut callers = Vec::new();
+async fn create_credentials(admin: &Client) -> Vec<Credential> {
+    let mut credentials = Vec::new();
     for scopes in [
         vec![("acquire", "a*")],
         vec![("read", "a*")],
@@ -55,16 +56,17 @@ async fn callers(admin: &Client) -> Vec<Caller> {
         vec![("acquire", "b*"), ("read", "b*"), ("resources", "b*")],
         vec![("read", "*")],
     ] {
-        let key = text(&create(admin, &scopes, None).await.body["key"]);
-        callers.push(Caller { name: "a good key", key: Some(key), counts: true, scopes });
+        let key = text(&create_key(admin, &scopes, None).await.body["key"]);
+        credentials.push(Credential { name: "a good key", key: Some(key), is_valid: true, scopes });
     }
 
     let all = [("acquire", "*"), ("read", "*"), ("resources", "*"), ("cluster", "*")];
-    let expired = text(&create(admin, &all, Some(1_000)).await.body["key"]);
-    let revoked = create(admin, &all, None).await;
+    let expired = text(&create_key(admin, &all, Some(1_000)).await.body["key"]);
+    let revoked = create_key(admin, &all, None).await;
     admin.delete(&format!("/v1/keys/{}", text(&revoked.body["id"]))).await.is(204);
     let revoked = text(&revoked.body["key"]);
-    let good = callers[0].key.clone().unwrap();
+    let good = credentials[0].key.clone().unwrap();
+    // The first 20 characters are `rq_`, the 16 digits of the id, and `_`.
     let (id, secret) = good.split_at(20);
     let wrong = format!("{id}{}", secret.chars().rev().collect::<String>());
     let unknown = format!("rq_{}_{}", "0".repeat(16), "0".repeat(64));
@@ -78,39 +80,43 @@ async fn callers(admin: &Client) -> Vec<Caller> {
         ("an expired key", Some(expired)),
         ("a revoked key", Some(revoked)),
     ] {
-        callers.push(Caller { name, key, counts: false, scopes: Vec::new() });
+        credentials.push(Credential { name, key, is_valid: false, scopes: Vec::new() });
     }
-    callers
+    credentials
 }
 
 /// Returns the expected rejection status of a request for the resource `a1`, or `None` if the
 /// request is allowed.
-fn refusal(needs: &str, caller: &Caller) -> Option<u16> {
-    if needs == "nothing" {
+fn expected_rejection(requirement: &str, credential: &Credential) -> Option<u16> {
+    if requirement == "nothing" {
         return None;
     }
-    if !caller.counts {
+    if !credential.is_valid {
         return Some(401);
     }
-    let (action, on) = needs.trim_start_matches('`').split_once('`').unwrap_or((needs, ""));
-    let has = |patterns: &[&str]| {
-        caller.scopes.iter().any(|(a, pattern)| *a == action && patterns.contains(pattern))
+    let (action, target) =
+        requirement.trim_start_matches('`').split_once('`').unwrap_or((requirement, ""));
+    let has_scope = |patterns: &[&str]| {
+        credential
+            .scopes
+            .iter()
+            .any(|(scope_action, pattern)| *scope_action == action && patterns.contains(pattern))
     };
-    let may = match (action, on) {
+    let is_allowed = match (action, target) {
         ("any key" | "any key; each item is checked separately", _) => true,
-        (_, " on the resource") => has(&["a*", "*"]),
+        (_, " on the resource") => has_scope(&["a*", "*"]),
         (_, " or `acquire` on the resource") => {
-            has(&["a*", "*"]) || caller.scopes.contains(&("acquire", "a*"))
+            has_scope(&["a*", "*"]) || credential.scopes.contains(&("acquire", "a*"))
         }
-        (_, " on `*`") => has(&["*"]),
+        (_, " on `*`") => has_scope(&["*"]),
         // The test's requests have no valid body and so name no resource. A scope with the right
         // action on any resource therefore passes the check.
         (_, " on every name that the template matches" | " on every resource of the pool")
-        | (_, " on any resource; others are omitted") => has(&["a*", "b*", "*"]),
-        ("cluster", _) => has(&["*"]),
-        _ => panic!("unknown requirement in the table: {needs:?}"),
+        | (_, " on any resource; others are omitted") => has_scope(&["a*", "b*", "*"]),
+        ("cluster", _) => has_scope(&["*"]),
+        _ => panic!("unknown requirement in the table: {requirement:?}"),
     };
-    (!may).then_some(403)
+    (!is_allowed).then_some(403)
 }
 
 #[tokio::test]
@@ -118,43 +124,54 @@ async fn every_route_enforces_its_documented_scope() {
     let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     admin.create("a1", json!({"slots": {"kind": "concurrency", "quota": 1000}})).await;
-    let callers = callers(admin).await;
+    let credentials = create_credentials(admin).await;
 
-    let (_, table) = API.split_once("| Request | Requires |\n|---|---|\n").unwrap();
+    let (_, table) = API_KEYS_PAGE.split_once("| Request | Requires |\n|---|---|\n").unwrap();
     let rows = table.lines().take_while(|line| !line.is_empty()).map(|line| {
-        let (call, needs) = line.strip_prefix("| `").unwrap().split_once("` | ").unwrap();
-        let (method, path) = call.split_once(' ').unwrap();
-        (method.parse::<Method>().unwrap(), path.to_owned(), needs.strip_suffix(" |").unwrap())
+        let (request, requirement) = line.strip_prefix("| `").unwrap().split_once("` | ").unwrap();
+        let (method, path) = request.split_once(' ').unwrap();
+        (
+            method.parse::<Method>().unwrap(),
+            path.to_owned(),
+            requirement.strip_suffix(" |").unwrap(),
+        )
     });
     let rows: Vec<_> = rows.collect();
     assert!(rows.len() >= 30, "{} routes", rows.len());
 
-    for (method, path, needs) in rows {
-        for caller in &callers {
-            let call = format!("{method} {path} with {} {:?}", caller.name, caller.scopes);
-            let status = if needs.starts_with("the key that acquired it") {
-                of_lease(admin, caller, &method, &path, needs, &call).await;
+    for (method, path, requirement) in rows {
+        for credential in &credentials {
+            let request =
+                format!("{method} {path} with {} {:?}", credential.name, credential.scopes);
+            let status = if requirement.starts_with("the key that acquired it") {
+                check_lease_route(admin, credential, &method, &path, requirement, &request).await;
                 continue;
             } else {
-                status(&node.url(), caller, &method, &path, "a1").await
+                request_status(&node.url(), credential, &method, &path, "a1").await
             };
-            match refusal(needs, caller) {
-                Some(refused) => assert_eq!(status, refused, "{call}"),
-                None => assert!(![401, 403].contains(&status), "{call}: {status}"),
+            match expected_rejection(requirement, credential) {
+                Some(expected) => assert_eq!(status, expected, "{request}"),
+                None => assert!(![401, 403].contains(&status), "{request}: {status}"),
             }
         }
     }
 }
 
 /// Returns the status of a request. Any body is invalid JSON, so the request changes nothing.
-async fn status(url: &str, caller: &Caller, method: &Method, path: &str, name: &str) -> u16 {
+async fn request_status(
+    url: &str,
+    credential: &Credential,
+    method: &Method,
+    path: &str,
+    name: &str,
+) -> u16 {
     let path = path.replace("{name}", name).replace("{id}", "x").replace("{file}", "x");
     let mut request =
-        bare_client().request(method.clone(), format!("{url}{path}")).timeout(READ_AHEAD);
+        bare_client().request(method.clone(), format!("{url}{path}")).timeout(REQUEST_TIMEOUT);
     if *method != Method::GET {
         request = request.body("{");
     }
-    if let Some(key) = &caller.key {
+    if let Some(key) = &credential.key {
         request = request.bearer_auth(key);
     }
     // Do not read the body, because an event stream never ends.
@@ -163,31 +180,34 @@ async fn status(url: &str, caller: &Caller, method: &Method, path: &str, name: &
 
 /// Checks a lease route. A lease is visible only to the key that acquired it and to keys with the
 /// scope. Other valid keys get 404.
-async fn of_lease(
+async fn check_lease_route(
     admin: &Client,
-    caller: &Caller,
+    credential: &Credential,
     method: &Method,
     path: &str,
-    needs: &str,
-    call: &str,
+    requirement: &str,
+    request: &str,
 ) {
     let lease = admin.granted("a1", json!({})).await;
     let path = path.replace("{id}", &text(&lease.body["id"]));
-    let with =
-        caller.key.as_ref().map_or_else(|| Client::new(admin.url()), |key| admin.with_key(key));
+    let client =
+        credential.key.as_ref().map_or_else(|| Client::new(admin.url()), |key| admin.with_key(key));
     let body = (*method != Method::GET).then(|| json!({}));
-    let status = with.call(method.clone(), &path, &[], body).await.status;
+    let status = client.request(method.clone(), &path, &[], body).await.status;
 
-    let action = needs.split('`').nth(1).unwrap();
-    let may = caller.scopes.iter().any(|(a, p)| *a == action && ["a*", "*"].contains(p));
-    let expected = if !caller.counts {
+    let action = requirement.split('`').nth(1).unwrap();
+    let is_allowed = credential
+        .scopes
+        .iter()
+        .any(|(scope_action, pattern)| *scope_action == action && ["a*", "*"].contains(pattern));
+    let expected = if !credential.is_valid {
         401
-    } else if may {
+    } else if is_allowed {
         200
     } else {
         404
     };
-    assert_eq!(status, expected, "{call}");
+    assert_eq!(status, expected, "{request}");
 }
 
 #[tokio::test]
@@ -197,31 +217,37 @@ async fn a_key_has_its_own_leases_and_idempotency_keys() {
     admin.create("openai-eu", json!({"slots": {"kind": "concurrency", "quota": 10}})).await;
     admin.create("azure", json!({"slots": {"kind": "concurrency", "quota": 10}})).await;
     let worker = async || {
-        let made = create(admin, &[("acquire", "openai-*")], None).await;
-        admin.with_key(&text(&made.body["key"]))
+        let created = create_key(admin, &[("acquire", "openai-*")], None).await;
+        admin.with_key(&text(&created.body["key"]))
     };
-    let (one, other) = (worker().await, worker().await);
+    let (owner, other) = (worker().await, worker().await);
 
     let path = "/v1/resources/openai-eu/acquire";
-    let mine = one.post_idempotent(path, "job-1", json!({})).await;
-    mine.is(200);
-    assert_eq!(one.post_idempotent(path, "job-1", json!({})).await.body["id"], mine.body["id"]);
-    let theirs = other.post_idempotent(path, "job-1", json!({})).await;
-    theirs.is(200);
-    assert_ne!(theirs.body["id"], mine.body["id"], "each API key has its own idempotency keys");
+    let own_lease = owner.post_idempotent(path, "job-1", json!({})).await;
+    own_lease.is(200);
+    assert_eq!(
+        owner.post_idempotent(path, "job-1", json!({})).await.body["id"],
+        own_lease.body["id"]
+    );
+    let other_lease = other.post_idempotent(path, "job-1", json!({})).await;
+    other_lease.is(200);
+    assert_ne!(
+        other_lease.body["id"], own_lease.body["id"],
+        "each API key has its own idempotency keys"
+    );
 
-    let id = text(&mine.body["id"]);
+    let id = text(&own_lease.body["id"]);
     other.lease(&id).await.problem(404, "lease-not-found");
     other.release(&id).await.problem(404, "lease-not-found");
-    one.extend(&id, json!({})).await.is(200);
-    one.release(&id).await.is(200);
+    owner.extend(&id, json!({})).await.is(200);
+    owner.release(&id).await.is(200);
 
-    let refused = one.acquire("azure", json!({})).await;
-    refused.problem(403, "forbidden");
-    assert!(text(&refused.body["detail"]).contains("`acquire`"), "{refused:?}");
-    let nowhere = one.acquire("no-such-thing", json!({})).await;
+    let rejected = owner.acquire("azure", json!({})).await;
+    rejected.problem(403, "forbidden");
+    assert!(text(&rejected.body["detail"]).contains("`acquire`"), "{rejected:?}");
+    let unknown = owner.acquire("no-such-thing", json!({})).await;
     assert_eq!(
-        nowhere.body["detail"], refused.body["detail"],
+        unknown.body["detail"], rejected.body["detail"],
         "the error must not reveal which resources exist"
     );
 }
@@ -233,8 +259,8 @@ async fn lists_series_and_events_show_only_readable_resources() {
     for name in ["a1", "a2", "b1", "c1"] {
         admin.create(name, json!({"slots": {"kind": "concurrency", "quota": 10}})).await;
     }
-    let made = create(admin, &[("read", "a*"), ("read", "c*")], None).await;
-    let reader = admin.with_key(&text(&made.body["key"]));
+    let created = create_key(admin, &[("read", "a*"), ("read", "c*")], None).await;
+    let reader = admin.with_key(&text(&created.body["key"]));
 
     let mut names = Vec::new();
     let mut cursor = String::new();
@@ -249,13 +275,13 @@ async fn lists_series_and_events_show_only_readable_resources() {
     for name in ["a1", "b1"] {
         admin.granted(name, json!({})).await;
     }
-    let shown = eventually("a1 has a series", async || {
+    let visible = eventually("a1 has a series", async || {
         let series = reader.get("/v1/stats?range=1m").await.body;
         series["resources"].get("a1").is_some().then_some(series)
     });
-    let shown = shown.await;
-    assert!(shown["resources"].get("b1").is_none(), "{shown}");
-    assert!(shown["total"]["held"].as_array().unwrap().iter().all(Value::is_null), "{shown}");
+    let visible = visible.await;
+    assert!(visible["resources"].get("b1").is_none(), "{visible}");
+    assert!(visible["total"]["held"].as_array().unwrap().iter().all(Value::is_null), "{visible}");
     reader.get("/v1/events?resource=b1").await.problem(403, "forbidden");
 }
 
@@ -263,8 +289,8 @@ async fn lists_series_and_events_show_only_readable_resources() {
 async fn a_rotated_secret_stays_valid_until_the_overlap_ends() {
     let node = InProcessNode::with_keys().await;
     let admin = &node.client;
-    let made = create(admin, &[("read", "*")], None).await;
-    let (id, old) = (text(&made.body["id"]), admin.with_key(&text(&made.body["key"])));
+    let created = create_key(admin, &[("read", "*")], None).await;
+    let (id, old) = (text(&created.body["id"]), admin.with_key(&text(&created.body["key"])));
     let rotated = admin.post(&format!("/v1/keys/{id}/rotate"), json!({"overlap_ms": 1_000})).await;
     rotated.is(200);
     let new = admin.with_key(&text(&rotated.body["key"]));
@@ -288,27 +314,28 @@ async fn a_rotated_secret_stays_valid_until_the_overlap_ends() {
 async fn a_key_is_limited_to_its_request_rate() {
     let node = InProcessNode::with_keys().await;
     let body = json!({"name": "slow", "scopes": [{"action": "read"}], "requests_per_s": 3});
-    let made = node.client.post("/v1/keys", body).await;
-    let slow = node.client.with_key(&text(&made.body["key"]));
-    let mut refused = None;
+    let created = node.client.post("/v1/keys", body).await;
+    let slow = node.client.with_key(&text(&created.body["key"]));
+    let mut rejected = None;
     for _ in 0..20 {
-        let answer = slow.get("/v1/keys/self").await;
-        if answer.status != 200 {
-            refused = Some(answer);
+        let response = slow.get("/v1/keys/self").await;
+        if response.status != 200 {
+            rejected = Some(response);
             break;
         }
     }
-    let refused = refused.expect("one of 20 quick requests is throttled");
-    refused.problem(429, "too-many-requests");
-    assert!(refused.body["retry_after_ms"].as_u64().unwrap() <= 334, "{refused:?}");
+    let rejected = rejected.expect("one of 20 quick requests is throttled");
+    rejected.problem(429, "too-many-requests");
+    // At 3 requests per second, the next request is allowed within a third of a second.
+    assert!(rejected.body["retry_after_ms"].as_u64().unwrap() <= 334, "{rejected:?}");
 }
 
 #[tokio::test]
 async fn metrics_can_be_open_to_all() {
     let node = InProcessNode::with_open_metrics().await;
-    let nobody = Client::new(node.url());
-    nobody.get("/metrics").await.is(200);
-    nobody.get("/v1/resources").await.problem(401, "unauthenticated");
+    let anonymous = Client::new(node.url());
+    anonymous.get("/metrics").await.is(200);
+    anonymous.get("/v1/resources").await.problem(401, "unauthenticated");
 }
 
 #[tokio::test]
@@ -337,7 +364,7 @@ async fn a_throttled_key_keeps_and_releases_its_leases() {
 async fn an_unsupported_method_is_405_for_any_key() {
     let node = InProcessNode::with_keys().await;
     let worker =
-        node.client.with_key(create(&node.client, &[("acquire", "*")], None).await.str("key"));
+        node.client.with_key(create_key(&node.client, &[("acquire", "*")], None).await.str("key"));
     let response = worker.get("/v1/resources/r/acquire").await;
     assert_eq!(response.problem(405, "method-not-allowed").header("allow"), Some("POST"));
 }
@@ -345,21 +372,22 @@ async fn an_unsupported_method_is_405_for_any_key() {
 #[tokio::test]
 async fn the_error_for_too_many_streams_names_the_limit_of_the_key() {
     let node = InProcessNode::with_keys().await;
-    let made = create(&node.client, &[("read", "*")], None).await;
+    let created = create_key(&node.client, &[("read", "*")], None).await;
     let (http, mut streams) = (bare_client(), Vec::new());
+    // One API key may use three quarters of the node's 256 event streams.
     for _ in 0..192 {
-        let request = http.get(format!("{}/v1/events", node.url())).bearer_auth(made.str("key"));
+        let request = http.get(format!("{}/v1/events", node.url())).bearer_auth(created.str("key"));
         streams.push(request.send().await.unwrap().error_for_status().unwrap());
     }
-    let rejected = node.client.with_key(made.str("key")).get("/v1/events").await;
+    let rejected = node.client.with_key(created.str("key")).get("/v1/events").await;
     rejected.problem(429, "too-many-requests").assert_detail(&["API key has 192 event streams"]);
 }
 
 #[tokio::test]
 async fn accepts_a_key_in_the_x_api_key_header() {
     let node = InProcessNode::with_keys().await;
-    let made = create(&node.client, &[("read", "*")], None).await;
-    let (client, key) = (Client::new(node.url()), made.str("key"));
+    let created = create_key(&node.client, &[("read", "*")], None).await;
+    let (client, key) = (Client::new(node.url()), created.str("key"));
     let bearer = format!("Bearer {key}");
     for headers in [
         &[("X-API-Key", key)][..],
@@ -367,9 +395,9 @@ async fn accepts_a_key_in_the_x_api_key_header() {
         &[("X-API-Key", key), ("Authorization", "Bearer token-of-a-gateway")],
         &[("X-API-Key", "key-of-a-gateway"), ("Authorization", &bearer)],
     ] {
-        let own = client.call(Method::GET, "/v1/keys/self", headers, None).await;
-        assert_eq!(own.is(200).str("id"), made.str("id"));
+        let own = client.request(Method::GET, "/v1/keys/self", headers, None).await;
+        assert_eq!(own.is(200).str("id"), created.str("id"));
     }
     let truncated = [("X-API-Key", &key[..60])];
-    client.call(Method::GET, "/v1/keys/self", &truncated, None).await.is(401);
+    client.request(Method::GET, "/v1/keys/self", &truncated, None).await.is(401);
 }

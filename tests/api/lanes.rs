@@ -93,9 +93,9 @@ async fn lane_settings_are_shown_and_patched() {
         patched.is(200).body.get("lanes").cloned()
     };
 
-    let shown = client.get("/v1/resources/r").await.body["lanes"].clone();
+    let stored = client.get("/v1/resources/r").await.body["lanes"].clone();
     let other = json!({"weight": 1, "max": {"tpm": 5}});
-    assert_eq!(shown, json!({"a": {"weight": 4, "reserve": {"tpm": 2}}, "*": other}));
+    assert_eq!(stored, json!({"a": {"weight": 4, "reserve": {"tpm": 2}}, "*": other}));
     assert_eq!(
         patch(json!({"a": {"reserve": {"tpm": null}, "max_waiting": 7}, "*": null})).await,
         Some(json!({"a": {"weight": 4, "max_waiting": 7}}))
@@ -199,10 +199,10 @@ async fn stats_and_metrics_have_a_bounded_number_of_lanes() {
     assert_eq!(lanes.as_object().unwrap().len(), 22);
 
     let text = client.get("/metrics").await.text;
-    let of = |name, lane: &str| sample(&text, name, &[&format!("lane=\"{lane}\"")]);
+    let lane_sample = |name, lane: &str| sample(&text, name, &[&format!("lane=\"{lane}\"")]);
     assert_eq!(samples(&text, "ratequeue_lane_held").len(), 3);
-    assert_eq!(of("ratequeue_lane_granted_load_total", "a"), 7.0);
-    assert_eq!(of("ratequeue_lane_granted_total", "(other)"), 40.0);
-    assert_eq!(of("ratequeue_lane_held", "(other)"), 40.0);
-    assert_eq!(of("ratequeue_lane_queue_depth", "(other)"), 3.0);
+    assert_eq!(lane_sample("ratequeue_lane_granted_load_total", "a"), 7.0);
+    assert_eq!(lane_sample("ratequeue_lane_granted_total", "(other)"), 40.0);
+    assert_eq!(lane_sample("ratequeue_lane_held", "(other)"), 40.0);
+    assert_eq!(lane_sample("ratequeue_lane_queue_depth", "(other)"), 3.0);
 }

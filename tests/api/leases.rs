@@ -14,17 +14,17 @@ use crate::harness::{ApiResponse, concurrency, eventually, rate};
 async fn get_shows_the_lease_in_each_state() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
-    let asked =
+    let body =
         json!({"load": 7, "priority": 3, "metadata": {"job": "42", "": "x"}, "ttl_ms": 5000});
-    let same = |view: &ApiResponse| {
-        let shown =
+    let assert_request_fields = |view: &ApiResponse| {
+        let actual =
             (view.body["load"].clone(), view.u64("priority"), view.body["metadata"].clone());
-        assert_eq!(shown, (json!(7), 3, json!({"job": "42", "": "x"})));
+        assert_eq!(actual, (json!(7), 3, json!({"job": "42", "": "x"})));
     };
-    let granted = client.granted("r", asked.clone()).await;
+    let granted = client.granted("r", body.clone()).await;
     let held = client.lease(&granted.id()).await;
     held.is(200).has_fields(&[&GRANTED[..], &VIEW].concat());
-    same(&held);
+    assert_request_fields(&held);
     for field in
         GRANTED.iter().filter(|field| !["expires_in_ms", "granted_ago_ms"].contains(*field))
     {
@@ -32,15 +32,15 @@ async fn get_shows_the_lease_in_each_state() {
     }
     assert!(held.u64("expires_in_ms") <= 5000);
 
-    let mut wait = asked;
-    wait["wait_ms"] = json!(60000);
-    let place = client.waiting("r", wait).await;
-    let waiting = client.lease(&place.id()).await;
+    let mut waiting_body = body;
+    waiting_body["wait_ms"] = json!(60000);
+    let waiter = client.waiting("r", waiting_body).await;
+    let waiting = client.lease(&waiter.id()).await;
     waiting.is(200).has_fields(&[&WAITING[..], &VIEW].concat());
-    same(&waiting);
+    assert_request_fields(&waiting);
 
-    let release = client.release(&place.id()).await;
-    let cancelled = client.lease(&place.id()).await;
+    let release = client.release(&waiter.id()).await;
+    let cancelled = client.lease(&waiter.id()).await;
     cancelled
         .is(200)
         .has_fields(&[&["id", "resource", "state", "ended_index"][..], &VIEW].concat());
@@ -48,7 +48,7 @@ async fn get_shows_the_lease_in_each_state() {
         (cancelled.str("state"), cancelled.u64("ended_index")),
         ("cancelled", release.log_index())
     );
-    same(&cancelled);
+    assert_request_fields(&cancelled);
 
     let release = client.release(&granted.id()).await;
     let released = client.lease(&granted.id()).await;
@@ -56,7 +56,7 @@ async fn get_shows_the_lease_in_each_state() {
         (released.is(200).str("state"), released.u64("ended_index")),
         ("released", release.log_index())
     );
-    same(&released);
+    assert_request_fields(&released);
 }
 
 #[tokio::test]
@@ -67,8 +67,8 @@ async fn get_shows_expired_and_rejected_leases_and_wait_timeouts() {
     let view = wait_for_state(client, &expired.id(), "expired").await;
     assert!(view.u64("ended_index") > expired.log_index());
     client.granted("r", json!({})).await;
-    let out = client.waiting("r", json!({"wait_ms": 50})).await;
-    wait_for_state(client, &out.id(), "timed_out").await;
+    let timed_out = client.waiting("r", json!({"wait_ms": 50})).await;
+    wait_for_state(client, &timed_out.id(), "timed_out").await;
     let deleted = client.waiting("r", json!({})).await;
     client.delete("/v1/resources/r").await.is(204);
     wait_for_state(client, &deleted.id(), "rejected").await;
@@ -81,18 +81,18 @@ async fn a_lease_reported_as_held_has_time_left() {
     let client = &node.client;
     let key = "about-to-end";
     let lease = acquire_with_key(client, key, json!({"ttl_ms": 1000})).await.is(200).id();
-    let mut looks = 0;
+    let mut reads = 0;
     loop {
-        let seen = client.lease(&lease).await;
-        if seen.is(200).str("state") == "expired" {
+        let view = client.lease(&lease).await;
+        if view.is(200).str("state") == "expired" {
             break;
         }
-        assert_ne!(seen.u64("expires_in_ms"), 0, "{:?}", seen.body);
-        let repeated = acquire_with_key(client, key, json!({"ttl_ms": 1000})).await;
-        assert!(repeated.status == 410 || repeated.u64("expires_in_ms") > 0, "{:?}", repeated.body);
-        looks += 1;
+        assert_ne!(view.u64("expires_in_ms"), 0, "{:?}", view.body);
+        let retried = acquire_with_key(client, key, json!({"ttl_ms": 1000})).await;
+        assert!(retried.status == 410 || retried.u64("expires_in_ms") > 0, "{:?}", retried.body);
+        reads += 1;
     }
-    assert!(looks > 20, "{looks} reads are too few to test the moment of expiry");
+    assert!(reads > 20, "{reads} reads are too few to test the moment of expiry");
 }
 
 #[tokio::test]
@@ -100,23 +100,23 @@ async fn get_with_wait_ms_returns_on_the_grant_or_the_timeout() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
-    let place = client.waiting("r", json!({})).await;
-    let path = format!("/v1/leases/{}", place.id());
+    let waiter = client.waiting("r", json!({})).await;
+    let path = format!("/v1/leases/{}", waiter.id());
 
     let start = Instant::now();
     let waiting = client.get(&format!("{path}?wait_ms=300")).await;
     assert_eq!(waiting.is(200).str("state"), "waiting");
     assert!(start.elapsed() >= Duration::from_millis(300));
 
-    let look = {
+    let long_poll = {
         let (client, path) = (client.clone(), path.clone());
         tokio::spawn(async move { client.get(&format!("{path}?wait_ms=30000")).await })
     };
     // This poll gives the long poll above time to arrive.
     client.get(&format!("{path}?wait_ms=200")).await.is(200);
     client.release(&held.id()).await.is(200);
-    let granted = look.await.unwrap();
-    assert_eq!((granted.is(200).id(), granted.str("state")), (place.id(), "held"));
+    let granted = long_poll.await.unwrap();
+    assert_eq!((granted.is(200).id(), granted.str("state")), (waiter.id(), "held"));
     // A poll of a lease that is no longer waiting returns at once.
     assert_eq!(client.get(&format!("{path}?wait_ms=30000")).await.is(200).str("state"), "held");
 }
@@ -174,7 +174,10 @@ async fn release_is_idempotent() {
     }
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 60);
     // A release needs neither a body nor a content type.
-    assert_eq!(client.call(reqwest::Method::POST, &path, &[], None).await.is(200).body, first.body);
+    assert_eq!(
+        client.request(reqwest::Method::POST, &path, &[], None).await.is(200).body,
+        first.body
+    );
 }
 
 #[tokio::test]
@@ -193,10 +196,10 @@ async fn release_of_a_waiting_lease_cancels_it() {
     assert_eq!(client.lease(&second.id()).await.u64("position"), 1);
 
     // The release also ends a long poll for that lease.
-    let call = start_long_poll(client, json!({})).await;
+    let long_poll = start_long_poll(client, json!({})).await;
     let id = client.leases("r", "waiting").await[1]["id"].as_str().unwrap().to_owned();
     client.release(&id).await.is(200);
-    assert_eq!(call.await.unwrap().problem(410, "lease-ended").str("state"), "cancelled");
+    assert_eq!(long_poll.await.unwrap().problem(410, "lease-ended").str("state"), "cancelled");
 }
 
 #[tokio::test]
@@ -218,10 +221,10 @@ async fn leases_that_the_server_ended_are_not_released() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     client.granted("r", json!({})).await;
-    let out = client.waiting("r", json!({"wait_ms": 50})).await;
-    wait_for_state(client, &out.id(), "timed_out").await;
-    let answer = client.release(&out.id()).await;
-    assert_eq!(answer.problem(410, "lease-ended").str("state"), "timed_out");
+    let timed_out = client.waiting("r", json!({"wait_ms": 50})).await;
+    wait_for_state(client, &timed_out.id(), "timed_out").await;
+    let response = client.release(&timed_out.id()).await;
+    assert_eq!(response.problem(410, "lease-ended").str("state"), "timed_out");
 }
 
 #[tokio::test]
@@ -261,11 +264,11 @@ async fn extend_needs_a_held_lease() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
-    let place = client.waiting("r", json!({})).await;
-    let waiting = client.extend(&place.id(), json!({})).await;
+    let waiter = client.waiting("r", json!({})).await;
+    let waiting = client.extend(&waiter.id(), json!({})).await;
     assert_eq!(waiting.problem(409, "lease-not-held").str("state"), "waiting");
-    client.release(&place.id()).await.is(200);
-    let cancelled = client.extend(&place.id(), json!({})).await;
+    client.release(&waiter.id()).await.is(200);
+    let cancelled = client.extend(&waiter.id(), json!({})).await;
     assert_eq!(cancelled.problem(409, "lease-not-held").str("state"), "cancelled");
     client.release(&held.id()).await.is(200);
     let released = client.extend(&held.id(), json!({})).await;
@@ -277,12 +280,12 @@ async fn lists_held_and_waiting_leases_in_order() {
     let node = node_with(concurrency(2)).await;
     let client = &node.client;
     let mut held = Vec::new();
-    let mut line = Vec::new();
+    let mut waiters = Vec::new();
     for n in 0..2 {
         held.push(client.granted("r", json!({"metadata": {"n": n.to_string()}})).await.id());
     }
     for _ in 0..3 {
-        line.push(client.waiting("r", json!({})).await.id());
+        waiters.push(client.waiting("r", json!({})).await.id());
     }
     let ids = |items: &[Value]| -> Vec<String> {
         items.iter().map(|item| item["id"].as_str().unwrap().to_owned()).collect()
@@ -293,12 +296,12 @@ async fn lists_held_and_waiting_leases_in_order() {
     assert!(listed[0]["held_ms"].as_u64().unwrap() >= 40, "{}", listed[0]);
     assert_eq!((&listed[1]["metadata"]["n"], &listed[1]["state"]), (&json!("1"), &json!("held")));
     let listed = client.leases("r", "waiting").await;
-    assert_eq!(ids(&listed), line);
+    assert_eq!(ids(&listed), waiters);
     assert_eq!((&listed[2]["position"], &listed[2]["priority"]), (&json!(3), &json!(5)));
     assert!(listed[0]["waited_ms"].as_u64().unwrap() >= 40, "{}", listed[0]);
 
-    let all = [held.clone(), line.clone()].concat();
-    for (state, expected) in [("", &all), ("state=held&", &held), ("state=waiting&", &line)] {
+    let all = [held.clone(), waiters.clone()].concat();
+    for (state, expected) in [("", &all), ("state=held&", &held), ("state=waiting&", &waiters)] {
         for limit in [1, 2, 3, 100] {
             let (mut collected, mut cursor) = (Vec::new(), String::new());
             loop {

@@ -7,33 +7,34 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-const CALLERS: usize = 32;
+const CLIENTS: usize = 32;
 /// The number of grants to wait for before and after each change.
-const TURNS: usize = 300;
+const GRANTS_PER_PHASE: usize = 300;
 
 /// The log indexes at which one lease was granted and released.
 #[derive(Debug, Clone, Copy)]
-struct Held {
+struct LeaseSpan {
     granted: u64,
     released: u64,
 }
 
 /// Acquires and releases in a loop, until `stop` is set.
-async fn caller(
+async fn run_client(
     client: Client,
     stop: watch::Receiver<bool>,
-    turns: tokio::sync::mpsc::UnboundedSender<Held>,
+    spans: tokio::sync::mpsc::UnboundedSender<LeaseSpan>,
 ) {
     while !*stop.borrow() {
         let lease = client.granted("r", json!({"wait_ms": 60_000})).await;
         // Hold the lease long enough to keep all slots in use.
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         let released = client.release(&lease.id()).await;
-        let held = Held { granted: lease.log_index(), released: released.is(200).log_index() };
-        turns.send(held).unwrap();
+        let span = LeaseSpan { granted: lease.log_index(), released: released.is(200).log_index() };
+        spans.send(span).unwrap();
     }
 }
 
+/// Sets the quota of a limit of `r`, and returns the log index at which the change took effect.
 async fn set_quota(client: &Client, limit: &str, quota: u64) -> u64 {
     let patched =
         client.patch("/v1/resources/r", json!({"limits": {limit: {"quota": quota}}})).await;
@@ -42,20 +43,20 @@ async fn set_quota(client: &Client, limit: &str, quota: u64) -> u64 {
 }
 
 /// Returns the number of held leases after each log entry that has a grant, by log index.
-fn held_after_grants(all: &[Held]) -> BTreeMap<u64, i64> {
+fn held_after_grants(history: &[LeaseSpan]) -> BTreeMap<u64, i64> {
     let mut changes: BTreeMap<u64, (i64, bool)> = BTreeMap::new();
-    for held in all {
-        let granted = changes.entry(held.granted).or_default();
+    for span in history {
+        let granted = changes.entry(span.granted).or_default();
         *granted = (granted.0 + 1, true);
-        changes.entry(held.released).or_default().0 -= 1;
+        changes.entry(span.released).or_default().0 -= 1;
     }
 
-    let mut now = 0;
+    let mut held_now = 0;
     let mut after = BTreeMap::new();
-    for (index, (change, grants)) in changes {
-        now += change;
-        if grants {
-            after.insert(index, now);
+    for (index, (change, has_grant)) in changes {
+        held_now += change;
+        if has_grant {
+            after.insert(index, held_now);
         }
     }
 
@@ -68,33 +69,33 @@ async fn no_decision_after_the_change_follows_the_old_quota() {
     let client = &node.client;
     client.create("r", concurrency(20)).await;
     let (stop, stopped) = watch::channel(false);
-    let (send, mut turns) = tokio::sync::mpsc::unbounded_channel();
-    let mut callers = JoinSet::new();
-    for _ in 0..CALLERS {
-        callers.spawn(caller(client.clone(), stopped.clone(), send.clone()));
+    let (sender, mut spans) = tokio::sync::mpsc::unbounded_channel();
+    let mut clients = JoinSet::new();
+    for _ in 0..CLIENTS {
+        clients.spawn(run_client(client.clone(), stopped.clone(), sender.clone()));
     }
-    let mut all = Vec::new();
+    let mut history = Vec::new();
     // Each quota, by the log index at which it took effect.
     let mut quotas = BTreeMap::from([(0, 20)]);
     for quota in [5, 12, 1, 20] {
-        for _ in 0..TURNS {
-            all.push(turns.recv().await.unwrap());
+        for _ in 0..GRANTS_PER_PHASE {
+            history.push(spans.recv().await.unwrap());
         }
         quotas.insert(set_quota(client, "slots", quota).await, i64::try_from(quota).unwrap());
     }
-    for _ in 0..TURNS {
-        all.push(turns.recv().await.unwrap());
+    for _ in 0..GRANTS_PER_PHASE {
+        history.push(spans.recv().await.unwrap());
     }
     stop.send_replace(true);
-    drop(send);
-    while let Some(held) = turns.recv().await {
-        all.push(held);
+    drop(sender);
+    while let Some(span) = spans.recv().await {
+        history.push(span);
     }
-    callers.join_all().await;
+    clients.join_all().await;
 
     // The most leases held under each quota, by the log index at which it took effect.
-    let mut most: BTreeMap<u64, i64> = BTreeMap::new();
-    for (index, held) in held_after_grants(&all) {
+    let mut peak_held: BTreeMap<u64, i64> = BTreeMap::new();
+    for (index, held) in held_after_grants(&history) {
         let (since, quota) = quotas.range(..index).next_back().unwrap();
         // The log entry of a change can also contain grants from before and after the change, so
         // the larger of the two quotas applies to it.
@@ -104,13 +105,16 @@ async fn no_decision_after_the_change_follows_the_old_quota() {
             "{held} leases are held at index {index}, but the quota is {allowed} since {since}"
         );
         if !quotas.contains_key(&index) {
-            let most = most.entry(*since).or_default();
-            *most = held.max(*most);
+            let peak = peak_held.entry(*since).or_default();
+            *peak = held.max(*peak);
         }
     }
-    assert_eq!(most.len(), quotas.len(), "there are grants under each quota: {most:?}");
+    assert_eq!(peak_held.len(), quotas.len(), "there are grants under each quota: {peak_held:?}");
     for (since, quota) in &quotas {
-        assert!(most[since] * 2 > *quota, "most of each quota was in use: {most:?} of {quotas:?}");
+        assert!(
+            peak_held[since] * 2 > *quota,
+            "most of each quota was in use: {peak_held:?} of {quotas:?}"
+        );
     }
 }
 
@@ -123,10 +127,10 @@ async fn raising_a_quota_grants_waiters_at_once() {
         client.granted("r", json!({})).await;
     }
 
-    let mut line = JoinSet::new();
+    let mut long_polls = JoinSet::new();
     for number in 0..20 {
-        let waiting = client.clone();
-        line.spawn(async move { waiting.acquire("r", json!({"wait_ms": 60_000})).await });
+        let waiter = client.clone();
+        long_polls.spawn(async move { waiter.acquire("r", json!({"wait_ms": 60_000})).await });
         eventually("the request is queued", || async {
             (client.stats("r").await["queue_depth"] == number + 1).then_some(())
         })
@@ -138,9 +142,9 @@ async fn raising_a_quota_grants_waiters_at_once() {
     let mut granted = Vec::new();
 
     for _ in 0..15 {
-        let answer = line.join_next().await.unwrap().unwrap();
-        assert_eq!(answer.is(200).log_index(), index, "granted in the log entry of the change");
-        granted.push((answer.u64("fencing_token"), json!(answer.id())));
+        let response = long_polls.join_next().await.unwrap().unwrap();
+        assert_eq!(response.is(200).log_index(), index, "granted in the log entry of the change");
+        granted.push((response.u64("fencing_token"), json!(response.id())));
     }
 
     granted.sort_unstable_by_key(|(token, _)| *token);
@@ -154,8 +158,8 @@ async fn raising_a_quota_grants_waiters_at_once() {
     let stats = client.stats("r").await;
     assert_eq!((&stats["held"], &stats["queue_depth"]), (&json!(20), &json!(5)));
     set_quota(client, "slots", 25).await;
-    while let Some(answer) = line.join_next().await {
-        answer.unwrap().is(200);
+    while let Some(response) = long_polls.join_next().await {
+        response.unwrap().is(200);
     }
 }
 
@@ -164,41 +168,41 @@ async fn a_lowered_rate_limit_counts_earlier_usage() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", rate(1_000_000, 3_600_000)).await;
-    let mut callers = JoinSet::new();
+    let mut clients = JoinSet::new();
     let (stop, stopped) = watch::channel(false);
-    let (send, mut grants) = tokio::sync::mpsc::unbounded_channel();
-    for _ in 0..CALLERS {
-        let (client, stopped, send) = (client.clone(), stopped.clone(), send.clone());
-        callers.spawn(async move {
+    let (sender, mut grants) = tokio::sync::mpsc::unbounded_channel();
+    for _ in 0..CLIENTS {
+        let (client, stopped, sender) = (client.clone(), stopped.clone(), sender.clone());
+        clients.spawn(async move {
             while !*stopped.borrow() {
-                let answer = client.acquire("r", json!({})).await;
-                if answer.status == 200 {
-                    send.send(answer.log_index()).unwrap();
+                let response = client.acquire("r", json!({})).await;
+                if response.status == 200 {
+                    sender.send(response.log_index()).unwrap();
                 } else {
-                    answer.problem(429, "limit-exceeded");
+                    response.problem(429, "limit-exceeded");
                     return;
                 }
             }
         });
     }
-    drop(send);
-    let mut all = Vec::new();
-    for _ in 0..TURNS {
-        all.push(grants.recv().await.unwrap());
+    drop(sender);
+    let mut grant_indexes = Vec::new();
+    for _ in 0..GRANTS_PER_PHASE {
+        grant_indexes.push(grants.recv().await.unwrap());
     }
     let index = set_quota(client, "tpm", 100).await;
     // Each client stops at its first rejection.
-    let ended = tokio::time::timeout(std::time::Duration::from_secs(60), callers.join_all()).await;
+    let ended = tokio::time::timeout(std::time::Duration::from_secs(60), clients.join_all()).await;
     stop.send_replace(true);
     ended.expect("every client gets a rejection");
     while let Some(grant) = grants.recv().await {
-        all.push(grant);
+        grant_indexes.push(grant);
     }
-    assert!(all.iter().all(|grant| *grant <= index), "nothing was granted after {index}");
-    assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], all.len());
+    assert!(grant_indexes.iter().all(|grant| *grant <= index), "nothing was granted after {index}");
+    assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], grant_indexes.len());
 
     // With a quota of 3 above the usage, the limit admits exactly 3 more requests.
-    set_quota(client, "tpm", u64::try_from(all.len()).unwrap() + 3).await;
+    set_quota(client, "tpm", u64::try_from(grant_indexes.len()).unwrap() + 3).await;
     for _ in 0..3 {
         client.granted("r", json!({})).await;
     }

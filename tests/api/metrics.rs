@@ -21,7 +21,7 @@ pub fn samples<'a>(text: &'a str, name: &str) -> Vec<(&'a str, f64)> {
 pub fn sample(text: &str, name: &str, labels: &[&str]) -> f64 {
     let found: Vec<_> = samples(text, name)
         .into_iter()
-        .filter(|(all, _)| labels.iter().all(|label| all.contains(label)))
+        .filter(|(sample_labels, _)| labels.iter().all(|label| sample_labels.contains(label)))
         .collect();
     assert_eq!(found.len(), 1, "{name} {labels:?} in:\n{text}");
     found[0].1
@@ -38,10 +38,10 @@ async fn metrics_have_their_names_and_no_ids() {
 
     client.acquire("r", json!({})).await.problem(429, "limit-exceeded");
     let metrics = eventually("both grants are counted", || async {
-        let answer = client.get("/metrics").await;
+        let response = client.get("/metrics").await;
         let granted =
-            samples(&answer.text, "ratequeue_acquires_total").iter().any(|(_, n)| *n == 2.0);
-        granted.then_some(answer)
+            samples(&response.text, "ratequeue_acquires_total").iter().any(|(_, n)| *n == 2.0);
+        granted.then_some(response)
     })
     .await;
 
@@ -86,7 +86,7 @@ async fn metrics_with(node: &InProcessNode, name: &str, labels: &[&str]) -> Stri
         let text = node.client.get("/metrics").await.is(200).text.clone();
         let found = samples(&text, name)
             .iter()
-            .any(|(all, _)| labels.iter().all(|label| all.contains(label)));
+            .any(|(sample_labels, _)| labels.iter().all(|label| sample_labels.contains(label)));
         found.then_some(text)
     })
     .await
@@ -122,26 +122,27 @@ async fn metrics_show_decision_and_disk_latency() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", concurrency(100)).await;
-    let of = ["group=\"local\""];
+    let group = ["group=\"local\""];
     let read = async || client.get("/metrics").await.is(200).text.clone();
     let before = read().await;
     join_all((0..50).map(|_| client.granted("r", json!({})))).await;
 
-    let decided = |text: &str| sample(text, "ratequeue_decision_seconds_count", &of);
+    let decisions = |text: &str| sample(text, "ratequeue_decision_seconds_count", &group);
     let after = eventually("the decisions are counted", async || {
-        Some(read().await).filter(|text| decided(text) >= decided(&before) + 50.0)
+        Some(read().await).filter(|text| decisions(text) >= decisions(&before) + 50.0)
     })
     .await;
 
-    let grown = |name: &str| sample(&after, name, &of) - sample(&before, name, &of);
-    assert!(grown("ratequeue_entry_commands_sum") >= 50.0);
-    assert!(grown("ratequeue_entry_commands_count") <= 50.0);
-    assert!(grown("ratequeue_log_durable_seconds_count") >= 1.0);
-    assert!(grown("ratequeue_log_fsyncs_total") >= 1.0);
+    let increase = |name: &str| sample(&after, name, &group) - sample(&before, name, &group);
+    assert!(increase("ratequeue_entry_commands_sum") >= 50.0);
+    assert!(increase("ratequeue_entry_commands_count") <= 50.0);
+    assert!(increase("ratequeue_log_durable_seconds_count") >= 1.0);
+    assert!(increase("ratequeue_log_fsyncs_total") >= 1.0);
     // An entry waits for at least one fsync, and each command waits for its entry.
-    let fsync = grown("ratequeue_log_fsync_seconds_total") / grown("ratequeue_log_fsyncs_total");
+    let fsync =
+        increase("ratequeue_log_fsync_seconds_total") / increase("ratequeue_log_fsyncs_total");
     assert!(fsync > 0.0 && fsync < 10.0, "{fsync}");
-    assert!(grown("ratequeue_decision_seconds_sum") > 0.0);
+    assert!(increase("ratequeue_decision_seconds_sum") > 0.0);
 }
 
 #[tokio::test]
@@ -183,7 +184,11 @@ async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
     }
     let granted = "outcome=\"granted\"";
     let sum = |text: &str, name: &str, label: &str| -> f64 {
-        samples(text, name).into_iter().filter(|(all, _)| all.contains(label)).map(|(_, n)| n).sum()
+        samples(text, name)
+            .into_iter()
+            .filter(|(sample_labels, _)| sample_labels.contains(label))
+            .map(|(_, n)| n)
+            .sum()
     };
     let text = eventually("every grant is counted", || async {
         let text = client.get("/metrics").await.is(200).text.clone();

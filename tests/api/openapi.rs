@@ -49,13 +49,13 @@ async fn the_served_openapi_document_matches_the_checked_in_file() {
 }
 
 /// Collects every `$ref` in a document.
-fn references<'a>(value: &'a Value, found: &mut Vec<&'a str>) {
+fn collect_references<'a>(value: &'a Value, found: &mut Vec<&'a str>) {
     match value {
         Value::Object(map) => {
             found.extend(map.get("$ref").and_then(Value::as_str));
-            map.values().for_each(|value| references(value, found));
+            map.values().for_each(|value| collect_references(value, found));
         }
-        Value::Array(list) => list.iter().for_each(|value| references(value, found)),
+        Value::Array(list) => list.iter().for_each(|value| collect_references(value, found)),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }
@@ -102,7 +102,7 @@ async fn the_openapi_document_has_every_route_and_error_code() {
     }
 
     let mut found = Vec::new();
-    references(&description, &mut found);
+    collect_references(&description, &mut found);
     assert!(!found.is_empty());
 
     for reference in found {

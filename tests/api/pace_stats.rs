@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::metrics::samples;
 use crate::harness::{Client, InProcessNode, bare_client, eventually};
 
-async fn put(client: &Client, name: &str, quota: u64, adaptive: bool) {
+async fn put_resource(client: &Client, name: &str, quota: u64, adaptive: bool) {
     let tpm =
         json!({"kind": "rate", "algorithm": "token_bucket", "quota": quota, "window_ms": 60_000});
     let body = json!({"limits": {"tpm": tpm}, "feedback": {"adaptive": adaptive}});
@@ -23,10 +23,10 @@ async fn observe(client: &Client, name: &str, load: u64, remaining: u64, limit: 
     let lease = client.granted(name, json!({"load": load, "wait_ms": 10_000})).await;
     let report = json!({"observed": {"tpm": {"remaining": remaining, "limit": limit}}});
     client.post(&format!("/v1/leases/{}/release", lease.id()), report).await.is(200);
-    tpm(client, name).await
+    tpm_stats(client, name).await
 }
 
-async fn tpm(client: &Client, name: &str) -> Value {
+async fn tpm_stats(client: &Client, name: &str) -> Value {
     client.stats(name).await["limits"]["tpm"].take()
 }
 
@@ -34,8 +34,9 @@ async fn tpm(client: &Client, name: &str) -> Value {
 async fn utilization_is_relative_to_the_pace() {
     let node = InProcessNode::start().await;
     let client = &node.client;
-    put(client, "r", 90_000, true).await;
-    let fields: Vec<String> = tpm(client, "r").await.as_object().unwrap().keys().cloned().collect();
+    put_resource(client, "r", 90_000, true).await;
+    let fields: Vec<String> =
+        tpm_stats(client, "r").await.as_object().unwrap().keys().cloned().collect();
     assert_eq!(fields.len(), 8, "an idle limit has no field about feedback: {fields:?}");
 
     let mut stats = observe(client, "r", 15_000, 30_000, 30_000).await;
@@ -76,7 +77,7 @@ async fn a_quota_more_than_a_tenth_off_the_providers_limit_gets_a_warning() {
         (OPEN_QUOTA, None),
     ] {
         let name = format!("r[{quota}]");
-        put(client, &name, quota, true).await;
+        put_resource(client, &name, quota, true).await;
         let expected = advice.map(|advice| {
             format!(
                 "The quota of tpm is {quota}, but the provider reports 1000. {advice}, run \
@@ -91,8 +92,8 @@ async fn a_quota_more_than_a_tenth_off_the_providers_limit_gets_a_warning() {
 async fn a_quota_is_open_only_on_an_adaptive_resource() {
     let node = InProcessNode::start().await;
     for (name, adaptive, open) in [("adaptive", true, json!(true)), ("plain", false, Value::Null)] {
-        put(&node.client, name, OPEN_QUOTA, adaptive).await;
-        let stats = tpm(&node.client, name).await;
+        put_resource(&node.client, name, OPEN_QUOTA, adaptive).await;
+        let stats = tpm_stats(&node.client, name).await;
         assert_eq!((&stats["open"], &stats["pace"]), (&open, &Value::Null), "{name}");
     }
 }
@@ -104,16 +105,16 @@ async fn a_debit_shows_until_a_resume() {
     client.create("r", crate::harness::rate(1000, 3_600_000)).await;
     assert_eq!(observe(client, "r", 100, 300, 1000).await["debited"], 600);
     client.post("/v1/resources/r/resume", json!({})).await.is(200);
-    let stats = tpm(client, "r").await;
+    let stats = tpm_stats(client, "r").await;
     assert_eq!((&stats["debited"], &stats["used"]), (&Value::Null, &json!(100)));
 }
 
 #[tokio::test]
 async fn a_paced_event_reports_each_change() {
     let node = InProcessNode::start().await;
-    put(&node.client, "r", 90_000, true).await;
-    let patience = Duration::from_secs(10);
-    let reader = client::Client::new(&node.url(), None, patience).unwrap();
+    put_resource(&node.client, "r", 90_000, true).await;
+    let timeout = Duration::from_secs(10);
+    let reader = client::Client::new(&node.url(), None, timeout).unwrap();
     let mut events = reader.events_of_kinds(&EventsRequest::default(), &[EventType::Paced]);
     assert!(matches!(events.next_detail().await.unwrap(), StreamMessage::Ready(_)));
 
@@ -121,7 +122,7 @@ async fn a_paced_event_reports_each_change() {
         observe(&node.client, "r", 0, limit, limit).await;
     }
     for (pace, cause) in [(Some(30_000), Some("provider_limit")), (None, None)] {
-        let message = tokio::time::timeout(patience, events.next_detail()).await.unwrap().unwrap();
+        let message = tokio::time::timeout(timeout, events.next_detail()).await.unwrap().unwrap();
         let StreamMessage::Event(event) = message else {
             panic!("expected an event, got {message:?}")
         };

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{ApiResponse, Client, InProcessNode, concurrency, eventually};
 
+/// Starts a node with the resources `a` and `b`, which have one slot each.
 async fn node_with_two() -> InProcessNode {
     let node = InProcessNode::start().await;
     node.client.create("a", concurrency(1)).await;
@@ -11,6 +12,7 @@ async fn node_with_two() -> InProcessNode {
     node
 }
 
+/// Acquires from the pool of the resources in `names`, without waiting.
 async fn any_of(client: &Client, names: Value) -> ApiResponse {
     client.post("/v1/acquire", json!({"any_of": names})).await
 }

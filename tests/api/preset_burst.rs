@@ -12,7 +12,7 @@ const PATH: &str = "/v1/resources/r";
 
 /// Returns a resource definition whose only limit is a preset's `tpm` of 6,000, with `edits`
 /// applied to that limit.
-fn edited(edits: &Value) -> Value {
+fn preset_with(edits: &Value) -> Value {
     let mut tpm = json!({
         "kind": "rate", "algorithm": "token_bucket", "window_ms": 60_000, "overdraft": true,
         "quota": 6000, "burst": 6000, "preset_burst": 6000,
@@ -28,10 +28,12 @@ fn shape(resource: &Value) -> Value {
     json!([tpm["algorithm"], tpm["burst"], tpm["overdraft"]])
 }
 
+/// Returns the [`shape`] of a sliding window.
 fn window() -> Value {
     json!(["sliding_window", null, null])
 }
 
+/// Returns the [`shape`] of a token bucket with overdraft.
 fn bucket(burst: Option<u64>) -> Value {
     json!(["token_bucket", burst, true])
 }
@@ -40,7 +42,7 @@ fn bucket(burst: Option<u64>) -> Value {
 async fn only_a_presets_own_burst_becomes_a_window_in_a_put_or_a_patch() {
     let node = InProcessNode::start().await;
     let client = &node.client;
-    client.put(PATH, edited(&json!({}))).await.is(201);
+    client.put(PATH, preset_with(&json!({}))).await.is(201);
     // `is_bounded` is true if the limit becomes a sliding window when the resource is not adaptive.
     for (edits, is_bounded) in [
         (json!({}), true),
@@ -52,13 +54,16 @@ async fn only_a_presets_own_burst_becomes_a_window_in_a_put_or_a_patch() {
         (json!({"preset_burst": null}), false),
     ] {
         for adaptive in [false, true] {
-            let mut body = edited(&edits);
+            let mut body = preset_with(&edits);
             let burst = body["limits"]["tpm"]["burst"].as_u64();
             let expected = if is_bounded && !adaptive { window() } else { bucket(burst) };
             body["feedback"] = json!({"adaptive": adaptive});
             assert_eq!(shape(&client.patch(PATH, body.clone()).await.is(200).body), expected);
             assert_eq!(shape(&client.put(PATH, body).await.is(200).body), expected, "{edits}");
-            assert_eq!(shape(&client.patch(PATH, edited(&edits)).await.is(200).body), expected);
+            assert_eq!(
+                shape(&client.patch(PATH, preset_with(&edits)).await.is(200).body),
+                expected
+            );
         }
     }
 }
@@ -67,7 +72,7 @@ async fn only_a_presets_own_burst_becomes_a_window_in_a_put_or_a_patch() {
 async fn a_patch_can_still_set_the_burst() {
     let node = InProcessNode::start().await;
     let client = &node.client;
-    client.put(PATH, edited(&json!({}))).await.is(201);
+    client.put(PATH, preset_with(&json!({}))).await.is(201);
     for (change, expected, warns) in [
         (json!({"quota": 9000, "burst": 9000}), window(), false),
         (json!({"burst": 100}), bucket(Some(100)), true),
@@ -83,9 +88,9 @@ async fn a_patch_can_still_set_the_burst() {
 async fn turning_the_pace_off_warns_about_a_full_burst() {
     let node = InProcessNode::start().await;
     let client = &node.client;
-    client.put(PATH, edited(&json!({}))).await.is(201);
+    client.put(PATH, preset_with(&json!({}))).await.is(201);
     for (burst, warns) in [(6000, true), (100, false)] {
-        let plain = edited(&json!({"burst": burst, "preset_burst": null}));
+        let plain = preset_with(&json!({"burst": burst, "preset_burst": null}));
         let adaptive = json!({"limits": plain["limits"], "feedback": {"adaptive": true}});
         client.put(PATH, adaptive.clone()).await.is(200);
         let patched = client.patch(PATH, json!({"feedback": null})).await;
@@ -102,21 +107,21 @@ async fn turning_the_pace_off_warns_about_a_full_burst() {
 async fn a_preset_limit_that_becomes_a_sliding_window_gets_a_warning() {
     let node = InProcessNode::start().await;
     let client = &node.client;
-    let words = ["(tpm) is a sliding window"];
-    client.put(PATH, edited(&json!({}))).await.warns(&words);
-    client.patch(PATH, edited(&json!({}))).await.warns(&words);
-    client.put(PATH, edited(&json!({"burst": 100}))).await.warns(&[]);
+    let expected = ["(tpm) is a sliding window"];
+    client.put(PATH, preset_with(&json!({}))).await.warns(&expected);
+    client.patch(PATH, preset_with(&json!({}))).await.warns(&expected);
+    client.put(PATH, preset_with(&json!({"burst": 100}))).await.warns(&[]);
 }
 
 #[tokio::test]
 async fn a_patch_of_the_overdraft_keeps_the_window() {
     let node = InProcessNode::start().await;
     let client = &node.client;
-    client.put(PATH, edited(&json!({}))).await.is(201);
-    for (overdraft, words) in [(json!(true), &["needs a burst"][..]), (json!(false), &[])] {
+    client.put(PATH, preset_with(&json!({}))).await.is(201);
+    for (overdraft, expected) in [(json!(true), &["needs a burst"][..]), (json!(false), &[])] {
         let patched =
             client.patch(PATH, json!({"limits": {"tpm": {"overdraft": overdraft}}})).await;
         assert_eq!(shape(&patched.is(200).body), window());
-        patched.warns(words);
+        patched.warns(expected);
     }
 }

@@ -44,7 +44,7 @@ pub async fn start_long_poll(
     if body["wait_ms"].is_null() {
         body["wait_ms"] = json!(60_000);
     }
-    let call = {
+    let long_poll = {
         let client = client.clone();
         tokio::spawn(async move { client.acquire("r", body).await })
     };
@@ -52,9 +52,10 @@ pub async fn start_long_poll(
         (client.stats("r").await["queue_depth"].as_u64().unwrap() > before).then_some(())
     })
     .await;
-    call
+    long_poll
 }
 
+/// Sends an acquire of `r` with `key` as its idempotency key.
 pub async fn acquire_with_key(client: &Client, key: &str, body: Value) -> ApiResponse {
     client.post_idempotent("/v1/resources/r/acquire", key, body).await
 }

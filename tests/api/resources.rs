@@ -27,7 +27,7 @@ async fn put_with(
     headers: &[(&str, &str)],
     body: Value,
 ) -> ApiResponse {
-    client.call(Method::PUT, &format!("/v1/resources/{name}"), headers, Some(body)).await
+    client.request(Method::PUT, &format!("/v1/resources/{name}"), headers, Some(body)).await
 }
 
 async fn patch_with(
@@ -36,11 +36,11 @@ async fn patch_with(
     headers: &[(&str, &str)],
     body: Value,
 ) -> ApiResponse {
-    client.call(Method::PATCH, &format!("/v1/resources/{name}"), headers, Some(body)).await
+    client.request(Method::PATCH, &format!("/v1/resources/{name}"), headers, Some(body)).await
 }
 
 async fn delete_with(client: &Client, name: &str, headers: &[(&str, &str)]) -> ApiResponse {
-    client.call(Method::DELETE, &format!("/v1/resources/{name}"), headers, None).await
+    client.request(Method::DELETE, &format!("/v1/resources/{name}"), headers, None).await
 }
 
 #[tokio::test]
@@ -103,9 +103,9 @@ async fn omitted_fields_get_their_defaults() {
 #[tokio::test]
 async fn if_none_match_creates_only() {
     let node = InProcessNode::start().await;
-    let only = [("If-None-Match", "*")];
-    put_with(&node.client, "r", &only, json!({"limits": concurrency(1)})).await.is(201);
-    let again = put_with(&node.client, "r", &only, json!({"limits": concurrency(2)})).await;
+    let create_only = [("If-None-Match", "*")];
+    put_with(&node.client, "r", &create_only, json!({"limits": concurrency(1)})).await.is(201);
+    let again = put_with(&node.client, "r", &create_only, json!({"limits": concurrency(2)})).await;
     again.problem(412, "version-conflict");
     assert_eq!(again.body["resource"], "r");
     assert_eq!(node.client.get("/v1/resources/r").await.body["limits"]["slots"]["quota"], 1);
@@ -128,8 +128,8 @@ async fn if_match_guards_put_patch_and_delete() {
         .await
         .problem(412, "version-conflict")
         .assert_detail(&["3"]);
-    let got = client.get("/v1/resources/r").await;
-    assert_eq!((got.u64("version"), &got.body["limits"]["slots"]["quota"]), (3, &json!(4)));
+    let fetched = client.get("/v1/resources/r").await;
+    assert_eq!((fetched.u64("version"), &fetched.body["limits"]["slots"]["quota"]), (3, &json!(4)));
 
     put_with(client, "none", &[("If-Match", "*")], quota(1)).await.problem(412, "version-conflict");
     put_with(client, "none", &[("If-Match", "\"1\"")], quota(1))
@@ -144,11 +144,11 @@ async fn if_match_guards_put_patch_and_delete() {
 async fn get_shows_the_resource_with_its_etag() {
     let node = InProcessNode::start().await;
     let created = node.client.put("/v1/resources/r", example()).await;
-    let got = node.client.get("/v1/resources/r").await;
-    got.is(200);
-    assert_eq!(got.body, created.body);
-    assert_eq!(got.header("etag"), Some("\"1\""));
-    assert_eq!(got.header("ratequeue-log-index"), None, "a read has no log index");
+    let fetched = node.client.get("/v1/resources/r").await;
+    fetched.is(200);
+    assert_eq!(fetched.body, created.body);
+    assert_eq!(fetched.header("etag"), Some("\"1\""));
+    assert_eq!(fetched.header("ratequeue-log-index"), None, "a read has no log index");
     let unknown = node.client.get("/v1/resources/unknown").await;
     unknown.problem(404, "resource-not-found").assert_detail(&["unknown"]);
     assert_eq!(unknown.body["resource"], "unknown");
@@ -262,13 +262,13 @@ async fn lists_page_through_all_resources_in_name_order() {
         client.create(name, concurrency(1)).await;
     }
     let all = client.get("/v1/resources").await;
-    let found = |answer: &ApiResponse| -> Vec<String> {
-        let items = answer.body["items"].as_array().unwrap();
+    let names_of = |response: &ApiResponse| -> Vec<String> {
+        let items = response.body["items"].as_array().unwrap();
         items.iter().map(|item| item["name"].as_str().unwrap().to_owned()).collect()
     };
     let mut sorted = names.to_vec();
     sorted.sort_unstable();
-    assert_eq!(found(&all), sorted);
+    assert_eq!(names_of(&all), sorted);
     assert_eq!(all.body["next_cursor"], Value::Null);
     assert_eq!(
         all.body["items"][0],
@@ -281,7 +281,7 @@ async fn lists_page_through_all_resources_in_name_order() {
         loop {
             let page = client.get(&format!("/v1/resources?limit={limit}{cursor}")).await;
             page.is(200);
-            let names = found(&page);
+            let names = names_of(&page);
             assert!(!names.is_empty() && names.len() <= limit);
             collected.extend(names);
             let Some(next) = page.body["next_cursor"].as_str() else { break };
@@ -321,8 +321,8 @@ async fn delete_rejects_waiters_and_drops_held_leases() {
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     let held = client.granted("r", json!({})).await;
-    let line = client.waiting("r", json!({})).await;
-    let open = {
+    let waiter = client.waiting("r", json!({})).await;
+    let long_poll = {
         let client = client.clone();
         tokio::spawn(async move { client.acquire("r", json!({"wait_ms": 60000})).await })
     };
@@ -331,8 +331,8 @@ async fn delete_rejects_waiters_and_drops_held_leases() {
     })
     .await;
     client.delete("/v1/resources/r").await.is(204);
-    open.await.unwrap().problem(410, "resource-deleted");
-    assert_eq!(client.lease(&line.id()).await.is(200).str("state"), "rejected");
+    long_poll.await.unwrap().problem(410, "resource-deleted");
+    assert_eq!(client.lease(&waiter.id()).await.is(200).str("state"), "rejected");
     client.release(&held.id()).await.problem(404, "lease-not-found");
     client.lease(&held.id()).await.problem(404, "lease-not-found");
 
@@ -358,10 +358,10 @@ async fn retrying_a_change_with_its_key_returns_the_same_response() {
     created.is(201);
     patched.is(200);
     for _ in 0..2 {
-        let again = put_with(client, "r", &put, body.clone()).await;
-        assert_eq!((again.status, &again.body), (201, &created.body));
-        let again = patch_with(client, "r", &patch, change.clone()).await;
-        assert_eq!((again.status, &again.body), (200, &patched.body));
+        let retried = put_with(client, "r", &put, body.clone()).await;
+        assert_eq!((retried.status, &retried.body), (201, &created.body));
+        let retried = patch_with(client, "r", &patch, change.clone()).await;
+        assert_eq!((retried.status, &retried.body), (200, &patched.body));
     }
     assert_eq!(client.get("/v1/resources/r").await.u64("version"), 2);
 
@@ -384,8 +384,8 @@ async fn accepts_every_kind_of_valid_name() {
     let node = InProcessNode::start().await;
     for name in ["A", "0", "a.b_c:d-E9", &"x".repeat(128)] {
         node.client.create(name, rate(1, 1000)).await;
-        let got = node.client.get(&format!("/v1/resources/{name}")).await;
-        assert_eq!(got.is(200).str("name"), name);
+        let fetched = node.client.get(&format!("/v1/resources/{name}")).await;
+        assert_eq!(fetched.is(200).str("name"), name);
     }
     // The same name, with its punctuation percent-encoded.
     let escaped = node.client.get("/v1/resources/a%2Eb%5Fc%3Ad%2DE9").await;

@@ -38,7 +38,7 @@ async fn stats_show_when_the_head_of_the_queue_fits_a_full_rate_limit() {
 #[tokio::test]
 async fn ranges_are_bounded_and_after_ms_returns_only_new_buckets() {
     let node = node_with(concurrency(1)).await;
-    for (query, words) in [
+    for (query, expected) in [
         ("range=7h", "1m to 6h"),
         ("range=1m&sort=size", "queue_depth"),
         ("range=1m&limit=0", "limit"),
@@ -47,22 +47,22 @@ async fn ranges_are_bounded_and_after_ms_returns_only_new_buckets() {
         ("range=1m&region=mars", "local"),
         ("range=1m&step=5", "step"),
     ] {
-        let answer = node.client.get(&format!("/v1/stats?{query}")).await;
-        answer.problem(400, "bad-request").assert_detail(&[words]);
+        let response = node.client.get(&format!("/v1/stats?{query}")).await;
+        response.problem(400, "bad-request").assert_detail(&[expected]);
     }
 
     let global = json!({"placement": "global", "limits": concurrency(1)});
     node.client.put("/v1/resources/g", global).await.is(201);
     node.client.post("/v1/resources/g/acquire", json!({})).await.is(200);
     node.client.granted("r", json!({})).await;
-    let names = |body: &Value| body["resources"].as_object().unwrap().len();
+    let resource_count = |body: &Value| body["resources"].as_object().unwrap().len();
     eventually("both groups have a series", || async {
         let body = node.client.get("/v1/stats?range=1m").await.is(200).body.clone();
-        (names(&body) == 2).then_some(())
+        (resource_count(&body) == 2).then_some(())
     })
     .await;
     let one = node.client.get("/v1/stats?range=1m&limit=1").await.is(200).body.clone();
-    assert_eq!(names(&one), 1, "limit applies to the total of both groups");
+    assert_eq!(resource_count(&one), 1, "limit applies to the total of both groups");
 
     let first = eventually("a bucket has both grants", || async {
         let body = node.client.get("/v1/stats?range=1m").await.is(200).body.clone();
@@ -91,8 +91,8 @@ async fn the_dashboard_is_served_with_its_content_security_policy() {
     assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{policy}");
     assert_eq!(page.headers()["content-type"], "text/html");
     let etag = page.headers()["etag"].clone();
-    let again = http.get(node.url()).header("if-none-match", etag).send().await.unwrap();
-    assert_eq!(again.status(), 304);
+    let revalidated = http.get(node.url()).header("if-none-match", etag).send().await.unwrap();
+    assert_eq!(revalidated.status(), 304);
 
     let text = page.text().await.unwrap();
     let script =

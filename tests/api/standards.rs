@@ -12,7 +12,7 @@ async fn if_match_takes_a_list_and_a_weak_tag_never_matches() {
     let change = async |method: Method, key: &str, tags: &str, quota: u64| {
         let body = (method != Method::DELETE).then(|| json!({"limits": concurrency(quota)}));
         let headers = [("If-Match", tags), ("Idempotency-Key", key)];
-        node.client.call(method, "/v1/resources/r", &headers, body).await
+        node.client.request(method, "/v1/resources/r", &headers, body).await
     };
     for method in [Method::PUT, Method::PATCH, Method::DELETE] {
         for tags in [r#"W/"1""#, r#""7", W/"1", "8""#] {

@@ -64,18 +64,19 @@ async fn stats_show_recent_throughput_and_wait_times() {
 
     client.granted("r", json!({"ttl_ms": 300})).await;
     client.granted("r", json!({"wait_ms": 30000})).await;
-    let seen = eventually("all grants are counted", || async {
+    // The 12 grants are averaged over a window of 10 s.
+    let counted = eventually("all grants are counted", || async {
         let stats = client.stats("r").await;
         (stats["throughput"]["granted_per_s"] == 1.2).then_some(stats)
     })
     .await;
 
     assert_eq!(
-        seen["throughput"],
+        counted["throughput"],
         json!({"granted_per_s": 1.2, "released_per_s": 1.0, "rejected_per_s": 1.0, "fast_per_s": 0.0})
     );
 
-    let wait = &seen["wait_ms"];
+    let wait = &counted["wait_ms"];
     assert_eq!(wait["p50"], 0);
     assert!(wait["p99"].as_u64().unwrap() > 0 && wait["p90"].is_u64(), "{wait}");
 }

@@ -19,6 +19,7 @@ async fn node_with_users(limits: Value) -> InProcessNode {
     node
 }
 
+/// Returns the name of each item on the first page of the list at `path`.
 async fn names(client: &Client, path: &str) -> Vec<String> {
     let page = client.get(path).await;
     let items = page.is(200).body["items"].as_array().unwrap();
@@ -58,12 +59,16 @@ async fn a_change_reaches_instances_but_not_overrides() {
     };
     client.granted("user:1", json!({"load": 4})).await;
     client.granted("user:2", json!({"load": 6})).await;
-    let own = client.put("/v1/resources/user:2", json!({"limits": rate(50, HOUR_MS)})).await;
-    assert!(own.is_success() && own.body.get("template").is_none(), "{}", own.text);
+    let overridden = client.put("/v1/resources/user:2", json!({"limits": rate(50, HOUR_MS)})).await;
+    assert!(
+        overridden.is_success() && overridden.body.get("template").is_none(),
+        "{}",
+        overridden.text
+    );
 
     let patch = json!({"limits": {"tpm": {"quota": 20}}});
     assert_eq!(client.patch(USERS, patch.clone()).await.is(200).u64("version"), 2);
-    let stale = client.call(Method::PATCH, USERS, &[("If-Match", "\"1\"")], Some(patch)).await;
+    let stale = client.request(Method::PATCH, USERS, &[("If-Match", "\"1\"")], Some(patch)).await;
     stale.problem(412, "version-conflict");
     assert_eq!((limit("user:1").await, limit("user:2").await), ((20, 4), (50, 6)));
 
@@ -137,8 +142,8 @@ async fn invalid_templates_change_nothing() {
     for pattern in ["user:", "*user", "a*b*", "a**", "a b*", ""] {
         put("new", pattern).await.problem(422, "invalid-resource").assert_detail(&["match"]);
     }
-    let bare = client.put("/v1/templates/new", json!({"limits": concurrency(1)})).await;
-    bare.problem(400, "bad-request").assert_detail(&["match"]);
+    let without_match = client.put("/v1/templates/new", json!({"limits": concurrency(1)})).await;
+    without_match.problem(400, "bad-request").assert_detail(&["match"]);
     put("new", "user:*").await.problem(409, "template-conflict").assert_detail(&["match", "users"]);
     put("users", "other:*")
         .await
@@ -167,7 +172,7 @@ async fn a_key_must_cover_every_name_of_a_template() {
     let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     admin.put(USERS, template("user:*", concurrency(1))).await.is(201);
-    let key = async |pattern: &str| {
+    let client_for = async |pattern: &str| {
         let scopes = ["acquire", "read", "resources"]
             .map(|action| json!({"action": action, "resources": [pattern]}));
         let created = admin.post("/v1/keys", json!({"name": "test", "scopes": scopes})).await;
@@ -175,18 +180,18 @@ async fn a_key_must_cover_every_name_of_a_template() {
     };
 
     for pattern in ["users", "user:1*", "user:*1", "user:"] {
-        let narrow = key(pattern).await;
+        let narrow = client_for(pattern).await;
         narrow.get(USERS).await.problem(403, "forbidden");
         narrow.patch(USERS, json!({})).await.problem(403, "forbidden");
         narrow.delete(USERS).await.problem(403, "forbidden");
         narrow.put(USERS, template("user:*", concurrency(9))).await.problem(403, "forbidden");
         assert_eq!(names(&narrow, "/v1/templates").await, [""; 0]);
     }
-    let one = key("user:1").await;
-    one.granted("user:1", json!({})).await;
-    one.acquire("user:2", json!({})).await.problem(403, "forbidden");
+    let single_name = client_for("user:1").await;
+    single_name.granted("user:1", json!({})).await;
+    single_name.acquire("user:2", json!({})).await.problem(403, "forbidden");
 
-    let wide = key("u*").await;
+    let wide = client_for("u*").await;
     assert_eq!(names(&wide, "/v1/templates").await, ["users"]);
     assert_eq!(wide.get(USERS).await.is(200).u64("version"), 1);
     wide.put(USERS, template("user:*", concurrency(2))).await.is(200);
@@ -213,11 +218,12 @@ async fn metrics_count_instances_under_their_template() {
     assert_eq!(sample(&text, "ratequeue_queue_depth", &[users]), 1.0);
     assert_eq!(sample(&text, "ratequeue_template_instances", &["template=\"users\""]), 5.0);
     for metric in ["acquires_total", "throttled_total", "held", "queue_depth", "queue_load"] {
-        let [summed, own] = ["ratequeue", "ratequeue_instance"]
+        let [summed, per_instance] = ["ratequeue", "ratequeue_instance"]
             .map(|prefix| samples(&text, &format!("{prefix}_{metric}")));
         assert!(summed.iter().all(|(labels, _)| !labels.contains("user:0")), "{text}");
-        let [summed, own] = [summed, own].map(|all| all.iter().map(|(_, n)| n).sum::<f64>());
-        assert_eq!(summed, own, "{metric}");
+        let [summed, per_instance] =
+            [summed, per_instance].map(|all| all.iter().map(|(_, n)| n).sum::<f64>());
+        assert_eq!(summed, per_instance, "{metric}");
     }
     assert_eq!(sample(&text, "ratequeue_utilization_ratio", &["user:0"]), 1.0);
     assert_eq!(client.stats("user:1").await["throughput"]["granted_per_s"], 0.1);
@@ -266,7 +272,7 @@ async fn a_put_on_an_instance_checks_if_match_against_its_version() {
     client.granted("user:1", json!({"load": 4})).await;
     let put = async |name: &str, tag: &str| {
         let (path, body) = (format!("/v1/resources/{name}"), json!({"limits": rate(50, HOUR_MS)}));
-        client.call(Method::PUT, &path, &[("if-match", tag)], Some(body)).await
+        client.request(Method::PUT, &path, &[("if-match", tag)], Some(body)).await
     };
 
     put("user:1", "\"2\"").await.problem(412, "version-conflict").assert_detail(&["version 1"]);

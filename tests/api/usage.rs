@@ -10,6 +10,7 @@ use crate::harness::{Client, InProcessNode, eventually};
 
 const USAGE: &str = "/v1/resources/r/usage";
 
+/// Returns a definition with a monthly limit, on which the lanes have ceilings and a reserve.
 fn monthly() -> Value {
     json!({
         "limits": {
@@ -37,7 +38,7 @@ async fn spend(client: &Client, lane: &str, load: u64, report: Value) {
 }
 
 /// Returns the expected usage of a lane's ceiling or reserve on the limit `month`.
-fn part(quota: u64, used: u64) -> Value {
+fn lane_usage(quota: u64, used: u64) -> Value {
     json!({"month": {"quota": quota, "capacity": quota, "used": used, "remaining": quota - used}})
 }
 
@@ -96,10 +97,10 @@ async fn the_ceilings_and_reserves_of_any_lane_can_be_read() {
     spend(client, "vip", 50, json!({})).await;
 
     for (lane, max, reserve) in [
-        ("pro%3Aa%2Bb", part(5_000, 300), json!({})),
-        ("vip", part(600_000, 50), part(500_000, 50)),
-        ("pro:unused", part(5_000, 0), json!({})),
-        ("default", part(1_000, 0), json!({})),
+        ("pro%3Aa%2Bb", lane_usage(5_000, 300), json!({})),
+        ("vip", lane_usage(600_000, 50), lane_usage(500_000, 50)),
+        ("pro:unused", lane_usage(5_000, 0), json!({})),
+        ("default", lane_usage(1_000, 0), json!({})),
     ] {
         let usage = client.get(&format!("{USAGE}?lane={lane}")).await;
         assert_eq!(usage.is(200).body["lane"], json!({"max": max, "reserve": reserve}), "{lane}");
@@ -113,7 +114,7 @@ async fn the_ceilings_and_reserves_of_any_lane_can_be_read() {
         .problem(400, "bad-request")
         .assert_detail(&["lane"]);
 
-    assert_eq!(client.stats("r").await["lane_limits"]["pro:a+b"]["max"], part(5_000, 300));
+    assert_eq!(client.stats("r").await["lane_limits"]["pro:a+b"]["max"], lane_usage(5_000, 300));
     let metrics = client.get("/metrics").await.text;
     assert_eq!(
         samples(&metrics, "ratequeue_lane_max_used").len(),
@@ -131,7 +132,7 @@ async fn slow_an_idle_lane_stays_in_the_stats_while_its_ceiling_is_used() {
     tokio::time::sleep(Duration::from_secs(11)).await;
     let stats = node.client.stats("r").await;
     assert_eq!(stats["lanes"]["acme"]["granted"], 0);
-    assert_eq!(stats["lane_limits"]["acme"]["max"], part(1_000, 700));
+    assert_eq!(stats["lane_limits"]["acme"]["max"], lane_usage(1_000, 700));
 }
 
 #[tokio::test]
@@ -182,7 +183,7 @@ async fn an_unused_instance_has_usage_but_is_not_created() {
 
     let usage = client.get("/v1/resources/t:1/usage?lane=a").await;
     assert_eq!(usage.is(200).body["limits"]["month"]["remaining"], 1_000_000);
-    assert_eq!(usage.body["lane"]["max"], part(1_000, 0));
+    assert_eq!(usage.body["lane"]["max"], lane_usage(1_000, 0));
     for path in ["t:1", "t:1/stats", "u:1/usage"] {
         client.get(&format!("/v1/resources/{path}")).await.problem(404, "resource-not-found");
     }
@@ -209,7 +210,7 @@ async fn setting_the_usage_undoes_a_report_that_exhausted_the_monthly_quota() {
         );
 
         let lane = client.post(USAGE, json!({"lane": "acme", "used": {"month": 10}})).await;
-        assert_eq!(lane.is(200).body["lane"]["max"], part(1_000, 10));
+        assert_eq!(lane.is(200).body["lane"]["max"], lane_usage(1_000, 10));
         client.granted("r", json!({"lane": "acme", "load": 990})).await;
         client.acquire("r", json!({"lane": "acme"})).await.problem(429, "limit-exceeded");
     }

@@ -16,8 +16,8 @@ async fn the_cluster_view_shows_regions_nodes_and_groups() {
     .await;
     assert_eq!(view.str("name"), "dev");
     assert!(!view.str("cluster_id").is_empty());
-    let this = &view.body["regions"]["local"]["nodes"][0];
-    assert_eq!((&this["id"], &this["http"]), (&json!(1), &json!(node.url())));
+    let this_node = &view.body["regions"]["local"]["nodes"][0];
+    assert_eq!((&this_node["id"], &this_node["http"]), (&json!(1), &json!(node.url())));
     let group = &view.body["groups"]["local"];
     assert_eq!(
         (&group["leader"], &group["voters"], &group["learners"]),
@@ -66,10 +66,15 @@ async fn every_response_names_the_serving_node_and_the_leader() {
         (Method::GET, "/nowhere", 404),
         (Method::POST, "/healthz", 405),
     ] {
-        let answer = client.call(method, path, &[], None).await;
-        answer.is(status);
-        assert_eq!(answer.header("ratequeue-served-by"), Some("1"), "{}", answer.call);
-        assert_eq!(answer.header("ratequeue-leader"), Some(node.url().as_str()), "{}", answer.call);
+        let response = client.request(method, path, &[], None).await;
+        response.is(status);
+        assert_eq!(response.header("ratequeue-served-by"), Some("1"), "{}", response.request);
+        assert_eq!(
+            response.header("ratequeue-leader"),
+            Some(node.url().as_str()),
+            "{}",
+            response.request
+        );
     }
 }
 
@@ -87,7 +92,8 @@ async fn every_write_response_has_its_log_index() {
 
     client.release(&ended.id()).await.is(200);
     let acquire = "/v1/resources/r/acquire";
-    let (lease, gone) = (format!("/v1/leases/{}", held.id()), format!("/v1/leases/{}", ended.id()));
+    let (lease, ended_path) =
+        (format!("/v1/leases/{}", held.id()), format!("/v1/leases/{}", ended.id()));
     let stale = [("If-Match", "\"9\"")];
     let key = [("Idempotency-Key", "k")];
 
@@ -106,16 +112,21 @@ async fn every_write_response_has_its_log_index() {
         (Method::POST, acquire, &key, json!({"wait_ms": 60000, "hold_ms": 0}), 410),
         (Method::POST, acquire, &key, json!({}), 422),
         (Method::POST, &format!("{lease}/extend"), &[], json!({}), 200),
-        (Method::POST, &format!("{gone}/extend"), &[], json!({}), 409),
+        (Method::POST, &format!("{ended_path}/extend"), &[], json!({}), 409),
         (Method::POST, &format!("{lease}/release"), &[], json!({}), 200),
         (Method::DELETE, "/v1/resources/r", &stale, Value::Null, 412),
         (Method::DELETE, "/v1/resources/r", &[], Value::Null, 204),
         (Method::DELETE, "/v1/resources/r", &delete, Value::Null, 404),
     ] {
-        let answer =
-            client.call(method, path, headers, Some(body).filter(|body| !body.is_null())).await;
-        answer.is(status);
-        assert!(answer.log_index() > last, "{}: {} after {last}", answer.call, answer.log_index());
-        last = answer.log_index();
+        let response =
+            client.request(method, path, headers, Some(body).filter(|body| !body.is_null())).await;
+        response.is(status);
+        assert!(
+            response.log_index() > last,
+            "{}: {} after {last}",
+            response.request,
+            response.log_index()
+        );
+        last = response.log_index();
     }
 }

@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::json;
 
-use super::requests::{ACQUIRE, MONTH_MS, assert_unchanged, node, raw};
+use super::requests::{ACQUIRE, MONTH_MS, assert_unchanged, node, send_json_bytes};
 
 #[tokio::test]
 async fn rejects_invalid_acquire_bodies() {
@@ -13,7 +13,7 @@ async fn rejects_invalid_acquire_bodies() {
     let dimensions =
         (0..17).map(|n| (format!("d{n}"), json!(1))).collect::<serde_json::Map<_, _>>();
 
-    for (body, words) in [
+    for (body, expected) in [
         (json!({"waitms": 1}), &["waitms", "wait_ms", "hold_ms", "priority"][..]),
         (json!({"load": -1}), &["load", "0 to 9007199254740992"]),
         (json!({"load": 1.5}), &["load", "whole number"]),
@@ -46,13 +46,13 @@ async fn rejects_invalid_acquire_bodies() {
         (json!("x"), &["invalid"]),
         (json!(5), &["invalid"]),
     ] {
-        client.acquire("r", body).await.problem(400, "bad-request").assert_detail(words);
+        client.acquire("r", body).await.problem(400, "bad-request").assert_detail(expected);
     }
 
     assert_unchanged(client, &before).await;
     // Values exactly at the bounds are accepted.
-    let most = json!({"load": 0, "wait_ms": MONTH_MS, "hold_ms": 30000, "priority": 9, "ttl_ms": MONTH_MS});
-    client.acquire("r", most).await.is(200);
+    let at_bounds = json!({"load": 0, "wait_ms": MONTH_MS, "hold_ms": 30000, "priority": 9, "ttl_ms": MONTH_MS});
+    client.acquire("r", at_bounds).await.is(200);
 }
 
 #[tokio::test]
@@ -64,7 +64,7 @@ async fn rejects_invalid_release_extend_and_get_requests() {
     let (release, extend) =
         (format!("/v1/leases/{lease}/release"), format!("/v1/leases/{lease}/extend"));
 
-    for (path, body, words) in [
+    for (path, body, expected) in [
         (&release, json!({"load": 1}), &["load", "used"][..]),
         (&release, json!({"used": -1}), &["used", "0 to 9007199254740992"]),
         (&release, json!({"used": 0.5}), &["used", "whole number"]),
@@ -76,7 +76,7 @@ async fn rejects_invalid_release_extend_and_get_requests() {
         (&extend, json!({"ttl_ms": -5}), &["ttl_ms", "1 to 2678400000"]),
         (&extend, json!({"ttl_ms": MONTH_MS + 1}), &["ttl_ms", "1 to 2678400000"]),
     ] {
-        client.post(path, body).await.problem(400, "bad-request").assert_detail(words);
+        client.post(path, body).await.problem(400, "bad-request").assert_detail(expected);
     }
 
     client
@@ -103,7 +103,7 @@ async fn rejects_invalid_release_extend_and_get_requests() {
 async fn rejects_bodies_that_are_not_json() {
     let (node, before) = node().await;
     let client = &node.client;
-    let deep = |open: &str, levels: usize| format!("{{\"load\":{}", open.repeat(levels));
+    let nested = |open: &str, levels: usize| format!("{{\"load\":{}", open.repeat(levels));
 
     for body in [
         b"{".to_vec(),
@@ -119,8 +119,8 @@ async fn rejects_bodies_that_are_not_json() {
         b"{\x00}\x00".to_vec(),
         b"\x00".to_vec(),
         b" ".to_vec(),
-        deep("[", 30_000).into_bytes(),
-        deep("{\"a\":", 10_000).into_bytes(),
+        nested("[", 30_000).into_bytes(),
+        nested("{\"a\":", 10_000).into_bytes(),
         format!("{{\"metadata\":{}", "[".repeat(30_000)).into_bytes(),
         format!("{{\"metadata\":{{\"k\":{}", "{\"k\":".repeat(10_000)).into_bytes(),
         "[".repeat(60_000).into_bytes(),
@@ -131,12 +131,12 @@ async fn rejects_bodies_that_are_not_json() {
             (Method::PUT, "/v1/resources/r"),
             (Method::PATCH, "/v1/resources/r"),
         ] {
-            raw(client, method, path, body.clone()).await.problem(400, "bad-request");
+            send_json_bytes(client, method, path, body.clone()).await.problem(400, "bad-request");
         }
     }
 
     let deepest = "[".repeat(100_000);
-    raw(client, Method::POST, ACQUIRE, deepest).await.problem(413, "body-too-large");
+    send_json_bytes(client, Method::POST, ACQUIRE, deepest).await.problem(413, "body-too-large");
     assert_unchanged(client, &before).await;
 }
 
@@ -144,8 +144,10 @@ async fn rejects_bodies_that_are_not_json() {
 async fn rejects_oversized_bodies() {
     let (node, before) = node().await;
     let client = &node.client;
-    let text = |bytes: usize| format!("{{\"metadata\":{{\"k\":\"{}\"}}}}", "x".repeat(bytes - 21));
-    assert_eq!(text(1000).len(), 1000);
+    // Builds a body of exactly `bytes` bytes. The JSON around the value takes 21 of them.
+    let body_of =
+        |bytes: usize| format!("{{\"metadata\":{{\"k\":\"{}\"}}}}", "x".repeat(bytes - 21));
+    assert_eq!(body_of(1000).len(), 1000);
 
     for (bytes, status, code) in [
         (64 * 1024, 400, "bad-request"),
@@ -154,12 +156,16 @@ async fn rejects_oversized_bodies() {
         (8 * 1024 * 1024, 413, "body-too-large"),
     ] {
         for path in [ACQUIRE, "/v1/leases/local.00000000000000000000/release"] {
-            raw(client, Method::POST, path, text(bytes)).await.problem(status, code);
+            send_json_bytes(client, Method::POST, path, body_of(bytes)).await.problem(status, code);
         }
-        raw(client, Method::PUT, "/v1/resources/r", text(bytes)).await.problem(status, code);
+        send_json_bytes(client, Method::PUT, "/v1/resources/r", body_of(bytes))
+            .await
+            .problem(status, code);
     }
 
-    raw(client, Method::POST, ACQUIRE, text(1024 * 1024)).await.assert_detail(&["65536"]);
+    send_json_bytes(client, Method::POST, ACQUIRE, body_of(1024 * 1024))
+        .await
+        .assert_detail(&["65536"]);
     assert_unchanged(client, &before).await;
 }
 
@@ -171,7 +177,7 @@ async fn rejects_duplicate_json_keys() {
     let limit = r#"{"kind":"concurrency","quota":1}"#;
     let resource = format!(r#"{{"limits":{{"a":{limit},"b":{limit},"a":{limit}}}}}"#);
 
-    for (method, path, body, words) in [
+    for (method, path, body, expected) in [
         (Method::PUT, "/v1/resources/new", resource.as_str(), &["limits", "a is given twice"][..]),
         (
             Method::PATCH,
@@ -194,7 +200,10 @@ async fn rejects_duplicate_json_keys() {
         (Method::POST, ACQUIRE, r#"{"load":{"d":1,"d":2}}"#, &["load", "d is given twice"]),
         (Method::POST, ACQUIRE, r#"{"wait_ms":1,"wait_ms":2}"#, &["duplicate", "wait_ms"]),
     ] {
-        raw(client, method, path, body).await.problem(400, "bad-request").assert_detail(words);
+        send_json_bytes(client, method, path, body)
+            .await
+            .problem(400, "bad-request")
+            .assert_detail(expected);
     }
 
     assert_unchanged(client, &before).await;

@@ -10,23 +10,23 @@ use serde_json::json;
 use crate::harness::{Start, TestDir, concurrency, eventually};
 
 const MIB: u64 = 1024 * 1024;
-/// The node treats its disk as full below this many free bytes.
-const FREE_MIN: u64 = 64 * MIB;
+/// The disk reserve of a node with little data: the free space below which it rejects new work.
+const DISK_RESERVE: u64 = 64 * MIB;
 
 /// A small, dedicated file system, unmounted when dropped.
 struct SmallDisk {
     path: PathBuf,
-    _tree: TestDir,
+    _dir: TestDir,
 }
 
 impl SmallDisk {
     /// Returns `None` if the tests that need a mount are turned off.
     fn mount() -> Option<Self> {
-        if std::env::var_os("RATEQUEUE_TEST_NO_MOUNT").is_some_and(|set| set == "1") {
+        if std::env::var_os("RATEQUEUE_TEST_NO_MOUNT").is_some_and(|value| value == "1") {
             return None;
         }
-        let tree = TestDir::new();
-        let path = tree.path().join("disk");
+        let dir = TestDir::new();
+        let path = dir.path().join("disk");
         fs::create_dir(&path).unwrap();
 
         let mounted = Command::new("mount")
@@ -41,7 +41,7 @@ impl SmallDisk {
              RATEQUEUE_TEST_NO_MOUNT=1 to skip this test",
             String::from_utf8_lossy(&mounted.stderr)
         );
-        Some(Self { path, _tree: tree })
+        Some(Self { path, _dir: dir })
     }
 }
 
@@ -52,7 +52,7 @@ impl Drop for SmallDisk {
     }
 }
 
-fn free(path: &Path) -> u64 {
+fn free_bytes(path: &Path) -> u64 {
     let stat = rustix::fs::statvfs(path).unwrap();
     stat.f_bavail * stat.f_frsize
 }
@@ -60,10 +60,11 @@ fn free(path: &Path) -> u64 {
 /// Fills the disk until `left` bytes are free, and returns the path of the filler file.
 fn fill(path: &Path, left: u64) -> PathBuf {
     let file = path.join("filler");
-    let bytes = free(path).checked_sub(left).expect("the disk has less free space than requested");
+    let bytes =
+        free_bytes(path).checked_sub(left).expect("the disk has less free space than requested");
     let zeros = vec![0; usize::try_from(bytes).unwrap()];
     fs::write(&file, zeros).unwrap();
-    assert!(free(path) < left + MIB, "{}", free(path));
+    assert!(free_bytes(path) < left + MIB, "{}", free_bytes(path));
     file
 }
 
@@ -76,19 +77,19 @@ async fn a_full_disk_rejects_new_work_and_recovers() {
     let (first, second) =
         (client.granted("r", json!({})).await, client.granted("r", json!({})).await);
 
-    let filler = fill(&disk.path, FREE_MIN / 2);
+    let filler = fill(&disk.path, DISK_RESERVE / 2);
     let full = eventually("the node detects the full disk", || async {
-        let answer = client.acquire("r", json!({})).await;
-        match answer.status {
-            200 => client.release(&answer.id()).await.is(200),
-            _ => return Some(answer),
+        let response = client.acquire("r", json!({})).await;
+        match response.status {
+            200 => client.release(&response.id()).await.is(200),
+            _ => return Some(response),
         };
         None
     })
     .await;
     full.problem(507, "storage-full").assert_detail(&["disk"]);
-    let more = json!({"limits": concurrency(2)});
-    client.put("/v1/resources/new", more.clone()).await.problem(507, "storage-full");
+    let resource = json!({"limits": concurrency(2)});
+    client.put("/v1/resources/new", resource.clone()).await.problem(507, "storage-full");
     client.acquire("r", json!({"wait_ms": 60000})).await.problem(507, "storage-full");
     // Releases and reads still work.
     client.release(&first.id()).await.is(200);
@@ -98,16 +99,16 @@ async fn a_full_disk_rejects_new_work_and_recovers() {
 
     fs::remove_file(filler).unwrap();
     let granted = eventually("the node accepts acquires again", || async {
-        let answer = client.acquire("r", json!({})).await;
-        (answer.status != 507).then_some(answer)
+        let response = client.acquire("r", json!({})).await;
+        (response.status != 507).then_some(response)
     })
     .await;
     granted.is(200);
     // The name is reserved in the global group, which checks the disk separately and may recover a
     // moment later.
     let created = eventually("resources can be created again", || async {
-        let answer = client.put("/v1/resources/new", more.clone()).await;
-        (answer.status != 507).then_some(answer)
+        let response = client.put("/v1/resources/new", resource.clone()).await;
+        (response.status != 507).then_some(response)
     })
     .await;
     created.is(201);
@@ -134,9 +135,9 @@ async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
     // A release may now fail or stop the node, but every acknowledged release must survive.
     for id in &held[10..50] {
         let path = format!("/v1/leases/{id}/release");
-        let answer = client.try_call(reqwest::Method::POST, &path, &[], Some(json!({}))).await;
-        match answer {
-            Ok(answer) if answer.status == 200 => released.push(id.clone()),
+        let response = client.try_request(reqwest::Method::POST, &path, &[], Some(json!({}))).await;
+        match response {
+            Ok(response) if response.status == 200 => released.push(id.clone()),
             _ => break,
         }
     }
@@ -144,9 +145,9 @@ async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
     fs::remove_file(filler).unwrap();
     // The node has either survived or exited. Restart it in both cases.
     if client
-        .try_call(reqwest::Method::GET, "/readyz", &[], None)
+        .try_request(reqwest::Method::GET, "/readyz", &[], None)
         .await
-        .is_ok_and(|answer| answer.status == 200)
+        .is_ok_and(|response| response.status == 200)
     {
         node.kill().await;
     } else {
@@ -178,15 +179,18 @@ async fn waiters_are_granted_below_the_disk_reserve_and_reads_fail_on_a_full_dis
     let poll = || client.post_idempotent("/v1/resources/r/acquire", "waiter", body.clone());
     let waiter = poll().await.is(202).id();
 
-    let filler = fill(&disk.path, FREE_MIN / 2);
+    let filler = fill(&disk.path, DISK_RESERVE / 2);
     let is_full = async || (client.acquire("r", json!({})).await.status == 507).then_some(());
     eventually("the disk is below the reserve", is_full).await;
     poll().await.is(202);
     client.release(&holder).await.is(200);
     poll().await.is(200);
 
-    fs::rename(filler, disk.path.join("first")).unwrap();
+    // `fill` always writes the same file, so move the first filler aside to keep its space in use.
+    fs::rename(filler, disk.path.join("first-filler")).unwrap();
     fill(&disk.path, MIB / 2);
-    let fails = async || Some(client.lease(&waiter).await).filter(|read| read.status != 200);
-    eventually("the lease is past its deadline", fails).await.problem(507, "storage-full");
+    // Below 2 MiB of free space, the node cannot expire a lease. Reads of the granted lease succeed
+    // until its TTL of 4 s has passed, and then fail.
+    let failed_read = async || Some(client.lease(&waiter).await).filter(|read| read.status != 200);
+    eventually("a read of the lease fails", failed_read).await.problem(507, "storage-full");
 }

@@ -9,7 +9,7 @@ use crate::harness::{Node, concurrency, eventually};
 async fn an_unknown_resource_is_404_on_every_route() {
     let node = Node::start().await;
     let client = &node.client;
-    for answer in [
+    for response in [
         client.get("/v1/resources/none").await,
         client.patch("/v1/resources/none", json!({"queue": {"max_waiting": 1}})).await,
         client.delete("/v1/resources/none").await,
@@ -18,8 +18,8 @@ async fn an_unknown_resource_is_404_on_every_route() {
         client.get("/v1/resources/none/stats").await,
         client.get("/v1/resources/none/leases?state=waiting").await,
     ] {
-        answer.problem(404, "resource-not-found").assert_detail(&["none"]);
-        assert_eq!(answer.body["resource"], "none");
+        response.problem(404, "resource-not-found").assert_detail(&["none"]);
+        assert_eq!(response.body["resource"], "none");
     }
 }
 
@@ -39,7 +39,7 @@ async fn a_forged_or_truncated_lease_id_is_404() {
         format!("local.{}", String::from_utf8(bytes).unwrap())
     };
 
-    for made_up in [
+    for invalid_id in [
         id[..id.len() - 1].to_owned(),
         format!("{id}0"),
         digits.to_owned(),
@@ -60,13 +60,17 @@ async fn a_forged_or_truncated_lease_id_is_404() {
         "local.%C3%A9".to_owned(),
         "x".repeat(5000),
     ] {
-        client.lease(&made_up).await.problem(404, "lease-not-found");
-        client.release(&made_up).await.problem(404, "lease-not-found");
-        client.extend(&made_up, json!({"ttl_ms": 1})).await.problem(404, "lease-not-found");
+        // An id without letters is the same in uppercase.
+        if invalid_id == id {
+            continue;
+        }
+        client.lease(&invalid_id).await.problem(404, "lease-not-found");
+        client.release(&invalid_id).await.problem(404, "lease-not-found");
+        client.extend(&invalid_id, json!({"ttl_ms": 1})).await.problem(404, "lease-not-found");
     }
 
-    let still = client.lease(&id).await;
-    assert_eq!((still.str("state"), still.u64("log_index")), ("held", held.log_index()));
+    let unchanged = client.lease(&id).await;
+    assert_eq!((unchanged.str("state"), unchanged.u64("log_index")), ("held", held.log_index()));
     assert_eq!(client.stats("r").await["held"], 1);
 }
 

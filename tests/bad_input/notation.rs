@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::json;
 
-use super::requests::{ACQUIRE, assert_unchanged, node, raw};
+use super::requests::{ACQUIRE, assert_unchanged, node, send_json_bytes};
 use crate::harness::{Node, concurrency};
 
 #[tokio::test]
@@ -20,12 +20,12 @@ async fn an_unknown_query_parameter_is_rejected_except_by_get_routes_without_par
             let method: Method = method.to_uppercase().parse().unwrap();
             let mut parameters = operation["parameters"].as_array().into_iter().flatten();
             if method == Method::GET && !parameters.any(|parameter| parameter["in"] == "query") {
-                let expected = client.call(Method::HEAD, &plain, &[], None).await.status;
-                assert_eq!(client.call(Method::HEAD, &path, &[], None).await.status, expected);
+                let expected = client.request(Method::HEAD, &plain, &[], None).await.status;
+                assert_eq!(client.request(Method::HEAD, &path, &[], None).await.status, expected);
                 continue;
             }
             client
-                .call(method, &path, &[], None)
+                .request(method, &path, &[], None)
                 .await
                 .problem(400, "bad-request")
                 .assert_detail(&["load"]);
@@ -47,16 +47,16 @@ async fn equivalent_bodies_are_accepted() {
     let resource = json!({"limits": limits, "queue": {"max_waiting": null}, "lease": null});
     client.put("/v1/resources/r", resource).await.is(201);
 
-    let marked = "\u{feff}{\"load\": 7}";
+    let with_bom = "\u{feff}{\"load\": 7}";
     for (body, charged) in [
         (br#"{"load": 2000.0, "ttl_ms": 6e4}"#.to_vec(), 2_000),
         (br#"{"load": {"a": 2.0, "b": 1e1}}"#.to_vec(), 12),
         (br#"{"load": null, "wait_ms": null, "priority": null, "metadata": null}"#.to_vec(), 1),
-        (marked.into(), 7),
-        (marked.encode_utf16().flat_map(u16::to_le_bytes).collect(), 7),
+        (with_bom.into(), 7),
+        (with_bom.encode_utf16().flat_map(u16::to_le_bytes).collect(), 7),
     ] {
         assert_eq!(
-            raw(client, Method::POST, ACQUIRE, body).await.is(200).body["charged"]["tpm"],
+            send_json_bytes(client, Method::POST, ACQUIRE, body).await.is(200).body["charged"]["tpm"],
             charged
         );
     }
@@ -64,14 +64,14 @@ async fn equivalent_bodies_are_accepted() {
     client.raw(Method::POST, ACQUIRE, &form, Vec::new()).await.is(200);
 
     let batch = "\u{feff}{\"items\": [{\"resource\": \"r\", \"load\": 3.0, \"priority\": null}]}";
-    let response = raw(client, Method::POST, "/v1/acquire:batch", batch).await;
+    let response = send_json_bytes(client, Method::POST, "/v1/acquire:batch", batch).await;
     assert_eq!(response.is(200).body["items"][0]["charged"]["tpm"], 3);
 }
 
 #[tokio::test]
 async fn null_and_floats_do_not_hide_mistakes() {
     let (node, before) = node().await;
-    for (body, word) in [
+    for (body, expected) in [
         (r#"{"waitms": null}"#, "waitms"),
         (r#"{"load": {"input": null}}"#, "load.input"),
         (r#"{"metadata": {"k": null}}"#, "metadata.k"),
@@ -79,10 +79,10 @@ async fn null_and_floats_do_not_hide_mistakes() {
         (r#"{"load": -1.0}"#, "whole number"),
         (r#"{"load": 1.0, "load": 2}"#, "twice"),
     ] {
-        raw(&node.client, Method::POST, ACQUIRE, body)
+        send_json_bytes(&node.client, Method::POST, ACQUIRE, body)
             .await
             .problem(400, "bad-request")
-            .assert_detail(&[word]);
+            .assert_detail(&[expected]);
     }
     assert_unchanged(&node.client, &before).await;
 }

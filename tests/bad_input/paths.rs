@@ -15,7 +15,7 @@ async fn rejects_invalid_resource_names() {
     for name in ["a%252Fb", "a%20b", "a%00", "%C3%A9", "a%3Fb", "a%25", &long] {
         let path = format!("/v1/resources/{name}");
         let body = json!({"limits": concurrency(1)});
-        for answer in [
+        for response in [
             client.put(&path, body.clone()).await,
             client.patch(&path, json!({})).await,
             client.get(&path).await,
@@ -24,7 +24,7 @@ async fn rejects_invalid_resource_names() {
             client.get(&format!("{path}/stats")).await,
             client.get(&format!("{path}/leases")).await,
         ] {
-            answer
+            response
                 .problem(400, "bad-request")
                 .assert_detail(&["resource name", "1 to 256 characters"]);
         }
@@ -49,7 +49,7 @@ async fn rejects_invalid_query_parameters() {
     let client = &node.client;
     let long = format!("/v1/resources?cursor={}", "x".repeat(257));
 
-    for (path, words) in [
+    for (path, expected) in [
         ("/v1/resources?limits=5", &["limits", "limit", "cursor"][..]),
         ("/v1/resources?limit=0", &["limit", "1 to 1000"]),
         ("/v1/resources?limit=1001", &["limit", "1 to 1000"]),
@@ -71,7 +71,7 @@ async fn rejects_invalid_query_parameters() {
         ("/v1/resources/r/leases?state=waiting&cursor=held.1", &["cursor"]),
         ("/v1/resources/r/leases?state=held&cursor=waiting.5.1", &["cursor"]),
     ] {
-        client.get(path).await.problem(400, "bad-request").assert_detail(words);
+        client.get(path).await.problem(400, "bad-request").assert_detail(expected);
     }
 
     assert_unchanged(client, &before).await;
@@ -91,13 +91,13 @@ async fn rejects_unknown_methods_and_paths() {
         (Method::DELETE, "/v1/cluster", "GET"),
         (Method::OPTIONS, "/healthz", "GET"),
     ] {
-        let answer = client.call(method, path, &[], None).await;
-        answer.problem(405, "method-not-allowed");
+        let response = client.request(method, path, &[], None).await;
+        response.problem(405, "method-not-allowed");
         assert!(
-            answer.header("allow").is_some_and(|allow| allow.contains(allowed)),
+            response.header("allow").is_some_and(|allow| allow.contains(allowed)),
             "{}: {:?}",
-            answer.call,
-            answer.headers
+            response.request,
+            response.headers
         );
     }
 
@@ -117,7 +117,7 @@ async fn rejects_unknown_methods_and_paths() {
     ] {
         for method in [Method::GET, Method::POST, Method::DELETE] {
             client
-                .call(method, path, &[], None)
+                .request(method, path, &[], None)
                 .await
                 .problem(404, "not-found")
                 .assert_detail(&["/openapi.json"]);

@@ -6,6 +6,7 @@ use serde_json::Value;
 use crate::harness::{ApiResponse, Client, Node, concurrency};
 
 pub const ACQUIRE: &str = "/v1/resources/r/acquire";
+/// 31 days, the longest duration that the API accepts.
 pub const MONTH_MS: u64 = 2_678_400_000;
 
 /// Starts a node with one resource. Also returns its group's status, for [`assert_unchanged`].
@@ -24,7 +25,8 @@ pub async fn assert_unchanged(client: &Client, before: &Value) {
     }
 }
 
-pub async fn raw(
+/// Sends `body` unchanged with a JSON content type, whether or not it is valid JSON.
+pub async fn send_json_bytes(
     client: &Client,
     method: Method,
     path: &str,

@@ -10,7 +10,7 @@ use crate::harness::{Client, Node, concurrency};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The time within which an oversized body must be rejected.
-const AT_ONCE: Duration = Duration::from_secs(1);
+const REJECTION_DEADLINE: Duration = Duration::from_secs(1);
 
 async fn connect(client: &Client) -> TcpStream {
     TcpStream::connect(client.address()).await.unwrap()
@@ -21,10 +21,10 @@ async fn connect(client: &Client) -> TcpStream {
 async fn send(client: &Client, bytes: &[u8]) -> String {
     let mut stream = connect(client).await;
     let _ = stream.write_all(bytes).await;
-    let mut got = Vec::new();
-    let read = tokio::time::timeout(DEADLINE, stream.read_to_end(&mut got)).await;
+    let mut received = Vec::new();
+    let read = tokio::time::timeout(DEADLINE, stream.read_to_end(&mut received)).await;
     assert!(read.is_ok(), "the server must close the connection");
-    String::from_utf8_lossy(&got).into_owned()
+    String::from_utf8_lossy(&received).into_owned()
 }
 
 #[tokio::test]
@@ -45,11 +45,11 @@ async fn malformed_http_is_rejected_and_the_connection_closed() {
         b"POST /v1/resources/r/acquire HTTP/1.1\r\nhost: x\r\ncontent-length: -1\r\n\r\n",
         b"POST /v1/resources/r/acquire HTTP/1.1\r\nhost: x\r\ncontent-length: 2\r\ncontent-length: 3\r\n\r\n{}",
     ] {
-        let answer = send(client, bytes).await;
-        let shown = String::from_utf8_lossy(bytes);
+        let response = send(client, bytes).await;
+        let request = String::from_utf8_lossy(bytes);
         // The server may also close the connection without a response, for example if the bytes
         // belong to another protocol.
-        assert!(answer.is_empty() || answer.starts_with("HTTP/1.1 4"), "{shown:?} got {answer:?}");
+        assert!(response.is_empty() || response.starts_with("HTTP/1.1 4"), "{request:?} got {response:?}");
     }
 
     // A corrupt HTTP/2 preface gets no HTTP/1.1 response, but its connection is closed too.
@@ -70,10 +70,11 @@ async fn rejects_oversized_or_too_many_headers() {
     let many = format!("GET /healthz HTTP/1.1\r\nhost: x\r\n{many}\r\n");
     let long = format!("GET /{} HTTP/1.1\r\nhost: x\r\n\r\n", "x".repeat(1024 * 1024));
     for (request, statuses) in [(large, [431, 400]), (many, [431, 400]), (long, [414, 431])] {
-        let answer = send(client, request.as_bytes()).await;
+        let response = send(client, request.as_bytes()).await;
         // A client that is disconnected while it is still sending may not receive the response.
-        let seen = statuses.iter().any(|status| answer.starts_with(&format!("HTTP/1.1 {status}")));
-        assert!(seen || answer.is_empty(), "{answer}");
+        let has_status =
+            statuses.iter().any(|status| response.starts_with(&format!("HTTP/1.1 {status}")));
+        assert!(has_status || response.is_empty(), "{response}");
     }
     client.get("/healthz").await.is(200);
 }
@@ -88,25 +89,26 @@ async fn a_rejected_request_head_gets_a_problem_response() {
     let bad = "GET /healthz HTTP/1.1\r\nhost: x\r\nbad header\r\n\r\n".to_owned();
 
     for (request, status, code) in [(many, 431, "head-too-large"), (bad, 400, "bad-request")] {
-        let answer = send(&node.client, request.as_bytes()).await;
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{answer:?}"));
+        let response = send(&node.client, request.as_bytes()).await;
+        let (head, body) =
+            response.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{response:?}"));
         let head = head.to_ascii_lowercase();
-        assert!(head.starts_with(&format!("http/1.1 {status} ")), "{answer}");
+        assert!(head.starts_with(&format!("http/1.1 {status} ")), "{response}");
         for header in [
             "connection: close",
             "content-type: application/problem+json",
             "ratequeue-served-by: 1",
         ] {
-            assert!(head.contains(header), "{header}: {answer}");
+            assert!(head.contains(header), "{header}: {response}");
         }
-        assert!(head.contains(&format!("content-length: {}", body.len())), "{answer}");
+        assert!(head.contains(&format!("content-length: {}", body.len())), "{response}");
         let problem: Value = serde_json::from_str(body).unwrap();
         assert_eq!(
             (&problem["status"], &problem["code"]),
             (&json!(status), &json!(code)),
-            "{answer}"
+            "{response}"
         );
-        assert!(problem["request_id"].is_string() && problem["detail"].is_string(), "{answer}");
+        assert!(problem["request_id"].is_string() && problem["detail"].is_string(), "{response}");
     }
 }
 
@@ -116,10 +118,10 @@ async fn garbage_after_a_request_does_not_affect_its_response() {
     let client = &node.client;
     client.create("r", concurrency(2)).await;
     let post = "POST /v1/resources/r/acquire HTTP/1.1\r\nhost: x\r\ncontent-length: 2\r\n\r\n{}";
-    let answer = send(client, format!("{post}{post}\x01garbage\r\n\r\n").as_bytes()).await;
-    assert_eq!(answer.matches("HTTP/1.1 200 OK").count(), 2, "{answer}");
-    assert_eq!(answer.matches("\"state\":\"held\"").count(), 2, "{answer}");
-    assert!(!answer.contains("garbage"));
+    let response = send(client, format!("{post}{post}\x01garbage\r\n\r\n").as_bytes()).await;
+    assert_eq!(response.matches("HTTP/1.1 200 OK").count(), 2, "{response}");
+    assert_eq!(response.matches("\"state\":\"held\"").count(), 2, "{response}");
+    assert!(!response.contains("garbage"));
     assert_eq!(client.stats("r").await["held"], 2);
 }
 
@@ -131,7 +133,7 @@ async fn a_truncated_request_has_no_effect() {
     let before = client.group().await;
 
     // Some requests are truncated in the head, and others in the body.
-    for half in [
+    for partial in [
         "POST /v1/resources/r/acqui",
         "POST /v1/resources/r/acquire HTTP/1.1\r\nhost: x\r\n",
         "POST /v1/resources/r/acquire HTTP/1.1\r\nhost: x\r\ncontent-length: 20\r\n\r\n{\"load\":",
@@ -139,13 +141,16 @@ async fn a_truncated_request_has_no_effect() {
         "POST /v1/resources/r/acquire HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\nzz\r\n{}\r\n",
     ] {
         let mut stream = connect(client).await;
-        stream.write_all(half.as_bytes()).await.unwrap();
+        stream.write_all(partial.as_bytes()).await.unwrap();
         stream.shutdown().await.unwrap();
-        let mut got = Vec::new();
-        let read = tokio::time::timeout(DEADLINE, stream.read_to_end(&mut got)).await;
-        assert!(read.is_ok(), "the server must close the connection after {half:?}");
-        let got = String::from_utf8_lossy(&got);
-        assert!(got.is_empty() || got.starts_with("HTTP/1.1 400"), "{half:?} got {got:?}");
+        let mut received = Vec::new();
+        let read = tokio::time::timeout(DEADLINE, stream.read_to_end(&mut received)).await;
+        assert!(read.is_ok(), "the server must close the connection after {partial:?}");
+        let received = String::from_utf8_lossy(&received);
+        assert!(
+            received.is_empty() || received.starts_with("HTTP/1.1 400"),
+            "{partial:?} got {received:?}"
+        );
     }
 
     let after = client.group().await;
@@ -162,13 +167,13 @@ async fn slow_senders_do_not_block_other_clients() {
     client.create("r", concurrency(1)).await;
     let mut slow = Vec::new();
 
-    for half in [
+    for partial in [
         "GET /hea",
         "POST /v1/resources/r/acquire HTTP/1.1\r\nhost: x\r\ncontent-length: 11\r\n\r\n{\"lo",
     ] {
         for _ in 0..100 {
             let mut stream = connect(client).await;
-            stream.write_all(half.as_bytes()).await.unwrap();
+            stream.write_all(partial.as_bytes()).await.unwrap();
             slow.push(stream);
         }
     }
@@ -177,11 +182,11 @@ async fn slow_senders_do_not_block_other_clients() {
     // A request that is completed late is handled like any other.
     let mut last = slow.pop().unwrap();
     last.write_all(b"ad\": 1}").await.unwrap();
-    let mut got = [0; 1024];
-    let read = tokio::time::timeout(DEADLINE, last.read(&mut got)).await.unwrap().unwrap();
+    let mut received = [0; 1024];
+    let read = tokio::time::timeout(DEADLINE, last.read(&mut received)).await.unwrap().unwrap();
 
-    let got = String::from_utf8_lossy(&got[..read]);
-    assert!(got.starts_with("HTTP/1.1 429"), "{got}");
+    let received = String::from_utf8_lossy(&received[..read]);
+    assert!(received.starts_with("HTTP/1.1 429"), "{received}");
 }
 
 #[tokio::test]
@@ -190,23 +195,23 @@ async fn slow_an_incomplete_request_body_times_out() {
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     let head = "POST /v1/resources/r/acquire HTTP/1.1\r\nhost: x\r\ncontent-length: 20\r\nconnection: close\r\n\r\n{\"lo";
-    let answer = send(client, head.as_bytes()).await;
-    assert!(answer.starts_with("HTTP/1.1 4"), "{answer}");
-    assert!(answer.contains("bad-request"), "{answer}");
+    let response = send(client, head.as_bytes()).await;
+    assert!(response.starts_with("HTTP/1.1 4"), "{response}");
+    assert!(response.contains("bad-request"), "{response}");
 }
 
 /// Reads one response: its head, and a body of the announced length.
-async fn one_answer(stream: &mut TcpStream) -> String {
-    let mut got = Vec::new();
+async fn read_response(stream: &mut TcpStream) -> String {
+    let mut received = Vec::new();
     loop {
-        let text = String::from_utf8_lossy(&got).into_owned();
+        let text = String::from_utf8_lossy(&received).into_owned();
         if let Some((head, body)) = text.split_once("\r\n\r\n") {
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
             if body.len() >= length.expect("the response has no content-length").parse().unwrap() {
                 return text;
             }
         }
-        let read = stream.read_buf(&mut got).await.unwrap();
+        let read = stream.read_buf(&mut received).await.unwrap();
         assert!(read > 0, "the response is truncated: {text:?}");
     }
 }
@@ -226,17 +231,17 @@ async fn an_oversized_content_length_is_rejected_at_once() {
         let mut stream = connect(client).await;
         let head = format!("{target} HTTP/1.1\r\nhost: x\r\ncontent-length: {length}\r\n\r\n");
         stream.write_all(head.as_bytes()).await.unwrap();
-        let answer = tokio::time::timeout(AT_ONCE, one_answer(&mut stream)).await;
-        let answer = answer
+        let response = tokio::time::timeout(REJECTION_DEADLINE, read_response(&mut stream)).await;
+        let response = response
             .unwrap_or_else(|_| panic!("{target} of {length} bytes was not rejected at once"));
-        assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
+        assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
         assert!(
-            answer.contains("body-too-large") && answer.contains("connection: close"),
-            "{answer}"
+            response.contains("body-too-large") && response.contains("connection: close"),
+            "{response}"
         );
 
         // The server also closes its side of the connection at once.
-        let end = tokio::time::timeout(AT_ONCE, stream.read(&mut [0])).await;
+        let end = tokio::time::timeout(REJECTION_DEADLINE, stream.read(&mut [0])).await;
         assert_eq!(end.expect("the server must close the connection").unwrap(), 0);
     }
 }
@@ -252,10 +257,10 @@ async fn an_oversized_chunked_body_is_rejected_before_its_end() {
     let chunk = format!("{:x}\r\n{}\r\n", 65 * 1024, "x".repeat(65 * 1024));
     stream.write_all(head.as_bytes()).await.unwrap();
     stream.write_all(chunk.as_bytes()).await.unwrap();
-    let answer = tokio::time::timeout(AT_ONCE, one_answer(&mut stream))
+    let response = tokio::time::timeout(REJECTION_DEADLINE, read_response(&mut stream))
         .await
         .expect("the request must be rejected at once");
-    assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
+    assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
 }
 
 /// A client may send its whole body before it reads the response. The server must not close the
@@ -279,6 +284,6 @@ async fn a_client_that_keeps_sending_still_receives_the_413() {
         stream.write_all(part).await.expect("the server must keep reading the body");
     }
 
-    let answer = tokio::time::timeout(DEADLINE, one_answer(&mut stream)).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
+    let response = tokio::time::timeout(DEADLINE, read_response(&mut stream)).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
 }

@@ -7,12 +7,12 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 
-use super::{assert_exit, assert_stderr, held_count, node, run_cli, signal, text};
+use super::{assert_exit, assert_stderr, held_count, node_with_one_slot, run_cli, signal, text};
 use crate::harness::{Client, Node, eventually, program_at_terminal, run};
 
 #[tokio::test]
 async fn acquire_propagates_the_exit_code_and_releases_the_lease() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     for code in [0, 1, 7, 75, 255] {
         let script = format!("exit {code}");
@@ -32,7 +32,7 @@ async fn acquire_propagates_the_exit_code_and_releases_the_lease() {
 
 #[tokio::test]
 async fn acquire_exits_with_128_plus_the_signal_that_killed_the_command() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     for (signal, code) in [("KILL", 137), ("TERM", 143), ("SEGV", 139)] {
         let script = format!("kill -{signal} $$");
         let output = run_cli(&node.client, &["acquire", "r", "--", "sh", "-c", &script]).await;
@@ -43,7 +43,7 @@ async fn acquire_exits_with_128_plus_the_signal_that_killed_the_command() {
 
 #[tokio::test]
 async fn acquire_exports_the_lease_to_the_command() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
 
     // Run twice: with the URL in the environment, and with the URL in `--url`.
@@ -76,7 +76,8 @@ async fn acquire_sends_the_load_and_priority_of_its_flags() {
 
     client.create("r", limits).await;
     let script = "echo $RATEQUEUE_LEASE_ID";
-    let shown = |output: Output| {
+    // Fetches the lease whose id the command printed.
+    let printed_lease = |output: Output| {
         let client = client.clone();
         async move { client.lease(assert_exit(&output, 0).trim()).await }
     };
@@ -96,28 +97,28 @@ async fn acquire_sends_the_load_and_priority_of_its_flags() {
         script,
     ];
 
-    let lease = shown(run_cli(client, &args).await).await;
+    let lease = printed_lease(run_cli(client, &args).await).await;
     assert_eq!((&lease.body["load"], lease.u64("priority")), (&json!(20), 3));
     let args = ["acquire", "r", "--load", "input=12,output=8", "--", "sh", "-c", script];
-    let lease = shown(run_cli(client, &args).await).await;
+    let lease = printed_lease(run_cli(client, &args).await).await;
     assert_eq!(lease.body["load"], json!({"input": 12, "output": 8}));
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 40);
 }
 
 #[tokio::test]
 async fn acquire_exits_with_75_when_the_wait_times_out() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     client.granted("r", json!({})).await;
     let start = Instant::now();
-    let marker = node.tree().path().join("ran");
+    let marker = node.test_dir().path().join("ran");
     let touch = ["--", "touch", marker.to_str().unwrap()];
 
-    for (wait, words) in [("0", "limit-exceeded"), ("700ms", "wait-timeout")] {
+    for (wait, expected) in [("0", "limit-exceeded"), ("700ms", "wait-timeout")] {
         let output =
             run_cli(client, &[&["acquire", "r", "--wait", wait], &touch[..]].concat()).await;
         assert_exit(&output, 75);
-        assert!(text(&output.stderr).contains(words), "{}", text(&output.stderr));
+        assert!(text(&output.stderr).contains(expected), "{}", text(&output.stderr));
     }
 
     assert!(start.elapsed() >= Duration::from_millis(700));
@@ -127,7 +128,7 @@ async fn acquire_exits_with_75_when_the_wait_times_out() {
 
 #[tokio::test]
 async fn acquire_waits_in_the_queue() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     let first = client.granted("r", json!({})).await;
 
@@ -152,7 +153,7 @@ async fn acquire_waits_in_the_queue() {
 
 #[tokio::test]
 async fn acquire_keeps_the_lease_while_the_command_runs_longer_than_the_ttl() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     let running = {
         let client = client.clone();
@@ -184,10 +185,10 @@ async fn acquire_keeps_the_lease_while_the_command_runs_longer_than_the_ttl() {
 }
 
 /// Runs the CLI, sends it a signal once `ready` returns `Some`, and returns its output.
-async fn signalled<F>(
+async fn run_and_signal<F>(
     client: &Client,
     args: &[&str],
-    sent: Signal,
+    signal_to_send: Signal,
     ready: impl FnMut() -> F,
 ) -> Output
 where
@@ -201,24 +202,29 @@ where
         .stderr(Stdio::piped());
     let child = command.spawn().unwrap();
     eventually("the process is ready for the signal", ready).await;
-    signal(&child, sent);
+    signal(&child, signal_to_send);
     let output = tokio::time::timeout(Duration::from_secs(30), child.wait_with_output()).await;
     output.expect("the process must exit").unwrap()
 }
 
 #[tokio::test]
 async fn acquire_forwards_sigterm_and_sighup_to_the_command() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
-    for (sent, name) in [(Signal::TERM, "TERM"), (Signal::HUP, "HUP")] {
-        let marker = node.tree().path().join(name);
+    for (signal_to_send, name) in [(Signal::TERM, "TERM"), (Signal::HUP, "HUP")] {
+        let marker = node.test_dir().path().join(name);
         let script = format!(
             "trap 'exit 9' {name}; touch {}; while :; do sleep 0.05; done",
             marker.display()
         );
         let ready = || async { marker.exists().then_some(()) };
-        let output =
-            signalled(client, &["acquire", "r", "--", "sh", "-c", &script], sent, ready).await;
+        let output = run_and_signal(
+            client,
+            &["acquire", "r", "--", "sh", "-c", &script],
+            signal_to_send,
+            ready,
+        )
+        .await;
         assert_exit(&output, 9);
         assert_eq!(held_count(client).await, 0, "the lease must be released");
     }
@@ -226,13 +232,18 @@ async fn acquire_forwards_sigterm_and_sighup_to_the_command() {
 
 #[tokio::test]
 async fn acquire_leaves_the_queue_on_a_signal() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     client.granted("r", json!({"ttl_ms": 600_000})).await;
-    for (sent, code) in [(Signal::HUP, 129), (Signal::INT, 130), (Signal::TERM, 143)] {
+    for (signal_to_send, code) in [(Signal::HUP, 129), (Signal::INT, 130), (Signal::TERM, 143)] {
         let ready = || async { (client.stats("r").await["queue_depth"] == 1).then_some(()) };
-        let output =
-            signalled(client, &["acquire", "r", "--wait", "1m", "--", "true"], sent, ready).await;
+        let output = run_and_signal(
+            client,
+            &["acquire", "r", "--wait", "1m", "--", "true"],
+            signal_to_send,
+            ready,
+        )
+        .await;
         assert_exit(&output, code);
         assert_eq!(client.stats("r").await["queue_depth"], 0);
     }
@@ -240,9 +251,9 @@ async fn acquire_leaves_the_queue_on_a_signal() {
 
 #[tokio::test]
 async fn under_nohup_acquire_outlives_its_terminal() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
-    let marker = node.tree().path().join("ready");
+    let marker = node.test_dir().path().join("ready");
     let mut command = tokio::process::Command::new("sh");
     let script = format!("touch {}; sleep 0.5; echo done", marker.display());
 
@@ -263,11 +274,11 @@ async fn under_nohup_acquire_outlives_its_terminal() {
 
 #[tokio::test]
 async fn acquire_has_an_exit_code_and_a_message_for_each_failure() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
-    let folder = node.tree().path().to_str().unwrap().to_owned();
+    let dir = node.test_dir().path().to_str().unwrap().to_owned();
 
-    for (args, code, words) in [
+    for (args, code, expected) in [
         (
             &["none", "--", "true"][..],
             65,
@@ -277,9 +288,9 @@ async fn acquire_has_an_exit_code_and_a_message_for_each_failure() {
         (&["r"], 64, &["<CMD>"]),
         (&["r", "--url", "ftp://localhost:1", "--", "true"], 64, &["http://"]),
         (&["r", "--", "/no/such/program"], 127, &["/no/such/program", "cannot run"]),
-        (&["r", "--", &folder], 126, &[&folder, "cannot run"]),
+        (&["r", "--", &dir], 126, &[&dir, "cannot run"]),
     ] {
-        assert_stderr(&run_cli(client, &[&["acquire"], args].concat()).await, code, words);
+        assert_stderr(&run_cli(client, &[&["acquire"], args].concat()).await, code, expected);
     }
 
     assert_eq!(held_count(client).await, 0);
@@ -297,7 +308,7 @@ async fn rejects_a_load_that_can_never_fit() {
 
 #[tokio::test]
 async fn a_quiet_acquire_prints_nothing_while_it_waits() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     client.granted("r", json!({"ttl_ms": 1_000})).await;
     let output =
@@ -308,7 +319,7 @@ async fn a_quiet_acquire_prints_nothing_while_it_waits() {
 
 #[tokio::test]
 async fn warns_when_the_ttl_is_capped() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let output = run_cli(&node.client, &["acquire", "r", "--ttl", "2h", "--", "true"]).await;
     assert_stderr(&output, 0, &["900 s, not 2h", "the maximum for r"]);
     let output = run_cli(&node.client, &["acquire", "r", "--ttl", "14m", "--", "true"]).await;
@@ -319,9 +330,9 @@ async fn warns_when_the_ttl_is_capped() {
 async fn the_command_dies_with_acquire_unless_it_may_outlive_its_lease() {
     let node = Node::start().await;
     node.client.create("r", crate::harness::concurrency(2)).await;
-    for (on_lost, rest) in [("stop", ""), ("run", "survived\n")] {
+    for (on_lost, expected) in [("stop", ""), ("run", "survived\n")] {
         let script = "trap '' TERM; echo started; read line; echo survived";
-        let mut command = super::program();
+        let mut command = super::ratequeue_command();
         command.args(["acquire", "r", "--on-lost", on_lost, "--url", &node.url()]);
         command.args(["--", "sh", "-c", script]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
@@ -332,7 +343,7 @@ async fn the_command_dies_with_acquire_unless_it_may_outlive_its_lease() {
         drop(stdin);
         let mut printed = String::new();
         stdout.read_to_string(&mut printed).await.unwrap();
-        assert_eq!(printed, rest, "--on-lost {on_lost}");
+        assert_eq!(printed, expected, "--on-lost {on_lost}");
     }
 }
 

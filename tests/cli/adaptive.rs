@@ -9,24 +9,25 @@ use tokio::time::timeout;
 
 use super::held::HeldNode;
 use super::{assert_exit, assert_stderr, run_cli, run_with_stdin};
-use crate::harness::{Client, Node, Terminal, program, program_in_session};
+use crate::harness::{Client, Node, Terminal, program_in_session, ratequeue_command};
 
 async fn cli(client: &Client, line: &str) -> Output {
     run_cli(client, &line.split(' ').collect::<Vec<_>>()).await
 }
 
-async fn resource(client: &Client, name: &str) -> Value {
+async fn get_resource(client: &Client, name: &str) -> Value {
     client.get(&format!("/v1/resources/{name}")).await.is(200).body.clone()
 }
 
 /// Acquires and releases a lease, to report that the provider's `tpm` limit is `limit` and that
 /// none of it is used.
-async fn observe(client: &Client, name: &str, limit: u64) {
+async fn report_provider_limit(client: &Client, name: &str, limit: u64) {
     let lease = client.granted(name, json!({"load": 0, "wait_ms": 10_000})).await;
     let report = json!({"observed": {"tpm": {"remaining": limit, "limit": limit}}});
     client.post(&format!("/v1/leases/{}/release", lease.id()), report).await.is(200);
 }
 
+/// Returns a shared conformance case: a preset's `resource`, and its `fallback` for older servers.
 fn fallback_case(name: &str) -> Value {
     let file: Value =
         serde_json::from_str(include_str!("../../sdk/conformance/preset_cases.json")).unwrap();
@@ -82,7 +83,7 @@ async fn set_rescales_the_bursts_of_both_preset_forms() {
         ("feedback.adaptive=true", 600, 50_000),
     ] {
         assert_exit(&cli(client, &format!("resource set r {settings}")).await, 0);
-        let limits = resource(client, "r").await["limits"].take();
+        let limits = get_resource(client, "r").await["limits"].take();
         assert_eq!([&limits["rpm"]["burst"], &limits["tpm"]["burst"]], [rpm, tpm], "{settings}");
     }
 }
@@ -92,20 +93,20 @@ async fn a_template_without_quotas_shows_the_pace_and_hides_the_open_quota() {
     let node = Node::start().await;
     let client = &node.client;
     assert_exit(&cli(client, "template create t --match m:* --preset openai").await, 0);
-    observe(client, "m:a", 30_000).await;
+    report_provider_limit(client, "m:a", 30_000).await;
 
     let paced = "tpm at 30000 (the provider reports this limit)";
-    for (line, words) in [
+    for (line, expected) in [
         ("stats m:a", &[paced, "(starting: rises with each success)", " open "][..]),
         ("resource get m:a", &[paced, " open "]),
         ("resource list --template t", &[" open "]),
         ("template get t", &[" open ", "adaptive"]),
         ("template list", &[" open "]),
     ] {
-        let shown = assert_exit(&cli(client, line).await, 0);
-        assert!(words.iter().all(|word| shown.contains(word)), "{line}: {shown}");
-        let longest_number = shown.split(|c: char| !c.is_ascii_digit()).map(str::len).max();
-        assert!(longest_number < Some(7) && !shown.contains("warning"), "{line}: {shown}");
+        let stdout = assert_exit(&cli(client, line).await, 0);
+        assert!(expected.iter().all(|part| stdout.contains(part)), "{line}: {stdout}");
+        let longest_number = stdout.split(|c: char| !c.is_ascii_digit()).map(str::len).max();
+        assert!(longest_number < Some(7) && !stdout.contains("warning"), "{line}: {stdout}");
     }
 
     let mut command = program_in_session();
@@ -124,7 +125,7 @@ async fn the_command_in_a_warning_corrects_the_quota() {
     let node = Node::start().await;
     let client = &node.client;
     assert_exit(&cli(client, "resource create r --preset openai --tpm 90000").await, 0);
-    let mut tail = program();
+    let mut tail = ratequeue_command();
     let tail = tail.args(["tail", "--url", &node.url()]).stdout(Stdio::piped());
     let mut tail = tail.spawn().unwrap();
     let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
@@ -133,18 +134,18 @@ async fn the_command_in_a_warning_corrects_the_quota() {
         client.granted("r", json!({"load": 0})).await;
     }
 
-    observe(client, "r", 30_000).await;
+    report_provider_limit(client, "r", 30_000).await;
     let line = "r  paced tpm at 30000 (the provider reports this limit)";
     let paced = async { while !lines.next_line().await.unwrap().unwrap().contains(line) {} };
     timeout(Duration::from_secs(10), paced).await.expect("tail must show the pace");
 
-    let shown = assert_exit(&cli(client, "stats").await, 0);
-    let command = shown.split('`').nth(1).unwrap().strip_prefix("ratequeue ").unwrap();
+    let stdout = assert_exit(&cli(client, "stats").await, 0);
+    let command = stdout.split('`').nth(1).unwrap().strip_prefix("ratequeue ").unwrap();
     assert_exit(&cli(client, command).await, 0);
-    let tpm = resource(client, "r").await["limits"]["tpm"].take();
+    let tpm = get_resource(client, "r").await["limits"]["tpm"].take();
     assert_eq!([&tpm["quota"], &tpm["burst"]], [30_000, 30_000]);
-    let shown = assert_exit(&cli(client, "stats").await, 0);
-    assert!(!shown.contains("warning") && !shown.contains("paced"), "{shown}");
+    let stdout = assert_exit(&cli(client, "stats").await, 0);
+    assert!(!stdout.contains("warning") && !stdout.contains("paced"), "{stdout}");
 }
 
 #[tokio::test]
@@ -155,7 +156,7 @@ async fn a_preset_falls_back_at_feature_level_4() {
     let created = cli(client, "resource create r --preset openai --rpm 600").await;
     assert_stderr(&created, 0, &warning);
     assert!(assert_exit(&created, 0).contains("limits.rpm.burst: 10\n"));
-    assert_eq!(resource(client, "r").await["limits"]["rpm"]["burst"], 10);
+    assert_eq!(get_resource(client, "r").await["limits"]["rpm"]["burst"], 10);
     assert_stderr(
         &cli(client, "template create t --match t:* --preset groq --rpm 5").await,
         0,
@@ -178,7 +179,10 @@ async fn a_preset_falls_back_at_feature_level_4() {
         assert_stderr(&applied, 0, &warning);
         assert_eq!(assert_exit(&applied, 0).matches(outcome).count(), 2, "{outcome}");
     }
-    assert_eq!(resource(client, "a").await["limits"]["itpm"], case["fallback"]["limits"]["itpm"]);
+    assert_eq!(
+        get_resource(client, "a").await["limits"]["itpm"],
+        case["fallback"]["limits"]["itpm"]
+    );
 }
 
 #[tokio::test]
@@ -193,6 +197,9 @@ async fn applying_preset_limits_without_adaptive_creates_a_sliding_window() {
         assert_exit(&run_with_stdin(&node.client, &["resource", "apply", "-"], &file).await, 0)
     };
     apply().await;
-    assert_eq!(resource(&node.client, "r").await["limits"]["rpm"]["algorithm"], "sliding_window");
+    assert_eq!(
+        get_resource(&node.client, "r").await["limits"]["rpm"]["algorithm"],
+        "sliding_window"
+    );
     assert_eq!(apply().await, "r: unchanged\n");
 }

@@ -3,13 +3,13 @@
 
 use serde_json::{Value, json};
 
-use super::{assert_exit, assert_stderr, node, text};
+use super::{assert_exit, assert_stderr, node_with_one_slot, text};
 use crate::harness::{Node, run};
 
 /// Starts a node, makes some requests and kills it, so that it writes no final checkpoint. Also
 /// returns the lease ids.
-async fn stopped() -> (Node, Vec<String>) {
-    let mut node = node().await;
+async fn killed_node_with_history() -> (Node, Vec<String>) {
+    let mut node = node_with_one_slot().await;
     let client = &node.client;
     let limits = json!({
         "slots": {"kind": "concurrency", "quota": 2},
@@ -33,7 +33,7 @@ async fn stopped() -> (Node, Vec<String>) {
 
 #[tokio::test]
 async fn every_bound_of_a_stopped_node_is_verified() {
-    let (node, _) = stopped().await;
+    let (node, _) = killed_node_with_history().await;
     let data = node.data().to_str().unwrap();
     let verified = assert_exit(&run(&["verify-log", "--data", data], &[]).await, 0);
     for line in [
@@ -48,10 +48,10 @@ async fn every_bound_of_a_stopped_node_is_verified() {
         .filter(|line| line.starts_with("llm"))
         .map(|line| line.split_whitespace().collect())
         .collect();
-    let seen: Vec<String> =
+    let summaries: Vec<String> =
         rows.iter().map(|row| [&row[1..6], &row[7..]].concat().join(" ")).collect();
     assert_eq!(
-        seen,
+        summaries,
         [
             "rpm sliding_window 3 40 200 held",
             "slots concurrency 3 2 2 held",
@@ -67,26 +67,27 @@ async fn every_bound_of_a_stopped_node_is_verified() {
         (&verdicts[0]["breaches"], &verdicts[0]["limits"][1]["most"]),
         (&json!(0), &json!(2))
     );
-    let none = run(&["verify-log", "--data", data, "--json", "--resource", "other"], &[]).await;
-    let none: Value = serde_json::from_str(&assert_exit(&none, 0)).unwrap();
-    assert_eq!(none[0]["limits"], json!([]));
+    let unmatched =
+        run(&["verify-log", "--data", data, "--json", "--resource", "other"], &[]).await;
+    let unmatched: Value = serde_json::from_str(&assert_exit(&unmatched, 0)).unwrap();
+    assert_eq!(unmatched[0]["limits"], json!([]));
 }
 
 #[tokio::test]
 async fn every_decision_of_a_stopped_node_is_dumped() {
-    let (mut node, ids) = stopped().await;
+    let (mut node, ids) = killed_node_with_history().await;
     let data = node.data().to_str().unwrap().to_owned();
     let dump = ["log", "dump", "--data", &data, "--resource", "llm"];
     let dumped = assert_exit(&run(&[&dump[..], &["--json"]].concat(), &[]).await, 0);
     let decisions: Vec<Value> =
         dumped.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let seen: Vec<(&str, Option<&str>)> = decisions
+    let summaries: Vec<(&str, Option<&str>)> = decisions
         .iter()
         .map(|decision| (decision["decision"].as_str().unwrap(), decision["lease"].as_str()))
         .collect();
     let [first, second, third] = [0, 1, 2].map(|n| Some(ids[n].as_str()));
     assert_eq!(
-        seen,
+        summaries,
         [
             ("limits_changed", None),
             ("granted", first),
@@ -99,14 +100,14 @@ async fn every_decision_of_a_stopped_node_is_dumped() {
         ],
         "{dumped}"
     );
-    let ended_one = &decisions[4];
-    assert_eq!((&ended_one["state"], &ended_one["debited"]), (&json!("released"), &json!({})));
-    assert_eq!(ended_one["refunded"]["rpm"], 10, "{ended_one}");
+    let ended = &decisions[4];
+    assert_eq!((&ended["state"], &ended["debited"]), (&json!("released"), &json!({})));
+    assert_eq!(ended["refunded"]["rpm"], 10, "{ended}");
     assert!(decisions[1]["request"].is_string() && decisions[1]["load"] == 30, "{dumped}");
 
-    let words = assert_exit(&run(&dump, &[]).await, 0);
-    assert_eq!(words.lines().count(), decisions.len());
-    assert!(words.contains(&format!("granted {}, token 1, after 0 ms", ids[0])), "{words}");
+    let text_dump = assert_exit(&run(&dump, &[]).await, 0);
+    assert_eq!(text_dump.lines().count(), decisions.len());
+    assert!(text_dump.contains(&format!("granted {}, token 1, after 0 ms", ids[0])), "{text_dump}");
 
     // The dump has not changed the data directory.
     node.start_again().await;
@@ -115,7 +116,7 @@ async fn every_decision_of_a_stopped_node_is_dumped() {
 
 #[tokio::test]
 async fn usage_reports_and_pauses_are_dumped_and_verified() {
-    let mut node = node().await;
+    let mut node = node_with_one_slot().await;
     let client = &node.client;
     client
         .create("llm", json!({"tpm": {"kind": "rate", "quota": 100, "window_ms": 600_000}}))
@@ -150,27 +151,27 @@ async fn usage_reports_and_pauses_are_dumped_and_verified() {
 
 #[tokio::test]
 async fn rejects_a_directory_that_is_not_a_stopped_node() {
-    let mut running = node().await;
+    let mut running = node_with_one_slot().await;
     let data = running.data().to_str().unwrap().to_owned();
     assert_stderr(&run(&["verify-log", "--data", &data], &[]).await, 78, &["in use"]);
     running.stop().await;
     let wrong = ["verify-log", "--data", &data, "--group", "mars"];
     assert_stderr(&run(&wrong, &[]).await, 2, &["not in the group mars", "local and global"]);
 
-    let folder = tempfile::tempdir().unwrap();
-    let nowhere = folder.path().join("nowhere");
-    let output = run(&["log", "dump", "--data", nowhere.to_str().unwrap()], &[]).await;
+    let dir = tempfile::tempdir().unwrap();
+    let missing = dir.path().join("nowhere");
+    let output = run(&["log", "dump", "--data", missing.to_str().unwrap()], &[]).await;
     assert_stderr(&output, 2, &["does not exist", "data directory of a node"]);
-    assert!(!nowhere.exists());
-    let empty = run(&["log", "dump", "--data", folder.path().to_str().unwrap()], &[]).await;
+    assert!(!missing.exists());
+    let empty = run(&["log", "dump", "--data", dir.path().to_str().unwrap()], &[]).await;
     assert_stderr(&empty, 2, &["is not the data directory of"]);
     assert!(text(&empty.stdout).is_empty());
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 
 #[tokio::test]
 async fn checks_the_decisions_before_the_checkpoint_of_a_clean_stop() {
-    let (mut node, _) = stopped().await;
+    let (mut node, _) = killed_node_with_history().await;
     let data = node.data().to_str().unwrap().to_owned();
     let verify = ["verify-log", "--data", &data];
     let grants = async || {

@@ -6,13 +6,13 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::{assert_exit, assert_stderr, run_cli};
-use crate::harness::{Node, program, run};
+use crate::harness::{Node, ratequeue_command, run};
 
-const SHORT: [&str; 7] =
+const SHORT_RUN: [&str; 7] =
     ["bench", "load", "--time", "300ms", "--warm-up", "50ms", "--connections=8"];
 
 /// Parses a JSON report, and checks that it has requests and ordered percentiles.
-fn report(text: &str) -> Value {
+fn parse_report(text: &str) -> Value {
     let report: Value = serde_json::from_str(text).unwrap();
     let latency = &report["latency_us"];
     let at = |name: &str| latency[name].as_u64().unwrap();
@@ -25,16 +25,16 @@ fn report(text: &str) -> Value {
 async fn measures_every_kind_of_request_and_deletes_its_resource() {
     let node = Node::start().await;
     for call in ["acquire", "release", "wait"] {
-        let args = [&SHORT[..], &["--json", "--call", call]].concat();
-        let report = report(&assert_exit(&run_cli(&node.client, &args).await, 0));
+        let args = [&SHORT_RUN[..], &["--json", "--call", call]].concat();
+        let report = parse_report(&assert_exit(&run_cli(&node.client, &args).await, 0));
         assert_eq!((&report["call"], &report["rate"]), (&call.into(), &Value::Null));
     }
     let listed = assert_exit(&run_cli(&node.client, &["resource", "list"]).await, 0);
     assert!(!listed.contains("bench"), "{listed}");
 
-    let args = [&SHORT[..], &["--rate", "200"]].concat();
-    let shown = assert_exit(&run_cli(&node.client, &args).await, 0);
-    assert!(shown.contains("8 connections") && shown.contains("p99.9"), "{shown}");
+    let args = [&SHORT_RUN[..], &["--rate", "200"]].concat();
+    let stdout = assert_exit(&run_cli(&node.client, &args).await, 0);
+    assert!(stdout.contains("8 connections") && stdout.contains("p99.9"), "{stdout}");
 }
 
 #[tokio::test]
@@ -45,7 +45,7 @@ async fn sends_distinct_keys_to_an_existing_resource() {
         0,
     );
     // A repeated key would return the first lease instead of exhausting the limit.
-    let args = [&SHORT[..], &["--resource", "a/b", "--idempotency-keys"]].concat();
+    let args = [&SHORT_RUN[..], &["--resource", "a/b", "--idempotency-keys"]].concat();
     assert_stderr(&run_cli(&node.client, &args).await, 1, &["status 429"]);
     let listed = assert_exit(&run_cli(&node.client, &["resource", "list"]).await, 0);
     assert!(listed.contains("a/b"), "{listed}");
@@ -53,14 +53,16 @@ async fn sends_distinct_keys_to_an_existing_resource() {
 
 #[tokio::test]
 async fn measures_the_null_server_as_a_baseline() {
-    let mut null = program().args(["bench", "null"]).stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(null.stdout.take().unwrap()).lines();
+    let mut null_server =
+        ratequeue_command().args(["bench", "null"]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(null_server.stdout.take().unwrap()).lines();
     let line = lines.next_line().await.unwrap().unwrap();
     let url = line.split_whitespace().find(|word| word.starts_with("http://")).unwrap();
     let url = url.trim_end_matches('.');
 
-    let args = [&SHORT[..], &["--json", "--call", "null", "--rate", "500", "--url", url]].concat();
-    let report = report(&assert_exit(&run(&args, &[]).await, 0));
+    let args =
+        [&SHORT_RUN[..], &["--json", "--call", "null", "--rate", "500", "--url", url]].concat();
+    let report = parse_report(&assert_exit(&run(&args, &[]).await, 0));
     let calls = report["calls"].as_u64().unwrap();
     assert!((100..=151).contains(&calls), "expected 500 requests per second for 0.3 s: {report}");
 }
@@ -68,11 +70,11 @@ async fn measures_the_null_server_as_a_baseline() {
 #[tokio::test]
 async fn fails_on_rejections_unreachable_servers_and_invalid_urls() {
     let node = Node::start().await;
-    let args = [&SHORT[..], &["--call", "null"]].concat();
+    let args = [&SHORT_RUN[..], &["--call", "null"]].concat();
     assert_stderr(&run_cli(&node.client, &args).await, 1, &["status 404", "resource-not-found"]);
-    let args = [&SHORT[..], &["--call", "redis", "--url", "redis://127.0.0.1:1"]].concat();
+    let args = [&SHORT_RUN[..], &["--call", "redis", "--url", "redis://127.0.0.1:1"]].concat();
     assert_stderr(&run(&args, &[]).await, 1, &["127.0.0.1:1", "refused"]);
-    let args = [&SHORT[..], &["--url", "https://127.0.0.1:1"]].concat();
+    let args = [&SHORT_RUN[..], &["--url", "https://127.0.0.1:1"]].concat();
     assert_stderr(&run(&args, &[]).await, 2, &["--ca"]);
     assert_stderr(
         &run(&[&args[..], &["--ca", "missing.crt"]].concat(), &[]).await,
@@ -84,7 +86,7 @@ async fn fails_on_rejections_unreachable_servers_and_invalid_urls() {
         2,
         &["does not support TLS"],
     );
-    let args = [&SHORT[..], &["--call=redis", "--url=redis://:secret@127.0.0.1:1"]].concat();
-    let text = assert_stderr(&run(&args, &[]).await, 2, &["user name or password"]);
-    assert!(!text.contains("secret"), "{text}");
+    let args = [&SHORT_RUN[..], &["--call=redis", "--url=redis://:secret@127.0.0.1:1"]].concat();
+    let stderr = assert_stderr(&run(&args, &[]).await, 2, &["user name or password"]);
+    assert!(!stderr.contains("secret"), "{stderr}");
 }

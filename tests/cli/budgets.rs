@@ -9,43 +9,45 @@ use tokio::time::timeout;
 
 use super::held::HeldNode;
 use super::{assert_exit, assert_stderr, cli, run_with_stdin};
-use crate::harness::{Client, Node, program};
+use crate::harness::{Client, Node, ratequeue_command};
 
-const TENANTS: &str = "template create tenants --match tenant:* --spend 0.01/month";
-const LLM: &str = "resource create llm --preset openai --tpm 90k --budget tenant:{lane} \
+const CREATE_TENANTS: &str = "template create tenants --match tenant:* --spend 0.01/month";
+const CREATE_LLM: &str = "resource create llm --preset openai --tpm 90k --budget tenant:{lane} \
     --price input=2.50,output=10 --price cache_read=1.25 --fail-fast";
 
 /// Runs a command, and asserts that it succeeds and that its output contains each of `parts`.
 /// Whitespace in the output is collapsed to single spaces.
-async fn shows(client: &Client, line: &str, parts: &[&str]) {
-    let shown =
+async fn assert_prints(client: &Client, line: &str, parts: &[&str]) {
+    let stdout =
         assert_exit(&cli(client, line).await, 0).split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(parts.iter().all(|part| shown.contains(part)), "{line}: {shown}");
+    assert!(parts.iter().all(|part| stdout.contains(part)), "{line}: {stdout}");
 }
 
 async fn apply(client: &Client, file: &str) -> Output {
     run_with_stdin(client, &["resource", "apply", "-"], file).await
 }
 
-async fn resource(client: &Client, name: &str) -> Value {
+async fn get_resource(client: &Client, name: &str) -> Value {
     client.get(&format!("/v1/resources/{name}")).await.is(200).body.clone()
 }
 
-async fn start() -> Node {
+/// Starts a node with the priced resource `llm`, whose lanes each have a budget of 0.01 per month.
+async fn node_with_budgets() -> Node {
     let node = Node::start().await;
-    shows(&node.client, TENANTS, &["spend_per_month.quota: 10000 (0.01)"]).await;
-    shows(&node.client, LLM, &["prices.input: 2500000 (2.50)", "usage_days: 35"]).await;
+    assert_prints(&node.client, CREATE_TENANTS, &["spend_per_month.quota: 10000 (0.01)"]).await;
+    assert_prints(&node.client, CREATE_LLM, &["prices.input: 2500000 (2.50)", "usage_days: 35"])
+        .await;
     node
 }
 
 #[tokio::test]
 async fn flags_keys_and_fields_define_the_same_resource() {
-    let node = start().await;
+    let node = node_with_budgets().await;
     let client = &node.client;
     let prices = "prices cache_read=1.25,input=2.50,output=10.00 per million";
     let parts = [prices, "budget tenant:{lane}", "fail fast", "usage days 35"];
-    shows(client, "resource get llm", &parts).await;
-    shows(client, "template get tenants", &["0.01 month@UTC"]).await;
+    assert_prints(client, "resource get llm", &parts).await;
+    assert_prints(client, "template get tenants", &["0.01 month@UTC"]).await;
 
     for settings in [
         "budget: 'tenant:{lane}', fail_fast: true, price: {input: 2.5, output: 10, cache_read: 1.25}",
@@ -67,29 +69,35 @@ async fn flags_keys_and_fields_define_the_same_resource() {
 
 #[tokio::test]
 async fn set_merges_prices_and_replaces_lists() {
-    let node = start().await;
+    let node = node_with_budgets().await;
     let client = &node.client;
     let line = "resource set llm --price input=3 prices.cache_read=null prices.one=5k budgets=null \
         shadow_budgets=tenant:{lane},tenant:a=b usage_days=7 queue.fail_fast=false";
-    shows(client, line, &["2500000 (2.50) -> 3000000 (3.00)", "queue.fail_fast: true -> -"]).await;
-    let llm = resource(client, "llm").await;
+    assert_prints(
+        client,
+        line,
+        &["2500000 (2.50) -> 3000000 (3.00)", "queue.fail_fast: true -> -"],
+    )
+    .await;
+    let llm = get_resource(client, "llm").await;
     assert_eq!(llm["prices"], json!({"input": 3_000_000, "output": 10_000_000, "one": 5_000}));
     assert_eq!(llm["shadow_budgets"], json!(["tenant:{lane}", "tenant:a=b"]));
     assert_eq!((llm.get("budgets"), &llm["usage_days"]), (None, &json!(7)));
 
     let line = "resource set tenant:acme --spend 500/month --spend 20/day";
-    shows(client, line, &["10000 (0.01) -> 500000000 (500.00)", "- -> 20000000 (20.00)"]).await;
+    assert_prints(client, line, &["10000 (0.01) -> 500000000 (500.00)", "- -> 20000000 (20.00)"])
+        .await;
 
     // A limit may be named `prices`, like the setting. `prices=null` then removes the limit and
     // keeps the prices.
     assert_exit(&cli(client, "resource set llm prices.kind=concurrency prices.quota=5").await, 0);
-    shows(client, "resource set llm prices=null", &["limits.prices.quota: 5 -> -"]).await;
-    assert_eq!(resource(client, "llm").await["prices"], llm["prices"]);
+    assert_prints(client, "resource set llm prices=null", &["limits.prices.quota: 5 -> -"]).await;
+    assert_eq!(get_resource(client, "llm").await["prices"], llm["prices"]);
 }
 
 #[tokio::test]
 async fn money_in_the_wrong_notation_is_explained() {
-    let node = start().await;
+    let node = node_with_budgets().await;
     let client = &node.client;
     for (flags, cause) in [
         ("--price input=$2", "currency symbol"),
@@ -163,8 +171,8 @@ resources:
 ";
     let applied = apply(&node.client, file).await;
     assert_eq!(assert_stderr(&applied, 0, &[]), "");
-    let shown = assert_exit(&applied, 0);
-    let order: Vec<_> = shown.lines().filter_map(|line| line.strip_suffix(": created")).collect();
+    let stdout = assert_exit(&applied, 0);
+    let order: Vec<_> = stdout.lines().filter_map(|line| line.strip_suffix(": created")).collect();
     assert_eq!(order, ["template tenants", "tenant:big", "total", "z", "template models", "a"]);
 }
 
@@ -179,9 +187,10 @@ resources:
 ";
     let warnings = ["paced is not adaptive and keeps no daily", "unpaced keeps no daily usage"];
     assert_stderr(&apply(&node.client, file).await, 0, &warnings);
-    let own = "{usage_days: 35, limits: {rpd: {kind: rate, quota: 5, period: day, cost: one}}}";
+    let without_preset =
+        "{usage_days: 35, limits: {rpd: {kind: rate, quota: 5, period: day, cost: one}}}";
     assert_stderr(
-        &apply(&node.client, &format!("resources:\n  own: {own}\n")).await,
+        &apply(&node.client, &format!("resources:\n  own: {without_preset}\n")).await,
         1,
         &["feature-not-enabled"],
     );
@@ -195,10 +204,10 @@ resources:
 
 #[tokio::test]
 async fn leases_events_and_errors_show_budgets_and_spend() {
-    let node = start().await;
+    let node = node_with_budgets().await;
     let client = &node.client;
     assert_exit(&cli(client, "resource set llm feedback.adaptive=false tpm.burst=90k").await, 0);
-    let mut tail = program();
+    let mut tail = ratequeue_command();
     let mut tail =
         tail.args(["tail", "--url", &node.url()]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
@@ -209,7 +218,7 @@ async fn leases_events_and_errors_show_budgets_and_spend() {
 
     let body = json!({"lane": "acme", "load": {"input": 1_000, "output": 500}});
     let id = client.granted("llm", body).await.id();
-    shows(client, "lease list llm", &["SPEND BUDGETS", "0.0075 tenant:acme"]).await;
+    assert_prints(client, "lease list llm", &["SPEND BUDGETS", "0.0075 tenant:acme"]).await;
     let acquire = "acquire llm --lane acme --load output=700 --wait 1m -- printenv RATEQUEUE_SPEND";
     let cause = "blocked by spend_per_month of the budget tenant:acme. Retry in about";
     assert!(!assert_stderr(&cli(client, acquire).await, 75, &[cause]).contains("--wait"));
@@ -220,14 +229,16 @@ async fn leases_events_and_errors_show_budgets_and_spend() {
         &["--billed"],
     );
     let release = format!("lease release {id} --billed input=200,cache_read=800,output=100");
-    shows(client, &release, &["released, spend 0.0025"]).await;
+    assert_prints(client, &release, &["released, spend 0.0025"]).await;
     for command in ["resource usage", "resource get", "stats"] {
-        shows(client, &format!("{command} tenant:acme"), &[" 0.01 ", " 0.0025 0.0075"]).await;
+        assert_prints(client, &format!("{command} tenant:acme"), &[" 0.01 ", " 0.0025 0.0075"])
+            .await;
     }
-    shows(client, acquire, &["7000"]).await;
+    assert_prints(client, acquire, &["7000"]).await;
     for part in ["limit-exceeded budget tenant:acme", "spend 0.0025"] {
-        let seen = async { while !lines.next_line().await.unwrap().unwrap().contains(part) {} };
-        timeout(Duration::from_secs(30), seen).await.expect(part);
+        let wait_for_event =
+            async { while !lines.next_line().await.unwrap().unwrap().contains(part) {} };
+        timeout(Duration::from_secs(30), wait_for_event).await.expect(part);
     }
 }
 
@@ -261,15 +272,15 @@ async fn a_limit_on_an_ordinary_dimension_named_spend_is_not_money() {
         assert_eq!(assert_stderr(&cli(client, line).await, 0, &[]), "");
     }
     for command in ["resource usage", "resource get", "stats"] {
-        shows(client, &format!("{command} ads"), &[" 6000 ", " 120 5880"]).await;
+        assert_prints(client, &format!("{command} ads"), &[" 6000 ", " 120 5880"]).await;
     }
 }
 
 #[tokio::test]
 async fn spend_is_rejected_with_a_preset_or_budgets() {
-    let node = start().await;
+    let node = node_with_budgets().await;
     let client = &node.client;
-    let steps = ["resource create cap --spend", "--budget cap"];
+    let advice = ["resource create cap --spend", "--budget cap"];
     for line in [
         "resource create m --preset openai",
         "resource create m --budget b",
@@ -277,11 +288,11 @@ async fn spend_is_rejected_with_a_preset_or_budgets() {
         "template set tenants --budget b",
         "resource set llm",
     ] {
-        assert_stderr(&cli(client, &format!("{line} --spend 5/month")).await, 2, &steps);
+        assert_stderr(&cli(client, &format!("{line} --spend 5/month")).await, 2, &advice);
     }
     let file = |setting| format!("resources:\n  m: {{spend: 5/month, {setting}}}\n");
     for setting in ["preset: openai", "budget: b", "budgets: [b]", "shadow_budgets: [b]"] {
-        assert_stderr(&apply(client, &file(setting)).await, 2, &steps);
+        assert_stderr(&apply(client, &file(setting)).await, 2, &advice);
     }
     assert_exit(&apply(client, &file("budgets: []")).await, 0);
     let line = "resource set llm budgets=null prices=null --spend 5/month";
@@ -351,7 +362,7 @@ async fn a_new_spend_cap_inherits_the_time_zone_and_warns_about_a_duplicate_cap(
     );
 
     assert_eq!(assert_stderr(&cli(client, "resource set org --spend 5/day").await, 0, &[]), "");
-    let org = resource(client, "org").await;
+    let org = get_resource(client, "org").await;
     assert_eq!(org["limits"]["spend_per_day"]["time_zone"], "Europe/Berlin");
     let raised = cli(client, "resource set org --spend 500/month").await;
     assert_stderr(&raised, 0, &["monthly still caps the same spend at 50.00"]);
@@ -366,13 +377,13 @@ async fn a_new_spend_cap_inherits_the_time_zone_and_warns_about_a_duplicate_cap(
         ("--spend 5/week spend_per_day.time_zone=Asia/Seoul", "spend_per_week", "Asia/Seoul"),
     ] {
         assert_exit(&cli(client, &format!("resource set jp {change}")).await, 0);
-        assert_eq!(resource(client, "jp").await["limits"][name]["time_zone"], zone);
+        assert_eq!(get_resource(client, "jp").await["limits"][name]["time_zone"], zone);
     }
 }
 
 #[tokio::test]
 async fn set_suggests_its_own_syntax_for_a_resource_file_key() {
-    let node = start().await;
+    let node = node_with_budgets().await;
     assert_stderr(
         &cli(&node.client, "resource set llm fail_fast=true").await,
         2,
@@ -383,11 +394,11 @@ async fn set_suggests_its_own_syntax_for_a_resource_file_key() {
 
 #[tokio::test]
 async fn budget_flags_of_set_replace_their_own_list() {
-    let node = start().await;
+    let node = node_with_budgets().await;
     let client = &node.client;
     assert_exit(&cli(client, "resource set llm --budget tenant:a --budget tenant:b").await, 0);
     assert_exit(&cli(client, "resource set llm --shadow-budget tenant:c").await, 0);
-    let llm = resource(client, "llm").await;
+    let llm = get_resource(client, "llm").await;
     assert_eq!(llm["budgets"], json!(["tenant:a", "tenant:b"]));
     assert_eq!(llm["shadow_budgets"], json!(["tenant:c"]));
     assert_stderr(
@@ -397,5 +408,5 @@ async fn budget_flags_of_set_replace_their_own_list() {
     );
 
     assert_exit(&cli(client, "template create m --match m/* --rate 1/s --budget a").await, 0);
-    shows(client, "template set m --budget b", &[r#"budgets: ["a"] -> ["b"]"#]).await;
+    assert_prints(client, "template set m --budget b", &[r#"budgets: ["a"] -> ["b"]"#]).await;
 }

@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject;
 use super::{assert_exit, assert_stderr};
 use crate::harness::{TestDir, run};
 
-const FILE: &str = r#"
+const CLUSTER_FILE: &str = r#"
 name = "demo"
 [regions.eu]
 nodes = [
@@ -21,30 +21,30 @@ nodes = [
 
 #[tokio::test]
 async fn three_commands_create_the_certificates_of_a_cluster() {
-    let tree = TestDir::new();
-    let file = tree.file("cluster.toml", FILE);
-    let (file, certs) = (file.to_str().unwrap(), tree.path().join("certs"));
+    let dir = TestDir::new();
+    let file = dir.file("cluster.toml", CLUSTER_FILE);
+    let (file, certs) = (file.to_str().unwrap(), dir.path().join("certs"));
     let cert = async |args: &[&str]| {
         run(&[&["cert"], args, &["--dir", certs.to_str().unwrap()]].concat(), &[]).await
     };
 
     assert_stderr(&cert(&["node", "--cluster", file]).await, 2, &["ca.crt", "`ratequeue cert ca`"]);
-    let next = assert_exit(&cert(&["ca", "--cluster", file]).await, 0);
-    assert!(next.contains("ratequeue cert node") && next.contains("ca.key"), "{next}");
-    let next = assert_exit(&cert(&["node", "--cluster", file]).await, 0);
-    assert!(next.contains("--certs") && next.contains("RATEQUEUE_CA="), "{next}");
+    let stdout = assert_exit(&cert(&["ca", "--cluster", file]).await, 0);
+    assert!(stdout.contains("ratequeue cert node") && stdout.contains("ca.key"), "{stdout}");
+    let stdout = assert_exit(&cert(&["node", "--cluster", file]).await, 0);
+    assert!(stdout.contains("--certs") && stdout.contains("RATEQUEUE_CA="), "{stdout}");
     assert_exit(&cert(&["client", "--name", "ci"]).await, 0);
 
     for (name, mode) in [("ca.key", 0o600), ("node-1.key", 0o600), ("client-ci.key", 0o600)] {
-        let found = fs::metadata(certs.join(name)).unwrap().permissions().mode() & 0o777;
-        assert_eq!(found, mode, "{name}");
+        let actual = fs::metadata(certs.join(name)).unwrap().permissions().mode() & 0o777;
+        assert_eq!(actual, mode, "{name}");
     }
 
     // A node would accept each certificate, and each names its subject.
-    for (id, own) in [(1, "node-1"), (2, "node-2")] {
-        let at = |ending| certs.join(format!("{own}.{ending}"));
+    for (id, file_stem) in [(1, "node-1"), (2, "node-2")] {
+        let path_with = |extension| certs.join(format!("{file_stem}.{extension}"));
         let clients = Clients::Required(certs.join("ca.crt"));
-        let files = Files { cert: at("crt"), key: at("key"), clients };
+        let files = Files { cert: path_with("crt"), key: path_with("key"), clients };
         Certificates::read(files, Some(Subject::node("demo", id))).unwrap();
     }
     let client = CertificateDer::from_pem_file(certs.join("client-ci.crt")).unwrap();
@@ -53,8 +53,8 @@ async fn three_commands_create_the_certificates_of_a_cluster() {
 
 #[tokio::test]
 async fn nothing_is_overwritten_unless_it_is_forced() {
-    let tree = TestDir::new();
-    let certs = tree.path().join("certs");
+    let dir = TestDir::new();
+    let certs = dir.path().join("certs");
     let cert = async |args: &[&str]| {
         run(&[&["cert"], args, &["--dir", certs.to_str().unwrap()]].concat(), &[]).await
     };
@@ -71,7 +71,7 @@ async fn nothing_is_overwritten_unless_it_is_forced() {
     assert_exit(&cert(&["ca", "--name", "dev", "--force"]).await, 0);
     assert_ne!(read("ca.crt"), ca);
 
-    let file = tree.file("cluster.toml", FILE);
+    let file = dir.file("cluster.toml", CLUSTER_FILE);
     let file = file.to_str().unwrap();
     assert_stderr(&cert(&["node", "--cluster", file]).await, 2, &["cluster demo", "cluster dev"]);
     assert_stderr(&cert(&["client", "--name", "a b"]).await, 2, &["1 to 63 characters"]);

@@ -9,19 +9,19 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::resources::FILE;
-use super::{assert_exit, assert_stderr, node, run_cli, text};
-use crate::harness::{InProcessNode, Node, concurrency, program, run};
+use super::{assert_exit, assert_stderr, node_with_one_slot, run_cli, text};
+use crate::harness::{InProcessNode, Node, concurrency, ratequeue_command, run};
 
 /// The deadline for reporting a dead node, which normally takes about a second. It leaves a margin
 /// for a busy machine, but is well below the retry timeout of 10 s.
-const SOON: Duration = Duration::from_secs(5);
+const REPORT_DEADLINE: Duration = Duration::from_secs(5);
 
 #[tokio::test]
 async fn an_unreachable_server_is_reported_promptly() {
-    let mut node = node().await;
+    let mut node = node_with_one_slot().await;
     let url = node.url();
     node.kill().await;
-    let file = node.tree().file("limits.toml", FILE);
+    let file = node.test_dir().file("limits.toml", FILE);
 
     let commands = [
         (&["resource", "list"][..], 1),
@@ -46,7 +46,11 @@ async fn an_unreachable_server_is_reported_promptly() {
         assert_stderr(&output, code, &[&format!("cannot connect to {url}"), "Connection refused"]);
     }
 
-    assert!(start.elapsed() < SOON, "reporting the dead node took {:?}", start.elapsed());
+    assert!(
+        start.elapsed() < REPORT_DEADLINE,
+        "reporting the dead node took {:?}",
+        start.elapsed()
+    );
 }
 
 /// The URL points to some other HTTP server.
@@ -54,15 +58,16 @@ async fn an_unreachable_server_is_reported_promptly() {
 async fn reports_a_server_that_is_not_ratequeue() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let other = tokio::spawn(async move {
+    let server = tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\nconnection: close\r\n\r\nhello";
-            let _ = stream.write_all(answer).await;
+            let response =
+                b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\nconnection: close\r\n\r\nhello";
+            let _ = stream.write_all(response).await;
         }
     });
 
     let output = run(&["resource", "list"], &[("RATEQUEUE_URL", &url)]).await;
-    other.abort();
+    server.abort();
     assert_exit(&output, 1);
     let stderr = text(&output.stderr);
 
@@ -76,14 +81,14 @@ async fn reports_a_server_that_is_not_ratequeue() {
 async fn slow_a_failed_connection_reports_its_cause() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let not_http = format!("http://{}", listener.local_addr().unwrap());
-    let other = tokio::spawn(async move {
+    let server = tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let _ = stream.read(&mut [0; 1_024]).await;
             let _ = stream.write_all(b"SSH-2.0-OpenSSH_9.2\r\n").await;
         }
     });
 
-    for (url, words) in [
+    for (url, expected) in [
         ("http://no-such-host.invalid:7600", &["lookup", "no-such-host.invalid"][..]),
         ("http://127.0.0.1:1", &["Connection refused"]),
         (&not_http, &["HTTP"]),
@@ -91,18 +96,18 @@ async fn slow_a_failed_connection_reports_its_cause() {
         ("http://127.0.0.1:1/v1/keys", &["includes the API path", "use http://127.0.0.1:1"]),
     ] {
         let output = run(&["resource", "list"], &[("RATEQUEUE_URL", url)]).await;
-        let said = text(&output.stderr);
-        assert!(words.iter().all(|word| said.contains(word)), "{url}: {said}");
+        let stderr = text(&output.stderr);
+        assert!(expected.iter().all(|part| stderr.contains(part)), "{url}: {stderr}");
     }
 
-    other.abort();
+    server.abort();
 }
 
 /// The first URL is a dead node, or one that accepts connections but never responds. The second URL
 /// is a healthy node.
 #[tokio::test]
 async fn failover_from_a_dead_node_takes_about_a_second() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let hung = format!("http://{}", hung.local_addr().unwrap());
 
@@ -139,19 +144,25 @@ async fn error_messages_contain_no_http_details() {
         &["cluster", "transfer-leader", "--to", "7"],
     ] {
         let output = run_cli(client, args).await;
-        let said = text(&output.stderr);
-        assert!(!output.status.success() && said.starts_with("ratequeue: "), "{args:?}: {said}");
-        for word in ["PUT", "POST", "/v1/", "wait_ms", "request is malformed", "HTTP"] {
-            assert!(!said.contains(word), "the error of {args:?} contains {word}: {said}");
+        let stderr = text(&output.stderr);
+        assert!(
+            !output.status.success() && stderr.starts_with("ratequeue: "),
+            "{args:?}: {stderr}"
+        );
+        for http_detail in ["PUT", "POST", "/v1/", "wait_ms", "request is malformed", "HTTP"] {
+            assert!(
+                !stderr.contains(http_detail),
+                "the error of {args:?} contains {http_detail}: {stderr}"
+            );
         }
     }
 }
 
 #[tokio::test]
 async fn lost_output_is_an_error_unless_the_pipe_was_closed() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let run_to = async |args: &[&str], stdout: Stdio| {
-        let mut command = program();
+        let mut command = ratequeue_command();
         command.args(args).env("RATEQUEUE_URL", node.url());
         let child = command.stdout(stdout).stderr(Stdio::piped()).spawn().unwrap();
         child.wait_with_output().await.unwrap()
@@ -173,8 +184,8 @@ async fn serve_suggests_the_commands_that_start_a_server() {
 
 #[tokio::test]
 async fn a_ca_with_a_plain_url_causes_one_warning() {
-    let node = node().await;
-    let directory = node.tree().path().join("certs").display().to_string();
+    let node = node_with_one_slot().await;
+    let directory = node.test_dir().path().join("certs").display().to_string();
     assert_exit(&run(&["cert", "ca", "--name", "dev", "--dir", &directory], &[]).await, 0);
     let ca = format!("{directory}/ca.crt");
     for command in [&["resource", "list"], &["cluster", "status"]] {

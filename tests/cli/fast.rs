@@ -6,16 +6,17 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::assert_exit;
 use super::sharing::{apply, assert_contains, assert_fails, cli};
-use crate::harness::{Node, eventually, large_limits, program, run};
+use crate::harness::{Node, eventually, large_limits, ratequeue_command, run};
 use serde_json::json;
 
 #[tokio::test]
 async fn grants_are_set_by_flags_keys_and_files() {
     let node = Node::start().await;
     let client = &node.client;
-    for (kind, name, more) in [("resource", "r", ""), ("template", "t", " --match u:*")] {
+    for (kind, name, extra_flags) in [("resource", "r", ""), ("template", "t", " --match u:*")] {
         let created =
-            cli(client, &format!("{kind} create {name} --rate 100/1m --grants fast{more}")).await;
+            cli(client, &format!("{kind} create {name} --rate 100/1m --grants fast{extra_flags}"))
+                .await;
         assert_contains(&created, &["grants: \"fast\"\n"]);
         assert_contains(&cli(client, &format!("{kind} get {name}")).await, &["grants fast\n"]);
         let export = cli(client, &format!("{kind} get {name} --json")).await;
@@ -51,16 +52,16 @@ async fn acquire_exports_whether_the_grant_is_fast() {
     node.client.put("/v1/resources/committed", large_limits()).await.is(201);
     node.client.create_fast("fast", large_limits()).await;
     let url = node.url();
-    let exported = async |name| {
+    let fast_variable = async |name| {
         let args = ["acquire", "--url", &url, name, "--", "sh", "-c", "echo $RATEQUEUE_FAST"];
         assert_exit(&run(&args, &[]).await, 0)
     };
 
-    assert_eq!(exported("committed").await.trim(), "0");
+    assert_eq!(fast_variable("committed").await.trim(), "0");
     // Grants go through the log until the node has opened a block, so retry until one is fast.
     eventually("a grant is fast", || async {
         node.client.release(&node.client.granted_fast("fast", json!({})).await.id()).await.is(200);
-        (exported("fast").await.trim() == "1").then_some(())
+        (fast_variable("fast").await.trim() == "1").then_some(())
     })
     .await;
 }
@@ -70,16 +71,17 @@ async fn fast_leases_and_their_blocks_are_shown_and_verified() {
     let mut node = Node::start().await;
     let client = &node.client;
     client.create_fast("r", large_limits()).await;
-    let mut tail = program();
+    let mut tail = ratequeue_command();
     tail.args(["tail", "--kinds", "granted", "--url", &node.url()]).stdout(Stdio::piped());
     let mut tail = tail.spawn().unwrap();
     let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
-    let shown = async { while !lines.next_line().await.unwrap().unwrap().contains(" fast (") {} };
+    let wait_for_fast_event =
+        async { while !lines.next_line().await.unwrap().unwrap().contains(" fast (") {} };
     let granting = eventually("tail shows a fast grant", || async {
         client.release(&client.granted_fast("r", json!({})).await.id()).await.is(200);
         None::<()>
     });
-    tokio::select! { () = shown => {}, () = granting => {} }
+    tokio::select! { () = wait_for_fast_event => {}, () = granting => {} }
 
     let id = client.granted_fast("r", json!({})).await.id();
     assert_contains(&cli(client, &format!("lease get {id}")).await, &[" r held+fast "]);

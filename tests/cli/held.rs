@@ -5,10 +5,11 @@ use tokio::process::Child;
 
 use crate::harness::{Client, Start, eventually, url_in};
 
+/// A single node whose feature level cannot rise above the given one.
 pub struct HeldNode {
     pub client: Client,
     _process: Child,
-    _files: Start,
+    _start: Start,
 }
 
 impl HeldNode {
@@ -16,7 +17,8 @@ impl HeldNode {
         let max = level.to_string();
         let start = Start::with(&["node", "--form", "--id", "1", "--feature-level-max", &max]);
         let nodes = "nodes = [{id = 1, http = '127.0.0.1:1', peer = '127.0.0.1:2'}]";
-        let file = start.tree().file("cluster.toml", &format!("name = 'a'\n[regions.eu]\n{nodes}"));
+        let file =
+            start.test_dir().file("cluster.toml", &format!("name = 'a'\n[regions.eu]\n{nodes}"));
         let start = start.env("RATEQUEUE_CLUSTER", file.to_str().unwrap());
         // Start the process directly, because `Start::run` waits for the highest feature level.
         let start = start.env("RATEQUEUE_PEER", "127.0.0.1:0");
@@ -29,6 +31,6 @@ impl HeldNode {
             (is_ready && groups["eu"]["feature_level"] == level).then_some(())
         };
         eventually("the node is ready", is_ready).await;
-        Self { client, _process: process, _files: start }
+        Self { client, _process: process, _start: start }
     }
 }

@@ -7,38 +7,41 @@ use std::process::Output;
 use serde_json::{Value, json};
 
 use super::sharing::cli;
-use super::{assert_exit, assert_stderr, node, run_cli, run_with_stdin, text};
+use super::{assert_exit, assert_stderr, node_with_one_slot, run_cli, run_with_stdin, text};
 use crate::harness::{Client, Node, Start, TestDir, concurrency, run};
 
-const TOML: &str = "[resources.a.limits.tpm]\nkind = 'rate'\nquota = 900\nwindow_ms = 60000\n";
-const YAML: &str =
+// The same resource `a` in each format.
+const TOML_FILE: &str = "[resources.a.limits.tpm]\nkind = 'rate'\nquota = 900\nwindow_ms = 60000\n";
+const YAML_FILE: &str =
     "resources:\n  a:\n    limits:\n      tpm: {kind: rate, quota: 900, window: 1m}\n";
-const JSON: &str = r#"{"resources": {"a": {"limits": {"tpm": {"kind": "rate", "quota": 900, "window_ms": 6e4}}}}}"#;
+const JSON_FILE: &str = r#"{"resources": {"a": {"limits": {"tpm": {"kind": "rate", "quota": 900, "window_ms": 6e4}}}}}"#;
 
+/// Runs `resource apply` on a file or directory.
 async fn apply(client: &Client, path: &Path, flags: &[&str]) -> Output {
     run_cli(client, &[&["resource", "apply", path.to_str().unwrap()], flags].concat()).await
 }
 
+/// Encodes `text` as UTF-16LE with a byte order mark.
 fn utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
 #[tokio::test]
 async fn every_form_of_a_resource_file_gives_the_same_resource() {
-    let (node, tree) = (Node::start().await, TestDir::new());
-    assert_exit(&apply(&node.client, &tree.file("a.toml", TOML), &[]).await, 0);
+    let (node, dir) = (Node::start().await, TestDir::new());
+    assert_exit(&apply(&node.client, &dir.file("a.toml", TOML_FILE), &[]).await, 0);
     for (name, bytes) in [
-        ("a.yaml", YAML.into()),
-        ("a.YML", format!("---\n{YAML}---\n").replace('\n', "\r\n").into()),
-        ("utf16.yaml", utf16(YAML)),
-        ("bom.json", format!("\u{feff}{JSON}").into()),
-        ("utf16.json", utf16(JSON)),
-        ("LIMITS.JSON", JSON.into()),
-        ("limits.json.txt", JSON.into()),
-        ("limits.txt", YAML.into()),
-        ("units.toml", TOML.replace("60000", "'1m'").replace("900", "900.0").into()),
+        ("a.yaml", YAML_FILE.into()),
+        ("a.YML", format!("---\n{YAML_FILE}---\n").replace('\n', "\r\n").into()),
+        ("utf16.yaml", utf16(YAML_FILE)),
+        ("bom.json", format!("\u{feff}{JSON_FILE}").into()),
+        ("utf16.json", utf16(JSON_FILE)),
+        ("LIMITS.JSON", JSON_FILE.into()),
+        ("limits.json.txt", JSON_FILE.into()),
+        ("limits.txt", YAML_FILE.into()),
+        ("units.toml", TOML_FILE.replace("60000", "'1m'").replace("900", "900.0").into()),
     ] {
-        let path = tree.path().join(name);
+        let path = dir.path().join(name);
         fs::write(&path, bytes).unwrap();
         assert_eq!(
             assert_exit(&apply(&node.client, &path, &[]).await, 0),
@@ -50,44 +53,45 @@ async fn every_form_of_a_resource_file_gives_the_same_resource() {
 
 #[tokio::test]
 async fn an_invalid_resource_file_is_reported_with_its_cause_and_line() {
-    let (node, tree) = (Node::start().await, TestDir::new());
+    let (node, dir) = (Node::start().await, TestDir::new());
     let slot = r#"{"kind": "concurrency", "quota": 1}"#;
-    let twice = format!("{{\"name\": \"a\", \"limits\": {{\"s\": {slot},\n\"s\": {slot}}}}}");
-    let comma = "[\n{\"name\": \"a\",\n\"limits\": {},}\n]";
-    let dotted = TOML.replace(".a.", ".gpt-4.1.");
+    let duplicate_key =
+        format!("{{\"name\": \"a\", \"limits\": {{\"s\": {slot},\n\"s\": {slot}}}}}");
+    let trailing_comma = "[\n{\"name\": \"a\",\n\"limits\": {},}\n]";
+    let dotted_name = TOML_FILE.replace(".a.", ".gpt-4.1.");
     let aliases: String = (1..9).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1)).collect();
-    for (name, bytes, words) in [
-        ("twice.json", twice.as_bytes(), &["line 2", "s is given twice"][..]),
-        ("comma.json", comma.as_bytes(), &["line 3", "trailing comma"]),
-        ("dotted.toml", dotted.as_bytes(), &["line 1", "[resources.\"gpt-4.1\"]"]),
+    for (name, bytes, expected) in [
+        ("twice.json", duplicate_key.as_bytes(), &["line 2", "s is given twice"][..]),
+        ("comma.json", trailing_comma.as_bytes(), &["line 3", "trailing comma"]),
+        ("dotted.toml", dotted_name.as_bytes(), &["line 1", "[resources.\"gpt-4.1\"]"]),
         ("latin.toml", b"\n# f\xfcr alle\n", &["line 2", "UTF-8"]),
         ("alias.yaml", aliases.as_bytes(), &["line 1", "YAML"]),
         ("empty.yaml", b"# nothing\n", &["no resources"]),
     ] {
-        let path = tree.path().join(name);
+        let path = dir.path().join(name);
         fs::write(&path, bytes).unwrap();
-        assert_stderr(&apply(&node.client, &path, &[]).await, 2, &[&[name], words].concat());
+        assert_stderr(&apply(&node.client, &path, &[]).await, 2, &[&[name], expected].concat());
     }
 }
 
 #[tokio::test]
-async fn a_directory_reports_skipped_entries() {
-    let (node, tree) = (Node::start().await, TestDir::new());
+async fn applying_a_directory_warns_about_the_entries_that_it_skips() {
+    let (node, dir) = (Node::start().await, TestDir::new());
     // Mimic a mounted Kubernetes ConfigMap, whose files are symlinks into `..data`.
     for directory in ["..data", "sub"] {
-        fs::create_dir(tree.path().join(directory)).unwrap();
+        fs::create_dir(dir.path().join(directory)).unwrap();
     }
-    tree.file("..data/a.toml", TOML);
-    std::os::unix::fs::symlink("..data/a.toml", tree.path().join("a.toml")).unwrap();
-    tree.file("b.YAML", &YAML.replace("  a:", "  b:"));
-    tree.file("._a.toml", "\0\u{5}");
-    tree.file(".#a.toml", "");
-    tree.file(".gitignore", "");
-    tree.file(".local.toml", TOML);
-    tree.file("notes.txt", "");
-    tree.file("none.yml", "resources: {}");
+    dir.file("..data/a.toml", TOML_FILE);
+    std::os::unix::fs::symlink("..data/a.toml", dir.path().join("a.toml")).unwrap();
+    dir.file("b.YAML", &YAML_FILE.replace("  a:", "  b:"));
+    dir.file("._a.toml", "\0\u{5}");
+    dir.file(".#a.toml", "");
+    dir.file(".gitignore", "");
+    dir.file(".local.toml", TOML_FILE);
+    dir.file("notes.txt", "");
+    dir.file("none.yml", "resources: {}");
 
-    let output = apply(&node.client, tree.path(), &[]).await;
+    let output = apply(&node.client, dir.path(), &[]).await;
     let warnings = assert_stderr(
         &output,
         0,
@@ -103,10 +107,10 @@ async fn a_directory_reports_skipped_entries() {
 }
 
 #[tokio::test]
-async fn a_directory_skips_the_yaml_of_other_tools_but_not_an_invalid_resource_file() {
-    let (node, tree) = (Node::start().await, TestDir::new());
-    tree.file("a.toml", TOML);
-    for other in [
+async fn applying_a_directory_skips_unrelated_yaml_but_rejects_an_invalid_resource_file() {
+    let (node, dir) = (Node::start().await, TestDir::new());
+    dir.file("a.toml", TOML_FILE);
+    for foreign_yaml in [
         "configMapGenerator:\n- name: limits\n  files: [a.toml]\n",
         "kind: Kustomization\nresources:\n- job.yaml\n",
         "kind: Job\n---\nkind: ConfigMap\n",
@@ -117,10 +121,10 @@ async fn a_directory_skips_the_yaml_of_other_tools_but_not_an_invalid_resource_f
         "- name: play\n  hosts: all\n",
         "# nothing\n",
     ] {
-        let file = tree.file("other.yaml", other);
-        let output = apply(&node.client, tree.path(), &[]).await;
+        let file = dir.file("other.yaml", foreign_yaml);
+        let output = apply(&node.client, dir.path(), &[]).await;
         assert_stderr(&output, 0, &["skipped", "other.yaml: it is not a resource file"]);
-        assert!(text(&output.stdout).starts_with("a: "), "{other}");
+        assert!(text(&output.stdout).starts_with("a: "), "{foreign_yaml}");
         assert_stderr(&apply(&node.client, &file, &[]).await, 2, &["other.yaml"]);
     }
     for invalid in [
@@ -133,14 +137,14 @@ async fn a_directory_skips_the_yaml_of_other_tools_but_not_an_invalid_resource_f
         "- name: b\n  limits: {\n",
         "kind: Job\n---\nresources:\n  b: {limits: {}}\n",
     ] {
-        tree.file("other.yaml", invalid);
-        assert_stderr(&apply(&node.client, tree.path(), &[]).await, 2, &["other.yaml"]);
+        dir.file("other.yaml", invalid);
+        assert_stderr(&apply(&node.client, dir.path(), &[]).await, 2, &["other.yaml"]);
     }
 }
 
 #[tokio::test]
 async fn a_dry_run_reports_the_same_result_as_the_real_run() {
-    let (node, tree) = (node().await, TestDir::new());
+    let (node, dir) = (node_with_one_slot().await, TestDir::new());
     let rate = |name: &str| json!({name: {"kind": "rate", "quota": 1}});
     let resources = json!({
         "good": {"limits": concurrency(1)},
@@ -152,21 +156,21 @@ async fn a_dry_run_reports_the_same_result_as_the_real_run() {
         "r": {"limits": concurrency(1), "placement": "global"},
         "..": {"limits": concurrency(1)},
     });
-    let file = tree.file("all.json", &json!({"resources": resources}).to_string());
+    let file = dir.file("all.json", &json!({"resources": resources}).to_string());
     let summary = "7 of 8 could not be applied: .., capitals, mars, no-limits, no-window, r, ttl";
-    let words = [summary, "limits.tpm.window_ms", "limits.TPM", "global", "placement-conflict"];
+    let expected = [summary, "limits.tpm.window_ms", "limits.TPM", "global", "placement-conflict"];
 
-    let index = node.client.applied_index().await;
-    let dry = apply(&node.client, &file, &["--dry-run"]).await;
-    assert_stderr(&dry, 1, &words);
-    assert_eq!(node.client.applied_index().await, index);
-    let real = apply(&node.client, &file, &[]).await;
-    assert_stderr(&real, 1, &words);
-    assert_eq!(text(&dry.stdout).replace("would be ", ""), text(&real.stdout));
+    let index_before = node.client.applied_index().await;
+    let dry_run = apply(&node.client, &file, &["--dry-run"]).await;
+    assert_stderr(&dry_run, 1, &expected);
+    assert_eq!(node.client.applied_index().await, index_before);
+    let real_run = apply(&node.client, &file, &[]).await;
+    assert_stderr(&real_run, 1, &expected);
+    assert_eq!(text(&dry_run.stdout).replace("would be ", ""), text(&real_run.stdout));
 }
 
 #[tokio::test]
-async fn a_large_apply_keeps_its_order_shares_log_entries_and_shows_progress() {
+async fn applying_many_resources_keeps_their_order_batches_writes_and_shows_progress() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r100", concurrency(1)).await;
@@ -175,11 +179,12 @@ async fn a_large_apply_keeps_its_order_shares_log_entries_and_shows_progress() {
     let file: Vec<Value> =
         names.iter().map(|name| json!({"name": name, "limits": concurrency(1)})).collect();
 
-    let index = client.applied_index().await;
+    let index_before = client.applied_index().await;
     let output =
         run_with_stdin(client, &["resource", "apply", "-"], &json!(file).to_string()).await;
     assert_stderr(&output, 0, &["20 of 200", "200 of 200"]);
-    assert!(client.applied_index().await - index < 199);
+    // 199 resources change (all but `r100`). Fewer log entries show that writes were batched.
+    assert!(client.applied_index().await - index_before < 199);
     let printed = text(&output.stdout);
     let expected = names.iter().map(|name| match name.as_str() {
         "r100" => format!("{name}: unchanged"),
@@ -192,11 +197,11 @@ async fn a_large_apply_keeps_its_order_shares_log_entries_and_shows_progress() {
 }
 
 #[tokio::test]
-async fn every_file_has_a_size_limit() {
-    let tree = TestDir::new();
-    let large = tree.path().join("large.toml");
+async fn oversized_input_files_are_rejected() {
+    let dir = TestDir::new();
+    let large = dir.path().join("large.toml");
     fs::File::create(&large).unwrap().set_len(1 << 30).unwrap();
-    let (large, data) = (large.to_str().unwrap(), tree.path().join("data"));
+    let (large, data) = (large.to_str().unwrap(), dir.path().join("data"));
     let dev = ["dev", "--http", "127.0.0.1:0", "--data", data.to_str().unwrap()];
     let proxy = ["proxy", "--upstream", "https://127.0.0.1:1", "--resource", "r"];
     let proxy = [&proxy[..], &["--listen", "127.0.0.1:0"]].concat();
@@ -219,35 +224,39 @@ async fn every_file_has_a_size_limit() {
 
 #[tokio::test]
 async fn a_cluster_file_may_be_yaml_in_utf16() {
-    let tree = TestDir::new();
-    let (file, dir) = (tree.path().join("cluster.yaml"), tree.path().join("certs"));
+    let dir = TestDir::new();
+    let (file, certs) = (dir.path().join("cluster.yaml"), dir.path().join("certs"));
     let yaml = "name: demo\nregions:\n  eu:\n    nodes:\n    - {id: 7, http: 'a:1', peer: 'a:2'}\n";
     fs::write(&file, utf16(yaml)).unwrap();
     for kind in ["ca", "node"] {
         let args =
-            ["cert", kind, "--cluster", file.to_str().unwrap(), "--dir", dir.to_str().unwrap()];
+            ["cert", kind, "--cluster", file.to_str().unwrap(), "--dir", certs.to_str().unwrap()];
         assert_exit(&run(&args, &[]).await, 0);
     }
-    assert!(dir.join("node-7.crt").exists());
+    assert!(certs.join("node-7.crt").exists());
 }
 
 #[tokio::test]
 async fn an_api_key_is_trimmed_and_an_invalid_one_is_not_printed() {
-    let tree = TestDir::new();
+    let dir = TestDir::new();
     let key = format!("rq_{}_{}", "1".repeat(16), "2".repeat(64));
-    let file = tree.path().join("key");
+    let file = dir.path().join("key");
     fs::write(&file, utf16(&format!("{key}\r\n"))).unwrap();
     let start = Start::dev().env("RATEQUEUE_AUTH", "on");
     let node = start.env("RATEQUEUE_ADMIN_KEY_FILE", file.to_str().unwrap()).run().await;
 
     let url = node.url();
-    let show = async |key: &str| {
+    let show_key = async |key: &str| {
         run(&["key", "show"], &[("RATEQUEUE_URL", &url), ("RATEQUEUE_API_KEY", key)]).await
     };
-    assert_exit(&show(&format!(" {key}\n")).await, 0);
-    assert_exit(&show(&format!("@{}\n", file.display())).await, 0);
-    let error =
-        assert_stderr(&show(&format!("{key}\n{key}")).await, 2, &["character 85 of the API key"]);
+    assert_exit(&show_key(&format!(" {key}\n")).await, 0);
+    assert_exit(&show_key(&format!("@{}\n", file.display())).await, 0);
+    // The key has 84 characters, so character 85 is the line break between the two copies.
+    let error = assert_stderr(
+        &show_key(&format!("{key}\n{key}")).await,
+        2,
+        &["character 85 of the API key"],
+    );
     assert!(!error.contains("2222"), "{error}");
 }
 
@@ -280,7 +289,7 @@ async fn flags_take_common_notations_and_reject_ambiguous_ones() {
     assert_eq!([&limit["quota"], &limit["window_ms"]], [1_000, 5_400_000]);
     assert_eq!(resource["queue"]["max_wait_ms"], 125_000);
 
-    for (flag, value, words) in [
+    for (flag, value, expected) in [
         ("--wait", "1y", "at most 31d"),
         ("--wait", "1M", "month"),
         ("--load", "1,5", "an integer"),
@@ -289,7 +298,7 @@ async fn flags_take_common_notations_and_reject_ambiguous_ones() {
         assert_stderr(
             &run_cli(client, &["acquire", "r", flag, value, "--", "true"]).await,
             64,
-            &[words],
+            &[expected],
         );
     }
     assert_stderr(
@@ -301,7 +310,7 @@ async fn flags_take_common_notations_and_reject_ambiguous_ones() {
 
 #[tokio::test]
 async fn control_and_bidirectional_characters_are_escaped() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     let name = "\x1b[31m\u{202e}x\nb: unchanged";
     client.granted("r", json!({"metadata": {"note": name}})).await;
@@ -321,7 +330,7 @@ async fn control_and_bidirectional_characters_are_escaped() {
 }
 
 #[tokio::test]
-async fn a_file_takes_the_flags_of_create_as_keys() {
+async fn a_resource_file_accepts_the_flags_of_resource_create_as_keys() {
     let node = Node::start().await;
     for (name, flags, keys) in [
         ("a", "--preset openai --rpm 500 --tpm 90k", "preset: openai, rpm: 500, tpm: 90000"),
@@ -349,8 +358,9 @@ async fn a_file_takes_the_flags_of_create_as_keys() {
     assert!(cli(&node.client, "resource set c rate.quota=9k").await.contains("5 -> 9000"));
 
     cli(&node.client, "resource set a feedback.adaptive=false").await;
-    for off in ["adaptive: false", "feedback: {adaptive: false}"] {
-        let file = format!("resources: {{a: {{preset: openai, rpm: 500, tpm: 90k, {off}}}}}");
+    for not_adaptive in ["adaptive: false", "feedback: {adaptive: false}"] {
+        let file =
+            format!("resources: {{a: {{preset: openai, rpm: 500, tpm: 90k, {not_adaptive}}}}}");
         let applied = run_with_stdin(&node.client, &["resource", "apply", "-"], &file).await;
         assert_eq!(assert_exit(&applied, 0), "a: unchanged\n");
     }
@@ -359,7 +369,7 @@ async fn a_file_takes_the_flags_of_create_as_keys() {
     assert_exit(&run_with_stdin(&node.client, &["resource", "apply", "-"], template).await, 0);
     assert_eq!(node.client.get("/v1/templates/t").await.body["feedback"]["adaptive"], true);
 
-    for (keys, words) in [
+    for (keys, expected) in [
         ("preset: opnai", &["line 2", "unknown preset", "openai"][..]),
         ("tpm: 90k", &["tpm needs a preset"]),
         ("preset: openai, itpm: 5", &["does not take", "itpm"]),
@@ -376,19 +386,19 @@ async fn a_file_takes_the_flags_of_create_as_keys() {
         assert_stderr(
             &run_with_stdin(&node.client, &["resource", "apply", "-"], &file).await,
             2,
-            words,
+            expected,
         );
     }
 }
 
 #[tokio::test]
 async fn a_dot_that_looks_like_a_thousands_separator_is_a_decimal_point_and_gets_a_warning() {
-    let (node, tree) = (Node::start().await, TestDir::new());
+    let (node, dir) = (Node::start().await, TestDir::new());
     let warning = "resources.a.limits.tpm.quota: 900.000 means 900. Write 900 or 900000";
-    assert_exit(&apply(&node.client, &tree.file("a.toml", TOML), &[]).await, 0);
-    for (name, file) in [("a.toml", TOML), ("a.yaml", YAML), ("a.json", JSON)] {
+    assert_exit(&apply(&node.client, &dir.file("a.toml", TOML_FILE), &[]).await, 0);
+    for (name, file) in [("a.toml", TOML_FILE), ("a.yaml", YAML_FILE), ("a.json", JSON_FILE)] {
         for (quota, flags) in [("900.000", &[][..]), ("900.000", &["--dry-run"]), ("900.0", &[])] {
-            let path = tree.file(name, &file.replace("900", quota));
+            let path = dir.file(name, &file.replace("900", quota));
             let output = apply(&node.client, &path, flags).await;
             assert_eq!(assert_exit(&output, 0), "a: unchanged\n");
             assert_eq!(text(&output.stderr).contains(warning), quota == "900.000", "{name}");
@@ -398,25 +408,32 @@ async fn a_dot_that_looks_like_a_thousands_separator_is_a_decimal_point_and_gets
 
 #[tokio::test]
 async fn a_file_that_needs_too_much_memory_is_an_error_and_not_an_abort() {
-    let (node, tree) = (Node::start().await, TestDir::new());
-    let numbered = |n, line: fn(usize) -> String| (0..n).map(line).collect::<String>();
-    let resources =
-        |n| numbered(n, |n| format!("[resources.r{n}.limits.s]\nkind='concurrency'\nquota=1\n"));
-    for (name, content, code, words) in [
+    let (node, dir) = (Node::start().await, TestDir::new());
+    let numbered_lines = |n, line: fn(usize) -> String| (0..n).map(line).collect::<String>();
+    let resources = |n| {
+        numbered_lines(n, |n| format!("[resources.r{n}.limits.s]\nkind='concurrency'\nquota=1\n"))
+    };
+    for (name, content, code, expected) in [
         ("export.txt", "1,2,3,4,5,6,7,8\n".repeat(1_048_000), 2, "line 1: invalid TOML"),
         ("many.toml", resources(250_000), 2, "MiB of memory"),
-        ("dots.toml", numbered(200_000, |n| format!("a{n}.b.c.d.e.f.g.h=1\n")), 2, "MiB of memory"),
+        (
+            "dots.toml",
+            numbered_lines(200_000, |n| format!("a{n}.b.c.d.e.f.g.h=1\n")),
+            2,
+            "MiB of memory",
+        ),
         ("maps.yaml", "- a: 1\n".repeat(2_000_000), 2, "MiB of memory"),
         ("maps.json", format!("[{}1]", r#"{"a":1},"#.repeat(1_900_000)), 2, "MiB of memory"),
         ("few.toml", resources(100), 0, ""),
     ] {
+        // Limit the address space to about 1 GB, and disable core dumps.
         let mut shell = tokio::process::Command::new("sh");
         shell.args(["-c", r#"ulimit -c 0 && ulimit -v 1000000 && exec "$@""#, "sh"]);
         shell.args([env!("CARGO_BIN_EXE_ratequeue"), "resource", "apply", "--url", &node.url()]);
         assert_stderr(
-            &shell.arg(tree.file(name, &content)).output().await.unwrap(),
+            &shell.arg(dir.file(name, &content)).output().await.unwrap(),
             code,
-            &[words],
+            &[expected],
         );
     }
 }

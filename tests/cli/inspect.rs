@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{assert_exit, assert_stderr, node, run_cli};
+use super::{assert_exit, assert_stderr, node_with_one_slot, run_cli};
 use crate::harness::{Node, concurrency};
 
 /// Splits a printed table into rows of cells.
@@ -12,27 +12,27 @@ fn rows(table: &str) -> Vec<Vec<&str>> {
 
 #[tokio::test]
 async fn stats_show_holders_waiters_and_usage() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     client.create("idle", json!({"tpm": {"kind": "rate", "quota": 90, "window_ms": 60000}})).await;
     client.granted("r", json!({"ttl_ms": 600_000})).await;
     client.acquire("r", json!({"wait_ms": 60_000, "hold_ms": 0})).await.is(202);
 
     let table = assert_exit(&run_cli(client, &["stats"]).await, 0);
-    let all = rows(&table);
-    assert_eq!(all.len(), 3, "{table}");
-    assert_eq!(all[0][..8].join(" "), "RESOURCE HELD WAITING OLDEST LIMIT QUOTA USED REMAINING");
-    assert_eq!((all[1][..3].join(" "), all[1][4]), ("idle 0 0".to_owned(), "tpm"), "{table}");
+    let cells = rows(&table);
+    assert_eq!(cells.len(), 3, "{table}");
+    assert_eq!(cells[0][..8].join(" "), "RESOURCE HELD WAITING OLDEST LIMIT QUOTA USED REMAINING");
+    assert_eq!((cells[1][..3].join(" "), cells[1][4]), ("idle 0 0".to_owned(), "tpm"), "{table}");
     assert_eq!(
-        (all[2][..3].join(" "), all[2][4..8].join(" ")),
+        (cells[2][..3].join(" "), cells[2][4..8].join(" ")),
         ("r 1 1".to_owned(), "slots 1 1 0".to_owned()),
         "{table}"
     );
 
-    let one = assert_exit(&run_cli(client, &["stats", "r", "--json"]).await, 0);
-    let one: Value = serde_json::from_str(&one).unwrap();
+    let stats = assert_exit(&run_cli(client, &["stats", "r", "--json"]).await, 0);
+    let stats: Value = serde_json::from_str(&stats).unwrap();
     assert_eq!(
-        (&one["r"]["held"], &one["r"]["queue_depth"], one.as_object().unwrap().len()),
+        (&stats["r"]["held"], &stats["r"]["queue_depth"], stats.as_object().unwrap().len()),
         (&json!(1), &json!(1), 1)
     );
 
@@ -46,7 +46,7 @@ async fn stats_show_holders_waiters_and_usage() {
 
 #[tokio::test]
 async fn leases_are_listed_shown_and_released() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     let metadata = json!({"job": "42"});
     let first = client
@@ -56,11 +56,11 @@ async fn leases_are_listed_shown_and_released() {
     let second = client.acquire("r", json!({"wait_ms": 60_000, "hold_ms": 0})).await.is(202).id();
 
     let table = assert_exit(&run_cli(client, &["lease", "list", "r"]).await, 0);
-    let all = rows(&table);
-    assert_eq!(all.len(), 3, "{table}");
-    assert_eq!(all[1][..7], [&first, "r", "held", "-", "1", "3", "1"], "{table}");
-    assert!(all[1].contains(&"job=42"), "{table}");
-    assert_eq!(all[2][..6], [&second, "r", "waiting", "1", "1", "5"], "{table}");
+    let cells = rows(&table);
+    assert_eq!(cells.len(), 3, "{table}");
+    assert_eq!(cells[1][..7], [&first, "r", "held", "-", "1", "3", "1"], "{table}");
+    assert!(cells[1].contains(&"job=42"), "{table}");
+    assert_eq!(cells[2][..6], [&second, "r", "waiting", "1", "1", "5"], "{table}");
     for (state, id) in [("held", &first), ("waiting", &second)] {
         let list = assert_exit(
             &run_cli(client, &["lease", "list", "r", "--state", state, "--json"]).await,
@@ -73,8 +73,8 @@ async fn leases_are_listed_shown_and_released() {
         );
     }
 
-    let shown = assert_exit(&run_cli(client, &["lease", "get", &first]).await, 0);
-    assert_eq!(rows(&shown)[1][..3], [&first, "r", "held"], "{shown}");
+    let stdout = assert_exit(&run_cli(client, &["lease", "get", &first]).await, 0);
+    assert_eq!(rows(&stdout)[1][..3], [&first, "r", "held"], "{stdout}");
     assert_eq!(
         assert_exit(&run_cli(client, &["lease", "release", &second]).await, 0),
         format!("{second}: cancelled\n")
@@ -85,9 +85,9 @@ async fn leases_are_listed_shown_and_released() {
     );
     assert_eq!(client.stats("r").await["held"], 0);
 
-    let shown = assert_exit(&run_cli(client, &["lease", "get", &first, "--json"]).await, 0);
-    let shown: Value = serde_json::from_str(&shown).unwrap();
-    assert_eq!((&shown["id"], &shown["state"]), (&json!(first), &json!("released")));
+    let stdout = assert_exit(&run_cli(client, &["lease", "get", &first, "--json"]).await, 0);
+    let lease: Value = serde_json::from_str(&stdout).unwrap();
+    assert_eq!((&lease["id"], &lease["state"]), (&json!(first), &json!("released")));
     let output = run_cli(client, &["lease", "release", &first, "local.1"]).await;
     assert_stderr(
         &output,
@@ -145,8 +145,8 @@ async fn resource_get_shows_every_setting() {
     client.put("/v1/resources/r", resource).await.is(201);
     client.granted("r", json!({"load": 5})).await;
 
-    let shown = assert_exit(&run_cli(client, &["resource", "get", "r"]).await, 0);
-    let lines: Vec<String> = rows(&shown).iter().map(|cells| cells.join(" ")).collect();
+    let stdout = assert_exit(&run_cli(client, &["resource", "get", "r"]).await, 0);
+    let lines: Vec<String> = rows(&stdout).iter().map(|cells| cells.join(" ")).collect();
     for line in [
         "name r",
         "placement local",
@@ -157,13 +157,13 @@ async fn resource_get_shows_every_setting() {
         "lease TTL 30s (max 2h)",
         "slots concurrency - 4 - - one - 1 3",
     ] {
-        assert!(lines.iter().any(|shown| shown == line), "{line:?} is missing:\n{shown}");
+        assert!(lines.iter().any(|actual| actual == line), "{line:?} is missing:\n{stdout}");
     }
-    let version =
+    let has_version =
         lines.iter().find(|line| line.starts_with("version 1 (since log index ")).is_some();
-    let bucket = lines
+    let has_bucket = lines
         .iter()
         .find(|line| line.starts_with("tpm rate token_bucket 90 1m 20 load both"))
         .is_some();
-    assert!(version && bucket, "{shown}");
+    assert!(has_version && has_bucket, "{stdout}");
 }

@@ -21,11 +21,11 @@ const SEED: u64 = 20_261_129;
 const RUNS: usize = 200;
 /// The number of concurrent processes. It exceeds `SLOTS`, so some processes wait while others hold
 /// a lease.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 const SLOTS: u64 = 4;
 /// The longest delay before a signal. Most processes have exited by then. The random delays are
 /// biased toward short ones.
-const LAST: Duration = Duration::from_secs(4);
+const DELAY_MAX: Duration = Duration::from_secs(4);
 
 /// The stage that a process had reached when it was interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,9 +41,14 @@ enum Stage {
     Done,
 }
 
-/// Runs one `acquire`, signals it after the delay `after`, and returns the stage that it reached.
-async fn interrupted(client: &Client, note: &Path, sent: Signal, after: Duration) -> Stage {
-    let script = format!("echo $$ >{}; exec sleep 0.15", note.display());
+/// Runs one `acquire`, signals it after `delay`, and returns the stage that it reached.
+async fn run_and_interrupt(
+    client: &Client,
+    pid_file: &Path,
+    signal: Signal,
+    delay: Duration,
+) -> Stage {
+    let script = format!("echo $$ >{}; exec sleep 0.15", pid_file.display());
     let mut command = program_at_terminal();
     command
         .args(["acquire", "r", "-q", "--wait", "30s", "--", "sh", "-c", &script])
@@ -51,33 +56,34 @@ async fn interrupted(client: &Client, note: &Path, sent: Signal, after: Duration
     let child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
 
     let pid = child.id();
-    let ending = tokio::spawn(child.wait_with_output());
-    tokio::time::sleep(after).await;
-    if !ending.is_finished() {
+    let exit = tokio::spawn(child.wait_with_output());
+    tokio::time::sleep(delay).await;
+    if !exit.is_finished() {
         let pid = Pid::from_raw(i32::try_from(pid.unwrap()).unwrap()).unwrap();
         // The process may have just exited.
-        let _ = rustix::process::kill_process(pid, sent);
+        let _ = rustix::process::kill_process(pid, signal);
     }
-    let output = tokio::time::timeout(Duration::from_secs(60), ending)
+    let output = tokio::time::timeout(Duration::from_secs(60), exit)
         .await
         .expect("the process must exit")
         .unwrap()
         .unwrap();
 
-    let ran = std::fs::read_to_string(note)
+    let command_pid = std::fs::read_to_string(pid_file)
         .ok()
         .and_then(|pid| pid.trim().parse().ok())
         .and_then(Pid::from_raw);
-    let is_orphan = ran.is_some_and(|pid| test_kill_process(pid).is_ok());
-    assert!(!is_orphan, "{sent:?} after {after:?}: the command outlived acquire");
-    match (output.status.code(), ran) {
+    let is_orphan = command_pid.is_some_and(|pid| test_kill_process(pid).is_ok());
+    assert!(!is_orphan, "{signal:?} after {delay:?}: the command outlived acquire");
+    // 129, 130 and 143 are 128 plus SIGHUP, SIGINT and SIGTERM.
+    match (output.status.code(), command_pid) {
         (None, None) => Stage::Starting,
         (Some(129 | 130 | 143), None) => Stage::BeforeTheCommand,
         (Some(129 | 143), Some(_)) => Stage::InTheCommand,
         (Some(0), Some(_)) => Stage::Done,
         (code, _) => {
             panic!(
-                "{sent:?} after {after:?}: acquire exited with {code:?}: {}",
+                "{signal:?} after {delay:?}: acquire exited with {code:?}: {}",
                 text(&output.stderr)
             )
         }
@@ -94,15 +100,15 @@ async fn signals_at_200_random_times_leak_no_lease_or_process() {
     let client = &node.client;
     client.create("r", concurrency(SLOTS)).await;
 
-    let (turns, mut running) = (Arc::new(Semaphore::new(AT_ONCE)), JoinSet::new());
+    let (permits, mut running) = (Arc::new(Semaphore::new(CONCURRENCY)), JoinSet::new());
     for run in 0..RUNS {
-        let sent = [Signal::INT, Signal::TERM, Signal::HUP][random.random_range(0..3)];
-        let after = LAST.mul_f64(random.random::<f64>().powi(3));
-        let note: PathBuf = node.tree().path().join(format!("run-{run}"));
-        let (client, turns) = (client.clone(), Arc::clone(&turns));
+        let signal = [Signal::INT, Signal::TERM, Signal::HUP][random.random_range(0..3)];
+        let delay = DELAY_MAX.mul_f64(random.random::<f64>().powi(3));
+        let pid_file: PathBuf = node.test_dir().path().join(format!("run-{run}"));
+        let (client, permits) = (client.clone(), Arc::clone(&permits));
         running.spawn(async move {
-            let _turn = turns.acquire_owned().await.unwrap();
-            interrupted(&client, &note, sent, after).await
+            let _permit = permits.acquire_owned().await.unwrap();
+            run_and_interrupt(&client, &pid_file, signal, delay).await
         });
     }
     let mut stages: BTreeMap<Stage, usize> = BTreeMap::new();
@@ -114,11 +120,11 @@ async fn signals_at_200_random_times_leak_no_lease_or_process() {
     let claim = Duration::from_millis(
         client.get("/v1/resources/r").await.body["queue"]["claim_ms"].as_u64().unwrap(),
     );
-    let free = eventually("no lease is held or waiting", || async {
+    let drained = eventually("no lease is held or waiting", || async {
         let stats = client.stats("r").await;
         (stats["held"] == 0 && stats["queue_depth"] == 0).then_some(())
     });
-    tokio::time::timeout(claim, free)
+    tokio::time::timeout(claim, drained)
         .await
         .unwrap_or_else(|_| panic!("a lease is still held or waiting after {claim:?}: {stages:?}"));
     println!("{stages:?}");

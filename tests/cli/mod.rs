@@ -23,7 +23,7 @@ mod wait;
 
 use std::process::{Output, Stdio};
 
-use crate::harness::{Client, Node, concurrency, program, run};
+use crate::harness::{Client, Node, concurrency, ratequeue_command, run};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
@@ -58,7 +58,7 @@ pub async fn cli(client: &Client, line: &str) -> Output {
 
 /// Runs the CLI against a node, with `input` on stdin.
 pub async fn run_with_stdin(client: &Client, args: &[&str], input: &str) -> Output {
-    let mut command = program();
+    let mut command = ratequeue_command();
     command.args(args).env("RATEQUEUE_URL", client.url());
     let mut child = command
         .stdin(Stdio::piped())
@@ -70,15 +70,15 @@ pub async fn run_with_stdin(client: &Client, args: &[&str], input: &str) -> Outp
     child.wait_with_output().await.unwrap()
 }
 
-/// Asserts the exit code and that stderr contains each of `words`. Returns stderr.
+/// Asserts the exit code and that stderr contains each of `expected`. Returns stderr.
 #[track_caller]
-pub fn assert_stderr(output: &Output, code: i32, words: &[&str]) -> String {
+pub fn assert_stderr(output: &Output, code: i32, expected: &[&str]) -> String {
     assert_exit(output, code);
-    let said = text(&output.stderr);
-    for word in words {
-        assert!(said.contains(word), "stderr must contain {word:?}: {said}");
+    let stderr = text(&output.stderr);
+    for part in expected {
+        assert!(stderr.contains(part), "stderr must contain {part:?}: {stderr}");
     }
-    said
+    stderr
 }
 
 pub fn signal(child: &Child, signal: Signal) {
@@ -87,12 +87,13 @@ pub fn signal(child: &Child, signal: Signal) {
 }
 
 /// Starts a node with a resource `r` that has a concurrency limit of 1.
-pub async fn node() -> Node {
+pub async fn node_with_one_slot() -> Node {
     let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;
     node
 }
 
+/// Returns the number of held leases of the resource `r`.
 pub async fn held_count(client: &Client) -> Value {
     client.stats("r").await["held"].clone()
 }

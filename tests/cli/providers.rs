@@ -7,14 +7,14 @@ use ratequeue_api::{AcquireRequest, Load};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use super::{assert_exit, assert_stderr, node, run_cli, run_with_stdin};
-use crate::harness::{Node, eventually, program};
+use super::{assert_exit, assert_stderr, node_with_one_slot, run_cli, run_with_stdin};
+use crate::harness::{Node, eventually, ratequeue_command};
 
 async fn cli(node: &Node, line: &str) -> Output {
     run_cli(&node.client, &line.split(' ').collect::<Vec<_>>()).await
 }
 
-async fn resource(node: &Node, name: &str) -> Value {
+async fn get_resource(node: &Node, name: &str) -> Value {
     node.client.get(&format!("/v1/resources/{name}")).await.is(200).body.clone()
 }
 
@@ -56,12 +56,12 @@ async fn create_counts_requests_and_never_overwrites() {
         1,
         &["already exists", "resource set"],
     );
-    let kept = resource(&node, "p").await;
-    assert_eq!(kept["limits"]["rate"]["quota"], 100);
-    assert_eq!(kept["limits"]["rate"]["window_ms"], 60_000);
-    assert_eq!(kept["queue"]["max_wait_ms"], 300_000);
+    let unchanged = get_resource(&node, "p").await;
+    assert_eq!(unchanged["limits"]["rate"]["quota"], 100);
+    assert_eq!(unchanged["limits"]["rate"]["window_ms"], 60_000);
+    assert_eq!(unchanged["queue"]["max_wait_ms"], 300_000);
 
-    for (flags, word) in [
+    for (flags, expected) in [
         ("--json", "--rate"),
         ("--rpm 5 --rate 1/s", "--preset"),
         ("--preset acme --rpm 5", "openai"),
@@ -70,7 +70,7 @@ async fn create_counts_requests_and_never_overwrites() {
         ("--rate 1/0s", "100/1m"),
         ("--concurrency 0", "--concurrency"),
     ] {
-        assert_stderr(&cli(&node, &format!("resource create q {flags}")).await, 2, &[word]);
+        assert_stderr(&cli(&node, &format!("resource create q {flags}")).await, 2, &[expected]);
     }
 }
 
@@ -78,7 +78,7 @@ async fn create_counts_requests_and_never_overwrites() {
 async fn set_changes_only_the_given_settings() {
     let node = Node::start().await;
     assert_exit(&cli(&node, "resource create r --preset openai --rpm 500 --tpm 90000").await, 0);
-    let before = resource(&node, "r").await;
+    let before = get_resource(&node, "r").await;
     let set = async |settings: &str| cli(&node, &format!("resource set r {settings}")).await;
 
     let burst = before["limits"]["tpm"]["burst"].as_u64().unwrap();
@@ -95,14 +95,14 @@ async fn set_changes_only_the_given_settings() {
         0,
     );
     assert_exit(&set("rpm=null slots.kind=concurrency slots.quota=2").await, 0);
-    let after = resource(&node, "r").await;
+    let after = get_resource(&node, "r").await;
     assert_eq!(after["limits"]["tpm"]["burst"], 7, "a burst that the user set must be kept");
     assert_eq!(after["feedback"]["max_pause_ms"], 30_000);
     assert_eq!(after["feedback"]["headroom_percent"], before["feedback"]["headroom_percent"]);
     assert_eq!(after["queue"]["max_wait_ms"], 60_000);
     assert_eq!(Vec::from_iter(after["limits"].as_object().unwrap().keys()), ["slots", "tpm"]);
 
-    for (settings, code, words) in [
+    for (settings, code, expected) in [
         ("tpm.quota", 2, &["KEY=VALUE"][..]),
         ("tpm=5", 2, &["tpm.quota"]),
         ("tpm.qouta=5", 2, &["qouta", "quota"]),
@@ -110,9 +110,9 @@ async fn set_changes_only_the_given_settings() {
         ("tpm.quota=1 tpm=null", 2, &["more than once"]),
         ("tmp.quota=5", 1, &["tmp", "slots, tpm"]),
     ] {
-        assert_stderr(&set(settings).await, code, words);
+        assert_stderr(&set(settings).await, code, expected);
     }
-    assert_eq!(resource(&node, "r").await, after);
+    assert_eq!(get_resource(&node, "r").await, after);
 }
 
 #[tokio::test]
@@ -136,12 +136,12 @@ async fn shows_the_warnings_of_the_server() {
 
 #[tokio::test]
 async fn pauses_and_resumes() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let paused = run_cli(&node.client, &["resource", "pause", "r", "--reason", "a b"]).await;
     assert_eq!(assert_exit(&paused, 0), "r: paused until resumed (manual: a b)\n");
     for line in ["resource get r", "resource list", "stats"] {
-        let shown = assert_exit(&cli(&node, line).await, 0);
-        assert!(shown.contains("until resumed (manual: a b)"), "{line}: {shown}");
+        let stdout = assert_exit(&cli(&node, line).await, 0);
+        assert!(stdout.contains("until resumed (manual: a b)"), "{line}: {stdout}");
     }
     assert_stderr(&cli(&node, "acquire r -- true").await, 75, &["paused", "--wait"]);
 
@@ -161,17 +161,17 @@ async fn pauses_and_resumes() {
 async fn a_report_of_the_rust_client_shows_in_stats_top_and_tail() {
     let node = Node::start().await;
     node.client.create("r", crate::harness::rate(1_000, 3_600_000)).await;
-    let mut tail = program();
+    let mut tail = ratequeue_command();
     let mut tail =
         tail.args(["tail", "--url", &node.url()]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
     // Cause events until one arrives, which shows that the stream is open.
-    let pause = std::time::Duration::from_millis(200);
-    while tokio::time::timeout(pause, lines.next_line()).await.is_err() {
+    let poll_interval = std::time::Duration::from_millis(200);
+    while tokio::time::timeout(poll_interval, lines.next_line()).await.is_err() {
         node.client.granted("r", json!({"load": 0})).await;
     }
 
-    let client = client::Client::new(&node.url(), None, pause * 50).unwrap();
+    let client = client::Client::new(&node.url(), None, poll_interval * 50).unwrap();
     let held = client.hold("r", &AcquireRequest::default(), "a", |_| ()).await.unwrap();
     let remaining = async || node.client.stats("r").await["limits"]["tpm"]["remaining"].take();
     held.report(&Report::default().used(Load::One(100))).await.unwrap();
@@ -180,15 +180,15 @@ async fn a_report_of_the_rust_client_shows_in_stats_top_and_tail() {
     held.release_with(&report).await.unwrap();
     assert_eq!(remaining().await, 300);
 
-    let shows = async |line: &str, words: &[&str]| {
-        let shown = assert_exit(&cli(&node, line).await, 0);
-        words.iter().all(|word| shown.contains(word)).then_some(())
+    let prints = async |line: &str, expected: &[&str]| {
+        let stdout = assert_exit(&cli(&node, line).await, 0);
+        expected.iter().all(|part| stdout.contains(part)).then_some(())
     };
-    let words = ["(provider returned 429)", "r: provider 429s in the last 10s: 1"];
-    eventually("stats shows the pause", || shows("stats", &words)).await;
-    eventually("top shows the pause", || shows("top --once", &["paused:429"])).await;
+    let expected = ["(provider returned 429)", "r: provider 429s in the last 10s: 1"];
+    eventually("stats shows the pause", || prints("stats", &expected)).await;
+    eventually("top shows the pause", || prints("top --once", &["paused:429"])).await;
     let paused = async {
         while !lines.next_line().await.unwrap().unwrap().contains("(provider returned 429)") {}
     };
-    tokio::time::timeout(pause * 50, paused).await.expect("tail must show the pause");
+    tokio::time::timeout(poll_interval * 50, paused).await.expect("tail must show the pause");
 }

@@ -25,17 +25,20 @@ limits.rpm = { kind = 'rate', quota = 60, window_ms = 60000 }
 async fn resource_apply_creates_and_updates_resources_from_a_file() {
     let node = Node::start().await;
     let client = &node.client;
-    let file = node.tree().file("limits.toml", FILE);
+    let file = node.test_dir().file("limits.toml", FILE);
     let path = file.to_str().unwrap();
-    let dry =
+    let dry_run =
         assert_exit(&run_cli(client, &["resource", "apply", "-f", path, "--dry-run"]).await, 0);
     assert!(
-        dry.contains("openai: would be created") && dry.contains("plain: would be created"),
-        "{dry}"
+        dry_run.contains("openai: would be created") && dry_run.contains("plain: would be created"),
+        "{dry_run}"
     );
-    assert!(dry.contains("  limits.tpm.quota: 90000\n"), "{dry}");
+    assert!(dry_run.contains("  limits.tpm.quota: 90000\n"), "{dry_run}");
     // The output omits defaults that the file does not set.
-    assert!(!dry.contains("->") && !dry.contains("cost") && !dry.contains("lease"), "{dry}");
+    assert!(
+        !dry_run.contains("->") && !dry_run.contains("cost") && !dry_run.contains("lease"),
+        "{dry_run}"
+    );
     client.get("/v1/resources/openai").await.problem(404, "resource-not-found");
 
     let applied = assert_exit(&run_cli(client, &["resource", "apply", "-f", path]).await, 0);
@@ -51,9 +54,9 @@ async fn resource_apply_creates_and_updates_resources_from_a_file() {
     assert_eq!(again, "openai: unchanged\nplain: unchanged\n");
     assert_eq!(client.applied_index().await, index, "an unchanged file must add no log entry");
 
-    node.tree()
+    node.test_dir()
         .file("limits.toml", &FILE.replace("90000", "120000").replace("max_waiting = 5", ""));
-    let dry =
+    let dry_run =
         assert_exit(&run_cli(client, &["resource", "apply", "-f", path, "--dry-run"]).await, 0);
     let expected = [
         "openai: would be changed",
@@ -61,7 +64,7 @@ async fn resource_apply_creates_and_updates_resources_from_a_file() {
         "plain: would be changed",
         "  queue.max_waiting: 5 -> 10000",
     ];
-    assert_eq!(dry.lines().collect::<Vec<_>>(), expected);
+    assert_eq!(dry_run.lines().collect::<Vec<_>>(), expected);
     assert_eq!(client.applied_index().await, index);
     let changed = assert_exit(&run_cli(client, &["resource", "apply", "-f", path]).await, 0);
     assert!(changed.contains("openai: changed") && !changed.contains("would"), "{changed}");
@@ -72,24 +75,24 @@ async fn resource_apply_creates_and_updates_resources_from_a_file() {
 async fn resource_apply_accepts_a_directory() {
     let node = Node::start().await;
     let client = &node.client;
-    let tree = TestDir::new();
-    let folder = tree.path().to_str().unwrap();
-    assert_exit(&run_cli(client, &["resource", "apply", "-f", folder]).await, 2);
-    tree.file("a.toml", FILE);
+    let dir = TestDir::new();
+    let dir_path = dir.path().to_str().unwrap();
+    assert_exit(&run_cli(client, &["resource", "apply", "-f", dir_path]).await, 2);
+    dir.file("a.toml", FILE);
 
-    tree.file(
+    dir.file(
         "b.json",
         &json!({"resources": {"from-json": {"limits": concurrency(3)}}}).to_string(),
     );
 
-    tree.file("notes.txt", "not looked at");
-    let applied = assert_exit(&run_cli(client, &["resource", "apply", "-f", folder]).await, 0);
+    dir.file("notes.txt", "not looked at");
+    let applied = assert_exit(&run_cli(client, &["resource", "apply", "-f", dir_path]).await, 0);
     for name in ["openai", "plain", "from-json"] {
         assert!(applied.contains(&format!("{name}: created")), "{applied}");
         client.get(&format!("/v1/resources/{name}")).await.is(200);
     }
 
-    for (name, content, words) in [
+    for (name, content, expected) in [
         ("c.toml", "[resources.openai]\nlimits = {}\n", &["c.toml", "openai", "another file"][..]),
         (
             "c.toml",
@@ -98,18 +101,18 @@ async fn resource_apply_accepts_a_directory() {
         ),
         ("c.toml", "[resource.x]\n", &["c.toml", "resource", "resources"]),
     ] {
-        tree.file(name, content);
+        dir.file(name, content);
         let index = client.applied_index().await;
-        let output = run_cli(client, &["resource", "apply", "-f", folder]).await;
+        let output = run_cli(client, &["resource", "apply", "-f", dir_path]).await;
         assert_exit(&output, 2);
-        for word in words {
-            assert!(text(&output.stderr).contains(word), "{word}: {}", text(&output.stderr));
+        for part in expected {
+            assert!(text(&output.stderr).contains(part), "{part}: {}", text(&output.stderr));
         }
         assert_eq!(client.applied_index().await, index, "an invalid file must add no log entry");
     }
 
-    tree.file("c.toml", "[resources.bad]\nlimits = {}\n");
-    let output = run_cli(client, &["resource", "apply", "-f", folder]).await;
+    dir.file("c.toml", "[resources.bad]\nlimits = {}\n");
+    let output = run_cli(client, &["resource", "apply", "-f", dir_path]).await;
     assert_exit(&output, 1);
 
     assert!(
@@ -123,7 +126,7 @@ async fn resource_apply_continues_after_an_invalid_resource_and_summarizes() {
     let node = Node::start().await;
     let client = &node.client;
     let bad = "[resources.aa]\nlimits = {}\n[resources.zz]\nplacement = 'mars'\nlimits = {}\n";
-    let file = node.tree().file("limits.toml", &format!("{bad}{FILE}"));
+    let file = node.test_dir().file("limits.toml", &format!("{bad}{FILE}"));
     let output = run_cli(client, &["resource", "apply", file.to_str().unwrap()]).await;
     assert_stderr(&output, 1, &["aa: ", "1 to 16", "zz: ", "2 of 4 could not be applied: aa, zz"]);
     assert!(
@@ -163,7 +166,7 @@ async fn the_json_output_of_get_and_list_can_be_applied() {
     assert_exit(&run_with_stdin(client, &["resource", "apply", "-"], FILE).await, 0);
     let before = client.get("/v1/resources").await.body["items"].clone();
     let list = assert_exit(&run_cli(client, &["resource", "list", "--json"]).await, 0);
-    let one = assert_exit(&run_cli(client, &["resource", "get", "openai", "--json"]).await, 0);
+    let single = assert_exit(&run_cli(client, &["resource", "get", "openai", "--json"]).await, 0);
 
     let unchanged = "openai: unchanged\nplain: unchanged\n";
     assert_eq!(
@@ -172,15 +175,15 @@ async fn the_json_output_of_get_and_list_can_be_applied() {
     );
     assert_exit(&run_cli(client, &["resource", "delete", "openai", "plain"]).await, 0);
     assert!(
-        assert_exit(&run_with_stdin(client, &["resource", "apply", "-f", "-"], &one).await, 0)
+        assert_exit(&run_with_stdin(client, &["resource", "apply", "-f", "-"], &single).await, 0)
             .starts_with("openai: created\n")
     );
-    let file = node.tree().file("all.json", &list);
+    let file = node.test_dir().file("all.json", &list);
     let applied =
         assert_exit(&run_cli(client, &["resource", "apply", file.to_str().unwrap()]).await, 0);
     assert!(applied.starts_with("openai: unchanged\nplain: created\n"), "{applied}");
 
-    let fields = |list: &Value| {
+    let without_versions = |list: &Value| {
         let mut list = list.clone();
         for item in list.as_array_mut().unwrap() {
             let item = item.as_object_mut().unwrap();
@@ -188,17 +191,20 @@ async fn the_json_output_of_get_and_list_can_be_applied() {
         }
         list
     };
-    assert_eq!(fields(&client.get("/v1/resources").await.body["items"]), fields(&before));
+    assert_eq!(
+        without_versions(&client.get("/v1/resources").await.body["items"]),
+        without_versions(&before)
+    );
 
-    let twice = format!("[{one},{one}]");
+    let duplicated = format!("[{single},{single}]");
     assert_stderr(
-        &run_with_stdin(client, &["resource", "apply", "-"], &twice).await,
+        &run_with_stdin(client, &["resource", "apply", "-"], &duplicated).await,
         2,
         &["openai is defined twice"],
     );
-    let wrong = one.replace("\"quota\": 20", "\"quota\": -1");
+    let negative_quota = single.replace("\"quota\": 20", "\"quota\": -1");
     assert_stderr(
-        &run_with_stdin(client, &["resource", "apply", "-"], &wrong).await,
+        &run_with_stdin(client, &["resource", "apply", "-"], &negative_quota).await,
         2,
         &["openai: ", "-1"],
     );
@@ -208,19 +214,19 @@ async fn the_json_output_of_get_and_list_can_be_applied() {
 async fn resource_apply_rejects_oversized_directories_and_duplicate_names() {
     let node = Node::start().await;
     let client = &node.client;
-    let tree = TestDir::new();
+    let dir = TestDir::new();
     for number in 0..=10_000 {
-        tree.file(&format!("{number}.txt"), "");
+        dir.file(&format!("{number}.txt"), "");
     }
-    tree.file("last.toml", FILE);
-    let output = run_cli(client, &["resource", "apply", "-f", tree.path().to_str().unwrap()]).await;
+    dir.file("last.toml", FILE);
+    let output = run_cli(client, &["resource", "apply", "-f", dir.path().to_str().unwrap()]).await;
     assert_exit(&output, 2);
     assert!(text(&output.stderr).contains("more than 10000 entries"), "{}", text(&output.stderr));
 
     let limits = concurrency(1);
-    let twice =
+    let duplicated =
         format!(r#"{{"resources":{{"a":{{"limits":{limits}}},"a":{{"limits":{limits}}}}}}}"#);
-    let file = tree.file("twice.json", &twice);
+    let file = dir.file("twice.json", &duplicated);
     let output = run_cli(client, &["resource", "apply", "-f", file.to_str().unwrap()]).await;
     assert_exit(&output, 2);
     assert!(text(&output.stderr).contains("a is given twice"), "{}", text(&output.stderr));
@@ -236,8 +242,8 @@ async fn resource_get_list_and_delete() {
     let table = assert_exit(&run_cli(client, &["resource", "list"]).await, 0);
     let rows: Vec<Vec<&str>> =
         table.lines().map(|line| line.split_whitespace().collect()).collect();
-    let titles = "RESOURCE PLACEMENT VERSION LIMIT KIND ALGORITHM QUOTA WINDOW BURST COST TRUE-UP";
-    assert_eq!(rows[0].join(" "), titles);
+    let header = "RESOURCE PLACEMENT VERSION LIMIT KIND ALGORITHM QUOTA WINDOW BURST COST TRUE-UP";
+    assert_eq!(rows[0].join(" "), header);
     assert_eq!(rows[1].join(" "), "a local 1 slots concurrency - 5 - - one -");
     assert_eq!(rows[2].join(" "), "b local 1 tpm rate sliding_window 60 1m - load both");
     assert_eq!(rows.len(), 3);
@@ -248,12 +254,12 @@ async fn resource_get_list_and_delete() {
     ))
     .unwrap();
     assert_eq!(list, client.get("/v1/resources").await.body["items"]);
-    let one: Value = serde_json::from_str(&assert_exit(
+    let single: Value = serde_json::from_str(&assert_exit(
         &run_cli(client, &["resource", "get", "a", "--json"]).await,
         0,
     ))
     .unwrap();
-    assert_eq!(one, client.get("/v1/resources/a").await.body);
+    assert_eq!(single, client.get("/v1/resources/a").await.body);
 
     let missing = run_cli(client, &["resource", "get", "none"]).await;
     assert_exit(&missing, 1);

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::held::HeldNode;
-use super::{assert_exit, assert_stderr, node, run_cli, run_with_stdin, text};
-use crate::harness::{Client, Node, concurrency, eventually, program, run};
+use super::{assert_exit, assert_stderr, node_with_one_slot, run_cli, run_with_stdin, text};
+use crate::harness::{Client, Node, concurrency, eventually, ratequeue_command, run};
 
 const FILE: &str = "
 templates:
@@ -36,8 +36,9 @@ pub async fn cli(client: &Client, line: &str) -> String {
         .collect()
 }
 
-pub async fn assert_fails(client: &Client, line: &str, code: i32, words: &[&str]) {
-    assert_stderr(&run_cli(client, &line.split(' ').collect::<Vec<_>>()).await, code, words);
+/// Runs the CLI with `line` split at spaces, and asserts its exit code and parts of its stderr.
+pub async fn assert_fails(client: &Client, line: &str, code: i32, expected: &[&str]) {
+    assert_stderr(&run_cli(client, &line.split(' ').collect::<Vec<_>>()).await, code, expected);
 }
 
 #[track_caller]
@@ -47,10 +48,12 @@ pub fn assert_contains(output: &str, parts: &[&str]) {
     }
 }
 
+/// Applies a resource file through stdin, asserts that it succeeds, and returns stdout.
 pub async fn apply(client: &Client, file: &str) -> String {
     assert_exit(&run_with_stdin(client, &["resource", "apply", "-"], file).await, 0)
 }
 
+/// Starts a node and applies [`FILE`].
 async fn node_with_file() -> Node {
     let node = Node::start().await;
     assert_contains(
@@ -92,8 +95,8 @@ async fn applying_list_output_changes_nothing_and_keeps_instances_on_their_templ
     assert_stderr(&output, 0, &["skipped listed instances of templates: 1"]);
     assert_eq!(text(&output.stdout), "shared: unchanged\n");
 
-    let same = json!({"resources": {"user:1": {"limits": concurrency(2)}}}).to_string();
-    assert_eq!(apply(client, &same).await, "user:1: changed\n  template: \"users\" -> -\n");
+    let same_limits = json!({"resources": {"user:1": {"limits": concurrency(2)}}}).to_string();
+    assert_eq!(apply(client, &same_limits).await, "user:1: changed\n  template: \"users\" -> -\n");
     assert_eq!(client.get("/v1/resources/user:1").await.body.get("template"), None);
 }
 
@@ -164,7 +167,7 @@ async fn create_and_set_take_lanes_and_calendar_limits() {
     let set = cli(client, "resource set r rate.period=hour per_day.window=12h").await;
     assert_contains(&set, &["rate.period: - -> \"hour\"", "per_day.window_ms: - -> 43200000"]);
 
-    for (line, code, word) in [
+    for (line, code, expected) in [
         ("resource set r lanes.n.wieght=2", 2, "max_waiting"),
         ("resource set r lanes.typo=null", 1, "typo"),
         ("resource set r lanes.n.max.none=1", 1, "lanes.n.max.none"),
@@ -173,7 +176,7 @@ async fn create_and_set_take_lanes_and_calendar_limits() {
         ("resource create s --rate 1/s --lane a,weight=0", 2, "1 to 1000"),
         ("resource create s --rate 1/s --lane a,weight=1 --lane a,weight=2", 2, "twice"),
     ] {
-        assert_fails(client, line, code, &[word]).await;
+        assert_fails(client, line, code, &[expected]).await;
     }
 }
 
@@ -188,7 +191,7 @@ async fn the_gemini_preset_resets_at_pacific_midnight() {
 
 #[tokio::test]
 async fn templates_are_created_changed_listed_and_deleted() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     let create = "template create users --match user:* --concurrency 1";
     assert_contains(&cli(client, create).await, &["users: created", "match: \"user:*\""]);
@@ -257,12 +260,12 @@ async fn lanes_appear_in_leases_stats_and_events() {
     assert_fails(client, &format!("acquire r --lane {} -- true", ",".repeat(43)), 64, &["--lane"])
         .await;
 
-    let mut tail = program();
+    let mut tail = ratequeue_command();
     tail.args(["tail", "r", "--lane", "chat", "--url", &node.url()]).stdout(Stdio::piped());
     let mut tail = tail.kill_on_drop(true).spawn().unwrap();
     let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
     // The stream starts at an unknown time, so keep causing events until one arrives.
-    let cause = async {
+    let cause_events = async {
         for _ in 0..200 {
             cli(client, "acquire r -- true").await;
             cli(client, "acquire r --lane chat -- true").await;
@@ -270,7 +273,7 @@ async fn lanes_appear_in_leases_stats_and_events() {
     };
     tokio::select! {
         line = lines.next_line() => assert_contains(&line.unwrap().unwrap(), &[" lane chat "]),
-        () = cause => panic!("no event arrived"),
+        () = cause_events => panic!("no event arrived"),
     }
 }
 
@@ -306,20 +309,20 @@ async fn a_percent_encoded_id_is_shown_decoded_and_accepted_in_either_form() {
 
 #[tokio::test]
 async fn a_pool_exports_the_granting_resource_to_the_command() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     client.create("s", concurrency(1)).await;
-    let winner = "-- printenv RATEQUEUE_RESOURCE";
-    assert_eq!(cli(client, &format!("acquire s {winner}")).await, "s\n");
-    assert_eq!(cli(client, &format!("acquire r s {winner}")).await, "r\n");
+    let print_resource = "-- printenv RATEQUEUE_RESOURCE";
+    assert_eq!(cli(client, &format!("acquire s {print_resource}")).await, "s\n");
+    assert_eq!(cli(client, &format!("acquire r s {print_resource}")).await, "r\n");
     client.granted("r", json!({})).await;
-    assert_eq!(cli(client, &format!("acquire r,s {winner}")).await, "s\n");
+    assert_eq!(cli(client, &format!("acquire r,s {print_resource}")).await, "s\n");
 
     let lease = client.granted("s", json!({})).await.id();
     assert_fails(client, "acquire r s -- true", 75, &["--wait"]).await;
     assert_fails(client, "acquire r none -- true", 65, &["none"]).await;
-    let mut waiting = program();
-    waiting.args(format!("acquire r s --wait 1m --url {} {winner}", node.url()).split(' '));
+    let mut waiting = ratequeue_command();
+    waiting.args(format!("acquire r s --wait 1m --url {} {print_resource}", node.url()).split(' '));
     let waiting = waiting.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let is_queued = async || (client.stats("s").await["queue_depth"] == 1).then_some(());
     eventually("the request waits", is_queued).await;

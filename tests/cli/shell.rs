@@ -10,7 +10,7 @@ use crate::harness::{Client, Node, Start, Terminal, TestDir, concurrency, run};
 
 #[tokio::test]
 async fn every_command_has_help() {
-    let top = assert_exit(&run(&["--help"], &[]).await, 0);
+    let main_help = assert_exit(&run(&["--help"], &[]).await, 0);
     let mut commands =
         vec![vec!["resource", "apply"], vec!["resource", "get"], vec!["resource", "list"]];
     commands.extend([
@@ -32,7 +32,7 @@ async fn every_command_has_help() {
     ]);
 
     // Skip the continuation lines of long descriptions, which are indented further.
-    let names: Vec<&str> = top
+    let names: Vec<&str> = main_help
         .lines()
         .skip_while(|line| *line != "Commands:")
         .skip(1)
@@ -42,7 +42,7 @@ async fn every_command_has_help() {
         .collect();
 
     for name in ["dev", "node", "resource", "stats", "lease", "acquire", "completions", "openapi"] {
-        assert!(names.contains(&name), "{name} in {top}");
+        assert!(names.contains(&name), "{name} in {main_help}");
     }
 
     commands.extend(names.into_iter().filter(|name| *name != "help").map(|name| vec![name]));
@@ -53,9 +53,9 @@ async fn every_command_has_help() {
     }
 
     assert!(assert_exit(&run(&["--version"], &[]).await, 0).starts_with("ratequeue "));
-    let nothing = run(&[], &[]).await;
-    assert_exit(&nothing, 2);
-    assert!(text(&nothing.stderr).contains("Usage"), "{}", text(&nothing.stderr));
+    let without_args = run(&[], &[]).await;
+    assert_exit(&without_args, 2);
+    assert!(text(&without_args.stderr).contains("Usage"), "{}", text(&without_args.stderr));
 
     // An API key in the environment is not shown.
     let help =
@@ -87,12 +87,12 @@ async fn exit_codes_are_in_the_help_and_in_the_documentation() {
     )
     .unwrap();
 
-    for (args, codes) in [(&["--help"][..], 4), (&["acquire", "--help"], 11)] {
+    for (args, code_count) in [(&["--help"][..], 4), (&["acquire", "--help"], 11)] {
         let help = assert_exit(&run(args, &[]).await, 0);
         let (_, table) = help.split_once("Exit codes:\n").unwrap();
         let rows: Vec<(&str, &str)> =
             table.lines().map_while(|line| line.strip_prefix("  ")?.split_once("  ")).collect();
-        assert_eq!(rows.len(), codes, "{help}");
+        assert_eq!(rows.len(), code_count, "{help}");
         for (code, meaning) in rows {
             let row = format!("| {} | {} |", code.trim(), meaning.trim());
             assert!(documented.contains(&row), "docs/reference/exit-codes.md lacks {row}");
@@ -113,44 +113,43 @@ async fn bash_completes_commands_flags_and_resource_names() {
     for name in ["openai:gpt-4o", "other", "a[0]", "me@eu", "k=v1"] {
         node.client.create(&ratequeue_api::path::segment(name), concurrency(1)).await;
     }
-    let program = Path::new(env!("CARGO_BIN_EXE_ratequeue"));
-    let path =
-        format!("{}:{}", program.parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let binary = Path::new(env!("CARGO_BIN_EXE_ratequeue"));
+    let path = format!("{}:{}", binary.parent().unwrap().display(), std::env::var("PATH").unwrap());
     let startup = "source <(ratequeue completions bash); PS1='ready> '; show() { echo \"[$*]\"; }";
-    let startup = node.tree().file("bashrc", startup);
+    let startup = node.test_dir().file("bashrc", startup);
     // An unquoted a[0] would expand to this file.
-    node.tree().file("a0", "");
+    node.test_dir().file("a0", "");
     let mut bash = Command::new("setsid");
-    bash.args(["--ctty", "bash", "--rcfile"]).arg(startup).current_dir(node.tree().path());
+    bash.args(["--ctty", "bash", "--rcfile"]).arg(startup).current_dir(node.test_dir().path());
     bash.env("PATH", path).env("RATEQUEUE_URL", node.url()).env("HISTFILE", "").kill_on_drop(true);
     let mut terminal = Terminal::run(bash, 120, 60);
     terminal.shows("ready>").await;
 
-    let mut completes = async |typed: &str, completed: &str| {
+    let mut assert_completes = async |typed: &str, completed: &str| {
         // Press Tab to complete. Then press Ctrl-A and prefix the line with `show`, which prints
         // the completed arguments instead of running them.
         terminal.press(&format!("ratequeue {typed}\t\x01show \r"));
         terminal.shows(&format!("[ratequeue {completed}]")).await;
     };
-    completes("reso", "resource").await;
-    completes("resource get --js", "resource get --json").await;
-    completes("acquire ope", "acquire openai:gpt-4o").await;
-    completes("stats openai:g", "stats openai:gpt-4o").await;
-    completes("lease list openai:", "lease list openai:gpt-4o").await;
-    completes("resource get a", "resource get a[0]").await;
-    completes("resource set a\\[", "resource set a[0]").await;
-    completes("resource pause 'a[", "resource pause a[0]").await;
-    completes("resource delete me@e", "resource delete me@eu").await;
-    completes("stats me@eu k=v", "stats me@eu k=v1").await;
+    assert_completes("reso", "resource").await;
+    assert_completes("resource get --js", "resource get --json").await;
+    assert_completes("acquire ope", "acquire openai:gpt-4o").await;
+    assert_completes("stats openai:g", "stats openai:gpt-4o").await;
+    assert_completes("lease list openai:", "lease list openai:gpt-4o").await;
+    assert_completes("resource get a", "resource get a[0]").await;
+    assert_completes("resource set a\\[", "resource set a[0]").await;
+    assert_completes("resource pause 'a[", "resource pause a[0]").await;
+    assert_completes("resource delete me@e", "resource delete me@eu").await;
+    assert_completes("stats me@eu k=v", "stats me@eu k=v1").await;
 
     node.kill().await;
-    completes("acquire oth", "acquire oth").await;
+    assert_completes("acquire oth", "acquire oth").await;
 }
 
 #[tokio::test]
 async fn rejects_a_misspelled_log_filter() {
-    let tree = TestDir::new();
-    let data = tree.path().join("data");
+    let dir = TestDir::new();
+    let data = dir.path().join("data");
     for filter in ["inof", "foo", "warn,bar"] {
         let args = ["dev", "--http", "127.0.0.1:0", "--data", data.to_str().unwrap()];
         let output = run(&args, &[("RATEQUEUE_LOG", filter)]).await;
@@ -160,10 +159,10 @@ async fn rejects_a_misspelled_log_filter() {
 
 #[tokio::test]
 async fn an_insecure_server_warns_and_prints_a_usable_url() {
-    let tree = TestDir::new();
-    let data = tree.path().join("data");
-    let stderr = tree.path().join("stderr");
-    let mut command = super::program();
+    let dir = TestDir::new();
+    let data = dir.path().join("data");
+    let stderr = dir.path().join("stderr");
+    let mut command = super::ratequeue_command();
     command.args(["dev", "--insecure", "--auth=off", "--http", "0.0.0.0:0", "--data"]).arg(&data);
     command.stdout(std::process::Stdio::piped()).stderr(std::fs::File::create(&stderr).unwrap());
     let mut child = command.spawn().unwrap();
@@ -177,10 +176,10 @@ async fn an_insecure_server_warns_and_prints_a_usable_url() {
     let url = line.split(' ').find(|word| word.starts_with("http://127.0.0.1:")).expect(&line);
     let view = Client::new(url.trim_end_matches(',').to_owned()).get("/v1/cluster").await;
     assert_eq!(view.body["insecure"], serde_json::json!(["http"]));
-    let warned = std::fs::read_to_string(&stderr).unwrap();
+    let log = std::fs::read_to_string(&stderr).unwrap();
     assert!(
-        ["WARN", "is open", "no API keys", "plain text"].iter().all(|words| warned.contains(words)),
-        "{warned}"
+        ["WARN", "is open", "no API keys", "plain text"].iter().all(|part| log.contains(part)),
+        "{log}"
     );
     child.kill().await.unwrap();
 

@@ -3,31 +3,31 @@
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{assert_exit, assert_stderr, node, run_cli};
+use super::{assert_exit, assert_stderr, node_with_one_slot, run_cli};
 use crate::harness::{Client, Node, Terminal, program_in_session, run};
 
 const KEY_ENTER: &str = "\r";
 const KEY_ESCAPE: &str = "\x1b";
 
-fn top(client: &Client) -> Terminal {
+fn start_top(client: &Client) -> Terminal {
     let mut command = program_in_session();
     command.arg("top").env("RATEQUEUE_URL", client.url());
     Terminal::run(command, 80, 24)
 }
 
 /// Starts a node with a resource `r` whose only slot is held.
-async fn node_in_use() -> Node {
-    let node = node().await;
-    let held = json!({"ttl_ms": 600_000, "metadata": {"job": "42"}});
-    node.client.granted("r", held).await;
+async fn node_with_held_slot() -> Node {
+    let node = node_with_one_slot().await;
+    let request = json!({"ttl_ms": 600_000, "metadata": {"job": "42"}});
+    node.client.granted("r", request).await;
     node
 }
 
 #[tokio::test]
 async fn shows_a_growing_queue_and_its_blocker() {
-    let node = node_in_use().await;
+    let node = node_with_held_slot().await;
     let client = &node.client;
-    let mut terminal = top(client);
+    let mut terminal = start_top(client);
     terminal.shows("via node 1").await;
     terminal.shows("local: leader 1").await;
     terminal.shows(">r 0 1").await;
@@ -57,9 +57,9 @@ async fn shows_a_growing_queue_and_its_blocker() {
 
 #[tokio::test]
 async fn a_right_to_left_override_in_metadata_is_escaped() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     node.client.granted("r", json!({"metadata": {"a": "\u{202e}b"}})).await;
-    let mut terminal = top(&node.client);
+    let mut terminal = start_top(&node.client);
     terminal.shows(">r 0 1").await;
     terminal.press(KEY_ENTER);
     terminal.shows("a=\\u{202e").await;
@@ -67,8 +67,8 @@ async fn a_right_to_left_override_in_metadata_is_escaped() {
 
 #[tokio::test]
 async fn key_presses_during_a_resize_are_not_lost() {
-    let node = node_in_use().await;
-    let mut terminal = top(&node.client);
+    let node = node_with_held_slot().await;
+    let mut terminal = start_top(&node.client);
     terminal.shows(">r 0 1").await;
     for columns in 100..110 {
         terminal.resize(columns, 30);
@@ -82,18 +82,18 @@ async fn key_presses_during_a_resize_are_not_lost() {
 
 #[tokio::test]
 async fn the_terminal_is_restored_on_every_exit() {
-    let node = node_in_use().await;
-    type End = fn(&mut Terminal);
-    let ends: [(&str, End); 4] = [
+    let node = node_with_held_slot().await;
+    type Quit = fn(&mut Terminal);
+    let ways_to_quit: [(&str, Quit); 4] = [
         ("Esc", |terminal| terminal.press(KEY_ESCAPE)),
         ("Ctrl-C", |terminal| terminal.press("\x03")),
         ("SIGTERM", |terminal| terminal.signal(Signal::TERM)),
         ("SIGINT", |terminal| terminal.signal(Signal::INT)),
     ];
-    for (name, end) in ends {
-        let mut terminal = top(&node.client);
+    for (name, quit) in ways_to_quit {
+        let mut terminal = start_top(&node.client);
         terminal.shows("q quit").await;
-        end(&mut terminal);
+        quit(&mut terminal);
         assert_eq!(terminal.wait_for_exit().await.code(), Some(0), "{name}");
         terminal.is_restored().await;
     }
@@ -101,8 +101,8 @@ async fn the_terminal_is_restored_on_every_exit() {
 
 #[tokio::test]
 async fn shows_an_unresponsive_node_and_keeps_the_last_data() {
-    let mut node = node_in_use().await;
-    let terminal = top(&node.client);
+    let mut node = node_with_held_slot().await;
+    let terminal = start_top(&node.client);
     terminal.shows(">r 0 1").await;
     node.kill().await;
     terminal.shows("No response for").await;
@@ -111,7 +111,7 @@ async fn shows_an_unresponsive_node_and_keeps_the_last_data() {
 
 #[tokio::test]
 async fn without_a_terminal_top_needs_once_or_json() {
-    let node = node_in_use().await;
+    let node = node_with_held_slot().await;
     let client = &node.client;
     assert_stderr(
         &run_cli(client, &["top"]).await,
@@ -138,12 +138,12 @@ async fn without_a_terminal_top_needs_once_or_json() {
     );
     assert_eq!(rows[1][..3], ["r", "1", "1"], "{table}");
 
-    let seen = assert_exit(&run_cli(client, &["top", "--json"]).await, 0);
-    let seen: Value = serde_json::from_str(&seen).unwrap();
-    assert_eq!(seen["resources"]["r"]["queue_depth"], 1, "{seen}");
-    assert_eq!(seen["resources"]["r"]["utilization"], 1.0, "{seen}");
-    assert_eq!((&seen["leaders"]["local"], &seen["total"]["held"]), (&json!(1), &json!(1)));
+    let snapshot = assert_exit(&run_cli(client, &["top", "--json"]).await, 0);
+    let snapshot: Value = serde_json::from_str(&snapshot).unwrap();
+    assert_eq!(snapshot["resources"]["r"]["queue_depth"], 1, "{snapshot}");
+    assert_eq!(snapshot["resources"]["r"]["utilization"], 1.0, "{snapshot}");
+    assert_eq!((&snapshot["leaders"]["local"], &snapshot["total"]["held"]), (&json!(1), &json!(1)));
 
-    let nobody = run(&["top", "--once"], &[("RATEQUEUE_URL", "http://127.0.0.1:1")]).await;
-    assert_stderr(&nobody, 1, &["cannot connect to"]);
+    let unreachable = run(&["top", "--once"], &[("RATEQUEUE_URL", "http://127.0.0.1:1")]).await;
+    assert_stderr(&unreachable, 1, &["cannot connect to"]);
 }

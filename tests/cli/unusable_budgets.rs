@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::{assert_exit, assert_stderr, cli, run_with_stdin};
 use crate::harness::{Client, Node, Proxy};
 
+/// Runs `resource apply --dry-run`, asserts that it succeeds, and returns its warnings.
 async fn dry_run(client: &Client, file: &Value) -> String {
     assert_stderr(
         &run_with_stdin(client, &["resource", "apply", "--dry-run", "-"], &file.to_string()).await,
@@ -30,10 +31,10 @@ async fn dry_run_and_doctor_report_exactly_the_unusable_budgets() {
     ];
     let mut file = json!({"resources": {}, "templates": {}});
     let mut names = Vec::new();
-    for (nth, budget) in budgets.iter().enumerate() {
+    for (index, budget) in budgets.iter().enumerate() {
         for (is_template, value) in [(true, "{lane}"), (true, "a"), (false, "{lane}"), (false, "a")]
         {
-            let name = format!("r{nth}-{}", names.len());
+            let name = format!("r{index}-{}", names.len());
             file["resources"][&name] =
                 json!({"preset": "openai", "rpm": 9, "budgets": [format!("{name}:{value}")]});
             match budget.clone() {
@@ -88,12 +89,12 @@ async fn slow_a_check_that_cannot_finish_is_reported() {
     let budget = json!({"resources": {"cap": {"concurrency": 1}}});
     apply(&node.client, &owner).await;
 
-    let check = async |failing, file| {
+    let check = async |failing_request, file| {
         let proxy = Proxy::start(&node.client.url()).await;
-        proxy.fail_requests_with(failing);
+        proxy.fail_requests_with(failing_request);
         let client = Client::new(proxy.url());
-        let (planned, doctor) = tokio::join!(dry_run(&client, file), cli(&client, "doctor"));
-        for report in [planned, assert_exit(&doctor, 0)] {
+        let (dry_run_report, doctor) = tokio::join!(dry_run(&client, file), cli(&client, "doctor"));
+        for report in [dry_run_report, assert_exit(&doctor, 0)] {
             assert!(report.contains("could not check") && report.contains("503"), "{report}");
         }
     };

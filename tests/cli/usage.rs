@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::{assert_exit, assert_stderr, cli};
 use crate::harness::{Client, Node};
 
+/// Runs `ratequeue usage` from a date before any usage, and returns stdout.
 async fn usage(client: &Client, flags: &str) -> String {
     assert_exit(&cli(client, &format!("usage --from 2020-01-01 {flags}")).await, 0)
 }

@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use super::{assert_exit, assert_stderr, cli, node, run_with_stdin, text};
+use super::{assert_exit, assert_stderr, cli, node_with_one_slot, run_with_stdin, text};
 
 #[tokio::test]
 async fn a_request_above_a_quota_per_minute_may_wait_for_the_next_window() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     for (name, flags, max_wait_ms) in [
         ("minute", "--rate 1/1m", 65_000),
@@ -28,7 +28,7 @@ async fn a_request_above_a_quota_per_minute_may_wait_for_the_next_window() {
 
 #[tokio::test]
 async fn apply_reports_no_change_with_the_old_or_the_new_default_max_wait() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     assert_exit(&cli(client, "resource create older --rate 20/1m --max-wait 1m").await, 0);
     let file = "[resources]\nolder.rate = '20/1m'\nnewer.rate = '20/1m'\n\
@@ -44,7 +44,7 @@ async fn apply_reports_no_change_with_the_old_or_the_new_default_max_wait() {
 
 #[tokio::test]
 async fn a_longer_window_keeps_the_default_max_wait_and_suggests_a_longer_one() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     let client = &node.client;
     let created = cli(client, "resource create hourly --rate 5000/1h").await;
     assert_stderr(&created, 0, &["hourly", "queue.max_wait=65m"]);
@@ -59,7 +59,7 @@ async fn a_longer_window_keeps_the_default_max_wait_and_suggests_a_longer_one() 
 
 #[tokio::test]
 async fn a_fractional_rate_is_rejected_with_its_equivalent() {
-    let node = node().await;
+    let node = node_with_one_slot().await;
     for (rate, equivalent) in [("0.5/1s", "write 1/2s"), ("2.5/s", "write 1/400ms")] {
         let output = cli(&node.client, &format!("resource create r --rate {rate}")).await;
         assert_stderr(&output, 2, &[equivalent]);

@@ -16,7 +16,7 @@ use crate::harness::{InProcessNode, Proxy, concurrency, eventually};
 
 /// Starts a node whose resource `r` has `slots` slots, and a client that reaches it through a
 /// proxy.
-async fn client(slots: u64) -> (Client, Proxy, InProcessNode) {
+async fn start_client(slots: u64) -> (Client, Proxy, InProcessNode) {
     let node = InProcessNode::start().await;
     node.client.create("r", concurrency(slots)).await;
     let proxy = Proxy::start(&node.client.url()).await;
@@ -25,23 +25,23 @@ async fn client(slots: u64) -> (Client, Proxy, InProcessNode) {
 
 #[tokio::test]
 async fn concurrent_requests_are_batched() {
-    let (client, proxy, node) = client(100).await;
+    let (client, proxy, node) = start_client(100).await;
     let request = AcquireRequest { ttl_ms: Some(600_000), ..AcquireRequest::default() };
     let keys: Vec<_> = (0..300).map(|_| Client::new_key()).collect();
     let acquires = keys.iter().map(|key| client.acquire("r", &request, key, |_| ()));
-    let (held, refused): (Vec<_>, Vec<_>) =
+    let (held, rejected): (Vec<_>, Vec<_>) =
         join_all(acquires).await.into_iter().partition(Result::is_ok);
 
     let held: BTreeSet<_> = held.into_iter().map(|lease| lease.unwrap().id).collect();
-    assert_eq!((held.len(), refused.len()), (100, 200));
-    for refused in refused {
-        assert_eq!(refused.unwrap_err().code(), Some(ErrorCode::LimitExceeded));
+    assert_eq!((held.len(), rejected.len()), (100, 200));
+    for result in rejected {
+        assert_eq!(result.unwrap_err().code(), Some(ErrorCode::LimitExceeded));
     }
     // A batch holds at most 256 items.
     assert_eq!(proxy.calls(), 2);
 
-    let all = ReleaseRequest::default();
-    for released in join_all(held.iter().map(|id| client.release(id, &all))).await {
+    let release_request = ReleaseRequest::default();
+    for released in join_all(held.iter().map(|id| client.release(id, &release_request))).await {
         released.unwrap();
     }
     assert_eq!((proxy.calls(), node.client.stats("r").await["held"].as_u64()), (3, Some(0)));
@@ -49,13 +49,13 @@ async fn concurrent_requests_are_batched() {
 
 #[tokio::test]
 async fn a_batch_is_sent_even_if_its_first_request_is_dropped() {
-    let (client, proxy, _node) = client(3).await;
+    let (client, proxy, _node) = start_client(3).await;
     let request = AcquireRequest::default();
     let mut first = client.acquire("r", &request, "first", |_| ()).boxed();
     let mut second = client.acquire("r", &request, "second", |_| ()).boxed();
     let mut third = client.acquire("r", &request, "third", |_| ()).boxed();
-    for begun in [&mut first, &mut second, &mut third] {
-        assert!(poll!(begun).is_pending());
+    for acquire in [&mut first, &mut second, &mut third] {
+        assert!(poll!(acquire).is_pending());
     }
     drop(first);
     let (second, third) = join(second, third).await;
@@ -70,16 +70,16 @@ async fn a_dropped_request_is_not_retried_while_its_batch_is_in_flight() {
     let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", node.local_addr().unwrap());
     let log = Arc::new(Mutex::new(Vec::new()));
-    let seen = Arc::clone(&log);
+    let server_log = Arc::clone(&log);
     tokio::spawn(async move {
-        while let Ok((mut caller, _)) = node.accept().await {
-            let seen = Arc::clone(&seen);
+        while let Ok((mut stream, _)) = node.accept().await {
+            let server_log = Arc::clone(&server_log);
             tokio::spawn(async move {
-                let _ = caller.read(&mut [0; 4096]).await;
-                seen.lock().push("asked");
+                let _ = stream.read(&mut [0; 4096]).await;
+                server_log.lock().push("asked");
                 tokio::time::sleep(Duration::from_millis(100)).await;
-                seen.lock().push("answered");
-                let _ = caller.write_all(b"HTTP/1.1 404 X\r\ncontent-length: 0\r\n\r\n").await;
+                server_log.lock().push("answered");
+                let _ = stream.write_all(b"HTTP/1.1 404 X\r\ncontent-length: 0\r\n\r\n").await;
             });
         }
     });
@@ -87,11 +87,11 @@ async fn a_dropped_request_is_not_retried_while_its_batch_is_in_flight() {
     let client = Client::new(&url, None, Duration::from_secs(30)).unwrap();
     let request = AcquireRequest::default();
     let both = join_all(["a", "b"].map(|key| client.acquire("r", &request, key, |_| ())));
-    let asked =
+    let batch_arrived =
         eventually("the batch arrives", || async { (!log.lock().is_empty()).then_some(()) });
     tokio::select! {
-        answered = both => panic!("{answered:?}"),
-        () = asked => {}
+        results = both => panic!("{results:?}"),
+        () = batch_arrived => {}
     }
     eventually("a retry arrives", || async { (log.lock().len() > 2).then_some(()) }).await;
     assert_eq!(log.lock()[..3], ["asked", "answered", "asked"]);

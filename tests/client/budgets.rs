@@ -33,6 +33,7 @@ async fn start(slots: u64) -> (InProcessNode, Client) {
     (node, client)
 }
 
+/// Builds a request in `lane` whose load costs 7,500 millionths.
 fn request<'a>(client: &'a Client, lane: &str) -> LeaseRequest<'a> {
     let load = Load::Map([("input".to_owned(), 1_000), ("output".to_owned(), 500)].into());
     client.request("llm").lane(lane).metadata("user", "ann").load(load).wait(WAIT)
@@ -52,8 +53,8 @@ async fn batches_carry_budgets_spend_and_billed_usage() {
     );
     let lease = held[0].detail();
     assert_eq!((lease.spend, lease.budgets["tenant:acme"]["cap"]), (Some(7_500), 7_500));
-    let over: Vec<_> = held.iter().flat_map(|held| &held.detail().over_budget).collect();
-    assert_eq!(over, ["user:ann"]);
+    let over_budget: Vec<_> = held.iter().flat_map(|held| &held.detail().over_budget).collect();
+    assert_eq!(over_budget, ["user:ann"]);
 
     let report = Report::default().billed([("input", 200), ("cache_read", 800), ("output", 100)]);
     held[0].report(&report.clone().used(Load::Map([("input".into(), 1)].into()))).await.unwrap();

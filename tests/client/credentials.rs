@@ -12,11 +12,11 @@ use crate::harness::{InProcessNode, Start, TestDir, concurrency, eventually, run
 
 #[tokio::test]
 async fn rereads_the_key_file_after_a_rotation_and_keeps_its_lease() {
-    let (node, tree) = (InProcessNode::with_keys().await, TestDir::new());
+    let (node, dir) = (InProcessNode::with_keys().await, TestDir::new());
     node.client.create("r", concurrency(1)).await;
     let key =
         node.client.post("/v1/keys", json!({"name": "w", "scopes": [{"action": "acquire"}]})).await;
-    let file = tree.file("key", &format!("{}\n", key.str("key")));
+    let file = dir.file("key", &format!("{}\n", key.str("key")));
     let client = Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
     let client = client.with_api_key_file(&file).unwrap();
     let held = client.hold("r", &AcquireRequest::default(), "a", |_| ()).await.unwrap();
@@ -33,12 +33,12 @@ async fn rereads_the_key_file_after_a_rotation_and_keeps_its_lease() {
 
 #[tokio::test]
 async fn a_waiter_keeps_its_position_when_its_secret_expires() {
-    let (node, tree) = (InProcessNode::with_keys().await, TestDir::new());
+    let (node, dir) = (InProcessNode::with_keys().await, TestDir::new());
     node.client.create("r", concurrency(1)).await;
     let holder = node.client.granted("r", json!({})).await.id();
     let key =
         node.client.post("/v1/keys", json!({"name": "w", "scopes": [{"action": "acquire"}]})).await;
-    let file = tree.file("key", &format!("{}\n", key.str("key")));
+    let file = dir.file("key", &format!("{}\n", key.str("key")));
     let client = Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
     let client = client.with_api_key_file(&file).unwrap();
 
@@ -60,8 +60,8 @@ async fn a_waiter_keeps_its_position_when_its_secret_expires() {
 }
 
 /// Creates a CA and a node certificate in the subdirectory `name`, and returns its path.
-async fn certificates(tree: &TestDir, name: &str) -> PathBuf {
-    let directory = tree.path().join(name);
+async fn create_certificates(dir: &TestDir, name: &str) -> PathBuf {
+    let directory = dir.path().join(name);
     for args in [&["ca", "--name", "dev"][..], &["node", "--id", "1"]] {
         let output =
             run(&[&["cert"], args, &["--dir", directory.to_str().unwrap()]].concat(), &[]).await;
@@ -72,8 +72,9 @@ async fn certificates(tree: &TestDir, name: &str) -> PathBuf {
 
 #[tokio::test]
 async fn rereads_the_ca_file_when_a_certificate_is_untrusted() {
-    let tree = TestDir::new();
-    let (old, new) = (certificates(&tree, "old").await, certificates(&tree, "new").await);
+    let dir = TestDir::new();
+    let (old, new) =
+        (create_certificates(&dir, "old").await, create_certificates(&dir, "new").await);
     let node = Start::dev().certs(&new).run().await;
     let client = Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
     let client = client.with_ca(&old.join("ca.crt")).unwrap();

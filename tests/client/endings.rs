@@ -63,7 +63,7 @@ impl Setup {
 
     /// Asserts that the node accepts exactly one release, with this body, and that the client has
     /// no warnings.
-    async fn accepts_only(&self, body: Value) {
+    async fn assert_only_release(&self, body: Value) {
         eventually("a release arrives", || async { self.state.lock().accepted.first().cloned() })
             .await;
         self.client.flush().await;
@@ -84,7 +84,7 @@ async fn only_the_release_of_a_priced_lease_is_retried_after_an_outage() {
     assert!(matches!(priced.release_with(&used(2)).await, Err(ClientError::Unavailable(_))));
     eventually("the other release fails", || async { setup.state.lock().warnings.pop() }).await;
     setup.state.lock().error = None;
-    setup.accepts_only(json!({"used": 2})).await;
+    setup.assert_only_release(json!({"used": 2})).await;
 }
 
 #[tokio::test]
@@ -95,27 +95,32 @@ async fn a_retried_release_has_no_outdated_feedback() {
     report.observed.insert("tokens".into(), 0);
     setup.hold("priced").await.release_with(&report).await.unwrap_err();
     setup.state.lock().error = None;
-    setup.accepts_only(json!({"used": 2, "outcome": "throttled", "retry_after_ms": 1})).await;
+    setup
+        .assert_only_release(json!({"used": 2, "outcome": "throttled", "retry_after_ms": 1}))
+        .await;
 }
 
 #[tokio::test]
 async fn a_cancelled_release_keeps_its_report() {
     let setup = Setup::start(None);
     assert!(setup.hold("plain").await.release_with(&used(7)).now_or_never().is_none());
-    setup.accepts_only(json!({"used": 7})).await;
+    setup.assert_only_release(json!({"used": 7})).await;
 }
 
 #[tokio::test]
 async fn a_lost_report_is_logged_with_its_lane_and_amounts() {
-    for (status, code, lost) in
+    for (status, code, lost_reports) in
         [(410, "lease-expired", 0), (404, "lease-not-found", 1), (503, "no-leader", 1)]
     {
         let setup = Setup::start(Some(problem(status, code)));
         setup.hold("priced").await.release_with(&used(7)).await.unwrap_err();
         setup.client.cancel_releases().await;
         let warnings = &setup.state.lock().warnings;
-        assert_eq!(warnings.len(), lost, "{code}");
-        assert!(warnings.iter().all(|it| it.ends_with(r#"lane acme, {"used":7}"#)), "{warnings:?}");
+        assert_eq!(warnings.len(), lost_reports, "{code}");
+        assert!(
+            warnings.iter().all(|warning| warning.ends_with(r#"lane acme, {"used":7}"#)),
+            "{warnings:?}"
+        );
     }
 }
 
@@ -124,5 +129,5 @@ async fn an_older_server_gets_all_billed_usage_without_the_estimated_flag() {
     let setup = Setup::start(None);
     let report = Report::default().billed([("cache_write", 1), ("cache_write_1h", 2)]).estimated();
     setup.hold("priced").await.release_with(&report).await.unwrap();
-    setup.accepts_only(json!({"billed": {"cache_write": 3}})).await;
+    setup.assert_only_release(json!({"billed": {"cache_write": 3}})).await;
 }

@@ -18,7 +18,7 @@ pub fn conformance(file: &str) -> Vec<Value> {
 
 /// Binds a port, and returns it with its URL. Connections are refused until the socket is passed to
 /// [`listen`].
-pub fn port() -> (TcpSocket, String) {
+pub fn bind_port() -> (TcpSocket, String) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let url = format!("http://{}", socket.local_addr().unwrap());
@@ -51,9 +51,11 @@ pub struct Request {
 impl Request {
     /// Reads the next request. Returns `None` if the connection has closed.
     pub async fn read(stream: &mut BufReader<TcpStream>) -> io::Result<Option<Self>> {
-        let mut first = String::new();
-        stream.read_line(&mut first).await?;
-        let [method, path, _] = first.split(' ').collect::<Vec<_>>()[..] else { return Ok(None) };
+        let mut request_line = String::new();
+        stream.read_line(&mut request_line).await?;
+        let [method, path, _] = request_line.split(' ').collect::<Vec<_>>()[..] else {
+            return Ok(None);
+        };
 
         let mut headers = BTreeMap::new();
         loop {
@@ -84,7 +86,7 @@ pub type Log = Arc<Mutex<Vec<Request>>>;
 /// Starts a node that responds with the status and body that `respond` returns. A string body is
 /// sent as it is.
 pub fn serve(respond: impl Fn(&Request) -> (u16, Value) + Send + Sync + 'static) -> (String, Log) {
-    let ((socket, url), respond, log) = (port(), Arc::new(respond), Log::default());
+    let ((socket, url), respond, log) = (bind_port(), Arc::new(respond), Log::default());
     let received = Arc::clone(&log);
     listen(socket, move |stream| {
         let (respond, log) = (Arc::clone(&respond), Arc::clone(&received));

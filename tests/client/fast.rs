@@ -20,9 +20,10 @@ async fn flush_waits_for_background_releases() {
     let node = InProcessNode::start().await;
     node.client.create_fast("r", large_limits()).await;
     let warnings = Arc::new(Mutex::new(Vec::new()));
-    let seen = Arc::clone(&warnings);
+    let handler_warnings = Arc::clone(&warnings);
     let client = Client::new(&node.url(), None, Duration::from_secs(30)).unwrap();
-    let client = client.with_warning_handler(move |text| seen.lock().push(text.to_owned()));
+    let client =
+        client.with_warning_handler(move |text| handler_warnings.lock().push(text.to_owned()));
 
     // An awaited release returns the server's result, also for a fast lease.
     let released = eventually("a grant is fast", || async {

@@ -5,7 +5,9 @@ use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::harness::{Client, Cut, Node, Proxy, concurrency, eventually, program, sleep_until};
+use crate::harness::{
+    Client, Cut, Node, Proxy, concurrency, eventually, ratequeue_command, sleep_until,
+};
 use parking_lot::Mutex;
 use ratequeue_api::client;
 use ratequeue_api::{AcquireRequest, LeaseState, ReleaseRequest};
@@ -16,22 +18,22 @@ use tokio::net::TcpListener;
 use tokio::process::Child;
 
 /// The time that cancelling a wait may take, with a margin for a busy machine.
-const GIVE_UP_MAX: Duration = Duration::from_millis(1500);
+const CANCEL_DEADLINE: Duration = Duration::from_millis(1500);
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// A node with a resource `r` of one slot, and the lease that holds it.
-async fn taken() -> (Node, String) {
+async fn node_with_held_slot() -> (Node, String) {
     let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;
     let holder = node.client.granted("r", json!({"ttl_ms": 600_000})).await.id();
     (node, holder)
 }
 
-fn acquire(url: &str, args: &[&str]) -> Child {
-    let mut command = program();
+fn spawn_acquire(url: &str, args: &[&str]) -> Child {
+    let mut command = ratequeue_command();
     command
         .arg("acquire")
         .args(args)
@@ -47,13 +49,13 @@ fn signal(child: &Child, signal: Signal) {
 }
 
 /// Waits up to 30 s for the process to exit. Returns its exit code, and its stdout and stderr.
-async fn ends(child: Child) -> (Option<i32>, String) {
+async fn wait_for_exit(child: Child) -> (Option<i32>, String) {
     let output = tokio::time::timeout(Duration::from_secs(30), child.wait_with_output()).await;
     let Output { status, stdout, stderr } = output.expect("the process exits").unwrap();
     (status.code(), text(&stdout) + &text(&stderr))
 }
 
-async fn is_queued(client: &Client) {
+async fn wait_until_queued(client: &Client) {
     eventually("the request is queued", || async {
         (client.stats("r").await["queue_depth"] == 1).then_some(())
     })
@@ -61,63 +63,64 @@ async fn is_queued(client: &Client) {
 }
 
 /// Returns true if the queue is empty and exactly `held` leases are held.
-async fn is_left(client: &Client, held: u64) -> bool {
+async fn has_no_waiters_and_holds(client: &Client, held: u64) -> bool {
     let stats = client.stats("r").await;
     stats["queue_depth"] == 0 && stats["held"] == held
 }
 
-/// A client whose retry timeout is `patience`.
-fn patient(url: &str, patience: Duration) -> client::Client {
-    client::Client::new(url, None, patience).unwrap()
+fn client_with_timeout(url: &str, retry_timeout: Duration) -> client::Client {
+    client::Client::new(url, None, retry_timeout).unwrap()
 }
 
 /// A client with a retry timeout of only one second.
-fn impatient(url: &str) -> client::Client {
-    patient(url, Duration::from_secs(1))
+fn short_timeout_client(url: &str) -> client::Client {
+    client_with_timeout(url, Duration::from_secs(1))
 }
 
-fn waits(wait_ms: u64, hold_ms: u64) -> AcquireRequest {
+/// A request that waits for up to `wait_ms`, in long polls of up to `hold_ms`.
+fn waiting_request(wait_ms: u64, hold_ms: u64) -> AcquireRequest {
     AcquireRequest { wait_ms, hold_ms, ..AcquireRequest::default() }
 }
 
 #[tokio::test]
 async fn a_waiter_survives_a_proxy_with_a_three_second_idle_timeout() {
-    let (node, holder) = taken().await;
+    let (node, holder) = node_with_held_slot().await;
     let proxy = Proxy::start(&node.url()).await;
     proxy.cut_idle(Duration::from_secs(3), Cut::Close);
-    let begin = Instant::now();
+    let start = Instant::now();
 
-    let child = acquire(&proxy.url(), &["r", "--wait", "60s", "--", "echo", "mine"]);
-    sleep_until(begin + Duration::from_secs(8)).await;
+    let child = spawn_acquire(&proxy.url(), &["r", "--wait", "60s", "--", "echo", "mine"]);
+    sleep_until(start + Duration::from_secs(8)).await;
     node.client.release(&holder).await.is(200);
-    let (code, output) = ends(child).await;
+    let (code, output) = wait_for_exit(child).await;
 
     assert_eq!(code, Some(0), "{output}");
     assert!(output.contains("mine"), "{output}");
     assert_eq!(proxy.cuts(), 1, "the client shortens its long polls after one is interrupted");
-    assert!(is_left(&node.client, 0).await);
+    assert!(has_no_waiters_and_holds(&node.client, 0).await);
 }
 
 #[tokio::test]
 async fn an_interrupted_long_poll_is_retried_beyond_the_retry_timeout() {
-    let all = [Cut::Close, Cut::Reset, Cut::GatewayTimeout]
-        .map(|cut| tokio::spawn(is_repeated_after(cut)));
-    for one in all {
-        one.await.unwrap();
+    let tasks = [Cut::Close, Cut::Reset, Cut::GatewayTimeout]
+        .map(|cut| tokio::spawn(assert_long_poll_is_retried(cut)));
+    for task in tasks {
+        task.await.unwrap();
     }
 }
 
 /// Checks that a waiter keeps its position when a proxy interrupts its long poll in this way.
-async fn is_repeated_after(cut: Cut) {
-    let (node, holder) = taken().await;
+async fn assert_long_poll_is_retried(cut: Cut) {
+    let (node, holder) = node_with_held_slot().await;
     let proxy = Proxy::start(&node.url()).await;
     proxy.cut_idle(Duration::from_secs(2), cut);
-    let begin = Instant::now();
+    let start = Instant::now();
 
-    let (client, key) = (impatient(&proxy.url()), client::Client::new_key());
-    let waiting =
-        tokio::spawn(async move { client.acquire("r", &waits(60_000, 3_000), &key, |_| {}).await });
-    sleep_until(begin + Duration::from_secs(5)).await;
+    let (client, key) = (short_timeout_client(&proxy.url()), client::Client::new_key());
+    let waiting = tokio::spawn(async move {
+        client.acquire("r", &waiting_request(60_000, 3_000), &key, |_| {}).await
+    });
+    sleep_until(start + Duration::from_secs(5)).await;
     assert_eq!(node.client.stats("r").await["queue_depth"], 1, "{cut:?}");
     node.client.release(&holder).await.is(200);
 
@@ -133,13 +136,14 @@ async fn is_repeated_after(cut: Cut) {
 
 #[tokio::test]
 async fn a_waiter_survives_an_outage_longer_than_the_retry_timeout() {
-    let (mut node, holder) = taken().await;
+    let (mut node, holder) = node_with_held_slot().await;
     let proxy = Proxy::start(&node.url()).await;
 
-    let (client, key) = (impatient(&proxy.url()), client::Client::new_key());
-    let waiting =
-        tokio::spawn(async move { client.acquire("r", &waits(60_000, 1_000), &key, |_| {}).await });
-    is_queued(&node.client).await;
+    let (client, key) = (short_timeout_client(&proxy.url()), client::Client::new_key());
+    let waiting = tokio::spawn(async move {
+        client.acquire("r", &waiting_request(60_000, 1_000), &key, |_| {}).await
+    });
+    wait_until_queued(&node.client).await;
     node.kill().await;
     tokio::time::sleep(Duration::from_millis(2_500)).await;
     node.start_again().await;
@@ -152,45 +156,48 @@ async fn a_waiter_survives_an_outage_longer_than_the_retry_timeout() {
 
 #[tokio::test]
 async fn a_request_that_is_not_queued_fails_after_the_retry_timeout() {
-    let (mut node, _) = taken().await;
+    let (mut node, _) = node_with_held_slot().await;
     let proxy = Proxy::start(&node.url()).await;
     node.kill().await;
 
     for url in [node.url(), proxy.url()] {
-        let begin = Instant::now();
+        let start = Instant::now();
         let key = client::Client::new_key();
-        impatient(&url).acquire("r", &waits(60_000, 30_000), &key, |_| {}).await.unwrap_err();
-        assert!(begin.elapsed() >= Duration::from_millis(200), "{url}: the client must retry");
-        assert!(begin.elapsed() < Duration::from_secs(7), "{url}: {:?}", begin.elapsed());
+        short_timeout_client(&url)
+            .acquire("r", &waiting_request(60_000, 30_000), &key, |_| {})
+            .await
+            .unwrap_err();
+        assert!(start.elapsed() >= Duration::from_millis(200), "{url}: the client must retry");
+        assert!(start.elapsed() < Duration::from_secs(7), "{url}: {:?}", start.elapsed());
     }
 }
 
 #[tokio::test]
 async fn a_signal_while_waiting_cancels_the_wait() {
-    for (sent, expected) in [(Signal::INT, 130), (Signal::TERM, 143)] {
-        let (node, _) = taken().await;
+    for (signal_to_send, expected) in [(Signal::INT, 130), (Signal::TERM, 143)] {
+        let (node, _) = node_with_held_slot().await;
         let proxy = Proxy::start(&node.url()).await;
         proxy.cut_idle(Duration::from_secs(1), Cut::Close);
 
-        let child = acquire(&proxy.url(), &["r", "--wait", "60s", "--", "true"]);
-        is_queued(&node.client).await;
+        let child = spawn_acquire(&proxy.url(), &["r", "--wait", "60s", "--", "true"]);
+        wait_until_queued(&node.client).await;
         eventually("a long poll is interrupted", || async { (proxy.cuts() > 0).then_some(()) })
             .await;
-        let at = Instant::now();
-        signal(&child, sent);
-        let (code, output) = ends(child).await;
+        let start = Instant::now();
+        signal(&child, signal_to_send);
+        let (code, output) = wait_for_exit(child).await;
 
         assert_eq!(code, Some(expected), "{output}");
-        assert!(at.elapsed() < GIVE_UP_MAX, "{:?}", at.elapsed());
-        assert!(is_left(&node.client, 1).await, "{sent:?}");
+        assert!(start.elapsed() < CANCEL_DEADLINE, "{:?}", start.elapsed());
+        assert!(has_no_waiters_and_holds(&node.client, 1).await, "{signal_to_send:?}");
     }
 }
 
 #[tokio::test]
 async fn a_signal_before_the_first_response_releases_the_lease() {
-    for (sent, expected) in [(Signal::INT, 130), (Signal::TERM, 143)] {
+    for (signal_to_send, expected) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         for held in [1, 0] {
-            let (node, holder) = taken().await;
+            let (node, holder) = node_with_held_slot().await;
             if held == 0 {
                 node.client.release(&holder).await.is(200);
             }
@@ -198,97 +205,104 @@ async fn a_signal_before_the_first_response_releases_the_lease() {
             proxy.mute(true);
 
             // The node queues or grants the request, but the proxy withholds the response.
-            let child = acquire(&proxy.url(), &["r", "--wait", "60s", "--", "true"]);
+            let child = spawn_acquire(&proxy.url(), &["r", "--wait", "60s", "--", "true"]);
             eventually("the request is queued or granted", || async {
-                (!is_left(&node.client, held).await).then_some(())
+                (!has_no_waiters_and_holds(&node.client, held).await).then_some(())
             })
             .await;
             proxy.mute(false);
-            let at = Instant::now();
-            signal(&child, sent);
-            let (code, output) = ends(child).await;
+            let start = Instant::now();
+            signal(&child, signal_to_send);
+            let (code, output) = wait_for_exit(child).await;
 
             assert_eq!(code, Some(expected), "{output}");
-            assert!(at.elapsed() < GIVE_UP_MAX, "{:?}", at.elapsed());
-            assert!(is_left(&node.client, held).await, "{sent:?}: {output}");
+            assert!(start.elapsed() < CANCEL_DEADLINE, "{:?}", start.elapsed());
+            assert!(
+                has_no_waiters_and_holds(&node.client, held).await,
+                "{signal_to_send:?}: {output}"
+            );
         }
     }
 }
 
 #[tokio::test]
 async fn a_signal_that_races_with_the_grant_leaks_no_lease() {
-    let (node, mut holder) = taken().await;
+    let (node, mut holder) = node_with_held_slot().await;
     let client = &node.client;
-    for nth in 0..8_u64 {
-        let sent = if nth % 2 == 0 { Signal::INT } else { Signal::TERM };
-        let child = acquire(&node.url(), &["r", "--wait", "60s", "--", "true"]);
-        is_queued(client).await;
+    for round in 0..8_u64 {
+        let signal_to_send = if round % 2 == 0 { Signal::INT } else { Signal::TERM };
+        let child = spawn_acquire(&node.url(), &["r", "--wait", "60s", "--", "true"]);
+        wait_until_queued(client).await;
 
         // Send the release and the signal in both orders, with and without a pause between them.
-        let pause = Duration::from_millis(nth / 4 * 2);
-        if nth % 4 < 2 {
+        let pause = Duration::from_millis(round / 4 * 2);
+        if round % 4 < 2 {
             client.release(&holder).await.is(200);
             tokio::time::sleep(pause).await;
             // The process may already have run its command and exited.
             if child.id().is_some() {
-                signal(&child, sent);
+                signal(&child, signal_to_send);
             }
         } else {
-            signal(&child, sent);
+            signal(&child, signal_to_send);
             tokio::time::sleep(pause).await;
             client.release(&holder).await.is(200);
         }
-        let (code, output) = ends(child).await;
+        let (code, output) = wait_for_exit(child).await;
 
         assert!(matches!(code, Some(0 | 130 | 143)), "{code:?}: {output}");
-        assert!(is_left(client, 0).await, "{sent:?}, {code:?}: {output}");
+        assert!(
+            has_no_waiters_and_holds(client, 0).await,
+            "{signal_to_send:?}, {code:?}: {output}"
+        );
         holder = client.granted("r", json!({"ttl_ms": 600_000})).await.id();
     }
 }
 
 #[tokio::test]
 async fn dropping_an_acquire_cancels_the_wait() {
-    let (node, _) = taken().await;
-    let (client, key) = (impatient(&node.url()), client::Client::new_key());
-    let waiting =
-        tokio::spawn(
-            async move { client.acquire("r", &waits(60_000, 30_000), &key, |_| {}).await },
-        );
-    is_queued(&node.client).await;
+    let (node, _) = node_with_held_slot().await;
+    let (client, key) = (short_timeout_client(&node.url()), client::Client::new_key());
+    let waiting = tokio::spawn(async move {
+        client.acquire("r", &waiting_request(60_000, 30_000), &key, |_| {}).await
+    });
+    wait_until_queued(&node.client).await;
 
     waiting.abort();
-    let at = Instant::now();
-    eventually("the queue is empty", || async { is_left(&node.client, 1).await.then_some(()) })
-        .await;
-    assert!(at.elapsed() < GIVE_UP_MAX, "{:?}", at.elapsed());
+    let start = Instant::now();
+    eventually("the queue is empty", || async {
+        has_no_waiters_and_holds(&node.client, 1).await.then_some(())
+    })
+    .await;
+    assert!(start.elapsed() < CANCEL_DEADLINE, "{:?}", start.elapsed());
 }
 
 /// Starts a server that reports every acquire as waiting, forever. Returns its URL and the log of
 /// requested paths.
-async fn endless_line() -> (String, Arc<Mutex<Vec<String>>>) {
+async fn start_endless_queue() -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let paths: Arc<Mutex<Vec<String>>> = Arc::default();
-    let seen = Arc::clone(&paths);
+    let server_paths = Arc::clone(&paths);
 
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let seen = Arc::clone(&seen);
+            let server_paths = Arc::clone(&server_paths);
             tokio::spawn(async move {
-                let mut call = vec![0; 16 * 1024];
-                let read = stream.read(&mut call).await.unwrap_or_default();
-                let path = text(&call[..read]).split(' ').nth(1).unwrap_or_default().to_owned();
+                let mut request = vec![0; 16 * 1024];
+                let read = stream.read(&mut request).await.unwrap_or_default();
+                let path = text(&request[..read]).split(' ').nth(1).unwrap_or_default().to_owned();
                 let body = if path.ends_with("/release") {
                     json!({"id": "local.1", "state": "cancelled", "refunded": {}, "debited": {}})
                 } else {
                     json!({"id": "local.1", "resource": "r", "state": "waiting", "position": 1, "retry_after_ms": 500})
                 };
-                seen.lock().push(path);
+                server_paths.lock().push(path);
                 let body = body.to_string();
                 let head = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\nconnection: close";
-                let answer = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+                let response = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
                 // The client may have disconnected.
-                let _ = stream.write_all(answer.as_bytes()).await;
+                let _ = stream.write_all(response.as_bytes()).await;
             });
         }
     });
@@ -297,9 +311,9 @@ async fn endless_line() -> (String, Arc<Mutex<Vec<String>>>) {
 
 #[tokio::test]
 async fn the_command_never_runs_without_the_lease() {
-    let (url, paths) = endless_line().await;
-    let child = acquire(&url, &["r", "--wait", "100ms", "--", "echo", "ran"]);
-    let (code, output) = ends(child).await;
+    let (url, paths) = start_endless_queue().await;
+    let child = spawn_acquire(&url, &["r", "--wait", "100ms", "--", "echo", "ran"]);
+    let (code, output) = wait_for_exit(child).await;
 
     assert_eq!(code, Some(75), "{output}");
     assert!(!output.contains("ran\n"), "{output}");
@@ -315,10 +329,13 @@ async fn the_command_never_runs_without_the_lease() {
 
 #[tokio::test]
 async fn a_client_without_long_polls_pauses_between_polls() {
-    let (node, _) = taken().await;
+    let (node, _) = node_with_held_slot().await;
     let before = node.client.applied_index().await;
     let key = client::Client::new_key();
-    impatient(&node.url()).acquire("r", &waits(2_000, 0), &key, |_| {}).await.unwrap_err();
+    short_timeout_client(&node.url())
+        .acquire("r", &waiting_request(2_000, 0), &key, |_| {})
+        .await
+        .unwrap_err();
     let entries = node.client.applied_index().await - before;
     assert!((3..60).contains(&entries), "{entries} entries in the log");
 }
@@ -334,28 +351,29 @@ async fn the_ttl_counts_from_when_the_request_was_sent() {
 
     let ttl = Duration::from_secs(2);
     let request = AcquireRequest { ttl_ms: Some(2_000), ..AcquireRequest::default() };
-    let (client, key) = (patient(&proxy.url(), Duration::from_secs(10)), client::Client::new_key());
-    let sent = Instant::now();
+    let (client, key) =
+        (client_with_timeout(&proxy.url(), Duration::from_secs(10)), client::Client::new_key());
+    let sent_at = Instant::now();
     let mut held = client.hold("r", &request, &key, |_| {}).await.unwrap();
-    assert!(!held.is_lost() && sent.elapsed() > Duration::from_millis(900));
+    assert!(!held.is_lost() && sent_at.elapsed() > Duration::from_millis(900));
     proxy.mute(true);
     // Block the runtime so that no task runs, as in a process that gets no CPU time.
-    std::thread::sleep(ttl.saturating_sub(sent.elapsed()));
+    std::thread::sleep(ttl.saturating_sub(sent_at.elapsed()));
     assert!(
         held.is_lost(),
         "still considered held {:?} after the request was sent",
-        sent.elapsed()
+        sent_at.elapsed()
     );
     tokio::time::timeout(Duration::from_millis(500), held.lost()).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_lease_granted_late_in_a_long_poll_is_not_considered_lost() {
-    let (node, holder) = taken().await;
-    let (client, key) = (impatient(&node.url()), client::Client::new_key());
-    let request = AcquireRequest { ttl_ms: Some(1_000), ..waits(60_000, 30_000) };
+    let (node, holder) = node_with_held_slot().await;
+    let (client, key) = (short_timeout_client(&node.url()), client::Client::new_key());
+    let request = AcquireRequest { ttl_ms: Some(1_000), ..waiting_request(60_000, 30_000) };
     let waiting = tokio::spawn(async move { client.hold("r", &request, &key, |_| {}).await });
-    is_queued(&node.client).await;
+    wait_until_queued(&node.client).await;
     tokio::time::sleep(Duration::from_millis(2_500)).await;
     node.client.release(&holder).await.is(200);
 
@@ -368,40 +386,46 @@ async fn a_lease_granted_late_in_a_long_poll_is_not_considered_lost() {
 
 /// Runs `script` under `ratequeue acquire`, and releases its lease once the script has created the
 /// file `READY`. Returns the exit code, the output, and the time from the release to the exit.
-async fn loses_its_lease(args: &[&str], script: &str) -> (Option<i32>, String, Duration) {
+async fn run_and_lose_lease(args: &[&str], script: &str) -> (Option<i32>, String, Duration) {
     let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;
-    let ready = node.tree().path().join("ready");
+    let ready = node.test_dir().path().join("ready");
     let script = script.replace("READY", ready.to_str().unwrap());
-    let child =
-        acquire(&node.url(), &[&["r", "--ttl", "1s"], args, &["--", "sh", "-c", &script]].concat());
+    let child = spawn_acquire(
+        &node.url(),
+        &[&["r", "--ttl", "1s"], args, &["--", "sh", "-c", &script]].concat(),
+    );
     eventually("the command has started", || async { ready.exists().then_some(()) }).await;
 
     let lease = node.client.leases("r", "held").await[0]["id"].as_str().unwrap().to_owned();
     node.client.release(&lease).await.is(200);
-    let at = Instant::now();
-    let (code, output) = ends(child).await;
-    (code, output, at.elapsed())
+    let start = Instant::now();
+    let (code, output) = wait_for_exit(child).await;
+    (code, output, start.elapsed())
 }
 
 #[tokio::test]
 async fn a_command_is_terminated_when_its_lease_is_lost() {
-    let gentle = "trap 'echo gentle; exit 0' TERM; touch READY; while :; do sleep 0.05; done";
-    let (code, output, _) = loses_its_lease(&[], gentle).await;
+    let handles_sigterm =
+        "trap 'echo gentle; exit 0' TERM; touch READY; while :; do sleep 0.05; done";
+    let (code, output, _) = run_and_lose_lease(&[], handles_sigterm).await;
     assert_eq!(code, Some(76), "{output}");
     assert!(output.contains("gentle") && output.contains("lease lost"), "{output}");
     assert!(!output.contains("cannot release"), "{output}");
 
-    let deaf = "trap '' TERM; touch READY; i=0; while [ $i -lt 400 ]; do sleep 0.05; i=$((i+1)); done; echo ran-on";
-    let (code, output, took) = loses_its_lease(&["--grace", "300ms"], deaf).await;
+    let ignores_sigterm = "trap '' TERM; touch READY; i=0; while [ $i -lt 400 ]; do sleep 0.05; i=$((i+1)); done; echo ran-on";
+    let (code, output, elapsed) = run_and_lose_lease(&["--grace", "300ms"], ignores_sigterm).await;
     assert_eq!(code, Some(76), "{output}");
-    assert!(!output.contains("ran-on") && took < Duration::from_secs(15), "{took:?}: {output}");
+    assert!(
+        !output.contains("ran-on") && elapsed < Duration::from_secs(15),
+        "{elapsed:?}: {output}"
+    );
 }
 
 #[tokio::test]
 async fn on_lost_run_lets_the_command_outlive_its_lease() {
     let script = "touch READY; sleep 2; echo done; exit 7";
-    let (code, output, _) = loses_its_lease(&["--on-lost", "run"], script).await;
+    let (code, output, _) = run_and_lose_lease(&["--on-lost", "run"], script).await;
     assert_eq!(code, Some(7), "{output}");
     assert!(output.contains("done") && output.contains("lease lost"), "{output}");
 }

@@ -16,7 +16,7 @@ use super::rules::{Fake, run_acquire};
 
 /// Rows per test. They all run concurrently, and each uses up to ten file descriptors.
 const ROWS: u64 = 80;
-const PATIENCE: Duration = Duration::from_secs(4);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(4);
 
 const HELD: &str = "200 held";
 const WAITING: &str = "202 waiting";
@@ -25,14 +25,14 @@ const HANG: &str = "hang";
 /// Transient failures that guarantee that the request had no effect.
 const NO_EFFECT: [&str; 3] = ["503 no-quorum", "429 too-many-requests", "507 storage-full"];
 /// Failures that leave the request's effect unknown.
-const DOUBT: [&str; 7] =
+const UNKNOWN_EFFECT: [&str; 7] =
     [HANG, "cut", "reset", "cut-body", "502 html", "503 made-up", "503 unknown-outcome"];
 
 /// Returns one to three random failures. A fake node repeats the last one.
 fn failures(dice: &mut StdRng) -> Vec<&'static str> {
     (0..dice.random_range(1..4))
         .map(|_| {
-            let kind: &[&str] = if dice.random() { &NO_EFFECT } else { &DOUBT };
+            let kind: &[&str] = if dice.random() { &NO_EFFECT } else { &UNKNOWN_EFFECT };
             *kind.choose(dice).unwrap()
         })
         .collect()
@@ -44,7 +44,7 @@ fn had_no_effect(replies: &[String]) -> bool {
 
 /// Generates a row of three nodes. Each node grants, keeps the client waiting forever, hangs, or
 /// plays a sequence of failures.
-fn draw(seed: u64) -> Value {
+fn random_row(seed: u64) -> Value {
     let mut dice = StdRng::seed_from_u64(seed);
     let mut row = json!({"wait_ms": 100});
     for node in ["a", "b", "c"] {
@@ -60,34 +60,37 @@ fn draw(seed: u64) -> Value {
 }
 
 /// Runs the row of this seed, checks the invariants, and returns its outcome.
-async fn check(seed: u64) -> String {
-    let row = draw(seed);
+async fn check_acquire(seed: u64) -> String {
+    let row = random_row(seed);
     let (fake, urls) = Fake::start(&row);
-    let seen = run_acquire(&row, &fake, &urls, PATIENCE).await;
-    let (outcome, replies) = (seen["outcome"].as_str().unwrap(), fake.replies("acquire"));
+    let result = run_acquire(&row, &fake, &urls, RETRY_TIMEOUT).await;
+    let (outcome, replies) = (result["outcome"].as_str().unwrap(), fake.replies("acquire"));
     let count = |wanted: &str| replies.iter().filter(|reply| *reply == wanted).count();
-    let story = format!("seed {seed}: {row} gave {replies:?} and {seen:?}");
+    let context = format!("seed {seed}: {row} gave {replies:?} and {result:?}");
 
     assert!(
         ["held", "unavailable", "wait-over"].contains(&outcome),
-        "no reply was a permanent error: {story}"
+        "no reply was a permanent error: {context}"
     );
-    assert!(outcome != "held" || count(HELD) > 0, "held without a grant: {story}");
+    assert!(outcome != "held" || count(HELD) > 0, "held without a grant: {context}");
 
-    let says_so = seen.get("no_effect") == Some(&json!(true));
-    assert!(had_no_effect(&replies) || !says_so, "wrongly reports no effect: {story}");
+    let reports_no_effect = result.get("no_effect") == Some(&json!(true));
+    assert!(had_no_effect(&replies) || !reports_no_effect, "wrongly reports no effect: {context}");
 
     // The client must reach a healthy node, unless another node has queued the request or several
     // attempts have hung. Each hang uses up half of the remaining retry timeout.
-    let is_in_reach = count(WAITING) == 0 && count(HANG) <= 1;
-    let one_is_well = ["a", "b", "c"].iter().any(|node| row[node]["acquire"][0] == HELD);
-    assert!(outcome == "held" || !is_in_reach || !one_is_well, "missed a healthy node: {story}");
+    let must_try_all_nodes = count(WAITING) == 0 && count(HANG) <= 1;
+    let has_healthy_node = ["a", "b", "c"].iter().any(|node| row[node]["acquire"][0] == HELD);
+    assert!(
+        outcome == "held" || !must_try_all_nodes || !has_healthy_node,
+        "missed a healthy node: {context}"
+    );
     outcome.to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_acquire_reports_its_true_outcome_for_random_responses() {
-    let rows = (0..ROWS).map(|seed| tokio::spawn(check(seed)));
+    let rows = (0..ROWS).map(|seed| tokio::spawn(check_acquire(seed)));
     let outcomes = futures::future::try_join_all(rows).await.unwrap();
     assert_eq!(outcomes.iter().collect::<BTreeSet<_>>().len(), 3, "every outcome must occur");
 }
@@ -102,30 +105,30 @@ async fn check_release(seed: u64) -> bool {
     }
 
     let (fake, urls) = Fake::start(&row);
-    let client = Client::new(&urls, None, PATIENCE).unwrap();
+    let client = Client::new(&urls, None, RETRY_TIMEOUT).unwrap();
     let result = client.release("g.1", &ReleaseRequest::default()).await;
     let replies = fake.replies("release");
-    let story = format!("seed {seed}: {row} gave {replies:?} and {result:?}");
+    let context = format!("seed {seed}: {row} gave {replies:?} and {result:?}");
 
     match result {
         Ok(_) => {
-            assert_eq!(replies.last().unwrap(), RELEASED, "no node confirmed it: {story}");
+            assert_eq!(replies.last().unwrap(), RELEASED, "no node confirmed it: {context}");
             false
         }
         Err(ClientError::Unavailable(error)) => {
             assert!(
                 had_no_effect(&replies) || !error.no_effect,
-                "wrongly reports no effect: {story}"
+                "wrongly reports no effect: {context}"
             );
             !error.no_effect
         }
-        Err(_) => panic!("no reply was a permanent error: {story}"),
+        Err(_) => panic!("no reply was a permanent error: {context}"),
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_reports_its_true_outcome_for_random_responses() {
     let rows = (0..ROWS).map(|seed| tokio::spawn(check_release(seed)));
-    let doubts = futures::future::try_join_all(rows).await.unwrap();
-    assert!(doubts.contains(&true) && doubts.contains(&false), "every outcome must occur");
+    let is_unknown = futures::future::try_join_all(rows).await.unwrap();
+    assert!(is_unknown.contains(&true) && is_unknown.contains(&false), "every outcome must occur");
 }

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Barrier;
 use tokio::time::{sleep, timeout};
 
-use super::fake::{Request, listen, port, problem, serve};
+use super::fake::{Request, bind_port, listen, problem, serve};
 
 fn lease(resource: &str) -> Value {
     json!({"id": "g.1", "resource": resource, "state": "held"})
@@ -29,18 +29,18 @@ async fn respond(stream: &mut BufReader<TcpStream>, leader: &str, body: Value) -
 #[tokio::test]
 async fn dead_idle_connections_cost_one_attempt() {
     const IDLE: usize = 32;
-    let (socket, url) = port();
+    let (socket, url) = bind_port();
     let (accepted, reused) = (AtomicUsize::new(0), Arc::new(AtomicUsize::new(0)));
     let (all_open, counter) = (Arc::new(Barrier::new(IDLE)), Arc::clone(&reused));
     // The server responds to the first request on each connection, and closes the connection when a
     // second one arrives. To the client, every idle connection is therefore dead.
     listen(socket, move |stream| {
-        let is_early = accepted.fetch_add(1, SeqCst) < IDLE;
+        let is_initial = accepted.fetch_add(1, SeqCst) < IDLE;
         let (all_open, reused) = (Arc::clone(&all_open), Arc::clone(&counter));
         async move {
             let mut stream = BufReader::new(stream);
             Request::read(&mut stream).await?;
-            if is_early {
+            if is_initial {
                 all_open.wait().await;
             }
             respond(&mut stream, "none", lease("r")).await?;
@@ -66,7 +66,7 @@ async fn slow_returns_to_the_first_url_that_works() {
             problem(503, "no-leader")
         }
     });
-    let ((_closed, down), (socket, far)) = (port(), port());
+    let ((_closed, down), (socket, far)) = (bind_port(), bind_port());
     let client =
         Client::new(&format!("{down},{near},{far}"), None, Duration::from_secs(10)).unwrap();
     // The far node reports itself as the leader. It responds slowly, so that its response arrives

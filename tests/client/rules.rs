@@ -11,21 +11,21 @@ use serde_json::{Map, Value, json};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 
-use super::fake::{Request, conformance, listen, port};
+use super::fake::{Request, bind_port, conformance, listen};
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time to wait for any further requests.
-const QUIET: Duration = Duration::from_millis(500);
+const QUIET_PERIOD: Duration = Duration::from_millis(500);
 
 /// A request that a fake node received.
 #[derive(Debug, Clone)]
-struct Seen {
+struct ReceivedRequest {
     node: &'static str,
     kind: String,
     /// The idempotency key and the body, from [`Request::identity`].
-    call: (String, String),
+    identity: (String, String),
     /// True if the request arrived after the acquire had failed.
-    is_after: bool,
+    is_after_failure: bool,
 }
 
 /// The fake nodes of one test case, which is a row of `rules.json`.
@@ -37,16 +37,16 @@ pub struct Fake {
 
 #[derive(Debug, Default)]
 struct State {
-    seen: Vec<Seen>,
+    received: Vec<ReceivedRequest>,
     /// The number of scripted replies used so far, by node and kind of request.
-    asked: BTreeMap<(&'static str, String), usize>,
+    replies_used: BTreeMap<(&'static str, String), usize>,
     /// The scripted replies that were sent, by kind of request. Replies to acquires are recorded
-    /// only until `is_over` is set.
+    /// only until `has_failed` is set.
     replies: BTreeMap<String, Vec<String>>,
     /// True once the acquire has failed. From then on, all nodes grant every acquire.
-    is_over: bool,
+    has_failed: bool,
     /// Bound sockets that do not listen, for the nodes that are down.
-    refusing: Vec<TcpSocket>,
+    down_sockets: Vec<TcpSocket>,
 }
 
 impl Fake {
@@ -59,10 +59,10 @@ impl Fake {
             if name != "a" && !is_down && row.get(name).is_none() {
                 continue;
             }
-            let (socket, url) = port();
+            let (socket, url) = bind_port();
             urls.push(url);
             if is_down {
-                fake.state.lock().refusing.push(socket);
+                fake.state.lock().down_sockets.push(socket);
             } else {
                 let fake = Arc::clone(&fake);
                 listen(socket, move |stream| serve(Arc::clone(&fake), name, stream));
@@ -73,19 +73,25 @@ impl Fake {
     }
 
     /// Records a request, and returns the reply that the node must send.
-    fn take(&self, node: &'static str, request: Request) -> String {
+    fn next_reply(&self, node: &'static str, request: Request) -> String {
         let kind = request.path.rsplit('/').next().unwrap().to_owned();
         let mut state = self.state.lock();
-        let is_after = state.is_over;
-        state.seen.push(Seen { node, kind: kind.clone(), call: request.identity(), is_after });
+        let is_after_failure = state.has_failed;
+        state.received.push(ReceivedRequest {
+            node,
+            kind: kind.clone(),
+            identity: request.identity(),
+            is_after_failure,
+        });
 
-        let script = self.row[node][&kind].as_array().filter(|_| !(is_after && kind == "acquire"));
+        let script =
+            self.row[node][&kind].as_array().filter(|_| !(is_after_failure && kind == "acquire"));
         let Some(script) = script else {
             return if kind == "release" { "200 released" } else { "200 held" }.to_owned();
         };
-        let nth = state.asked.entry((node, kind.clone())).or_default();
-        let reply = script[(*nth).min(script.len() - 1)].as_str().unwrap().to_owned();
-        *nth += 1;
+        let used = state.replies_used.entry((node, kind.clone())).or_default();
+        let reply = script[(*used).min(script.len() - 1)].as_str().unwrap().to_owned();
+        *used += 1;
         state.replies.entry(kind).or_default().push(reply.clone());
         reply
     }
@@ -96,18 +102,21 @@ impl Fake {
 
     /// Returns the nodes that received requests of this kind, either before or after the acquire
     /// failed.
-    fn nodes(&self, kind: &str, is_after: bool) -> Vec<&'static str> {
+    fn nodes(&self, kind: &str, is_after_failure: bool) -> Vec<&'static str> {
         let state = self.state.lock();
-        let seen = state.seen.iter().filter(|seen| seen.kind == kind && seen.is_after == is_after);
-        seen.map(|seen| seen.node).collect()
+        let matching = state
+            .received
+            .iter()
+            .filter(|request| request.kind == kind && request.is_after_failure == is_after_failure);
+        matching.map(|request| request.node).collect()
     }
 }
 
 async fn serve(fake: Arc<Fake>, name: &'static str, stream: TcpStream) -> std::io::Result<()> {
     let mut stream = BufReader::new(stream);
     while let Some(request) = Request::read(&mut stream).await? {
-        let reply = fake.take(name, request);
-        if !play(&mut stream, &reply, fake.row["ttl_ms"].as_u64()).await? {
+        let reply = fake.next_reply(name, request);
+        if !send_reply(&mut stream, &reply, fake.row["ttl_ms"].as_u64()).await? {
             break;
         }
     }
@@ -115,7 +124,7 @@ async fn serve(fake: Arc<Fake>, name: &'static str, stream: TcpStream) -> std::i
 }
 
 /// Sends a reply. Returns true if the connection stays open.
-async fn play(
+async fn send_reply(
     stream: &mut BufReader<TcpStream>,
     reply: &str,
     ttl_ms: Option<u64>,
@@ -136,7 +145,7 @@ async fn play(
             stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 500\r\n\r\n{\"id\":").await?
         }
         _ => {
-            stream.write_all(answer(reply, ttl_ms.unwrap_or(60_000)).as_bytes()).await?;
+            stream.write_all(http_response(reply, ttl_ms.unwrap_or(60_000)).as_bytes()).await?;
             return Ok(true);
         }
     }
@@ -145,9 +154,9 @@ async fn play(
 }
 
 /// Builds the HTTP response for a scripted reply, such as `200 held` or `503 no-quorum`.
-fn answer(reply: &str, ttl_ms: u64) -> String {
-    let (status, what) = reply.split_once(' ').unwrap();
-    let body = match what {
+fn http_response(reply: &str, ttl_ms: u64) -> String {
+    let (status, body_kind) = reply.split_once(' ').unwrap();
+    let body = match body_kind {
         "html" => "<html>no node</html>".to_owned(),
         "empty" => String::new(),
         "held" => json!({"id": "g.1", "resource": "r", "state": "held", "fencing_token": 7, "charged": {},
@@ -162,7 +171,7 @@ fn answer(reply: &str, ttl_ms: u64) -> String {
         .to_string(),
     };
 
-    let kind = if matches!(what, "html" | "empty") { "text/html" } else { "application/json" };
+    let kind = if matches!(body_kind, "html" | "empty") { "text/html" } else { "application/json" };
     let head = format!("HTTP/1.1 {status} X\r\ncontent-type: {kind}\r\nlocation: /elsewhere");
     format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
 }
@@ -177,7 +186,7 @@ fn outcome_of(error: &ClientError) -> Map<String, Value> {
         error.code().map(|code| code.as_str().to_owned())
     };
 
-    let seen = match error {
+    let actual = match error {
         ClientError::Problem(_) => json!({"outcome": "refused", "code": code}),
         ClientError::Unavailable(error) => {
             json!({"outcome": "unavailable", "no_effect": error.no_effect, "code": code})
@@ -187,7 +196,7 @@ fn outcome_of(error: &ClientError) -> Map<String, Value> {
         ClientError::Configuration(text) => panic!("{text}"),
     };
 
-    seen.as_object().unwrap().clone()
+    actual.as_object().unwrap().clone()
 }
 
 /// Performs the acquire of a row, and returns the result that the application sees.
@@ -195,9 +204,9 @@ pub async fn run_acquire(
     row: &Value,
     fake: &Fake,
     urls: &str,
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Map<String, Value> {
-    let client = Client::new(urls, None, patience).unwrap();
+    let client = Client::new(urls, None, retry_timeout).unwrap();
     let request = AcquireRequest {
         wait_ms: row["wait_ms"].as_u64().unwrap_or_default(),
         ttl_ms: row["ttl_ms"].as_u64(),
@@ -207,80 +216,82 @@ pub async fn run_acquire(
     let held = match acquisition.hold(|_| {}).await {
         Ok(held) => held,
         Err(error) => {
-            fake.state.lock().is_over = true;
-            let mut seen = outcome_of(&error);
+            fake.state.lock().has_failed = true;
+            let mut actual = outcome_of(&error);
             acquisition.give_up().await.unwrap();
-            tokio::time::sleep(QUIET).await;
+            tokio::time::sleep(QUIET_PERIOD).await;
             let is_released = !fake.nodes("release", true).is_empty();
-            let is_found = !fake.nodes("acquire", true).is_empty();
+            let is_retried = !fake.nodes("acquire", true).is_empty();
             let given_up = if !is_released {
                 "nothing"
-            } else if is_found {
+            } else if is_retried {
                 "by key"
             } else {
                 "by id"
             };
-            seen.insert("given_up".to_owned(), json!(given_up));
-            return seen;
+            actual.insert("given_up".to_owned(), json!(given_up));
+            return actual;
         }
     };
 
     tokio::time::sleep(Duration::from_millis(row["hold_ms"].as_u64().unwrap_or_default())).await;
-    let mut seen = Map::new();
-    seen.insert("outcome".to_owned(), json!(if held.is_lost() { "lost" } else { "held" }));
+    let mut actual = Map::new();
+    actual.insert("outcome".to_owned(), json!(if held.is_lost() { "lost" } else { "held" }));
     // The lease may already have ended.
     let _ = held.release(&ReleaseRequest::default()).await;
     if row["again"] == json!(true) {
         let before = fake.nodes("acquire", false).len();
         client.hold("r", &AcquireRequest::default(), &Client::new_key(), |_| {}).await.unwrap();
-        seen.insert("asked_again".to_owned(), json!(fake.nodes("acquire", false)[before..]));
+        actual.insert("asked_again".to_owned(), json!(fake.nodes("acquire", false)[before..]));
     }
-    seen
+    actual
 }
 
 /// Runs a row. Returns a description of the first mismatch, if there is one.
 async fn check(row: Value) -> Option<String> {
     let (fake, urls) = Fake::start(&row);
-    let mut seen = run_acquire(&row, &fake, &urls, PATIENCE).await;
+    let mut actual = run_acquire(&row, &fake, &urls, RETRY_TIMEOUT).await;
 
     let expect = row["expect"].as_object().unwrap();
-    let asked = fake.nodes("acquire", false);
-    let first =
-        expect.get("asked").map_or(0, |asked| asked.as_array().unwrap().len()).min(asked.len());
-    seen.insert("asked".to_owned(), json!(asked[..first]));
-    seen.insert("asked_in_all".to_owned(), json!(asked.len()));
-    seen.insert("releases".to_owned(), json!(fake.nodes("release", false).len()));
+    let contacted = fake.nodes("acquire", false);
+    let prefix_len =
+        expect.get("asked").map_or(0, |nodes| nodes.as_array().unwrap().len()).min(contacted.len());
+    actual.insert("asked".to_owned(), json!(contacted[..prefix_len]));
+    actual.insert("asked_in_all".to_owned(), json!(contacted.len()));
+    actual.insert("releases".to_owned(), json!(fake.nodes("release", false).len()));
 
     let state = fake.state.lock();
-    let acquires = state.seen.iter().filter(|seen| seen.kind == "acquire");
-    let requests: BTreeSet<_> = acquires.map(|seen| &seen.call).collect();
-    let calls = if row["again"] == json!(true) { 2 } else { 1 };
-    if requests.len() > calls {
+    let acquires = state.received.iter().filter(|request| request.kind == "acquire");
+    let requests: BTreeSet<_> = acquires.map(|request| &request.identity).collect();
+    let acquire_count = if row["again"] == json!(true) { 2 } else { 1 };
+    if requests.len() > acquire_count {
         return Some(format!(
             "{}: all attempts of an acquire must have the same key and body: {requests:?}",
             row["name"]
         ));
     }
-    let wrong =
-        expect.iter().find(|(name, wanted)| seen.get(*name).unwrap_or(&Value::Null) != *wanted);
-    wrong.map(|(name, wanted)| format!("{}: {name} is not {wanted} in {seen:?}", row["name"]))
+    let mismatch = expect
+        .iter()
+        .find(|(name, expected)| actual.get(*name).unwrap_or(&Value::Null) != *expected);
+    mismatch
+        .map(|(name, expected)| format!("{}: {name} is not {expected} in {actual:?}", row["name"]))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follows_the_shared_retry_rules() {
     let rows = conformance("rules.json");
     assert!(rows.len() >= 60);
-    let begin = Instant::now();
+    let start = Instant::now();
     let rows: Vec<_> = rows.into_iter().map(|row| tokio::spawn(check(row))).collect();
 
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for row in rows {
-        wrong.extend(row.await.unwrap());
+        mismatches.extend(row.await.unwrap());
     }
     assert!(
-        wrong.is_empty(),
-        "{} rules are broken after {:?}: {wrong:#?}",
-        wrong.len(),
-        begin.elapsed()
+        mismatches.is_empty(),
+        "{} rules are broken after {:?}: {mismatches:#?}",
+        mismatches.len(),
+        start.elapsed()
     );
 }

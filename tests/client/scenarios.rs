@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 
-use super::fake::{Request, conformance, listen, port};
+use super::fake::{Request, bind_port, conformance, listen};
 
 /// A timeout that is longer than any scenario, and so never expires.
-const NO_END_MS: u64 = 15_000;
+const LONG_TIMEOUT_MS: u64 = 15_000;
 const HOLD_MS_MAX: u64 = 20_000;
 
 /// The nodes of one scenario.
@@ -22,28 +22,28 @@ const HOLD_MS_MAX: u64 = 20_000;
 struct Fake {
     steps: Vec<Value>,
     urls: BTreeMap<String, String>,
-    played: Mutex<Played>,
+    progress: Mutex<Progress>,
 }
 
 #[derive(Debug, Default)]
-struct Played {
+struct Progress {
     /// The number of steps taken so far.
-    taken: usize,
+    steps_taken: usize,
     /// The distinct acquires received, from [`Request::identity`].
-    calls: BTreeSet<(String, String)>,
+    acquires: BTreeSet<(String, String)>,
     /// Descriptions of the requests that did not match the scenario.
-    wrong: Vec<String>,
+    mismatches: Vec<String>,
 }
 
 impl Fake {
     /// Starts the nodes. Also returns their URLs, and the sockets of the nodes that are down.
     fn start(scenario: &Value) -> (Arc<Self>, String, Vec<TcpSocket>) {
         let names: Vec<String> = serde_json::from_value(scenario["nodes"].clone()).unwrap();
-        let (sockets, urls): (Vec<_>, Vec<_>) = names.iter().map(|_| port()).unzip();
+        let (sockets, urls): (Vec<_>, Vec<_>) = names.iter().map(|_| bind_port()).unzip();
         let fake = Arc::new(Self {
             steps: scenario["steps"].as_array().unwrap().clone(),
             urls: names.iter().cloned().zip(urls.clone()).collect(),
-            played: Mutex::default(),
+            progress: Mutex::default(),
         });
 
         let mut down = Vec::new();
@@ -63,80 +63,84 @@ impl Fake {
         while let Some(request) = Request::read(&mut stream).await? {
             // A request that matches no step gets a 400, which no client retries.
             let no_step = json!({"answer": {"status": 400, "body": "no step"}});
-            let step = self.take(&node, &request).unwrap_or(&no_step);
-            tokio::time::sleep(ms(&step["delay_ms"])).await;
+            let step = self.match_step(&node, &request).unwrap_or(&no_step);
+            tokio::time::sleep(millis(&step["delay_ms"])).await;
             if step["drop"] == true {
                 break;
             }
-            stream.write_all(self.answer(&step["answer"]).as_bytes()).await?;
+            stream.write_all(self.http_response(&step["answer"]).as_bytes()).await?;
         }
         Ok(())
     }
 
     /// Returns the step that matches a request: the previous step if it repeats, or else the next
     /// one.
-    fn take(&self, node: &str, request: &Request) -> Option<&Value> {
-        let mut played = self.played.lock();
+    fn match_step(&self, node: &str, request: &Request) -> Option<&Value> {
+        let mut progress = self.progress.lock();
         if request.path.ends_with("/acquire") {
-            played.calls.insert(request.identity());
+            progress.acquires.insert(request.identity());
             if request.body["hold_ms"].as_u64().is_none_or(|hold_ms| hold_ms > HOLD_MS_MAX) {
-                played.wrong.push(format!("{request:?} has no valid hold_ms"));
+                progress.mismatches.push(format!("{request:?} has no valid hold_ms"));
             }
         }
 
-        let last = self.steps[..played.taken].last();
-        if let Some(last) = last.filter(|last| last["repeat"] == true && fits(last, node, request))
+        let last = self.steps[..progress.steps_taken].last();
+        if let Some(last) =
+            last.filter(|last| last["repeat"] == true && matches_step(last, node, request))
         {
             return Some(last);
         }
-        let next = self.steps.get(played.taken).filter(|next| fits(next, node, request));
+        let next =
+            self.steps.get(progress.steps_taken).filter(|next| matches_step(next, node, request));
         match next {
-            Some(_) => played.taken += 1,
-            None => played.wrong.push(format!("{request:?} at {node} matches no step")),
+            Some(_) => progress.steps_taken += 1,
+            None => progress.mismatches.push(format!("{request:?} at {node} matches no step")),
         }
         next
     }
 
-    fn answer(&self, answer: &Value) -> String {
-        let body = &answer["body"];
+    fn http_response(&self, response: &Value) -> String {
+        let body = &response["body"];
         let body = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
-        let mut head = format!("HTTP/1.1 {} X\r\n", answer["status"]);
-        for (name, value) in fields(&answer["headers"]) {
-            let value = value.as_str().unwrap_or_else(|| &self.urls[text(&value["url"])]);
+        let mut head = format!("HTTP/1.1 {} X\r\n", response["status"]);
+        for (name, value) in fields(&response["headers"]) {
+            let value = value.as_str().unwrap_or_else(|| &self.urls[as_str(&value["url"])]);
             head += &format!("{name}: {value}\r\n");
         }
         format!("{head}content-length: {}\r\n\r\n{body}", body.len())
     }
 }
 
+/// Returns the fields of a JSON object, or none for any other value.
 fn fields(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
     object.as_object().into_iter().flatten()
 }
 
-fn text(value: &Value) -> &str {
+fn as_str(value: &Value) -> &str {
     value.as_str().unwrap()
 }
 
-fn ms(value: &Value) -> Duration {
+fn millis(value: &Value) -> Duration {
     Duration::from_millis(value.as_u64().unwrap_or_default())
 }
 
 /// Returns true if a request to `node` matches what the step expects.
-fn fits(step: &Value, node: &str, request: &Request) -> bool {
-    let wanted = &step["request"];
+fn matches_step(step: &Value, node: &str, request: &Request) -> bool {
+    let expected = &step["request"];
     let sent = |name: &String| request.body.get(name).unwrap_or(&Value::Null);
     let header = |name: &String| json!(request.headers.get(&name.to_lowercase()));
     step["at"].as_str().is_none_or(|at| at == node)
-        && wanted["method"] == request.method
-        && wanted["path"] == request.path
-        && fields(&wanted["body"]).all(|(name, value)| sent(name) == value)
-        && fields(&wanted["headers"]).all(|(name, value)| header(name) == *value)
-        && fields(&wanted["at_most"])
-            .all(|(name, most)| (Some(1)..=most.as_u64()).contains(&sent(name).as_u64()))
+        && expected["method"] == request.method
+        && expected["path"] == request.path
+        && fields(&expected["body"]).all(|(name, value)| sent(name) == value)
+        && fields(&expected["headers"]).all(|(name, value)| header(name) == *value)
+        && fields(&expected["at_most"])
+            .all(|(name, max)| (Some(1)..=max.as_u64()).contains(&sent(name).as_u64()))
 }
 
+/// Builds the acquire request for a scenario's `call`.
 fn request_of(call: &Value) -> AcquireRequest {
-    let mut request = json!({"wait_ms": call["timeout_ms"].as_u64().unwrap_or(NO_END_MS)});
+    let mut request = json!({"wait_ms": call["timeout_ms"].as_u64().unwrap_or(LONG_TIMEOUT_MS)});
     for name in ["load", "priority", "ttl_ms", "metadata"] {
         if let Some(value) = call.get(name) {
             request[name] = value.clone();
@@ -146,7 +150,7 @@ fn request_of(call: &Value) -> AcquireRequest {
 }
 
 /// Converts an error to the format of a scenario's `expect`.
-fn failed(error: &ClientError) -> Value {
+fn outcome_of(error: &ClientError) -> Value {
     let outcomes = [
         (ErrorCode::LimitExceeded, "rejected"),
         (ErrorCode::WaitTimeout, "wait-timeout"),
@@ -160,9 +164,9 @@ fn failed(error: &ClientError) -> Value {
 
     if let ClientError::Problem(problem) = error {
         let outcome = outcomes.iter().find(|(code, _)| *code == problem.code);
-        let mut seen = json!(problem);
-        seen["outcome"] = json!(outcome.map(|(_, outcome)| outcome));
-        seen
+        let mut actual = json!(problem);
+        actual["outcome"] = json!(outcome.map(|(_, outcome)| outcome));
+        actual
     } else if let ClientError::Unavailable(error) = error {
         json!({"outcome": "unavailable", "no_effect": error.no_effect})
     } else {
@@ -173,28 +177,29 @@ fn failed(error: &ClientError) -> Value {
 /// Acquires a lease and holds it for `hold_ms`. Returns the result that the application sees, and
 /// the lease if it was granted.
 async fn acquire(client: &Client, call: &Value) -> (Value, Option<Held>) {
-    let mut request = client.request(text(&call["resource"])).options(request_of(call).into());
+    let mut request = client.request(as_str(&call["resource"])).options(request_of(call).into());
     if let Some(key) = call["key"].as_str() {
         request = request.key(key);
     }
     let mut acquisition = request.start();
     let mut positions = Vec::new();
-    let patience = Duration::from_millis(call["cancel_after_ms"].as_u64().unwrap_or(NO_END_MS));
+    let cancel_after =
+        Duration::from_millis(call["cancel_after_ms"].as_u64().unwrap_or(LONG_TIMEOUT_MS));
     let holding = acquisition.hold(|lease| positions.push(lease.position));
 
-    let (mut seen, held) = match tokio::time::timeout(patience, holding).await {
+    let (mut actual, held) = match tokio::time::timeout(cancel_after, holding).await {
         Ok(Ok(held)) => {
-            tokio::time::sleep(ms(&call["hold_ms"])).await;
-            let mut seen = json!(held.lease());
-            seen["outcome"] = json!(if held.is_lost() { "lost" } else { "granted" });
-            (seen, Some(held))
+            tokio::time::sleep(millis(&call["hold_ms"])).await;
+            let mut actual = json!(held.lease());
+            actual["outcome"] = json!(if held.is_lost() { "lost" } else { "granted" });
+            (actual, Some(held))
         }
         Ok(Err(error)) => {
-            let seen = failed(&error);
-            if seen["outcome"] == "lease-lost" {
+            let actual = outcome_of(&error);
+            if actual["outcome"] == "lease-lost" {
                 acquisition.give_up().await.unwrap();
             }
-            (seen, None)
+            (actual, None)
         }
         Err(_) => {
             // Ignore the result: the scenario's steps check whether the wait was cancelled.
@@ -202,25 +207,25 @@ async fn acquire(client: &Client, call: &Value) -> (Value, Option<Held>) {
             (json!({"outcome": "cancelled"}), None)
         }
     };
-    seen["positions"] = json!(positions);
-    seen["degraded"] = json!(false);
-    (seen, held)
+    actual["positions"] = json!(positions);
+    actual["degraded"] = json!(false);
+    (actual, held)
 }
 
 /// Runs a scenario, and returns its mismatches.
-async fn play(scenario: &Value) -> Vec<String> {
+async fn run_scenario(scenario: &Value) -> Vec<String> {
     let (fake, urls, _down) = Fake::start(scenario);
     let settings = &scenario["client"];
-    let patience = Duration::from_millis(settings["patience_ms"].as_u64().unwrap_or(10_000));
+    let retry_timeout = Duration::from_millis(settings["patience_ms"].as_u64().unwrap_or(10_000));
     let api_key = settings["api_key"].as_str().map(|key| Secret::new(key.to_owned()));
-    let client = Client::new(&urls, api_key, patience).unwrap();
+    let client = Client::new(&urls, api_key, retry_timeout).unwrap();
     let calls = scenario["calls"].as_array().cloned().unwrap_or(vec![scenario["call"].clone()]);
 
-    let begun = Instant::now();
-    let (mut all_seen, mut leases) = (Vec::new(), Vec::new());
+    let start = Instant::now();
+    let (mut results, mut leases) = (Vec::new(), Vec::new());
     for call in &calls {
-        let (seen, held) = acquire(&client, call).await;
-        all_seen.push(seen);
+        let (actual, held) = acquire(&client, call).await;
+        results.push(actual);
         leases.extend(held.map(|held| (held, &call["used"])));
     }
     for (held, used) in leases.into_iter().rev() {
@@ -231,31 +236,34 @@ async fn play(scenario: &Value) -> Vec<String> {
 
     let mut expect = json!({"outcome": "granted", "positions": [], "within_ms": 30_000});
     fields(&scenario["expect"]).for_each(|(name, value)| expect[name] = value.clone());
-    let within = ms(&expect.as_object_mut().unwrap().remove("within_ms").unwrap());
-    let Played { taken, calls: sent, mut wrong } = std::mem::take(&mut *fake.played.lock());
-    let unexpected = |seen: &&Value| fields(&expect).any(|(name, value)| seen[name] != *value);
-    wrong.extend(all_seen.iter().filter(unexpected).map(|seen| format!("{seen} is not {expect}")));
-    wrong.extend(fake.steps.get(taken).map(|step| format!("{step} was not taken")));
-    wrong.extend((sent.len() > calls.len()).then(|| format!("a retry differed: {sent:?}")));
-    wrong.extend((begun.elapsed() > within).then(|| format!("it took {:?}", begun.elapsed())));
-    wrong
+    let within = millis(&expect.as_object_mut().unwrap().remove("within_ms").unwrap());
+    let Progress { steps_taken, acquires: sent, mut mismatches } =
+        std::mem::take(&mut *fake.progress.lock());
+    let unexpected = |actual: &&Value| fields(&expect).any(|(name, value)| actual[name] != *value);
+    mismatches.extend(
+        results.iter().filter(unexpected).map(|actual| format!("{actual} is not {expect}")),
+    );
+    mismatches.extend(fake.steps.get(steps_taken).map(|step| format!("{step} was not taken")));
+    mismatches.extend((sent.len() > calls.len()).then(|| format!("a retry differed: {sent:?}")));
+    mismatches.extend((start.elapsed() > within).then(|| format!("it took {:?}", start.elapsed())));
+    mismatches
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn passes_the_shared_scenarios() {
     let scenarios = conformance("scenarios.json");
     assert!(scenarios.len() >= 50);
-    let plays = scenarios.into_iter().map(|scenario| {
+    let runs = scenarios.into_iter().map(|scenario| {
         tokio::spawn(async move {
-            let wrong = play(&scenario).await;
+            let mismatches = run_scenario(&scenario).await;
             // A scenario that passes despite an exception for Rust also fails: the exception is
             // obsolete.
             let is_excepted = scenario["except"].get("rust").is_some();
-            (wrong.is_empty() == is_excepted).then(|| (scenario["name"].clone(), wrong))
+            (mismatches.is_empty() == is_excepted).then(|| (scenario["name"].clone(), mismatches))
         })
     });
 
-    let results = futures::future::try_join_all(plays).await.unwrap();
-    let wrong: Vec<_> = results.into_iter().flatten().collect();
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    let results = futures::future::try_join_all(runs).await.unwrap();
+    let mismatches: Vec<_> = results.into_iter().flatten().collect();
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
 }

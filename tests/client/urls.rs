@@ -12,11 +12,11 @@ fn text(bytes: &[u8]) -> String {
 async fn ignores_the_proxy_environment_variables() {
     let node = Node::start().await;
     let url = node.url();
-    let nowhere = "http://127.0.0.1:9";
+    let dead_proxy = "http://127.0.0.1:9";
     let env = [
         ("RATEQUEUE_URL", url.as_str()),
-        ("HTTP_PROXY", nowhere),
-        ("http_proxy", nowhere),
+        ("HTTP_PROXY", dead_proxy),
+        ("http_proxy", dead_proxy),
         ("NO_PROXY", ""),
     ];
     let output = run(&["resource", "list"], &env).await;
@@ -25,21 +25,21 @@ async fn ignores_the_proxy_environment_variables() {
 
 #[tokio::test]
 async fn rejects_an_invalid_url_at_once() {
-    for (url, words) in [
+    for (url, expected) in [
         ("ftp://127.0.0.1:7600", &["ftp://127.0.0.1:7600", "http://"][..]),
         ("http://127.0.0.1:7600/v1/keys", &["/v1", "path"]),
         ("http://127.0.0.1:7600?a=1", &["a=1", "query"]),
         ("http://me:secret@127.0.0.1:7600", &["user", "RATEQUEUE_API_KEY"]),
         (":7600", &["not a URL", "http://127.0.0.1:7600"]),
     ] {
-        let begin = Instant::now();
+        let start = Instant::now();
         let output = run(&["resource", "list"], &[("RATEQUEUE_URL", url)]).await;
         let stderr = text(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{url}: {stderr}");
         assert!(
-            words.iter().all(|word| stderr.contains(word)) && !stderr.contains("secret"),
+            expected.iter().all(|part| stderr.contains(part)) && !stderr.contains("secret"),
             "{url}: {stderr}"
         );
-        assert!(begin.elapsed() < Duration::from_secs(5), "{url}: {:?}", begin.elapsed());
+        assert!(start.elapsed() < Duration::from_secs(5), "{url}: {:?}", start.elapsed());
     }
 }

@@ -21,7 +21,7 @@ fn client(url: &str) -> Client {
 }
 
 /// Returns a client of a fake node that responds to every request with 200 and this body.
-fn always(body: Value) -> Client {
+fn client_receiving(body: Value) -> Client {
     client(&serve(move |_| (200, body.clone())).0)
 }
 
@@ -48,26 +48,30 @@ fn future_resource() -> Value {
 
 #[tokio::test]
 async fn ignores_unknown_fields_and_enum_values_in_resources() {
-    let one = always(future_resource()).resource("r").await.unwrap().unwrap();
-    assert_eq!((one.queue.max_waiting, one.lease.default_ttl_ms), (7, 8));
-    assert_eq!(one.limits["a"].quota, 5);
-    assert!(!one.limits.contains_key("b"), "a limit of an unknown kind cannot be represented");
+    let resource = client_receiving(future_resource()).resource("r").await.unwrap().unwrap();
+    assert_eq!((resource.queue.max_waiting, resource.lease.default_ttl_ms), (7, 8));
+    assert_eq!(resource.limits["a"].quota, 5);
+    assert!(!resource.limits.contains_key("b"), "a limit of an unknown kind cannot be represented");
 
     let page = json!({"items": vec![future_resource(); 3], "next_cursor": null});
-    assert_eq!(always(page).resources(3, None).await.unwrap().items, vec![one; 3]);
+    assert_eq!(client_receiving(page).resources(3, None).await.unwrap().items, vec![resource; 3]);
 }
 
 #[tokio::test]
 async fn a_malformed_response_is_still_an_error() {
     let mut resource = future_resource();
     resource.as_object_mut().unwrap().remove("version");
-    let error = always(resource).resource("r").await.unwrap_err();
-    assert!(matches!(&error, ClientError::Foreign(_, why) if why.contains("version")), "{error}");
+    let error = client_receiving(resource).resource("r").await.unwrap_err();
+    assert!(
+        matches!(&error, ClientError::Foreign(_, cause) if cause.contains("version")),
+        "{error}"
+    );
 }
 
 #[tokio::test]
 async fn a_lease_in_an_unknown_state_has_ended() {
-    let lease = always(json!({"id": "g.1", "resource": "r", "state": "new"})).lease("g.1").await;
+    let lease =
+        client_receiving(json!({"id": "g.1", "resource": "r", "state": "new"})).lease("g.1").await;
     assert_eq!(lease.unwrap().state, LeaseState::Rejected);
 }
 
@@ -77,7 +81,7 @@ async fn an_unknown_scope_does_not_lose_the_secret_of_a_new_key() {
     let key = json!({"key": "rq_1", "id": "1", "name": "k", "created_at_ms": 1, "scopes": scopes});
     let request: CreateKeyRequest =
         serde_json::from_value(json!({"name": "k", "scopes": []})).unwrap();
-    let key = always(key).create_key(&request).await.unwrap();
+    let key = client_receiving(key).create_key(&request).await.unwrap();
     assert_eq!((key.key.expose(), key.view.scopes.len()), ("rq_1", 1));
 }
 
@@ -87,8 +91,11 @@ async fn skips_events_of_unknown_kinds() {
         let data = json!({"kind": kind, "group": "g", "log_index": 1, "ordinal": 1, "at_ms": 1});
         format!("event: {kind}\ndata: {data}\n\n")
     };
-    let client =
-        always(json!(format!("event: newer\ndata: {{}}\n\n{}{}", event("new"), event("granted"))));
+    let client = client_receiving(json!(format!(
+        "event: newer\ndata: {{}}\n\n{}{}",
+        event("new"),
+        event("granted")
+    )));
     let next = client.events(&EventsRequest::default()).next().await.unwrap();
     assert!(matches!(next, EventMessage::Event(event) if event.kind == EventKind::Granted));
     let next = client.events(&EventsRequest::default()).next_detail().await.unwrap();
@@ -99,10 +106,10 @@ async fn skips_events_of_unknown_kinds() {
 async fn does_not_send_default_settings() {
     let (url, log) = serve(|_| (200, future_resource()));
     let limits = json!({"a": {"kind": "concurrency", "quota": 1}});
-    let wanted = json!({"limits": limits, "queue": {"max_waiting": 3}, "lease": {}});
-    let resource: Resource = serde_json::from_value(wanted.clone()).unwrap();
+    let expected = json!({"limits": limits, "queue": {"max_waiting": 3}, "lease": {}});
+    let resource: Resource = serde_json::from_value(expected.clone()).unwrap();
     client(&url).put_resource("r", &resource).await.unwrap();
-    assert_eq!(json!(log.lock()[0].body), wanted);
+    assert_eq!(json!(log.lock()[0].body), expected);
 }
 
 #[tokio::test]
@@ -226,8 +233,8 @@ async fn keeps_sending_details_after_a_rejection_with_another_cause() {
 
 #[test]
 fn leaves_out_details_that_no_server_accepts() {
-    let absurd = Observation::new(7).limit(0).reset_ms(u64::MAX);
-    let report = detailed_report("tpm").0.observation("tpm", absurd);
+    let invalid = Observation::new(7).limit(0).reset_ms(u64::MAX);
+    let report = detailed_report("tpm").0.observation("tpm", invalid);
     assert_eq!(json!(report), detailed_report("tpm").2);
 }
 
@@ -236,8 +243,9 @@ async fn reports_each_warning_once() {
     let mut lease = held();
     lease["warnings"] = json!(["first", "second"]);
     let warnings = Arc::new(Mutex::new(Vec::new()));
-    let seen = Arc::clone(&warnings);
-    let client = always(lease).with_warning_handler(move |text| seen.lock().push(text.to_owned()));
+    let handler_warnings = Arc::clone(&warnings);
+    let client = client_receiving(lease)
+        .with_warning_handler(move |text| handler_warnings.lock().push(text.to_owned()));
     for key in ["a", "b"] {
         client.acquire("r", &AcquireRequest::default(), key, |_| ()).await.unwrap();
     }
@@ -251,10 +259,10 @@ async fn waits_for_the_delay_of_too_many_requests() {
         body["retry_after_ms"] = json!(delay_ms);
         (status, body)
     };
-    let first = Mutex::new(None);
+    let first_request_at = Mutex::new(None);
     let (url, log) = serve(move |_| {
-        let since = first.lock().get_or_insert_with(Instant::now).elapsed();
-        if since < Duration::from_millis(400) { busy(400) } else { (200, held()) }
+        let elapsed = first_request_at.lock().get_or_insert_with(Instant::now).elapsed();
+        if elapsed < Duration::from_millis(400) { busy(400) } else { (200, held()) }
     });
     client(&url).lease("g.1").await.unwrap();
     assert_eq!(log.lock().len(), 2);

@@ -14,10 +14,10 @@ impl Addresses {
     /// Returns the addresses of node `id` in a cluster that has `ip` to itself. The ports are fixed
     /// and below the ephemeral range, so they are still free when the node restarts.
     pub fn of(id: u64, ip: IpAddr) -> Self {
-        let at = |base: u64| {
+        let with_port_base = |base: u64| {
             SocketAddr::new(ip, u16::try_from(base + id).expect("the port fits in 16 bits"))
         };
-        Self { http: at(10_000), peer: at(20_000) }
+        Self { http: with_port_base(10_000), peer: with_port_base(20_000) }
     }
 }
 

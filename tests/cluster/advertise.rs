@@ -9,19 +9,19 @@ use serde_json::{Value, json};
 use crate::addresses::Addresses;
 use crate::cluster::{Cluster, REGION, assert_success};
 use crate::harness::{concurrency, eventually};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 /// Returns the first of this process's six port offsets, for tests that share an IP address with
 /// other test processes.
-fn first_port() -> u64 {
+fn first_port_offset() -> u64 {
     u64::from(process_id() % 1_500) * 6
 }
 
-/// Returns the HTTP and peer addresses that node `by` reports for node `of`.
-async fn told(cluster: &Cluster, by: u64, of: u64) -> Option<[String; 2]> {
-    let view = cluster.node(by).try_get("/v1/cluster").await?.body;
+/// Returns the HTTP and peer addresses that node `observer` reports for node `subject`.
+async fn reported_addresses(cluster: &Cluster, observer: u64, subject: u64) -> Option<[String; 2]> {
+    let view = cluster.node(observer).try_get("/v1/cluster").await?.body;
     let nodes = view["regions"][REGION]["nodes"].as_array()?.clone();
-    let node = nodes.into_iter().find(|node| node["id"] == of)?;
+    let node = nodes.into_iter().find(|node| node["id"] == subject)?;
     let text = |field: &Value| field.as_str().map(str::to_owned);
     Some([text(&node["http"])?, text(&node["peer"])?])
 }
@@ -30,71 +30,77 @@ async fn told(cluster: &Cluster, by: u64, of: u64) -> Option<[String; 2]> {
 /// from that node itself.
 #[tokio::test]
 async fn a_node_advertises_its_addresses_to_the_others() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     let moved = cluster.follower().await;
-    let place = cluster.node(moved).place;
-    let (http, peer) = (format!("localhost:{}", place.http.port()), format!("{}", place.peer));
+    let addresses = cluster.node(moved).addresses;
+    let (http, peer) =
+        (format!("localhost:{}", addresses.http.port()), format!("{}", addresses.peer));
 
     cluster.node_mut(moved).stop().await;
     cluster.node_mut(moved).args =
         ["--advertise-http", &http, "--advertise-peer", &peer].map(str::to_owned).into();
     cluster.node_mut(moved).start().await;
     let expected = [format!("http://{http}"), peer];
-    for by in 1..=3 {
-        let is_told = || async { (told(&cluster, by, moved).await? == expected).then_some(()) };
-        eventually(&format!("node {by} reports the advertised addresses"), is_told).await;
+    for observer in 1..=3 {
+        let is_reported = || async {
+            (reported_addresses(&cluster, observer, moved).await? == expected).then_some(())
+        };
+        eventually(&format!("node {observer} reports the advertised addresses"), is_reported).await;
     }
 
     // The cluster file still has the old addresses, but has no effect: neither a repeated `init`
     // nor another node may overwrite what the node has advertised.
     assert_success(&cluster.cli(&["init"]).await);
-    for by in 1..=3 {
-        assert_eq!(told(&cluster, by, moved).await.unwrap(), expected);
+    for observer in 1..=3 {
+        assert_eq!(reported_addresses(&cluster, observer, moved).await.unwrap(), expected);
     }
 
     // Without the flags, the cluster file applies again.
     cluster.node_mut(moved).stop().await;
     cluster.node_mut(moved).args.clear();
     cluster.node_mut(moved).start().await;
-    let expected = [format!("http://{}", place.http), place.peer.to_string()];
-    for by in 1..=3 {
-        let is_told = || async { (told(&cluster, by, moved).await? == expected).then_some(()) };
-        eventually(&format!("node {by} reports the cluster file's addresses"), is_told).await;
+    let expected = [format!("http://{}", addresses.http), addresses.peer.to_string()];
+    for observer in 1..=3 {
+        let is_reported = || async {
+            (reported_addresses(&cluster, observer, moved).await? == expected).then_some(())
+        };
+        eventually(&format!("node {observer} reports the cluster file's addresses"), is_reported)
+            .await;
     }
 }
 
 /// A peer address at which the node is unreachable is not recorded, and the node logs why.
 #[tokio::test]
 async fn an_unreachable_address_is_not_advertised() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     let moved = cluster.follower().await;
-    let mut nobody = cluster.node(moved).place.peer;
-    nobody.set_port(nobody.port() + 5_000);
+    let mut unused_address = cluster.node(moved).addresses.peer;
+    unused_address.set_port(unused_address.port() + 5_000);
     cluster.node_mut(moved).stop().await;
-    cluster.node_mut(moved).args = vec!["--advertise-peer".to_owned(), nobody.to_string()];
+    cluster.node_mut(moved).args = vec!["--advertise-peer".to_owned(), unused_address.to_string()];
     cluster.node_mut(moved).start().await;
 
-    let why = format!(
-        "node {moved} is not reachable as a node of this cluster at its peer address {nobody}"
+    let message = format!(
+        "node {moved} is not reachable as a node of this cluster at its peer address {unused_address}"
     );
     eventually("the node logs the reason", || async {
-        cluster.node(moved).log().contains(&why).then_some(())
+        cluster.node(moved).log().contains(&message).then_some(())
     })
     .await;
     let leader = cluster.leader().await;
-    let known = [cluster.node(moved).url(), cluster.node(moved).place.peer.to_string()];
-    assert_eq!(told(&cluster, leader, moved).await.unwrap(), known);
+    let known = [cluster.node(moved).url(), cluster.node(moved).addresses.peer.to_string()];
+    assert_eq!(reported_addresses(&cluster, leader, moved).await.unwrap(), known);
     cluster.node(moved).ready().await;
 }
 
 /// Runs three nodes on `::1`. IPv6 has only this loopback address, so all tests share it.
 #[tokio::test]
 async fn a_cluster_over_ipv6_survives_the_loss_of_its_leader() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let ip = IpAddr::from(Ipv6Addr::LOCALHOST);
-    let first = first_port();
+    let first = first_port_offset();
     let nodes = (1..=3).map(|id| (id, REGION.to_owned(), Addresses::of(first + id, ip), None));
     let mut cluster = Cluster::of("test", ip, nodes.collect());
     cluster.start().await;
@@ -105,9 +111,9 @@ async fn a_cluster_over_ipv6_survives_the_loss_of_its_leader() {
     let leader = cluster.leader().await;
     assert!(cluster.node(leader).url().starts_with("http://[::1]:"));
     for id in 1..=3 {
-        let answer = cluster.at(id).lease(&lease).await;
+        let response = cluster.at(id).lease(&lease).await;
         assert_eq!(
-            answer.is(200).header("ratequeue-leader"),
+            response.is(200).header("ratequeue-leader"),
             Some(cluster.node(leader).url().as_str())
         );
     }
@@ -126,8 +132,8 @@ async fn a_cluster_over_ipv6_survives_the_loss_of_its_leader() {
 /// leader.
 #[tokio::test]
 async fn regions_reach_each_other_by_name() {
-    let _turn = Turn::shared();
-    let (ip, first) = (IpAddr::from(Ipv4Addr::LOCALHOST), first_port() + 3);
+    let _machine = MachineLock::shared();
+    let (ip, first) = (IpAddr::from(Ipv4Addr::LOCALHOST), first_port_offset() + 3);
     let node = |id, region: &str| (id, region.to_owned(), Addresses::of(first + id, ip), None);
     let mut cluster = Cluster::of("test", ip, vec![node(1, "eu"), node(2, "us")]);
     let text = fs::read_to_string(&cluster.file).unwrap();
@@ -135,9 +141,9 @@ async fn regions_reach_each_other_by_name() {
     cluster.start().await;
     cluster.init().await;
 
-    let there = json!({"placement": "us", "limits": concurrency(1)});
-    cluster.at(1).put("/v1/resources/there", there).await.is(201);
+    let definition = json!({"placement": "us", "limits": concurrency(1)});
+    cluster.at(1).put("/v1/resources/there", definition).await.is(201);
     let granted = cluster.at(1).granted("there", json!({})).await;
-    let leader = format!("http://localhost:{}", cluster.node(2).place.http.port());
+    let leader = format!("http://localhost:{}", cluster.node(2).addresses.http.port());
     assert_eq!(granted.header("ratequeue-leader"), Some(leader.as_str()));
 }

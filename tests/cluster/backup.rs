@@ -11,14 +11,14 @@ use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, GLOBAL, assert_success};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 const US: &str = "us";
 const EU: &str = "eu";
 /// The name and placement of each resource.
-const PLACES: [(&str, &str); 3] = [("here", EU), ("there", US), ("everywhere", GLOBAL)];
+const RESOURCES: [(&str, &str); 3] = [("here", EU), ("there", US), ("everywhere", GLOBAL)];
 /// The number of leases per resource that are held across the backup.
-const HELD: usize = 5;
+const LEASES_PER_RESOURCE: usize = 5;
 
 /// Runs a command with the cluster file and an API key.
 async fn cli(cluster: &Cluster, key: &str, args: &[&str]) -> Output {
@@ -26,87 +26,96 @@ async fn cli(cluster: &Cluster, key: &str, args: &[&str]) -> Output {
     run(&[args, &["--cluster", file]].concat(), &[("RATEQUEUE_API_KEY", key)]).await
 }
 
+/// Runs `ratequeue restore` into the data directory of node `id`.
 pub async fn restore(cluster: &Cluster, id: u64, backup: &str) -> Output {
     let (id_text, data) = (id.to_string(), cluster.node(id).data.to_str().unwrap().to_owned());
     let args = ["restore", "--from", backup, "--id", &id_text, "--data", &data];
     cli(cluster, "", &args).await
 }
 
-async fn hold(admin: &Client) -> Vec<ApiResponse> {
-    let mut held = Vec::new();
-    for (name, _) in PLACES {
-        for _ in 0..HELD {
-            held.push(admin.granted(name, json!({"ttl_ms": 600_000})).await);
+/// Acquires long leases on every resource.
+async fn acquire_leases(admin: &Client) -> Vec<ApiResponse> {
+    let mut leases = Vec::new();
+    for (name, _) in RESOURCES {
+        for _ in 0..LEASES_PER_RESOURCE {
+            leases.push(admin.granted(name, json!({"ttl_ms": 600_000})).await);
         }
     }
-    held
+    leases
 }
 
 /// Starts workers that acquire and release until the flag is cleared. Each worker returns its
 /// highest fencing token.
-fn callers(admin: &Client) -> (Arc<AtomicBool>, JoinSet<u64>) {
-    let (on, mut callers) = (Arc::new(AtomicBool::new(true)), JoinSet::new());
+fn start_workers(admin: &Client) -> (Arc<AtomicBool>, JoinSet<u64>) {
+    let (running, mut workers) = (Arc::new(AtomicBool::new(true)), JoinSet::new());
     for _ in 0..8 {
-        let (on, admin) = (Arc::clone(&on), admin.clone());
-        callers.spawn(async move {
-            let mut highest = 0;
-            while on.load(Ordering::SeqCst) {
+        let (running, admin) = (Arc::clone(&running), admin.clone());
+        workers.spawn(async move {
+            let mut highest_token = 0;
+            while running.load(Ordering::SeqCst) {
                 let lease = admin.granted("busy", json!({"wait_ms": 10_000})).await;
-                highest = highest.max(lease.u64("fencing_token"));
+                highest_token = highest_token.max(lease.u64("fencing_token"));
                 admin.release(&lease.id()).await.is(200);
             }
-            highest
+            highest_token
         });
     }
-    (on, callers)
+    (running, workers)
 }
 
 /// Returns the configured limits of each resource.
 async fn limits(admin: &Client) -> BTreeMap<String, Value> {
     let mut limits = BTreeMap::new();
-    for (name, _) in PLACES {
-        let seen = admin.get(&format!("/v1/resources/{name}")).await;
-        limits.insert(name.to_owned(), seen.is(200).body["limits"].clone());
+    for (name, _) in RESOURCES {
+        let resource = admin.get(&format!("/v1/resources/{name}")).await;
+        limits.insert(name.to_owned(), resource.is(200).body["limits"].clone());
     }
     limits
 }
 
 /// The leases and fencing tokens that were issued before the cluster was destroyed.
-struct Given {
+struct Issued {
     /// The leases that are in the backup.
-    held: Vec<ApiResponse>,
+    in_backup: Vec<ApiResponse>,
     /// The leases that were granted after the backup.
-    late: Vec<ApiResponse>,
+    after_backup: Vec<ApiResponse>,
     /// The highest fencing token.
-    highest: u64,
+    highest_token: u64,
 }
 
-impl Given {
+impl Issued {
     /// Asserts that a restored cluster has exactly the backup's leases, and reuses no fencing token
     /// or log index.
     async fn assert_restored(&mut self, admin: &Client) {
-        for lease in &self.held {
-            let now = admin.lease(&lease.id()).await;
-            assert_eq!(now.is(200).str("state"), "held");
-            assert_eq!(now.u64("fencing_token"), lease.u64("fencing_token"));
+        for lease in &self.in_backup {
+            let current = admin.lease(&lease.id()).await;
+            assert_eq!(current.is(200).str("state"), "held");
+            assert_eq!(current.u64("fencing_token"), lease.u64("fencing_token"));
         }
-        for lease in &self.late {
-            let gone = admin.release(&lease.id()).await;
-            gone.problem(404, "lease-not-found").assert_detail(&["backup", "restored"]);
+        for lease in &self.after_backup {
+            let response = admin.release(&lease.id()).await;
+            response.problem(404, "lease-not-found").assert_detail(&["backup", "restored"]);
         }
 
-        let before = self.held.iter().chain(&self.late).map(ApiResponse::log_index).max().unwrap();
-        self.late = hold(admin).await;
-        for lease in &self.late {
-            assert!(lease.u64("fencing_token") > self.highest);
+        let before = self
+            .in_backup
+            .iter()
+            .chain(&self.after_backup)
+            .map(ApiResponse::log_index)
+            .max()
+            .unwrap();
+        self.after_backup = acquire_leases(admin).await;
+        for lease in &self.after_backup {
+            assert!(lease.u64("fencing_token") > self.highest_token);
             assert!(lease.log_index() > before);
         }
-        let tokens = self.late.iter().map(|lease| lease.u64("fencing_token"));
-        self.highest = tokens.max().unwrap();
-        admin.release(&self.held[0].id()).await.is(200);
+        let tokens = self.after_backup.iter().map(|lease| lease.u64("fencing_token"));
+        self.highest_token = tokens.max().unwrap();
+        admin.release(&self.in_backup[0].id()).await.is(200);
     }
 }
 
+/// Kills every node and deletes its data directory.
 pub async fn lose_everything(cluster: &mut Cluster) {
     for member in cluster.members.values_mut() {
         member.kill().await;
@@ -116,19 +125,19 @@ pub async fn lose_everything(cluster: &mut Cluster) {
 
 /// Bootstraps a new cluster from a backup. First checks that `init` fails unless every node was
 /// restored from it.
-async fn found_from(cluster: &mut Cluster, key: &str, file: &str) {
+async fn bootstrap_from_backup(cluster: &mut Cluster, key: &str, file: &str) {
     let ids: Vec<u64> = cluster.members.keys().copied().collect();
     let (last, others) = ids.split_last().unwrap();
     for id in others {
-        let said = assert_success(&restore(cluster, *id, file).await);
-        for words in ["cluster init", "administrator", "ratequeue key revoke"] {
-            assert!(said.contains(words), "{said}");
+        let output = assert_success(&restore(cluster, *id, file).await);
+        for expected in ["cluster init", "administrator", "ratequeue key revoke"] {
+            assert!(output.contains(expected), "{output}");
         }
     }
     cluster.start().await;
-    let refused = cli(cluster, key, &["cluster", "init"]).await;
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && said.contains("[4] were not"), "{said}");
+    let rejected = cli(cluster, key, &["cluster", "init"]).await;
+    let output = String::from_utf8_lossy(&rejected.stderr);
+    assert!(!rejected.status.success() && output.contains("[4] were not"), "{output}");
     cluster.node_mut(*last).kill().await;
     assert_success(&restore(cluster, *last, file).await);
     cluster.node_mut(*last).start().await;
@@ -137,12 +146,12 @@ async fn found_from(cluster: &mut Cluster, key: &str, file: &str) {
 }
 
 /// Kills and restarts every node, to check that the restored data is intact on disk.
-async fn start_again(cluster: &mut Cluster) {
+async fn verify_and_restart(cluster: &mut Cluster) {
     for member in cluster.members.values_mut() {
         member.kill().await;
         let data = member.data.to_str().unwrap();
-        let said = assert_success(&run(&["verify", "--data", data], &[]).await);
-        assert_eq!(said.matches("  ok  ").count(), 8, "{said}");
+        let output = assert_success(&run(&["verify", "--data", data], &[]).await);
+        assert_eq!(output.matches("  ok  ").count(), 8, "{output}");
     }
     cluster.start().await;
     for member in cluster.members.values() {
@@ -152,55 +161,55 @@ async fn start_again(cluster: &mut Cluster) {
 
 #[tokio::test]
 async fn a_destroyed_cluster_is_restored_from_its_backup() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured_in(&[(EU, 3), (US, 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
     let key = cluster.start_with_keys().await;
     let admin = cluster.at(1).with_key(&key);
-    for (name, placement) in PLACES {
+    for (name, placement) in RESOURCES {
         let limits = concurrency(100 + u64::try_from(name.len()).unwrap());
         let resource = json!({"placement": placement, "limits": limits});
         admin.put(&format!("/v1/resources/{name}"), resource).await.is(201);
     }
     admin.create("busy", concurrency(4)).await;
-    let (held, before) = (hold(&admin).await, limits(&admin).await);
+    let (in_backup, before) = (acquire_leases(&admin).await, limits(&admin).await);
 
-    let (on, mut working) = callers(&admin);
-    let file = cluster.tree().path().join("all.rqb");
+    let (running, mut workers) = start_workers(&admin);
+    let file = cluster.test_dir().path().join("all.rqb");
     let file = file.to_str().unwrap();
-    let said = assert_success(&cli(&cluster, &key, &["backup", "--to", file]).await);
-    assert!(said.contains("groups eu us global"), "{said}");
-    on.store(false, Ordering::SeqCst);
-    let mut highest = 0;
-    while let Some(caller) = working.join_next().await {
-        highest = highest.max(caller.unwrap());
+    let output = assert_success(&cli(&cluster, &key, &["backup", "--to", file]).await);
+    assert!(output.contains("groups eu us global"), "{output}");
+    running.store(false, Ordering::SeqCst);
+    let mut highest_token = 0;
+    while let Some(worker) = workers.join_next().await {
+        highest_token = highest_token.max(worker.unwrap());
     }
-    let late = hold(&admin).await;
-    let tokens = late.iter().map(|lease| lease.u64("fencing_token"));
-    let highest = tokens.fold(highest, u64::max);
+    let after_backup = acquire_leases(&admin).await;
+    let tokens = after_backup.iter().map(|lease| lease.u64("fencing_token"));
+    let highest_token = tokens.fold(highest_token, u64::max);
 
-    let mut given = Given { held, late, highest };
+    let mut issued = Issued { in_backup, after_backup, highest_token };
     // The second round is like a real restore after a drill: it must not reuse the tokens that the
     // first restored cluster issued either.
     for _ in 0..2 {
         lose_everything(&mut cluster).await;
-        found_from(&mut cluster, &key, file).await;
-        start_again(&mut cluster).await;
+        bootstrap_from_backup(&mut cluster, &key, file).await;
+        verify_and_restart(&mut cluster).await;
         let admin = cluster.at(1).with_key(&key);
         assert_eq!(limits(&admin).await, before);
-        given.assert_restored(&admin).await;
+        issued.assert_restored(&admin).await;
     }
 
     // A node that joins later has neither the backup nor a log that starts from it.
     cluster.configure_node_in(EU, 5).start().await;
     assert_success(&cli(&cluster, &key, &["cluster", "add-node", "--id", "5"]).await);
-    let digest = |node: u64| {
+    let group_view = |node: u64| {
         let client = cluster.at(node).with_key(&key);
         async move { client.get("/v1/cluster").await.is(200).body["groups"][EU].clone() }
     };
     eventually("node 5 has the same state as node 1", || async {
-        let (one, five) = (digest(1).await, digest(5).await);
+        let (one, five) = (group_view(1).await, group_view(5).await);
         (one["digest"] == five["digest"] && one["applied_index"] == five["applied_index"])
             .then_some(())
     })
@@ -209,25 +218,25 @@ async fn a_destroyed_cluster_is_restored_from_its_backup() {
 
 #[tokio::test]
 async fn a_restored_node_cannot_rejoin_a_running_cluster() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
-    let file = cluster.tree().path().join("all.rqb");
+    let file = cluster.test_dir().path().join("all.rqb");
     let file = file.to_str().unwrap();
     assert_success(&cli(&cluster, "", &["backup", "--to", file]).await);
 
     cluster.node_mut(2).kill().await;
-    let refused = restore(&cluster, 2, file).await;
-    assert_eq!(refused.status.code(), Some(78), "the data directory is not empty");
+    let rejected = restore(&cluster, 2, file).await;
+    assert_eq!(rejected.status.code(), Some(78), "the data directory is not empty");
     fs::remove_dir_all(&cluster.node(2).data).unwrap();
     assert_success(&restore(&cluster, 2, file).await);
     cluster.node_mut(2).start().await;
-    let refused = cluster.cli(&["init"]).await;
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && said.contains("replace-node"), "{said}");
+    let rejected = cluster.cli(&["init"]).await;
+    let output = String::from_utf8_lossy(&rejected.stderr);
+    assert!(!rejected.status.success() && output.contains("replace-node"), "{output}");
     assert!(cluster.at(2).get("/v1/cluster").await.is(200).body["cluster_id"].is_null());
 
-    let said = assert_success(&run(&["verify", "--backup", file], &[]).await);
-    assert_eq!(said.matches("  ok  ").count(), 3, "{said}");
+    let output = assert_success(&run(&["verify", "--backup", file], &[]).await);
+    assert_eq!(output.matches("  ok  ").count(), 3, "{output}");
     let mut bytes = fs::read(file).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;

@@ -11,23 +11,24 @@ use crate::backup::{lose_everything, restore};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success};
 use crate::harness::billing::{cap, stable_day};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
+use crate::machine_lock::MachineLock;
 use crate::regions::{EU, US, local_regions};
-use crate::turn::Turn;
 
 /// Sends a request to each node in turn, with the same idempotency key, until it gets a final
 /// response: neither 202 nor 503.
-async fn decide(nodes: &[Client], path: &str, key: &str, body: &Value) -> ApiResponse {
+async fn post_until_final(nodes: &[Client], path: &str, key: &str, body: &Value) -> ApiResponse {
     let (mut nodes, headers) = (nodes.iter().cycle(), [("Idempotency-Key", key)]);
     eventually("a node returns a final response", || {
-        let sent = nodes.next().unwrap().try_call(Method::POST, path, &headers, Some(body.clone()));
-        async { sent.await.ok().filter(|answer| ![202, 503].contains(&answer.status)) }
+        let sent =
+            nodes.next().unwrap().try_request(Method::POST, path, &headers, Some(body.clone()));
+        async { sent.await.ok().filter(|response| ![202, 503].contains(&response.status)) }
     })
     .await
 }
 
 #[tokio::test]
 async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).define("tenants", json!({"match": "tenant:*", "limits": cap(100, "one")})).await;
     for model in ["m0", "m1"] {
@@ -44,7 +45,8 @@ async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover
         nodes.rotate_left(worker % 3);
         for key in (0..=100).map(|n| format!("{worker}-{n}")) {
             let lease =
-                decide(&nodes, &path, &key, &json!({"lane": "acme", "wait_ms": 60_000})).await;
+                post_until_final(&nodes, &path, &key, &json!({"lane": "acme", "wait_ms": 60_000}))
+                    .await;
             if lease.status != 200 {
                 lease.assert_budget_problem("tenant:acme", 429, "limit-exceeded");
                 return;
@@ -53,9 +55,14 @@ async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover
             if delivered.borrow().len() == 40 {
                 cluster.node(leader).signal(rustix::process::Signal::KILL);
             }
-            decide(&nodes, &format!("/v1/leases/{}/release", lease.id()), &key, &json!({}))
-                .await
-                .is(200);
+            post_until_final(
+                &nodes,
+                &format!("/v1/leases/{}/release", lease.id()),
+                &key,
+                &json!({}),
+            )
+            .await
+            .is(200);
         }
     };
     join_all((0..50).map(work)).await;
@@ -71,7 +78,7 @@ async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover
 
 #[tokio::test]
 async fn usage_and_budget_charges_survive_a_retried_release_a_failover_and_a_restore() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let (day, mut cluster) = (stable_day().await, Cluster::formed(3).await);
     let (leader, node) = (cluster.leader().await, cluster.at(cluster.follower().await).clone());
     node.define("tenants", json!({"match": "tenant:*", "limits": cap(20_000, "spend")})).await;
@@ -102,7 +109,7 @@ async fn usage_and_budget_charges_survive_a_retried_release_a_failover_and_a_res
     release(&first, 1).await;
 
     cluster.node_mut(leader).start().await;
-    let file = cluster.tree().path().join("backup").to_str().unwrap().to_owned();
+    let file = cluster.test_dir().path().join("backup").to_str().unwrap().to_owned();
     assert_success(
         &run(&["backup", "--cluster", cluster.file.to_str().unwrap(), "--to", &file], &[]).await,
     );
@@ -120,7 +127,7 @@ async fn usage_and_budget_charges_survive_a_retried_release_a_failover_and_a_res
 
 #[tokio::test]
 async fn budgets_are_regional_and_usage_spans_all_regions() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let (_, mut cluster) = (stable_day().await, local_regions(&[(EU, 3), (US, 1)]).await);
     let node = cluster.at(1).clone();
     for placement in [EU, GLOBAL, US] {
@@ -176,7 +183,7 @@ async fn budgets_are_regional_and_usage_spans_all_regions() {
 
 #[tokio::test]
 async fn billing_settings_need_level_5_but_releases_and_usage_reads_do_not() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured_in(&[(EU, 1), (US, 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success, stdout};
 use crate::harness::{concurrency, eventually, run};
 use crate::load::Load;
+use crate::machine_lock::MachineLock;
 use crate::member::Member;
-use crate::turn::Turn;
 
 /// Returns the cluster id that each running node reports.
 pub async fn cluster_ids(cluster: &Cluster) -> Vec<Value> {
@@ -37,7 +37,7 @@ pub async fn assert_one_cluster(cluster: &Cluster) -> Value {
 
 #[tokio::test]
 async fn a_node_reports_that_it_is_not_bootstrapped() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = Cluster::started(3).await;
     let node = cluster.at(2);
     node.get("/healthz").await.is(200);
@@ -65,7 +65,7 @@ async fn a_node_reports_that_it_is_not_bootstrapped() {
 
 #[tokio::test]
 async fn init_is_idempotent() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = Cluster::started(3).await;
     let first = assert_success(&cluster.cli(&["init"]).await);
     assert!(first.contains("cluster test (") && first.contains("is formed: 3 nodes"), "{first}");
@@ -79,12 +79,12 @@ async fn init_is_idempotent() {
 
 #[tokio::test]
 async fn concurrent_inits_bootstrap_one_cluster() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     for _ in 0..2 {
         let cluster = Cluster::started(3).await;
-        let all = futures::future::join_all((0..4).map(|_| cluster.cli(&["init"]))).await;
+        let outputs = futures::future::join_all((0..4).map(|_| cluster.cli(&["init"]))).await;
         // An `init` may fail because another is in progress, but none may create a second cluster.
-        assert!(all.iter().any(|output| output.status.success()), "{all:?}");
+        assert!(outputs.iter().any(|output| output.status.success()), "{outputs:?}");
         assert_success(&cluster.cli(&["init"]).await);
         assert_one_cluster(&cluster).await;
         cluster.at(1).create("works", concurrency(1)).await;
@@ -93,7 +93,7 @@ async fn concurrent_inits_bootstrap_one_cluster() {
 
 #[tokio::test]
 async fn init_requires_all_nodes_to_be_running() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     cluster.node_mut(1).start().await;
     assert_failure(
@@ -118,7 +118,11 @@ pub async fn assert_not_bootstrapped(cluster: &Cluster) {
 }
 
 /// Writes a copy of the cluster file in which each `(old, new)` pair replaces a peer address.
-fn file_with(cluster: &Cluster, name: &str, peers: &[(SocketAddr, SocketAddr)]) -> PathBuf {
+fn cluster_file_with_peers(
+    cluster: &Cluster,
+    name: &str,
+    peers: &[(SocketAddr, SocketAddr)],
+) -> PathBuf {
     let mut text = fs::read_to_string(&cluster.file).unwrap();
     for (nth, (old, _)) in peers.iter().enumerate() {
         text = text.replace(&format!("peer = \"{old}\""), &format!("peer = \"<{nth}>\""));
@@ -126,23 +130,23 @@ fn file_with(cluster: &Cluster, name: &str, peers: &[(SocketAddr, SocketAddr)]) 
     for (nth, (_, new)) in peers.iter().enumerate() {
         text = text.replace(&format!("<{nth}>"), &new.to_string());
     }
-    cluster.tree().file(name, &text)
+    cluster.test_dir().file(name, &text)
 }
 
 /// Returns an unused port on a node's IP address.
-fn unused(cluster: &Cluster, id: u64) -> SocketAddr {
-    let mut address = cluster.node(id).place.peer;
+fn unused_address(cluster: &Cluster, id: u64) -> SocketAddr {
+    let mut address = cluster.node(id).addresses.peer;
     address.set_port(address.port() + 5_000);
     address
 }
 
 #[tokio::test]
 async fn init_rejects_a_wrong_peer_address() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = Cluster::started(3).await;
-    let peer = |id: u64| cluster.node(id).place.peer;
-    let typo = unused(&cluster, 2);
-    let wrong = file_with(&cluster, "typo.toml", &[(peer(2), typo)]);
+    let peer = |id: u64| cluster.node(id).addresses.peer;
+    let typo = unused_address(&cluster, 2);
+    let wrong = cluster_file_with_peers(&cluster, "typo.toml", &[(peer(2), typo)]);
     let init = async |file: &Path| {
         run(&["cluster", "init", "--cluster", file.to_str().unwrap()], &[]).await
     };
@@ -154,7 +158,11 @@ async fn init_rejects_a_wrong_peer_address() {
     assert_not_bootstrapped(&cluster).await;
 
     // Each address is reachable, but belongs to the wrong node.
-    let swapped = file_with(&cluster, "swapped.toml", &[(peer(2), peer(3)), (peer(3), peer(2))]);
+    let swapped = cluster_file_with_peers(
+        &cluster,
+        "swapped.toml",
+        &[(peer(2), peer(3)), (peer(3), peer(2))],
+    );
     assert_failure(
         &init(&swapped).await,
         1,
@@ -169,28 +177,28 @@ async fn init_rejects_a_wrong_peer_address() {
 
 #[tokio::test]
 async fn init_fails_while_a_node_listens_on_another_address_than_configured() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
-    let (place, typo) = (cluster.node(3).place, unused(&cluster, 3));
-    let wrong = file_with(&cluster, "typo.toml", &[(place.peer, typo)]);
-    let (right, dir) = (cluster.file.clone(), cluster.tree().path().to_owned());
-    cluster.members.insert(3, Member::new(3, place, &wrong, &dir, None));
+    let (addresses, typo) = (cluster.node(3).addresses, unused_address(&cluster, 3));
+    let wrong = cluster_file_with_peers(&cluster, "typo.toml", &[(addresses.peer, typo)]);
+    let (right, dir) = (cluster.file.clone(), cluster.test_dir().path().to_owned());
+    cluster.members.insert(3, Member::new(3, addresses, &wrong, &dir, None));
     cluster.start().await;
-    let words = [
+    let expected = [
         "node 3",
-        &place.peer.to_string(),
+        &addresses.peer.to_string(),
         &typo.to_string(),
         "nothing was formed",
         "cluster init",
     ];
-    assert_failure(&cluster.cli(&["init"]).await, 1, &words);
+    assert_failure(&cluster.cli(&["init"]).await, 1, &expected);
     assert_not_bootstrapped(&cluster).await;
 
     // With the correct file, node 3 completes the bootstrap that the other nodes have already
     // joined.
     let id = cluster_ids(&cluster).await[0].clone();
     cluster.node_mut(3).stop().await;
-    cluster.members.insert(3, Member::new(3, place, &right, &dir, None));
+    cluster.members.insert(3, Member::new(3, addresses, &right, &dir, None));
     cluster.node_mut(3).start().await;
     cluster.init().await;
     assert_eq!(assert_one_cluster(&cluster).await, id);
@@ -199,10 +207,10 @@ async fn init_fails_while_a_node_listens_on_another_address_than_configured() {
 
 #[tokio::test]
 async fn init_rejects_a_node_of_another_cluster() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut other = Cluster::formed(3).await;
     let mut cluster = Cluster::started(3).await;
-    let theirs = assert_one_cluster(&other).await;
+    let other_id = assert_one_cluster(&other).await;
 
     // Node 2 starts with the data directory of the other cluster's node 2.
     for member in other.members.values_mut() {
@@ -217,55 +225,55 @@ async fn init_rejects_a_node_of_another_cluster() {
     assert_failure(
         &cluster.cli(&["init"]).await,
         1,
-        &["node 2 belongs to another cluster", theirs.as_str().unwrap()],
+        &["node 2 belongs to another cluster", other_id.as_str().unwrap()],
     );
 
     assert_eq!(
         cluster_ids(&cluster).await,
-        [Value::Null, theirs, Value::Null],
+        [Value::Null, other_id, Value::Null],
         "no node was bootstrapped"
     );
 }
 
 #[tokio::test]
 async fn a_node_that_lost_its_data_cannot_rejoin_with_its_old_id() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     let wiped = cluster.follower().await;
     cluster.node_mut(wiped).kill().await;
     fs::remove_dir_all(&cluster.node(wiped).data).unwrap();
     cluster.node_mut(wiped).start().await;
-    let (id, with) =
+    let (problem, advice) =
         (format!("node {wiped} is empty"), format!("replace-node --id {wiped} --with NEW"));
-    assert_failure(&cluster.cli(&["init"]).await, 1, &[&id, &with]);
+    assert_failure(&cluster.cli(&["init"]).await, 1, &[&problem, &advice]);
     assert_failure(
         &cluster.cli(&["add-node", "--id", &wiped.to_string()]).await,
         1,
-        &["lost its data", &with],
+        &["lost its data", &advice],
     );
     assert!(cluster.node(wiped).client.get("/v1/cluster").await.body["cluster_id"].is_null());
 
     // The wiped node and the remaining node would be a majority, but the wiped node must not vote.
-    let (leader, rest) = (cluster.leader().await, cluster.followers().await);
-    let left = *rest.iter().find(|id| **id != wiped).unwrap();
+    let (leader, followers) = (cluster.leader().await, cluster.followers().await);
+    let survivor = *followers.iter().find(|id| **id != wiped).unwrap();
     cluster.node_mut(leader).kill().await;
-    let begun = std::time::Instant::now();
-    while begun.elapsed() < Duration::from_secs(3) {
-        let answer = cluster.at(left).acquire("any", json!({})).await;
-        assert_eq!(answer.status, 503, "one voter of three has no quorum: {}", answer.text);
-        assert_ne!(cluster.at(left).group().await["role"], "leader");
+    let start = std::time::Instant::now();
+    while start.elapsed() < Duration::from_secs(3) {
+        let response = cluster.at(survivor).acquire("any", json!({})).await;
+        assert_eq!(response.status, 503, "one voter of three has no quorum: {}", response.text);
+        assert_ne!(cluster.at(survivor).group().await["role"], "leader");
     }
     cluster.node_mut(leader).start().await;
-    cluster.node(left).ready().await;
+    cluster.node(survivor).ready().await;
     // Readiness covers only the regional group. A creation also reserves a name in the global
     // group.
     cluster.leader_of(GLOBAL).await;
-    cluster.at(left).create("goes-on", concurrency(1)).await;
+    cluster.at(survivor).create("goes-on", concurrency(1)).await;
 }
 
 #[tokio::test]
 async fn a_directory_of_another_node_or_cluster_is_rejected() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     for member in cluster.members.values_mut() {
         member.kill().await;
@@ -273,18 +281,18 @@ async fn a_directory_of_another_node_or_cluster_is_rejected() {
 
     let file = cluster.file.to_str().unwrap().to_owned();
     let data = |id: u64| cluster.node(id).data.to_str().unwrap().to_owned();
-    let (one, two) = (data(1), data(2));
-    let output = run(&["node", "--cluster", &file, "--id", "1", "--data", &two], &[]).await;
-    assert_failure(&output, 78, &[&two, "belongs to another node", "'2'", "'1'"]);
+    let (data_1, data_2) = (data(1), data(2));
+    let output = run(&["node", "--cluster", &file, "--id", "1", "--data", &data_2], &[]).await;
+    assert_failure(&output, 78, &[&data_2, "belongs to another node", "'2'", "'1'"]);
     let renamed = cluster
-        .tree()
+        .test_dir()
         .file("renamed.toml", &fs::read_to_string(&file).unwrap().replace("test", "prod"));
 
     let output =
-        run(&["node", "--cluster", renamed.to_str().unwrap(), "--id", "1", "--data", &one], &[])
+        run(&["node", "--cluster", renamed.to_str().unwrap(), "--id", "1", "--data", &data_1], &[])
             .await;
-    assert_failure(&output, 78, &[&one, "'test'", "'prod'"]);
-    let output = run(&["node", "--cluster", &file, "--id", "9", "--data", &one], &[]).await;
+    assert_failure(&output, 78, &[&data_1, "'test'", "'prod'"]);
+    let output = run(&["node", "--cluster", &file, "--id", "9", "--data", &data_1], &[]).await;
     assert_failure(&output, 2, &["has no node 9", "[1, 2, 3]"]);
 
     // The rejected starts have not corrupted the data directories.
@@ -294,11 +302,11 @@ async fn a_directory_of_another_node_or_cluster_is_rejected() {
 
 #[tokio::test]
 async fn an_error_in_a_cluster_file_names_its_location() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = Cluster::configured(3);
     let good = fs::read_to_string(&cluster.file).unwrap();
 
-    for (wrong, words) in [
+    for (wrong, expected) in [
         (good.replace("peer", "pear"), vec!["line 4", "unknown field `pear`", "`peer`"]),
         (
             good.replace("name", "nmae"),
@@ -308,14 +316,14 @@ async fn an_error_in_a_cluster_file_names_its_location() {
         (good.replace("id = 2", "id = 1"), vec!["node id 1", "twice"]),
         (good.replace("id = 2", "id = \"b\""), vec!["line 5", "invalid type", "u64"]),
     ] {
-        let file = cluster.tree().file("wrong.toml", &wrong);
+        let file = cluster.test_dir().file("wrong.toml", &wrong);
         let file = file.to_str().unwrap();
         for args in [
             vec!["cluster", "init", "--cluster", file],
             vec!["cluster", "status", "--cluster", file],
             vec!["node", "--id", "1", "--data", "never-made", "--cluster", file],
         ] {
-            assert_failure(&run(&args, &[]).await, 2, &[&words[..], &["wrong.toml"]].concat());
+            assert_failure(&run(&args, &[]).await, 2, &[&expected[..], &["wrong.toml"]].concat());
         }
     }
 
@@ -324,7 +332,7 @@ async fn an_error_in_a_cluster_file_names_its_location() {
 
 #[tokio::test]
 async fn all_nodes_can_change_their_addresses_at_once() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("r", concurrency(1)).await;
     let lease = cluster.at(2).granted("r", json!({"ttl_ms": 600_000})).await.id();
@@ -343,16 +351,16 @@ async fn all_nodes_can_change_their_addresses_at_once() {
     // address book.
     let leader = cluster.leader().await;
     eventually("responses name the leader's new address", || async {
-        let answer = cluster.at(3).lease(&lease).await;
-        answer.is(200);
-        (answer.header("ratequeue-leader") == Some(&cluster.node(leader).url())).then_some(())
+        let response = cluster.at(3).lease(&lease).await;
+        response.is(200);
+        (response.header("ratequeue-leader") == Some(&cluster.node(leader).url())).then_some(())
     })
     .await;
 }
 
 #[tokio::test]
 async fn the_cluster_recovers_after_all_nodes_crash_at_once() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("kept", concurrency(3)).await;
     let held = cluster.at(2).granted("kept", json!({"ttl_ms": 600_000})).await.id();
@@ -389,7 +397,7 @@ async fn the_cluster_recovers_after_all_nodes_crash_at_once() {
 
 #[tokio::test]
 async fn repeating_init_with_a_key_creates_no_further_key() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     let key = cluster.start_with_keys().await;
     for target in [["--cluster", cluster.file.to_str().unwrap()], ["--url", &cluster.node(2).url()]]

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use crate::cluster::{Cluster, assert_success};
 use crate::harness::{concurrency, eventually, key_in, run};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 /// Waits for the first API key, and returns its file and the key.
 async fn first_key(cluster: &Cluster) -> (PathBuf, String) {
@@ -18,7 +18,7 @@ async fn first_key(cluster: &Cluster) -> (PathBuf, String) {
 
 #[tokio::test]
 async fn nodes_bootstrap_automatically_once_all_are_running() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     for member in cluster.members.values_mut() {
         member.args.extend(["--form", "--auth=on"].map(str::to_owned));
@@ -57,7 +57,7 @@ async fn nodes_bootstrap_automatically_once_all_are_running() {
 
 #[tokio::test]
 async fn a_node_that_lost_its_data_forms_no_second_cluster() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     for member in cluster.members.values_mut() {
         member.args.extend(["--form", "--auth=on"].map(str::to_owned));
@@ -79,7 +79,7 @@ async fn a_node_that_lost_its_data_forms_no_second_cluster() {
 
 #[tokio::test]
 async fn init_bootstraps_the_cluster_through_the_url_of_one_node() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     for member in cluster.members.values_mut() {
         member.args.push("--auth=on".to_owned());
@@ -87,9 +87,9 @@ async fn init_bootstraps_the_cluster_through_the_url_of_one_node() {
     cluster.start().await;
     // Any node can run the bootstrap, so the command does not need to reach the others.
     let url = cluster.node(2).url();
-    let said = assert_success(&run(&["cluster", "init", "--url", &url], &[]).await);
-    assert!(said.contains("is formed: 3 nodes"), "{said}");
-    let key = said.lines().find_map(key_in).expect("it prints the first key");
+    let output = assert_success(&run(&["cluster", "init", "--url", &url], &[]).await);
+    assert!(output.contains("is formed: 3 nodes"), "{output}");
+    let key = output.lines().find_map(key_in).expect("it prints the first key");
     for id in 1..=3 {
         cluster.node(id).ready().await;
     }

@@ -8,12 +8,12 @@ use tokio::process::Command;
 use crate::bootstrap::{assert_not_bootstrapped, assert_one_cluster, cluster_ids};
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure};
 use crate::harness::{ApiResponse, concurrency, eventually, run};
+use crate::machine_lock::MachineLock;
 use crate::member::Member;
-use crate::turn::Turn;
 
 /// The number of attempts to interrupt a bootstrap before the global group exists. That time window
 /// lasts only for one election.
-const FOUNDINGS_MAX: usize = 5;
+const ATTEMPTS_MAX: usize = 5;
 
 /// Adopts a node, which assigns it a cluster id. `cluster init` sends this request with the
 /// bootstrap plan in `founding`, and `cluster add-node` sends it without a plan.
@@ -32,15 +32,15 @@ async fn adopt(
 
 #[tokio::test]
 async fn init_rejects_a_node_in_the_wrong_region() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
-    let (place, dir) = (cluster.node(3).place, cluster.tree().path().to_owned());
+    let (addresses, dir) = (cluster.node(3).addresses, cluster.test_dir().path().to_owned());
     let text = fs::read_to_string(&cluster.file).unwrap();
     let line = text.lines().find(|line| line.contains("id = 3")).unwrap().to_owned();
     let other = text.replace(&line, "") + &format!("[regions.us]\nnodes = [\n{line}\n]\n");
 
-    let other = cluster.tree().file("other.toml", &other);
-    cluster.members.insert(3, Member::new(3, place, &other, &dir, None));
+    let other = cluster.test_dir().file("other.toml", &other);
+    cluster.members.insert(3, Member::new(3, addresses, &other, &dir, None));
     cluster.start().await;
 
     assert_failure(
@@ -53,7 +53,7 @@ async fn init_rejects_a_node_in_the_wrong_region() {
 
 #[tokio::test]
 async fn nodes_that_were_adopted_to_join_never_bootstrap_a_cluster() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(2).await;
     let id = assert_one_cluster(&cluster).await;
     // Start the nodes of a new region with a cluster file that lists only that region.
@@ -62,11 +62,11 @@ async fn nodes_that_were_adopted_to_join_never_bootstrap_a_cluster() {
     }
     let text = fs::read_to_string(&cluster.file).unwrap();
     let (head, us) = (text.lines().next().unwrap(), &text[text.find("[regions.us]").unwrap()..]);
-    let partial = cluster.tree().file("partial.toml", &format!("{head}\n{us}"));
-    let dir = cluster.tree().path().to_owned();
+    let partial = cluster.test_dir().file("partial.toml", &format!("{head}\n{us}"));
+    let dir = cluster.test_dir().path().to_owned();
     for node in [3, 4] {
-        let place = cluster.node(node).place;
-        cluster.members.insert(node, Member::new(node, place, &partial, &dir, None));
+        let addresses = cluster.node(node).addresses;
+        cluster.members.insert(node, Member::new(node, addresses, &partial, &dir, None));
         cluster.node_mut(node).start().await;
         // Simulate an `add-node` that was interrupted after its first step.
         adopt(&cluster, node, id.as_str().unwrap(), None).await.is(200);
@@ -84,12 +84,12 @@ async fn nodes_that_were_adopted_to_join_never_bootstrap_a_cluster() {
 /// The `init` command dies between the steps of a bootstrap, and then a node loses its data.
 #[tokio::test]
 async fn an_interrupted_bootstrap_resumes() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::started(3).await;
     let nodes: Vec<Value> = (1..=3)
         .map(|id| {
             let member = cluster.node(id);
-            json!({"id": id, "region": REGION, "http": member.url(), "peer": member.place.peer.to_string()})
+            json!({"id": id, "region": REGION, "http": member.url(), "peer": member.addresses.peer.to_string()})
         })
         .collect();
     let founding = json!({"nodes": nodes, "voters_per_region": null, "round_trip_ms": 0});
@@ -111,7 +111,7 @@ async fn an_interrupted_bootstrap_resumes() {
 /// Once every node is adopted, the nodes finish the bootstrap without the `init` command.
 #[tokio::test]
 async fn adopted_nodes_finish_the_bootstrap_after_init_is_killed() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = Cluster::started(3).await;
     let mut init = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
 
@@ -148,8 +148,8 @@ async fn is_formed(cluster: &Cluster, at: u64, group: &str) -> bool {
 /// exists.
 #[tokio::test]
 async fn a_node_that_loses_its_directory_before_the_global_group_exists_bootstraps_again() {
-    let _turn = Turn::shared();
-    for _ in 0..FOUNDINGS_MAX {
+    let _machine = MachineLock::shared();
+    for _ in 0..ATTEMPTS_MAX {
         let mut cluster = Cluster::configured_in(&[("eu", 2), ("us", 1)]);
         cluster.start().await;
         let mut init = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
@@ -180,5 +180,5 @@ async fn a_node_that_loses_its_directory_before_the_global_group_exists_bootstra
         }
         return;
     }
-    panic!("in all {FOUNDINGS_MAX} bootstraps, the global group existed before node 3 was killed");
+    panic!("in all {ATTEMPTS_MAX} bootstraps, the global group existed before node 3 was killed");
 }

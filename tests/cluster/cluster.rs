@@ -36,13 +36,13 @@ pub struct Cluster {
     pub file: PathBuf,
     pub members: BTreeMap<u64, Member>,
     /// The region and addresses of every node in the cluster file, including nodes that never ran.
-    places: BTreeMap<u64, (String, Addresses)>,
+    configured_nodes: BTreeMap<u64, (String, Addresses)>,
     /// The `[global]` section of the cluster file.
     pub global: String,
     /// The CA certificate, if the cluster uses TLS.
     ca: Option<PathBuf>,
     ip: IpAddr,
-    tree: TestDir,
+    test_dir: TestDir,
 }
 
 impl Cluster {
@@ -55,24 +55,29 @@ impl Cluster {
     /// count from 1, region by region.
     pub fn configured_in(regions: &[(&str, usize)]) -> Self {
         let ip = loopback();
-        let named = regions.iter().flat_map(|(region, nodes)| std::iter::repeat_n(*region, *nodes));
+        let node_regions =
+            regions.iter().flat_map(|(region, nodes)| std::iter::repeat_n(*region, *nodes));
         let nodes = (1..)
-            .zip(named)
+            .zip(node_regions)
             .map(|(id, region)| (id, region.to_owned(), Addresses::of(id, ip), None));
         Self::of("test", ip, nodes.collect())
     }
 
     /// Writes a cluster file with exactly these nodes, without starting them.
     pub fn of(name: &str, ip: IpAddr, nodes: Vec<NodeSpec>) -> Self {
-        let tree = TestDir::new();
-        let file = tree.path().join("cluster.toml");
-        let member =
-            |(id, _, place, within)| (id, Member::new(id, place, &file, tree.path(), within));
-        let places =
-            nodes.iter().map(|(id, region, place, _)| (*id, (region.clone(), *place))).collect();
+        let test_dir = TestDir::new();
+        let file = test_dir.path().join("cluster.toml");
+        let member = |(id, _, addresses, namespace)| {
+            (id, Member::new(id, addresses, &file, test_dir.path(), namespace))
+        };
+        let configured_nodes = nodes
+            .iter()
+            .map(|(id, region, addresses, _)| (*id, (region.clone(), *addresses)))
+            .collect();
         let members = nodes.into_iter().map(member).collect();
         let (name, global) = (name.to_owned(), String::new());
-        let cluster = Self { name, file, members, places, global, ca: None, ip, tree };
+        let cluster =
+            Self { name, file, members, configured_nodes, global, ca: None, ip, test_dir };
         cluster.write();
         cluster
     }
@@ -80,10 +85,10 @@ impl Cluster {
     /// Creates certificates for all nodes and returns their directory. Afterwards, [`Cluster::cli`]
     /// and [`Cluster::client`] connect over TLS.
     pub async fn create_certificates(&mut self) -> PathBuf {
-        let (file, certs) = (self.file.to_str().unwrap(), self.tree.path().join("certs"));
-        for what in ["ca", "node"] {
+        let (file, certs) = (self.file.to_str().unwrap(), self.test_dir.path().join("certs"));
+        for kind in ["ca", "node"] {
             let dir = certs.to_str().unwrap();
-            assert_success(&run(&["cert", what, "--cluster", file, "--dir", dir], &[]).await);
+            assert_success(&run(&["cert", kind, "--cluster", file, "--dir", dir], &[]).await);
         }
         self.ca = Some(certs.join("ca.crt"));
         certs
@@ -115,19 +120,19 @@ impl Cluster {
     pub async fn start_with_keys(&mut self) -> String {
         self.members.values_mut().for_each(|member| member.args.push("--auth=on".to_owned()));
         self.start().await;
-        let said = assert_success(&self.cli(&["init"]).await);
+        let output = assert_success(&self.cli(&["init"]).await);
         let key =
-            said.lines().find_map(|line| line.trim().strip_prefix("export RATEQUEUE_API_KEY="));
-        key.unwrap_or_else(|| panic!("no key in {said}")).to_owned()
+            output.lines().find_map(|line| line.trim().strip_prefix("export RATEQUEUE_API_KEY="));
+        key.unwrap_or_else(|| panic!("no key in {output}")).to_owned()
     }
 
     /// Bootstraps the cluster and waits until every node is ready.
     pub async fn init(&self) {
         assert_success(&self.cli(&["init"]).await);
-        let one_version = self.members.values().all(Member::is_current);
+        let is_single_version = self.members.values().all(Member::is_current);
         for member in self.members.values() {
             member.ready().await;
-            if one_version {
+            if is_single_version {
                 let is_raised = || async { member.client.is_at_max_level().await.then_some(()) };
                 eventually("the level is raised", is_raised).await;
             }
@@ -138,14 +143,16 @@ impl Cluster {
     pub fn write(&self) {
         let mut text = format!("name = {:?}\n", self.name);
         let regions: BTreeSet<&str> =
-            self.places.values().map(|(region, _)| region.as_str()).collect();
+            self.configured_nodes.values().map(|(region, _)| region.as_str()).collect();
         for region in regions {
             writeln!(text, "[regions.{region}]\nnodes = [").unwrap();
-            for (id, (_, place)) in self.places.iter().filter(|(_, (of, _))| of == region) {
+            for (id, (_, addresses)) in
+                self.configured_nodes.iter().filter(|(_, (node_region, _))| node_region == region)
+            {
                 writeln!(
                     text,
                     "  {{ id = {id}, http = \"{}\", peer = \"{}\" }},",
-                    place.http, place.peer
+                    addresses.http, addresses.peer
                 )
                 .unwrap();
             }
@@ -162,31 +169,31 @@ impl Cluster {
 
     /// Adds a node to the cluster file, without starting it.
     pub fn configure_node_in(&mut self, region: &str, id: u64) -> &mut Member {
-        let place = Addresses::of(id, self.ip);
-        self.places.insert(id, (region.to_owned(), place));
+        let addresses = Addresses::of(id, self.ip);
+        self.configured_nodes.insert(id, (region.to_owned(), addresses));
         self.write();
-        let member = Member::new(id, place, &self.file, self.tree.path(), None);
+        let member = Member::new(id, addresses, &self.file, self.test_dir.path(), None);
         self.members.entry(id).or_insert(member)
     }
 
     /// Assigns new addresses to a stopped node, and updates the cluster file.
     pub fn relocate(&mut self, id: u64) {
-        let place = Addresses::of(id + 1_000, self.ip);
+        let addresses = Addresses::of(id + 1_000, self.ip);
         let region = self.region_of(id).to_owned();
-        self.places.insert(id, (region, place));
+        self.configured_nodes.insert(id, (region, addresses));
         self.write();
-        let member = Member::new(id, place, &self.file, self.tree.path(), None);
+        let member = Member::new(id, addresses, &self.file, self.test_dir.path(), None);
         self.members.insert(id, member);
     }
 
     /// Removes a node from the cluster file.
     pub fn remove_from_file(&mut self, id: u64) {
-        self.places.remove(&id);
+        self.configured_nodes.remove(&id);
         self.write();
     }
 
-    pub fn tree(&self) -> &TestDir {
-        &self.tree
+    pub fn test_dir(&self) -> &TestDir {
+        &self.test_dir
     }
 
     /// Runs `ratequeue cluster ARGS --cluster FILE`.
@@ -208,29 +215,29 @@ impl Cluster {
             member.kill().await;
         }
 
-        let mut found = 0;
+        let mut checked = 0;
         for member in self.members.values() {
             let data = member.data.to_str().unwrap();
             let verdicts =
                 assert_success(&run(&["verify-log", "--data", data, "--json"], &[]).await);
             let verdicts: Value = serde_json::from_str(&verdicts).unwrap();
-            let first = verdicts[0]["first_index"].as_u64().unwrap();
+            let first_index = verdicts[0]["first_index"].as_u64().unwrap();
             let dump = ["log", "dump", "--data", data, "--resource", resource, "--json"];
-            let granted = granted_in(&assert_success(&run(&dump, &[]).await));
-            for grant in history.grants.iter().filter(|grant| grant.log_index >= first) {
-                let told = (grant.token, grant.log_index);
+            let granted = parse_grants(&assert_success(&run(&dump, &[]).await));
+            for grant in history.grants.iter().filter(|grant| grant.log_index >= first_index) {
+                let received = (grant.token, grant.log_index);
                 assert_eq!(
                     granted.get(&grant.lease),
-                    Some(&told),
+                    Some(&received),
                     "{} at {}",
                     grant.lease,
                     member.id
                 );
-                found += 1;
+                checked += 1;
             }
         }
-        assert!(found > 0, "the logs have no grant of {resource} after their checkpoints");
-        println!("{found} grants of {resource} are in the logs of {} nodes", self.members.len());
+        assert!(checked > 0, "the logs have no grant of {resource} after their checkpoints");
+        println!("{checked} grants of {resource} are in the logs of {} nodes", self.members.len());
     }
 
     pub fn node(&self, id: u64) -> &Member {
@@ -267,12 +274,16 @@ impl Cluster {
 
     /// The ids of the nodes of a region.
     pub fn ids_in(&self, region: &str) -> Vec<u64> {
-        self.places.iter().filter(|(_, (of, _))| of == region).map(|(id, _)| *id).collect()
+        self.configured_nodes
+            .iter()
+            .filter(|(_, (node_region, _))| node_region == region)
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// The region of a node.
     pub fn region_of(&self, id: u64) -> &str {
-        &self.places[&id].0
+        &self.configured_nodes[&id].0
     }
 
     /// Like [`Cluster::groups_of`], for the group of [`REGION`].
@@ -284,8 +295,8 @@ impl Cluster {
     pub async fn groups_of(&self, name: &str) -> BTreeMap<u64, Value> {
         let mut groups = BTreeMap::new();
         for member in self.running() {
-            let answer = member.try_get("/v1/cluster").await;
-            let group = answer.map(|answer| answer.body["groups"][name].clone());
+            let response = member.try_get("/v1/cluster").await;
+            let group = response.map(|response| response.body["groups"][name].clone());
             groups.extend(group.filter(|group| !group.is_null()).map(|group| (member.id, group)));
         }
         groups
@@ -302,10 +313,11 @@ impl Cluster {
         eventually(&format!("a majority of {group} agrees on a leader"), || async {
             let groups = self.groups_of(group).await;
             // A partitioned node may still consider itself the leader.
-            let of = |id: u64| groups.values().filter(move |group| group["leader"] == id);
+            let views_naming = |id: u64| groups.values().filter(move |group| group["leader"] == id);
             let is_agreed = |(id, group): &(&u64, &Value)| {
                 let voters = group["voters"].as_array().map_or(0, Vec::len);
-                of(**id).filter(|other| other["term"] == group["term"]).count() * 2 > voters
+                views_naming(**id).filter(|other| other["term"] == group["term"]).count() * 2
+                    > voters
             };
             let mut leading = groups.iter().filter(|(_, group)| group["role"] == "leader");
             leading.find(is_agreed).map(|(id, _)| *id)
@@ -345,19 +357,19 @@ impl Cluster {
     pub async fn assert_converged_in(&self, group: &str, ids: &[u64]) {
         eventually(&format!("nodes {ids:?} have applied the same entries of {group}"), || async {
             let groups = self.groups_of(group).await;
-            let of = |id: &u64| {
+            let state_of = |id: &u64| {
                 groups
                     .get(id)
                     .map(|group| (group["applied_index"].clone(), group["digest"].clone()))
             };
-            let all: Vec<_> = ids.iter().map(of).collect::<Option<_>>()?;
-            let same_index = all.iter().all(|(index, _)| *index == all[0].0);
+            let states: Vec<_> = ids.iter().map(state_of).collect::<Option<_>>()?;
+            let same_index = states.iter().all(|(index, _)| *index == states[0].0);
             if !same_index {
                 return None;
             }
             assert!(
-                all.iter().all(|one| *one == all[0]),
-                "the nodes {ids:?} differ at the same index: {all:?}"
+                states.iter().all(|state| *state == states[0]),
+                "the nodes {ids:?} differ at the same index: {states:?}"
             );
             Some(())
         })
@@ -378,13 +390,13 @@ impl Drop for Cluster {
 }
 
 /// Parses a JSON log dump into the fencing token and log index of each granted lease.
-fn granted_in(dump: &str) -> HashMap<String, (u64, u64)> {
+fn parse_grants(dump: &str) -> HashMap<String, (u64, u64)> {
     let decisions = dump.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let granted = decisions.filter(|decision| decision["decision"] == "granted");
     let number = |value: &Value| value.as_u64().unwrap();
     let pair = |grant: Value| {
-        let told = (number(&grant["fencing_token"]), number(&grant["index"]));
-        (grant["lease"].as_str().unwrap().to_owned(), told)
+        let token_and_index = (number(&grant["fencing_token"]), number(&grant["index"]));
+        (grant["lease"].as_str().unwrap().to_owned(), token_and_index)
     };
     granted.map(pair).collect()
 }
@@ -396,15 +408,15 @@ pub fn assert_success(output: &Output) -> String {
     stdout(output)
 }
 
-/// Asserts a command's exit code and that its stderr contains each of `words`. Returns the stderr.
+/// Asserts a command's exit code and that its stderr has all of `expected`. Returns the stderr.
 #[track_caller]
-pub fn assert_failure(output: &Output, code: i32, words: &[&str]) -> String {
-    let said = stderr(output);
-    assert_eq!(output.status.code(), Some(code), "{}\n{said}", stdout(output));
-    for word in words {
-        assert!(said.contains(word), "expected {word:?} in stderr: {said}");
+pub fn assert_failure(output: &Output, code: i32, expected: &[&str]) -> String {
+    let message = stderr(output);
+    assert_eq!(output.status.code(), Some(code), "{}\n{message}", stdout(output));
+    for text in expected {
+        assert!(message.contains(text), "expected {text:?} in stderr: {message}");
     }
-    said
+    message
 }
 
 pub fn stdout(output: &Output) -> String {

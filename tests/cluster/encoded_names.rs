@@ -4,20 +4,21 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, assert_success};
 use crate::harness::{concurrency, eventually, run};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 /// The id `a|b`, percent-encoded as a name.
 const NAME: &str = "a%7Cb";
 /// `NAME`, percent-encoded a second time for use in a URL path.
-const IN_PATH: &str = "a%257Cb";
+const NAME_IN_PATH: &str = "a%257Cb";
 
-fn with(field: &str, value: Value) -> Value {
+/// Returns a resource definition with one additional field.
+fn definition_with(field: &str, value: Value) -> Value {
     json!({"limits": concurrency(100), field: value})
 }
 
 #[tokio::test]
 async fn encoded_names_need_level_5_wherever_they_appear() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     cluster.node_mut(3).level_max = Some(4);
     cluster.start().await;
@@ -25,13 +26,17 @@ async fn encoded_names_need_level_5_wherever_they_appear() {
     assert_success(&cluster.cli(&["transfer-leader", "--to", "1"]).await);
     cluster.at(1).create("r", concurrency(100)).await;
     cluster.at(1).create_fast("fast", json!({"limits": concurrency(1_000)})).await;
-    cluster.at(1).put("/v1/templates/users", with("match", json!("user:*"))).await.is(201);
+    cluster
+        .at(1)
+        .put("/v1/templates/users", definition_with("match", json!("user:*")))
+        .await
+        .is(201);
 
     let puts = [
-        (format!("/v1/resources/{IN_PATH}"), with("lanes", json!({}))),
-        ("/v1/resources/lanes".to_owned(), with("lanes", json!({NAME: {"weight": 2}}))),
-        (format!("/v1/templates/t{IN_PATH}"), with("match", json!("t:*"))),
-        ("/v1/templates/pattern".to_owned(), with("match", json!(format!("{NAME}:*")))),
+        (format!("/v1/resources/{NAME_IN_PATH}"), definition_with("lanes", json!({}))),
+        ("/v1/resources/lanes".to_owned(), definition_with("lanes", json!({NAME: {"weight": 2}}))),
+        (format!("/v1/templates/t{NAME_IN_PATH}"), definition_with("match", json!("t:*"))),
+        ("/v1/templates/pattern".to_owned(), definition_with("match", json!(format!("{NAME}:*")))),
     ];
     let patch = json!({"lanes": {NAME: {"weight": 2}}});
     let scopes = json!([{"action": "cluster"}, {"action": "read", "resources": [NAME]}]);
@@ -39,7 +44,7 @@ async fn encoded_names_need_level_5_wherever_they_appear() {
     let acquires = [
         ("/v1/resources/r/acquire".to_owned(), json!({"lane": NAME})),
         ("/v1/resources/fast/acquire".to_owned(), json!({"lane": NAME})),
-        (format!("/v1/resources/user:{IN_PATH}/acquire"), json!({})),
+        (format!("/v1/resources/user:{NAME_IN_PATH}/acquire"), json!({})),
         ("/v1/acquire".to_owned(), json!({"any_of": ["r", format!("user:{NAME}")]})),
     ];
 
@@ -86,10 +91,10 @@ async fn encoded_names_need_level_5_wherever_they_appear() {
 
 #[tokio::test]
 async fn the_command_line_and_the_rust_client_encode_a_lane_once() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = Cluster::formed(1).await;
-    let once = json!({"kind": "rate", "quota": 10, "window_ms": 3_600_000, "cost": "one"});
-    let body = json!({"limits": {"n": once}, "lanes": {"*": {"max": {"n": 1}}}});
+    let limit = json!({"kind": "rate", "quota": 10, "window_ms": 3_600_000, "cost": "one"});
+    let body = json!({"limits": {"n": limit}, "lanes": {"*": {"max": {"n": 1}}}});
     cluster.at(1).put("/v1/resources/r", body).await.is(201);
 
     let url = cluster.node(1).url();
@@ -99,7 +104,7 @@ async fn the_command_line_and_the_rust_client_encode_a_lane_once() {
     let client = cluster.client();
     assert!(client.request("r").lane("a|b").acquire().await.is_err());
     client.request("r").lane(NAME).acquire().await.unwrap();
-    for lane in [NAME, IN_PATH] {
+    for lane in [NAME, NAME_IN_PATH] {
         cluster.at(1).acquire("r", json!({"lane": lane})).await.is(429);
     }
 }

@@ -7,8 +7,8 @@ use serde_json::json;
 
 use crate::cluster::{Cluster, GLOBAL, stdout};
 use crate::harness::{concurrency, eventually, run};
+use crate::machine_lock::MachineLock;
 use crate::regions::{EU, US, local_regions};
-use crate::turn::Turn;
 
 /// Starts three nodes with the fast resource `r`, and returns the ids of the leader and a follower.
 async fn fast_cluster() -> (Cluster, u64, u64) {
@@ -20,7 +20,7 @@ async fn fast_cluster() -> (Cluster, u64, u64) {
 
 #[tokio::test]
 async fn timed_a_lease_outlives_a_holder_that_could_not_settle_it() {
-    let _turn = Turn::alone();
+    let _machine = MachineLock::alone();
     let (mut cluster, _, holder) = fast_cluster().await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != holder).collect();
     cluster.at(holder).granted_fast("r", json!({})).await;
@@ -46,7 +46,7 @@ async fn timed_a_lease_outlives_a_holder_that_could_not_settle_it() {
 
 #[tokio::test]
 async fn timed_a_change_returns_only_once_a_stalled_holder_cannot_grant() {
-    let _turn = Turn::alone();
+    let _machine = MachineLock::alone();
     let (cluster, leader, holder) = fast_cluster().await;
     cluster.at(holder).granted_fast("r", json!({})).await;
     cluster.node(holder).suspend();
@@ -56,7 +56,7 @@ async fn timed_a_change_returns_only_once_a_stalled_holder_cannot_grant() {
 
 #[tokio::test]
 async fn timed_a_retried_change_also_waits_for_a_stalled_holder() {
-    let _turn = Turn::alone();
+    let _machine = MachineLock::alone();
     let (cluster, leader, holder) = fast_cluster().await;
     cluster.at(holder).granted_fast("r", json!({})).await;
     cluster.node(holder).suspend();
@@ -86,7 +86,7 @@ async fn assert_grants_nothing(cluster: &Cluster, holder: u64) {
 
 #[tokio::test]
 async fn a_holder_returns_its_blocks_on_shutdown() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let (mut cluster, leader, holder) = fast_cluster().await;
     let lease = cluster.at(holder).granted_fast("r", json!({})).await;
     cluster.node_mut(holder).stop().await;
@@ -102,7 +102,7 @@ async fn a_holder_returns_its_blocks_on_shutdown() {
 
 #[tokio::test]
 async fn a_fast_global_resource_keeps_its_clients_in_their_region() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 2), (US, 2)]).await;
     let body = json!({"placement": "global", "limits": concurrency(1_000)});
     cluster.at(1).create_fast("r", body).await;
@@ -123,7 +123,7 @@ async fn a_fast_global_resource_keeps_its_clients_in_their_region() {
 
 #[tokio::test]
 async fn doctor_warns_while_a_holder_cannot_settle() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let (mut cluster, _, holder) = fast_cluster().await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != holder).collect();
     let url = cluster.node(holder).url();

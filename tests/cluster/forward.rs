@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 
 use crate::cluster::Cluster;
 use crate::harness::{ApiResponse, Client, concurrency, eventually, sleep_until};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 /// Longer than an abandoned waiter stays queued: 15 s, or 28 s after a leader election.
 const LONG_WAIT: Duration = Duration::from_secs(29);
@@ -18,7 +18,7 @@ const LONG_WAIT: Duration = Duration::from_secs(29);
 struct Waiting {
     key: &'static str,
     id: String,
-    call: JoinHandle<Result<ApiResponse, reqwest::Error>>,
+    task: JoinHandle<Result<ApiResponse, reqwest::Error>>,
 }
 
 /// Spawns an acquire with an idempotency key, which long-polls at `node` until it is granted.
@@ -29,7 +29,7 @@ fn acquire_and_wait(
     let node = node.clone();
     tokio::spawn(async move {
         let body = json!({"wait_ms": 120_000, "hold_ms": 30_000});
-        node.try_call(
+        node.try_request(
             Method::POST,
             "/v1/resources/queue/acquire",
             &[("Idempotency-Key", key)],
@@ -44,25 +44,25 @@ async fn wait_at(node: &Client, key: &'static str) -> Waiting {
     // The node's list may lack the latest waiter until a linearizable read makes the node catch up.
     node.get("/v1/resources/queue").await.is(200);
     let before = node.leases("queue", "waiting").await.len();
-    let call = acquire_and_wait(node, key);
+    let task = acquire_and_wait(node, key);
     let id = eventually("the acquire is queued", || async {
         let waiting = node.leases("queue", "waiting").await;
         (waiting.len() > before).then(|| waiting.last().unwrap()["id"].as_str().unwrap().to_owned())
     })
     .await;
-    Waiting { key, id, call }
+    Waiting { key, id, task }
 }
 
 impl Waiting {
     /// Asserts that the original HTTP request is granted the queued lease, and returns its id.
     async fn granted(self) -> String {
-        let answer = tokio::time::timeout(Duration::from_secs(20), self.call)
+        let response = tokio::time::timeout(Duration::from_secs(20), self.task)
             .await
             .expect("the acquire returns in time");
-        let answer = answer.unwrap().expect("the acquire gets a response");
-        answer.is(200);
+        let response = response.unwrap().expect("the acquire gets a response");
+        response.is(200);
         assert_eq!(
-            (answer.str("state"), answer.str("id")),
+            (response.str("state"), response.str("id")),
             ("held", self.id.as_str()),
             "key {}",
             self.key
@@ -72,51 +72,56 @@ impl Waiting {
 }
 
 /// Starts a cluster with a one-slot resource, and returns it with the lease that holds the slot.
-async fn queue() -> (Cluster, String) {
+async fn cluster_with_held_slot() -> (Cluster, String) {
     let cluster = Cluster::formed(3).await;
     cluster.at(1).create("queue", concurrency(1)).await;
     let holder = cluster.at(1).granted("queue", json!({"ttl_ms": 600_000})).await.id();
     (cluster, holder)
 }
 
-/// Asserts that a response names `leader` as the leader, and `asked` as the node that served it.
-fn names_leader(answer: &ApiResponse, cluster: &Cluster, leader: u64, asked: u64) {
+/// Asserts that a response names `leader` as the leader, and `serving` as the node that served it.
+fn assert_routing_headers(response: &ApiResponse, cluster: &Cluster, leader: u64, serving: u64) {
     assert_eq!(
-        answer.header("ratequeue-leader"),
+        response.header("ratequeue-leader"),
         Some(cluster.node(leader).url().as_str()),
         "{}",
-        answer.call
+        response.request
     );
     assert_eq!(
-        answer.header("ratequeue-served-by"),
-        Some(asked.to_string().as_str()),
+        response.header("ratequeue-served-by"),
+        Some(serving.to_string().as_str()),
         "{}",
-        answer.call
+        response.request
     );
 }
 
 #[tokio::test]
 async fn every_node_serves_every_request() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
-    for asked in 1..=3 {
+    for serving in 1..=3 {
         let (node, next, last) =
-            (cluster.at(asked), cluster.at(asked % 3 + 1), cluster.at((asked + 1) % 3 + 1));
-        let name = format!("made-at-{asked}");
+            (cluster.at(serving), cluster.at(serving % 3 + 1), cluster.at((serving + 1) % 3 + 1));
+        let name = format!("made-at-{serving}");
         let path = format!("/v1/resources/{name}");
-        names_leader(&node.create(&name, concurrency(2)).await, &cluster, leader, asked);
+        assert_routing_headers(
+            &node.create(&name, concurrency(2)).await,
+            &cluster,
+            leader,
+            serving,
+        );
         assert_eq!(next.get(&path).await.is(200).u64("version"), 1);
         let patched = last.patch(&path, json!({"limits": {"slots": {"quota": 3}}})).await;
         assert_eq!(patched.is(200).body["limits"]["slots"]["quota"], 3);
         assert_eq!(node.get(&path).await.is(200).u64("version"), 2);
 
         let granted = node.granted(&name, json!({"ttl_ms": 60_000})).await;
-        names_leader(&granted, &cluster, leader, asked);
+        assert_routing_headers(&granted, &cluster, leader, serving);
         let id = granted.id();
-        let seen = next.lease(&id).await;
-        assert_eq!(seen.is(200).str("state"), "held");
-        names_leader(&seen, &cluster, leader, asked % 3 + 1);
+        let lease = next.lease(&id).await;
+        assert_eq!(lease.is(200).str("state"), "held");
+        assert_routing_headers(&lease, &cluster, leader, serving % 3 + 1);
         assert!(
             last.extend(&id, json!({"ttl_ms": 600_000})).await.is(200).u64("expires_in_ms")
                 > 60_000
@@ -133,17 +138,17 @@ async fn every_node_serves_every_request() {
 
 #[tokio::test]
 async fn an_idempotency_key_returns_the_same_lease_at_every_node() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = Cluster::formed(3).await;
     cluster.at(2).create("queue", concurrency(5)).await;
     let path = "/v1/resources/queue/acquire";
     let first = cluster.at(1).post_idempotent(path, "same", json!({})).await.is(200).id();
 
-    for asked in [2, 3, 1] {
-        let answer = cluster.at(asked).post_idempotent(path, "same", json!({})).await;
-        assert_eq!(answer.is(200).id(), first);
+    for serving in [2, 3, 1] {
+        let response = cluster.at(serving).post_idempotent(path, "same", json!({})).await;
+        assert_eq!(response.is(200).id(), first);
         cluster
-            .at(asked)
+            .at(serving)
             .post_idempotent(path, "same", json!({"load": 2}))
             .await
             .problem(422, "idempotency-conflict");
@@ -155,8 +160,8 @@ async fn an_idempotency_key_returns_the_same_lease_at_every_node() {
 
 #[tokio::test]
 async fn a_release_at_one_follower_grants_a_waiter_at_another() {
-    let _turn = Turn::shared();
-    let (cluster, holder) = queue().await;
+    let _machine = MachineLock::shared();
+    let (cluster, holder) = cluster_with_held_slot().await;
     let (leader, followers) = (cluster.leader().await, cluster.followers().await);
     let first = wait_at(cluster.at(followers[0]), "first").await;
     let second = wait_at(cluster.at(leader), "second").await;
@@ -171,32 +176,32 @@ async fn a_release_at_one_follower_grants_a_waiter_at_another() {
 
 #[tokio::test]
 async fn a_waiter_at_a_follower_keeps_its_position_while_it_is_connected() {
-    let _turn = Turn::shared();
-    let (cluster, holder) = queue().await;
+    let _machine = MachineLock::shared();
+    let (cluster, holder) = cluster_with_held_slot().await;
     let followers = cluster.followers().await;
-    let begun = Instant::now();
+    let start = Instant::now();
 
-    let stays = [
+    let connected = [
         wait_at(cluster.at(followers[0]), "one").await,
         wait_at(cluster.at(followers[1]), "two").await,
     ];
 
-    let gone = cluster.at(followers[0]).waiting("queue", json!({})).await.id();
-    sleep_until(begun + LONG_WAIT).await;
+    let abandoned = cluster.at(followers[0]).waiting("queue", json!({})).await.id();
+    sleep_until(start + LONG_WAIT).await;
     let node = cluster.at(followers[1]);
 
     assert_eq!(
-        node.lease(&gone).await.is(200).str("state"),
+        node.lease(&abandoned).await.is(200).str("state"),
         "cancelled",
         "a waiter that no client polls is cancelled"
     );
 
     let waiting: Vec<Value> =
         node.leases("queue", "waiting").await.iter().map(|lease| lease["id"].clone()).collect();
-    assert_eq!(waiting, [stays[0].id.as_str(), stays[1].id.as_str()]);
+    assert_eq!(waiting, [connected[0].id.as_str(), connected[1].id.as_str()]);
     let mut held = holder;
 
-    for waiting in stays {
+    for waiting in connected {
         node.release(&held).await.is(200);
         held = waiting.granted().await;
     }
@@ -204,37 +209,37 @@ async fn a_waiter_at_a_follower_keeps_its_position_while_it_is_connected() {
 
 #[tokio::test]
 async fn a_waiter_whose_node_dies_keeps_its_position_by_retrying_at_another() {
-    let _turn = Turn::shared();
-    let (mut cluster, holder) = queue().await;
+    let _machine = MachineLock::shared();
+    let (mut cluster, holder) = cluster_with_held_slot().await;
     let followers = cluster.followers().await;
     let first = wait_at(cluster.at(followers[0]), "first").await;
     let second = wait_at(cluster.at(followers[1]), "second").await;
     let third = wait_at(cluster.at(followers[0]), "third").await;
 
     cluster.node_mut(followers[0]).kill().await;
-    assert!(first.call.await.unwrap().is_err(), "the long poll fails when its node dies");
-    assert!(third.call.await.unwrap().is_err(), "the long poll fails when its node dies");
+    assert!(first.task.await.unwrap().is_err(), "the long poll fails when its node dies");
+    assert!(third.task.await.unwrap().is_err(), "the long poll fails when its node dies");
     let node = cluster.at(followers[1]);
 
     for (key, id, position) in [("third", &third.id, 3), ("first", &first.id, 1)] {
         let body = json!({"wait_ms": 120_000, "hold_ms": 0});
-        let again = node.post_idempotent("/v1/resources/queue/acquire", key, body).await;
-        assert_eq!((again.is(202).id(), again.u64("position")), (id.clone(), position));
+        let retried = node.post_idempotent("/v1/resources/queue/acquire", key, body).await;
+        assert_eq!((retried.is(202).id(), retried.u64("position")), (id.clone(), position));
     }
 
-    let again = Waiting { call: acquire_and_wait(node, "third"), ..third };
+    let retried = Waiting { task: acquire_and_wait(node, "third"), ..third };
     node.release(&holder).await.is(200);
     assert_eq!(node.lease(&first.id).await.is(200).str("state"), "held");
     node.release(&first.id).await.is(200);
     let held = second.granted().await;
     node.release(&held).await.is(200);
-    again.granted().await;
+    retried.granted().await;
 }
 
 #[tokio::test]
 async fn long_polls_at_followers_survive_a_failover() {
-    let _turn = Turn::shared();
-    let (mut cluster, holder) = queue().await;
+    let _machine = MachineLock::shared();
+    let (mut cluster, holder) = cluster_with_held_slot().await;
     let (leader, followers) = (cluster.leader().await, cluster.followers().await);
     let first = wait_at(cluster.at(followers[0]), "first").await;
     let second = wait_at(cluster.at(followers[1]), "second").await;

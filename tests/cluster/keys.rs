@@ -5,15 +5,15 @@ use serde_json::json;
 
 use crate::cluster::{Cluster, REGION, assert_success};
 use crate::harness::{ApiResponse, Client, eventually};
+use crate::machine_lock::MachineLock;
 use crate::netns::Cut;
 use crate::partition::network;
-use crate::turn::Turn;
 
-async fn create(admin: &Client) -> ApiResponse {
+async fn create_reader_key(admin: &Client) -> ApiResponse {
     let scopes = json!([{"action": "read"}]);
-    let made = admin.post("/v1/keys", json!({"name": "reader", "scopes": scopes})).await;
-    made.is(201);
-    made
+    let created = admin.post("/v1/keys", json!({"name": "reader", "scopes": scopes})).await;
+    created.is(201);
+    created
 }
 
 /// Waits until a node has applied every acknowledged key change. Listing the keys succeeds only
@@ -25,12 +25,12 @@ pub async fn catch_up(admin: &Client) {
 
 #[tokio::test]
 async fn timed_a_revoked_key_stays_valid_only_on_a_partitioned_node() {
-    let _turn = Turn::alone();
+    let _machine = MachineLock::alone();
     let Some(network) = network() else { return };
     let nodes = (1..=3).map(|id| {
-        (u64::from(id), REGION.to_owned(), network.place(id), Some(network.namespace(id)))
+        (u64::from(id), REGION.to_owned(), network.addresses(id), Some(network.namespace(id)))
     });
-    let mut cluster = Cluster::of("test", network.place(1).http.ip(), nodes.collect());
+    let mut cluster = Cluster::of("test", network.addresses(1).http.ip(), nodes.collect());
     let key = cluster.start_with_keys().await;
     let admin = |id| cluster.at(id).with_key(&key);
     cluster.at(1).get("/v1/resources").await.problem(401, "unauthenticated");
@@ -39,20 +39,20 @@ async fn timed_a_revoked_key_stays_valid_only_on_a_partitioned_node() {
 
     let mut last = None;
     for id in 1..=3 {
-        let made = create(&admin(id)).await;
+        let created = create_reader_key(&admin(id)).await;
         for other in 1..=3 {
-            let reader = cluster.at(other).with_key(made.str("key"));
+            let reader = cluster.at(other).with_key(created.str("key"));
             reader.get("/v1/keys/self").await.is(200);
         }
-        last = Some(made);
+        last = Some(created);
     }
 
-    let made = last.unwrap();
-    let reader = |id| cluster.at(id).with_key(made.str("key"));
+    let created = last.unwrap();
+    let reader = |id| cluster.at(id).with_key(created.str("key"));
     network.cut(3, Cut::Link);
     eventually("the key is revoked", || async {
         // If a response was lost, the retry gets 404 because the key is already revoked.
-        let revoked = admin(1).delete(&format!("/v1/keys/{}", made.str("id"))).await;
+        let revoked = admin(1).delete(&format!("/v1/keys/{}", created.str("id"))).await;
         [204, 404].contains(&revoked.status).then_some(())
     })
     .await;
@@ -73,12 +73,12 @@ async fn timed_a_revoked_key_stays_valid_only_on_a_partitioned_node() {
 /// get 401 even when the node has no quorum.
 #[tokio::test]
 async fn invalid_keys_get_401_without_a_quorum() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     let key = cluster.start_with_keys().await;
     let admin = cluster.at(1).with_key(&key);
     eventually("the level is raised", async || admin.is_at_max_level().await.then_some(())).await;
-    let (revoked, rotated) = (create(&admin).await, create(&admin).await);
+    let (revoked, rotated) = (create_reader_key(&admin).await, create_reader_key(&admin).await);
     admin.delete(&format!("/v1/keys/{}", revoked.str("id"))).await.is(204);
     let rotate = format!("/v1/keys/{}/rotate", rotated.str("id"));
     let current = admin.post(&rotate, json!({"overlap_ms": 0})).await;
@@ -87,20 +87,22 @@ async fn invalid_keys_get_401_without_a_quorum() {
     for id in [2, 3] {
         cluster.node_mut(id).kill().await;
     }
-    let own = async |key: &str| cluster.at(1).with_key(key).get("/v1/keys/self").await.status;
+    let status_for =
+        async |key: &str| cluster.at(1).with_key(key).get("/v1/keys/self").await.status;
     let unknown = format!("rq_{}_{}", "0".repeat(16), "0".repeat(64));
-    eventually("the quorum is lost", async || (own(&unknown).await == 503).then_some(())).await;
-    assert_eq!(own(revoked.str("key")).await, 401);
-    assert_eq!(own(rotated.str("key")).await, 401);
-    assert_eq!(own(current.str("key")).await, 200);
+    eventually("the quorum is lost", async || (status_for(&unknown).await == 503).then_some(()))
+        .await;
+    assert_eq!(status_for(revoked.str("key")).await, 401);
+    assert_eq!(status_for(rotated.str("key")).await, 401);
+    assert_eq!(status_for(current.str("key")).await, 200);
 }
 
 #[tokio::test]
 async fn a_supplied_first_key_is_the_only_one_after_init() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     let key = format!("rq_{}_{}", "a".repeat(16), "b".repeat(64));
-    let flag = format!("--admin-key-file={}", cluster.tree().file("key", &key).display());
+    let flag = format!("--admin-key-file={}", cluster.test_dir().file("key", &key).display());
     for member in cluster.members.values_mut() {
         member.args.extend(["--auth=on".to_owned(), flag.clone()]);
     }

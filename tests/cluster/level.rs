@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success};
 use crate::harness::{ApiResponse, LEVEL, concurrency, eventually, sleep_until};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 /// The node that simulates an older version by supporting only level 1.
-const OLD: u64 = 3;
+const OLD_NODE: u64 = 3;
 
 /// Returns a resource definition that requires level 2.
-fn claimed() -> Value {
+fn level_2_definition() -> Value {
     json!({"limits": concurrency(1), "queue": {"claim_ms": 1_000}})
 }
 
@@ -23,91 +23,100 @@ async fn level_at(cluster: &Cluster, id: u64) -> u64 {
 
 /// Queues an acquire without an idempotency key at node `id`, then disconnects. Node 1 must be the
 /// leader.
-async fn hangs_up(cluster: &Cluster, id: u64) {
+async fn queue_and_disconnect(cluster: &Cluster, id: u64) {
     let client = cluster.at(id).clone();
     let before = cluster.at(1).leases("r", "waiting").await.len();
-    let call = tokio::spawn(async move {
+    let task = tokio::spawn(async move {
         client.acquire("r", json!({"wait_ms": 60_000, "hold_ms": 30_000})).await
     });
-    let in_queue =
+    let is_queued =
         || async { (cluster.at(1).leases("r", "waiting").await.len() > before).then_some(()) };
-    eventually("the acquire is queued", in_queue).await;
-    call.abort();
+    eventually("the acquire is queued", is_queued).await;
+    task.abort();
 }
 
-async fn put_claimed(cluster: &Cluster, id: u64) -> ApiResponse {
-    cluster.at(id).put("/v1/resources/claimed", claimed()).await
+async fn put_level_2_resource(cluster: &Cluster, id: u64) -> ApiResponse {
+    cluster.at(id).put("/v1/resources/claimed", level_2_definition()).await
 }
 
 #[tokio::test]
 async fn the_level_rises_once_the_last_member_supports_it() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
-    cluster.node_mut(OLD).level_max = Some(1);
+    cluster.node_mut(OLD_NODE).level_max = Some(1);
     cluster.start().await;
     cluster.init().await;
-    for leader in [OLD, 1] {
+    for leader in [OLD_NODE, 1] {
         assert_success(&cluster.cli(&["transfer-leader", "--to", &leader.to_string()]).await);
-        for id in [1, 2, OLD] {
-            put_claimed(&cluster, id).await.problem(503, "feature-not-enabled");
+        for id in [1, 2, OLD_NODE] {
+            put_level_2_resource(&cluster, id).await.problem(503, "feature-not-enabled");
         }
     }
     // The leader has the newer version, so it knows the feature and names the node that blocks it.
-    put_claimed(&cluster, 1).await.problem(503, "feature-not-enabled").assert_detail(&["Node 3"]);
+    put_level_2_resource(&cluster, 1)
+        .await
+        .problem(503, "feature-not-enabled")
+        .assert_detail(&["Node 3"]);
 
-    let named = json!({"limits": concurrency(1)});
-    for id in [1, 2, OLD] {
-        let answer = cluster.at(id).put("/v1/resources/azure%2Fgpt-4.1", named.clone()).await;
-        answer.problem(503, "feature-not-enabled");
+    let definition = json!({"limits": concurrency(1)});
+    for id in [1, 2, OLD_NODE] {
+        let response =
+            cluster.at(id).put("/v1/resources/azure%2Fgpt-4.1", definition.clone()).await;
+        response.problem(503, "feature-not-enabled");
     }
 
     // All level 1 operations work, including the handling of a client that disconnects.
     cluster.at(1).create("r", concurrency(1)).await;
     let held = cluster.at(2).granted("r", json!({"load": 0})).await.id();
-    hangs_up(&cluster, 1).await;
-    hangs_up(&cluster, OLD).await;
-    cluster.at(OLD).release(&held).await.is(200);
-    for id in [1, 2, OLD] {
+    queue_and_disconnect(&cluster, 1).await;
+    queue_and_disconnect(&cluster, OLD_NODE).await;
+    cluster.at(OLD_NODE).release(&held).await.is(200);
+    for id in [1, 2, OLD_NODE] {
         assert_eq!(level_at(&cluster, id).await, 1, "node {id}");
     }
-    cluster.assert_converged(&[1, 2, OLD]).await;
+    cluster.assert_converged(&[1, 2, OLD_NODE]).await;
 
     // Starting the newer version is enough to raise the level. No command is needed.
-    cluster.node_mut(OLD).stop().await;
-    cluster.node_mut(OLD).level_max = None;
-    cluster.node_mut(OLD).start().await;
-    for id in [1, 2, OLD] {
+    cluster.node_mut(OLD_NODE).stop().await;
+    cluster.node_mut(OLD_NODE).level_max = None;
+    cluster.node_mut(OLD_NODE).start().await;
+    for id in [1, 2, OLD_NODE] {
         eventually(&format!("the level rises at node {id}"), || async {
             (level_at(&cluster, id).await == LEVEL).then_some(())
         })
         .await;
     }
-    put_claimed(&cluster, OLD).await.is(201);
+    put_level_2_resource(&cluster, OLD_NODE).await.is(201);
     // The global group, which holds the catalog, may raise its level a moment later.
     eventually("a name that needs level 2 is accepted", || async {
-        let answer = cluster.at(OLD).put("/v1/resources/azure%2Fgpt-4.1", named.clone()).await;
-        (answer.status == 201).then_some(())
+        let response =
+            cluster.at(OLD_NODE).put("/v1/resources/azure%2Fgpt-4.1", definition.clone()).await;
+        (response.status == 201).then_some(())
     })
     .await;
-    cluster.assert_converged(&[1, 2, OLD]).await;
+    cluster.assert_converged(&[1, 2, OLD_NODE]).await;
 
     // A rollback is now impossible: the older version reports the unsupported level and exits
     // before it does anything.
-    cluster.node_mut(OLD).stop().await;
-    cluster.node_mut(OLD).level_max = Some(1);
-    cluster.node_mut(OLD).spawn();
-    assert_eq!(cluster.node_mut(OLD).wait_for_exit().await.code(), Some(78));
-    assert!(cluster.node(OLD).log().contains("feature level"), "{}", cluster.node(OLD).log());
-    cluster.node_mut(OLD).level_max = None;
-    cluster.node_mut(OLD).start().await;
-    cluster.node(OLD).ready().await;
-    cluster.assert_converged(&[1, 2, OLD]).await;
+    cluster.node_mut(OLD_NODE).stop().await;
+    cluster.node_mut(OLD_NODE).level_max = Some(1);
+    cluster.node_mut(OLD_NODE).spawn();
+    assert_eq!(cluster.node_mut(OLD_NODE).wait_for_exit().await.code(), Some(78));
+    assert!(
+        cluster.node(OLD_NODE).log().contains("feature level"),
+        "{}",
+        cluster.node(OLD_NODE).log()
+    );
+    cluster.node_mut(OLD_NODE).level_max = None;
+    cluster.node_mut(OLD_NODE).start().await;
+    cluster.node(OLD_NODE).ready().await;
+    cluster.assert_converged(&[1, 2, OLD_NODE]).await;
 }
 
 /// An older version that joins learns the level from the log, or from a snapshot.
 #[tokio::test]
 async fn a_node_that_does_not_support_the_level_cannot_join_or_restart() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     eventually("the level rises", || async {
         (level_at(&cluster, 1).await == LEVEL).then_some(())
@@ -115,24 +124,24 @@ async fn a_node_that_does_not_support_the_level_cannot_join_or_restart() {
     .await;
     cluster.configure_node(4).level_max = Some(1);
     cluster.node_mut(4).start().await;
-    let said = assert_failure(
+    let message = assert_failure(
         &cluster.cli(&["add-node", "--id", "4"]).await,
         1,
         &["node 4 supports only feature level 1"],
     );
-    assert!(said.contains("install the version that the others run"), "{said}");
+    assert!(message.contains("install the version that the others run"), "{message}");
     let view = cluster.at(1).get("/v1/cluster").await.is(200).body.clone();
     assert_eq!((&view["changes"], &view["groups"]["global"]["learners"]), (&json!([]), &json!([])));
 
     // A member that is rolled back to the older version exits before it applies anything.
-    cluster.node_mut(OLD).stop().await;
-    cluster.node_mut(OLD).level_max = Some(1);
-    cluster.node_mut(OLD).spawn();
-    assert_eq!(cluster.node_mut(OLD).wait_for_exit().await.code(), Some(78));
-    let log = cluster.node(OLD).log();
+    cluster.node_mut(OLD_NODE).stop().await;
+    cluster.node_mut(OLD_NODE).level_max = Some(1);
+    cluster.node_mut(OLD_NODE).spawn();
+    assert_eq!(cluster.node_mut(OLD_NODE).wait_for_exit().await.code(), Some(78));
+    let log = cluster.node(OLD_NODE).log();
     assert!(log.contains("start it without --feature-level-max"), "{log}");
-    cluster.node_mut(OLD).level_max = None;
-    cluster.node_mut(OLD).start().await;
+    cluster.node_mut(OLD_NODE).level_max = None;
+    cluster.node_mut(OLD_NODE).start().await;
     cluster.assert_converged(&[1, 2, 3]).await;
 }
 
@@ -145,7 +154,7 @@ async fn levels_at(cluster: &Cluster, id: u64) -> [u64; 2] {
 
 #[tokio::test]
 async fn a_new_cluster_has_its_level_when_it_is_ready() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     // Node 4 is a learner of the global group, and joins it last.
     for level_max in [None, Some(2)] {
         let mut cluster = Cluster::configured(4);
@@ -163,7 +172,7 @@ async fn a_new_cluster_has_its_level_when_it_is_ready() {
 
 #[tokio::test]
 async fn an_upgraded_region_can_be_rolled_back_while_another_is_not_upgraded() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
     cluster.members.values_mut().for_each(|member| member.level_max = Some(2));
     cluster.start().await;

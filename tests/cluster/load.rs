@@ -21,9 +21,9 @@ use crate::harness::eventually;
 /// The longest time that a worker waits in the queue.
 const WAIT_MS: u64 = 60_000;
 /// The interval between checks of the number of grants.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of workers that share one client, like the threads of one process.
-const CALLERS_A_CLIENT: usize = 8;
+const WORKERS_PER_CLIENT: usize = 8;
 
 /// The limits of the resource under load.
 #[derive(Debug, Clone, Copy)]
@@ -55,8 +55,9 @@ pub struct Grant {
     pub received: Instant,
 }
 
+/// The results that the workers share while they run.
 #[derive(Debug, Default)]
-struct Seen {
+struct Recorder {
     grants: Mutex<Vec<Grant>>,
     failures: Mutex<Vec<String>>,
     held: AtomicU64,
@@ -66,9 +67,9 @@ struct Seen {
 /// A set of running workers.
 #[derive(Debug, Default)]
 pub struct Load {
-    seen: Arc<Seen>,
+    recorder: Arc<Recorder>,
     stop: Arc<AtomicBool>,
-    callers: JoinSet<()>,
+    workers: JoinSet<()>,
 }
 
 /// The clients' history, in response order.
@@ -80,31 +81,36 @@ pub struct History {
 }
 
 impl Load {
-    /// Starts `callers` workers on a resource, with clients that use `urls`.
-    pub fn start(urls: &str, resource: &str, callers: usize) -> Self {
+    /// Starts `workers` workers on a resource, with clients that use `urls`.
+    pub fn start(urls: &str, resource: &str, workers: usize) -> Self {
         let mut load = Self::default();
-        load.add_workers(urls, resource, callers);
+        load.add_workers(urls, resource, workers);
         load
     }
 
     /// Adds workers, which may use other URLs.
-    pub fn add_workers(&mut self, urls: &str, resource: &str, callers: usize) {
-        self.add_workers_with_timeout(CLIENT_TIMEOUT, urls, resource, callers);
+    pub fn add_workers(&mut self, urls: &str, resource: &str, workers: usize) {
+        self.add_workers_with_timeout(CLIENT_TIMEOUT, urls, resource, workers);
     }
 
-    /// Adds workers whose requests time out after `patience`.
+    /// Adds workers whose requests time out after `timeout`.
     pub fn add_workers_with_timeout(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
         urls: &str,
         resource: &str,
-        callers: usize,
+        workers: usize,
     ) {
-        for nth in 0..callers.div_ceil(CALLERS_A_CLIENT) {
-            let client = Arc::new(Client::new(urls, None, patience).unwrap());
-            for _ in nth * CALLERS_A_CLIENT..callers.min((nth + 1) * CALLERS_A_CLIENT) {
-                let (seen, stop) = (Arc::clone(&self.seen), Arc::clone(&self.stop));
-                self.callers.spawn(caller(Arc::clone(&client), resource.to_owned(), seen, stop));
+        for nth in 0..workers.div_ceil(WORKERS_PER_CLIENT) {
+            let client = Arc::new(Client::new(urls, None, timeout).unwrap());
+            for _ in nth * WORKERS_PER_CLIENT..workers.min((nth + 1) * WORKERS_PER_CLIENT) {
+                let (recorder, stop) = (Arc::clone(&self.recorder), Arc::clone(&self.stop));
+                self.workers.spawn(run_worker(
+                    Arc::clone(&client),
+                    resource.to_owned(),
+                    recorder,
+                    stop,
+                ));
             }
         }
     }
@@ -113,7 +119,7 @@ impl Load {
     pub async fn wait_for_grants(&self, count: usize) {
         let since = Instant::now();
         eventually("acquires are granted", || async {
-            let grants = self.seen.grants.lock();
+            let grants = self.recorder.grants.lock();
             let fresh = grants.iter().rev().take_while(|grant| grant.received > since);
             (fresh.filter(|grant| grant.sent > since).count() >= count).then_some(())
         })
@@ -124,7 +130,13 @@ impl Load {
     /// only if the grants stop.
     pub async fn wait_for_grants_since(&self, since: Instant, count: usize) {
         let granted = || {
-            self.seen.grants.lock().iter().rev().take_while(|grant| grant.received > since).count()
+            self.recorder
+                .grants
+                .lock()
+                .iter()
+                .rev()
+                .take_while(|grant| grant.received > since)
+                .count()
         };
         let mut before = 0;
         while before < count {
@@ -132,36 +144,43 @@ impl Load {
                 Some(granted()).filter(|now| *now > before)
             })
             .await;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Stops the workers once their requests in flight have finished, and returns the history.
     pub async fn stop(mut self) -> History {
         self.stop.store(true, Ordering::SeqCst);
-        while let Some(ended) = self.callers.join_next().await {
-            ended.unwrap();
+        while let Some(result) = self.workers.join_next().await {
+            result.unwrap();
         }
         History {
-            grants: std::mem::take(&mut self.seen.grants.lock()),
-            failures: std::mem::take(&mut self.seen.failures.lock()),
-            held_max: self.seen.held_max.load(Ordering::SeqCst),
+            grants: std::mem::take(&mut self.recorder.grants.lock()),
+            failures: std::mem::take(&mut self.recorder.failures.lock()),
+            held_max: self.recorder.held_max.load(Ordering::SeqCst),
         }
     }
 }
 
-async fn caller(client: Arc<Client>, resource: String, seen: Arc<Seen>, stop: Arc<AtomicBool>) {
+/// Acquires, holds for 1 to 5 ms and releases in a loop, until `stop` is set.
+async fn run_worker(
+    client: Arc<Client>,
+    resource: String,
+    recorder: Arc<Recorder>,
+    stop: Arc<AtomicBool>,
+) {
     let request = AcquireRequest { wait_ms: WAIT_MS, ..AcquireRequest::default() };
     while !stop.load(Ordering::SeqCst) {
         let sent = Instant::now();
         let lease = match client.acquire(&resource, &request, &Client::new_key(), |_| {}).await {
             Ok(lease) if lease.state == LeaseState::Held => lease,
             Ok(lease) => {
-                seen.failed(format!("acquire came to {lease:?}"));
+                recorder.record_failure(format!("acquire came to {lease:?}"));
                 continue;
             }
             Err(error) => {
-                seen.failed(format!("acquire, begun {:?} ago: {error}", sent.elapsed()));
+                recorder
+                    .record_failure(format!("acquire, begun {:?} ago: {error}", sent.elapsed()));
                 continue;
             }
         };
@@ -172,12 +191,12 @@ async fn caller(client: Arc<Client>, resource: String, seen: Arc<Seen>, stop: Ar
             sent,
             received: Instant::now(),
         };
-        seen.took(grant);
+        recorder.record_grant(grant);
         let hold = Duration::from_micros(rand::rng().random_range(1_000..5_000));
         tokio::time::sleep(hold).await;
-        seen.gives();
+        recorder.record_release();
         if let Err(error) = client.release(&lease.id, &ReleaseRequest::default()).await {
-            seen.failed(format!(
+            recorder.record_failure(format!(
                 "release of {}, begun {:?} after its acquire: {error}",
                 lease.id,
                 sent.elapsed()
@@ -186,18 +205,18 @@ async fn caller(client: Arc<Client>, resource: String, seen: Arc<Seen>, stop: Ar
     }
 }
 
-impl Seen {
-    fn took(&self, grant: Grant) {
+impl Recorder {
+    fn record_grant(&self, grant: Grant) {
         let held = self.held.fetch_add(1, Ordering::SeqCst) + 1;
         self.held_max.fetch_max(held, Ordering::SeqCst);
         self.grants.lock().push(grant);
     }
 
-    fn gives(&self) {
+    fn record_release(&self) {
         self.held.fetch_sub(1, Ordering::SeqCst);
     }
 
-    fn failed(&self, what: String) {
+    fn record_failure(&self, what: String) {
         self.failures.lock().push(what);
     }
 }
@@ -205,10 +224,11 @@ impl Seen {
 impl History {
     /// Asserts that no request failed.
     pub fn assert_no_failures(&self) {
-        let (some, all) = (self.failures.iter().take(5).collect::<Vec<_>>(), self.failures.len());
+        let (examples, total) =
+            (self.failures.iter().take(5).collect::<Vec<_>>(), self.failures.len());
         assert!(
             self.failures.is_empty(),
-            "{all} requests failed, {} were granted: {some:#?}",
+            "{total} requests failed, {} were granted: {examples:#?}",
             self.grants.len()
         );
     }
@@ -226,10 +246,10 @@ impl History {
     /// the exact check.
     pub fn assert_within_limits(&self, limits: Limits) {
         assert!(self.held_max <= limits.slots, "{} leases were held at once", self.held_max);
-        let most = self.most_within(limits.window);
+        let peak = self.peak_grants_within(limits.window);
         assert!(
-            most <= usize::try_from(limits.rate).unwrap(),
-            "{most} leases were granted in {:?}",
+            peak <= usize::try_from(limits.rate).unwrap(),
+            "{peak} leases were granted in {:?}",
             limits.window
         );
         self.assert_tokens_rise();
@@ -247,22 +267,22 @@ impl History {
 
     /// Returns the most leases that were certainly granted within any window of this length, which
     /// means that both the request and the response fall inside it.
-    fn most_within(&self, window: Duration) -> usize {
+    fn peak_grants_within(&self, window: Duration) -> usize {
         let mut by_sent: Vec<_> =
             self.grants.iter().map(|grant| (grant.sent, grant.received)).collect();
         by_sent.sort_unstable();
-        let within = |(nth, (begin, _)): (usize, &(Instant, Instant))| {
+        let count_from = |(nth, (begin, _)): (usize, &(Instant, Instant))| {
             let sent = by_sent[nth..].iter().take_while(|(sent, _)| *sent <= *begin + window);
             sent.filter(|(_, received)| *received <= *begin + window).count()
         };
-        by_sent.iter().enumerate().map(within).max().unwrap_or_default()
+        by_sent.iter().enumerate().map(count_from).max().unwrap_or_default()
     }
 
     /// Returns the longest gap between two grants that overlaps this interval.
     pub fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
         let pairs = self.grants.windows(2).map(|pair| (pair[0].received, pair[1].received));
-        let reaching = pairs.filter(|(begin, end)| *end > from && *begin < to);
-        reaching.map(|(begin, end)| end - begin).max().unwrap_or_default()
+        let overlapping = pairs.filter(|(begin, end)| *end > from && *begin < to);
+        overlapping.map(|(begin, end)| end - begin).max().unwrap_or_default()
     }
 }
 

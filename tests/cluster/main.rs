@@ -1,12 +1,12 @@
 //! Clusters of real processes: nodes that join, leave, crash, pause and are partitioned.
 //!
 //! ```text
-//!   cluster.rs    starts a cluster and checks that its nodes agree
-//!   member.rs     runs one node as a process
-//!   addresses.rs  allocates listen addresses
-//!   netns.rs      builds network namespaces that can be partitioned
-//!   load.rs       runs clients that acquire and release, and records their history
-//!   turn.rs       gives timed tests exclusive use of the machine
+//!   cluster.rs       starts a cluster and checks that its nodes agree
+//!   member.rs        runs one node as a process
+//!   addresses.rs     allocates listen addresses
+//!   netns.rs         builds network namespaces that can be partitioned
+//!   load.rs          runs clients that acquire and release, and records their history
+//!   machine_lock.rs  gives timed tests exclusive use of the machine
 //! ```
 //!
 //! Every other module tests the subject that it is named after.
@@ -37,6 +37,7 @@ mod idle;
 mod keys;
 mod level;
 mod load;
+mod machine_lock;
 mod member;
 mod members;
 mod metrics;
@@ -56,6 +57,5 @@ mod stalled_disk;
 mod status;
 mod tls;
 mod top;
-mod turn;
 mod up;
 mod voters;

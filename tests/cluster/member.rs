@@ -13,35 +13,36 @@ use crate::addresses::Addresses;
 use crate::harness::{ApiResponse, Client, assert_no_api_key, eventually};
 
 /// The path of the binary under test.
-pub const CURRENT: &str = env!("CARGO_BIN_EXE_ratequeue");
+pub const BINARY: &str = env!("CARGO_BIN_EXE_ratequeue");
 
 /// A shell script that mounts the files `$0` and `$1` over `/etc/hosts` and `/etc/resolv.conf`,
 /// then executes its remaining arguments.
-const WITH_NAMES: &str =
+const MOUNT_DNS_FILES: &str =
     r#"mount --bind "$0" /etc/hosts && mount --bind "$1" /etc/resolv.conf && shift && exec "$@""#;
 
 /// A shell script that sets the host name to `$0`, then executes its remaining arguments.
-const AS_HOST: &str = r#"hostname "$0" && exec "$@""#;
+const SET_HOST_NAME: &str = r#"hostname "$0" && exec "$@""#;
 
 /// The time that a process may take to exit.
-const END_WITHIN: Duration = Duration::from_secs(30);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The length of the log tail that is printed when a test fails.
-const SHOWN_BYTES: usize = 8 * 1024;
+const LOG_TAIL_BYTES: usize = 8 * 1024;
 
 /// A node of a test cluster. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Member {
     pub id: u64,
-    pub place: Addresses,
+    pub addresses: Addresses,
     /// An HTTP client for this node only.
     pub client: Client,
+    /// The node's data directory.
     pub data: PathBuf,
-    file: PathBuf,
+    cluster_file: PathBuf,
     log: PathBuf,
     /// The node's network namespace, if it has its own.
-    within: Option<String>,
+    namespace: Option<String>,
     /// The files that replace `/etc/hosts` and `/etc/resolv.conf`, if the node runs in a namespace.
-    pub names: Option<[PathBuf; 2]>,
+    pub dns_files: Option<[PathBuf; 2]>,
     /// The host name from which the node derives its id, in place of `--id`.
     pub host: Option<String>,
     /// Additional arguments, used from the next start.
@@ -63,16 +64,22 @@ impl Drop for Member {
 
 impl Member {
     /// Creates a node without starting it. All of its files are in `dir`.
-    pub fn new(id: u64, place: Addresses, file: &Path, dir: &Path, within: Option<String>) -> Self {
+    pub fn new(
+        id: u64,
+        addresses: Addresses,
+        cluster_file: &Path,
+        dir: &Path,
+        namespace: Option<String>,
+    ) -> Self {
         Self {
             id,
-            place,
-            client: Client::new(format!("http://{}", place.http)),
+            addresses,
+            client: Client::new(format!("http://{}", addresses.http)),
             data: dir.join(format!("node-{id}")),
-            file: file.to_owned(),
+            cluster_file: cluster_file.to_owned(),
             log: dir.join(format!("node-{id}.log")),
-            within,
-            names: None,
+            namespace,
+            dns_files: None,
             host: None,
             args: Vec::new(),
             env: Vec::new(),
@@ -87,21 +94,21 @@ impl Member {
 
     /// Returns a command that runs the binary in this node's namespace, without this process's
     /// `RATEQUEUE_*` variables.
-    pub fn program(&self) -> Command {
-        let mut command = match &self.within {
-            None => Command::new(CURRENT),
-            Some(namespace) => {
+    pub fn base_command(&self) -> Command {
+        let mut command = match &self.namespace {
+            None => Command::new(BINARY),
+            Some(name) => {
                 let mut command = Command::new("ip");
                 // `ip` executes the node in place, so the process id is the node's. It also gives
                 // the node a private mount namespace.
-                command.args(["netns", "exec", namespace]);
+                command.args(["netns", "exec", name]);
                 if let Some(host) = &self.host {
-                    command.args(["unshare", "--uts", "sh", "-c", AS_HOST, host]);
+                    command.args(["unshare", "--uts", "sh", "-c", SET_HOST_NAME, host]);
                 }
-                if let Some([hosts, resolver]) = &self.names {
-                    command.args(["sh", "-c", WITH_NAMES]).args([hosts, resolver]);
+                if let Some([hosts, resolver]) = &self.dns_files {
+                    command.args(["sh", "-c", MOUNT_DNS_FILES]).args([hosts, resolver]);
                 }
-                command.arg(CURRENT);
+                command.arg(BINARY);
                 command
             }
         };
@@ -112,7 +119,7 @@ impl Member {
             }
         }
 
-        if self.within.is_some() {
+        if self.namespace.is_some() {
             // The namespace is reachable only from this machine.
             command.env("RATEQUEUE_INSECURE", "true").env("RATEQUEUE_AUTH", "off");
         }
@@ -126,10 +133,11 @@ impl Member {
         command
     }
 
-    fn command(&self) -> Command {
-        let mut command = self.program();
+    /// Returns the `ratequeue node` command, with its stderr appended to the log.
+    fn node_command(&self) -> Command {
+        let mut command = self.base_command();
         let log = File::options().create(true).append(true).open(&self.log).unwrap();
-        command.args(["node", "--cluster"]).arg(&self.file).arg("--data").arg(&self.data);
+        command.args(["node", "--cluster"]).arg(&self.cluster_file).arg("--data").arg(&self.data);
         if self.host.is_none() {
             command.args(["--id", &self.id.to_string()]);
         }
@@ -144,13 +152,13 @@ impl Member {
     pub fn enable_tls(&mut self, certs: &Path) {
         self.args = vec!["--certs".to_owned(), certs.to_str().unwrap().to_owned()];
         self.client =
-            Client::trusting(format!("https://{}", self.place.http), &certs.join("ca.crt"));
+            Client::trusting(format!("https://{}", self.addresses.http), &certs.join("ca.crt"));
     }
 
     /// Spawns the process without waiting for it to start up.
     pub fn spawn(&mut self) {
         assert!(self.child.is_none(), "node {} is already running", self.id);
-        self.child = Some(self.command().spawn().unwrap());
+        self.child = Some(self.node_command().spawn().unwrap());
     }
 
     /// Starts the node and waits until it serves requests.
@@ -164,7 +172,7 @@ impl Member {
         eventually(&format!("node {} serves requests", self.id), || async {
             // A node returns 503 while it opens its data directory. A version without this path
             // returns 404.
-            self.try_get("/startupz").await.filter(|answer| answer.status != 503)
+            self.try_get("/startupz").await.filter(|response| response.status != 503)
         })
         .await;
     }
@@ -172,15 +180,15 @@ impl Member {
     /// Waits until the node is in contact with a quorum.
     pub async fn ready(&self) {
         eventually(&format!("node {} is ready", self.id), || async {
-            self.try_get("/readyz").await.filter(|answer| answer.status == 200)
+            self.try_get("/readyz").await.filter(|response| response.status == 200)
         })
         .await;
     }
 
     /// Sends a GET request. Returns `None` if the node is unreachable or does not respond in time.
     pub async fn try_get(&self, path: &str) -> Option<ApiResponse> {
-        let answer = self.client.try_call(Method::GET, path, &[], None);
-        tokio::time::timeout(Duration::from_secs(10), answer).await.ok()?.ok()
+        let request = self.client.try_request(Method::GET, path, &[], None);
+        tokio::time::timeout(Duration::from_secs(10), request).await.ok()?.ok()
     }
 
     /// Returns true if the node's feature level is not capped.
@@ -233,8 +241,8 @@ impl Member {
     /// Waits for the process to exit.
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("the node is running");
-        let ended = tokio::time::timeout(END_WITHIN, child.wait()).await;
-        ended.unwrap_or_else(|_| panic!("node {} did not exit in time", self.id)).unwrap()
+        let status = tokio::time::timeout(EXIT_TIMEOUT, child.wait()).await;
+        status.unwrap_or_else(|_| panic!("node {} did not exit in time", self.id)).unwrap()
     }
 
     /// Returns the node's log from all of its runs.
@@ -245,7 +253,7 @@ impl Member {
     /// Prints the tail of the node's log, for a failed test.
     pub fn print_log_tail(&self) {
         let log = self.log();
-        let mut from = log.len().saturating_sub(SHOWN_BYTES);
+        let mut from = log.len().saturating_sub(LOG_TAIL_BYTES);
         while !log.is_char_boundary(from) {
             from += 1;
         }

@@ -12,32 +12,32 @@ use crate::addresses::{Addresses, loopback};
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success};
 use crate::harness::{concurrency, eventually};
 use crate::load::{Limits, Load};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 const LIMITS: Limits = Limits { slots: 5, rate: 50, window: Duration::from_millis(50) };
-const CALLERS: usize = 16;
+const WORKERS: usize = 16;
 
 /// A cluster under load, and a lease that must outlive every change.
-struct Busy {
+struct LoadedCluster {
     cluster: Cluster,
     load: Load,
     kept: String,
 }
 
-async fn busy() -> Busy {
+async fn cluster_under_load() -> LoadedCluster {
     let cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;
     cluster.at(2).create("kept", concurrency(1)).await;
     let kept = cluster.at(3).granted("kept", json!({"ttl_ms": 600_000})).await.id();
-    let load = Load::start(&cluster.urls([1, 2, 3]), "work", CALLERS);
+    let load = Load::start(&cluster.urls([1, 2, 3]), "work", WORKERS);
     load.wait_for_grants(20).await;
-    Busy { cluster, load, kept }
+    LoadedCluster { cluster, load, kept }
 }
 
-impl Busy {
+impl LoadedCluster {
     /// Stops the load, and asserts that no request failed, no limit was exceeded, the long lease is
     /// still held, and these members have the same state.
-    async fn ends_well(self, members: &[u64]) {
+    async fn stop_and_check(self, members: &[u64]) {
         self.load.wait_for_grants(20).await;
         let history = self.load.stop().await;
         history.assert_no_failures();
@@ -49,6 +49,7 @@ impl Busy {
         self.cluster.assert_converged(members).await;
     }
 
+    /// Starts a new node and adds it to the cluster. Returns the output of `add-node`.
     async fn add(&mut self, id: u64) -> String {
         self.cluster.configure_node(id).start().await;
         assert_success(&self.cluster.cli(&["add-node", "--id", &id.to_string()]).await)
@@ -56,7 +57,7 @@ impl Busy {
 }
 
 /// Waits until every node in `seen_by` reports exactly these voters.
-async fn voters_are(cluster: &Cluster, seen_by: &[u64], voters: &[u64]) {
+async fn wait_for_voters(cluster: &Cluster, seen_by: &[u64], voters: &[u64]) {
     eventually(&format!("the voters are {voters:?}"), || async {
         let groups = cluster.groups().await;
         let same = |id: &u64| groups.get(id).is_some_and(|group| group["voters"] == json!(voters));
@@ -67,52 +68,53 @@ async fn voters_are(cluster: &Cluster, seen_by: &[u64], voters: &[u64]) {
 
 #[tokio::test]
 async fn a_fourth_node_joins_and_another_leaves() {
-    let _turn = Turn::shared();
-    let mut busy = busy().await;
-    assert!(busy.add(4).await.contains("node 4 votes in group eu now"));
-    voters_are(&busy.cluster, &[1, 2, 3, 4], &[1, 2, 3, 4]).await;
-    let again = assert_success(&busy.cluster.cli(&["add-node", "--id", "4"]).await);
+    let _machine = MachineLock::shared();
+    let mut loaded = cluster_under_load().await;
+    assert!(loaded.add(4).await.contains("node 4 votes in group eu now"));
+    wait_for_voters(&loaded.cluster, &[1, 2, 3, 4], &[1, 2, 3, 4]).await;
+    let again = assert_success(&loaded.cluster.cli(&["add-node", "--id", "4"]).await);
     assert!(again.contains("node 4 votes"), "add-node is idempotent: {again}");
-    voters_are(&busy.cluster, &[1, 2, 3, 4], &[1, 2, 3, 4]).await;
-    busy.cluster.at(4).get("/readyz").await.is(200);
-    busy.cluster.at(4).create("by-the-new-one", concurrency(1)).await;
+    wait_for_voters(&loaded.cluster, &[1, 2, 3, 4], &[1, 2, 3, 4]).await;
+    loaded.cluster.at(4).get("/readyz").await.is(200);
+    loaded.cluster.at(4).create("by-the-new-one", concurrency(1)).await;
 
-    let leader = busy.cluster.leader().await;
+    let leader = loaded.cluster.leader().await;
     let rest: Vec<u64> = (1..=4).filter(|id| *id != leader).collect();
-    let said =
-        assert_success(&busy.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
+    let output =
+        assert_success(&loaded.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
     assert!(
-        said.contains("is not a member of the cluster") && said.contains("Stop the node"),
-        "{said}"
+        output.contains("is not a member of the cluster") && output.contains("Stop the node"),
+        "{output}"
     );
-    voters_are(&busy.cluster, &rest, &rest).await;
-    busy.cluster.node_mut(leader).stop().await;
-    let said =
-        assert_success(&busy.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
-    assert!(said.contains("is not a member"), "remove-node is idempotent: {said}");
-    busy.ends_well(&rest).await;
+    wait_for_voters(&loaded.cluster, &rest, &rest).await;
+    loaded.cluster.node_mut(leader).stop().await;
+    let output =
+        assert_success(&loaded.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
+    assert!(output.contains("is not a member"), "remove-node is idempotent: {output}");
+    loaded.stop_and_check(&rest).await;
 }
 
 #[tokio::test]
 async fn a_lost_node_is_replaced_by_one_with_a_new_id() {
-    let _turn = Turn::shared();
-    let mut busy = busy().await;
-    let lost = busy.cluster.leader().await;
-    busy.cluster.node_mut(lost).kill().await;
-    busy.load.wait_for_grants(20).await;
-    busy.cluster.configure_node(4).start().await;
+    let _machine = MachineLock::shared();
+    let mut loaded = cluster_under_load().await;
+    let lost = loaded.cluster.leader().await;
+    loaded.cluster.node_mut(lost).kill().await;
+    loaded.load.wait_for_grants(20).await;
+    loaded.cluster.configure_node(4).start().await;
 
     let lost_id = lost.to_string();
-    let output = busy.cluster.cli(&["replace-node", "--id", &lost_id, "--with", &lost_id]).await;
+    let output = loaded.cluster.cli(&["replace-node", "--id", &lost_id, "--with", &lost_id]).await;
     assert_failure(&output, 2, &["cannot be reused"]);
-    let said =
-        assert_success(&busy.cluster.cli(&["replace-node", "--id", &lost_id, "--with", "4"]).await);
-    assert!(said.contains(&format!("node 4 has replaced node {lost}")), "{said}");
+    let output = assert_success(
+        &loaded.cluster.cli(&["replace-node", "--id", &lost_id, "--with", "4"]).await,
+    );
+    assert!(output.contains(&format!("node 4 has replaced node {lost}")), "{output}");
     let rest: Vec<u64> = (1..=4).filter(|id| *id != lost).collect();
 
-    voters_are(&busy.cluster, &rest, &rest).await;
+    wait_for_voters(&loaded.cluster, &rest, &rest).await;
     let third = rest.iter().find(|id| **id != 4).unwrap().to_string();
-    let shrink = busy.cluster.cli(&["replace-node", "--id", "4", "--with", &third]).await;
+    let shrink = loaded.cluster.cli(&["replace-node", "--id", "4", "--with", &third]).await;
     assert_failure(
         &shrink,
         1,
@@ -120,9 +122,9 @@ async fn a_lost_node_is_replaced_by_one_with_a_new_id() {
     );
 
     // Repeating the command succeeds and changes nothing.
-    assert_success(&busy.cluster.cli(&["replace-node", "--id", &lost_id, "--with", "4"]).await);
-    voters_are(&busy.cluster, &rest, &rest).await;
-    busy.ends_well(&rest).await;
+    assert_success(&loaded.cluster.cli(&["replace-node", "--id", &lost_id, "--with", "4"]).await);
+    wait_for_voters(&loaded.cluster, &rest, &rest).await;
+    loaded.stop_and_check(&rest).await;
 }
 
 /// Starts a cluster where node 1 leads the region and node 2 leads the global group, so the global
@@ -136,17 +138,17 @@ async fn with_separate_leaders() -> Cluster {
 
 #[tokio::test]
 async fn a_regional_leader_that_just_froze_can_be_removed() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = with_separate_leaders().await;
     cluster.node(1).signal(Signal::STOP);
     assert_success(&cluster.cli(&["remove-node", "--id", "1", "--shrink"]).await);
     cluster.node(1).signal(Signal::CONT);
-    voters_are(&cluster, &[2, 3], &[2, 3]).await;
+    wait_for_voters(&cluster, &[2, 3], &[2, 3]).await;
 }
 
 #[tokio::test]
 async fn a_change_requested_during_a_regional_election_succeeds() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let replace: &[&str] = &["replace-node", "--id", "1", "--with", "4"];
     for (command, voters) in [
         (replace, vec![2, 3, 4]),
@@ -158,13 +160,13 @@ async fn a_change_requested_during_a_regional_election_succeeds() {
         cluster.node_mut(1).kill().await;
 
         assert_success(&cluster.cli(command).await);
-        voters_are(&cluster, &[2, 3], &voters).await;
+        wait_for_voters(&cluster, &[2, 3], &voters).await;
     }
 }
 
 #[tokio::test]
 async fn a_change_that_would_cost_the_majority_is_rejected() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     let followers = cluster.followers().await;
     cluster.node_mut(followers[0]).kill().await;
@@ -173,12 +175,12 @@ async fn a_change_that_would_cost_the_majority_is_rejected() {
     let leader = cluster.leader().await;
     let output = cluster.cli(&["remove-node", "--id", &leader.to_string()]).await;
     assert_failure(&output, 1, &["not a majority"]);
-    voters_are(&cluster, &[leader, followers[1]], &[1, 2, 3]).await;
+    wait_for_voters(&cluster, &[leader, followers[1]], &[1, 2, 3]).await;
     // Removing the dead node needs `--shrink`, because the group then tolerates no further failure.
     let dead = followers[0].to_string();
     let output = cluster.cli(&["remove-node", "--id", &dead]).await;
     assert_failure(&output, 1, &["tolerate the loss of 0", "instead of 1", "--shrink"]);
-    voters_are(&cluster, &[leader, followers[1]], &[1, 2, 3]).await;
+    wait_for_voters(&cluster, &[leader, followers[1]], &[1, 2, 3]).await;
     assert_success(&cluster.cli(&["remove-node", "--shrink", "--id", &dead]).await);
     cluster.at(leader).create("goes-on", concurrency(1)).await;
     assert_failure(&cluster.cli(&["remove-node", "--id", "9"]).await, 2, &["no node 9"]);
@@ -192,7 +194,7 @@ async fn a_change_that_would_cost_the_majority_is_rejected() {
 
 #[tokio::test]
 async fn add_node_rejects_an_id_that_is_taken() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
 
     // Try a node that is not running, and then one with another cluster's data.
@@ -230,66 +232,71 @@ async fn add_node_rejects_an_id_that_is_taken() {
 
 #[tokio::test]
 async fn transfer_leader_and_drain_move_the_leadership() {
-    let _turn = Turn::shared();
-    let busy = busy().await;
+    let _machine = MachineLock::shared();
+    let loaded = cluster_under_load().await;
     for to in [1, 2, 3, 1] {
-        let said =
-            assert_success(&busy.cluster.cli(&["transfer-leader", "--to", &to.to_string()]).await);
-        assert!(
-            said.contains(&format!("node {to} "))
-                && said.contains(&format!("leads group {REGION}")),
-            "{said}"
+        let output = assert_success(
+            &loaded.cluster.cli(&["transfer-leader", "--to", &to.to_string()]).await,
         );
-        assert_eq!(busy.cluster.leader().await, to);
+        assert!(
+            output.contains(&format!("node {to} "))
+                && output.contains(&format!("leads group {REGION}")),
+            "{output}"
+        );
+        assert_eq!(loaded.cluster.leader().await, to);
     }
 
-    let said = assert_success(&busy.cluster.cli(&["drain", "--id", "1"]).await);
-    assert!(said.contains("node 1 is drained"), "{said}");
-    let leader = busy.cluster.leader().await;
+    let output = assert_success(&loaded.cluster.cli(&["drain", "--id", "1"]).await);
+    assert!(output.contains("node 1 is drained"), "{output}");
+    let leader = loaded.cluster.leader().await;
     assert_ne!(leader, 1);
-    let said = assert_success(&busy.cluster.cli(&["drain", "--id", "1"]).await);
-    assert!(said.contains("node 1 leads no group"), "drain is idempotent: {said}");
+    let output = assert_success(&loaded.cluster.cli(&["drain", "--id", "1"]).await);
+    assert!(output.contains("node 1 leads no group"), "drain is idempotent: {output}");
 
     assert_failure(
-        &busy.cluster.cli(&["transfer-leader", "--to", "9"]).await,
+        &loaded.cluster.cli(&["transfer-leader", "--to", "9"]).await,
         1,
         &["node 9 does not vote"],
     );
 
-    assert_failure(&busy.cluster.cli(&["transfer-leader", "--group", "mars"]).await, 2, &[REGION]);
-    busy.ends_well(&[1, 2, 3]).await;
+    assert_failure(
+        &loaded.cluster.cli(&["transfer-leader", "--group", "mars"]).await,
+        2,
+        &[REGION],
+    );
+    loaded.stop_and_check(&[1, 2, 3]).await;
 }
 
 /// The number of entries that the fourth node must catch up on, if the machine is fast enough.
 const ENTRIES: u64 = 20_000;
-/// The number of entries that suffices once `ENTRIES_WITHIN` has passed.
+/// The number of entries that suffices once `ENTRIES_TIMEOUT` has passed.
 const ENTRIES_MIN: u64 = 1_000;
-const ENTRIES_WITHIN: Duration = Duration::from_secs(30);
+const ENTRIES_TIMEOUT: Duration = Duration::from_secs(30);
 /// Allows for the checkpoint interval of one minute.
-const CHECKPOINT_WITHIN: Duration = Duration::from_secs(100);
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// Sends requests that each append to the log, until the returned set is dropped.
-async fn entries(cluster: &Cluster) -> JoinSet<()> {
+async fn start_log_writers(cluster: &Cluster) -> JoinSet<()> {
     let node = cluster.at(cluster.leader().await);
     node.create("busy", concurrency(4)).await;
-    let mut calls = JoinSet::new();
+    let mut writers = JoinSet::new();
     for _ in 0..4 {
         let lease = node.granted("busy", json!({"ttl_ms": 600_000})).await.id();
         let node = node.clone();
-        calls.spawn(async move {
+        writers.spawn(async move {
             loop {
                 node.extend(&lease, json!({"ttl_ms": 600_000})).await.is(200);
             }
         });
     }
-    calls
+    writers
 }
 
 /// Polls a condition that may take longer than [`eventually`] allows.
-async fn in_time(what: &str, within: Duration, mut is_so: impl AsyncFnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so().await {
-        assert!(begun.elapsed() < within, "waited {within:?} for this: {what}");
+async fn wait_until(what: &str, timeout: Duration, mut condition: impl AsyncFnMut() -> bool) {
+    let start = Instant::now();
+    while !condition().await {
+        assert!(start.elapsed() < timeout, "waited {timeout:?} for this: {what}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -298,7 +305,7 @@ async fn in_time(what: &str, within: Duration, mut is_so: impl AsyncFnMut() -> b
 /// and the second from the one-minute interval.
 #[tokio::test]
 async fn slow_a_node_that_is_far_behind_catches_up() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("kept", concurrency(1)).await;
     let kept = cluster.at(1).granted("kept", json!({"ttl_ms": 600_000})).await.id();
@@ -311,36 +318,40 @@ async fn slow_a_node_that_is_far_behind_catches_up() {
     }
     cluster.start().await;
     let leader = cluster.leader().await;
-    let calls = entries(&cluster).await;
+    let writers = start_log_writers(&cluster).await;
 
     // Node 4 catches up from the log, which is still complete.
-    let begun = Instant::now();
+    let start = Instant::now();
     let node = cluster.at(leader).clone();
-    in_time("the log has enough entries", CHECKPOINT_WITHIN, async || {
+    wait_until("the log has enough entries", CHECKPOINT_TIMEOUT, async || {
         let applied = node.applied_index().await;
-        applied >= ENTRIES || (applied >= ENTRIES_MIN && begun.elapsed() > ENTRIES_WITHIN)
+        applied >= ENTRIES || (applied >= ENTRIES_MIN && start.elapsed() > ENTRIES_TIMEOUT)
     })
     .await;
-    let (behind, begun) = (node.applied_index().await, Instant::now());
+    let (behind, start) = (node.applied_index().await, Instant::now());
     cluster.configure_node(4).start().await;
     assert_success(&cluster.cli(&["add-node", "--id", "4"]).await);
     println!(
         "members: a node that was {behind} entries behind votes after {:.1?}",
-        begun.elapsed()
+        start.elapsed()
     );
     assert!(
         !cluster.node(4).log().contains("snapshot installed"),
         "node 4 catches up from the log"
     );
-    drop(calls);
+    drop(writers);
 
     // Node 5 needs a snapshot, because the start of the log has been purged.
-    let has_two = |cluster: &Cluster| cluster.node(leader).log().contains("sequence=2");
-    in_time("the second checkpoint", CHECKPOINT_WITHIN, async || has_two(&cluster)).await;
-    let begun = Instant::now();
+    let has_second_checkpoint =
+        |cluster: &Cluster| cluster.node(leader).log().contains("sequence=2");
+    wait_until("the second checkpoint", CHECKPOINT_TIMEOUT, async || {
+        has_second_checkpoint(&cluster)
+    })
+    .await;
+    let start = Instant::now();
     cluster.configure_node(5).start().await;
     assert_success(&cluster.cli(&["add-node", "--id", "5"]).await);
-    println!("members: a node that needed a snapshot votes after {:.1?}", begun.elapsed());
+    println!("members: a node that needed a snapshot votes after {:.1?}", start.elapsed());
     assert!(
         cluster.node(5).log().contains("snapshot installed"),
         "node 5 catches up from a snapshot"
@@ -354,7 +365,7 @@ async fn slow_a_node_that_is_far_behind_catches_up() {
 
 #[tokio::test]
 async fn nodes_that_join_at_the_same_time_all_vote() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     for id in [4, 5, 6] {
         cluster.configure_node(id).start().await;
@@ -369,7 +380,7 @@ async fn nodes_that_join_at_the_same_time_all_vote() {
 /// it.
 #[tokio::test]
 async fn a_membership_change_survives_the_loss_of_its_command_and_its_leader() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("kept", concurrency(1)).await;
     cluster.configure_node(4).start().await;
@@ -392,7 +403,7 @@ async fn a_membership_change_survives_the_loss_of_its_command_and_its_leader() {
     let leader = cluster.leader_of(GLOBAL).await;
     cluster.node_mut(leader).kill().await;
     let rest: Vec<u64> = (1..=4).filter(|id| *id != leader).collect();
-    voters_are(&cluster, &rest, &[1, 2, 3, 4]).await;
+    wait_for_voters(&cluster, &rest, &[1, 2, 3, 4]).await;
     eventually("the change is complete and the global group has a leader", || async {
         let view = cluster.at(4).get("/v1/cluster").await.is(200).body.clone();
         (view["changes"] == json!([]) && view["groups"][GLOBAL]["leader"].is_u64()).then_some(())
@@ -406,13 +417,13 @@ async fn a_membership_change_survives_the_loss_of_its_command_and_its_leader() {
 /// A `ratequeue dev` node grows into a three-node cluster and keeps its data.
 #[tokio::test]
 async fn a_dev_node_grows_into_a_three_node_cluster() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let ip = loopback();
     let one = vec![(1, "local".to_owned(), Addresses::of(1, ip), None)];
     let mut cluster = Cluster::of("dev", ip, one);
-    let (place, data) = (cluster.node(1).place, cluster.node(1).data.clone());
-    let mut dev = cluster.node(1).program();
-    dev.args(["dev", "--http", &place.http.to_string(), "--data"]).arg(data);
+    let (addresses, data) = (cluster.node(1).addresses, cluster.node(1).data.clone());
+    let mut dev = cluster.node(1).base_command();
+    dev.args(["dev", "--http", &addresses.http.to_string(), "--data"]).arg(data);
     let mut dev = dev.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     cluster.node(1).ready().await;
     cluster.at(1).create("tried", concurrency(1)).await;

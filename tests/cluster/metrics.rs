@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::cluster::Cluster;
 use crate::harness::{concurrency, eventually, large_limits, rate};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 /// Returns the values of the samples whose name and labels start with `sample`.
 fn values(text: &str, sample: &str) -> Vec<u64> {
@@ -19,7 +19,7 @@ fn values(text: &str, sample: &str) -> Vec<u64> {
 
 #[tokio::test]
 async fn gauges_summed_over_the_nodes_equal_the_group_totals() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     cluster.at(1).create("r", concurrency(5)).await;
@@ -44,8 +44,8 @@ async fn gauges_summed_over_the_nodes_equal_the_group_totals() {
     assert_eq!(sum("ratequeue_leases_live{group=\"eu\"}"), 2);
     assert_eq!(sum("ratequeue_resources{group=\"eu\"}"), 1);
     assert_eq!(sum("ratequeue_leader{group=\"eu\"}"), 1);
-    let of_leader = &texts[usize::try_from(leader).unwrap() - 1];
-    assert_eq!(values(of_leader, "ratequeue_held{resource=\"r\"}"), [2]);
+    let leader_metrics = &texts[usize::try_from(leader).unwrap() - 1];
+    assert_eq!(values(leader_metrics, "ratequeue_held{resource=\"r\"}"), [2]);
 }
 
 /// Returns the metrics in docs/reference/metrics.md. A unit test checks that page against the code.
@@ -62,15 +62,19 @@ fn lint(text: &str) {
     let promtool = promtool.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut promtool = promtool.expect("promtool is needed: scripts/setup.sh test");
     promtool.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
-    let ended = promtool.wait_with_output().unwrap();
-    let said = [ended.stdout, ended.stderr].concat();
-    assert!(ended.status.success() && said.is_empty(), "{}", String::from_utf8_lossy(&said));
+    let output = promtool.wait_with_output().unwrap();
+    let findings = [output.stdout, output.stderr].concat();
+    assert!(
+        output.status.success() && findings.is_empty(),
+        "{}",
+        String::from_utf8_lossy(&findings)
+    );
 }
 
 /// Runs three groups: `eu`, `us` and `global`.
 #[tokio::test]
 async fn busy_nodes_export_exactly_the_documented_metrics() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured_in(&[("eu", 3), ("us", 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
@@ -113,17 +117,18 @@ async fn busy_nodes_export_exactly_the_documented_metrics() {
 
     let documented = documented();
     assert!(documented.len() > 40, "{documented:?}");
-    let kind = |line: &str| line.strip_prefix("# TYPE ")?.split(' ').next().map(str::to_owned);
+    let metric_name =
+        |line: &str| line.strip_prefix("# TYPE ")?.split(' ').next().map(str::to_owned);
     eventually("every documented metric is exported", async || {
-        let mut told = BTreeSet::new();
+        let mut exported = BTreeSet::new();
         for id in cluster.members.keys() {
             let text = cluster.at(*id).get("/metrics").await.is(200).text.clone();
             lint(&text);
-            told.extend(text.lines().filter_map(kind));
+            exported.extend(text.lines().filter_map(metric_name));
         }
-        let unknown: Vec<_> = told.difference(&documented).collect();
+        let unknown: Vec<_> = exported.difference(&documented).collect();
         assert!(unknown.is_empty(), "not documented: {unknown:?}");
-        let missing: Vec<_> = documented.difference(&told).collect();
+        let missing: Vec<_> = documented.difference(&exported).collect();
         if !missing.is_empty() {
             eprintln!("not told yet: {missing:?}");
         }

@@ -18,52 +18,54 @@ use tokio::task::JoinHandle;
 
 use crate::cluster::{Cluster, REGION, assert_success};
 use crate::harness::{ApiResponse, concurrency, eventually};
+use crate::machine_lock::MachineLock;
 use crate::member::Member;
 use crate::netns::Network;
-use crate::turn::Turn;
 
 /// A Python script that binds the DNS port and never responds.
-const MUTE_NAME_SERVER: &str = "import socket, time; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('127.0.0.1', 53)); time.sleep(600)";
+const SILENT_DNS_SERVER: &str = "import socket, time; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('127.0.0.1', 53)); time.sleep(600)";
 
 /// The time that a command may take while nodes move, which includes a leader election.
-const CALL_WITHIN: Duration = Duration::from_secs(30);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Returns a node's URL, with its host name.
 fn url(id: u64) -> String {
     format!("http://node-{id}.ratequeue:7600")
 }
 
 /// A cluster with its network and its host names.
-struct Named {
+struct NamedCluster {
     cluster: Cluster,
     network: Network,
     /// The host number of each node whose name resolves.
     hosts: BTreeMap<u64, u8>,
-    names: [PathBuf; 2],
+    /// The files that replace `/etc/hosts` and `/etc/resolv.conf` on every node.
+    dns_files: [PathBuf; 2],
     _name_servers: Vec<Child>,
 }
 
-impl Named {
-    /// Sets up three nodes without starting them. The name of node `nameless` does not resolve yet.
+impl NamedCluster {
+    /// Sets up three stopped nodes. The name of node `unresolved` does not resolve yet.
     /// Returns `None` if the test must be skipped.
-    fn configured(nameless: u64) -> Option<Self> {
-        let network = match Network::make(3) {
+    fn configured(unresolved: u64) -> Option<Self> {
+        let network = match Network::create(3) {
             Ok(network) => network,
-            Err(why)
+            Err(error)
                 if std::env::var("RATEQUEUE_TEST_NO_NETNS").is_ok_and(|value| value == "1") =>
             {
-                println!("names: left out: {why}");
+                println!("names: left out: {error}");
                 return None;
             }
-            Err(why) => panic!(
-                "network namespaces cannot be made: {why}. Run this as root with iproute2 (scripts/setup.sh test), or leave \
+            Err(error) => panic!(
+                "network namespaces cannot be made: {error}. Run this as root with iproute2 (scripts/setup.sh test), or leave \
                  it out with RATEQUEUE_TEST_NO_NETNS=1"
             ),
         };
 
         let nodes = (1..=3).map(|id| {
-            (u64::from(id), REGION.to_owned(), network.place(id), Some(network.namespace(id)))
+            (u64::from(id), REGION.to_owned(), network.addresses(id), Some(network.namespace(id)))
         });
-        let mut cluster = Cluster::of("test", network.place(1).http.ip(), nodes.collect());
+        let mut cluster = Cluster::of("test", network.addresses(1).http.ip(), nodes.collect());
         let node = |id| {
             format!(
                 "{{ id = {id}, http = '{}', peer = 'node-{id}-peer.ratequeue:7700' }}",
@@ -78,9 +80,11 @@ impl Named {
         .unwrap();
 
         let resolver = "nameserver 127.0.0.1\noptions timeout:2 attempts:2\n";
-        let names =
-            [cluster.tree().file("hosts", ""), cluster.tree().file("resolv.conf", resolver)];
-        cluster.members.values_mut().for_each(|member| member.names = Some(names.clone()));
+        let dns_files = [
+            cluster.test_dir().file("hosts", ""),
+            cluster.test_dir().file("resolv.conf", resolver),
+        ];
+        cluster.members.values_mut().for_each(|member| member.dns_files = Some(dns_files.clone()));
         let name_server = |id| {
             let mut command = Command::new("ip");
             command.args([
@@ -89,57 +93,62 @@ impl Named {
                 &network.namespace(id),
                 "python3",
                 "-c",
-                MUTE_NAME_SERVER,
+                SILENT_DNS_SERVER,
             ]);
             command.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
         };
         let name_servers = [1, 2, 3].map(name_server).into();
-        let mut named =
-            Self { cluster, network, hosts: BTreeMap::new(), names, _name_servers: name_servers };
-        for id in (1..=3).filter(|id| u64::from(*id) != nameless) {
-            named.name(u64::from(id), id);
+        let mut named = Self {
+            cluster,
+            network,
+            hosts: BTreeMap::new(),
+            dns_files,
+            _name_servers: name_servers,
+        };
+        for id in (1..=3).filter(|id| u64::from(*id) != unresolved) {
+            named.set_host(u64::from(id), id);
         }
         Some(named)
     }
 
     /// Makes a node's name resolve to the addresses of `host`.
-    fn name(&mut self, id: u64, host: u8) {
+    fn set_host(&mut self, id: u64, host: u8) {
         self.hosts.insert(id, host);
-        self.write();
+        self.write_hosts_file();
     }
 
     /// Removes a node's name from the hosts file, so that lookups go to the unresponsive DNS
     /// server.
-    fn unname(&mut self, id: u64) {
+    fn remove_host(&mut self, id: u64) {
         self.hosts.remove(&id);
-        self.write();
+        self.write_hosts_file();
     }
 
-    fn write(&self) {
+    fn write_hosts_file(&self) {
         let line = |(id, host): (&u64, &u8)| {
-            let place = self.network.place(*host);
+            let addresses = self.network.addresses(*host);
             format!(
                 "{} node-{id}.ratequeue\n{} node-{id}-peer.ratequeue\n",
-                place.http.ip(),
-                place.peer.ip()
+                addresses.http.ip(),
+                addresses.peer.ip()
             )
         };
         let text: String = self.hosts.iter().map(line).collect();
-        fs::write(&self.names[0], format!("127.0.0.1 localhost\n{text}")).unwrap();
+        fs::write(&self.dns_files[0], format!("127.0.0.1 localhost\n{text}")).unwrap();
     }
 
     /// Restarts a stopped node at the addresses of host `to`, with the same command line. The other
     /// nodes are not reconfigured.
-    async fn moves(&mut self, id: u64, to: u8) {
+    async fn restart_at(&mut self, id: u64, to: u8) {
         let (from, node) = (self.hosts[&id], self.cluster.node(id));
         let (host, args) = (node.host.clone(), node.args.clone());
-        let namespace = u8::try_from(id).unwrap();
-        self.network.relocate(namespace, from, to);
-        self.name(id, to);
-        let (file, dir) = (self.cluster.file.clone(), self.cluster.tree().path().to_owned());
-        let within = Some(self.network.namespace(namespace));
-        let mut moved = Member::new(id, self.network.place(to), &file, &dir, within);
-        (moved.names, moved.host, moved.args) = (Some(self.names.clone()), host, args);
+        let node_number = u8::try_from(id).unwrap();
+        self.network.relocate(node_number, from, to);
+        self.set_host(id, to);
+        let (file, dir) = (self.cluster.file.clone(), self.cluster.test_dir().path().to_owned());
+        let namespace = Some(self.network.namespace(node_number));
+        let mut moved = Member::new(id, self.network.addresses(to), &file, &dir, namespace);
+        (moved.dns_files, moved.host, moved.args) = (Some(self.dns_files.clone()), host, args);
         moved.start().await;
         moved.ready().await;
         self.cluster.members.insert(id, moved);
@@ -148,8 +157,8 @@ impl Named {
 
     /// Runs the binary in node 1's namespace.
     async fn run(&self, args: &[&str]) -> Output {
-        let mut command = self.cluster.node(1).program();
-        tokio::time::timeout(CALL_WITHIN, command.args(args).output())
+        let mut command = self.cluster.node(1).base_command();
+        tokio::time::timeout(COMMAND_TIMEOUT, command.args(args).output())
             .await
             .expect("the command exits in time")
             .unwrap()
@@ -158,7 +167,8 @@ impl Named {
     /// Returns the leader's URL, with its host name, as node `id` reports it.
     async fn leader(&self, id: u64) -> String {
         let lease = self.cluster.at(id).acquire("named", json!({})).await;
-        let leader = |answer: &ApiResponse| answer.header("ratequeue-leader").map(str::to_owned);
+        let leader =
+            |response: &ApiResponse| response.header("ratequeue-leader").map(str::to_owned);
         leader(&lease).expect("the response names a leader")
     }
 }
@@ -167,22 +177,22 @@ impl Named {
 struct Worker {
     acquired: Arc<AtomicUsize>,
     stop: Arc<AtomicBool>,
-    working: JoinHandle<()>,
+    task: JoinHandle<()>,
 }
 
 impl Worker {
     /// Starts a worker in the namespace of node `id`.
-    fn start(named: &Named, id: u64) -> Self {
+    fn start(named: &NamedCluster, id: u64) -> Self {
         let (acquired, stop) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
-        let (count, is_over) = (Arc::clone(&acquired), Arc::clone(&stop));
+        let (count, should_stop) = (Arc::clone(&acquired), Arc::clone(&stop));
         let member = named.cluster.node(id);
         let urls = [1, 2, 3].map(url).join(",");
-        let mut command = member.program();
+        let mut command = member.base_command();
         command.args(["acquire", "named", "--wait", "20s", "--url", &urls, "--", "true"]);
 
-        let working = tokio::spawn(async move {
-            while !is_over.load(Ordering::Relaxed) {
-                let output = tokio::time::timeout(CALL_WITHIN, command.output())
+        let task = tokio::spawn(async move {
+            while !should_stop.load(Ordering::Relaxed) {
+                let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output())
                     .await
                     .expect("the command exits in time")
                     .unwrap();
@@ -190,29 +200,29 @@ impl Worker {
                 count.fetch_add(1, Ordering::Relaxed);
             }
         });
-        Self { acquired, stop, working }
+        Self { acquired, stop, task }
     }
 
     /// Waits until the worker has acquired `times` more leases.
     async fn wait_for_grants(&self, times: usize) {
         let target = self.acquired.load(Ordering::Relaxed) + times;
-        let is_there = || async {
-            assert!(!self.working.is_finished(), "the worker has failed");
+        let is_reached = || async {
+            assert!(!self.task.is_finished(), "the worker has failed");
             (self.acquired.load(Ordering::Relaxed) >= target).then_some(())
         };
-        eventually("the worker acquires more leases", is_there).await;
+        eventually("the worker acquires more leases", is_reached).await;
     }
 
     async fn stop(self) {
         self.stop.store(true, Ordering::Relaxed);
-        self.working.await.unwrap();
+        self.task.await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
-    let _turn = Turn::alone();
-    let Some(mut named) = Named::configured(3) else { return };
+    let _machine = MachineLock::alone();
+    let Some(mut named) = NamedCluster::configured(3) else { return };
 
     // The start order does not matter. Node 3 waits until its name resolves, while the others
     // already serve requests.
@@ -230,7 +240,7 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
     let file = named.cluster.file.to_str().unwrap().to_owned();
     let early = named.run(&["cluster", "init", "--cluster", &file]).await;
     assert_eq!(early.status.code(), Some(1), "init fails while node 3 is unreachable");
-    named.name(3, 3);
+    named.set_host(3, 3);
     named.cluster.node(3).wait_serving().await;
 
     assert_success(&named.run(&["cluster", "init", "--cluster", &file]).await);
@@ -252,7 +262,7 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
         let worker = Worker::start(&named, other);
         worker.wait_for_grants(3).await;
         named.cluster.node_mut(id).kill().await;
-        named.moves(id, 4 + nth).await;
+        named.restart_at(id, 4 + nth).await;
         worker.wait_for_grants(3).await;
         worker.stop().await;
     }
@@ -271,7 +281,7 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
     }
 
     // Looking up a removed name blocks until DNS times out, but must not stall the other two nodes.
-    named.unname(leader);
+    named.remove_host(leader);
     named.cluster.node_mut(leader).kill().await;
     let next = named.cluster.leader().await;
     assert_eq!(named.cluster.at(next).lease(&kept).await.is(200).str("state"), "held");
@@ -284,8 +294,8 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
 /// time.
 #[tokio::test]
 async fn timed_pods_form_a_cluster_and_are_replaced_one_by_one() {
-    let _turn = Turn::alone();
-    let Some(mut named) = Named::configured(0) else { return };
+    let _machine = MachineLock::alone();
+    let Some(mut named) = NamedCluster::configured(0) else { return };
     for member in named.cluster.members.values_mut() {
         member.host = Some(format!("node-{}", member.id));
         member.args.push("--form".to_owned());
@@ -301,7 +311,7 @@ async fn timed_pods_form_a_cluster_and_are_replaced_one_by_one() {
         let worker = Worker::start(&named, id % 3 + 1);
         worker.wait_for_grants(3).await;
         named.cluster.node_mut(id).stop().await;
-        named.moves(id, 4 + nth).await;
+        named.restart_at(id, 4 + nth).await;
         worker.wait_for_grants(3).await;
         worker.stop().await;
     }

@@ -14,7 +14,7 @@ use std::process::Command;
 use crate::addresses::Addresses;
 
 /// The test process's host number, which is the last in the subnet.
-const OURS: u8 = 14;
+const TEST_HOST: u8 = 14;
 
 /// The way in which a node is partitioned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,11 +48,11 @@ impl Network {
     ///
     /// # Errors
     /// Returns the error of the `ip` command that failed.
-    pub fn make(nodes: u8) -> Result<Self, String> {
+    pub fn create(nodes: u8) -> Result<Self, String> {
         let pid = std::process::id();
         let [.., high, low] = ((pid % 4_096) << 4).to_be_bytes();
         let network = Self { tag: format!("rq{pid}"), nodes, subnet: [198, 19, high, low] };
-        let (switch, tag, ours) = (network.switch(), &network.tag, network.http_ip(OURS));
+        let (switch, tag, test_ip) = (network.switch(), &network.tag, network.http_ip(TEST_HOST));
         ip(&format!("netns add {switch}"))?;
 
         for bridge in ["peers", "http"] {
@@ -62,7 +62,7 @@ impl Network {
 
         ip(&format!("link add {tag} type veth peer name root netns {switch}"))?;
         ip(&format!("-n {switch} link set root master http up"))?;
-        ip(&format!("addr add {ours}/28 dev {tag}"))?;
+        ip(&format!("addr add {test_ip}/28 dev {tag}"))?;
         ip(&format!("link set {tag} up"))?;
         for id in 1..=nodes {
             network.add(id)?;
@@ -75,14 +75,14 @@ impl Network {
         let (switch, name) = (self.switch(), self.namespace(id));
         ip(&format!("netns add {name}"))?;
         ip(&format!("-n {name} link set lo up"))?;
-        for (port, bridge, inside, address) in [
+        for (port, bridge, device, address) in [
             (format!("p{id}"), "peers", "peer", format!("{}/24", Self::peer_ip(id))),
             (format!("h{id}"), "http", "http", format!("{}/28", self.http_ip(id))),
         ] {
-            ip(&format!("-n {switch} link add {port} type veth peer name {inside} netns {name}"))?;
+            ip(&format!("-n {switch} link add {port} type veth peer name {device} netns {name}"))?;
             ip(&format!("-n {switch} link set {port} master {bridge} up"))?;
-            ip(&format!("-n {name} addr add {address} dev {inside}"))?;
-            ip(&format!("-n {name} link set {inside} up"))?;
+            ip(&format!("-n {name} addr add {address} dev {device}"))?;
+            ip(&format!("-n {name} link set {device} up"))?;
         }
         Ok(())
     }
@@ -106,7 +106,7 @@ impl Network {
     }
 
     /// Returns the addresses of a host. A node's host number is its id, unless it was relocated.
-    pub fn place(&self, id: u8) -> Addresses {
+    pub fn addresses(&self, id: u8) -> Addresses {
         Addresses {
             http: SocketAddr::new(self.http_ip(id), 7600),
             peer: SocketAddr::new(Self::peer_ip(id), 7700),

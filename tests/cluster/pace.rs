@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, assert_success};
 use crate::harness::{ApiResponse, Client, eventually, rate, run};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -42,7 +42,7 @@ async fn assert_feedback_holds(client: &Client) {
 
 #[tokio::test]
 async fn the_pace_and_a_debit_survive_a_failover_and_a_restart() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let client = cluster.at(follower).clone();
@@ -92,7 +92,7 @@ async fn the_pace_and_a_debit_survive_a_failover_and_a_restart() {
 
 #[tokio::test]
 async fn level_4_rejects_adaptive_and_applies_only_the_remaining_field() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     cluster.node_mut(3).level_max = Some(4);
     cluster.start().await;

@@ -9,46 +9,51 @@ use rustix::process::Signal;
 use crate::cluster::Cluster;
 use crate::harness::sleep_until;
 use crate::load::{Grant, Limits, Load};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
-/// There are enough slots to leave some free while the `FAITHFUL` and `LEAVING` workers hold leases
-/// that they cannot release.
+/// There are enough slots to leave some free while the `LEADER_WORKERS` and `FAILOVER_WORKERS` hold
+/// leases that they cannot release.
 const LIMITS: Limits = Limits { slots: 14, rate: 25, window: Duration::from_millis(100) };
 /// The number of workers that know only the leader's URL.
-const FAITHFUL: usize = 6;
+const LEADER_WORKERS: usize = 6;
 /// The number of workers that know only the followers' URLs.
-const OTHERS: usize = 16;
+const FOLLOWER_WORKERS: usize = 16;
 /// The number of workers that know all URLs, and so can fail over from the suspended leader.
-const LEAVING: usize = 4;
-/// The request timeout of the `LEAVING` workers. One attempt takes at most half of it.
-const LEAVING_PATIENCE: Duration = Duration::from_secs(8);
+const FAILOVER_WORKERS: usize = 4;
+/// The request timeout of the `FAILOVER_WORKERS`. One attempt takes at most half of it.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(8);
 /// The time for which the leader is suspended.
 const PAUSE: Duration = Duration::from_secs(6);
 /// The longest allowed gap between grants, which is the same as when the leader is killed.
 const GAP_MAX: Duration = Duration::from_millis(2_500);
 /// The number of leases that are read concurrently.
-const LOOKS: usize = 16;
+const CONCURRENT_READS: usize = 16;
 
 #[tokio::test]
 async fn timed_a_paused_leader_makes_no_stale_grants() {
-    let _turn = Turn::alone();
+    let _machine = MachineLock::alone();
     let cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;
-    let (leader, others) = (cluster.leader().await, cluster.followers().await);
+    let (leader, followers) = (cluster.leader().await, cluster.followers().await);
     // Some workers know only the leader, and keep their leases while it is suspended. Others know
     // only the followers.
-    let mut load = Load::start(&cluster.urls([leader]), "work", FAITHFUL);
-    load.add_workers(&cluster.urls(others.iter().copied()), "work", OTHERS);
+    let mut load = Load::start(&cluster.urls([leader]), "work", LEADER_WORKERS);
+    load.add_workers(&cluster.urls(followers.iter().copied()), "work", FOLLOWER_WORKERS);
     // A third set knows all nodes, and fails over from the unresponsive leader.
-    let mut leaving = Load::default();
-    leaving.add_workers_with_timeout(LEAVING_PATIENCE, &cluster.urls([1, 2, 3]), "work", LEAVING);
+    let mut failover_load = Load::default();
+    failover_load.add_workers_with_timeout(
+        FAILOVER_TIMEOUT,
+        &cluster.urls([1, 2, 3]),
+        "work",
+        FAILOVER_WORKERS,
+    );
     load.wait_for_grants(100).await;
-    leaving.wait_for_grants(10).await;
+    failover_load.wait_for_grants(10).await;
 
     let paused = Instant::now();
     cluster.node(leader).suspend();
     load.wait_for_grants(20).await;
-    let went_on = Instant::now();
+    let grants_resumed = Instant::now();
     sleep_until(paused + PAUSE).await;
     let woken = Instant::now();
     cluster.node(leader).signal(Signal::CONT);
@@ -56,27 +61,33 @@ async fn timed_a_paused_leader_makes_no_stale_grants() {
     cluster.wait_caught_up(leader).await;
     load.wait_for_grants(100).await;
 
-    let left = leaving.stop().await;
-    let with_another = |grant: &&Grant| grant.received > went_on && grant.received < woken;
-    let left_for = left.grants.iter().filter(with_another).count();
+    let failover_history = failover_load.stop().await;
+    let is_during_pause =
+        |grant: &&Grant| grant.received > grants_resumed && grant.received < woken;
+    let failover_grants = failover_history.grants.iter().filter(is_during_pause).count();
     let history = load.stop().await;
-    let gap = history.longest_gap(paused, went_on);
-    println!("pause: {} grants, gap {gap:.0?}, {left_for} to who left", history.grants.len());
+    let gap = history.longest_gap(paused, grants_resumed);
+    println!(
+        "pause: {} grants, gap {gap:.0?}, {failover_grants} to who left",
+        history.grants.len()
+    );
     assert!(gap <= GAP_MAX, "no lease was granted for {gap:.0?}");
-    assert_ne!(left_for, 0, "the workers that know all nodes did not fail over");
-    let history = history.merge(left);
+    assert_ne!(failover_grants, 0, "the workers that know all nodes did not fail over");
+    let history = history.merge(failover_history);
     history.assert_no_failures();
     history.assert_within_limits(LIMITS);
-    let last = cluster.at(cluster.leader().await);
-    let looks =
-        history.grants.iter().map(|grant| async move { (last.lease(&grant.lease).await, grant) });
-    let mut looks = futures::stream::iter(looks).buffer_unordered(LOOKS);
-    while let Some((seen, grant)) = looks.next().await {
-        let state = seen.is(200).str("state").to_owned();
+    let at_leader = cluster.at(cluster.leader().await);
+    let reads = history
+        .grants
+        .iter()
+        .map(|grant| async move { (at_leader.lease(&grant.lease).await, grant) });
+    let mut reads = futures::stream::iter(reads).buffer_unordered(CONCURRENT_READS);
+    while let Some((lease, grant)) = reads.next().await {
+        let state = lease.is(200).str("state").to_owned();
         assert!(state == "held" || state == "released", "{grant:?} is {state}");
-        assert_eq!(seen.u64("fencing_token"), grant.token);
+        assert_eq!(lease.u64("fencing_token"), grant.token);
     }
-    drop(looks);
+    drop(reads);
     cluster.assert_converged(&[1, 2, 3]).await;
     cluster.verify("work", &history).await;
 }

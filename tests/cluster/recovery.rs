@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success, stderr, stdout};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 const TTL_MS: u64 = 600_000;
 
@@ -17,15 +17,15 @@ async fn cli(cluster: &Cluster, args: &[&str]) -> Output {
     run(&[args, &["--cluster", cluster.file.to_str().unwrap()]].concat(), &[]).await
 }
 
-fn path(cluster: &Cluster, name: &str) -> String {
-    cluster.tree().path().join(name).to_str().unwrap().to_owned()
+fn temp_path(cluster: &Cluster, name: &str) -> String {
+    cluster.test_dir().path().join(name).to_str().unwrap().to_owned()
 }
 
 /// Runs `backup` on the data directories of these nodes.
-async fn back_up_offline(cluster: &Cluster, ids: &[u64], to: &str, more: &[&str]) -> Output {
+async fn back_up_offline(cluster: &Cluster, ids: &[u64], to: &str, flags: &[&str]) -> Output {
     let data = ids.iter().flat_map(|id| ["--data", cluster.node(*id).data.to_str().unwrap()]);
     let args: Vec<&str> = ["backup", "--to", to].into_iter().chain(data).collect();
-    run(&[&args, more].concat(), &[]).await
+    run(&[&args, flags].concat(), &[]).await
 }
 
 /// Replaces every data directory with the backup, and bootstraps the new cluster. Returns the
@@ -65,17 +65,17 @@ async fn resources(client: &Client) -> Vec<[Value; 3]> {
 
 async fn assert_held(client: &Client, leases: &[ApiResponse]) {
     for lease in leases {
-        let now = client.lease(&lease.id()).await;
-        assert_eq!(now.is(200).str("state"), "held");
-        assert_eq!(now.u64("fencing_token"), lease.u64("fencing_token"));
+        let current = client.lease(&lease.id()).await;
+        assert_eq!(current.is(200).str("state"), "held");
+        assert_eq!(current.u64("fencing_token"), lease.u64("fencing_token"));
     }
 }
 
 #[tokio::test]
 async fn one_surviving_directory_brings_back_every_resource_and_lease() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
-    let (client, backup) = (cluster.at(1).clone(), path(&cluster, "last.rqb"));
+    let (client, backup) = (cluster.at(1).clone(), temp_path(&cluster, "last.rqb"));
     for (name, placement, slots) in [("pool", REGION, 400), ("one", REGION, 1), ("all", GLOBAL, 9)]
     {
         create(&client, name, placement, slots).await;
@@ -93,10 +93,10 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
     // The survivor misses the last grants.
     cluster.node_mut(3).kill().await;
     let retrying = cluster.client();
-    let mut unseen = Vec::new();
+    let mut missed_grants = Vec::new();
     for name in ["pool", "all"] {
         let (request, key) = (Default::default(), ratequeue_api::client::Client::new_key());
-        unseen.push(retrying.acquire(name, &request, &key, |_| {}).await.unwrap());
+        missed_grants.push(retrying.acquire(name, &request, &key, |_| {}).await.unwrap());
     }
     for id in [1, 2] {
         cluster.node_mut(id).kill().await;
@@ -138,7 +138,7 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
     assert_eq!(resources(&client).await, before);
     assert_held(&client, &held).await;
     client.acquire("one", json!({})).await.is(429);
-    for lost in &unseen {
+    for lost in &missed_grants {
         client.lease(&lost.id).await.problem(404, "lease-not-found");
         let token = hold(&client, &lost.resource).await.u64("fencing_token");
         assert!(token > lost.fencing_token.unwrap(), "{token} after {lost:?}");
@@ -147,13 +147,13 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
 
 #[tokio::test]
 async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1), ("ap", 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
     cluster.start().await;
     cluster.init().await;
-    let (client, backup) = (cluster.at(1).clone(), path(&cluster, "partial.rqb"));
+    let (client, backup) = (cluster.at(1).clone(), temp_path(&cluster, "partial.rqb"));
     let mut held = Vec::new();
     for placement in ["eu", "us", GLOBAL, "ap"] {
         create(&client, placement, placement, 2).await;
@@ -184,7 +184,7 @@ async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
     for id in [1, 2] {
         cluster.node_mut(id).kill().await;
     }
-    let offline = path(&cluster, "offline.rqb");
+    let offline = temp_path(&cluster, "offline.rqb");
     let output = back_up_offline(&cluster, &[1, 2], &offline, &[]).await;
     assert_failure(&output, 1, &["group ap", "--allow-partial"]);
     let output = back_up_offline(&cluster, &[1, 2], &offline, &["--allow-partial"]).await;

@@ -3,11 +3,11 @@
 use serde_json::json;
 
 use crate::cluster::{Cluster, assert_failure, assert_success};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 #[tokio::test]
 async fn a_rejected_replacement_can_be_retried_and_allows_no_unauthenticated_access() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     let key = cluster.start_with_keys().await;
     cluster.configure_node(4).args.push("--auth=on".to_owned());
@@ -25,18 +25,18 @@ async fn a_rejected_replacement_can_be_retried_and_allows_no_unauthenticated_acc
 
     let unknown = format!("rq_{}_{}", "0".repeat(16), "0".repeat(64));
     let anonymous = cluster.at(4);
-    let (admin, stranger) = (anonymous.with_key(&key), anonymous.with_key(&unknown));
+    let (admin, unknown_key_client) = (anonymous.with_key(&key), anonymous.with_key(&unknown));
     for path in ["/v1/resources", "/v1/keys", "/v1/cluster/nodes", "/v1/cluster/groups/global/copy"]
     {
         anonymous.get(path).await.problem(401, "unauthenticated");
         // Node 4 has not joined, so it cannot verify keys and returns 503. A 401 would keep a
         // worker with a valid key from trying the next node.
-        for client in [&admin, &stranger] {
+        for client in [&admin, &unknown_key_client] {
             assert_eq!(client.get(path).await.status, 503, "{path}");
         }
     }
     let first_key = json!({"name": "k", "scopes": [{"action": "cluster"}]});
-    for client in [anonymous, &stranger] {
+    for client in [anonymous, &unknown_key_client] {
         assert!(client.post("/v1/keys", first_key.clone()).await.status >= 400);
     }
 
@@ -48,5 +48,5 @@ async fn a_rejected_replacement_can_be_retried_and_allows_no_unauthenticated_acc
     for id in [3, 4] {
         cluster.at(id).get("/v1/cluster").await.problem(401, "unauthenticated");
     }
-    stranger.get("/v1/cluster").await.problem(401, "unauthenticated");
+    unknown_key_client.get("/v1/cluster").await.problem(401, "unauthenticated");
 }

@@ -7,10 +7,10 @@ use rustix::process::Signal;
 
 use crate::cluster::{Cluster, assert_success};
 use crate::load::{Limits, Load, median};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 const LIMITS: Limits = Limits { slots: 10, rate: 50, window: Duration::from_millis(50) };
-const CALLERS: usize = 16;
+const WORKERS: usize = 16;
 
 /// The design target is 200 ms. This bound allows for a busy machine.
 const GAP_MAX: Duration = Duration::from_secs(1);
@@ -22,17 +22,17 @@ async fn restart(cluster: &mut Cluster, id: u64) -> (Instant, Instant) {
     let at = Instant::now();
     cluster.node_mut(id).stop().await;
     let log = cluster.node(id).log();
-    let said = &log[before..];
+    let shutdown_log = &log[before..];
 
     if leader == id {
         assert!(
-            said.contains("leading=false"),
-            "the leader transfers leadership before it exits: {said}"
+            shutdown_log.contains("leading=false"),
+            "the leader transfers leadership before it exits: {shutdown_log}"
         );
         assert_ne!(cluster.leader().await, id);
     }
 
-    assert!(!said.contains("WARN") && !said.contains("ERROR"), "{said}");
+    assert!(!shutdown_log.contains("WARN") && !shutdown_log.contains("ERROR"), "{shutdown_log}");
     cluster.node_mut(id).start().await;
     cluster.node(id).ready().await;
     cluster.wait_caught_up(id).await;
@@ -41,16 +41,16 @@ async fn restart(cluster: &mut Cluster, id: u64) -> (Instant, Instant) {
 
 #[tokio::test]
 async fn timed_a_rolling_restart_fails_no_request() {
-    let _turn = Turn::alone();
+    let _machine = MachineLock::alone();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;
-    let load = Load::start(&cluster.urls([1, 2, 3]), "work", CALLERS);
+    let load = Load::start(&cluster.urls([1, 2, 3]), "work", WORKERS);
     load.wait_for_grants(100).await;
     let mut times = Vec::new();
 
     // Restart each node in whatever role it has, and then each as the leader.
-    for (id, leads) in [(1, false), (2, false), (3, false), (1, true), (2, true), (3, true)] {
-        if leads {
+    for (id, as_leader) in [(1, false), (2, false), (3, false), (1, true), (2, true), (3, true)] {
+        if as_leader {
             assert_success(&cluster.cli(&["transfer-leader", "--to", &id.to_string()]).await);
         }
         times.push(restart(&mut cluster, id).await);
@@ -73,7 +73,7 @@ async fn timed_a_rolling_restart_fails_no_request() {
 
 #[tokio::test]
 async fn a_leader_exits_cleanly_on_sigint() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     cluster.node(leader).signal(Signal::INT);

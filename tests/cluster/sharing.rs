@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, assert_success};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, rate, run};
+use crate::machine_lock::MachineLock;
 use crate::regions::{EU, US, local_regions};
-use crate::turn::Turn;
 
 const LONG_MS: u64 = 600_000;
 
@@ -23,7 +23,7 @@ async fn put(client: &Client, path: &str, body: Value) -> ApiResponse {
 }
 
 /// Acquires from a pool, with an idempotency key.
-async fn pool(client: &Client, key: &str, body: Value) -> ApiResponse {
+async fn acquire_from_pool(client: &Client, key: &str, body: Value) -> ApiResponse {
     client
         .send_with_retry(Method::POST, "/v1/acquire", &[("Idempotency-Key", key)], Some(body))
         .await
@@ -67,7 +67,7 @@ async fn next_holders(client: &Client, resource: &str, count: usize) -> Vec<u64>
 
 #[tokio::test]
 async fn lanes_keep_their_order_when_the_leader_is_killed() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let client = cluster.at(follower).clone();
@@ -86,7 +86,7 @@ async fn lanes_keep_their_order_when_the_leader_is_killed() {
 
 #[tokio::test]
 async fn templates_and_pools_work_from_every_region() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let (eu, us) = (cluster.at(1), cluster.at(2));
     let users = json!({"match": "user:*", "placement": US, "limits": concurrency(1)});
@@ -95,21 +95,23 @@ async fn templates_and_pools_work_from_every_region() {
     let held = eu.granted("user:1", json!({"lane": "x"})).await;
     assert!(held.id().starts_with(US) && held.str("lane") == "x", "{}", held.text);
     us.acquire("user:1", json!({})).await.problem(429, "limit-exceeded");
-    let won = pool(eu, "a", json!({"any_of": ["user:1", "user:2"]})).await;
-    assert_eq!(won.is(200).str("resource"), "user:2");
+    let lease = acquire_from_pool(eu, "a", json!({"any_of": ["user:1", "user:2"]})).await;
+    assert_eq!(lease.is(200).str("resource"), "user:2");
     let batch = json!({"items": [{"any_of": ["user:1", "user:3"]}, {"resource": "user:4"}]});
     let items = eu.post("/v1/acquire:batch", batch).await.body["items"].clone();
     assert_eq!([&items[0]["resource"], &items[1]["resource"]], ["user:3", "user:4"]);
 
     // The placement of a template applies to every name under its prefix.
     assert_eq!(eu.create("user:own", concurrency(2)).await.str("placement"), US);
-    let here = json!({"placement": EU, "limits": concurrency(1)});
-    put(eu, "/v1/resources/user:5", here.clone()).await.problem(409, "placement-conflict");
-    put(eu, "/v1/resources/team:1", here).await.is(201);
+    let in_eu = json!({"placement": EU, "limits": concurrency(1)});
+    put(eu, "/v1/resources/user:5", in_eu.clone()).await.problem(409, "placement-conflict");
+    put(eu, "/v1/resources/team:1", in_eu).await.is(201);
     let teams = json!({"match": "team:*", "limits": concurrency(1)});
     put(us, "/v1/templates/teams", teams.clone()).await.problem(409, "placement-conflict");
     put(eu, "/v1/templates/teams", teams).await.is(201);
-    pool(us, "b", json!({"any_of": ["team:1", "user:1"]})).await.problem(422, "placement-mismatch");
+    acquire_from_pool(us, "b", json!({"any_of": ["team:1", "user:1"]}))
+        .await
+        .problem(422, "placement-mismatch");
 
     for client in [eu, us] {
         let templates = client.get("/v1/templates").await.body["items"].clone();
@@ -128,8 +130,9 @@ async fn templates_and_pools_work_from_every_region() {
     eu.acquire("user:1", json!({})).await.problem(404, "resource-not-found");
 }
 
+/// Takes a backup, destroys every node, and bootstraps a new cluster from the backup.
 async fn restore_everything(cluster: &mut Cluster) {
-    let backup = cluster.tree().path().join("all.rqb");
+    let backup = cluster.test_dir().path().join("all.rqb");
     let (backup, file) = (backup.to_str().unwrap(), cluster.file.to_str().unwrap().to_owned());
     assert_success(&run(&["backup", "--to", backup, "--cluster", &file], &[]).await);
     for (id, member) in &mut cluster.members {
@@ -145,15 +148,16 @@ async fn restore_everything(cluster: &mut Cluster) {
 
 #[tokio::test]
 async fn a_restore_keeps_lanes_instances_calendar_usage_and_pools() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let client = cluster.at(1).clone();
-    let places = [EU, US, GLOBAL];
-    for place in places {
-        let pattern = format!("{place}:*");
-        let template = json!({"match": pattern, "placement": place, "limits": rate(10, LONG_MS)});
-        put(&client, &format!("/v1/templates/{place}"), template).await.is(201);
-        client.granted(&format!("{place}:1"), json!({"load": 7})).await;
+    let placements = [EU, US, GLOBAL];
+    for placement in placements {
+        let pattern = format!("{placement}:*");
+        let template =
+            json!({"match": pattern, "placement": placement, "limits": rate(10, LONG_MS)});
+        put(&client, &format!("/v1/templates/{placement}"), template).await.is(201);
+        client.granted(&format!("{placement}:1"), json!({"load": 7})).await;
     }
     let monthly = json!({"calls": {"kind": "rate", "quota": 1, "period": "month"}});
     put(&client, "/v1/resources/monthly", json!({"limits": monthly})).await.is(201);
@@ -166,18 +170,20 @@ async fn a_restore_keeps_lanes_instances_calendar_usage_and_pools() {
     fill_lanes(&client, "r").await;
     let mut order = next_holders(&client, "r", 7).await;
     let either = json!({"any_of": ["monthly", "slot"], "wait_ms": 60_000, "hold_ms": 0});
-    let waiting = pool(&client, "job", either.clone()).await.is(202).id();
+    let waiting = acquire_from_pool(&client, "job", either.clone()).await.is(202).id();
 
     restore_everything(&mut cluster).await;
 
     order.extend(next_holders(&client, "r", 11).await);
     assert_eq!(order, expected);
     client.release(&slot.id()).await.is(200);
-    let won = pool(&client, "job", either).await;
-    assert_eq!((won.is(200).id(), won.str("resource")), (waiting, "slot"));
+    let lease = acquire_from_pool(&client, "job", either).await;
+    assert_eq!((lease.is(200).id(), lease.str("resource")), (waiting, "slot"));
     client.acquire("monthly", json!({})).await.problem(429, "limit-exceeded");
-    for place in places {
-        assert_eq!(client.stats(&format!("{place}:1")).await["limits"]["tpm"]["used"], 7);
-        assert!(client.granted(&format!("{place}:2"), json!({})).await.id().starts_with(place));
+    for placement in placements {
+        assert_eq!(client.stats(&format!("{placement}:1")).await["limits"]["tpm"]["used"], 7);
+        assert!(
+            client.granted(&format!("{placement}:2"), json!({})).await.id().starts_with(placement)
+        );
     }
 }

@@ -13,19 +13,19 @@ use crate::cluster::{Cluster, REGION, assert_success, stdout};
 use crate::harness::{
     ApiResponse, Client, Start, TestDir, concurrency, eventually, run, sleep_until,
 };
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 /// Syncs block while a file of this name exists in the test's directory.
-const STALLED: &str = "stalled";
+const STALL_FILE: &str = "stalled";
 
 /// Builds the disk fault shim, and returns the environment variables that load it into a node.
-fn stallable(tree: &TestDir) -> Vec<(&'static str, String)> {
-    let folder = tree.path().to_str().unwrap().to_owned();
-    let library = format!("{folder}/shim.so");
+fn disk_fault_env(test_dir: &TestDir) -> Vec<(&'static str, String)> {
+    let dir = test_dir.path().to_str().unwrap().to_owned();
+    let library = format!("{dir}/shim.so");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/chaos/shim.c");
     let built = Command::new("cc").args(["-shared", "-fPIC", "-o", &library, source]).status();
     assert!(built.unwrap().success());
-    vec![("LD_PRELOAD", library), ("DISK_FAULTS", folder)]
+    vec![("LD_PRELOAD", library), ("DISK_FAULTS", dir)]
 }
 
 async fn acquire(node: &Client, key: &str) -> ApiResponse {
@@ -34,10 +34,10 @@ async fn acquire(node: &Client, key: &str) -> ApiResponse {
 
 #[tokio::test]
 async fn a_written_command_has_an_unknown_outcome_and_an_unwritten_one_has_no_effect() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     // With a peer, the node uses a cluster's timeouts, but its region depends only on its own disk.
     let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
-    cluster.node_mut(1).env = stallable(cluster.tree());
+    cluster.node_mut(1).env = disk_fault_env(cluster.test_dir());
     cluster.start().await;
     cluster.init().await;
     let node = cluster.at(1);
@@ -45,7 +45,7 @@ async fn a_written_command_has_an_unknown_outcome_and_an_unwritten_one_has_no_ef
 
     // The node retries the first request until it reaches the limit on entries in flight, so the
     // second is never written.
-    let stall = cluster.tree().file(STALLED, "");
+    let stall = cluster.test_dir().file(STALL_FILE, "");
     acquire(node, "written").await.problem(503, "unknown-outcome");
     acquire(node, "not-written").await.problem(503, "no-quorum");
 
@@ -61,14 +61,14 @@ async fn a_written_command_has_an_unknown_outcome_and_an_unwritten_one_has_no_ef
 /// Uses a single node, which lets requests wait long enough to fill the command queue.
 #[tokio::test]
 async fn a_full_command_queue_rejects_with_too_many_requests() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let start = Start::dev();
-    let variables = stallable(start.tree());
+    let variables = disk_fault_env(start.test_dir());
     let start = variables.iter().fold(start, |start, (name, value)| start.env(name, value));
     let node = start.run().await;
     node.client.create("r", concurrency(1_000_000)).await;
 
-    node.tree().file(STALLED, "");
+    node.test_dir().file(STALL_FILE, "");
     let body = json!({"items": vec![json!({"resource": "r"}); BATCH_ITEMS_MAX]});
     let mut batches = JoinSet::new();
     for _ in 0..2 * COMMANDS_WAITING_MAX / BATCH_ITEMS_MAX {
@@ -84,9 +84,9 @@ async fn a_full_command_queue_rejects_with_too_many_requests() {
 
 #[tokio::test]
 async fn slow_follower_disks_delay_requests_without_losing_the_quorum() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
-    let variables = stallable(cluster.tree());
+    let variables = disk_fault_env(cluster.test_dir());
     for id in [2, 3] {
         cluster.node_mut(id).env = variables.clone();
     }
@@ -98,7 +98,7 @@ async fn slow_follower_disks_delay_requests_without_losing_the_quorum() {
     cluster.assert_converged(&[1, 2, 3]).await;
 
     // Delay every sync of the two followers by 700 ms.
-    cluster.tree().file("slow", "700");
+    cluster.test_dir().file("slow", "700");
     let end = Instant::now() + Duration::from_secs(8);
     let cluster = &cluster;
     let acquires = [1, 1, 2, 3].map(async |id| {
@@ -119,9 +119,9 @@ async fn slow_follower_disks_delay_requests_without_losing_the_quorum() {
 
 #[tokio::test]
 async fn doctor_warns_about_a_follower_that_acknowledges_nothing() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
-    cluster.node_mut(3).env = stallable(cluster.tree());
+    cluster.node_mut(3).env = disk_fault_env(cluster.test_dir());
     cluster.start().await;
     cluster.init().await;
     assert_success(&cluster.cli(&["transfer-leader", "--to", "1"]).await);
@@ -130,7 +130,7 @@ async fn doctor_warns_about_a_follower_that_acknowledges_nothing() {
     let doctor = async || stdout(&run(&["doctor", "--url", &cluster.node(1).url()], &[]).await);
     assert!(!doctor().await.contains("replication"));
 
-    let stall = cluster.tree().file(STALLED, "");
+    let stall = cluster.test_dir().file(STALL_FILE, "");
     cluster.at(1).granted("r", json!({})).await;
     let report = doctor().await;
     assert!(report.contains(&format!("replication   {REGION}: node 3 is behind")), "{report}");

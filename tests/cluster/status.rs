@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success, stdout};
 use crate::harness::{eventually, run};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 /// Splits each line of the output into cells.
 fn rows_of(table: &str) -> Vec<Vec<&str>> {
@@ -12,13 +12,14 @@ fn rows_of(table: &str) -> Vec<Vec<&str>> {
 }
 
 /// Returns the first five columns, which do not change between runs.
-fn titles_and_names(rows: &[Vec<&str>]) -> Vec<String> {
+fn stable_columns(rows: &[Vec<&str>]) -> Vec<String> {
     rows.iter().map(|row| row.iter().take(5).copied().collect::<Vec<_>>().join(" ")).collect()
 }
 
 /// Asserts that the output lists both groups, with all three nodes in each.
-async fn shows_groups_and_nodes(cluster: &Cluster, table: &str) {
+async fn assert_groups_and_nodes(cluster: &Cluster, table: &str) {
     let rows = rows_of(table);
+    // `first` is the row of the group's first node.
     for (nth, (group, first)) in [(REGION, 5), (GLOBAL, 8)].into_iter().enumerate() {
         let leader = cluster.leader_of(group).await;
         assert_eq!(
@@ -40,7 +41,7 @@ async fn shows_groups_and_nodes(cluster: &Cluster, table: &str) {
 
 #[tokio::test]
 async fn status_shows_every_node_and_fails_when_one_is_down() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     let table = assert_success(&cluster.cli(&["status"]).await);
@@ -50,13 +51,13 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
         [6, 6, 6, 0, 12, 12, 12, 12, 12, 12, 12],
         "{table}"
     );
-    shows_groups_and_nodes(&cluster, &table).await;
+    assert_groups_and_nodes(&cluster, &table).await;
 
     // Any node's URL gives the same output as the cluster file.
     for id in 1..=3 {
         let url = cluster.node(id).url();
         let by_url = assert_success(&run(&["cluster", "status"], &[("RATEQUEUE_URL", &url)]).await);
-        assert_eq!(titles_and_names(&rows_of(&by_url)), titles_and_names(&rows), "{by_url}");
+        assert_eq!(stable_columns(&rows_of(&by_url)), stable_columns(&rows), "{by_url}");
     }
 
     let down = cluster.follower().await;
@@ -102,23 +103,24 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
 
 #[tokio::test]
 async fn doctor_reports_a_lost_node() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     let file = cluster.file.to_str().unwrap().to_owned();
     let doctor = ["doctor", "--cluster", &file];
     eventually("doctor reports no problem", || async {
-        let told = run(&doctor, &[]).await;
-        let text = String::from_utf8_lossy(&told.stdout).into_owned();
-        let is_well = told.status.success() && !text.contains("BAD");
-        is_well.then(|| assert!(text.contains("ok      nodes         3 of 3 reachable"), "{text}"))
+        let output = run(&doctor, &[]).await;
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        let is_healthy = output.status.success() && !text.contains("BAD");
+        is_healthy
+            .then(|| assert!(text.contains("ok      nodes         3 of 3 reachable"), "{text}"))
     })
     .await;
 
     let lost = cluster.follower().await;
     cluster.node_mut(lost).kill().await;
-    let told = run(&doctor, &[]).await;
-    let text = String::from_utf8_lossy(&told.stdout);
-    assert_eq!(told.status.code(), Some(1), "{text}");
+    let output = run(&doctor, &[]).await;
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(text.contains(&format!("replace-node --id {lost}")), "{text}");
     assert!(text.contains("2 of 3 voters reachable"), "{text}");
 }

@@ -16,14 +16,14 @@ use serde_json::json;
 
 use crate::cluster::{Cluster, assert_failure, assert_success};
 use crate::harness::{TestDir, concurrency, eventually, run};
+use crate::machine_lock::MachineLock;
 use crate::member::Member;
-use crate::turn::Turn;
 
-const DAYS: u32 = 2;
+const VALIDITY_DAYS: u32 = 2;
 
 #[tokio::test]
 async fn a_tls_cluster_bootstraps_and_survives_the_loss_of_its_leader() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     let certs = cluster.create_certificates().await;
     cluster.members.values_mut().for_each(|member| member.enable_tls(&certs));
@@ -35,7 +35,7 @@ async fn a_tls_cluster_bootstraps_and_survives_the_loss_of_its_leader() {
     assert!(leader.starts_with("https://"), "{leader}");
     let view = cluster.at(1).get("/v1/cluster").await;
     assert_eq!(view.body["insecure"], json!([]));
-    strangers_are_refused(&cluster, &certs).await;
+    assert_invalid_peers_are_rejected(&cluster, &certs).await;
 
     let client = cluster.client();
     acquire_once(&client).await;
@@ -49,7 +49,7 @@ async fn a_tls_cluster_bootstraps_and_survives_the_loss_of_its_leader() {
 
 #[tokio::test]
 async fn three_nodes_share_one_certificate_with_the_file_names_of_a_tls_secret() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     let certs = cluster.create_certificates().await;
     let (file, dir) = (cluster.file.to_str().unwrap(), certs.to_str().unwrap());
@@ -81,17 +81,17 @@ async fn three_nodes_share_one_certificate_with_the_file_names_of_a_tls_secret()
 
 #[tokio::test]
 async fn automatic_bootstrap_trusts_the_peer_ca_if_it_signed_the_http_certificate() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     let certs = cluster.create_certificates().await;
     for member in cluster.members.values_mut() {
         member.enable_tls(&certs);
-        let own = |ending| certs.join(format!("node-{}.{ending}", member.id));
+        let node_file = |extension| certs.join(format!("node-{}.{extension}", member.id));
         let files = [
-            ("tls-cert", own("crt")),
-            ("tls-key", own("key")),
-            ("peer-cert", own("crt")),
-            ("peer-key", own("key")),
+            ("tls-cert", node_file("crt")),
+            ("tls-key", node_file("key")),
+            ("peer-cert", node_file("crt")),
+            ("peer-key", node_file("key")),
             ("peer-ca", certs.join("ca.crt")),
         ];
         member.args = files.map(|(flag, path)| format!("--{flag}={}", path.display())).into();
@@ -105,7 +105,7 @@ async fn automatic_bootstrap_trusts_the_peer_ca_if_it_signed_the_http_certificat
 
 #[tokio::test]
 async fn automatic_bootstrap_suggests_ratequeue_ca_if_it_cannot_verify_the_http_certificate() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let (mut cluster, mut other) = (Cluster::configured(2), Cluster::configured(1));
     let (certs, foreign) = (cluster.create_certificates().await, other.create_certificates().await);
     let member = cluster.node_mut(1);
@@ -128,22 +128,22 @@ async fn acquire_once(client: &Client) {
 
 /// Connects to node 1 as node 2 with various invalid certificates. Asserts that each attempt is
 /// rejected with a reason, which node 1 also logs.
-async fn strangers_are_refused(cluster: &Cluster, certs: &Path) {
+async fn assert_invalid_peers_are_rejected(cluster: &Cluster, certs: &Path) {
     let read = |name: &str| fs::read_to_string(certs.join(name)).unwrap();
     let ours = Authority::read(&read("ca.crt"), &read("ca.key")).unwrap();
-    let other = authority("test", DAYS).unwrap();
+    let other = authority("test", VALIDITY_DAYS).unwrap();
     let foreign = Authority::read(&other.certificate, &other.key).unwrap();
     // The connecting side trusts both CAs, but the node trusts only its own.
-    let believed = read("ca.crt") + &other.certificate;
+    let ca_bundle = read("ca.crt") + &other.certificate;
 
-    for (stranger, told, logged) in [
+    for (identity, expected, logged) in [
         (
-            ours.node(3, &[], DAYS),
+            ours.node(3, &[], VALIDITY_DAYS),
             "refused by the peer: the certificate belongs to node 3, not node 2",
             "refused the peer: the certificate belongs to node 3, not node 2",
         ),
         (
-            ours.client("ci", DAYS),
+            ours.client("ci", VALIDITY_DAYS),
             "refused by the peer: the certificate belongs to ratequeue://test/client/ci",
             "refused the peer: the certificate belongs to ratequeue://test/client/ci",
         ),
@@ -153,25 +153,26 @@ async fn strangers_are_refused(cluster: &Cluster, certs: &Path) {
             "its certificate has expired",
         ),
         (
-            foreign.node(2, &[], DAYS),
+            foreign.node(2, &[], VALIDITY_DAYS),
             "the other side says that our certificate is signed by another CA",
             "its certificate is signed by another CA",
         ),
     ] {
         let node = cluster.node(1);
-        let reason = refused_by(node, Some((&stranger.unwrap(), &believed))).await;
-        assert!(reason.contains(told), "{told}: {reason}");
-        let line = || async { node.log().contains(logged).then_some(()) };
-        eventually(&format!("the log contains {logged:?}"), line).await;
+        let reason = connection_error(node, Some((&identity.unwrap(), &ca_bundle))).await;
+        assert!(reason.contains(expected), "{expected}: {reason}");
+        let is_logged = || async { node.log().contains(logged).then_some(()) };
+        eventually(&format!("the log contains {logged:?}"), is_logged).await;
     }
 
-    let reason = refused_by(cluster.node(1), None).await;
+    let reason = connection_error(cluster.node(1), None).await;
     assert!(reason.contains("the peer port requires TLS"), "{reason}");
 }
 
-struct Nothing;
+/// A peer service that rejects every request.
+struct NullService;
 
-impl Service for Nothing {
+impl Service for NullService {
     fn handle(
         &self,
         _from: u64,
@@ -184,12 +185,12 @@ impl Service for Nothing {
 }
 
 /// Connects to a node as node 2, with an optional certificate and CA bundle, and returns the error.
-async fn refused_by(node: &Member, stranger: Option<(&Issued, &str)>) -> String {
-    let tree = TestDir::new();
-    let tls = stranger.map(|(issued, believed)| {
-        let cert = tree.file("crt", &issued.certificate);
-        let key = tree.file("key", &issued.key);
-        let clients = Clients::Required(tree.file("ca", believed));
+async fn connection_error(node: &Member, identity: Option<(&Issued, &str)>) -> String {
+    let dir = TestDir::new();
+    let tls = identity.map(|(issued, ca_bundle)| {
+        let cert = dir.file("crt", &issued.certificate);
+        let key = dir.file("key", &issued.key);
+        let clients = Clients::Required(dir.file("ca", ca_bundle));
         let certificates = Certificates::read(Files { cert, key, clients }, None);
         PortTls {
             certificates: Arc::new(certificates.unwrap()),
@@ -206,45 +207,45 @@ async fn refused_by(node: &Member, stranger: Option<(&Issued, &str)>) -> String 
         listen: "127.0.0.1:0".parse().unwrap(),
         tls,
     };
-    let link = Link::start(options, Arc::new(Nothing)).await.unwrap();
-    let refused = link.probe(1, &node.place.peer.to_string()).await.unwrap_err().to_string();
+    let link = Link::start(options, Arc::new(NullService)).await.unwrap();
+    let error = link.probe(1, &node.addresses.peer.to_string()).await.unwrap_err().to_string();
     link.shutdown().await;
-    refused
+    error
 }
 
 /// A worker that acquires and releases in a loop, and whose requests must not fail.
-struct Caller {
-    is_over: Arc<AtomicBool>,
-    calls: Arc<AtomicUsize>,
-    calling: tokio::task::JoinHandle<()>,
+struct Worker {
+    stop_flag: Arc<AtomicBool>,
+    grants: Arc<AtomicUsize>,
+    task: tokio::task::JoinHandle<()>,
 }
 
-impl Caller {
+impl Worker {
     fn start(client: Client) -> Self {
-        let (is_over, calls) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let (over, counted) = (Arc::clone(&is_over), Arc::clone(&calls));
-        let calling = tokio::spawn(async move {
-            while !over.load(Ordering::Relaxed) {
+        let (stop_flag, grants) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let (should_stop, counter) = (Arc::clone(&stop_flag), Arc::clone(&grants));
+        let task = tokio::spawn(async move {
+            while !should_stop.load(Ordering::Relaxed) {
                 acquire_once(&client).await;
-                counted.fetch_add(1, Ordering::Relaxed);
+                counter.fetch_add(1, Ordering::Relaxed);
             }
         });
-        Self { is_over, calls, calling }
+        Self { stop_flag, grants, task }
     }
 
     async fn stop(self) -> usize {
-        self.is_over.store(true, Ordering::Relaxed);
-        self.calling.await.expect("no request fails");
-        self.calls.load(Ordering::Relaxed)
+        self.stop_flag.store(true, Ordering::Relaxed);
+        self.task.await.expect("no request fails");
+        self.grants.load(Ordering::Relaxed)
     }
 }
 
 #[tokio::test]
 async fn a_running_cluster_switches_to_tls_node_by_node() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("r", concurrency(1)).await;
-    let caller = Caller::start(cluster.client());
+    let worker = Worker::start(cluster.client());
 
     // First, each node accepts both TLS and plaintext, so clients can keep using plaintext.
     let certs = cluster.create_certificates().await;
@@ -256,20 +257,20 @@ async fn a_running_cluster_switches_to_tls_node_by_node() {
         member.start().await;
         cluster.node(id).ready().await;
     }
-    let calls = caller.stop().await;
-    assert!(calls > 0, "the worker acquired no lease over plaintext");
+    let grants = worker.stop().await;
+    assert!(grants > 0, "the worker acquired no lease over plaintext");
 
     // Then the clients switch to TLS, and the nodes stop accepting plaintext.
     cluster.members.values_mut().for_each(|member| member.enable_tls(&certs));
-    let caller = Caller::start(cluster.client());
+    let worker = Worker::start(cluster.client());
     for id in 1..=3 {
         let member = cluster.node_mut(id);
         member.stop().await;
         member.start().await;
         cluster.node(id).ready().await;
     }
-    let calls = caller.stop().await;
-    assert!(calls > 0, "the worker acquired no lease over TLS");
+    let grants = worker.stop().await;
+    assert!(grants > 0, "the worker acquired no lease over TLS");
 
     // Each node advertises its new URL shortly after it starts.
     eventually("every node advertises an https URL", || async {
@@ -285,7 +286,7 @@ async fn a_running_cluster_switches_to_tls_node_by_node() {
 
 #[tokio::test]
 async fn nodes_and_commands_need_no_system_ca_store() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     let certs = cluster.create_certificates().await;
     let no_store = [("SSL_CERT_FILE", "/dev/null"), ("SSL_CERT_DIR", "/nonexistent")];

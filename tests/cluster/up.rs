@@ -11,30 +11,30 @@ use tokio::process::Command;
 
 use crate::cluster::{Cluster, assert_failure};
 use crate::harness::{concurrency, eventually, run};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 #[tokio::test]
 async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = Cluster::configured(3);
-    let data = cluster.tree().path().join("up");
+    let data = cluster.test_dir().path().join("up");
     let mut up = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
     up.args(["cluster", "up", "--cluster"]).arg(&cluster.file).arg("--data").arg(&data);
     let mut up = up.stdout(std::process::Stdio::piped()).kill_on_drop(true).spawn().unwrap();
 
     let mut lines = BufReader::new(up.stdout.take().unwrap()).lines();
-    let mut said = String::new();
-    while !said.contains("Ctrl-C stops them") {
+    let mut output = String::new();
+    while !output.contains("Ctrl-C stops them") {
         let line = tokio::time::timeout(Duration::from_secs(30), lines.next_line()).await;
-        said += &(line
+        output += &(line
             .expect("the cluster starts in time")
             .unwrap()
-            .unwrap_or_else(|| panic!("cluster up exited early: {said}"))
+            .unwrap_or_else(|| panic!("cluster up exited early: {output}"))
             + "\n");
     }
 
     for member in cluster.members.values() {
-        assert!(said.contains(&member.url()), "{said}");
+        assert!(output.contains(&member.url()), "{output}");
         member.client.create(&format!("by-{}", member.id), concurrency(1)).await;
         member.client.granted(&format!("by-{}", member.id), json!({})).await;
     }
@@ -42,12 +42,12 @@ async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
     let pids: Vec<Pid> = (1..=3).map(|id| pid_of(&data.join(format!("node-{id}")))).collect();
     let pid = Pid::from_raw(i32::try_from(up.id().unwrap()).unwrap()).unwrap();
     kill_process(pid, Signal::TERM).unwrap();
-    let ended = tokio::time::timeout(Duration::from_secs(30), up.wait())
+    let status = tokio::time::timeout(Duration::from_secs(30), up.wait())
         .await
         .expect("cluster up exits in time")
         .unwrap();
 
-    assert_eq!(ended.code(), Some(0));
+    assert_eq!(status.code(), Some(0));
     assert!(
         pids.iter().all(|pid| test_kill_process(*pid).is_err()),
         "a node is still running: {pids:?}"
@@ -56,9 +56,9 @@ async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
 
 #[tokio::test]
 async fn killing_up_stops_its_nodes() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = Cluster::configured(3);
-    let data = cluster.tree().path().join("up");
+    let data = cluster.test_dir().path().join("up");
     let mut up = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
     up.args(["cluster", "up", "--cluster"]).arg(&cluster.file).arg("--data").arg(&data);
     let mut up = up.stdout(std::process::Stdio::null()).kill_on_drop(true).spawn().unwrap();
@@ -69,7 +69,7 @@ async fn killing_up_stops_its_nodes() {
 
     up.kill().await.unwrap();
     eventually("all nodes have exited", || async {
-        (!pids.iter().any(|pid| runs(*pid))).then_some(())
+        (!pids.iter().any(|pid| is_running(*pid))).then_some(())
     })
     .await;
     for id in 1..=3 {
@@ -80,9 +80,9 @@ async fn killing_up_stops_its_nodes() {
 
 #[tokio::test]
 async fn up_names_the_port_that_is_taken_and_starts_nothing() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = Cluster::configured(3);
-    let data = cluster.tree().path().join("up");
+    let data = cluster.test_dir().path().join("up");
     let (file, data) = (cluster.file.to_str().unwrap(), data.to_str().unwrap());
     let url = cluster.node(2).url();
     let address = url.strip_prefix("http://").unwrap();
@@ -104,7 +104,7 @@ async fn up_names_the_port_that_is_taken_and_starts_nothing() {
 
 /// Returns true if a process is running. An exited process stays in the process table as a zombie
 /// until it is reaped.
-fn runs(pid: Pid) -> bool {
+fn is_running(pid: Pid) -> bool {
     let stat =
         fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with('Z'))
@@ -118,11 +118,11 @@ fn pid_of(data: &Path) -> Pid {
 
 #[tokio::test]
 async fn up_suggests_another_directory_when_its_own_belongs_to_another_cluster() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut earlier = Cluster::formed(1).await;
     earlier.node_mut(1).stop().await;
     let cluster = Cluster::configured(3);
-    let data = earlier.tree().path().to_str().unwrap();
+    let data = earlier.test_dir().path().to_str().unwrap();
     assert_failure(
         &cluster.cli(&["up", "--data", data]).await,
         1,

@@ -29,7 +29,7 @@ fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 async fn a_stopped_node_starts_with_all_its_state_after_any_flipped_bit() {
     let flips = std::env::var("RATEQUEUE_BIT_FLIPS").map_or(36, |text| text.parse().unwrap());
     let mut node = Node::start().await;
-    let backup = node.tree().path().join("backup");
+    let backup = node.test_dir().path().join("backup");
     let mut leases = Vec::new();
     // Each backup writes checkpoints, after which the logs are purged.
     for round in 0..6 {
@@ -53,11 +53,15 @@ async fn a_stopped_node_starts_with_all_its_state_after_any_flipped_bit() {
             fs::write(path, bytes).unwrap();
         }
         // Most zeros are padding, which sled never reads.
-        let used: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
-        let (at, bit) = (used[random.random_range(0..used.len())], random.random_range(0..8));
-        println!("{}: byte {at}, bit {bit}", path.display());
+        let non_zero_offsets: Vec<usize> =
+            (0..bytes.len()).filter(|offset| bytes[*offset] != 0).collect();
+        let (offset, bit) = (
+            non_zero_offsets[random.random_range(0..non_zero_offsets.len())],
+            random.random_range(0..8),
+        );
+        println!("{}: byte {offset}, bit {bit}", path.display());
         let mut flipped = bytes.clone();
-        flipped[at] ^= 1_u8 << bit;
+        flipped[offset] ^= 1_u8 << bit;
         fs::write(path, flipped).unwrap();
 
         node.start_again().await;

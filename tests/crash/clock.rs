@@ -11,17 +11,17 @@ use crate::harness::{ApiResponse, Client, Node, Start, eventually, sleep_until};
 use serde_json::json;
 
 /// The lease TTL and the rate window.
-const TIME: Duration = Duration::from_secs(4);
+const PERIOD: Duration = Duration::from_secs(4);
 /// The delay that is tolerated on a busy machine.
-const LATE: Duration = Duration::from_secs(20);
+const TOLERANCE: Duration = Duration::from_secs(20);
 const HOUR_S: i64 = 3600;
 
 /// Returns the path of libfaketime, preferring its thread-safe variant.
-fn library() -> PathBuf {
-    let folders =
+fn libfaketime_path() -> PathBuf {
+    let dirs =
         fs::read_dir("/usr/lib").unwrap().map(|entry| entry.unwrap().path().join("faketime"));
-    let mut found: Vec<PathBuf> = folders
-        .flat_map(|folder| ["libfaketimeMT.so.1", "libfaketime.so.1"].map(|name| folder.join(name)))
+    let mut found: Vec<PathBuf> = dirs
+        .flat_map(|dir| ["libfaketimeMT.so.1", "libfaketime.so.1"].map(|name| dir.join(name)))
         .filter(|path| path.exists())
         .collect();
     assert!(!found.is_empty(), "libfaketime is missing: run scripts/setup.sh test");
@@ -29,42 +29,42 @@ fn library() -> PathBuf {
 }
 
 /// A node whose wall clock is shifted by the offset in a file.
-struct Moved {
+struct ShiftedNode {
     node: Node,
-    offset: PathBuf,
+    offset_file: PathBuf,
 }
 
-impl Moved {
+impl ShiftedNode {
     async fn start() -> Self {
         let start = Start::dev();
-        let offset = start.tree().file("offset", "+0\n");
+        let offset_file = start.test_dir().file("offset", "+0\n");
         let start = start
-            .env("LD_PRELOAD", library().to_str().unwrap())
-            .env("FAKETIME_TIMESTAMP_FILE", offset.to_str().unwrap())
+            .env("LD_PRELOAD", libfaketime_path().to_str().unwrap())
+            .env("FAKETIME_TIMESTAMP_FILE", offset_file.to_str().unwrap())
             .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
             .env("DONT_FAKE_MONOTONIC", "1")
             .env("FAKETIME_NO_CACHE", "1")
             .env("RATEQUEUE_LOG", "debug");
-        Self { node: start.run().await, offset }
+        Self { node: start.run().await, offset_file }
     }
 
     /// Shifts the node's wall clock to `seconds` from real time, and waits until its log shows
     /// that.
     async fn jump(&self, seconds: i64) {
-        set(&self.offset, seconds);
+        write_offset(&self.offset_file, seconds);
         eventually("the node's wall clock has jumped", || async {
             // Make the node log a line.
             self.node.client.get("/readyz").await.is(200);
             self.node.client.acquire("log", json!({})).await;
-            let behind = (last_log_time(&self.node.stderr()) - now_s() - seconds).abs();
-            (behind < 600).then_some(())
+            let error_s = (last_log_time(&self.node.stderr()) - now_s() - seconds).abs();
+            (error_s < 600).then_some(())
         })
         .await;
     }
 }
 
 /// Replaces the offset file atomically, because the node rereads it whenever it reads the clock.
-fn set(file: &Path, seconds: i64) {
+fn write_offset(file: &Path, seconds: i64) {
     let new = file.with_extension("new");
     fs::write(&new, format!("{seconds:+}\n")).unwrap();
     fs::rename(new, file).unwrap();
@@ -103,103 +103,113 @@ fn parses_log_timestamps() {
     assert_eq!(log_time("2000-03-01T00:00:00Z"), Some(951_868_800));
 }
 
-async fn create(client: &Client) {
-    let ms = u64::try_from(TIME.as_millis()).unwrap();
+async fn create_resources(client: &Client) {
+    let period_ms = u64::try_from(PERIOD.as_millis()).unwrap();
     client.create("lease", json!({"slots": {"kind": "concurrency", "quota": 3}})).await;
     client.create("wait", json!({"slots": {"kind": "concurrency", "quota": 1}})).await;
-    client.create("window", json!({"rpm": {"kind": "rate", "quota": 5, "window_ms": ms}})).await;
-    let bucket = json!({"kind": "rate", "algorithm": "token_bucket", "quota": 1, "window_ms": ms});
+    client
+        .create("window", json!({"rpm": {"kind": "rate", "quota": 5, "window_ms": period_ms}}))
+        .await;
+    let bucket =
+        json!({"kind": "rate", "algorithm": "token_bucket", "quota": 1, "window_ms": period_ms});
     client.create("bucket", json!({"rpm": bucket})).await;
 }
 
-fn ms(answer: &ApiResponse, field: &str) -> Duration {
-    Duration::from_millis(answer.u64(field))
+fn duration_field(response: &ApiResponse, field: &str) -> Duration {
+    Duration::from_millis(response.u64(field))
 }
 
 /// Starts leases, waiters and rate windows, shifts the clock, and asserts that each ends on time.
-async fn nothing_happens(jumps: [i64; 2]) {
-    let moved = Moved::start().await;
-    let client = &moved.node.client;
-    create(client).await;
+async fn assert_jumps_have_no_effect(jumps: [i64; 2]) {
+    let shifted = ShiftedNode::start().await;
+    let client = &shifted.node.client;
+    create_resources(client).await;
     let start = Instant::now();
     let ttl = json!({"ttl_ms": 4000});
     let expiring = client.granted("lease", ttl.clone()).await;
-    let kept = client.granted("lease", json!({"ttl_ms": 900_000})).await;
+    let long_lease = client.granted("lease", json!({"ttl_ms": 900_000})).await;
     client.granted("window", json!({"load": 5})).await;
     client.granted("bucket", json!({})).await;
     client.granted("wait", json!({"ttl_ms": 900_000})).await;
-    let patient = client.waiting("wait", json!({"wait_ms": 60_000})).await;
-    let impatient = {
+    let long_waiter = client.waiting("wait", json!({"wait_ms": 60_000})).await;
+    let short_waiter = {
         let client = client.clone();
         tokio::spawn(async move { client.acquire("wait", json!({"wait_ms": 4000})).await })
     };
-    let in_queue = ["window", "bucket"].map(|name| {
+    let rate_waiters = ["window", "bucket"].map(|name| {
         let client = client.clone();
         tokio::spawn(async move {
             (client.granted(name, json!({"wait_ms": 60_000})).await, Instant::now())
         })
     });
-    let mut early_looks = 0;
+    let mut reads_before_expiry = 0;
     for jump in jumps {
-        moved.jump(jump).await;
-        if start.elapsed() < TIME {
-            let seen = client.lease(&expiring.id()).await;
-            if start.elapsed() < TIME {
-                early_looks += 1;
-                assert_eq!(seen.str("state"), "held", "the lease expired early");
-                assert!(ms(&seen, "expires_in_ms") <= TIME);
+        shifted.jump(jump).await;
+        if start.elapsed() < PERIOD {
+            let lease = client.lease(&expiring.id()).await;
+            if start.elapsed() < PERIOD {
+                reads_before_expiry += 1;
+                assert_eq!(lease.str("state"), "held", "the lease expired early");
+                assert!(duration_field(&lease, "expires_in_ms") <= PERIOD);
             }
         }
-        assert_eq!(client.lease(&kept.id()).await.str("state"), "held");
-        assert_eq!(client.lease(&patient.id()).await.str("state"), "waiting");
+        assert_eq!(client.lease(&long_lease.id()).await.str("state"), "held");
+        assert_eq!(client.lease(&long_waiter.id()).await.str("state"), "waiting");
     }
-    assert!(early_looks > 0, "the machine was too slow to read the lease before its TTL ended");
+    assert!(
+        reads_before_expiry > 0,
+        "the machine was too slow to read the lease before its TTL ended"
+    );
 
-    for call in in_queue {
-        let (granted, at) = call.await.unwrap();
-        assert!(at - start >= TIME, "a rate limit refilled early: {:?}", at - start);
-        assert!(at - start < TIME + LATE, "a rate limit refilled late: {:?}", at - start);
-        assert!(ms(&granted, "waited_ms") < TIME + LATE);
+    for task in rate_waiters {
+        let (granted, at) = task.await.unwrap();
+        assert!(at - start >= PERIOD, "a rate limit refilled early: {:?}", at - start);
+        assert!(at - start < PERIOD + TOLERANCE, "a rate limit refilled late: {:?}", at - start);
+        assert!(duration_field(&granted, "waited_ms") < PERIOD + TOLERANCE);
     }
-    impatient.await.unwrap().problem(429, "wait-timeout");
-    assert!(start.elapsed() >= TIME);
+    short_waiter.await.unwrap().problem(429, "wait-timeout");
+    assert!(start.elapsed() >= PERIOD);
     let path = format!("/v1/leases/{}", expiring.id());
     eventually("the lease expires", || async {
         (client.get(&path).await.str("state") == "expired").then_some(())
     })
     .await;
-    assert!(start.elapsed() < TIME + LATE);
-    sleep_until(start + TIME).await;
-    assert_eq!(client.lease(&kept.id()).await.str("state"), "held");
-    assert!(client.lease(&kept.id()).await.u64("expires_in_ms") > 900_000 - 60_000);
+    assert!(start.elapsed() < PERIOD + TOLERANCE);
+    sleep_until(start + PERIOD).await;
+    assert_eq!(client.lease(&long_lease.id()).await.str("state"), "held");
+    assert!(client.lease(&long_lease.id()).await.u64("expires_in_ms") > 900_000 - 60_000);
     client.release(&expiring.id()).await.problem(410, "lease-expired");
 }
 
 #[tokio::test]
 async fn a_forward_jump_of_the_wall_clock_has_no_effect() {
-    nothing_happens([HOUR_S, 2 * HOUR_S]).await;
+    assert_jumps_have_no_effect([HOUR_S, 2 * HOUR_S]).await;
 }
 
 #[tokio::test]
 async fn a_backward_jump_of_the_wall_clock_has_no_effect() {
-    nothing_happens([-HOUR_S, -2 * HOUR_S]).await;
+    assert_jumps_have_no_effect([-HOUR_S, -2 * HOUR_S]).await;
 }
 
 /// The wall clock jumps while the node is down.
 #[tokio::test]
 async fn a_restart_after_a_clock_jump_expires_nothing() {
-    let mut moved = Moved::start().await;
-    let client = moved.node.client.clone();
-    create(&client).await;
-    let kept = client.granted("lease", json!({"ttl_ms": 900_000})).await;
+    let mut shifted = ShiftedNode::start().await;
+    let client = shifted.node.client.clone();
+    create_resources(&client).await;
+    let long_lease = client.granted("lease", json!({"ttl_ms": 900_000})).await;
     client.granted("window", json!({"load": 5})).await;
     for jump in [HOUR_S, -HOUR_S] {
-        moved.node.kill().await;
-        set(&moved.offset, jump);
-        moved.node.start_again().await;
-        moved.jump(jump).await;
-        let seen = client.lease(&kept.id()).await;
-        assert_eq!(seen.str("state"), "held");
-        assert!((900_000 - 60_000..=900_000).contains(&seen.u64("expires_in_ms")), "{}", seen.text);
+        shifted.node.kill().await;
+        write_offset(&shifted.offset_file, jump);
+        shifted.node.start_again().await;
+        shifted.jump(jump).await;
+        let lease = client.lease(&long_lease.id()).await;
+        assert_eq!(lease.str("state"), "held");
+        assert!(
+            (900_000 - 60_000..=900_000).contains(&lease.u64("expires_in_ms")),
+            "{}",
+            lease.text
+        );
     }
 }

@@ -11,18 +11,18 @@ use serde_json::{Value, json};
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 
-const CALLERS: usize = 200;
+const CLIENTS: usize = 200;
 const SLOTS: usize = 10;
-const HOLD: Duration = Duration::from_millis(50);
+const HOLD_TIME: Duration = Duration::from_millis(50);
 /// The time for which a client retries a request.
-const PATIENCE: Duration = Duration::from_secs(120);
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The error codes that a node returns while it starts or stops.
-const MEANWHILE: [&str; 3] = ["no-quorum", "shutting-down", "unknown-outcome"];
+const TRANSIENT_CODES: [&str; 3] = ["no-quorum", "shutting-down", "unknown-outcome"];
 const ACQUIRE: &str = "/v1/resources/r/acquire";
 
 /// Starts a node with a resource that allows long waits and long leases.
-async fn node_with(slots: u64) -> Node {
+async fn node_with_slots(slots: u64) -> Node {
     let node = Node::start().await;
     let resource = json!({
         "limits": concurrency(slots),
@@ -34,27 +34,27 @@ async fn node_with(slots: u64) -> Node {
 }
 
 /// Retries a request across crashes and restarts until it gets a final response.
-async fn until_answered(client: &Client, path: &str, key: &str, body: &Value) -> ApiResponse {
+async fn post_until_final(client: &Client, path: &str, key: &str, body: &Value) -> ApiResponse {
     let start = Instant::now();
     loop {
-        let answer = client
-            .try_call(Method::POST, path, &[("Idempotency-Key", key)], Some(body.clone()))
+        let response = client
+            .try_request(Method::POST, path, &[("Idempotency-Key", key)], Some(body.clone()))
             .await;
-        match answer {
-            Ok(answer) if !MEANWHILE.iter().any(|code| answer.body["code"] == *code) => {
-                return answer;
+        match response {
+            Ok(response) if !TRANSIENT_CODES.iter().any(|code| response.body["code"] == *code) => {
+                return response;
             }
             Ok(_) | Err(_) => {}
         }
-        assert!(start.elapsed() < PATIENCE, "request {key} got no final response");
-        tokio::time::sleep(PAUSE).await;
+        assert!(start.elapsed() < RETRY_TIMEOUT, "request {key} got no final response");
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// The record of one client's lease.
 #[derive(Debug)]
-struct Turn {
-    caller: usize,
+struct LeaseRecord {
+    number: usize,
     fencing_token: u64,
     /// The lease was held from `from`, when the acquire's response arrived, until `to`, when the
     /// release was sent. Both times come from the test's clock.
@@ -62,6 +62,7 @@ struct Turn {
     to: Instant,
 }
 
+/// Returns an acquire that may queue for 10 minutes, and long-polls for `hold_ms`.
 fn body(hold_ms: u64) -> Value {
     json!({"wait_ms": 600_000, "hold_ms": hold_ms})
 }
@@ -71,26 +72,26 @@ fn body(hold_ms: u64) -> Value {
 type Gate = Arc<RwLock<()>>;
 
 /// Waits for a grant, holds the lease, and releases it once the gate is open.
-async fn caller(client: Client, caller: usize, gate: Gate) -> Turn {
-    let key = format!("caller-{caller}");
+async fn run_client(client: Client, number: usize, gate: Gate) -> LeaseRecord {
+    let key = format!("caller-{number}");
     let granted = loop {
-        let answer = until_answered(&client, ACQUIRE, &key, &body(20_000)).await;
-        match answer.status {
+        let response = post_until_final(&client, ACQUIRE, &key, &body(20_000)).await;
+        match response.status {
             202 => {}
-            _ => break answer,
+            _ => break response,
         }
     };
 
     let from = Instant::now();
     granted.is(200);
-    tokio::time::sleep(HOLD).await;
+    tokio::time::sleep(HOLD_TIME).await;
     let _open = gate.read().await;
     let to = Instant::now();
     let path = format!("/v1/leases/{}/release", granted.id());
 
-    let released = until_answered(&client, &path, &format!("release-{caller}"), &json!({})).await;
+    let released = post_until_final(&client, &path, &format!("release-{number}"), &json!({})).await;
     assert_eq!(released.is(200).str("state"), "released", "{key}");
-    Turn { caller, fencing_token: granted.u64("fencing_token"), from, to }
+    LeaseRecord { number, fencing_token: granted.u64("fencing_token"), from, to }
 }
 
 /// Returns the ids of these leases, in order.
@@ -98,25 +99,30 @@ fn ids(leases: &[Value]) -> Vec<String> {
     leases.iter().map(|lease| lease["id"].as_str().unwrap().to_owned()).collect()
 }
 
-async fn lists(client: &Client) -> (Vec<String>, Vec<String>) {
+/// Returns the ids of the held leases and of the waiting leases.
+async fn held_and_waiting(client: &Client) -> (Vec<String>, Vec<String>) {
     (ids(&client.leases("r", "held").await), ids(&client.leases("r", "waiting").await))
 }
 
 /// Kills the node while no release is in flight, and asserts that it restarts with the same leases.
-async fn kill_while_still(node: &mut Node, gate: &Gate) {
+async fn kill_between_releases(node: &mut Node, gate: &Gate) {
     let closed = gate.write().await;
     let client = node.client.clone();
-    let before = lists(&client).await;
+    let before = held_and_waiting(&client).await;
     assert!(before.0.len() == SLOTS || before.1.is_empty(), "a slot is free while a client waits");
-    let tokens = tokens(&client).await;
+    let tokens = fencing_tokens(&client).await;
     node.kill().await;
     node.start_again().await;
-    assert_eq!(lists(&client).await, before, "the held and waiting leases keep their order");
-    assert_eq!(self::tokens(&client).await, tokens, "the held leases keep their fencing tokens");
+    assert_eq!(
+        held_and_waiting(&client).await,
+        before,
+        "the held and waiting leases keep their order"
+    );
+    assert_eq!(fencing_tokens(&client).await, tokens, "the held leases keep their fencing tokens");
     drop(closed);
 }
 
-async fn tokens(client: &Client) -> Vec<u64> {
+async fn fencing_tokens(client: &Client) -> Vec<u64> {
     client
         .leases("r", "held")
         .await
@@ -126,44 +132,51 @@ async fn tokens(client: &Client) -> Vec<u64> {
 }
 
 /// Waits until `count` clients have finished.
-async fn until_done(turns: &mut JoinSet<Turn>, seen: &mut Vec<Turn>, count: usize) {
-    while seen.len() < count {
-        let turn = tokio::time::timeout(PATIENCE, turns.join_next()).await;
-        seen.push(
-            turn.expect("a client finishes in time").expect("a client is still running").unwrap(),
+async fn wait_until_finished(
+    tasks: &mut JoinSet<LeaseRecord>,
+    finished: &mut Vec<LeaseRecord>,
+    count: usize,
+) {
+    while finished.len() < count {
+        let record = tokio::time::timeout(RETRY_TIMEOUT, tasks.join_next()).await;
+        finished.push(
+            record.expect("a client finishes in time").expect("a client is still running").unwrap(),
         );
     }
 }
 
 #[tokio::test]
 async fn two_hundred_clients_are_granted_in_order_across_crashes() {
-    let mut node = node_with(u64::try_from(SLOTS).unwrap()).await;
+    let mut node = node_with_slots(u64::try_from(SLOTS).unwrap()).await;
     let gate = Gate::default();
     let closed = gate.write().await;
-    let (mut turns, mut seen) = (JoinSet::new(), Vec::new());
-    for number in 0..CALLERS {
+    let (mut tasks, mut finished) = (JoinSet::new(), Vec::new());
+    for number in 0..CLIENTS {
         // Wait for each response before starting the next client, so that the queue order is known.
-        let place =
+        let response =
             node.client.post_idempotent(ACQUIRE, &format!("caller-{number}"), body(0)).await;
         if number < SLOTS {
-            place.is(200);
+            response.is(200);
         } else {
-            assert_eq!(place.is(202).u64("position"), u64::try_from(number - SLOTS + 1).unwrap());
+            assert_eq!(
+                response.is(202).u64("position"),
+                u64::try_from(number - SLOTS + 1).unwrap()
+            );
         }
-        turns.spawn(caller(node.client.clone(), number, Arc::clone(&gate)));
+        tasks.spawn(run_client(node.client.clone(), number, Arc::clone(&gate)));
     }
-    assert_eq!(node.client.stats("r").await["queue_depth"], CALLERS - SLOTS);
+    assert_eq!(node.client.stats("r").await["queue_depth"], CLIENTS - SLOTS);
     drop(closed);
 
     for done in [15, 75, 135] {
-        until_done(&mut turns, &mut seen, done).await;
-        kill_while_still(&mut node, &gate).await;
+        wait_until_finished(&mut tasks, &mut finished, done).await;
+        kill_between_releases(&mut node, &gate).await;
         // Also kill the node with requests in flight.
-        until_done(&mut turns, &mut seen, done + 30).await;
+        wait_until_finished(&mut tasks, &mut finished, done + 30).await;
         node.kill().await;
         node.start_again().await;
     }
-    until_done(&mut turns, &mut seen, CALLERS).await;
+    wait_until_finished(&mut tasks, &mut finished, CLIENTS).await;
 
     let stats = node.client.stats("r").await;
     assert_eq!(
@@ -171,58 +184,58 @@ async fn two_hundred_clients_are_granted_in_order_across_crashes() {
         (&json!(0), &json!(0)),
         "no lease is still queued or held"
     );
-    check_order(&mut seen);
-    check_overlap(&seen);
+    check_order(&mut finished);
+    check_overlap(&finished);
 }
 
 /// Asserts that fencing tokens rise in queue order.
-fn check_order(turns: &mut [Turn]) {
-    turns.sort_by_key(|turn| turn.caller);
+fn check_order(records: &mut [LeaseRecord]) {
+    records.sort_by_key(|record| record.number);
     assert_eq!(
-        turns.iter().map(|turn| turn.caller).collect::<Vec<_>>(),
-        (0..CALLERS).collect::<Vec<_>>()
+        records.iter().map(|record| record.number).collect::<Vec<_>>(),
+        (0..CLIENTS).collect::<Vec<_>>()
     );
-    for pair in turns.windows(2) {
+    for pair in records.windows(2) {
         assert!(pair[0].fencing_token < pair[1].fencing_token, "{pair:?}");
     }
 }
 
 /// Asserts that no more leases were held at once than there are slots.
-fn check_overlap(turns: &[Turn]) {
-    let mut most = 0;
-    for turn in turns {
-        let at = turn.from;
-        most = most.max(turns.iter().filter(|other| other.from <= at && at < other.to).count());
+fn check_overlap(records: &[LeaseRecord]) {
+    let mut peak = 0;
+    for record in records {
+        let at = record.from;
+        peak = peak.max(records.iter().filter(|other| other.from <= at && at < other.to).count());
     }
-    assert!(most <= SLOTS, "{most} held at once");
-    assert!(most > 1, "no two leases were ever held at the same time");
+    assert!(peak <= SLOTS, "{peak} held at once");
+    assert!(peak > 1, "no two leases were ever held at the same time");
 }
 
 #[tokio::test]
 async fn a_crash_keeps_leases_the_queue_and_idempotency_keys() {
-    let mut node = node_with(2).await;
+    let mut node = node_with_slots(2).await;
     let client = node.client.clone();
-    let keyed = |key: String| {
+    let acquire_with_key = |key: String| {
         let client = client.clone();
         async move { client.post_idempotent(ACQUIRE, &key, body(0)).await }
     };
 
     let mut leases = Vec::new();
     for number in 0..12 {
-        leases.push(keyed(format!("k{number}")).await);
+        leases.push(acquire_with_key(format!("k{number}")).await);
     }
 
     for round in 0..3 {
-        let before = lists(&client).await;
+        let before = held_and_waiting(&client).await;
         let digest = client.group().await["digest"].clone();
         node.kill().await;
         node.start_again().await;
         assert_eq!(client.group().await["digest"], digest, "round {round}");
-        assert_eq!(lists(&client).await, before);
+        assert_eq!(held_and_waiting(&client).await, before);
         for (number, lease) in leases.iter().enumerate().skip(2 * round) {
-            let again = keyed(format!("k{number}")).await;
+            let retried = acquire_with_key(format!("k{number}")).await;
             assert_eq!(
-                (again.id(), again.status),
+                (retried.id(), retried.status),
                 (lease.id(), if number < 2 * round + 2 { 200 } else { 202 })
             );
         }
@@ -236,14 +249,14 @@ async fn a_crash_keeps_leases_the_queue_and_idempotency_keys() {
 
 #[tokio::test]
 async fn resources_and_idempotency_records_survive_a_crash() {
-    let mut node = node_with(2).await;
+    let mut node = node_with_slots(2).await;
     let client = node.client.clone();
     let limits = json!({"limits": {"tpm": {"kind": "rate", "quota": 100, "window_ms": 3_600_000}}});
     let put = |body: Value| {
         let client = client.clone();
         async move {
             client
-                .call(Method::PUT, "/v1/resources/s", &[("Idempotency-Key", "put")], Some(body))
+                .request(Method::PUT, "/v1/resources/s", &[("Idempotency-Key", "put")], Some(body))
                 .await
         }
     };
@@ -253,10 +266,10 @@ async fn resources_and_idempotency_records_survive_a_crash() {
         client.post_idempotent("/v1/resources/s/acquire", "done", json!({"load": 60})).await;
     let path = format!("/v1/leases/{}/release", lease.id());
     let released = client.post(&path, json!({"used": 40})).await;
-    let deleted = client.call(Method::PUT, "/v1/resources/t", &[], Some(limits.clone())).await;
+    let deleted = client.request(Method::PUT, "/v1/resources/t", &[], Some(limits.clone())).await;
     deleted.is(201);
     let delete = [("Idempotency-Key", "delete")];
-    client.call(Method::DELETE, "/v1/resources/t", &delete, None).await.is(204);
+    client.request(Method::DELETE, "/v1/resources/t", &delete, None).await.is(204);
 
     for stop in [false, true, false] {
         let digest = client.group().await["digest"].clone();
@@ -269,10 +282,10 @@ async fn resources_and_idempotency_records_survive_a_crash() {
         assert_eq!(client.group().await["digest"], digest);
         assert_eq!(client.get("/v1/resources/s").await.is(200).body, created.body);
         client.get("/v1/resources/t").await.problem(404, "resource-not-found");
-        let again = put(limits.clone()).await;
-        assert_eq!((again.status, &again.body), (201, &created.body));
+        let retried = put(limits.clone()).await;
+        assert_eq!((retried.status, &retried.body), (201, &created.body));
         put(json!({"limits": concurrency(1)})).await.problem(422, "idempotency-conflict");
-        client.call(Method::DELETE, "/v1/resources/t", &delete, None).await.is(204);
+        client.request(Method::DELETE, "/v1/resources/t", &delete, None).await.is(204);
         let ended =
             client.post_idempotent("/v1/resources/s/acquire", "done", json!({"load": 60})).await;
         assert_eq!(ended.problem(410, "lease-ended").str("state"), "released");
@@ -287,7 +300,7 @@ async fn resources_and_idempotency_records_survive_a_crash() {
 
 #[tokio::test]
 async fn log_index_and_fencing_tokens_keep_rising() {
-    let mut node = node_with(100).await;
+    let mut node = node_with_slots(100).await;
     let client = node.client.clone();
     let (mut index, mut token) = (0, 0);
 
@@ -297,34 +310,37 @@ async fn log_index_and_fencing_tokens_keep_rising() {
             assert!(granted.log_index() > index && granted.u64("fencing_token") > token);
             (index, token) = (granted.log_index(), granted.u64("fencing_token"));
         }
-        let known = Instant::now();
-        let time = client.leases("r", "held").await[0]["expires_in_ms"].as_u64().unwrap();
+        let read_at = Instant::now();
+        let ttl_before = client.leases("r", "held").await[0]["expires_in_ms"].as_u64().unwrap();
         if stop {
             node.stop().await
         } else {
             node.kill().await
         }
-        let ran = known.elapsed();
+        let uptime = read_at.elapsed();
 
         // Downtime does not count against a lease's TTL.
         sleep_until(Instant::now() + Duration::from_secs(1)).await;
-        let back = Instant::now();
+        let restarted_at = Instant::now();
         node.start_again().await;
         assert!(client.applied_index().await >= index);
-        let after = client.leases("r", "held").await[0]["expires_in_ms"].as_u64().unwrap();
+        let ttl_after = client.leases("r", "held").await[0]["expires_in_ms"].as_u64().unwrap();
         // Add 2 ms, because both values are rounded down.
-        let ran = u64::try_from((ran + back.elapsed()).as_millis()).unwrap() + 2;
-        assert!(after + ran >= time, "{after} ms are left of {time} after {ran} ms");
+        let uptime = u64::try_from((uptime + restarted_at.elapsed()).as_millis()).unwrap() + 2;
+        assert!(
+            ttl_after + uptime >= ttl_before,
+            "{ttl_after} ms are left of {ttl_before} after {uptime} ms"
+        );
     }
 }
 
 #[tokio::test]
 async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
     for signal in [Signal::TERM, Signal::INT] {
-        let mut node = node_with(1).await;
+        let mut node = node_with_slots(1).await;
         let client = node.client.clone();
         client.post_idempotent(ACQUIRE, "holder", body(0)).await.is(200);
-        let calls: Vec<_> = (0..5)
+        let acquires: Vec<_> = (0..5)
             .map(|number| {
                 let client = client.clone();
                 tokio::spawn(async move {
@@ -336,7 +352,7 @@ async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
             (client.stats("r").await["queue_depth"] == 5).then_some(())
         })
         .await;
-        let look = {
+        let long_poll = {
             let (client, id) =
                 (client.clone(), ids(&client.leases("r", "waiting").await)[0].clone());
             tokio::spawn(async move { client.get(&format!("/v1/leases/{id}?wait_ms=30000")).await })
@@ -347,24 +363,25 @@ async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
             (client.applied_index().await > index).then_some(())
         })
         .await;
-        let before = lists(&client).await;
+        let before = held_and_waiting(&client).await;
 
         node.signal(signal);
-        for call in calls {
-            call.await
+        for acquire in acquires {
+            acquire
+                .await
                 .unwrap()
                 .problem(503, "shutting-down")
                 .assert_detail(&["same Idempotency-Key"]);
         }
-        look.await.unwrap().problem(503, "shutting-down");
+        long_poll.await.unwrap().problem(503, "shutting-down");
         assert_eq!(node.wait_for_exit().await.code(), Some(0));
 
         node.start_again().await;
-        assert_eq!(lists(&client).await, before);
+        assert_eq!(held_and_waiting(&client).await, before);
         for (number, id) in before.1.iter().enumerate() {
-            let place = client.lease(id).await;
+            let response = client.lease(id).await;
             assert_eq!(
-                (place.str("state"), place.u64("position")),
+                (response.str("state"), response.u64("position")),
                 ("waiting", u64::try_from(number + 1).unwrap())
             );
         }
@@ -375,7 +392,7 @@ async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
 /// retrying.
 #[tokio::test]
 async fn no_acknowledged_lease_is_lost_or_duplicated() {
-    let mut node = node_with(1_000_000).await;
+    let mut node = node_with_slots(1_000_000).await;
     let acknowledged = Arc::new(parking_lot::Mutex::new(Vec::new()));
     for round in 0..3 {
         let mut writers = JoinSet::new();
@@ -385,9 +402,9 @@ async fn no_acknowledged_lease_is_lost_or_duplicated() {
                 for number in 0.. {
                     let key = format!("{round}-{writer}-{number}");
                     let headers = [("Idempotency-Key", key.as_str())];
-                    match client.try_call(Method::POST, ACQUIRE, &headers, Some(body(0))).await {
-                        Ok(answer) if answer.status == 200 => {
-                            acknowledged.lock().push((key, answer.id()))
+                    match client.try_request(Method::POST, ACQUIRE, &headers, Some(body(0))).await {
+                        Ok(response) if response.status == 200 => {
+                            acknowledged.lock().push((key, response.id()))
                         }
                         Ok(_) | Err(_) => return key,
                     }
@@ -401,11 +418,11 @@ async fn no_acknowledged_lease_is_lost_or_duplicated() {
         })
         .await;
         node.kill().await;
-        let unknown = writers.join_all().await;
+        let interrupted_keys = writers.join_all().await;
         node.start_again().await;
-        for key in unknown {
-            let answer = node.client.post_idempotent(ACQUIRE, &key, body(0)).await;
-            acknowledged.lock().push((key, answer.is(200).id()));
+        for key in interrupted_keys {
+            let response = node.client.post_idempotent(ACQUIRE, &key, body(0)).await;
+            acknowledged.lock().push((key, response.is(200).id()));
         }
     }
 

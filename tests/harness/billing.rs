@@ -83,7 +83,7 @@ impl ApiResponse {
         let found = self.body["warnings"].as_array().cloned().unwrap_or_default();
         let matches = found.iter().zip(texts).all(|(it, text)| it.as_str().unwrap().contains(text));
         let is_expected = self.is_success() && found.len() == texts.len() && matches;
-        assert!(is_expected, "{}\nreturned {}", self.call, self.text);
+        assert!(is_expected, "{}\nreturned {}", self.request, self.text);
         self
     }
 

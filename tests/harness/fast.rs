@@ -33,7 +33,11 @@ impl Client {
     }
 
     /// Like [`Client::granted_fast`], but also refunds the units of the earlier leases.
-    pub async fn granted_fast_refunding_others(&self, resource: &str, body: Value) -> ApiResponse {
+    pub async fn acquire_until_fast_with_refunds(
+        &self,
+        resource: &str,
+        body: Value,
+    ) -> ApiResponse {
         self.until_fast(resource, body, json!({"used": 0})).await
     }
 

@@ -26,10 +26,10 @@ pub struct Client {
     url: Arc<Mutex<String>>,
 }
 
-/// A response, with a description of its request in `call`.
+/// A response, with a description of its request in `request`.
 #[derive(Debug, Clone)]
 pub struct ApiResponse {
-    pub call: String,
+    pub request: String,
     pub status: u16,
     pub headers: HeaderMap,
     pub text: String,
@@ -86,7 +86,7 @@ impl Client {
     }
 
     /// Sends a request, and returns an error if the node is unreachable.
-    pub async fn try_call(
+    pub async fn try_request(
         &self,
         method: Method,
         path: &str,
@@ -103,21 +103,21 @@ impl Client {
         let headers: String =
             headers.iter().map(|(name, value)| format!(" {name}: {value:?}")).collect();
         let body = body.map_or_else(String::new, |body| format!(" {body}"));
-        let shown = format!("{method} {path}{headers}{body}");
-        ApiResponse::of(shown, &method, path, request.send().await?).await
+        let description = format!("{method} {path}{headers}{body}");
+        ApiResponse::of(description, &method, path, request.send().await?).await
     }
 
-    pub async fn call(
+    pub async fn request(
         &self,
         method: Method,
         path: &str,
         headers: &[(&str, &str)],
         body: Option<Value>,
     ) -> ApiResponse {
-        let shown = format!("{method} {path}");
-        self.try_call(method, path, headers, body)
+        let description = format!("{method} {path}");
+        self.try_request(method, path, headers, body)
             .await
-            .unwrap_or_else(|error| panic!("{shown}: {error:?}"))
+            .unwrap_or_else(|error| panic!("{description}: {error:?}"))
     }
 
     /// Sends a body unchanged.
@@ -133,36 +133,37 @@ impl Client {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let call = format!("{method} {path}");
-        let answer = request.send().await.unwrap_or_else(|error| panic!("{call}: {error:?}"));
-        ApiResponse::of(call.clone(), &method, path, answer)
+        let description = format!("{method} {path}");
+        let response =
+            request.send().await.unwrap_or_else(|error| panic!("{description}: {error:?}"));
+        ApiResponse::of(description.clone(), &method, path, response)
             .await
-            .unwrap_or_else(|error| panic!("{call}: {error:?}"))
+            .unwrap_or_else(|error| panic!("{description}: {error:?}"))
     }
 
     pub async fn get(&self, path: &str) -> ApiResponse {
-        self.call(Method::GET, path, &[], None).await
+        self.request(Method::GET, path, &[], None).await
     }
 
     pub async fn delete(&self, path: &str) -> ApiResponse {
-        self.call(Method::DELETE, path, &[], None).await
+        self.request(Method::DELETE, path, &[], None).await
     }
 
     pub async fn put(&self, path: &str, body: Value) -> ApiResponse {
-        self.call(Method::PUT, path, &[], Some(body)).await
+        self.request(Method::PUT, path, &[], Some(body)).await
     }
 
     pub async fn patch(&self, path: &str, body: Value) -> ApiResponse {
-        self.call(Method::PATCH, path, &[], Some(body)).await
+        self.request(Method::PATCH, path, &[], Some(body)).await
     }
 
     pub async fn post(&self, path: &str, body: Value) -> ApiResponse {
-        self.call(Method::POST, path, &[], Some(body)).await
+        self.request(Method::POST, path, &[], Some(body)).await
     }
 
     /// A POST with an idempotency key.
     pub async fn post_idempotent(&self, path: &str, key: &str, body: Value) -> ApiResponse {
-        self.call(Method::POST, path, &[("Idempotency-Key", key)], Some(body)).await
+        self.request(Method::POST, path, &[("Idempotency-Key", key)], Some(body)).await
     }
 
     /// Sends a request and retries it on `no-quorum`, as clients do. On a busy machine, a leader
@@ -175,35 +176,35 @@ impl Client {
         body: Option<Value>,
     ) -> ApiResponse {
         eventually("the response is not no-quorum", || async {
-            let answer = self.call(method.clone(), path, headers, body.clone()).await;
-            (answer.body["code"] != "no-quorum").then_some(answer)
+            let response = self.request(method.clone(), path, headers, body.clone()).await;
+            (response.body["code"] != "no-quorum").then_some(response)
         })
         .await
     }
 
-    /// Creates a resource with these limits and the default bounds.
+    /// Creates a resource with these limits, and with the default queue and lease settings.
     pub async fn create(&self, name: &str, limits: Value) -> ApiResponse {
         let path = format!("/v1/resources/{name}");
-        let answer =
+        let response =
             self.send_with_retry(Method::PUT, &path, &[], Some(json!({ "limits": limits }))).await;
-        answer.is(201);
-        answer
+        response.is(201);
+        response
     }
 
     pub async fn acquire(&self, resource: &str, body: Value) -> ApiResponse {
         self.post(&format!("/v1/resources/{resource}/acquire"), body).await
     }
 
-    async fn acquired(&self, resource: &str, body: Value) -> ApiResponse {
+    async fn acquire_with_retry(&self, resource: &str, body: Value) -> ApiResponse {
         let path = format!("/v1/resources/{resource}/acquire");
         self.send_with_retry(Method::POST, &path, &[], Some(body)).await
     }
 
     /// Acquires a lease, and asserts that it is granted.
     pub async fn granted(&self, resource: &str, body: Value) -> ApiResponse {
-        let answer = self.acquired(resource, body).await;
-        answer.is(200);
-        answer
+        let response = self.acquire_with_retry(resource, body).await;
+        response.is(200);
+        response
     }
 
     /// Acquires a lease, and asserts that it is queued.
@@ -212,11 +213,12 @@ impl Client {
         if body["wait_ms"].is_null() {
             body["wait_ms"] = json!(60_000);
         }
-        let answer = self.acquired(resource, body).await;
-        answer.is(202);
-        answer
+        let response = self.acquire_with_retry(resource, body).await;
+        response.is(202);
+        response
     }
 
+    /// Reads a lease by its id.
     pub async fn lease(&self, id: &str) -> ApiResponse {
         self.send_with_retry(Method::GET, &format!("/v1/leases/{id}"), &[], None).await
     }
@@ -238,24 +240,24 @@ impl Client {
 
     pub async fn stats(&self, resource: &str) -> Value {
         let path = format!("/v1/resources/{resource}/stats");
-        let answer = self.send_with_retry(Method::GET, &path, &[], None).await;
-        answer.is(200);
-        answer.body
+        let response = self.send_with_retry(Method::GET, &path, &[], None).await;
+        response.is(200);
+        response.body
     }
 
     /// Returns all leases of a resource that are in `state`.
     pub async fn leases(&self, resource: &str, state: &str) -> Vec<Value> {
         let path = format!("/v1/resources/{resource}/leases?state={state}&limit=1000");
-        let answer = self.send_with_retry(Method::GET, &path, &[], None).await;
-        answer.is(200);
-        assert!(answer.body["next_cursor"].is_null(), "more than one page");
-        answer.body["items"].as_array().unwrap().clone()
+        let response = self.send_with_retry(Method::GET, &path, &[], None).await;
+        response.is(200);
+        assert!(response.body["next_cursor"].is_null(), "more than one page");
+        response.body["items"].as_array().unwrap().clone()
     }
 
     /// Returns true if the node's groups are at the highest feature level. A new leader first
     /// appends an entry that raises the level.
     pub async fn is_at_max_level(&self) -> bool {
-        let Ok(view) = self.try_call(Method::GET, "/v1/cluster", &[], None).await else {
+        let Ok(view) = self.try_request(Method::GET, "/v1/cluster", &[], None).await else {
             return false;
         };
         let groups = view.body["groups"].as_object().into_iter().flatten();
@@ -264,9 +266,9 @@ impl Client {
 
     /// The group of the node's region, as the cluster view shows it.
     pub async fn group(&self) -> Value {
-        let answer = self.get("/v1/cluster").await;
-        answer.is(200);
-        let groups = answer.body["groups"].as_object().unwrap();
+        let response = self.get("/v1/cluster").await;
+        response.is(200);
+        let groups = response.body["groups"].as_object().unwrap();
         let (_, group) =
             groups.iter().find(|(name, _)| *name != "global").expect("the node is in a group");
         group.clone()
@@ -279,26 +281,27 @@ impl Client {
 }
 
 impl ApiResponse {
+    /// Reads a response, and checks that it is documented and leaks no API key.
     async fn of(
-        call: String,
+        request: String,
         method: &Method,
         path: &str,
-        answer: reqwest::Response,
+        response: reqwest::Response,
     ) -> Result<Self, reqwest::Error> {
-        let (status, headers) = (answer.status(), answer.headers().clone());
+        let (status, headers) = (response.status(), response.headers().clone());
         openapi::check(method.as_str(), path, status.as_u16(), &headers);
-        let text = String::from_utf8_lossy(&answer.bytes().await?).into_owned();
+        let text = String::from_utf8_lossy(&response.bytes().await?).into_owned();
         if !path.starts_with("/v1/keys") {
-            assert_no_api_key(&call, &text);
+            assert_no_api_key(&request, &text);
         }
         let body = serde_json::from_str(&text).unwrap_or_default();
-        Ok(Self { call, status: status.as_u16(), headers, text, body })
+        Ok(Self { request, status: status.as_u16(), headers, text, body })
     }
 
     /// Asserts the status.
     #[track_caller]
     pub fn is(&self, status: u16) -> &Self {
-        assert_eq!(self.status, status, "{}\nreturned {}", self.call, self.text);
+        assert_eq!(self.status, status, "{}\nreturned {}", self.request, self.text);
         self
     }
 
@@ -306,26 +309,26 @@ impl ApiResponse {
     #[track_caller]
     pub fn problem(&self, status: u16, code: &str) -> &Self {
         self.is(status);
-        let shown = format!("{}\nreturned {}", self.call, self.text);
-        assert_eq!(self.body["code"], code, "{shown}");
-        assert_eq!(self.header("content-type"), Some("application/problem+json"), "{shown}");
-        assert_eq!(self.body["type"], format!("/problems/{code}"), "{shown}");
-        assert_eq!(self.body["status"], status, "{shown}");
+        let description = format!("{}\nreturned {}", self.request, self.text);
+        assert_eq!(self.body["code"], code, "{description}");
+        assert_eq!(self.header("content-type"), Some("application/problem+json"), "{description}");
+        assert_eq!(self.body["type"], format!("/problems/{code}"), "{description}");
+        assert_eq!(self.body["status"], status, "{description}");
         for field in ["title", "detail"] {
             assert!(
                 self.body[field].as_str().is_some_and(|text| text.len() > 5),
-                "{field}: {shown}"
+                "{field}: {description}"
             );
         }
         self
     }
 
-    /// Asserts that the problem's `detail` contains each of these words.
+    /// Asserts that the problem's `detail` contains each of these texts.
     #[track_caller]
-    pub fn assert_detail(&self, words: &[&str]) -> &Self {
+    pub fn assert_detail(&self, expected: &[&str]) -> &Self {
         let detail = self.body["detail"].as_str().unwrap_or_default();
-        for word in words {
-            assert!(detail.contains(word), "{}\nexpected {word:?} in {detail:?}", self.call);
+        for text in expected {
+            assert!(detail.contains(text), "{}\nexpected {text:?} in {detail:?}", self.request);
         }
         self
     }
@@ -338,7 +341,7 @@ impl ApiResponse {
         let mut fields = fields.to_vec();
         found.sort_unstable();
         fields.sort_unstable();
-        assert_eq!(found, fields, "{}\nreturned {}", self.call, self.text);
+        assert_eq!(found, fields, "{}\nreturned {}", self.request, self.text);
         self
     }
 
@@ -351,21 +354,23 @@ impl ApiResponse {
     pub fn log_index(&self) -> u64 {
         let text = self.header("ratequeue-log-index");
         text.and_then(|text| text.parse().ok())
-            .unwrap_or_else(|| panic!("{}\nhas no RateQueue-Log-Index", self.call))
+            .unwrap_or_else(|| panic!("{}\nhas no RateQueue-Log-Index", self.request))
     }
 
+    /// Returns a string field of the body, which must be present.
     #[track_caller]
     pub fn str(&self, field: &str) -> &str {
         self.body[field]
             .as_str()
-            .unwrap_or_else(|| panic!("{}\nhas no {field}: {}", self.call, self.text))
+            .unwrap_or_else(|| panic!("{}\nhas no {field}: {}", self.request, self.text))
     }
 
+    /// Returns an integer field of the body, which must be present.
     #[track_caller]
     pub fn u64(&self, field: &str) -> u64 {
         self.body[field]
             .as_u64()
-            .unwrap_or_else(|| panic!("{}\nhas no {field}: {}", self.call, self.text))
+            .unwrap_or_else(|| panic!("{}\nhas no {field}: {}", self.request, self.text))
     }
 
     /// The id of the lease in the body.

@@ -53,13 +53,13 @@ impl InProcessNode {
     /// Starts a node with modified options.
     async fn with(change: impl FnOnce(NodeOptions) -> NodeOptions + Send + 'static) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let (started, at) = oneshot::channel();
+        let (started, address) = oneshot::channel();
         let (stop, stopping) = oneshot::channel();
         let data = directory.path().join("data");
         let thread = std::thread::spawn(move || run(data, change, started, stopping));
 
-        let (at, key) = at.await.expect("the node starts");
-        let client = Client::new(format!("http://{at}"));
+        let (address, key) = address.await.expect("the node starts");
+        let client = Client::new(format!("http://{address}"));
         let client = key.map_or_else(|| client.clone(), |key| client.with_key(key.expose()));
         let node = Self { client, stop: Some(stop), thread: Some(thread), _directory: directory };
         let client = &node.client;
@@ -76,9 +76,9 @@ impl InProcessNode {
 impl Drop for InProcessNode {
     fn drop(&mut self) {
         drop(self.stop.take());
-        let ended = self.thread.take().map(JoinHandle::join);
+        let joined = self.thread.take().map(JoinHandle::join);
         if !std::thread::panicking() {
-            ended.unwrap().expect("the node stops cleanly");
+            joined.unwrap().expect("the node stops cleanly");
         }
     }
 }

@@ -18,10 +18,10 @@ use super::secrets::assert_no_api_key;
 /// The time that a process may take to start or to exit on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(120);
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_ratequeue");
+const BINARY: &str = env!("CARGO_BIN_EXE_ratequeue");
 
 /// The interval between readiness checks.
-const PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A temporary directory that is removed when its last clone is dropped.
 #[derive(Debug, Clone)]
@@ -49,7 +49,7 @@ impl TestDir {
 #[derive(Debug, Clone)]
 pub struct Start {
     /// Holds all files of this node.
-    tree: TestDir,
+    dir: TestDir,
     pub data: PathBuf,
     args: Vec<String>,
     env: Vec<(String, String)>,
@@ -67,10 +67,10 @@ impl Start {
 
     /// Runs another command, with `--http` and `--data` appended.
     pub fn with(args: &[&str]) -> Self {
-        let tree = TestDir::new();
-        let data = tree.path().join("data");
+        let dir = TestDir::new();
+        let data = dir.path().join("data");
         Self {
-            tree,
+            dir,
             data,
             args: args.iter().map(|arg| (*arg).to_owned()).collect(),
             env: Vec::new(),
@@ -101,21 +101,21 @@ impl Start {
         self.env("RATEQUEUE_CERTS", certs.to_str().unwrap())
     }
 
-    pub fn tree(&self) -> &TestDir {
-        &self.tree
+    pub fn test_dir(&self) -> &TestDir {
+        &self.dir
     }
 
     fn stderr_path(&self) -> PathBuf {
-        self.tree.path().join("stderr")
+        self.dir.path().join("stderr")
     }
 
     fn command(&self) -> Command {
         let stderr = File::options().create(true).append(true).open(self.stderr_path()).unwrap();
         let mut command = match &self.shell {
-            None => program(),
+            None => ratequeue_command(),
             Some(shell) => {
-                let mut command = clean("sh".as_ref());
-                command.args(["-c", &format!("{shell} && exec \"$0\" \"$@\""), PROGRAM]);
+                let mut command = isolated_command("sh".as_ref());
+                command.args(["-c", &format!("{shell} && exec \"$0\" \"$@\""), BINARY]);
                 command
             }
         };
@@ -135,6 +135,7 @@ impl Start {
         fs::read_to_string(self.stderr_path()).unwrap_or_default()
     }
 
+    /// Spawns the process, and returns it with its stdout and the URL that it listens on.
     async fn spawn(&self) -> (Child, Lines<BufReader<ChildStdout>>, String) {
         let mut child = self.process();
         let mut stdout = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -166,31 +167,33 @@ impl Start {
 pub fn url_in(line: &str) -> Option<String> {
     let (_, rest) = line.split_once("listens on ")?;
     let (scheme, rest) = rest.split_once("://")?;
-    let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | ':' | '-' | '[' | ']');
-    let end = rest.find(|c: char| !is_part(c)).unwrap_or(rest.len());
+    let is_address_char =
+        |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | ':' | '-' | '[' | ']');
+    let end = rest.find(|c: char| !is_address_char(c)).unwrap_or(rest.len());
     Some(format!("{scheme}://{}", rest.get(..end)?.trim_end_matches('.')))
 }
 
 /// Returns a command for the binary, without this process's `RATEQUEUE_*` variables.
-pub fn program() -> Command {
-    clean(PROGRAM.as_ref())
+pub fn ratequeue_command() -> Command {
+    isolated_command(BINARY.as_ref())
 }
 
-/// Like [`program`], with SIGHUP not ignored even if the tests run under `nohup`.
+/// Like [`ratequeue_command`], with SIGHUP not ignored even if the tests run under `nohup`.
 pub fn program_at_terminal() -> Command {
-    let mut command = clean("env".as_ref());
-    command.arg("--default-signal=HUP").arg(PROGRAM);
+    let mut command = isolated_command("env".as_ref());
+    command.arg("--default-signal=HUP").arg(BINARY);
     command
 }
 
-/// Like [`program`], in a new session whose controlling terminal is its standard input.
+/// Like [`ratequeue_command`], in a new session whose controlling terminal is its standard input.
 pub fn program_in_session() -> Command {
-    let mut command = clean("setsid".as_ref());
-    command.args(["--ctty", "env", "--default-signal=HUP", PROGRAM]);
+    let mut command = isolated_command("setsid".as_ref());
+    command.args(["--ctty", "env", "--default-signal=HUP", BINARY]);
     command
 }
 
-fn clean(program: &OsStr) -> Command {
+/// Returns a command without this process's `RATEQUEUE_*` variables, and with no drain time.
+fn isolated_command(program: &OsStr) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("RATEQUEUE_") {
@@ -203,7 +206,7 @@ fn clean(program: &OsStr) -> Command {
 
 /// Runs the binary with these arguments until it exits.
 pub async fn run(args: &[&str], env: &[(&str, &str)]) -> Output {
-    let mut command = program();
+    let mut command = ratequeue_command();
     command.args(args).envs(env.iter().copied());
     let output = tokio::time::timeout(DEADLINE, command.output()).await;
     output.unwrap_or_else(|_| panic!("ratequeue {args:?} did not exit")).unwrap()
@@ -233,8 +236,8 @@ impl Node {
         &self.start.data
     }
 
-    pub fn tree(&self) -> &TestDir {
-        &self.start.tree
+    pub fn test_dir(&self) -> &TestDir {
+        &self.start.dir
     }
 
     pub fn pid(&self) -> u32 {
@@ -271,8 +274,8 @@ impl Node {
 
     /// Waits for the process to exit.
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
-        let ended = tokio::time::timeout(DEADLINE, self.child.wait()).await;
-        ended.expect("the node exits in time").unwrap()
+        let status = tokio::time::timeout(DEADLINE, self.child.wait()).await;
+        status.expect("the node exits in time").unwrap()
     }
 
     /// Sends SIGTERM and asserts a clean exit.
@@ -293,8 +296,9 @@ impl Node {
     async fn ready(&mut self) {
         let start = Instant::now();
         loop {
-            let answer = self.client.try_call(reqwest::Method::GET, "/readyz", &[], None).await;
-            if answer.is_ok_and(|answer| answer.status == 200)
+            let response =
+                self.client.try_request(reqwest::Method::GET, "/readyz", &[], None).await;
+            if response.is_ok_and(|response| response.status == 200)
                 && self.client.is_at_max_level().await
             {
                 return;
@@ -303,7 +307,7 @@ impl Node {
                 panic!("the node exited before it was ready: {status}");
             }
             assert!(start.elapsed() < DEADLINE, "the node is not ready");
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

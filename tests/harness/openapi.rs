@@ -6,7 +6,7 @@ use reqwest::header::HeaderMap;
 use serde_json::Value;
 
 /// Read at run time, so that regenerating the document does not rebuild every test binary.
-static DESCRIPTION: LazyLock<Value> = LazyLock::new(|| {
+static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
     let text = std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/openapi.json")).unwrap();
     serde_json::from_slice(&text).unwrap()
 });
@@ -22,7 +22,7 @@ pub fn check(method: &str, path: &str, status: u16, headers: &HeaderMap) {
     }
     let path = path.split('?').next().unwrap_or_default();
     let what = format!("{method} {path} returned {status}, and docs/openapi.json");
-    let Some(item) = described_path(path) else {
+    let Some(item) = path_item(path) else {
         assert!([400, 404, 429, 503].contains(&status), "{what} has no such path");
         return;
     };
@@ -36,30 +36,30 @@ pub fn check(method: &str, path: &str, status: u16, headers: &HeaderMap) {
     let response = &operation["responses"][status.to_string()];
     assert!(!response.is_null(), "{what} does not list the status");
     let response = match response["$ref"].as_str() {
-        Some(place) => {
-            DESCRIPTION.pointer(place.trim_start_matches('#')).expect("the reference resolves")
+        Some(reference) => {
+            DOCUMENT.pointer(reference.trim_start_matches('#')).expect("the reference resolves")
         }
         None => response,
     };
     for header in headers.keys().map(|name| name.as_str()) {
-        let matters = HEADERS.contains(&header) || header.starts_with("ratequeue-");
+        let must_be_documented = HEADERS.contains(&header) || header.starts_with("ratequeue-");
         assert!(
-            !matters || !response["headers"][header].is_null(),
+            !must_be_documented || !response["headers"][header].is_null(),
             "{what} does not list the header {header}"
         );
     }
 }
 
 /// Returns the path item whose template matches `path`.
-fn described_path(path: &str) -> Option<&'static Value> {
+fn path_item(path: &str) -> Option<&'static Value> {
     let fits = |template: &str| {
-        let (parts, wanted) =
+        let (parts, pattern) =
             (path.split('/').collect::<Vec<_>>(), template.split('/').collect::<Vec<_>>());
-        let fits = |(part, wanted): (&&str, &&str)| {
-            part == wanted || wanted.starts_with('{') && !part.is_empty()
+        let fits = |(part, pattern): (&&str, &&str)| {
+            part == pattern || pattern.starts_with('{') && !part.is_empty()
         };
-        parts.len() == wanted.len() && parts.iter().zip(&wanted).all(fits)
+        parts.len() == pattern.len() && parts.iter().zip(&pattern).all(fits)
     };
-    let paths = DESCRIPTION["paths"].as_object().unwrap();
+    let paths = DOCUMENT["paths"].as_object().unwrap();
     paths.iter().find(|(template, _)| fits(template)).map(|(_, item)| item)
 }

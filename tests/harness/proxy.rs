@@ -127,32 +127,32 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 async fn forward(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     let address = shared.node.lock().trim_start_matches("http://").to_owned();
     let Ok(mut node) = TcpStream::connect(address).await else {
-        let mut call = vec![0; BUFFER];
-        return match client.read(&mut call).await? {
+        let mut request = vec![0; BUFFER];
+        return match client.read(&mut request).await? {
             0 => Ok(()),
-            _ => answer(&mut client, "502 Bad Gateway").await,
+            _ => respond_with_error(&mut client, "502 Bad Gateway").await,
         };
     };
 
-    let (mut call, mut reply) = (vec![0; BUFFER], vec![0; BUFFER]);
+    let (mut request, mut response) = (vec![0; BUFFER], vec![0; BUFFER]);
     let mut has_response = true;
     loop {
         let idle_max = shared.rules.lock().idle_max;
         tokio::select! {
-            read = client.read(&mut call) => {
+            read = client.read(&mut request) => {
                 let read = read?;
                 if read == 0 {
                     return Ok(());
                 }
                 let unavailable = shared.rules.lock().unavailable;
-                if unavailable.is_some_and(|text| String::from_utf8_lossy(&call[..read]).contains(text)) {
-                    return answer(&mut client, "503 Service Unavailable").await;
+                if unavailable.is_some_and(|text| String::from_utf8_lossy(&request[..read]).contains(text)) {
+                    return respond_with_error(&mut client, "503 Service Unavailable").await;
                 }
                 shared.calls.fetch_add(usize::from(has_response), Ordering::SeqCst);
                 has_response = false;
-                node.write_all(&call[..read]).await?;
+                node.write_all(&request[..read]).await?;
             }
-            read = node.read(&mut reply) => {
+            read = node.read(&mut response) => {
                 let read = read?;
                 if read == 0 {
                     return Ok(());
@@ -160,7 +160,7 @@ async fn forward(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> 
                 let Rules { response_delay, is_mute, .. } = *shared.rules.lock();
                 tokio::time::sleep(response_delay).await;
                 if !is_mute {
-                    client.write_all(&reply[..read]).await?;
+                    client.write_all(&response[..read]).await?;
                     has_response = true;
                 }
             }
@@ -170,13 +170,14 @@ async fn forward(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> 
                     Cut::Close => Ok(()),
                     Cut::Reset => client.set_zero_linger(),
                     Cut::GatewayTimeout if has_response => Ok(()),
-                    Cut::GatewayTimeout => answer(&mut client, "504 Gateway Timeout").await,
+                    Cut::GatewayTimeout => respond_with_error(&mut client, "504 Gateway Timeout").await,
                 };
             }
         }
     }
 }
 
+/// Resolves after the idle timeout, or never if there is none.
 async fn idle(idle_max: Option<(Duration, Cut)>) -> Cut {
     match idle_max {
         Some((idle_max, cut)) => {
@@ -188,7 +189,7 @@ async fn idle(idle_max: Option<(Duration, Cut)>) -> Cut {
 }
 
 /// Responds as proxies do: with HTML, and by closing the connection.
-async fn answer(client: &mut TcpStream, status: &str) -> std::io::Result<()> {
+async fn respond_with_error(client: &mut TcpStream, status: &str) -> std::io::Result<()> {
     let body = format!("<html><h1>{status}</h1></html>");
     let head = format!("HTTP/1.1 {status}\r\ncontent-type: text/html\r\nconnection: close");
     client

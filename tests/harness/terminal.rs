@@ -21,10 +21,11 @@ const DEADLINE: Duration = Duration::from_secs(30);
 
 /// A pseudo-terminal with a program in it. Dropping it kills the program.
 pub struct Terminal {
-    keys: File,
+    /// The test's side of the terminal, to which key presses are written.
+    master: File,
     /// The program's side of the terminal, kept so that its modes can be read after the exit.
-    line: OwnedFd,
-    seen: Arc<Mutex<vt100::Parser>>,
+    slave: OwnedFd,
+    parser: Arc<Mutex<vt100::Parser>>,
     child: Child,
 }
 
@@ -35,21 +36,21 @@ impl Terminal {
         let master = openpt(flags).unwrap();
         grantpt(&master).unwrap();
         unlockpt(&master).unwrap();
-        let line = ioctl_tiocgptpeer(&master, flags).unwrap();
+        let slave = ioctl_tiocgptpeer(&master, flags).unwrap();
         tcsetwinsize(&master, size(columns, lines)).unwrap();
 
-        let end = || line.try_clone().unwrap();
+        let end = || slave.try_clone().unwrap();
         let child = command.env("TERM", "xterm-256color").stdin(end()).stdout(end()).stderr(end());
         let child = child.spawn().unwrap();
         // The command also holds the program's side open, which would hide the exit from the
         // reader.
         drop(command);
 
-        let (keys, seen) = (
+        let (master, parser) = (
             File::from(master),
-            Arc::new(Mutex::new(vt100::Parser::new(some(lines), some(columns), 0))),
+            Arc::new(Mutex::new(vt100::Parser::new(non_zero(lines), non_zero(columns), 0))),
         );
-        let (mut reader, screen) = (keys.try_clone().unwrap(), Arc::clone(&seen));
+        let (mut reader, screen) = (master.try_clone().unwrap(), Arc::clone(&parser));
         std::thread::spawn(move || {
             let mut bytes = [0; 4_096];
             // The read fails once the program's side has been closed.
@@ -57,11 +58,11 @@ impl Terminal {
                 screen.lock().process(&bytes[..read]);
             }
         });
-        Self { keys, line, seen, child }
+        Self { master, slave, parser, child }
     }
 
     pub fn press(&mut self, keys: &str) {
-        self.keys.write_all(keys.as_bytes()).unwrap();
+        self.master.write_all(keys.as_bytes()).unwrap();
     }
 
     pub fn signal(&self, signal: Signal) {
@@ -70,47 +71,49 @@ impl Terminal {
     }
 
     pub fn resize(&self, columns: u16, lines: u16) {
-        self.seen.lock().screen_mut().set_size(some(lines), some(columns));
-        tcsetwinsize(&self.keys, size(columns, lines)).unwrap();
+        self.parser.lock().screen_mut().set_size(non_zero(lines), non_zero(columns));
+        tcsetwinsize(&self.master, size(columns, lines)).unwrap();
     }
 
     /// Returns the lines on the screen.
     pub fn lines(&self) -> Vec<String> {
-        self.seen.lock().screen().contents().lines().map(str::to_owned).collect()
+        self.parser.lock().screen().contents().lines().map(str::to_owned).collect()
     }
 
-    /// Waits until a line contains these words, ignoring the amount of whitespace between them.
-    pub async fn shows(&self, words: &str) -> String {
-        let is_it = |line: &String| {
+    /// Waits until a line contains `expected`, ignoring the amount of whitespace between words.
+    pub async fn shows(&self, expected: &str) -> String {
+        let is_match = |line: &String| {
             let line = line.split_whitespace().collect::<Vec<_>>().join(" ");
-            line.contains(words)
+            line.contains(expected)
         };
-        let what = format!("{words:?} on the screen");
-        let shown = eventually(&what, || async { self.lines().into_iter().find(is_it) });
-        let shown = tokio::time::timeout(DEADLINE / 2, shown).await;
-        shown.unwrap_or_else(|_| panic!("no {words:?} on the screen:\n{}", self.lines().join("\n")))
+        let what = format!("{expected:?} on the screen");
+        let found = eventually(&what, || async { self.lines().into_iter().find(is_match) });
+        let found = tokio::time::timeout(DEADLINE / 2, found).await;
+        found.unwrap_or_else(|_| {
+            panic!("no {expected:?} on the screen:\n{}", self.lines().join("\n"))
+        })
     }
 
     /// Waits for the program to exit.
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
-        let ended = tokio::time::timeout(DEADLINE, self.child.wait()).await;
-        ended.expect("the program exits in time").unwrap()
+        let status = tokio::time::timeout(DEADLINE, self.child.wait()).await;
+        status.expect("the program exits in time").unwrap()
     }
 
     /// Asserts that line editing, echo, signals, the main screen and the cursor are restored.
     pub async fn is_restored(&self) {
-        let modes = tcgetattr(&self.line).unwrap().local_modes;
+        let modes = tcgetattr(&self.slave).unwrap().local_modes;
         assert!(modes.contains(LocalModes::ICANON | LocalModes::ECHO | LocalModes::ISIG));
         eventually("the main screen and the cursor are restored", || async {
-            let seen = self.seen.lock();
-            let screen = seen.screen();
+            let parser = self.parser.lock();
+            let screen = parser.screen();
             (!screen.alternate_screen() && !screen.hide_cursor()).then_some(())
         })
         .await;
     }
 }
 
-fn some(n: u16) -> NonZeroU16 {
+fn non_zero(n: u16) -> NonZeroU16 {
     NonZeroU16::new(n).expect("the screen size is not zero")
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 /// The deadline for something that should happen immediately.
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The interval between polls.
-const PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Polls until `poll` returns a value. `what` describes the condition in the failure message.
 #[track_caller]
@@ -18,11 +18,11 @@ where
     async move {
         let start = Instant::now();
         loop {
-            if let Some(seen) = poll().await {
-                return seen;
+            if let Some(value) = poll().await {
+                return value;
             }
             assert!(start.elapsed() < DEADLINE, "{caller}: waited {DEADLINE:?} for this: {what}");
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

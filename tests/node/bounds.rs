@@ -15,34 +15,39 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// The deadline for an operation that other clients must not delay.
-const PROMPT: Duration = Duration::from_secs(5);
+const DEADLINE: Duration = Duration::from_secs(5);
 /// The node's file descriptor limit.
-const FILES: usize = 256;
+const FILE_LIMIT: usize = 256;
 /// The number of connections that send no request.
-const IDLE: usize = 2_000;
+const IDLE_CONNECTIONS: usize = 2_000;
 /// The number of connections whose responses are never read.
-const UNREAD: usize = 50;
+const UNREAD_CONNECTIONS: usize = 50;
 /// The number of requests per unread connection. Their responses far exceed the socket buffers.
-const REQUESTS: usize = 400;
+const REQUESTS_PER_CONNECTION: usize = 400;
 
-async fn node(shell: &str) -> Node {
-    let node = Start::dev().after(shell).run().await;
+/// Starts a node with a resource `r`, in a shell that first runs `shell_command`.
+async fn start_node_after(shell_command: &str) -> Node {
+    let node = Start::dev().after(shell_command).run().await;
     node.client.create("r", concurrency(10_000)).await;
     node
 }
 
 /// Opens a connection that sends requests and never reads the responses.
-async fn unread(node: &Node) -> TcpStream {
+async fn open_unread_connection(node: &Node) -> TcpStream {
     let mut stream = TcpStream::connect(node.client.address()).await.unwrap();
     stream
-        .write_all("GET /openapi.json HTTP/1.1\r\nhost: x\r\n\r\n".repeat(REQUESTS).as_bytes())
+        .write_all(
+            "GET /openapi.json HTTP/1.1\r\nhost: x\r\n\r\n"
+                .repeat(REQUESTS_PER_CONNECTION)
+                .as_bytes(),
+        )
         .await
         .unwrap();
     stream
 }
 
 /// Returns a client that must open a new connection.
-fn newcomer(node: &Node) -> Client {
+fn new_client(node: &Node) -> Client {
     Client::new(node.url())
 }
 
@@ -50,43 +55,44 @@ fn newcomer(node: &Node) -> Client {
 async fn idle_and_unread_connections_do_not_lock_out_new_clients() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
-    let node = node(&format!("ulimit -n {FILES}")).await;
+    let node = start_node_after(&format!("ulimit -n {FILE_LIMIT}")).await;
 
-    let unread = join_all((0..UNREAD).map(|_| unread(&node))).await;
+    let unread = join_all((0..UNREAD_CONNECTIONS).map(|_| open_unread_connection(&node))).await;
     let mut idle = Vec::new();
-    for _ in 0..IDLE {
+    for _ in 0..IDLE_CONNECTIONS {
         idle.push(
-            timeout(PROMPT, TcpStream::connect(node.client.address()))
+            timeout(DEADLINE, TcpStream::connect(node.client.address()))
                 .await
                 .expect("the connection must be accepted")
                 .unwrap(),
         );
     }
     for _ in 0..20 {
-        let client = newcomer(&node);
-        let calls = async {
+        let client = new_client(&node);
+        let requests = async {
             client.get("/healthz").await.is(200);
             client.granted("r", json!({})).await;
         };
-        timeout(PROMPT, calls).await.expect("a new client must get a response");
+        timeout(DEADLINE, requests).await.expect("a new client must get a response");
     }
 
-    assert!(node.open_files() < FILES, "the node must keep descriptors free for its log");
+    assert!(node.open_files() < FILE_LIMIT, "the node must keep descriptors free for its log");
     assert!(!node.stderr().contains("cannot accept connections"), "{}", node.stderr());
     drop((unread, idle));
 }
 
 #[tokio::test]
 async fn slow_a_connection_with_an_unread_response_is_closed() {
-    let node = node("true").await;
+    let node = start_node_after("true").await;
     let before = node.open_files();
-    let connections = join_all((0..UNREAD).map(|_| unread(&node))).await;
+    let connections =
+        join_all((0..UNREAD_CONNECTIONS).map(|_| open_unread_connection(&node))).await;
     eventually("the node has accepted the connections", || async {
-        (node.open_files() >= before + UNREAD).then_some(())
+        (node.open_files() >= before + UNREAD_CONNECTIONS).then_some(())
     })
     .await;
     eventually("the node closes the unread connections", || async {
-        (node.open_files() < before + UNREAD / 2).then_some(())
+        (node.open_files() < before + UNREAD_CONNECTIONS / 2).then_some(())
     })
     .await;
     drop(connections);
@@ -94,12 +100,12 @@ async fn slow_a_connection_with_an_unread_response_is_closed() {
 }
 
 /// Long-polls in the queue, and retries while the node is at its connection limit.
-async fn wait(client: Client) {
+async fn wait_in_queue(client: Client) {
     let body = json!({"wait_ms": 60_000, "hold_ms": 30_000});
     loop {
-        let call =
-            client.try_call(Method::POST, "/v1/resources/r/acquire", &[], Some(body.clone()));
-        if call.await.is_ok_and(|answer| answer.status != 429) {
+        let request =
+            client.try_request(Method::POST, "/v1/resources/r/acquire", &[], Some(body.clone()));
+        if request.await.is_ok_and(|response| response.status != 429) {
             return;
         }
     }
@@ -120,32 +126,32 @@ async fn health_checks_succeed_while_all_connections_are_busy() {
                 || async { (node.client.stats("r").await["queue_depth"] == 30).then_some(()) };
             eventually("30 requests are queued", depth).await;
         }
-        waiting.spawn(wait(newcomer(&node)));
+        waiting.spawn(wait_in_queue(new_client(&node)));
     }
-    let refused = eventually("the node is at its connection limit", || async {
-        let client = newcomer(&node);
-        timeout(PROMPT, client.get("/healthz"))
+    let rejected = eventually("the node is at its connection limit", || async {
+        let client = new_client(&node);
+        timeout(DEADLINE, client.get("/healthz"))
             .await
             .expect("health checks must get a response")
             .is(200);
-        timeout(PROMPT, client.get("/readyz"))
+        timeout(DEADLINE, client.get("/readyz"))
             .await
             .expect("health checks must get a response")
             .is(200);
-        let answer = client.get("/v1/resources/r").await;
-        (answer.status != 200).then_some(answer)
+        let response = client.get("/v1/resources/r").await;
+        (response.status != 200).then_some(response)
     })
     .await;
-    refused.problem(429, "too-many-requests").assert_detail(&["connection limit"]);
-    assert_eq!(refused.header("retry-after"), Some("1"));
-    assert_eq!(refused.header("ratequeue-served-by"), Some("1"));
+    rejected.problem(429, "too-many-requests").assert_detail(&["connection limit"]);
+    assert_eq!(rejected.header("retry-after"), Some("1"));
+    assert_eq!(rejected.header("ratequeue-served-by"), Some("1"));
 
     waiting.abort_all();
     while waiting.join_next().await.is_some() {}
-    let client = newcomer(&node);
+    let client = new_client(&node);
     eventually("the node accepts requests again", || async {
-        let answer = client.try_call(Method::GET, "/v1/resources/r", &[], None).await;
-        answer.is_ok_and(|answer| answer.status == 200).then_some(())
+        let response = client.try_request(Method::GET, "/v1/resources/r", &[], None).await;
+        response.is_ok_and(|response| response.status == 200).then_some(())
     })
     .await;
     client.release(&held.id()).await.is(200);
@@ -153,7 +159,7 @@ async fn health_checks_succeed_while_all_connections_are_busy() {
 
 #[tokio::test]
 async fn the_soft_limit_is_raised() {
-    let node = node("ulimit -S -n 64 && ulimit -H -n 512").await;
+    let node = start_node_after("ulimit -S -n 64 && ulimit -H -n 512").await;
     let limits = fs::read_to_string(format!("/proc/{}/limits", node.pid())).unwrap();
     let files: Vec<&str> = limits
         .lines()
@@ -172,8 +178,9 @@ async fn the_soft_limit_is_raised() {
 #[tokio::test]
 async fn too_low_a_descriptor_limit_is_rejected_with_advice() {
     let start = Start::dev().after("ulimit -n 100");
-    let ended = timeout(PROMPT, start.process().wait()).await.expect("the node must exit").unwrap();
-    assert_eq!(ended.code(), Some(2));
+    let status =
+        timeout(DEADLINE, start.process().wait()).await.expect("the node must exit").unwrap();
+    assert_eq!(status.code(), Some(2));
     let stderr = start.stderr();
     assert!(stderr.contains("may open 100 files") && stderr.contains("ulimit -n"), "{stderr}");
     assert!(!start.data.exists(), "the data directory must not be created");
@@ -181,14 +188,14 @@ async fn too_low_a_descriptor_limit_is_rejected_with_advice() {
 
 #[tokio::test]
 async fn a_node_survives_running_out_of_descriptors() {
-    let node = node("true").await;
+    let node = start_node_after("true").await;
     let pid = Pid::from_raw(i32::try_from(node.pid()).unwrap());
     let limit = getrlimit(Resource::Nofile);
 
     // Lower the limit below the number already open, so that the node can open nothing more.
     let before = prlimit(pid, Resource::Nofile, Rlimit { current: Some(10), ..limit }).unwrap();
-    let refused = newcomer(&node);
-    let waiting = tokio::spawn(async move { refused.get("/healthz").await.status });
+    let blocked_client = new_client(&node);
+    let waiting = tokio::spawn(async move { blocked_client.get("/healthz").await.status });
     eventually("the node runs out of descriptors", || async {
         node.stderr().contains("cannot accept connections").then_some(())
     })
@@ -200,7 +207,7 @@ async fn a_node_survives_running_out_of_descriptors() {
 
     prlimit(pid, Resource::Nofile, before).unwrap();
     assert_eq!(
-        timeout(PROMPT, waiting).await.expect("the connection must be accepted").unwrap(),
+        timeout(DEADLINE, waiting).await.expect("the connection must be accepted").unwrap(),
         200
     );
     assert_eq!(

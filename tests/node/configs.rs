@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::harness::{Start, TestDir, concurrency, run};
 use serde_json::json;
 
-fn configs() -> PathBuf {
+fn configs_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster-configs")
 }
 
@@ -13,12 +13,12 @@ fn configs() -> PathBuf {
 #[tokio::test]
 async fn every_file_parses() {
     let mut files: Vec<PathBuf> =
-        std::fs::read_dir(configs()).unwrap().map(|entry| entry.unwrap().path()).collect();
-    files.retain(|file| file.extension().is_some_and(|kind| kind == "toml"));
+        std::fs::read_dir(configs_dir()).unwrap().map(|entry| entry.unwrap().path()).collect();
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "toml"));
     assert!(files.iter().any(|file| file.ends_with("one-node.toml")), "{files:?}");
     for file in files {
-        let tree = TestDir::new();
-        let data = tree.path().join("data");
+        let dir = TestDir::new();
+        let data = dir.path().join("data");
         let (file, data) = (file.to_str().unwrap(), data.to_str().unwrap());
         let output = run(&["node", "--cluster", file, "--id", "999999", "--data", data], &[]).await;
         let stderr = String::from_utf8_lossy(&output.stderr);
@@ -29,7 +29,7 @@ async fn every_file_parses() {
 
 #[tokio::test]
 async fn the_one_node_config_starts_and_restarts() {
-    let file = configs().join("one-node.toml");
+    let file = configs_dir().join("one-node.toml");
     let mut node =
         Start::with(&["node", "--cluster", file.to_str().unwrap(), "--id", "1"]).run().await;
     let client = node.client.clone();
@@ -50,10 +50,11 @@ async fn the_one_node_config_starts_and_restarts() {
     assert_eq!((&group["leader"], &group["voters"]), (&json!(1), &json!([1])));
 }
 
-/// A node rejects the data of another cluster, so the commands must not share a directory.
+/// A comment in each file shows the `ratequeue` command that starts its cluster. A node rejects the
+/// data of another cluster, so no two of these example commands may have the same `--data`.
 #[test]
-fn the_command_in_each_file_has_its_own_data_directory() {
-    for entry in std::fs::read_dir(configs()).unwrap() {
+fn the_example_command_in_each_file_has_its_own_data_directory() {
+    for entry in std::fs::read_dir(configs_dir()).unwrap() {
         let path = entry.unwrap().path();
         let Some(name) = path.file_name().unwrap().to_str().unwrap().strip_suffix(".toml") else {
             continue;

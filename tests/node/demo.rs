@@ -6,18 +6,18 @@ use crate::harness::{Node, Start, TestDir, concurrency, eventually};
 
 #[tokio::test]
 async fn the_demo_runs_three_tenants_and_leaves_no_trace() {
-    let mut own = Node::start().await;
-    own.client.create("mine", concurrency(1)).await;
-    own.stop().await;
-    let contents = || {
+    let mut existing = Node::start().await;
+    existing.client.create("mine", concurrency(1)).await;
+    existing.stop().await;
+    let archive_data_dir = || {
         let mut tar = std::process::Command::new("tar");
-        tar.args(["-cf", "-", "-C"]).arg(own.data()).arg(".").output().unwrap().stdout
+        tar.args(["-cf", "-", "-C"]).arg(existing.data()).arg(".").output().unwrap().stdout
     };
-    let (before, temporary) = (contents(), TestDir::new());
+    let (before, temp_dir) = (archive_data_dir(), TestDir::new());
     assert!(!before.is_empty());
 
-    let start = Start::with(&["dev", "--demo"]).data(own.data());
-    let mut demo = start.env("TMPDIR", temporary.path().to_str().unwrap()).run().await;
+    let start = Start::with(&["dev", "--demo"]).data(existing.data());
+    let mut demo = start.env("TMPDIR", temp_dir.path().to_str().unwrap()).run().await;
     demo.client.get("/v1/resources/mine").await.is(404);
     eventually("every tenant is served, and some wait", || async {
         let stats = demo.client.get("/v1/resources/demo%2Fllm/stats").await.body;
@@ -34,9 +34,9 @@ async fn the_demo_runs_three_tenants_and_leaves_no_trace() {
     })
     .await;
 
-    let directories = || fs::read_dir(temporary.path()).unwrap().count();
+    let directories = || fs::read_dir(temp_dir.path()).unwrap().count();
     assert_eq!(directories(), 1);
     demo.stop().await;
     assert_eq!(directories(), 0);
-    assert!(contents() == before, "the existing directory has changed");
+    assert!(archive_data_dir() == before, "the existing directory has changed");
 }

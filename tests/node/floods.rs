@@ -11,20 +11,20 @@ use tokio::time::timeout;
 use crate::harness::{Client, Start};
 
 /// The duration of a flood, unless the node closes the connection first.
-const FLOOD: Duration = Duration::from_secs(3);
+const FLOOD_DURATION: Duration = Duration::from_secs(3);
 /// The time that another client may wait during a flood.
-const PROMPT: Duration = Duration::from_secs(5);
+const DEADLINE: Duration = Duration::from_secs(5);
 /// The additional memory that the node may use during a flood, in MiB.
-const MORE_MAX: u64 = 64;
+const GROWTH_MAX_MIB: u64 = 64;
 
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
 const CONTINUATION: u8 = 9;
 /// The flags END_STREAM and END_HEADERS, for a HEADERS frame that is a complete request.
-const WHOLE: u8 = 0x5;
+const COMPLETE_REQUEST: u8 = 0x5;
 /// `GET http://x/healthz`, in HPACK (RFC 7541).
-const HEAD: &[u8] = b"\x82\x86\x41\x01x\x04\x08/healthz";
+const HEALTHZ_HEADERS: &[u8] = b"\x82\x86\x41\x01x\x04\x08/healthz";
 
 /// Encodes an HTTP/2 frame (RFC 9113, section 4.1).
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
@@ -33,7 +33,8 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Reads frames until a response's HEADERS frame arrives.
-async fn answered(reader: &mut OwnedReadHalf) {
+async fn wait_for_response(reader: &mut OwnedReadHalf) {
+    // A frame header has 9 bytes: a length of 3 bytes, then the type, the flags and the stream.
     let mut head = [0; 9];
     while head[3] != HEADERS {
         reader.read_exact(&mut head).await.unwrap();
@@ -52,29 +53,31 @@ async fn flood(first: Vec<u8>, mut next: impl FnMut() -> Vec<u8> + Send + 'stati
 
     let stream = TcpStream::connect(node.client.address()).await.unwrap();
     let (mut reader, mut writer) = stream.into_split();
-    let call = frame(HEADERS, WHOLE, 1, HEAD);
-    let begin = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frame(SETTINGS, 0, 0, b"")[..], &call];
-    writer.write_all(&begin.concat()).await.unwrap();
-    timeout(PROMPT, answered(&mut reader)).await.expect("the first request must get a response");
+    let request = frame(HEADERS, COMPLETE_REQUEST, 1, HEALTHZ_HEADERS);
+    let preface = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frame(SETTINGS, 0, 0, b"")[..], &request];
+    writer.write_all(&preface.concat()).await.unwrap();
+    timeout(DEADLINE, wait_for_response(&mut reader))
+        .await
+        .expect("the first request must get a response");
 
     let reading = tokio::spawn(async move {
-        let mut answers = vec![0; 64 * 1024];
-        while reader.read(&mut answers).await.is_ok_and(|count| count > 0) {}
+        let mut responses = vec![0; 64 * 1024];
+        while reader.read(&mut responses).await.is_ok_and(|count| count > 0) {}
     });
     let flooding = tokio::spawn(async move {
         writer.write_all(&first).await.unwrap();
         let sending = async { while writer.write_all(&next()).await.is_ok() {} };
-        timeout(FLOOD, sending).await.is_ok()
+        timeout(FLOOD_DURATION, sending).await.is_ok()
     });
 
     while !flooding.is_finished() {
-        let caller = Client::new(node.url());
-        timeout(PROMPT, caller.get("/healthz"))
+        let client = Client::new(node.url());
+        timeout(DEADLINE, client.get("/healthz"))
             .await
             .expect("other clients must be served")
             .is(200);
-        let more = node.memory_mib().saturating_sub(before);
-        assert!(more < MORE_MAX, "the flood increased memory use by {more} MiB");
+        let growth = node.memory_mib().saturating_sub(before);
+        assert!(growth < GROWTH_MAX_MIB, "the flood increased memory use by {growth} MiB");
     }
     reading.abort();
     flooding.await.unwrap()
@@ -83,21 +86,23 @@ async fn flood(first: Vec<u8>, mut next: impl FnMut() -> Vec<u8> + Send + 'stati
 #[tokio::test]
 async fn rapidly_reset_http_2_streams_use_bounded_resources() {
     let mut stream = 3;
-    let calls = move || {
-        let mut calls = Vec::new();
+    let next_frames = move || {
+        let mut frames = Vec::new();
         for _ in 0..100 {
-            calls.extend(frame(HEADERS, WHOLE, stream, HEAD));
-            calls.extend(frame(RST_STREAM, 0, stream, &8_u32.to_be_bytes()));
+            frames.extend(frame(HEADERS, COMPLETE_REQUEST, stream, HEALTHZ_HEADERS));
+            // 8 is the error code CANCEL.
+            frames.extend(frame(RST_STREAM, 0, stream, &8_u32.to_be_bytes()));
             stream += 2;
         }
-        calls
+        frames
     };
-    flood(Vec::new(), calls).await;
+    flood(Vec::new(), next_frames).await;
 }
 
 #[tokio::test]
 async fn endless_continuation_frames_close_the_connection() {
-    let more = frame(CONTINUATION, 0, 3, &[0x82; 16 * 1024]);
-    let is_ended = flood(frame(HEADERS, 0, 3, HEAD), move || more.clone()).await;
-    assert!(is_ended, "the node kept reading headers instead of closing the connection");
+    let continuation = frame(CONTINUATION, 0, 3, &[0x82; 16 * 1024]);
+    let is_closed =
+        flood(frame(HEADERS, 0, 3, HEALTHZ_HEADERS), move || continuation.clone()).await;
+    assert!(is_closed, "the node kept reading headers instead of closing the connection");
 }

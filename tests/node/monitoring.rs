@@ -5,13 +5,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 
-use super::secrets::started;
+use super::secrets::start_with_admin_key;
 use crate::harness::{Client, Node, Start, TestDir, concurrency, run};
 
 const DAY_S: f64 = 86_400.0;
 
 /// Returns the current value of a series in `/metrics`.
-async fn sample(client: &Client, series: &str) -> f64 {
+async fn metric_value(client: &Client, series: &str) -> f64 {
     let metrics = client.get("/metrics").await.text;
     let value = metrics.lines().find_map(|line| line.strip_prefix(series));
     value.unwrap_or_else(|| panic!("no {series} in {metrics}")).trim().parse().unwrap()
@@ -19,21 +19,22 @@ async fn sample(client: &Client, series: &str) -> f64 {
 
 #[tokio::test]
 async fn an_expiring_certificate_or_ca_is_a_warning_and_a_metric() {
-    for (ca_days, node_days, expiring, flags) in
+    for (ca_days, node_days, expiring, use_flags) in
         [("400", "1", "http", false), ("400", "1", "http", true), ("1", "400", "http_ca", false)]
     {
-        let tree = TestDir::new();
-        let at = |name: &str| tree.path().join(name).to_str().unwrap().to_owned();
-        let (dir, ca, cert, key) = (at(""), at("ca.crt"), at("node-1.crt"), at("node-1.key"));
+        let dir = TestDir::new();
+        let path_of = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+        let (certs, ca, cert, key) =
+            (path_of(""), path_of("ca.crt"), path_of("node-1.crt"), path_of("node-1.key"));
         for args in
             [["ca", "--name", "dev", "--days", ca_days], ["node", "--id", "1", "--days", node_days]]
         {
-            let output = run(&[&["cert"][..], &args, &["--dir", &dir]].concat(), &[]).await;
+            let output = run(&[&["cert"][..], &args, &["--dir", &certs]].concat(), &[]).await;
             assert!(output.status.success(), "{output:?}");
         }
-        let own = ["dev", "--tls-cert", &cert, "--tls-key", &key];
-        let start = if flags { Start::with(&own) } else { Start::dev() };
-        let node = start.certs(tree.path()).run().await;
+        let with_tls_flags = ["dev", "--tls-cert", &cert, "--tls-key", &key];
+        let start = if use_flags { Start::with(&with_tls_flags) } else { Start::dev() };
+        let node = start.certs(dir.path()).run().await;
 
         let output = run(&["doctor", "--url", &node.url(), "--ca", &ca], &[]).await;
         let report = String::from_utf8_lossy(&output.stdout);
@@ -44,7 +45,7 @@ async fn an_expiring_certificate_or_ca_is_a_warning_and_a_metric() {
         for role in ["http", "http_ca"] {
             let series =
                 format!("ratequeue_certificate_expiry_timestamp_seconds{{certificate=\"{role}\"}}");
-            let days = ((sample(&node.client, &series).await - now) / DAY_S).ceil();
+            let days = ((metric_value(&node.client, &series).await - now) / DAY_S).ceil();
             assert_eq!(days, if role == expiring { 1.0 } else { 400.0 }, "{role}");
         }
     }
@@ -53,17 +54,18 @@ async fn an_expiring_certificate_or_ca_is_a_warning_and_a_metric() {
 #[tokio::test]
 async fn the_checkpoint_series_exist_before_the_first_checkpoint() {
     let node = Node::start().await;
-    let of =
-        async |name| sample(&node.client, &format!("ratequeue_{name}{{group=\"local\"}}")).await;
-    assert_eq!(of("checkpoint_index").await, 0.0);
-    assert!(of("checkpoint_age_seconds").await > 0.0);
-    assert!(of("log_applied_index").await > 0.0);
+    let local_metric = async |name| {
+        metric_value(&node.client, &format!("ratequeue_{name}{{group=\"local\"}}")).await
+    };
+    assert_eq!(local_metric("checkpoint_index").await, 0.0);
+    assert!(local_metric("checkpoint_age_seconds").await > 0.0);
+    assert!(local_metric("log_applied_index").await > 0.0);
 }
 
 #[tokio::test]
 async fn doctor_lists_the_checks_that_its_key_does_not_allow() {
     let start = Start::with(&["dev", "--auth=on"]);
-    let (_process, url, admin) = started(&start).await;
+    let (_process, url, admin) = start_with_admin_key(&start).await;
     let admin = Client::new(url.clone()).with_key(&admin);
     let key = json!({"name": "k", "scopes": [{"action": "cluster"}]});
     let key = admin.post("/v1/keys", key).await.is(201).str("key").to_owned();
@@ -80,7 +82,7 @@ async fn a_checkpoint_that_is_lost_at_startup_is_a_metric_and_a_warning() {
     let diagnose = async |node: &Node| {
         let report = run(&["doctor", "--url", &node.url()], &[]).await.stdout;
         let series = "ratequeue_checkpoint_read_errors_total{group=\"local\"}";
-        (sample(&node.client, series).await, String::from_utf8(report).unwrap())
+        (metric_value(&node.client, series).await, String::from_utf8(report).unwrap())
     };
     // Checkpoints are sled databases. sled cannot open a database with a corrupt `conf` file, and
     // treats an empty `db` file as a new database.

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 const NAMES: [&str; 5] =
     ["+x", "a+b=c~[1]", "azure/gpt-4.1-ptu", "models/gemini-1.5-pro", "user@example.com"];
 
-async fn node() -> Node {
+async fn node_at_max_level() -> Node {
     let node = Node::start().await;
     // A new leader rejects such names until it has raised the feature level.
     eventually("the node reaches the highest feature level", || async {
@@ -25,7 +25,7 @@ async fn node() -> Node {
 
 #[tokio::test]
 async fn every_route_accepts_a_percent_encoded_name() {
-    let node = node().await;
+    let node = node_at_max_level().await;
     let client = &node.client;
     for name in NAMES {
         let path = format!("/v1/resources/{}", segment(name));
@@ -56,18 +56,18 @@ async fn every_route_accepts_a_percent_encoded_name() {
             "{name}: {metrics}"
         );
     }
-    assert_eq!(pages(client).await, NAMES);
+    assert_eq!(list_names(client).await, NAMES);
     for name in NAMES {
         let path = format!("/v1/resources/{}", segment(name));
         client.delete(&path).await.is(204);
-        let gone = client.get(&path).await;
-        assert_eq!(gone.problem(404, "resource-not-found").body["resource"], name);
-        gone.assert_detail(&[name]);
+        let response = client.get(&path).await;
+        assert_eq!(response.problem(404, "resource-not-found").body["resource"], name);
+        response.assert_detail(&[name]);
     }
 }
 
 /// Lists the names of all resources, with a page size of one.
-async fn pages(client: &Client) -> Vec<String> {
+async fn list_names(client: &Client) -> Vec<String> {
     let (mut names, mut cursor) = (Vec::new(), String::new());
     loop {
         let page = client.get(&format!("/v1/resources?limit=1&cursor={}", segment(&cursor))).await;
@@ -82,7 +82,7 @@ async fn pages(client: &Client) -> Vec<String> {
 
 #[tokio::test]
 async fn the_rust_client_encodes_names() {
-    let node = node().await;
+    let node = node_at_max_level().await;
     let client = client::Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
     let resource = serde_json::from_value(json!({"limits": concurrency(2)})).unwrap();
 
@@ -115,13 +115,13 @@ async fn the_rust_client_encodes_names() {
 
 #[tokio::test]
 async fn the_cli_encodes_names() {
-    let node = node().await;
+    let node = node_at_max_level().await;
     let tables = NAMES.map(|name| {
         format!("[resources.\"{name}\".limits]\nslots = {{ kind = \"concurrency\", quota = 1 }}\n")
     });
 
-    let file = node.tree().file("names.toml", &tables.concat());
-    let against = |args: &[&str]| {
+    let file = node.test_dir().file("names.toml", &tables.concat());
+    let cli = |args: &[&str]| {
         let (args, url): (Vec<String>, _) =
             (args.iter().map(|arg| (*arg).to_owned()).collect(), node.url());
         async move {
@@ -136,26 +136,25 @@ async fn the_cli_encodes_names() {
         }
     };
 
-    against(&["resource", "apply", "-f", &file.display().to_string()]).await;
-    let list: Value =
-        serde_json::from_str(&against(&["resource", "list", "--json"]).await).unwrap();
+    cli(&["resource", "apply", "-f", &file.display().to_string()]).await;
+    let list: Value = serde_json::from_str(&cli(&["resource", "list", "--json"]).await).unwrap();
     let listed: Vec<_> = list.as_array().unwrap().iter().map(|view| view["name"].clone()).collect();
     assert_eq!(listed, NAMES);
 
     for name in NAMES {
         let view: Value =
-            serde_json::from_str(&against(&["resource", "get", name, "--json"]).await).unwrap();
+            serde_json::from_str(&cli(&["resource", "get", name, "--json"]).await).unwrap();
         assert_eq!(view["name"], name);
-        assert_eq!(against(&["acquire", name, "--", "echo", "ran"]).await, "ran\n");
-        assert_eq!(against(&["resource", "delete", name]).await, format!("{name}: deleted\n"));
+        assert_eq!(cli(&["acquire", name, "--", "echo", "ran"]).await, "ran\n");
+        assert_eq!(cli(&["resource", "delete", name]).await, format!("{name}: deleted\n"));
     }
 }
 
 #[tokio::test]
 async fn an_invalid_name_is_rejected_with_its_cause() {
-    let node = node().await;
+    let node = node_at_max_level().await;
     let limits = json!({"limits": concurrency(1)});
-    for (path, status, code, words) in [
+    for (path, status, code, expected) in [
         ("azure/gpt-4.1", 404, "not-found", "as %2F"),
         ("azure%252Fgpt-4.1", 400, "bad-request", "encoded twice"),
         ("a%20b", 400, "bad-request", "it has ' '"),
@@ -163,11 +162,11 @@ async fn an_invalid_name_is_rejected_with_its_cause() {
         ("a%3Fb", 400, "bad-request", "it has '?'"),
         (&"x".repeat(257), 400, "bad-request", "it has 257"),
     ] {
-        let refused = node
+        let rejected = node
             .client
-            .call(Method::PUT, &format!("/v1/resources/{path}"), &[], Some(limits.clone()))
+            .request(Method::PUT, &format!("/v1/resources/{path}"), &[], Some(limits.clone()))
             .await;
-        refused.problem(status, code).assert_detail(&[words]);
+        rejected.problem(status, code).assert_detail(&[expected]);
     }
 
     let longest = "/".repeat(256);
@@ -179,7 +178,7 @@ async fn an_invalid_name_is_rejected_with_its_cause() {
 /// request may be a retry, whose key is still retained from a deleted resource of that name.
 #[tokio::test]
 async fn an_unknown_name_adds_no_log_entry_without_an_idempotency_key() {
-    let node = node().await;
+    let node = node_at_max_level().await;
     let indexes = || async {
         let groups = node.client.get("/v1/cluster").await.body["groups"].clone();
         ["local", "global"].map(|name| groups[name]["applied_index"].as_u64().unwrap())

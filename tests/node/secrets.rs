@@ -10,18 +10,18 @@ use tokio::process::Child;
 
 use crate::harness::{Client, Start, TestDir, concurrency, eventually, key_in, run, url_in};
 
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+fn files_under(dir: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| if path.is_dir() { files_under(&path) } else { vec![path] }).collect()
 }
 
 /// Starts a node, and returns its process with the URL and the admin key that it prints.
-pub async fn started(start: &Start) -> (Child, String, String) {
+pub async fn start_with_admin_key(start: &Start) -> (Child, String, String) {
     let mut node = start.process();
-    let mut said = BufReader::new(node.stdout.take().unwrap()).lines();
+    let mut stdout = BufReader::new(node.stdout.take().unwrap()).lines();
     let (mut url, mut key) = (None, None);
     while key.is_none() {
-        let line = said.next_line().await.unwrap().expect("the node must print its admin key");
+        let line = stdout.next_line().await.unwrap().expect("the node must print its admin key");
         url = url.or_else(|| url_in(&line));
         key = key_in(&line).map(str::to_owned);
     }
@@ -31,13 +31,13 @@ pub async fn started(start: &Start) -> (Child, String, String) {
 #[tokio::test]
 async fn a_lost_admin_key_can_be_replaced_and_revoked() {
     let start = Start::with(&["dev", "--auth=on"]);
-    let (mut node, _, lost) = started(&start).await;
+    let (mut node, _, lost_key) = start_with_admin_key(&start).await;
     node.kill().await.unwrap();
 
-    let again = Start::with(&["dev", "--auth=on", "--new-admin-key"]).data(&start.data);
-    let (mut node, url, key) = started(&again).await;
-    let nobody = Client::new(url);
-    let (admin, old) = (nobody.with_key(&key), nobody.with_key(&lost));
+    let restart = Start::with(&["dev", "--auth=on", "--new-admin-key"]).data(&start.data);
+    let (mut node, url, key) = start_with_admin_key(&restart).await;
+    let anonymous = Client::new(url);
+    let (admin, old) = (anonymous.with_key(&key), anonymous.with_key(&lost_key));
     let id = old.get("/v1/keys/self").await.is(200).str("id").to_owned();
     admin.delete(&format!("/v1/keys/{id}")).await.is(204);
     old.get("/v1/keys/self").await.problem(401, "unauthenticated");
@@ -48,43 +48,44 @@ async fn a_lost_admin_key_can_be_replaced_and_revoked() {
 #[tokio::test]
 async fn an_api_key_is_in_no_log_metric_file_or_error() {
     let start = Start::with(&["dev", "--auth=on"]).env("RATEQUEUE_LOG", "trace");
-    let (mut node, url, key) = started(&start).await;
-    let nobody = Client::new(url);
-    let admin = nobody.with_key(&key);
+    let (mut node, url, key) = start_with_admin_key(&start).await;
+    let anonymous = Client::new(url);
+    let admin = anonymous.with_key(&key);
     eventually("the node is ready", async || admin.is_at_max_level().await.then_some(())).await;
 
     admin.create("r", concurrency(1)).await;
     admin.granted("r", json!({})).await;
     admin.acquire("r", json!({"load": "x"})).await.problem(400, "bad-request");
-    let made = admin.post("/v1/keys", json!({"name": "k", "scopes": [{"action": "read"}]})).await;
-    let other = made.is(201).str("key").to_owned();
-    admin.post(&format!("/v1/keys/{}/rotate", made.str("id")), json!({})).await.is(200);
+    let created =
+        admin.post("/v1/keys", json!({"name": "k", "scopes": [{"action": "read"}]})).await;
+    let other_key = created.is(201).str("key").to_owned();
+    admin.post(&format!("/v1/keys/{}/rotate", created.str("id")), json!({})).await.is(200);
     admin.get("/metrics").await.is(200);
     // Send the key in the wrong places, as users do by mistake.
     let basic = format!("Basic {key}");
-    nobody.call(Method::GET, "/v1/keys", &[("Authorization", &basic)], None).await.is(401);
-    nobody.call(Method::GET, "/v1/keys", &[("Api-Key", &key)], None).await.is(401);
+    anonymous.request(Method::GET, "/v1/keys", &[("Authorization", &basic)], None).await.is(401);
+    anonymous.request(Method::GET, "/v1/keys", &[("Api-Key", &key)], None).await.is(401);
     admin
-        .delete(&format!("/v1/keys/{other}"))
+        .delete(&format!("/v1/keys/{other_key}"))
         .await
         .problem(404, "not-found")
         .assert_detail(&["only its id"]);
     let revoked =
-        run(&["key", "revoke", &other, "--url", &admin.url(), "--api-key", &key], &[]).await;
-    let expected = format!("{} revoked\n", made.str("id"));
+        run(&["key", "revoke", &other_key, "--url", &admin.url(), "--api-key", &key], &[]).await;
+    let expected = format!("{} revoked\n", created.str("id"));
     assert_eq!(String::from_utf8_lossy(&revoked.stdout), expected, "{revoked:?}");
-    admin.with_key(&other).get("/v1/keys/self").await.is(401);
+    admin.with_key(&other_key).get("/v1/keys/self").await.is(401);
 
     let limits = fs::read_to_string(format!("/proc/{}/limits", node.id().unwrap())).unwrap();
     let core = limits.lines().find(|line| line.starts_with("Max core file size")).unwrap();
     assert_eq!(core.split_whitespace().nth(4), Some("0"), "{core}");
 
     node.kill().await.unwrap();
-    let written = files(start.tree().path());
+    let written = files_under(start.test_dir().path());
     assert!(written.len() > 3, "{written:?}");
     for path in written {
         let text = String::from_utf8_lossy(&fs::read(&path).unwrap()).into_owned();
-        for key in [&key, &other] {
+        for key in [&key, &other_key] {
             let (_, secret) = key.rsplit_once('_').unwrap();
             assert!(!text.contains(secret), "an API key in {}", path.display());
         }
@@ -94,17 +95,18 @@ async fn an_api_key_is_in_no_log_metric_file_or_error() {
 #[tokio::test]
 async fn forbidden_requests_cannot_flood_the_audit_log() {
     let start = Start::with(&["dev", "--auth=on"]);
-    let (mut node, url, key) = started(&start).await;
+    let (mut node, url, key) = start_with_admin_key(&start).await;
     let admin = Client::new(url).with_key(&key);
-    let made = admin.post("/v1/keys", json!({"name": "k", "scopes": [{"action": "read"}]})).await;
-    let reader = admin.with_key(made.str("key"));
+    let created =
+        admin.post("/v1/keys", json!({"name": "k", "scopes": [{"action": "read"}]})).await;
+    let reader = admin.with_key(created.str("key"));
 
-    let began = std::time::Instant::now();
+    let start_time = std::time::Instant::now();
     for _ in 0..100 {
         reader.delete("/v1/resources/r").await.is(403);
         reader.delete("/v1/resources/bad%20name").await.is(400);
     }
-    let allowed = 10 * (usize::try_from(began.elapsed().as_secs()).unwrap() + 2);
+    let allowed = 10 * (usize::try_from(start_time.elapsed().as_secs()).unwrap() + 2);
     let logged = start.stderr().matches(r#""method":"DELETE""#).count();
     assert!((10..=allowed).contains(&logged), "{logged} lines");
     node.kill().await.unwrap();
@@ -115,26 +117,28 @@ async fn a_retry_finds_its_lease_after_keys_are_enabled() {
     let mut node = Start::dev().run().await;
     node.client.create("r", concurrency(5)).await;
     let scopes = json!([{"action": "acquire"}, {"action": "cluster"}]);
-    let made = node.client.post("/v1/keys", json!({"name": "k", "scopes": scopes})).await;
+    let created = node.client.post("/v1/keys", json!({"name": "k", "scopes": scopes})).await;
     let acquire = async |url| {
-        let client = Client::new(url).with_key(made.str("key"));
+        let client = Client::new(url).with_key(created.str("key"));
         client.post_idempotent("/v1/resources/r/acquire", "job-1", json!({})).await.is(200).id()
     };
     let first = acquire(node.url()).await;
     node.stop().await;
 
-    let (_node, url, _) =
-        started(&Start::with(&["dev", "--auth=on", "--new-admin-key"]).data(node.data())).await;
+    let (_node, url, _) = start_with_admin_key(
+        &Start::with(&["dev", "--auth=on", "--new-admin-key"]).data(node.data()),
+    )
+    .await;
     assert_eq!(acquire(url).await, first);
 }
 
 #[tokio::test]
 async fn the_first_key_may_come_from_a_file() {
-    let tree = TestDir::new();
-    let [key, later] = ['a', 'b'].map(|digit| {
+    let dir = TestDir::new();
+    let [key, later_key] = ['a', 'b'].map(|digit| {
         format!("rq_{}_{}", digit.to_string().repeat(16), digit.to_string().repeat(64))
     });
-    let file = tree.file("admin-key", "");
+    let file = dir.file("admin-key", "");
     let start = Start::with(&["dev", "--auth=on", "--admin-key-file", file.to_str().unwrap()]);
 
     fs::write(&file, &key[..70]).unwrap();
@@ -142,13 +146,13 @@ async fn the_first_key_may_come_from_a_file() {
     assert!(start.stderr().contains("64 hex digits"), "{}", start.stderr());
 
     // Once the cluster has a key, the file is ignored.
-    for content in [&key, &later] {
+    for content in [&key, &later_key] {
         fs::write(&file, format!("{content}\n")).unwrap();
         let mut node = start.process();
         let mut lines = BufReader::new(node.stdout.take().unwrap()).lines();
         let client = Client::new(url_in(&lines.next_line().await.unwrap().unwrap()).unwrap());
         client.with_key(&key).get("/v1/keys").await.is(200);
-        client.with_key(&later).get("/v1/keys").await.is(401);
+        client.with_key(&later_key).get("/v1/keys").await.is(401);
         node.kill().await.unwrap();
         while let Some(line) = lines.next_line().await.unwrap() {
             assert!(!line.contains("rq_"), "{line}");

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::harness::{
-    Client, Node, Start, Terminal, TestDir, concurrency, eventually, program, program_in_session,
-    url_in,
+    Client, Node, Start, Terminal, TestDir, concurrency, eventually, program_in_session,
+    ratequeue_command, url_in,
 };
 use reqwest::Method;
 use rustix::fs::{CWD, Mode, mkfifoat};
@@ -17,7 +17,7 @@ use tokio::process::Child;
 use tokio::time::timeout;
 
 /// The deadline for an operation that should not block.
-const PROMPT: Duration = Duration::from_secs(10);
+const DEADLINE: Duration = Duration::from_secs(10);
 
 fn signal(child: &Child, signal: Signal) {
     kill_process(Pid::from_raw(i32::try_from(child.id().unwrap()).unwrap()).unwrap(), signal)
@@ -26,7 +26,7 @@ fn signal(child: &Child, signal: Signal) {
 
 /// A node that is blocked while opening its data directory. Its identity file is replaced by a
 /// named pipe, so it continues only when the test writes the identity to the pipe.
-struct Opening {
+struct BlockedNode {
     start: Start,
     child: Child,
     client: Client,
@@ -34,7 +34,7 @@ struct Opening {
     identity: Vec<u8>,
 }
 
-async fn opening() -> Opening {
+async fn start_blocked_node() -> BlockedNode {
     let start = Start::dev();
     let mut node = start.clone().run().await;
     node.stop().await;
@@ -43,12 +43,12 @@ async fn opening() -> Opening {
     fs::remove_file(&pipe).unwrap();
     mkfifoat(CWD, &pipe, Mode::RUSR | Mode::WUSR).unwrap();
 
-    let listening = || start.stderr().lines().filter_map(address).collect::<Vec<_>>();
+    let listening = || start.stderr().lines().filter_map(listen_address).collect::<Vec<_>>();
     let before = listening().len();
     let child = start.process();
     let address =
         eventually("the node is listening", || async { listening().get(before).cloned() }).await;
-    Opening {
+    BlockedNode {
         client: Client::new(format!("http://{address}")),
         start: start.clone(),
         child,
@@ -58,22 +58,22 @@ async fn opening() -> Opening {
 }
 
 /// Extracts the listen address from a log line.
-fn address(line: &str) -> Option<String> {
+fn listen_address(line: &str) -> Option<String> {
     let (_, rest) = line.split_once("opening the data directory address=")?;
     Some(rest.split(' ').next()?.to_owned())
 }
 
 #[tokio::test]
 async fn health_checks_succeed_while_the_data_directory_is_opened() {
-    let Opening { start, mut child, client, pipe, identity } = opening().await;
+    let BlockedNode { start, mut child, client, pipe, identity } = start_blocked_node().await;
     client.get("/healthz").await.is(200);
     for path in ["/readyz", "/startupz", "/v1/resources", "/v1/cluster", "/metrics", "/none"] {
-        let answer = client.get(path).await;
-        answer.problem(503, "no-quorum").assert_detail(&["opening its data directory"]);
-        assert_eq!(answer.header("ratequeue-served-by"), Some("1"), "{path}");
+        let response = client.get(path).await;
+        response.problem(503, "no-quorum").assert_detail(&["opening its data directory"]);
+        assert_eq!(response.header("ratequeue-served-by"), Some("1"), "{path}");
     }
-    let refused = client.post_idempotent("/v1/resources/r/acquire", "mine", json!({})).await;
-    assert_eq!(refused.problem(503, "no-quorum").str("request_id"), "mine");
+    let rejected = client.post_idempotent("/v1/resources/r/acquire", "mine", json!({})).await;
+    assert_eq!(rejected.problem(503, "no-quorum").str("request_id"), "mine");
 
     fs::write(&pipe, identity).unwrap();
     eventually("the node is ready", || async {
@@ -83,26 +83,26 @@ async fn health_checks_succeed_while_the_data_directory_is_opened() {
     client.get("/startupz").await.is(200);
     client.create("r", concurrency(1)).await;
     signal(&child, Signal::TERM);
-    let ended = timeout(PROMPT, child.wait()).await.expect("the node must exit").unwrap();
-    assert_eq!(ended.code(), Some(0), "{}", start.stderr());
+    let status = timeout(DEADLINE, child.wait()).await.expect("the node must exit").unwrap();
+    assert_eq!(status.code(), Some(0), "{}", start.stderr());
 }
 
 #[tokio::test]
 async fn sigterm_while_the_data_directory_is_opened_exits_cleanly() {
-    for ending in [Signal::TERM, Signal::INT] {
-        let Opening { start, mut child, client, .. } = opening().await;
+    for stop_signal in [Signal::TERM, Signal::INT] {
+        let BlockedNode { start, mut child, client, .. } = start_blocked_node().await;
         client.get("/healthz").await.is(200);
-        signal(&child, ending);
-        let ended = timeout(PROMPT, child.wait()).await.expect("the node must exit").unwrap();
-        assert_eq!(ended.code(), Some(0), "{}", start.stderr());
+        signal(&child, stop_signal);
+        let status = timeout(DEADLINE, child.wait()).await.expect("the node must exit").unwrap();
+        assert_eq!(status.code(), Some(0), "{}", start.stderr());
     }
 }
 
 /// Starts a single-node cluster with this drain time.
-async fn draining(drain: &str) -> Node {
+async fn start_with_drain(drain: &str) -> Node {
     let start = Start::with(&["node", "--id", "1", "--drain", drain]);
     let text = "name = \"demo\"\n[regions.here]\nnodes = [{ id = 1, http = \"127.0.0.1:7601\", peer = \"127.0.0.1:7701\" }]\n";
-    let file = start.tree().file("cluster.toml", text);
+    let file = start.test_dir().file("cluster.toml", text);
     let node = start.env("RATEQUEUE_CLUSTER", file.to_str().unwrap()).run().await;
     node.client.create("r", concurrency(1)).await;
     node
@@ -110,30 +110,30 @@ async fn draining(drain: &str) -> Node {
 
 #[tokio::test]
 async fn a_stopping_node_fails_readiness_checks_before_it_stops_serving() {
-    let mut node = draining("3s").await;
+    let mut node = start_with_drain("3s").await;
     node.signal(Signal::TERM);
 
     // Each probe opens a new connection, as a load balancer's does.
-    let fresh = || Client::new(node.url());
+    let new_client = || Client::new(node.url());
     let unready = eventually("the readiness check fails", || async {
-        let answer = fresh()
-            .try_call(Method::GET, "/readyz", &[], None)
+        let response = new_client()
+            .try_request(Method::GET, "/readyz", &[], None)
             .await
             .expect("a draining node must accept connections");
-        (answer.status != 200).then_some(answer)
+        (response.status != 200).then_some(response)
     })
     .await;
 
     unready.problem(503, "shutting-down");
-    let lease = fresh().granted("r", json!({})).await;
-    fresh().release(&lease.id()).await.is(200);
-    fresh().get("/healthz").await.is(200);
+    let lease = new_client().granted("r", json!({})).await;
+    new_client().release(&lease.id()).await.is(200);
+    new_client().get("/healthz").await.is(200);
     assert_eq!(node.wait_for_exit().await.code(), Some(0));
 }
 
 #[tokio::test]
 async fn a_second_signal_stops_a_draining_node_at_once() {
-    let mut node = draining("1h").await;
+    let mut node = start_with_drain("1h").await;
     let lease = node.client.granted("r", json!({})).await;
     node.signal(Signal::TERM);
 
@@ -144,7 +144,7 @@ async fn a_second_signal_stops_a_draining_node_at_once() {
 
     node.signal(Signal::INT);
     assert_eq!(
-        timeout(PROMPT, node.wait_for_exit()).await.expect("the node must exit at once").code(),
+        timeout(DEADLINE, node.wait_for_exit()).await.expect("the node must exit at once").code(),
         Some(130)
     );
     node.start_again().await;
@@ -157,14 +157,14 @@ async fn a_second_signal_stops_a_draining_node_at_once() {
 }
 
 /// Waits until a single node advertises `url`, both in its leader header and in the cluster view.
-async fn says_it_is_at(client: &Client, url: &str) {
-    let told = || async {
+async fn wait_until_advertised(client: &Client, url: &str) {
+    let is_advertised = || async {
         let view = client.get("/v1/cluster").await;
         let node = view.is(200).body["regions"]["local"]["nodes"][0]["http"].clone();
-        let answer = client.get("/v1/resources/r").await;
-        (node == url && answer.is(200).header("ratequeue-leader") == Some(url)).then_some(())
+        let response = client.get("/v1/resources/r").await;
+        (node == url && response.is(200).header("ratequeue-leader") == Some(url)).then_some(())
     };
-    eventually(&format!("the node advertises {url}"), told).await;
+    eventually(&format!("the node advertises {url}"), is_advertised).await;
 }
 
 #[tokio::test]
@@ -173,13 +173,13 @@ async fn a_restarted_node_advertises_its_new_address() {
     let client = node.client.clone();
     client.create("r", concurrency(1)).await;
     let first = client.url();
-    says_it_is_at(&client, &first).await;
+    wait_until_advertised(&client, &first).await;
 
     // The node listens on port 0, so it gets a different port after the restart.
     node.stop().await;
     node.start_again().await;
     assert_ne!(client.url(), first);
-    says_it_is_at(&client, &client.url()).await;
+    wait_until_advertised(&client, &client.url()).await;
 }
 
 #[tokio::test]
@@ -187,7 +187,7 @@ async fn a_node_advertises_the_configured_address() {
     let start = Start::with(&["dev", "--advertise", "Box.example:7600"]);
     let node = start.run().await;
     node.client.create("r", concurrency(1)).await;
-    says_it_is_at(&node.client, "http://box.example:7600").await;
+    wait_until_advertised(&node.client, "http://box.example:7600").await;
 }
 
 /// Fails if a dependency bypasses the `base2histogram` patch, because the unpatched crate computes
@@ -205,15 +205,15 @@ async fn a_node_uses_little_memory_after_startup() {
 /// A name other than `localhost` may resolve to any address, so it counts as exposed.
 #[tokio::test]
 async fn a_node_that_listens_on_a_name_requires_keys() {
-    let tree = TestDir::new();
+    let dir = TestDir::new();
     // The resolver maps this name to 127.0.0.1 on every machine.
     let name = "0x7f000001";
-    let mut command = program();
+    let mut command = ratequeue_command();
     command.args(["dev", "--insecure", "--http", &format!("{name}:0"), "--data"]);
-    command.arg(tree.path().join("data")).stdout(std::process::Stdio::piped());
+    command.arg(dir.path().join("data")).stdout(std::process::Stdio::piped());
     let mut child = command.spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let line = timeout(PROMPT, lines.next_line()).await.unwrap().unwrap().unwrap();
+    let line = timeout(DEADLINE, lines.next_line()).await.unwrap().unwrap().unwrap();
     Client::new(url_in(&line).unwrap()).get("/v1/keys").await.problem(401, "unauthenticated");
     child.kill().await.unwrap();
 }
@@ -244,9 +244,9 @@ async fn the_commands_in_the_startup_banner_work() {
 
 #[tokio::test]
 async fn a_node_in_a_terminal_stops_on_sighup() {
-    let tree = TestDir::new();
+    let dir = TestDir::new();
     let mut command = program_in_session();
-    command.args(["dev", "--http", "127.0.0.1:0", "--data"]).arg(tree.path().join("data"));
+    command.args(["dev", "--http", "127.0.0.1:0", "--data"]).arg(dir.path().join("data"));
     let mut terminal = Terminal::run(command, 200, 50);
     terminal.shows("Ctrl-C stops it").await;
     terminal.signal(Signal::HUP);

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::harness::{Client, Start, concurrency, rate};
 
 /// Sends one request on an HTTP/2 connection, and returns the status and the JSON body.
-async fn call(
+async fn send_http2(
     mut connection: SendRequest<Bytes>,
     host: &str,
     method: Method,
@@ -23,16 +23,16 @@ async fn call(
     let request = Request::builder().method(method).uri(format!("http://{host}{path}"));
     let request = request.header("content-type", "application/json").body(()).unwrap();
     std::future::poll_fn(|cx| connection.poll_ready(cx)).await.unwrap();
-    let (answer, mut sending) = connection.send_request(request, false).unwrap();
+    let (response, mut sending) = connection.send_request(request, false).unwrap();
     sending.send_data(body.to_string().into(), true).unwrap();
 
-    let answer = answer.await.unwrap();
-    let (status, mut body) = (answer.status().as_u16(), answer.into_body());
+    let response = response.await.unwrap();
+    let (status, mut body) = (response.status().as_u16(), response.into_body());
     let mut text = Vec::new();
-    while let Some(piece) = body.data().await {
-        let piece = piece.unwrap();
-        text.extend_from_slice(&piece);
-        body.flow_control().release_capacity(piece.len()).unwrap();
+    while let Some(chunk) = body.data().await {
+        let chunk = chunk.unwrap();
+        text.extend_from_slice(&chunk);
+        body.flow_control().release_capacity(chunk.len()).unwrap();
     }
     (status, serde_json::from_slice(&text).unwrap())
 }
@@ -45,11 +45,11 @@ async fn requests_share_a_connection_over_http_2() {
 
     let host = node.client.address();
     let stream = TcpStream::connect(&host).await.unwrap();
-    let (connection, driving) = h2::client::handshake(stream).await.unwrap();
-    let driving = tokio::spawn(driving);
+    let (connection, driver) = h2::client::handshake(stream).await.unwrap();
+    let driver = tokio::spawn(driver);
     let post = |path: String, body| {
         let (connection, host) = (connection.clone(), host.clone());
-        async move { call(connection, &host, Method::POST, &path, body).await }
+        async move { send_http2(connection, &host, Method::POST, &path, body).await }
     };
     let path = "/v1/resources/one/acquire".to_owned();
     let waiting = tokio::spawn(post(path, json!({"wait_ms": 20_000})));
@@ -59,56 +59,58 @@ async fn requests_share_a_connection_over_http_2() {
     let (status, lease) = waiting.await.unwrap();
     assert_eq!((status, &lease["state"]), (200, &json!("held")));
 
-    let mut many = Vec::new();
+    let mut tasks = Vec::new();
     for _ in 0..50 {
         let (connection, host) = (connection.clone(), host.clone());
         let get = async move {
-            call(connection, &host, Method::GET, "/v1/resources/one", json!({})).await.0
+            send_http2(connection, &host, Method::GET, "/v1/resources/one", json!({})).await.0
         };
-        many.push(tokio::spawn(get));
+        tasks.push(tokio::spawn(get));
     }
-    for answered in many {
-        assert_eq!(answered.await.unwrap(), 200);
+    for task in tasks {
+        assert_eq!(task.await.unwrap(), 200);
     }
     drop(connection);
-    driving.await.unwrap().unwrap();
+    driver.await.unwrap().unwrap();
 }
 
 #[tokio::test]
 async fn pipelined_requests_are_decided_in_order() {
-    const ROOM: u64 = 20;
+    const SLOTS: u64 = 20;
     let node = Start::dev().run().await;
-    node.client.create("r", concurrency(ROOM)).await;
+    node.client.create("r", concurrency(SLOTS)).await;
 
     let mut stream = TcpStream::connect(node.client.address()).await.unwrap();
-    let one = "POST /v1/resources/r/acquire HTTP/1.1\r\nhost: node\r\ncontent-length: 2\r\n\r\n{}";
-    let last = "GET /healthz HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\r\n";
-    let calls = one.repeat(usize::try_from(ROOM).unwrap() + 1) + last;
-    stream.write_all(calls.as_bytes()).await.unwrap();
-    let mut answers = String::new();
-    stream.read_to_string(&mut answers).await.unwrap();
+    let acquire =
+        "POST /v1/resources/r/acquire HTTP/1.1\r\nhost: node\r\ncontent-length: 2\r\n\r\n{}";
+    let health_check = "GET /healthz HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\r\n";
+    let requests = acquire.repeat(usize::try_from(SLOTS).unwrap() + 1) + health_check;
+    stream.write_all(requests.as_bytes()).await.unwrap();
+    let mut responses = String::new();
+    stream.read_to_string(&mut responses).await.unwrap();
 
-    let of = |answer: &str| {
-        let token = answer.split_once("\"fencing_token\":").map(|(_, rest)| rest);
+    let status_and_token = |response: &str| {
+        let token = response.split_once("\"fencing_token\":").map(|(_, rest)| rest);
         let digits = token.and_then(|rest| rest.split(|c: char| !c.is_ascii_digit()).next());
-        (answer[..3].to_owned(), digits.map(|digits| digits.parse::<u64>().unwrap()))
+        (response[..3].to_owned(), digits.map(|digits| digits.parse::<u64>().unwrap()))
     };
-    let decided: Vec<_> = answers.split("HTTP/1.1 ").skip(1).map(of).collect();
-    let granted = (1..=ROOM).map(|token| ("200".to_owned(), Some(token)));
-    let refused = [("429".to_owned(), None), ("200".to_owned(), None)];
-    assert_eq!(decided, granted.chain(refused).collect::<Vec<_>>());
+    let results: Vec<_> = responses.split("HTTP/1.1 ").skip(1).map(status_and_token).collect();
+    let granted = (1..=SLOTS).map(|token| ("200".to_owned(), Some(token)));
+    // The last acquire is rejected, and the health check succeeds.
+    let remaining = [("429".to_owned(), None), ("200".to_owned(), None)];
+    assert_eq!(results, granted.chain(remaining).collect::<Vec<_>>());
 }
 
 #[tokio::test]
 async fn serves_the_api_under_a_base_path() {
     let node = Start::with(&["dev", "--base-path", "/rate/queue/"]).run().await;
-    let below = Client::new(format!("{}/rate/queue", node.client.url()));
-    below.create("r", rate(5, 60_000)).await;
-    below.granted("r", json!({"load": 5})).await;
-    let waiting = below.waiting("r", json!({})).await;
+    let prefixed = Client::new(format!("{}/rate/queue", node.client.url()));
+    prefixed.create("r", rate(5, 60_000)).await;
+    prefixed.granted("r", json!({"load": 5})).await;
+    let waiting = prefixed.waiting("r", json!({})).await;
     let location = format!("/rate/queue/v1/leases/{}", waiting.id());
     assert_eq!(waiting.header("location"), Some(location.as_str()));
-    below.get("/healthz").await.is(200);
+    prefixed.get("/healthz").await.is(200);
     let page = reqwest::get(format!("{}/rate/queue", node.client.url())).await.unwrap();
     assert_eq!((page.status().as_u16(), page.url().path()), (200, "/rate/queue/"));
     node.client.get("/v1/resources/r").await.is(200);
@@ -125,25 +127,26 @@ async fn serves_the_api_under_a_base_path() {
 async fn only_configured_cors_origins_are_allowed() {
     let origin = "https://admin.example";
     let node = Start::with(&["dev", "--cors-origin", origin]).run().await;
-    let allowed = "access-control-allow-origin";
-    let asking = [("origin", origin), ("access-control-request-method", "PUT")];
-    let asked = node.client.raw(Method::OPTIONS, "/v1/resources/r", &asking, Vec::new()).await;
-    assert_eq!(asked.is(200).header(allowed), Some(origin));
+    let allow_origin = "access-control-allow-origin";
+    let preflight_headers = [("origin", origin), ("access-control-request-method", "PUT")];
+    let preflight =
+        node.client.raw(Method::OPTIONS, "/v1/resources/r", &preflight_headers, Vec::new()).await;
+    assert_eq!(preflight.is(200).header(allow_origin), Some(origin));
 
     let from = |origin| [("origin", origin), ("sec-fetch-site", "cross-site")];
     let body = || Some(json!({"limits": concurrency(1)}));
-    let put = node.client.call(Method::PUT, "/v1/resources/r", &from(origin), body()).await;
-    assert_eq!(put.is(201).header(allowed), Some(origin));
+    let put = node.client.request(Method::PUT, "/v1/resources/r", &from(origin), body()).await;
+    assert_eq!(put.is(201).header(allow_origin), Some(origin));
     assert!(put.header("access-control-expose-headers").unwrap().contains("location"));
     let other = from("https://evil.example");
-    let refused = node.client.call(Method::PUT, "/v1/resources/r", &other, body()).await;
-    assert_eq!(refused.problem(403, "forbidden").header(allowed), None);
+    let rejected = node.client.request(Method::PUT, "/v1/resources/r", &other, body()).await;
+    assert_eq!(rejected.problem(403, "forbidden").header(allow_origin), None);
 }
 
 #[tokio::test]
 async fn a_node_without_keys_serves_no_data_to_foreign_pages() {
     let node = Start::with(&["dev", "--open-metrics", "--advertise", "box.example"]).run().await;
-    let get = async |path, header| node.client.call(Method::GET, path, &[header], None).await;
+    let get = async |path, header| node.client.request(Method::GET, path, &[header], None).await;
     for path in ["/v1/resources", "/v1/cluster/groups/local/copy", "/metrics", "/v1/events"] {
         let rebound = get(path, ("host", "page.example:7600")).await;
         rebound.problem(403, "forbidden").assert_detail(&["Host", "--public-origin"]);
@@ -177,7 +180,7 @@ async fn the_public_origin_counts_as_the_nodes_own() {
     node.client.create("r", concurrency(1)).await;
     let patch = async |headers: &[(&str, &str)]| {
         let body = json!({"limits": concurrency(2)});
-        node.client.call(Method::PATCH, "/v1/resources/r", headers, Some(body)).await
+        node.client.request(Method::PATCH, "/v1/resources/r", headers, Some(body)).await
     };
     // A proxy may preserve Host or rewrite it.
     patch(&[("origin", public), ("host", "rq.example")]).await.is(200);
@@ -192,7 +195,7 @@ async fn the_audit_log_shows_the_client_behind_a_trusted_proxy_only() {
     for (trusted, is_logged) in [("127.0.0.1", true), ("10.0.0.0/8", false)] {
         let node = Start::with(&["dev", "--trusted-proxy", trusted]).run().await;
         let headers = [("x-forwarded-for", "192.0.2.7")];
-        node.client.call(Method::DELETE, "/v1/resources/r", &headers, None).await;
+        node.client.request(Method::DELETE, "/v1/resources/r", &headers, None).await;
         let log = node.stderr();
         assert_eq!(log.contains(r#""from":"192.0.2.7","via":"127.0.0.1:"#), is_logged, "{log}");
         assert_eq!(log.contains(r#""from":"127.0.0.1:"#), !is_logged, "{log}");
@@ -204,15 +207,18 @@ async fn slow_an_idle_http_2_connection_is_closed() {
     let node = Start::dev().run().await;
     let host = node.client.address();
     let stream = TcpStream::connect(&host).await.unwrap();
-    let (connection, driving) = h2::client::handshake(stream).await.unwrap();
-    let mut driving = tokio::spawn(driving);
-    assert_eq!(call(connection.clone(), &host, Method::GET, "/v1/cluster", json!({})).await.0, 200);
+    let (connection, driver) = h2::client::handshake(stream).await.unwrap();
+    let mut driver = tokio::spawn(driver);
+    assert_eq!(
+        send_http2(connection.clone(), &host, Method::GET, "/v1/cluster", json!({})).await.0,
+        200
+    );
     assert!(
-        timeout(Duration::from_secs(70), &mut driving).await.is_err(),
+        timeout(Duration::from_secs(70), &mut driver).await.is_err(),
         "the idle connection was closed too early"
     );
     assert!(
-        timeout(Duration::from_secs(25), driving).await.is_ok(),
+        timeout(Duration::from_secs(25), driver).await.is_ok(),
         "the idle connection is still open"
     );
 }

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use ratequeue_api::caps::OPEN_QUOTA;
 use serde_json::json;
 
-use super::setup::{Setup, USAGE, per_minute, rejected};
+use super::setup::{Setup, USAGE, assert_rejected, per_minute};
 
 /// Starts a proxy for an adaptive resource whose quotas are open (not known yet), as in a preset
 /// without quotas.
-async fn without_numbers(flags: &[&str]) -> Setup {
+async fn start_with_open_quotas(flags: &[&str]) -> Setup {
     let setup = Setup::start(flags).await;
     let limits =
         json!({"requests": per_minute("one", OPEN_QUOTA), "tpm": per_minute("load", OPEN_QUOTA)});
@@ -19,12 +19,12 @@ async fn without_numbers(flags: &[&str]) -> Setup {
 
 #[tokio::test]
 async fn the_pace_follows_the_limit_in_a_success_and_in_a_rejection() {
-    let setup = without_numbers(&[]).await;
+    let setup = start_with_open_quotas(&[]).await;
     for (status, limit) in [(200, 90_000), (200, 180_000), (429, 45_000)] {
         let headers =
             format!("x-ratelimit-limit-tokens: {limit}\r\nx-ratelimit-remaining-tokens: 40000\r\n");
         setup.exchange(status, &headers, USAGE).await;
-        let stats = setup.stats_at("/limits/tpm/provider_limit", limit).await;
+        let stats = setup.wait_for_stat("/limits/tpm/provider_limit", limit).await;
         assert!(status == 429 || stats["limits"]["tpm"]["pace"] == limit, "{stats}");
     }
 }
@@ -34,22 +34,22 @@ async fn an_exhausted_quota_blocks_only_until_its_reset() {
     let setup = Setup::start(&["--provider", "github"]).await;
     let headers = "date: Tue, 14 Nov 2023 22:13:20 GMT\r\nx-ratelimit-reset: 1700000002\r\n\
                    x-ratelimit-remaining: 0\r\n";
-    let began = Instant::now();
+    let start = Instant::now();
     setup.load_of("m", setup.proxy.chat(), headers, "{}").await;
     assert_eq!(setup.exchange(200, "", "{}").await.status(), 200);
-    assert!(began.elapsed() >= Duration::from_secs(2));
+    assert!(start.elapsed() >= Duration::from_secs(2));
 }
 
 #[tokio::test]
 async fn openai_is_charged_the_prompt_on_arrival() {
-    let setup = without_numbers(&[]).await;
+    let setup = start_with_open_quotas(&[]).await;
     setup.exchange(200, "openai-processing-ms: 5\r\n", USAGE).await;
-    assert_eq!(setup.stats_at("/held", 0).await["limits"]["tpm"]["used"], 10);
+    assert_eq!(setup.wait_for_stat("/held", 0).await["limits"]["tpm"]["used"], 10);
 }
 
 #[tokio::test]
 async fn the_local_fallback_enforces_a_share_of_the_providers_quota_for_an_open_quota() {
-    let mut setup = without_numbers(&["--on-unavailable", "local=0.5", "--wait", "0"]).await;
+    let mut setup = start_with_open_quotas(&["--on-unavailable", "local=0.5", "--wait", "0"]).await;
     let headers = "x-ratelimit-limit-requests: 4\r\nx-ratelimit-remaining-requests: 3\r\n";
     setup.load_of("m", setup.proxy.chat(), headers, USAGE).await;
     setup.node.kill().await;
@@ -57,14 +57,14 @@ async fn the_local_fallback_enforces_a_share_of_the_providers_quota_for_an_open_
     for _ in 0..2 {
         assert_eq!(setup.exchange(200, "", USAGE).await.status(), 200);
     }
-    rejected(setup.proxy.chat(), 429, "wait-timeout", false).await;
+    assert_rejected(setup.proxy.chat(), 429, "wait-timeout", false).await;
 }
 
 #[tokio::test]
 async fn the_local_fallback_rejects_requests_while_every_quota_is_unknown() {
-    let mut setup = without_numbers(&["--on-unavailable", "local=0.5"]).await;
+    let mut setup = start_with_open_quotas(&["--on-unavailable", "local=0.5"]).await;
     setup.load_of("m", setup.proxy.chat(), "", USAGE).await;
     setup.node.kill().await;
-    let body = rejected(setup.proxy.chat(), 503, "unavailable", false).await;
+    let body = assert_rejected(setup.proxy.chat(), 503, "unavailable", false).await;
     assert!(body.to_string().contains("no limits are known"), "{body}");
 }

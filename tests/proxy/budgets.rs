@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::setup::{
-    NOWHERE, ProxyProcess, RESOURCE, STREAM_HEAD, Setup, USAGE, Upstream, rejected, send,
+    DEAD_URL, ProxyProcess, RESOURCE, STREAM_HEAD, Setup, USAGE, Upstream, assert_rejected, send,
 };
 use crate::harness::{Node, run};
 
@@ -11,7 +11,7 @@ use crate::harness::{Node, run};
 const ESTIMATE: u64 = 2_025;
 
 /// Gives the user `default` a budget of `quota` millionths. No other user has a budget.
-async fn start(quota: u64, flags: &[&str]) -> Setup {
+async fn start_with_budget(quota: u64, flags: &[&str]) -> Setup {
     let setup = Setup::start(flags).await;
     let cap = json!({"kind": "rate", "quota": quota, "window_ms": 3_600_000, "cost": "spend"});
     setup.node.client.create("user:default", json!({"cap": cap})).await;
@@ -25,34 +25,41 @@ async fn start(quota: u64, flags: &[&str]) -> Setup {
 
 /// Waits until no lease is held, and returns the spend of the user `default`.
 async fn spent(setup: &Setup) -> Value {
-    setup.stats_at("/held", 0).await;
+    setup.wait_for_stat("/held", 0).await;
     setup.node.client.stats("user:default").await["limits"]["cap"]["used"].take()
 }
 
 #[tokio::test]
 async fn metadata_reaches_the_lease_and_not_the_upstream() {
     let setup = Setup::start(&[]).await;
-    let with = |text: &str| setup.proxy.chat().header("RateQueue-Metadata", text);
-    let response = send(with("user=ann, team = a=b").header("RateQueue-Metadata", "job=%C3%BC%2C"));
-    let (seen, peer) = setup.upstream.next().await;
-    assert!(!seen.contains("ratequeue"), "{seen}");
+    let with_metadata = |text: &str| setup.proxy.chat().header("RateQueue-Metadata", text);
+    let response =
+        send(with_metadata("user=ann, team = a=b").header("RateQueue-Metadata", "job=%C3%BC%2C"));
+    let (forwarded, peer) = setup.upstream.next().await;
+    assert!(!forwarded.contains("ratequeue"), "{forwarded}");
     let lease = &setup.node.client.leases(RESOURCE, "held").await[0];
     assert_eq!(lease["metadata"], json!({"user": "ann", "team": "a=b", "job": "ü,"}));
     peer.respond(200, "", USAGE).await;
     assert_eq!(response.await.unwrap().status(), 200);
 
-    let many: String = (0..17).map(|n| format!("k{n}=1,")).collect();
-    for text in
-        ["ann", "=ann", "a=1,a=2", "a=ü", "a=%FF", &many, &format!("a={}", "x".repeat(1_024))]
-    {
-        let error = rejected(with(text), 400, "bad-request", false).await;
+    let too_many_keys: String = (0..17).map(|n| format!("k{n}=1,")).collect();
+    for text in [
+        "ann",
+        "=ann",
+        "a=1,a=2",
+        "a=ü",
+        "a=%FF",
+        &too_many_keys,
+        &format!("a={}", "x".repeat(1_024)),
+    ] {
+        let error = assert_rejected(with_metadata(text), 400, "bad-request", false).await;
         assert!(error.to_string().contains("RateQueue-Metadata"), "{error}");
     }
 }
 
 #[tokio::test]
 async fn a_budget_pays_for_cached_tokens_at_their_price_and_not_for_errors() {
-    let setup = start(1_000_000, &[]).await;
+    let setup = start_with_budget(1_000_000, &[]).await;
     let usage = json!({"usage": {
         "prompt_tokens": 1_000,
         "completion_tokens": 100,
@@ -65,8 +72,8 @@ async fn a_budget_pays_for_cached_tokens_at_their_price_and_not_for_errors() {
         assert_eq!(setup.exchange(status, "", "{}").await.status(), status);
         assert_eq!(spent(&setup).await, 2_500, "{status}");
     }
-    let unconnected = ProxyProcess::start(&setup.node.url(), NOWHERE, "llm/m", &[]).await;
-    rejected(unconnected.chat(), 502, "upstream-failed", true).await;
+    let unconnected = ProxyProcess::start(&setup.node.url(), DEAD_URL, "llm/m", &[]).await;
+    assert_rejected(unconnected.chat(), 502, "upstream-failed", true).await;
     assert_eq!(spent(&setup).await, 2_500);
 
     let (mut response, mut peer) = setup.stream("").await;
@@ -78,12 +85,13 @@ async fn a_budget_pays_for_cached_tokens_at_their_price_and_not_for_errors() {
 
 #[tokio::test]
 async fn an_exhausted_budget_is_named_and_ignored_headers_cannot_avoid_it() {
-    let setup = start(ESTIMATE, &["--on-unavailable", "allow", "--ignore-headers"]).await;
+    let setup =
+        start_with_budget(ESTIMATE, &["--on-unavailable", "allow", "--ignore-headers"]).await;
     setup.exchange(200, "", "{}").await.text().await.unwrap();
     assert_eq!(spent(&setup).await, ESTIMATE, "unknown usage keeps the estimate");
 
     let request = setup.proxy.chat().header("RateQueue-Metadata", "user=other");
-    let error = rejected(request, 429, "limit-exceeded", false).await;
+    let error = assert_rejected(request, 429, "limit-exceeded", false).await;
     assert!(error["error"]["message"].as_str().unwrap().contains("user:default"), "{error}");
     let response = send(setup.proxy.chat()).await.unwrap();
     assert_eq!(response.headers()["ratequeue-budget"], "user:default");
@@ -105,12 +113,12 @@ async fn a_rejection_by_a_budget_is_not_attributed_to_the_resource() {
     let proxy = ProxyProcess::start(&node.url(), &upstream.url, "new/{model}", &flags).await;
 
     let small = proxy.chat().header("RateQueue-Metadata", "user=small");
-    rejected(small, 400, "load-exceeds-capacity", false).await;
+    assert_rejected(small, 400, "load-exceeds-capacity", false).await;
     // Only the budget is missing here. If the proxy took the resource to be missing, it would
     // forward the second request without a lease.
     for request in [proxy.chat(), proxy.chat_at("/models/chat/completions")] {
         let request = request.header("RateQueue-Metadata", "user=unknown");
-        rejected(request, 400, "resource-not-found", false).await;
+        assert_rejected(request, 400, "resource-not-found", false).await;
     }
 
     let response = send(proxy.chat());
@@ -125,7 +133,7 @@ async fn a_rejection_by_a_budget_is_not_attributed_to_the_resource() {
 
 #[tokio::test]
 async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximum() {
-    let setup = start(1_000_000, &["--provider", "openai"]).await;
+    let setup = start_with_budget(1_000_000, &["--provider", "openai"]).await;
     let warnings =
         || ["include_usage", "billed nothing"].map(|text| setup.proxy.log().matches(text).count());
     setup.exchange(200, "", USAGE).await.text().await.unwrap();
@@ -151,7 +159,7 @@ async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximu
     assert_eq!((spent(&setup).await, warnings()), (json!(8_400), [1, 1]));
 }
 
-const TEXT: &str = "data: {\"choices\": [{\"delta\": {\"content\": \"42\"}}]}\n\n";
+const TEXT_EVENT: &str = "data: {\"choices\": [{\"delta\": {\"content\": \"42\"}}]}\n\n";
 
 /// Returns the part of the monthly spend that is based on estimates instead of reported usage.
 async fn estimated_spend(setup: &Setup) -> u64 {
@@ -166,9 +174,9 @@ async fn estimated_spend(setup: &Setup) -> u64 {
 
 #[tokio::test]
 async fn a_stopped_stream_is_billed_an_estimate_and_its_limits_keep_the_reservation() {
-    let setup = start(1_000_000, &["--provider", "azure"]).await;
+    let setup = start_with_budget(1_000_000, &["--provider", "azure"]).await;
     let (mut response, mut peer) = setup.stream("").await;
-    peer.chunk(TEXT).await;
+    peer.chunk(TEXT_EVENT).await;
     response.chunk().await.unwrap();
     drop(response);
     assert_eq!([spent(&setup).await, setup.tokens_used().await], [ESTIMATE, 510]);
@@ -180,19 +188,19 @@ async fn a_stopped_stream_is_billed_an_estimate_and_its_limits_keep_the_reservat
 
 #[tokio::test]
 async fn a_request_that_is_cancelled_before_it_is_sent_costs_nothing() {
-    let setup = start(1_000_000, &[]).await;
+    let setup = start_with_budget(1_000_000, &[]).await;
     // The upstream never completes the TLS handshake.
     let silent = Upstream::start().await;
     let upstream = silent.url.replace("http:", "https:");
-    let certs = setup.node.tree().path().join("upstream");
+    let certs = setup.node.test_dir().path().join("upstream");
     run(&["cert", "ca", "--name", "dev", "--dir", certs.to_str().unwrap()], &[]).await;
     let ca = format!("--upstream-ca={}/ca.crt", certs.display());
     let proxy = ProxyProcess::start(&setup.node.url(), &upstream, "llm/m", &[&ca]).await;
     let client = proxy.raw_chat().await;
-    proxy.has_metric("in_flight 1").await;
+    proxy.wait_for_metric("in_flight 1").await;
     drop(client);
     assert_eq!(spent(&setup).await, 0);
-    assert_eq!(setup.stats_at("/held", 0).await["limits"]["rpm"]["used"], 0);
+    assert_eq!(setup.wait_for_stat("/held", 0).await["limits"]["rpm"]["used"], 0);
 
     let client = setup.proxy.raw_chat().await;
     let _received = setup.upstream.next().await;
@@ -202,21 +210,24 @@ async fn a_request_that_is_cancelled_before_it_is_sent_costs_nothing() {
 
 #[tokio::test]
 async fn stream_usage_measures_a_stream_and_shows_its_usage_only_on_request() {
-    let setup = start(1_000_000, &["--stream-usage"]).await;
+    let setup = start_with_budget(1_000_000, &["--stream-usage"]).await;
     let usage = format!("data: {}\n\n", USAGE.replacen('{', r#"{"choices": [], "#, 1));
-    let asking = r#"{"model":"m","stream":true,"stream_options":{"include_usage":true}}"#;
-    for (body, shown) in [(r#"{"model":"m","stream":true}"#, ""), (asking, &usage)] {
+    let with_usage_option =
+        r#"{"model":"m","stream":true,"stream_options":{"include_usage":true}}"#;
+    for (body, expected_usage) in
+        [(r#"{"model":"m","stream":true}"#, ""), (with_usage_option, &usage)]
+    {
         let response = send(setup.proxy.chat().body(body));
-        let (seen, mut peer) = setup.upstream.next().await;
-        assert!(seen.ends_with(asking), "{seen}");
+        let (forwarded, mut peer) = setup.upstream.next().await;
+        assert!(forwarded.ends_with(with_usage_option), "{forwarded}");
         peer.write(format!("{STREAM_HEAD}connection: close\r\n\r\n")).await;
-        peer.chunk(TEXT).await;
+        peer.chunk(TEXT_EVENT).await;
         let mut response = response.await.unwrap();
-        assert_eq!(response.chunk().await.unwrap().unwrap(), TEXT);
+        assert_eq!(response.chunk().await.unwrap().unwrap(), TEXT_EVENT);
         for chunk in [&usage[..9], &usage[9..], "data: [DONE]", ""] {
             peer.chunk(chunk).await;
         }
-        assert_eq!(response.text().await.unwrap(), format!("{shown}data: [DONE]"));
+        assert_eq!(response.text().await.unwrap(), format!("{expected_usage}data: [DONE]"));
     }
     assert_eq!(spent(&setup).await, 660);
     assert_eq!(estimated_spend(&setup).await, 0);
@@ -224,14 +235,14 @@ async fn stream_usage_measures_a_stream_and_shows_its_usage_only_on_request() {
 
 #[tokio::test]
 async fn slow_a_shutdown_during_an_outage_logs_the_lost_report() {
-    let mut setup = start(1_000_000, &["--lane", "acme"]).await;
+    let mut setup = start_with_budget(1_000_000, &["--lane", "acme"]).await;
     let response = send(setup.proxy.chat());
     let (_, peer) = setup.upstream.next().await;
     setup.node.kill().await;
     peer.respond(200, "", USAGE).await;
     response.await.unwrap().text().await.unwrap();
     setup.proxy.terminate();
-    setup.proxy.exits_cleanly().await;
+    setup.proxy.assert_clean_exit().await;
     let log = setup.proxy.log().replace('\\', "");
     assert!(log.contains(r#"lane acme, {"billed":{"input":12,"output":30}"#), "{log}");
 }

@@ -4,7 +4,7 @@ use reqwest::{RequestBuilder, Response};
 use serde_json::json;
 use tokio::task::JoinHandle;
 
-use super::setup::{Setup, USAGE, rejected, send};
+use super::setup::{Setup, USAGE, assert_rejected, send};
 use crate::harness::concurrency;
 
 const BODY_BYTES: usize = 10_000;
@@ -19,13 +19,13 @@ fn request(setup: &Setup, model: &str, priority: u8, lane: &str) -> RequestBuild
 }
 
 /// Fills the buffer with waiters of priority 5 in the lane `a`, and returns them in order.
-async fn fill(setup: &Setup) -> Vec<JoinHandle<Response>> {
+async fn fill_buffer(setup: &Setup) -> Vec<JoinHandle<Response>> {
     let mut backlog = Vec::new();
     for depth in 1..=3 {
         backlog.push(send(request(setup, "m", 5, "a")));
-        setup.stats_at("/queue_depth", depth).await;
+        setup.wait_for_stat("/queue_depth", depth).await;
     }
-    setup.proxy.has_metric("buffered_bytes 30000").await;
+    setup.proxy.wait_for_metric("buffered_bytes 30000").await;
     backlog
 }
 
@@ -43,18 +43,18 @@ async fn a_request_for_another_resource_or_without_a_lease_displaces_the_last_wa
     let _holder = setup.stream("").await;
     // The first request is for another resource. The second has no model, and so needs no lease.
     for model in ["idle", ""] {
-        let mut backlog = fill(&setup).await;
+        let mut backlog = fill_buffer(&setup).await;
         let response = send(request(&setup, model, 9, "a"));
         let (_, peer) = setup.upstream.next().await;
         assert_displaced(backlog.pop().unwrap()).await;
-        setup.stats_at("/queue_depth", 2).await;
-        setup.proxy.has_metric("buffered_bytes 30000").await;
+        setup.wait_for_stat("/queue_depth", 2).await;
+        setup.proxy.wait_for_metric("buffered_bytes 30000").await;
         peer.respond(200, "", USAGE).await;
         assert_eq!(response.await.unwrap().status(), 200);
 
         backlog.iter().for_each(JoinHandle::abort);
-        setup.stats_at("/queue_depth", 0).await;
-        setup.proxy.has_metric("buffered_bytes 0").await;
+        setup.wait_for_stat("/queue_depth", 0).await;
+        setup.proxy.wait_for_metric("buffered_bytes 0").await;
     }
 }
 
@@ -62,9 +62,9 @@ async fn a_request_for_another_resource_or_without_a_lease_displaces_the_last_wa
 async fn only_another_lane_or_a_more_urgent_priority_displaces_a_waiter() {
     let setup = Setup::start(&FLAGS).await;
     let holder = setup.stream("").await;
-    let mut backlog = fill(&setup).await;
+    let mut backlog = fill_buffer(&setup).await;
     for (priority, lane) in [(5, "a"), (6, "b")] {
-        rejected(request(&setup, "m", priority, lane), 503, "buffer-full", true).await;
+        assert_rejected(request(&setup, "m", priority, lane), 503, "buffer-full", true).await;
     }
     assert!(!backlog.iter().any(JoinHandle::is_finished));
 
@@ -80,7 +80,7 @@ async fn only_another_lane_or_a_more_urgent_priority_displaces_a_waiter() {
     for response in [urgent, other_lane, backlog.pop().unwrap()] {
         assert_eq!(response.await.unwrap().status(), 200);
     }
-    setup.proxy.has_metric("buffered_bytes 0").await;
+    setup.proxy.wait_for_metric("buffered_bytes 0").await;
 }
 
 #[tokio::test]
@@ -88,17 +88,17 @@ async fn a_chunked_body_that_outgrows_the_free_space_displaces_a_waiter() {
     let setup = Setup::start(&["--max-body", "20000", "--max-buffered", "30100"]).await;
     setup.node.client.create("llm%2Fidle", concurrency(1)).await;
     let _holder = setup.stream("").await;
-    let mut backlog = fill(&setup).await;
+    let mut backlog = fill_buffer(&setup).await;
 
     let head = "POST /v1/completions HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n";
     let mut client = setup.proxy.raw(head).await;
     client.chunk(r#"{"model":"idle"}"#).await;
-    setup.proxy.has_metric("buffered_bytes 30016").await;
+    setup.proxy.wait_for_metric("buffered_bytes 30016").await;
     client.chunk(&" ".repeat(984)).await;
     client.chunk("").await;
     let (_, peer) = setup.upstream.next().await;
     assert_displaced(backlog.pop().unwrap()).await;
-    setup.proxy.has_metric("buffered_bytes 21000").await;
+    setup.proxy.wait_for_metric("buffered_bytes 21000").await;
     peer.respond(200, "", USAGE).await;
     assert!(client.read().await.starts_with("HTTP/1.1 200"));
 }

@@ -4,7 +4,8 @@ use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 
 use super::setup::{
-    CHAT, NOWHERE, ProxyProcess, STREAM_HEAD, Setup, USAGE, in_time, per_minute, rejected, send,
+    CHAT, DEAD_URL, ProxyProcess, STREAM_HEAD, Setup, USAGE, assert_rejected, per_minute, send,
+    with_timeout,
 };
 
 /// A request to Anthropic with the largest `max_tokens`, as frameworks send it.
@@ -34,7 +35,7 @@ async fn estimates_learn_per_resource_and_do_not_reserve_anthropics_maximum() {
         let request = message(&setup, model, 100);
         assert_eq!(setup.load_of(model, request, "", &usage(25, 20)).await, expected);
     }
-    let limits = &setup.stats_at("/held", 0).await["limits"];
+    let limits = &setup.wait_for_stat("/held", 0).await["limits"];
     assert_eq!(json!([limits["itpm"]["used"], limits["otpm"]["used"]]), json!([50, 40]));
 }
 
@@ -77,17 +78,17 @@ async fn the_maximum_is_reserved_once_the_headers_show_that_it_counts() {
 async fn a_request_that_was_not_sent_or_not_accepted_uses_no_tokens() {
     let setup = Setup::start(&["--provider", "azure"]).await;
     let flags = ["--provider", "azure"];
-    let down = ProxyProcess::start(&setup.node.url(), NOWHERE, "llm/m", &flags).await;
-    rejected(down.chat(), 502, "upstream-failed", true).await;
+    let down = ProxyProcess::start(&setup.node.url(), DEAD_URL, "llm/m", &flags).await;
+    assert_rejected(down.chat(), 502, "upstream-failed", true).await;
     for status in [400, 401, 404] {
         assert_eq!(setup.exchange(status, "", "{}").await.status(), status);
     }
     assert_eq!(setup.tokens_used().await, 0);
-    assert_eq!(setup.stats_at("/held", 0).await["limits"]["rpm"]["used"], 4);
+    assert_eq!(setup.wait_for_stat("/held", 0).await["limits"]["rpm"]["used"], 4);
 
     setup.exchange(503, "", "{}").await;
     assert_eq!(setup.tokens_used().await, 10, "the provider may have read the input");
-    let lost = rejected(setup.proxy.chat(), 502, "upstream-failed", true);
+    let lost = assert_rejected(setup.proxy.chat(), 502, "upstream-failed", true);
     tokio::join!(lost, async { drop(setup.upstream.next().await) });
     assert_eq!(setup.tokens_used().await, 10 + 510, "the provider may have done all the work");
 }
@@ -105,7 +106,7 @@ async fn a_stopped_stream_is_charged_the_text_that_passed() {
     peer.chunk(&event).await;
     let mut received = 0;
     while received < event.len() {
-        received += in_time(response.chunk()).await.unwrap().unwrap().len();
+        received += with_timeout(response.chunk()).await.unwrap().unwrap().len();
     }
     drop(response);
     peer.assert_closed().await;
@@ -123,7 +124,7 @@ async fn input_far_above_the_estimate_is_charged_while_the_stream_is_open() {
     let _open = response.await.unwrap();
 
     peer.chunk(&format!("data: {{\"message\": {}}}\n\n", usage(5_000, 1))).await;
-    let stats = setup.stats_at("/limits/itpm/remaining", 20_000).await;
+    let stats = setup.wait_for_stat("/limits/itpm/remaining", 20_000).await;
     assert_eq!(stats["held"], 1);
 
     let response = send(message(&setup, "m", 100));
@@ -131,7 +132,7 @@ async fn input_far_above_the_estimate_is_charged_while_the_stream_is_open() {
     peer.write(format!("{STREAM_HEAD}\r\n")).await;
     let _open = response.await.unwrap();
     peer.chunk(&format!("data: {{\"message\": {}}}\n\n", usage(5_000, 1))).await;
-    assert_eq!(setup.stats_at("/limits/itpm/remaining", 15_000).await["held"], 2);
+    assert_eq!(setup.wait_for_stat("/limits/itpm/remaining", 15_000).await["held"], 2);
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use super::setup::{RESOURCE, Setup, USAGE, per_minute, send};
 async fn reports_rate_limit_headers_while_the_stream_is_open() {
     let setup = Setup::start(&[]).await;
     let _open = setup.stream("x-ratelimit-remaining-requests: 7\r\n").await;
-    assert_eq!(setup.stats_at("/limits/rpm/remaining", 7).await["held"], 1);
+    assert_eq!(setup.wait_for_stat("/limits/rpm/remaining", 7).await["held"], 1);
 }
 
 #[tokio::test]
@@ -24,9 +24,9 @@ async fn only_a_retryable_rejection_pauses_the_resource() {
         let response = setup.exchange(429, "retry-after: 50\r\n", error).await;
         assert_eq!(response.headers()["retry-after"], "50");
         assert_eq!(response.text().await.unwrap(), error);
-        assert_eq!(setup.stats_at("/held", 0).await["paused"]["cause"].as_str(), cause);
+        assert_eq!(setup.wait_for_stat("/held", 0).await["paused"]["cause"].as_str(), cause);
     }
-    assert!(setup.stats_at("/held", 0).await["paused"]["remaining_ms"].as_u64() > Some(1_000));
+    assert!(setup.wait_for_stat("/held", 0).await["paused"]["remaining_ms"].as_u64() > Some(1_000));
 }
 
 #[tokio::test]
@@ -37,7 +37,7 @@ async fn an_overloaded_event_in_a_stream_pauses_the_resource() {
     let headers = "content-type: text/event-stream\r\nretry-after: 50\r\n";
     setup.upstream.next().await.1.respond(200, headers, event).await;
     assert_eq!(response.await.unwrap().text().await.unwrap(), event);
-    assert_eq!(setup.stats_at("/held", 0).await["paused"]["cause"], "throttled");
+    assert_eq!(setup.wait_for_stat("/held", 0).await["paused"]["cause"], "throttled");
 }
 
 #[tokio::test]
@@ -51,11 +51,11 @@ async fn rejections_without_a_known_code_or_a_delay_pause_the_resource() {
         (200, stream, format!("data: {failed}\n\n")),
     ] {
         let setup = Setup::start(&["--wait", "30s"]).await;
-        let began = Instant::now();
+        let start = Instant::now();
         assert_eq!(setup.exchange(status, headers, &body).await.text().await.unwrap(), body);
         assert_eq!(setup.tokens_used().await, 0, "{body}");
         setup.exchange(200, "", USAGE).await;
-        assert!(began.elapsed() >= Duration::from_millis(500), "no pause after {body}");
+        assert!(start.elapsed() >= Duration::from_millis(500), "no pause after {body}");
     }
 }
 
@@ -67,7 +67,7 @@ async fn headers_are_applied_after_the_usage_and_only_within_their_window() {
     setup.define(json!({"limits": {"rpm": rpm, "rpd": rpd, "tpm": tpm}})).await;
     let remaining = async |headers: &str| {
         setup.load_of("m", setup.proxy.chat(), headers, USAGE).await;
-        let limits = &setup.stats_at("/held", 0).await["limits"];
+        let limits = &setup.wait_for_stat("/held", 0).await["limits"];
         json!(["rpm", "rpd", "tpm"].map(|name| &limits[name]["remaining"]))
     };
 
@@ -76,9 +76,9 @@ async fn headers_are_applied_after_the_usage_and_only_within_their_window() {
     let day = "x-ratelimit-limit-requests: 5000\r\nx-ratelimit-remaining-requests: 2500\r\n\
                x-ratelimit-reset-requests: 12h0m0s\r\n";
     assert_eq!(remaining(day).await, json!([69, 2_500, 3_958]));
-    let absurd = "x-ratelimit-remaining-requests: 1e3\r\nx-ratelimit-limit-tokens: 0\r\n\
+    let invalid = "x-ratelimit-remaining-requests: 1e3\r\nx-ratelimit-limit-tokens: 0\r\n\
                   x-ratelimit-remaining-tokens: 99999\r\nx-ratelimit-reset-tokens: 9999999h\r\n";
-    assert_eq!(remaining(absurd).await, json!([68, 2_499, 3_916]));
+    assert_eq!(remaining(invalid).await, json!([68, 2_499, 3_916]));
     assert!(!setup.proxy.log().contains("dropped"), "{}", setup.proxy.log());
 }
 
@@ -88,7 +88,10 @@ async fn a_github_search_does_not_lower_the_core_quota() {
     for (scope, remaining) in [("search", 9_999), ("core", 29)] {
         let headers = format!("x-ratelimit-resource: {scope}\r\nx-ratelimit-remaining: 29\r\n");
         setup.exchange(200, &headers, "{}").await;
-        assert_eq!(setup.stats_at("/held", 0).await["limits"]["tokens"]["remaining"], remaining);
+        assert_eq!(
+            setup.wait_for_stat("/held", 0).await["limits"]["tokens"]["remaining"],
+            remaining
+        );
     }
 }
 
@@ -98,7 +101,7 @@ async fn a_rejection_pauses_the_resource_after_an_observed_limit_was_removed() {
     setup.load_of("m", setup.proxy.chat(), "", USAGE).await;
     setup.define(json!({"limits": {"renamed": per_minute("one", 100)}})).await;
     setup.exchange(429, "retry-after: 50\r\nx-ratelimit-remaining-requests: 0\r\n", "{}").await;
-    assert_eq!(setup.stats_at("/held", 0).await["paused"]["cause"], "throttled");
+    assert_eq!(setup.wait_for_stat("/held", 0).await["paused"]["cause"], "throttled");
 }
 
 #[tokio::test]
@@ -109,5 +112,5 @@ async fn a_daily_rejection_empties_a_calendar_limit() {
     setup.node.client.put(&path, json!({"limits": {"rpd": daily}})).await.is(200);
     let error = json!({"error": {"details": [{"violations": [{"quotaId": "RequestsPerDay"}]}]}});
     assert_eq!(setup.exchange(429, "", error.to_string()).await.status(), 429);
-    setup.stats_at("/limits/rpd/remaining", 0).await;
+    setup.wait_for_stat("/limits/rpd/remaining", 0).await;
 }

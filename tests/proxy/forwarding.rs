@@ -3,7 +3,8 @@
 use serde_json::json;
 
 use super::setup::{
-    CHAT, NOWHERE, ProxyProcess, Setup, USAGE, Upstream, in_time, rejected, send, stats_at,
+    CHAT, DEAD_URL, ProxyProcess, Setup, USAGE, Upstream, assert_rejected, send, wait_for_stat,
+    with_timeout,
 };
 use crate::harness::{Node, Start, TestDir, concurrency, run};
 
@@ -14,13 +15,16 @@ async fn forwards_messages_unchanged_and_charges_the_usage() {
     let request = request.header("RateQueue-Priority", "2").header("RateQueue-Lane", "a");
     let response = send(request.header("accept-encoding", "gzip, zstd, br;q=0.5"));
 
-    let (seen, peer) = setup.upstream.next().await;
-    assert!(seen.starts_with("POST /v1/chat/completions HTTP/1.1\r\n") && seen.ends_with(CHAT));
+    let (forwarded, peer) = setup.upstream.next().await;
+    assert!(
+        forwarded.starts_with("POST /v1/chat/completions HTTP/1.1\r\n")
+            && forwarded.ends_with(CHAT)
+    );
     let host = setup.upstream.url.replace("http://", "host: ");
     for line in ["authorization: Bearer provider-key", "accept-encoding: gzip, br;q=0.5", &host] {
-        assert!(seen.contains(&format!("{line}\r\n")), "{seen}");
+        assert!(forwarded.contains(&format!("{line}\r\n")), "{forwarded}");
     }
-    assert!(!seen.contains("ratequeue"), "{seen}");
+    assert!(!forwarded.contains("ratequeue"), "{forwarded}");
     let leases = setup.node.client.get("/v1/resources/llm%2Fm/leases").await.body;
     assert_eq!(leases["items"][0]["load"], json!({"input": 10, "output": 500}));
     assert_eq!(leases["items"][0]["priority"], 2);
@@ -30,7 +34,7 @@ async fn forwards_messages_unchanged_and_charges_the_usage() {
     assert_eq!(response.headers()["x-request-id"], "7");
     assert_eq!(response.text().await.unwrap(), USAGE);
     assert_eq!(setup.tokens_used().await, 42);
-    setup.proxy.has_metric("forwarded_total{lease=\"held\"} 1").await;
+    setup.proxy.wait_for_metric("forwarded_total{lease=\"held\"} 1").await;
 }
 
 #[tokio::test]
@@ -57,11 +61,11 @@ async fn passes_each_chunk_on_and_holds_the_lease_until_the_stream_ends() {
     let (mut response, mut peer) = setup.stream("").await;
     for part in ["data: {\"choices\": [{\"delta\": {\"con", "tent\": \"eight by\"}}]}\n\n"] {
         peer.chunk(part).await;
-        assert_eq!(in_time(response.chunk()).await.unwrap().unwrap(), part);
+        assert_eq!(with_timeout(response.chunk()).await.unwrap().unwrap(), part);
     }
-    setup.stats_at("/held", 1).await;
+    setup.wait_for_stat("/held", 1).await;
     peer.chunk("").await;
-    assert_eq!(in_time(response.chunk()).await.unwrap(), None);
+    assert_eq!(with_timeout(response.chunk()).await.unwrap(), None);
     assert_eq!(setup.tokens_used().await, 10 + 2);
 }
 
@@ -70,16 +74,16 @@ async fn a_client_that_disconnects_gives_up_its_position_or_its_lease() {
     let setup = Setup::start(&[]).await;
     let (response, peer) = setup.stream("").await;
     let waiter = setup.proxy.raw_chat().await;
-    setup.stats_at("/queue_depth", 1).await;
-    setup.proxy.has_metric("waiting 1").await;
+    setup.wait_for_stat("/queue_depth", 1).await;
+    setup.proxy.wait_for_metric("waiting 1").await;
 
     drop(waiter);
-    setup.stats_at("/queue_depth", 0).await;
+    setup.wait_for_stat("/queue_depth", 0).await;
     drop(response);
     peer.assert_closed().await;
     assert_eq!(setup.tokens_used().await, 210);
-    setup.proxy.has_metric("in_flight 0").await;
-    setup.proxy.has_metric("buffered_bytes 0").await;
+    setup.proxy.wait_for_metric("in_flight 0").await;
+    setup.proxy.wait_for_metric("buffered_bytes 0").await;
 }
 
 #[tokio::test]
@@ -97,10 +101,10 @@ async fn passes_upstream_failures_on_and_releases_their_leases() {
     drop(peer);
     assert!(response.text().await.is_err(), "a truncated stream must not look complete");
 
-    let silent = rejected(setup.proxy.chat(), 504, "upstream-timeout", true);
+    let silent = assert_rejected(setup.proxy.chat(), 504, "upstream-timeout", true);
     let (_, (_, _kept_open)) = tokio::join!(silent, setup.upstream.next());
-    let down = ProxyProcess::start(&setup.node.url(), NOWHERE, "llm/m", &[]).await;
-    let body = rejected(down.get("/?key=provider-key"), 502, "upstream-failed", true).await;
+    let down = ProxyProcess::start(&setup.node.url(), DEAD_URL, "llm/m", &[]).await;
+    let body = assert_rejected(down.get("/?key=provider-key"), 502, "upstream-failed", true).await;
     // The 500 and the truncated stream are each charged their 10 tokens of input. The request that
     // timed out is charged its whole estimate of 210.
     assert_eq!(setup.tokens_used().await, 2 * 10 + 210 + 1);
@@ -114,21 +118,26 @@ async fn passes_upstream_failures_on_and_releases_their_leases() {
 async fn reports_its_own_rejections_in_the_providers_format() {
     let setup = Setup::start(&["--wait", "50ms"]).await;
     let with_model = |model: &str| setup.proxy.chat().body(json!({"model": model}).to_string());
-    rejected(with_model("other"), 500, "resource-not-found", false).await;
-    rejected(with_model("a b\r\n"), 400, "bad-request", false).await;
-    rejected(setup.proxy.chat().header("RateQueue-Priority", "10"), 400, "bad-request", false)
-        .await;
+    assert_rejected(with_model("other"), 500, "resource-not-found", false).await;
+    assert_rejected(with_model("a b\r\n"), 400, "bad-request", false).await;
+    assert_rejected(
+        setup.proxy.chat().header("RateQueue-Priority", "10"),
+        400,
+        "bad-request",
+        false,
+    )
+    .await;
     let ceiling = json!({"lanes": {"small": {"max": {"tokens": 100}}}});
     setup.node.client.patch("/v1/resources/llm%2Fm", ceiling).await.is(200);
     let oversized = setup.proxy.chat().header("RateQueue-Lane", "small");
-    rejected(oversized, 400, "load-exceeds-capacity", false).await;
+    assert_rejected(oversized, 400, "load-exceeds-capacity", false).await;
 
     let _holder = setup.stream("").await;
-    let body = rejected(setup.proxy.chat(), 429, "wait-timeout", false).await;
+    let body = assert_rejected(setup.proxy.chat(), 429, "wait-timeout", false).await;
     assert_eq!(body["error"]["code"], "wait-timeout");
     let anthropic = setup.proxy.chat_at("/v1/messages");
-    assert_eq!(rejected(anthropic, 429, "wait-timeout", false).await["type"], "error");
-    setup.proxy.has_metric("errors_total{code=\"wait-timeout\"} 2").await;
+    assert_eq!(assert_rejected(anthropic, 429, "wait-timeout", false).await["type"], "error");
+    setup.proxy.wait_for_metric("errors_total{code=\"wait-timeout\"} 2").await;
 }
 
 #[tokio::test]
@@ -141,13 +150,13 @@ async fn bounds_request_bodies() {
     chunked.chunk(&"x".repeat(131_073)).await;
     assert!(chunked.read().await.starts_with("HTTP/1.1 413"));
     // This client writes its whole body before it reads.
-    let whole = format!("{post}content-length: 8000000\r\n\r\n{}", "x".repeat(8_000_000));
-    assert!(setup.proxy.raw(&whole).await.read().await.starts_with("HTTP/1.1 413"));
+    let full_request = format!("{post}content-length: 8000000\r\n\r\n{}", "x".repeat(8_000_000));
+    assert!(setup.proxy.raw(&full_request).await.read().await.starts_with("HTTP/1.1 413"));
 
     let padded = || setup.proxy.chat().body(format!("{}{CHAT}", " ".repeat(120_000)));
     let first = send(padded());
     let (_, peer) = setup.upstream.next().await;
-    rejected(padded(), 503, "buffer-full", true).await;
+    assert_rejected(padded(), 503, "buffer-full", true).await;
     peer.respond(200, "", USAGE).await;
     assert_eq!(first.await.unwrap().text().await.unwrap(), USAGE);
     assert_eq!(setup.tokens_used().await, 42);
@@ -157,39 +166,43 @@ async fn bounds_request_bodies() {
 async fn stays_below_the_base_url_and_needs_no_lease_without_a_model() {
     let upstream = Upstream::start().await;
     let base = format!("{}/base/", upstream.url);
-    let proxy = ProxyProcess::start(NOWHERE, &base, "llm/{model}", &[]).await;
+    let proxy = ProxyProcess::start(DEAD_URL, &base, "llm/{model}", &[]).await;
     for target in ["/../x", "/a/%2E%2e/x", "/a\\..\\x", &format!("{}/x", upstream.url)] {
         let response = proxy.raw(&format!("GET {target} HTTP/1.1\r\n\r\n")).await.read().await;
         assert!(response.starts_with("HTTP/1.1 400"), "{target}: {response}");
     }
 
     let response = send(proxy.get("/a%2Fb?x=%20&y"));
-    let (seen, peer) = upstream.next().await;
-    assert!(seen.starts_with("GET /base/a%2Fb?x=%20&y HTTP/1.1\r\n"), "{seen}");
-    assert!(!seen.contains("content-length") && !seen.contains("transfer-encoding"), "{seen}");
+    let (forwarded, peer) = upstream.next().await;
+    assert!(forwarded.starts_with("GET /base/a%2Fb?x=%20&y HTTP/1.1\r\n"), "{forwarded}");
+    assert!(
+        !forwarded.contains("content-length") && !forwarded.contains("transfer-encoding"),
+        "{forwarded}"
+    );
     peer.respond(204, "", "").await;
     assert_eq!(response.await.unwrap().status(), 204);
-    proxy.has_metric("forwarded_total{lease=\"none\"} 1").await;
+    proxy.wait_for_metric("forwarded_total{lease=\"none\"} 1").await;
 }
 
 #[tokio::test]
 async fn verifies_the_certificate_of_the_upstream() {
     let (trusted, other) = (TestDir::new(), TestDir::new());
-    for (tree, words) in
+    for (dir, subcommand) in
         [(&trusted, "ca --name dev"), (&trusted, "node --id 1"), (&other, "ca --name dev")]
     {
-        let dir = ["--dir", tree.path().to_str().unwrap()];
-        let args: Vec<_> = ["cert"].into_iter().chain(words.split(' ')).chain(dir).collect();
+        let dir_flag = ["--dir", dir.path().to_str().unwrap()];
+        let args: Vec<_> =
+            ["cert"].into_iter().chain(subcommand.split(' ')).chain(dir_flag).collect();
         assert!(run(&args, &[]).await.status.success());
     }
     let (node, upstream) = (Node::start().await, Start::dev().certs(trusted.path()).run().await);
     node.client.create("r", concurrency(1)).await;
-    for (tree, status) in [(&trusted, 200), (&other, 502)] {
-        let ca = tree.path().join("ca.crt");
+    for (dir, status) in [(&trusted, 200), (&other, 502)] {
+        let ca = dir.path().join("ca.crt");
         let flags = ["--upstream-ca", ca.to_str().unwrap()];
         let proxy = ProxyProcess::start(&node.url(), &upstream.url(), "r", &flags).await;
         assert_eq!(send(proxy.get("/healthz")).await.unwrap().status(), status);
-        stats_at(&node.client, "r", "/held", 0).await;
+        wait_for_stat(&node.client, "r", "/held", 0).await;
     }
 }
 
@@ -200,12 +213,12 @@ async fn an_sdk_is_asked_to_retry_a_token_that_is_rejected_after_a_wait() {
     let setup = Setup::start(&[]).await;
     let request = || setup.proxy.chat().bearer_auth("token");
     let from_sdk = || request().header("x-stainless-lang", "python");
-    let retries = async |request, status| {
+    let suggests_retry = async |request, status| {
         let response = send(request);
         setup.upstream.next().await.1.respond(status, "", "{}").await;
         response.await.unwrap().headers().contains_key("x-should-retry")
     };
-    assert!(!retries(from_sdk(), 401).await, "no retry for a request that did not wait");
+    assert!(!suggests_retry(from_sdk(), 401).await, "no retry for a request that did not wait");
 
     for (request, status, expected) in
         [(from_sdk(), 401, true), (from_sdk(), 400, false), (request(), 401, false)]
@@ -216,6 +229,6 @@ async fn an_sdk_is_asked_to_retry_a_token_that_is_rejected_after_a_wait() {
             .post("/v1/resources/llm%2Fm/pause", json!({"for_ms": 2_000}))
             .await
             .is(200);
-        assert_eq!(retries(request, status).await, expected, "{status}");
+        assert_eq!(suggests_retry(request, status).await, expected, "{status}");
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::setup::{RESOURCE, Setup, USAGE, rejected, send};
+use super::setup::{RESOURCE, Setup, USAGE, assert_rejected, send};
 
 #[tokio::test]
 async fn the_header_overrides_the_flag_and_each_lane_has_its_ceiling() {
@@ -18,11 +18,11 @@ async fn the_header_overrides_the_flag_and_each_lane_has_its_ceiling() {
         assert_eq!(response.await.unwrap().status(), 200);
     }
     for lane in ["flag", "", "tenant:a"] {
-        rejected(in_lane(lane), 429, "limit-exceeded", false).await;
+        assert_rejected(in_lane(lane), 429, "limit-exceeded", false).await;
     }
     let repeated = in_lane("a").header("RateQueue-Lane", "b");
     for request in [in_lane("a, b"), in_lane("%FF"), in_lane(&"a".repeat(129)), repeated] {
-        let error = rejected(request, 400, "bad-request", false).await;
+        let error = assert_rejected(request, 400, "bad-request", false).await;
         assert!(error.to_string().contains("RateQueue-Lane"), "{error}");
     }
 }
@@ -32,8 +32,8 @@ async fn ignore_headers_keeps_the_configured_lane_and_priority() {
     let setup = Setup::start(&["--lane", "flag", "--priority", "7", "--ignore-headers"]).await;
     let request = setup.proxy.chat().header("RateQueue-Lane", "other");
     let response = send(request.header("RateQueue-Priority", "0"));
-    let (seen, peer) = setup.upstream.next().await;
-    assert!(!seen.contains("ratequeue"), "{seen}");
+    let (forwarded, peer) = setup.upstream.next().await;
+    assert!(!forwarded.contains("ratequeue"), "{forwarded}");
     let lease = &setup.node.client.leases(RESOURCE, "held").await[0];
     assert_eq!((&lease["lane"], &lease["priority"]), (&json!("flag"), &json!(7)));
     peer.respond(200, "", USAGE).await;
@@ -54,6 +54,6 @@ async fn the_header_names_the_same_lane_in_any_percent_encoding() {
         assert_eq!(response.await.unwrap().status(), 200);
     }
     for lane in ["auth0%7C1", "auth0%7c1", "auth0|1", "%61uth0%7C1"] {
-        rejected(in_lane(lane), 429, "limit-exceeded", false).await;
+        assert_rejected(in_lane(lane), 429, "limit-exceeded", false).await;
     }
 }

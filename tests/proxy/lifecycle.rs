@@ -1,12 +1,12 @@
 //! Start-up, shutdown, and an unavailable cluster.
 
-use super::setup::{NOWHERE, Setup, USAGE, Upstream, rejected, send};
+use super::setup::{DEAD_URL, Setup, USAGE, Upstream, assert_rejected, send};
 use crate::harness::run;
 
 #[tokio::test]
 async fn rejects_invalid_flags_with_their_cause() {
-    let (taken, too_long) = (Upstream::start().await, "x".repeat(129));
-    for (flag, value, code, words) in [
+    let (port_in_use, too_long) = (Upstream::start().await, "x".repeat(129));
+    for (flag, value, code, expected) in [
         ("--upstream", "127.0.0.1:1", 2, "--upstream"),
         ("--upstream", "http://user:hidden@127.0.0.1:1", 2, "without credentials"),
         ("--resource", "{name}", 2, "optionally {model}"),
@@ -20,15 +20,15 @@ async fn rejects_invalid_flags_with_their_cause() {
         ("--max-body", "1GiB", 2, "--max-buffered"),
         ("--upstream-ca", "ca.crt", 2, "https://"),
         ("--listen", "8787", 2, "cannot listen on 8787"),
-        ("--listen", taken.url.trim_start_matches("http://"), 1, "in use"),
+        ("--listen", port_in_use.url.trim_start_matches("http://"), 1, "in use"),
     ] {
-        let defaults = [["--upstream", NOWHERE], ["--resource", "r"], ["--listen", "127.0.0.1:0"]];
+        let defaults = [["--upstream", DEAD_URL], ["--resource", "r"], ["--listen", "127.0.0.1:0"]];
         let others = defaults.into_iter().filter(|[name, _]| *name != flag).flatten();
         let args: Vec<_> = ["proxy", flag, value].into_iter().chain(others).collect();
-        let output = run(&args, &[("RATEQUEUE_URL", NOWHERE)]).await;
+        let output = run(&args, &[("RATEQUEUE_URL", DEAD_URL)]).await;
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "{args:?}: {stderr}");
-        assert!(stderr.contains(words) && !stderr.contains("hidden"), "{args:?}: {stderr}");
+        assert!(stderr.contains(expected) && !stderr.contains("hidden"), "{args:?}: {stderr}");
     }
 }
 
@@ -37,17 +37,17 @@ async fn a_shutdown_rejects_waiters_and_finishes_streams() {
     let mut setup = Setup::start(&[]).await;
     assert_eq!(send(setup.proxy.get("/_ratequeue/healthz")).await.unwrap().status(), 200);
     let (response, mut peer) = setup.stream("").await;
-    let waiter = tokio::spawn(rejected(setup.proxy.chat(), 503, "shutting-down", true));
-    setup.stats_at("/queue_depth", 1).await;
+    let waiter = tokio::spawn(assert_rejected(setup.proxy.chat(), 503, "shutting-down", true));
+    setup.wait_for_stat("/queue_depth", 1).await;
 
     setup.proxy.terminate();
     waiter.await.unwrap();
-    setup.stats_at("/queue_depth", 0).await;
+    setup.wait_for_stat("/queue_depth", 0).await;
     let event = format!("data: {USAGE}\n\n");
     peer.chunk(&event).await;
     peer.chunk("").await;
     assert_eq!(response.text().await.unwrap(), event);
-    setup.proxy.exits_cleanly().await;
+    setup.proxy.assert_clean_exit().await;
     assert_eq!(setup.tokens_used().await, 42);
 }
 
@@ -56,7 +56,7 @@ async fn a_stream_that_outlasts_the_drain_is_cut_and_released() {
     let mut setup = Setup::start(&["--drain", "100ms"]).await;
     let (response, _peer) = setup.stream("").await;
     setup.proxy.terminate();
-    setup.proxy.exits_cleanly().await;
+    setup.proxy.assert_clean_exit().await;
     assert!(response.text().await.is_err());
     assert_eq!(setup.tokens_used().await, 210);
 }
@@ -66,7 +66,7 @@ async fn the_allow_fallback_forwards_requests_while_the_node_is_down() {
     let mut setup = Setup::start(&["--on-unavailable", "allow"]).await;
     setup.node.kill().await;
     let _both_despite_one_slot = (setup.stream("").await, setup.stream("").await);
-    setup.proxy.has_metric("forwarded_total{lease=\"degraded\"} 2").await;
+    setup.proxy.wait_for_metric("forwarded_total{lease=\"degraded\"} 2").await;
     assert_eq!(setup.proxy.log().matches("using the fallback").count(), 1);
 }
 
@@ -78,11 +78,11 @@ async fn the_local_fallback_enforces_the_last_known_limits() {
     setup.node.kill().await;
 
     let (response, mut peer) = setup.stream("").await;
-    rejected(setup.proxy.chat(), 429, "wait-timeout", false).await;
+    assert_rejected(setup.proxy.chat(), 429, "wait-timeout", false).await;
     peer.chunk("").await;
     response.text().await.unwrap();
     assert_eq!(setup.exchange(200, "", USAGE).await.status(), 200);
     let unknown = setup.proxy.chat().body(r#"{"model": "other"}"#);
-    let body = rejected(unknown, 503, "unavailable", false).await;
+    let body = assert_rejected(unknown, 503, "unavailable", false).await;
     assert!(body.to_string().contains("no limits are known"), "{body}");
 }

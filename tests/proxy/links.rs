@@ -1,12 +1,12 @@
 //! The proxy rewrites the upstream's URLs in response headers, so that they point to the proxy.
 
-use super::setup::{NOWHERE, ProxyProcess, Upstream};
+use super::setup::{DEAD_URL, ProxyProcess, Upstream};
 
 #[tokio::test]
 async fn urls_below_the_upstream_point_to_the_proxy() {
     let upstream = Upstream::start().await;
     let base = format!("{}/base", upstream.url);
-    let proxy = ProxyProcess::start(NOWHERE, &base, "llm/{model}", &[]).await;
+    let proxy = ProxyProcess::start(DEAD_URL, &base, "llm/{model}", &[]).await;
     // Makes the upstream respond with the header `line`, and returns the response that the client
     // receives. `UP` stands for the upstream's `//host:port`.
     let exchange = async |request: &str, line: &str| {

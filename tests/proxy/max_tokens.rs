@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::setup::{CHAT, Setup, USAGE, per_minute, send, stats_at};
+use super::setup::{CHAT, Setup, USAGE, per_minute, send, wait_for_stat};
 
 fn per_day(quota: u64) -> Value {
     json!({"kind": "rate", "quota": quota, "window_ms": 86_400_000})
@@ -24,7 +24,7 @@ async fn concurrent_first_requests_reserve_their_maximum() {
         let requests: Vec<_> =
             (0..15).map(|_| send(setup.proxy.chat().body(body.clone()))).collect();
         let resource = format!("llm%2F{model}");
-        let stats = stats_at(&setup.node.client, &resource, "/queue_depth", 15 - held).await;
+        let stats = wait_for_stat(&setup.node.client, &resource, "/queue_depth", 15 - held).await;
         assert_eq!(stats["limits"]["day"]["used"], used);
 
         for _ in &requests {
@@ -33,7 +33,7 @@ async fn concurrent_first_requests_reserve_their_maximum() {
         for request in requests {
             assert_eq!(request.await.unwrap().text().await.unwrap(), USAGE);
         }
-        stats_at(&setup.node.client, &resource, "/limits/day/used", 15 * 42).await;
+        wait_for_stat(&setup.node.client, &resource, "/limits/day/used", 15 * 42).await;
     }
 }
 
@@ -57,7 +57,7 @@ async fn a_presets_report_has_the_real_usage() {
     let limits = json!({"tpm": per_minute("load", 90_000)});
     setup.define(json!({"limits": limits, "feedback": {"adaptive": true}, "usage_days": 35})).await;
     setup.load_of("m", setup.proxy.chat(), "", USAGE).await;
-    assert_eq!(setup.stats_at("/held", 0).await["limits"]["tpm"]["used"], 510);
+    assert_eq!(setup.wait_for_stat("/held", 0).await["limits"]["tpm"]["used"], 510);
     assert_eq!(setup.node.client.get("/v1/usage").await.body["items"][0]["used"], 42);
 }
 
@@ -67,6 +67,6 @@ async fn only_the_minute_keeps_the_charge_on_arrival() {
     let limits = json!({"tpm": per_minute("load", 90_000), "tpd": per_day(100_000)});
     setup.define(json!({"limits": limits, "feedback": {"adaptive": true}})).await;
     setup.load_of("m", setup.proxy.chat(), "openai-processing-ms: 5\r\n", USAGE).await;
-    let limits = &setup.stats_at("/held", 0).await["limits"];
+    let limits = &setup.wait_for_stat("/held", 0).await["limits"];
     assert_eq!(json!([limits["tpm"]["used"], limits["tpd"]["used"]]), json!([500, 42]));
 }

@@ -2,9 +2,9 @@
 
 use reqwest::RequestBuilder;
 
-use super::setup::{Setup, USAGE, rejected, send};
+use super::setup::{Setup, USAGE, assert_rejected, send};
 
-const FOREIGN: [(&str, &str); 5] = [
+const CROSS_ORIGIN_HEADERS: [(&str, &str); 5] = [
     ("origin", "http://page.example"),
     ("origin", "https://app.example:8443"),
     ("origin", "null"),
@@ -26,8 +26,9 @@ async fn only_the_allowed_origins_use_the_quota() {
         (&listed, &["https://app.example", "app://notes"]),
     ] {
         let setup = Setup::start(flags).await;
-        for (name, value) in FOREIGN {
-            rejected(setup.proxy.chat().header(name, value), 403, "forbidden-origin", false).await;
+        for (name, value) in CROSS_ORIGIN_HEADERS {
+            assert_rejected(setup.proxy.chat().header(name, value), 403, "forbidden-origin", false)
+                .await;
         }
         assert_eq!(setup.tokens_used().await, 0);
 
@@ -45,7 +46,7 @@ async fn cross_origin_requests_are_forwarded_by_default_with_one_warning() {
     let setup = Setup::start(&[]).await;
     assert_forwarded(&setup, setup.proxy.chat()).await;
     assert!(!setup.proxy.log().contains("--allowed-origin"));
-    for (name, value) in FOREIGN {
+    for (name, value) in CROSS_ORIGIN_HEADERS {
         assert_forwarded(&setup, setup.proxy.chat().header(name, value)).await;
     }
     assert_eq!(setup.proxy.log().matches("--allowed-origin").count(), 1);

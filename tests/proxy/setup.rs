@@ -12,49 +12,50 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Child;
 use tokio::task::JoinHandle;
 
-use crate::harness::{Client, Node, TestDir, bare_client, eventually, program, url_in};
+use crate::harness::{Client, Node, TestDir, bare_client, eventually, ratequeue_command, url_in};
 
 /// A privileged port on which nothing listens.
-pub const NOWHERE: &str = "http://127.0.0.1:1";
+pub const DEAD_URL: &str = "http://127.0.0.1:1";
 /// A request with 10 tokens of input and at most 500 of output. Its first estimate is 210.
 pub const CHAT: &str = r#"{"model": "m", "max_tokens": 500, "messages": [{"content": "a private prompt that is forty bytes big"}]}"#;
 /// A response body that reports 42 tokens of usage.
 pub const USAGE: &str = r#"{"usage": {"prompt_tokens": 12, "completion_tokens": 30}}"#;
+/// The head of a streamed response, without the blank line that ends it.
 pub const STREAM_HEAD: &str =
     "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n";
 
-pub async fn in_time<T>(future: impl Future<Output = T>) -> T {
+pub async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(30), future).await.expect("timed out")
 }
 
 pub struct ProxyProcess {
     child: Child,
-    tree: TestDir,
+    dir: TestDir,
     http: reqwest::Client,
     pub url: String,
 }
 
 impl ProxyProcess {
     pub async fn start(nodes: &str, upstream: &str, resource: &str, flags: &[&str]) -> Self {
-        let tree = TestDir::new();
-        let mut child = program()
+        let dir = TestDir::new();
+        let mut child = ratequeue_command()
             .args(["proxy", "--listen", "127.0.0.1:0", "--upstream", upstream])
             .args(["--resource", resource])
             .args(flags)
             .env("RATEQUEUE_URL", nodes)
             .stdout(Stdio::piped())
-            .stderr(File::create(tree.path().join("log")).unwrap())
+            .stderr(File::create(dir.path().join("log")).unwrap())
             .spawn()
             .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let line = in_time(lines.next_line()).await.unwrap().unwrap_or_default();
-        let mut proxy = Self { child, tree, http: bare_client(), url: String::new() };
+        let line = with_timeout(lines.next_line()).await.unwrap().unwrap_or_default();
+        let mut proxy = Self { child, dir, http: bare_client(), url: String::new() };
         proxy.url = url_in(&line).unwrap_or_else(|| panic!("no URL: {}", proxy.log()));
         proxy
     }
 
     pub fn log(&self) -> String {
-        fs::read_to_string(self.tree.path().join("log")).unwrap()
+        fs::read_to_string(self.dir.path().join("log")).unwrap()
     }
 
     pub fn get(&self, path: &str) -> RequestBuilder {
@@ -87,7 +88,7 @@ impl ProxyProcess {
 
     /// Waits until the proxy's metrics contain this line, given without the prefix
     /// `ratequeue_proxy_`.
-    pub async fn has_metric(&self, line: &str) {
+    pub async fn wait_for_metric(&self, line: &str) {
         let line = format!("ratequeue_proxy_{line}\n");
         eventually(&line, || async {
             let text = self.get("/_ratequeue/metrics").send().await.unwrap().text().await.unwrap();
@@ -101,8 +102,8 @@ impl ProxyProcess {
         kill_process(pid, Signal::TERM).unwrap();
     }
 
-    pub async fn exits_cleanly(&mut self) {
-        assert!(in_time(self.child.wait()).await.unwrap().success(), "{}", self.log());
+    pub async fn assert_clean_exit(&mut self) {
+        assert!(with_timeout(self.child.wait()).await.unwrap().success(), "{}", self.log());
     }
 }
 
@@ -123,11 +124,15 @@ impl Peer {
     pub async fn read(&mut self) -> String {
         let mut text = String::new();
         while !text.ends_with("\r\n\r\n") {
-            assert_ne!(in_time(self.0.read_line(&mut text)).await.unwrap(), 0, "closed: {text}");
+            assert_ne!(
+                with_timeout(self.0.read_line(&mut text)).await.unwrap(),
+                0,
+                "closed: {text}"
+            );
         }
         let length = text.lines().find_map(|line| line.strip_prefix("content-length: "));
         let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
-        in_time(self.0.read_exact(&mut body)).await.unwrap();
+        with_timeout(self.0.read_exact(&mut body)).await.unwrap();
         text + str::from_utf8(&body).unwrap()
     }
 
@@ -140,10 +145,11 @@ impl Peer {
     }
 
     pub async fn assert_closed(mut self) {
-        let _ = in_time(self.0.read_to_end(&mut Vec::new())).await;
+        let _ = with_timeout(self.0.read_to_end(&mut Vec::new())).await;
     }
 }
 
+/// A fake provider. The test accepts each request and writes its response.
 pub struct Upstream {
     listener: TcpListener,
     pub url: String,
@@ -157,7 +163,7 @@ impl Upstream {
 
     /// Waits for the next request.
     pub async fn next(&self) -> (String, Peer) {
-        let mut peer = Peer(BufReader::new(in_time(self.listener.accept()).await.unwrap().0));
+        let mut peer = Peer(BufReader::new(with_timeout(self.listener.accept()).await.unwrap().0));
         (peer.read().await, peer)
     }
 }
@@ -169,6 +175,7 @@ pub struct Setup {
     pub proxy: ProxyProcess,
 }
 
+/// The resource `llm/m`, encoded for a URL path.
 pub const RESOURCE: &str = "llm%2Fm";
 
 impl Setup {
@@ -205,7 +212,7 @@ impl Setup {
         let mut leases = self.node.client.leases(&resource, "held").await;
         peer.respond(200, headers, body).await;
         assert_eq!(response.await.unwrap().text().await.unwrap(), body);
-        stats_at(&self.node.client, &resource, "/held", 0).await;
+        wait_for_stat(&self.node.client, &resource, "/held", 0).await;
         leases[0]["load"].take()
     }
 
@@ -225,13 +232,13 @@ impl Setup {
     }
 
     /// Waits until a field of the stats has this value, and returns the stats.
-    pub async fn stats_at(&self, pointer: &str, value: u64) -> Value {
-        stats_at(&self.node.client, RESOURCE, pointer, value).await
+    pub async fn wait_for_stat(&self, pointer: &str, value: u64) -> Value {
+        wait_for_stat(&self.node.client, RESOURCE, pointer, value).await
     }
 
     /// Returns the tokens that are charged once no lease is held.
     pub async fn tokens_used(&self) -> Value {
-        self.stats_at("/held", 0).await["limits"]["tokens"]["used"].clone()
+        self.wait_for_stat("/held", 0).await["limits"]["tokens"]["used"].clone()
     }
 }
 
@@ -239,7 +246,8 @@ pub fn per_minute(cost: &str, quota: u64) -> Value {
     json!({"kind": "rate", "quota": quota, "window_ms": 60_000, "cost": cost})
 }
 
-pub async fn stats_at(node: &Client, resource: &str, pointer: &str, value: u64) -> Value {
+/// Waits until the field of the stats at the JSON `pointer` has this value, and returns the stats.
+pub async fn wait_for_stat(node: &Client, resource: &str, pointer: &str, value: u64) -> Value {
     eventually(&format!("{pointer} is {value}"), || async {
         let stats = node.get(&format!("/v1/resources/{resource}/stats")).await.body;
         (stats.pointer(pointer) == Some(&json!(value))).then_some(stats)
@@ -247,13 +255,19 @@ pub async fn stats_at(node: &Client, resource: &str, pointer: &str, value: u64) 
     .await
 }
 
+/// Sends a request in a task, so that the test can act as the upstream in the meantime.
 pub fn send(request: RequestBuilder) -> JoinHandle<Response> {
-    tokio::spawn(async move { in_time(request.send()).await.unwrap() })
+    tokio::spawn(async move { with_timeout(request.send()).await.unwrap() })
 }
 
 /// Sends a request, asserts that the proxy itself rejects it with this status, error code and
 /// `x-should-retry` value, and returns the response body.
-pub async fn rejected(request: RequestBuilder, status: u16, code: &str, retry: bool) -> Value {
+pub async fn assert_rejected(
+    request: RequestBuilder,
+    status: u16,
+    code: &str,
+    retry: bool,
+) -> Value {
     let response = send(request).await.unwrap();
     let headers = response.headers().clone();
     assert_eq!(response.status(), status, "{headers:?}");

@@ -9,8 +9,8 @@ use std::process::Command;
 fn heavy_readers_are_served_and_cause_no_leader_change() {
     let _alone = super::ALONE.blocking_lock();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/bench/heavy-reads.py");
-    let mut run = Command::new("python3");
-    run.arg(script).args([
+    let mut command = Command::new("python3");
+    command.arg(script).args([
         "--binary",
         env!("CARGO_BIN_EXE_ratequeue"),
         "--resources",
@@ -19,7 +19,7 @@ fn heavy_readers_are_served_and_cause_no_leader_change() {
         "3",
         "--share-processor",
     ]);
-    let ended = run.output().expect("python3 is needed");
-    let text = String::from_utf8_lossy(&ended.stdout) + String::from_utf8_lossy(&ended.stderr);
-    assert!(ended.status.success(), "{text}");
+    let output = command.output().expect("python3 is needed");
+    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{text}");
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::harness::{Client, Node, concurrency, eventually, rate, sleep_until};
 use serde_json::json;
 
-const MEASURED: Duration = Duration::from_secs(5);
+const MEASUREMENT_TIME: Duration = Duration::from_secs(5);
 /// The CPU time that an idle node may use, even in a debug build: 1.5% of one core. The same binary
 /// uses anywhere from 20 to 40 ms on similar machines, so the number of wakeups is the more
 /// reliable test of idleness.
@@ -16,14 +16,14 @@ const WAKEUPS_MAX: u64 = 200;
 
 /// A process's cumulative CPU use.
 #[derive(Debug, Clone, Copy)]
-struct Used {
+struct CpuUsage {
     /// The CPU time of all threads.
     cpu: Duration,
     /// The number of times that a thread was scheduled.
     wakeups: u64,
 }
 
-impl Used {
+impl CpuUsage {
     fn of(node: &Node) -> Self {
         let mut used = Self { cpu: Duration::ZERO, wakeups: 0 };
         for task in fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap() {
@@ -49,8 +49,9 @@ impl Used {
 }
 
 /// Runs every kind of operation, and leaves only ended leases and drained rate limits.
-async fn work(client: &Client) {
+async fn run_workload(client: &Client) {
     client.create("slots", concurrency(2)).await;
+    // The window is 31 days, so these charges do not expire during the test.
     client.create("tokens", rate(1_000_000, 2_678_400_000)).await;
     for number in 0..100 {
         let name = format!("r{number}");
@@ -63,8 +64,8 @@ async fn work(client: &Client) {
     client.granted("slots", json!({"ttl_ms": 100})).await;
     let long = client.granted("slots", json!({"ttl_ms": 900_000})).await;
     let waited = client.granted("slots", json!({"wait_ms": 60_000})).await;
-    let place = client.waiting("slots", json!({})).await;
-    client.release(&place.id()).await.is(200);
+    let waiter = client.waiting("slots", json!({})).await;
+    client.release(&waiter.id()).await.is(200);
     client.release(&waited.id()).await.is(200);
 
     eventually("the leases with a short TTL have expired", || async {
@@ -78,26 +79,29 @@ async fn work(client: &Client) {
 #[tokio::test]
 async fn an_idle_node_does_nothing() {
     let _alone = super::ALONE.lock().await;
-    let idle = Node::start().await;
-    work(&idle.client).await;
+    let node = Node::start().await;
+    run_workload(&node.client).await;
     // Check that the counters work, because zeros would pass the bounds below.
-    let worked = Used::of(&idle);
-    assert!(worked.wakeups > WAKEUPS_MAX && worked.cpu > Duration::ZERO, "{worked:?}");
+    let after_workload = CpuUsage::of(&node);
+    assert!(
+        after_workload.wakeups > WAKEUPS_MAX && after_workload.cpu > Duration::ZERO,
+        "{after_workload:?}"
+    );
     // Writes that continue after the last response must not count as idle activity.
     eventually("background activity has stopped", || async {
-        let before = Used::of(&idle);
+        let before = CpuUsage::of(&node);
         sleep_until(Instant::now() + Duration::from_millis(500)).await;
-        (Used::of(&idle).since(before).wakeups < WAKEUPS_MAX / 10).then_some(())
+        (CpuUsage::of(&node).since(before).wakeups < WAKEUPS_MAX / 10).then_some(())
     })
     .await;
 
-    let index = idle.client.applied_index().await;
-    let before = Used::of(&idle);
-    sleep_until(Instant::now() + MEASURED).await;
-    let used = Used::of(&idle).since(before);
-    let group = idle.client.group().await;
+    let index = node.client.applied_index().await;
+    let before = CpuUsage::of(&node);
+    sleep_until(Instant::now() + MEASUREMENT_TIME).await;
+    let used = CpuUsage::of(&node).since(before);
+    let group = node.client.group().await;
     let indexes = (&group["applied_index"], &group["last_log_index"]);
     assert_eq!(indexes, (&json!(index), &json!(index)), "an idle node appends no log entries");
-    assert!(used.cpu <= CPU_MAX && used.wakeups <= WAKEUPS_MAX, "in {MEASURED:?} {used:?}");
-    println!("in {MEASURED:?} {used:?}");
+    assert!(used.cpu <= CPU_MAX && used.wakeups <= WAKEUPS_MAX, "in {MEASUREMENT_TIME:?} {used:?}");
+    println!("in {MEASUREMENT_TIME:?} {used:?}");
 }

@@ -33,8 +33,8 @@ impl Directory {
     }
 
     fn node(&self, id: u64, days: u32) -> Issued {
-        let places = [Place::Name("localhost".to_owned()), Place::Ip([127, 0, 0, 1].into())];
-        self.authority.node(id, &places, days).unwrap()
+        let hosts = [Place::Name("localhost".to_owned()), Place::Ip([127, 0, 0, 1].into())];
+        self.authority.node(id, &hosts, days).unwrap()
     }
 
     fn write(&self, issued: &Issued) {
@@ -43,8 +43,8 @@ impl Directory {
     }
 
     fn files(&self, clients: fn(std::path::PathBuf) -> Clients) -> Files {
-        let at = |name| self.dir.path().join(name);
-        Files { cert: at("crt"), key: at("key"), clients: clients(at("ca.crt")) }
+        let path_of = |name| self.dir.path().join(name);
+        Files { cert: path_of("crt"), key: path_of("key"), clients: clients(path_of("ca.crt")) }
     }
 
     /// Returns the certificates for a node's peer port.
@@ -54,28 +54,28 @@ impl Directory {
     }
 }
 
-/// Both ends of a connection.
-async fn sockets() -> (TcpStream, TcpStream) {
+/// Returns the server end and the client end of a loopback connection.
+async fn socket_pair() -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let opened = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     (listener.accept().await.unwrap().0, opened)
 }
 
 /// Connects two sides. Returns the peer's subject as the server sees it, and as the client sees it.
-async fn meet(
+async fn handshake(
     server: &Certificates,
     client: &Certificates,
 ) -> (io::Result<Option<Subject>>, io::Result<Option<Subject>>) {
-    let (left, right) = sockets().await;
+    let (server_socket, client_socket) = socket_pair().await;
     let accepting = async {
-        let mut stream = accept(server, left).await?;
+        let mut stream = accept(server, server_socket).await?;
         stream.write_all(b"x").await?;
         stream.flush().await?;
         assert!(stream.ends().is_some_and(|ends| ends > SystemTime::now()));
         Ok(stream.subjects().pop())
     };
     let connecting = async {
-        let mut stream = connect(client, right).await?;
+        let mut stream = connect(client, client_socket).await?;
         // Only a successful read proves that the server has accepted the client's certificate.
         stream.read_u8().await?;
         Ok(stream.subjects().pop())
@@ -88,8 +88,8 @@ async fn meet(
 #[tokio::test]
 async fn peers_learn_each_others_subject() {
     let directory = Directory::new("demo");
-    let (one, two) = (directory.peer(1, DAYS), directory.peer(2, DAYS));
-    let (by_server, by_client) = meet(&one, &two).await;
+    let (node1, node2) = (directory.peer(1, DAYS), directory.peer(2, DAYS));
+    let (by_server, by_client) = handshake(&node1, &node2).await;
     assert_eq!(by_server.unwrap(), Some(Subject::node("demo", 2)));
     assert_eq!(by_client.unwrap(), Some(Subject::node("demo", 1)));
 }
@@ -98,8 +98,9 @@ async fn peers_learn_each_others_subject() {
 async fn prefers_x25519() {
     let directory = Directory::new("demo");
     let node = directory.peer(1, DAYS);
-    let (left, right) = sockets().await;
-    let (server, _client) = tokio::join!(accept(&node, left), connect(&node, right));
+    let (server_socket, client_socket) = socket_pair().await;
+    let (server, _client) =
+        tokio::join!(accept(&node, server_socket), connect(&node, client_socket));
     let server = server.unwrap();
     let group = server.session().negotiated_key_exchange_group().map(|group| group.name());
     assert_eq!(group, Some(rustls::NamedGroup::X25519));
@@ -108,31 +109,32 @@ async fn prefers_x25519() {
 #[tokio::test]
 async fn both_sides_report_why_a_handshake_failed() {
     let directory = Directory::new("demo");
-    let (one, expired) = (directory.peer(1, DAYS), directory.peer(2, 0));
+    let (node1, expired) = (directory.peer(1, DAYS), directory.peer(2, 0));
     let foreign = Directory::new("demo").peer(2, DAYS);
     let client = directory.authority.client("ci", DAYS).unwrap();
     directory.write(&client);
     let client = Certificates::read(directory.files(Clients::Required), None).unwrap();
 
-    let words = |met: io::Result<Option<Subject>>| reason(&met.unwrap_err()).unwrap();
+    let failure_reason =
+        |result: io::Result<Option<Subject>>| reason(&result.unwrap_err()).unwrap();
     for (server, client, by_server, by_client) in [
-        (&one, &expired, "its certificate has expired", "our certificate has expired"),
-        (&expired, &one, "our certificate has expired", "its certificate has expired"),
+        (&node1, &expired, "its certificate has expired", "our certificate has expired"),
+        (&expired, &node1, "our certificate has expired", "its certificate has expired"),
         (
             &foreign,
-            &one,
+            &node1,
             "our certificate is signed by another CA",
             "its certificate is signed by another CA",
         ),
-        (&client, &one, "", "extended key usage"),
+        (&client, &node1, "", "extended key usage"),
     ] {
-        let (server, client) = meet(server, client).await;
-        let (server, client) = (words(server), words(client));
+        let (server, client) = handshake(server, client).await;
+        let (server, client) = (failure_reason(server), failure_reason(client));
         assert!(server.contains(by_server) && client.contains(by_client), "{server}; {client}");
     }
 
     // A client certificate passes the handshake. Checking its role is left to the application.
-    let (by_server, _) = meet(&one, &client).await;
+    let (by_server, _) = handshake(&node1, &client).await;
     let role = Role::Client("ci".to_owned());
     assert_eq!(by_server.unwrap().unwrap().role, role, "the server must see the client's role");
 }
@@ -142,20 +144,20 @@ fn rejects_a_missing_mismatched_or_foreign_certificate() {
     let directory = Directory::new("demo");
     let node = directory.node(1, DAYS);
     let read = |owner| Certificates::read(directory.files(Clients::Required), owner).map(drop);
-    let refused = |owner| read(owner).unwrap_err().to_string();
+    let read_error = |owner| read(owner).unwrap_err().to_string();
 
-    assert!(refused(None).contains("crt: No such file"), "{}", refused(None));
+    assert!(read_error(None).contains("crt: No such file"), "{}", read_error(None));
     directory.write(&node);
     read(Some(Subject::node("demo", 1))).unwrap();
-    let other = refused(Some(Subject::node("demo", 2)));
+    let other = read_error(Some(Subject::node("demo", 2)));
     assert!(other.contains("ratequeue://demo/node/1, not of ratequeue://demo/node/2"), "{other}");
 
     directory.write(&Issued { key: directory.node(1, DAYS).key, ..node.clone() });
-    assert!(refused(None).contains("does not match the certificate"), "{}", refused(None));
+    assert!(read_error(None).contains("does not match the certificate"), "{}", read_error(None));
     directory.write(&Issued { certificate: "x".to_owned(), ..node });
-    assert!(refused(None).contains("no certificate found"), "{}", refused(None));
+    assert!(read_error(None).contains("no certificate found"), "{}", read_error(None));
     directory.write(&Directory::new("demo").node(1, DAYS));
-    assert!(refused(None).contains("is not signed by the CA"), "{}", refused(None));
+    assert!(read_error(None).contains("is not signed by the CA"), "{}", read_error(None));
 }
 
 /// A key on a curve that is not supported.
@@ -169,9 +171,9 @@ MFACAQEEQgAVMhqgb9CydtEO8nMR0eAEv/2t25Hti+X/hHz5+cfxQul+3yl7qXn0
 fn an_error_names_the_faulty_file_and_the_cause() {
     let directory = Directory::new("demo");
     let Issued { certificate, key } = directory.node(1, DAYS);
-    let at = |name| directory.dir.path().join(name);
+    let path_of = |name| directory.dir.path().join(name);
     let der = CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap().to_vec();
-    let reversed = fs::read_to_string(at("ca.crt")).unwrap() + &certificate;
+    let reversed = fs::read_to_string(path_of("ca.crt")).unwrap() + &certificate;
     let legacy = key.replacen("KEY-----\n", "KEY-----\nProc-Type: 4,ENCRYPTED\n\n", 1);
     let request = certificate.replace("CERTIFICATE", "CERTIFICATE REQUEST");
 
@@ -191,11 +193,11 @@ fn an_error_names_the_faulty_file_and_the_cause() {
         ("ca.crt", der, "DER or PKCS #12, not PEM"),
     ] {
         directory.write(&Issued { certificate: certificate.clone(), key: key.clone() });
-        fs::write(at(name), content).unwrap();
+        fs::write(path_of(name), content).unwrap();
         let owner = Some(Subject::node("demo", 1));
         let error = Certificates::read(directory.files(Clients::Required), owner).unwrap_err();
         let error = error.to_string();
-        assert!(error.starts_with(&format!("{}: ", at(name).display())), "{cause}: {error}");
+        assert!(error.starts_with(&format!("{}: ", path_of(name).display())), "{cause}: {error}");
         assert!(error.contains(cause), "{cause}: {error}");
     }
 }
@@ -238,13 +240,13 @@ fn a_node_certificate_needs_the_key_usages_of_its_port() {
 #[test]
 fn the_expiry_is_that_of_the_signing_ca_in_a_bundle() {
     let directory = Directory::new("demo");
-    let alone = directory.peer(1, 2).expiry();
-    assert!(alone.ca_ms > Some(alone.chain_ms));
+    let single_ca = directory.peer(1, 2).expiry();
+    assert!(single_ca.ca_ms > Some(single_ca.chain_ms));
 
     let path = directory.dir.path().join("ca.crt");
     let others = [0, 2 * DAYS].map(|days| authority("demo", days).unwrap().certificate);
     fs::write(&path, others.concat() + &fs::read_to_string(&path).unwrap()).unwrap();
-    assert_eq!(directory.peer(1, 2).expiry().ca_ms, alone.ca_ms);
+    assert_eq!(directory.peer(1, 2).expiry().ca_ms, single_ca.ca_ms);
 }
 
 /// Changed files are reloaded only after two consecutive polls find the same contents.
@@ -289,8 +291,8 @@ async fn a_valid_certificate_is_replaced_only_by_a_valid_one() {
     for_servers.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let for_servers = directory.authority.sign(for_servers).unwrap();
     let for_clients = directory.authority.client("ci", DAYS).unwrap();
-    for worse in [directory.node(1, 0), for_servers, for_clients] {
-        directory.write(&worse);
+    for invalid in [directory.node(1, 0), for_servers, for_clients] {
+        directory.write(&invalid);
         certificates.poll(&mut seen).await;
         certificates.poll(&mut seen).await;
         assert!(Arc::ptr_eq(&first, &certificates.server()), "peers would reject this certificate");
@@ -317,9 +319,9 @@ fn all_generated_keys_are_p256() {
 #[tokio::test]
 async fn buffered_records_are_read_without_further_input() {
     let node = Directory::new("demo").peer(1, DAYS);
-    let (left, right) = sockets().await;
+    let (server_socket, client_socket) = socket_pair().await;
     let (mut server, mut client) =
-        tokio::try_join!(accept(&node, left), connect(&node, right)).unwrap();
+        tokio::try_join!(accept(&node, server_socket), connect(&node, client_socket)).unwrap();
     let sent: Vec<u8> = (0..=250).cycle().take(40_000).collect();
 
     for (write_len, read_len) in [(100, 7), (100, 40_000), (40_000, 7), (40_000, 40_000)] {
@@ -329,15 +331,15 @@ async fn buffered_records_are_read_without_further_input() {
             }
             client.flush().await.unwrap();
         };
-        let mut came = vec![0; sent.len()];
+        let mut received = vec![0; sent.len()];
         let reading = async {
-            for part in came.chunks_mut(read_len) {
+            for part in received.chunks_mut(read_len) {
                 server.read_exact(part).await.unwrap();
             }
         };
         let both = async { tokio::join!(writing, reading) };
         tokio::time::timeout(Duration::from_secs(10), both).await.unwrap();
-        assert!(came == sent, "writes of {write_len} bytes, reads of {read_len} bytes");
+        assert!(received == sent, "writes of {write_len} bytes, reads of {read_len} bytes");
     }
 
     client.shutdown().await.unwrap();
@@ -347,22 +349,23 @@ async fn buffered_records_are_read_without_further_input() {
 #[tokio::test]
 async fn a_forged_record_after_a_valid_one_fails_the_read_immediately() {
     let node = Directory::new("demo").peer(1, DAYS);
-    let (left, right) = sockets().await;
-    right.set_nodelay(true).unwrap();
-    let mut forger = right.into_std().unwrap();
-    let right = TcpStream::from_std(forger.try_clone().unwrap()).unwrap();
+    let (server_socket, client_socket) = socket_pair().await;
+    client_socket.set_nodelay(true).unwrap();
+    let mut forger = client_socket.into_std().unwrap();
+    let client_socket = TcpStream::from_std(forger.try_clone().unwrap()).unwrap();
     let (mut server, mut client) =
-        tokio::try_join!(accept(&node, left), connect(&node, right)).unwrap();
+        tokio::try_join!(accept(&node, server_socket), connect(&node, client_socket)).unwrap();
 
     client.write_all(b"good").await.unwrap();
     client.flush().await.unwrap();
     // Application data of 5,120 bytes: more than the library reads together with the good record.
     forger.write_all(&[&[23, 3, 3, 20, 0][..], &[0; 5_120]].concat()).unwrap();
 
-    let mut came = Vec::new();
-    let read = tokio::time::timeout(Duration::from_secs(10), server.read_to_end(&mut came)).await;
+    let mut received = Vec::new();
+    let read =
+        tokio::time::timeout(Duration::from_secs(10), server.read_to_end(&mut received)).await;
     assert_eq!(read.unwrap().unwrap_err().kind(), io::ErrorKind::InvalidData);
-    assert_eq!(came, b"good");
+    assert_eq!(received, b"good");
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn put(limit: LimitDraft) -> Command {
 
 /// Builds a corrupt state: the only slot is held, and a waiter is still indexed although its record
 /// was removed. Also returns the held lease.
-fn broken() -> (State, LeaseId) {
+fn corrupt_state() -> (State, LeaseId) {
     let mut state = State::at_level(2);
     let slots =
         LimitDraft { kind: Some(Kind::Concurrency), quota: Some(1), ..LimitDraft::default() };
@@ -87,7 +87,7 @@ fn requests_clock_entries_until_the_usage_has_left_its_window() {
 
 #[test]
 fn a_violation_in_a_command_rejects_it_and_is_reported() {
-    let (mut state, held) = broken();
+    let (mut state, held) = corrupt_state();
     let applied =
         state.apply(4, LogTime(4_000_000), vec![Command::Release(Release::new(held, None))]);
     assert_eq!(applied.outcomes, [Err(Refusal::Internal(MISSING.to_owned()))]);
@@ -97,10 +97,13 @@ fn a_violation_in_a_command_rejects_it_and_is_reported() {
 
 #[test]
 fn a_violation_in_timed_work_is_reported() {
-    let (mut state, _) = broken();
+    let (mut state, _) = corrupt_state();
     // The waiter is overdue after 15 s.
     let applied = state.apply(4, LogTime(30_000_000), vec![Command::Tick]);
     assert_eq!(applied.outcomes, [Ok(Reply::Noted)]);
-    assert!(applied.violations.iter().any(|what| what.contains("not overdue")), "{applied:?}");
+    assert!(
+        applied.violations.iter().any(|violation| violation.contains("not overdue")),
+        "{applied:?}"
+    );
     assert_eq!(state.defects(), applied.violations.len() as u64);
 }

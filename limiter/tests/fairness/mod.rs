@@ -17,6 +17,7 @@ mod slots;
 use ratequeue_limiter::{LEVEL_FAIRNESS, LEVEL_MAX, LEVEL_SHARING, State};
 use scenario::{Scenario, Shape};
 
+/// The largest allowed relative error of a lane's share.
 const TOLERANCE: f64 = 0.1;
 const SHAPES: [Shape; 6] = [
     Shape::Preset,
@@ -27,13 +28,14 @@ const SHAPES: [Shape; 6] = [
     Shape::Windows,
 ];
 
+/// Runs a scenario. The result is indexed by tenant, and then by limit: `rpm`, `itpm`, `otpm`.
 fn usage(scenario: &Scenario, level: u32) -> Vec<[f64; 3]> {
     run::run(scenario, level, &mut |_, _, _, _| {})
 }
 
 /// Returns the largest relative error of any lane's share, and details for the failure message. The
 /// expected shares exclude the 5 % headroom of an adaptive preset.
-fn error(scenario: &Scenario, level: u32) -> (f64, String) {
+fn share_error(scenario: &Scenario, level: u32) -> (f64, String) {
     let used: Vec<_> = usage(scenario, level).iter().map(|used| used[scenario.binding]).collect();
     let quota = scenario.quotas[scenario.binding] as f64;
     let quota = if scenario.is_adaptive() { 0.95 * quota } else { quota };
@@ -48,13 +50,13 @@ fn error(scenario: &Scenario, level: u32) -> (f64, String) {
 }
 
 fn assert_fair(scenario: &Scenario) {
-    let (error, details) = error(scenario, LEVEL_MAX);
+    let (error, details) = share_error(scenario, LEVEL_MAX);
     assert!(error <= TOLERANCE, "off by {error:.2}: {details}");
 }
 
 /// Asserts that a scenario is unfair at feature level 4, and fair at the current level.
-fn assert_fixed(scenario: &Scenario) {
-    assert!(error(scenario, LEVEL_SHARING).0 > TOLERANCE, "level 4 is unexpectedly fair");
+fn assert_unfair_at_level_4_but_fair_now(scenario: &Scenario) {
+    assert!(share_error(scenario, LEVEL_SHARING).0 > TOLERANCE, "level 4 is unexpectedly fair");
     assert_fair(scenario);
 }
 
@@ -63,10 +65,10 @@ fn seeds() -> u64 {
 }
 
 /// Runs every second seed, starting at `first`, so that two tests can split the seeds.
-fn random_scenarios(first: u64) {
+fn check_random_scenarios(first: u64) {
     let seeds = (first..=seeds()).step_by(2);
     let errors: Vec<_> =
-        seeds.map(|seed| error(&Scenario::random(seed, &SHAPES), LEVEL_MAX)).collect();
+        seeds.map(|seed| share_error(&Scenario::random(seed, &SHAPES), LEVEL_MAX)).collect();
     println!(
         "the largest error is {:.3}",
         errors.iter().map(|(error, _)| *error).fold(0.0, f64::max)
@@ -79,19 +81,20 @@ fn random_scenarios(first: u64) {
 
 #[test]
 fn lanes_get_their_shares_on_odd_seeds() {
-    random_scenarios(1);
+    check_random_scenarios(1);
 }
 
 #[test]
 fn lanes_get_their_shares_on_even_seeds() {
-    random_scenarios(2);
+    check_random_scenarios(2);
 }
 
 /// Level 4 has the rules of release 0.2.0.
 #[test]
 fn the_random_scenarios_find_the_faults_of_level_4() {
     let shapes = [Shape::PacedPreset, Shape::Buckets, Shape::Windows];
-    let errors = (1..=12).map(|seed| error(&Scenario::random(seed, &shapes), LEVEL_SHARING).0);
+    let errors =
+        (1..=12).map(|seed| share_error(&Scenario::random(seed, &shapes), LEVEL_SHARING).0);
     assert!(errors.filter(|error| *error > TOLERANCE).count() >= 3);
 }
 
@@ -112,8 +115,13 @@ fn saturated_lanes_replay_at_level_5_as_they_did_in_its_release() {
 #[test]
 fn lanes_share_the_request_limit_when_it_is_binding() {
     let tenants = [(1, 20.0), (1, 4_000.0)];
-    assert_fixed(&Scenario::plain(Shape::PacedPreset, [500, 2_000_000], 0, &tenants));
-    assert_fair(&Scenario::plain(Shape::Preset, [500, 1_200_000], 0, &tenants));
+    assert_unfair_at_level_4_but_fair_now(&Scenario::fixed(
+        Shape::PacedPreset,
+        [500, 2_000_000],
+        0,
+        &tenants,
+    ));
+    assert_fair(&Scenario::fixed(Shape::Preset, [500, 1_200_000], 0, &tenants));
 }
 
 /// One lane sends small requests and the other large ones. An equal number of requests for each
@@ -121,7 +129,7 @@ fn lanes_share_the_request_limit_when_it_is_binding() {
 #[test]
 fn two_limits_that_bind_are_both_used() {
     for shape in [Shape::Preset, Shape::PacedPreset, Shape::Buckets, Shape::Windows] {
-        let scenario = Scenario::plain(shape, [500, 100_000], 0, &[(1, 20.0), (1, 1_000.0)]);
+        let scenario = Scenario::fixed(shape, [500, 100_000], 0, &[(1, 20.0), (1, 1_000.0)]);
         let used = usage(&scenario, LEVEL_MAX);
         let (requests, tokens) = (used[0][0] + used[1][0], used[0][1] + used[1][1]);
         assert!(requests > 0.8 * 500.0 && tokens > 0.8 * 100_000.0, "{shape:?}: {used:?}");
@@ -132,9 +140,9 @@ fn two_limits_that_bind_are_both_used() {
 #[test]
 fn a_lane_whose_ceiling_exceeds_its_share_gets_its_weighted_share() {
     let tenants = [(9, 3_600.0), (1, 3_600.0)];
-    let mut scenario = Scenario::plain(Shape::PacedPreset, [500, 90_000], 1, &tenants);
+    let mut scenario = Scenario::fixed(Shape::PacedPreset, [500, 90_000], 1, &tenants);
     scenario.tenants[0].ceiling = Some((1, 80_000));
-    assert_fixed(&scenario);
+    assert_unfair_at_level_4_but_fair_now(&scenario);
 }
 
 #[test]
@@ -143,13 +151,13 @@ fn a_lane_gets_its_whole_ceiling_despite_refunds_and_rivals() {
         [(500.0, 5.0, 4.0, 30_000), (1_000.0, 2.6, 1.0, 10_000)]
     {
         let mut scenario =
-            Scenario::plain(Shape::PacedPreset, [5_000, 200_000], 1, &[(1, used); 5]);
+            Scenario::fixed(Shape::PacedPreset, [5_000, 200_000], 1, &[(1, used); 5]);
         scenario
             .tenants
             .iter_mut()
             .for_each(|it| (it.estimate, it.latency_s) = (estimate, latency_s));
         scenario.tenants[0].ceiling = Some((1, ceiling));
-        assert_fixed(&scenario);
+        assert_unfair_at_level_4_but_fair_now(&scenario);
     }
 }
 
@@ -157,27 +165,31 @@ fn a_lane_gets_its_whole_ceiling_despite_refunds_and_rivals() {
 /// the other lane takes the capacity that the sliding window frees.
 #[test]
 fn large_estimates_cost_a_lane_part_of_its_ceiling_in_a_window() {
-    for (estimate, least) in [(1.0, 0.95), (2.0, 0.85), (5.0, 0.65)] {
-        let mut scenario = Scenario::plain(Shape::Windows, [5_000, 60_000], 1, &[(1, 500.0); 2]);
+    for (estimate, min_fraction) in [(1.0, 0.95), (2.0, 0.85), (5.0, 0.65)] {
+        let mut scenario = Scenario::fixed(Shape::Windows, [5_000, 60_000], 1, &[(1, 500.0); 2]);
         (scenario.tenants[0].estimate, scenario.tenants[0].ceiling) = (estimate, Some((1, 15_000)));
         let used = usage(&scenario, LEVEL_MAX);
-        let (own, all) = (used[0][1] / 15_000.0, (used[0][1] + used[1][1]) / 60_000.0);
-        assert!((least..1.05).contains(&own) && all > 0.9, "estimate x{estimate}: {own}, {all}");
+        let (ceiling_fraction, quota_fraction) =
+            (used[0][1] / 15_000.0, (used[0][1] + used[1][1]) / 60_000.0);
+        assert!(
+            (min_fraction..1.05).contains(&ceiling_fraction) && quota_fraction > 0.9,
+            "estimate x{estimate}: {ceiling_fraction}, {quota_fraction}"
+        );
     }
 }
 
 #[test]
 fn a_reserve_is_delivered_despite_refunds_and_a_higher_priority() {
-    let mut scenario = Scenario::plain(Shape::PacedPreset, [5_000, 200_000], 1, &[(1, 500.0); 2]);
+    let mut scenario = Scenario::fixed(Shape::PacedPreset, [5_000, 200_000], 1, &[(1, 500.0); 2]);
     scenario.tenants.iter_mut().for_each(|it| (it.estimate, it.latency_s) = (5.0, 4.0));
     (scenario.tenants[0].priority, scenario.tenants[1].reserve) = (0, Some((1, 30_000)));
-    assert_fixed(&scenario);
+    assert_unfair_at_level_4_but_fair_now(&scenario);
 }
 
 #[test]
 fn a_reserve_in_one_limit_takes_only_its_proportion_of_another() {
     for shape in [Shape::Preset, Shape::PacedPreset] {
-        let mut scenario = Scenario::plain(shape, [500, 90_000], 1, &[(1, 1_000.0); 2]);
+        let mut scenario = Scenario::fixed(shape, [500, 90_000], 1, &[(1, 1_000.0); 2]);
         (scenario.tenants[0].priority, scenario.tenants[1].reserve) = (0, Some((0, 100)));
         let tokens = usage(&scenario, LEVEL_MAX)[1][1];
         assert!((16_000.0..19_000.0).contains(&tokens), "{shape:?}: {tokens} of 18,000");

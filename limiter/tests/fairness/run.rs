@@ -15,6 +15,7 @@ use super::scenario::{LIMITS, Scenario, Shape, Tenant, WINDOW_S, name};
 /// The number of warm-up windows, which are not measured. They cover the initial burst and the
 /// first response headers.
 pub const WARM_UP: f64 = 2.0;
+/// The number of measured windows.
 pub const WINDOWS: f64 = 10.0;
 const NAMES: [&str; 2] = ["api:a", "api:b"];
 
@@ -71,7 +72,7 @@ pub fn run(scenario: &Scenario, level: u32, observer: Observer<'_>) -> Vec<[f64;
         missing: vec![0; shares.len()],
         used: vec![[0.0; 3]; shares.len()],
     };
-    run.create();
+    run.create_resources();
     run.missing = shares.iter().zip(&scenario.tenants).map(backlog).collect();
     run.schedule(0.0, Step::Keepalive);
     while run.seconds() < (WARM_UP + WINDOWS) * WINDOW_S {
@@ -93,17 +94,18 @@ impl Run<'_> {
         self.now.0 as f64 / 1e6
     }
 
-    fn request(&mut self) -> RequestId {
+    fn next_request_id(&mut self) -> RequestId {
         self.requests += 1;
         RequestId::new(&format!("r{}", self.requests)).unwrap()
     }
 
-    fn create(&mut self) {
+    fn create_resources(&mut self) {
         let names = NAMES[..self.scenario.resources].iter().map(|name| (resource(name), None));
         let template = (resource("api").of_template(), NamePattern::new("api:*").ok());
         let puts: Vec<_> = if self.scenario.is_template { vec![template] } else { names.collect() };
         for (resource, pattern) in puts {
-            let (request, spec, condition) = (self.request(), self.scenario.spec(), Condition::Any);
+            let (request, spec, condition) =
+                (self.next_request_id(), self.scenario.spec(), Condition::Any);
             let put = PutResource { request, resource, spec, condition, pattern };
             self.apply(vec![Command::PutResource(put)]);
         }
@@ -124,6 +126,7 @@ impl Run<'_> {
             Some(Step::Release(lease)) => vec![self.release(lease)],
             Some(Step::Recharge(lease)) => vec![Command::Recharge(Recharge { lease })],
             Some(Step::Keepalive) => {
+                // A waiter is cancelled after 15 s without a keepalive.
                 self.schedule(14.0, Step::Keepalive);
                 let leases: Vec<_> = self.waiting.keys().copied().collect();
                 let chunks = leases.chunks(caps::KEEPALIVE_LEASES_MAX);
@@ -147,15 +150,16 @@ impl Run<'_> {
     fn apply(&mut self, commands: Vec<Command>) {
         self.index += 1;
         let applied = self.state.apply(self.index, self.now, commands.clone());
-        let refusal = applied.outcomes.iter().find_map(|outcome| outcome.as_ref().err());
+        let rejection = applied.outcomes.iter().find_map(|outcome| outcome.as_ref().err());
         assert!(
-            refusal.is_none() && applied.violations.is_empty(),
-            "{refusal:?} in {:?}",
+            rejection.is_none() && applied.violations.is_empty(),
+            "{rejection:?} in {:?}",
             self.scenario
         );
         (self.observer)(self.index, &commands, &applied, &self.state);
 
         for event in &applied.events {
+            // The lane of tenant N is named `tN`.
             let tenant = || event.lane.as_ref().unwrap().as_str()[1..].parse::<usize>().unwrap();
             match event.kind {
                 EventKind::Queued { lease, .. } => _ = self.waiting.insert(lease, tenant()),
@@ -165,16 +169,16 @@ impl Run<'_> {
                     self.missing[tenant()] += 1;
                     match self.scenario.has_late_grants && self.dice.random_bool(0.02) {
                         true => self.schedule(4.0, Step::Recharge(lease)),
-                        false => self.send(lease),
+                        false => self.schedule_release(lease),
                     }
                 }
-                EventKind::Recharged { lease } => self.send(lease),
+                EventKind::Recharged { lease } => self.schedule_release(lease),
                 _ => {}
             }
         }
     }
 
-    fn send(&mut self, lease: LeaseId) {
+    fn schedule_release(&mut self, lease: LeaseId) {
         let latency_s = self.scenario.tenants[self.held[&lease]].latency_s;
         let latency_s = latency_s * self.dice.random_range(0.5..1.5);
         self.schedule(latency_s, Step::Release(lease));
@@ -194,7 +198,7 @@ impl Run<'_> {
         let tenant = &self.scenario.tenants[tenant];
         let mut names = NAMES[..self.scenario.resources].iter().map(|name| resource(name));
         Command::Acquire(Acquire {
-            request: self.request(),
+            request: self.next_request_id(),
             resource: names.next().unwrap(),
             load: self.load(tenant.usage.map(|units| units * tenant.estimate)),
             priority: Priority::new(tenant.priority.into()).unwrap(),
@@ -218,8 +222,8 @@ impl Run<'_> {
         }
 
         let mut feedback = Feedback::default();
-        if scenario.shape == Shape::OpenPreset || scenario.overstated > 1 {
-            for (limit, quota) in LIMITS.iter().zip(scenario.quotas).take(scenario.limits()) {
+        if scenario.shape == Shape::OpenPreset || scenario.overstatement > 1 {
+            for (limit, quota) in LIMITS.iter().zip(scenario.quotas).take(scenario.limit_count()) {
                 feedback.observed.insert(name(limit), quota);
                 feedback
                     .quotas

@@ -46,17 +46,20 @@ pub struct Scenario {
     pub shape: Shape,
     /// If false, one limit `itpm` counts all tokens, and there is no `otpm`.
     pub has_dimensions: bool,
+    /// The index into [`LIMITS`] of the limit that the tenants exhaust.
     pub binding: usize,
     /// The provider's quotas, by limit.
     pub quotas: [u64; 3],
     /// The factor by which the configured quotas exceed the provider's. Response headers report the
     /// real quotas.
-    pub overstated: u64,
+    pub overstatement: u64,
     pub tenants: Vec<Tenant>,
     pub is_template: bool,
     /// The number of resources. If there are two, every request names both as a pool.
     pub resources: usize,
+    /// If true, 2 % of the grants are used 4 s late, and so are charged again.
     pub has_late_grants: bool,
+    /// If true, one release in a thousand reports throttling, which pauses the resource.
     pub has_pauses: bool,
 }
 
@@ -67,7 +70,7 @@ pub fn pick<T: Copy>(dice: &mut SmallRng, options: &[T]) -> T {
 impl Scenario {
     /// A fixed scenario. Each tenant is given as its weight and its tokens per request, and has no
     /// ceiling or reserve.
-    pub fn plain(shape: Shape, quotas: [u64; 2], binding: usize, tenants: &[(u64, f64)]) -> Self {
+    pub fn fixed(shape: Shape, quotas: [u64; 2], binding: usize, tenants: &[(u64, f64)]) -> Self {
         let tenant = |(nth, (weight, tokens)): (usize, &(u64, f64))| Tenant {
             name: format!("t{nth}"),
             weight: *weight,
@@ -84,7 +87,7 @@ impl Scenario {
             has_dimensions: false,
             binding,
             quotas: [quotas[0], quotas[1], 0],
-            overstated: 1,
+            overstatement: 1,
             tenants: tenants.iter().enumerate().map(tenant).collect(),
             is_template: false,
             resources: 1,
@@ -96,9 +99,9 @@ impl Scenario {
     pub fn random(seed: u64, shapes: &[Shape]) -> Self {
         let dice = &mut SmallRng::seed_from_u64(seed);
         let (shape, has_dimensions) = (pick(dice, shapes), dice.random_bool(0.3));
-        let mut scenario = Self::plain(shape, [0; 2], 0, &vec![(1, 0.0); dice.random_range(2..6)]);
+        let mut scenario = Self::fixed(shape, [0; 2], 0, &vec![(1, 0.0); dice.random_range(2..6)]);
         (scenario.seed, scenario.has_dimensions) = (seed, has_dimensions);
-        scenario.binding = dice.random_range(0..scenario.limits());
+        scenario.binding = dice.random_range(0..scenario.limit_count());
         for tenant in &mut scenario.tenants {
             tenant.weight = pick(dice, &[1, 1, 2, 3, 5]);
             tenant.usage[1] = pick(dice, &[40.0, 150.0, 400.0, 800.0]);
@@ -106,22 +109,22 @@ impl Scenario {
             tenant.estimate = pick(dice, &[1.0, 1.0, 0.6, 2.0, 4.0]);
             tenant.latency_s = pick(dice, &[0.2, 0.5, 1.0]);
         }
-        scenario.size_quotas(dice);
-        scenario.add_parts(dice);
-        scenario.widen_others(dice);
+        scenario.size_binding_quota(dice);
+        scenario.add_ceilings_and_reserves(dice);
+        scenario.size_other_quotas(dice);
         // A sliding window can free a whole burst at once, and so can a ceiling or a reserve. That
         // burst is granted before the first usage report, so no scheduler could correct the
         // estimates.
         for tenant in &mut scenario.tenants {
-            let has_part = tenant.ceiling.or(tenant.reserve).is_some();
+            let has_ceiling_or_reserve = tenant.ceiling.or(tenant.reserve).is_some();
             if shape == Shape::Windows && tenant.ceiling.is_some() {
                 tenant.estimate = 1.0;
-            } else if shape == Shape::Windows || has_part {
+            } else if shape == Shape::Windows || has_ceiling_or_reserve {
                 tenant.estimate = tenant.estimate.max(1.0);
             }
         }
 
-        scenario.overstated = if shape == Shape::Preset { pick(dice, &[1, 1, 2]) } else { 1 };
+        scenario.overstatement = if shape == Shape::Preset { pick(dice, &[1, 1, 2]) } else { 1 };
         scenario.is_template = dice.random_bool(0.25);
         scenario.resources = if dice.random_bool(0.2) { 2 } else { 1 };
         scenario.has_late_grants = dice.random_bool(0.3);
@@ -129,7 +132,7 @@ impl Scenario {
         scenario
     }
 
-    pub fn limits(&self) -> usize {
+    pub fn limit_count(&self) -> usize {
         if self.has_dimensions { 3 } else { 2 }
     }
 
@@ -138,7 +141,7 @@ impl Scenario {
     }
 
     /// Sizes the binding quota so that each tenant's share fits at least 25 of its requests.
-    fn size_quotas(&mut self, dice: &mut SmallRng) {
+    fn size_binding_quota(&mut self, dice: &mut SmallRng) {
         let weights: u64 = self.tenants.iter().map(|tenant| tenant.weight).sum();
         let needed = |tenant: &Tenant| tenant.usage[self.binding] / tenant.weight as f64;
         let largest = self.tenants.iter().map(needed).fold(0.0, f64::max);
@@ -148,22 +151,22 @@ impl Scenario {
 
     /// Gives some tenants a ceiling or a reserve that fits at least 25 requests by actual usage,
     /// and 20 by estimate. Sometimes gives the first tenant a higher priority.
-    fn add_parts(&mut self, dice: &mut SmallRng) {
-        let (binding, limits) = (self.binding, self.limits());
+    fn add_ceilings_and_reserves(&mut self, dice: &mut SmallRng) {
+        let (binding, limits) = (self.binding, self.limit_count());
         let (quota, mut reservable) = (self.quotas[binding] as f64, 0.45);
         for tenant in self.tenants.iter_mut().skip(1) {
-            let least = (20.0 * tenant.estimate).max(25.0) * tenant.usage[binding] / quota;
-            let part = |dice: &mut SmallRng, fraction: f64| {
+            let min_fraction = (20.0 * tenant.estimate).max(25.0) * tenant.usage[binding] / quota;
+            let limit_and_amount = |dice: &mut SmallRng, fraction: f64| {
                 let limit =
                     if dice.random_bool(0.7) { binding } else { dice.random_range(0..limits) };
                 (limit, (fraction * quota / tenant.usage[binding] * tenant.usage[limit]) as u64)
             };
-            let fraction = dice.random_range(0.05..0.5_f64).max(least);
+            let fraction = dice.random_range(0.05..0.5_f64).max(min_fraction);
             match dice.random_range(0..4) {
-                0 => tenant.ceiling = Some(part(dice, fraction)),
+                0 => tenant.ceiling = Some(limit_and_amount(dice, fraction)),
                 1 if fraction <= reservable => {
                     reservable -= fraction;
-                    tenant.reserve = Some(part(dice, fraction));
+                    tenant.reserve = Some(limit_and_amount(dice, fraction));
                 }
                 _ => {}
             }
@@ -175,15 +178,17 @@ impl Scenario {
 
     /// Sizes the quotas of the other limits so that they are never binding, even if a reserve goes
     /// unused.
-    fn widen_others(&mut self, dice: &mut SmallRng) {
+    fn size_other_quotas(&mut self, dice: &mut SmallRng) {
         let total = self.quotas[self.binding] as f64;
         let binding = self.binding;
-        for limit in (0..self.limits()).filter(|limit| *limit != binding) {
+        for limit in (0..self.limit_count()).filter(|limit| *limit != binding) {
             let needs = [false, true].map(|is_generous| {
                 let shares = self.shares(total, is_generous).into_iter().zip(&self.tenants);
                 let needs = shares.map(|(share, tenant)| {
-                    let reserve =
-                        tenant.reserve.filter(|(of, _)| *of == limit).map_or(0, |it| it.1);
+                    let reserve = tenant
+                        .reserve
+                        .filter(|(reserved_limit, _)| *reserved_limit == limit)
+                        .map_or(0, |it| it.1);
                     (share / tenant.usage[binding] * tenant.usage[limit]).max(2.0 * reserve as f64)
                 });
                 needs.sum::<f64>()
@@ -199,27 +204,32 @@ impl Scenario {
     /// A reserve in another limit entitles a lane to at most the equivalent amount of the binding
     /// limit. Such reserves count in full if `is_generous`, and otherwise not at all.
     pub fn shares(&self, total: f64, is_generous: bool) -> Vec<f64> {
-        let (binding, first) = (self.binding, self.tenants.iter().map(|it| it.priority).min());
-        let share = |tenant: &Tenant, level: f64| {
+        let (binding, top_priority) =
+            (self.binding, self.tenants.iter().map(|it| it.priority).min());
+        let share = |tenant: &Tenant, water_level: f64| {
             let in_binding = |(limit, amount): (usize, u64)| {
                 amount as f64 / tenant.usage[limit] * tenant.usage[binding]
             };
-            let counts = |(limit, _): &(usize, u64)| *limit == binding || is_generous;
-            let floor = tenant.reserve.filter(counts).map_or(0.0, in_binding);
-            let weight = if Some(tenant.priority) == first { tenant.weight } else { 0 };
-            (level * weight as f64).max(floor).min(tenant.ceiling.map_or(f64::MAX, in_binding))
+            let is_counted = |(limit, _): &(usize, u64)| *limit == binding || is_generous;
+            let floor = tenant.reserve.filter(is_counted).map_or(0.0, in_binding);
+            let weight = if Some(tenant.priority) == top_priority { tenant.weight } else { 0 };
+            (water_level * weight as f64)
+                .max(floor)
+                .min(tenant.ceiling.map_or(f64::MAX, in_binding))
         };
-        let shares = |level| self.tenants.iter().map(move |tenant| share(tenant, level));
+        let shares =
+            |water_level| self.tenants.iter().map(move |tenant| share(tenant, water_level));
         let (mut low, mut high) = (0.0, total);
         for _ in 0..50 {
-            let level = f64::midpoint(low, high);
-            *(if shares(level).sum::<f64>() > total { &mut high } else { &mut low }) = level;
+            let water_level = f64::midpoint(low, high);
+            *(if shares(water_level).sum::<f64>() > total { &mut high } else { &mut low }) =
+                water_level;
         }
         shares(low).collect()
     }
 
     pub fn spec(&self) -> ResourceSpec {
-        let limits = (0..self.limits()).map(|limit| (name(LIMITS[limit]), self.limit(limit)));
+        let limits = (0..self.limit_count()).map(|limit| (name(LIMITS[limit]), self.limit(limit)));
         let queue = QueueSpec {
             max_wait_ms: caps::DURATION_MS_MAX,
             max_waiting: 100_000,
@@ -236,7 +246,7 @@ impl Scenario {
             // The limiter scales a reserve down with the pace, but not a ceiling. So only the
             // reserve is overstated along with the quota.
             let (max, reserve) =
-                (amounts(tenant.ceiling, 1), amounts(tenant.reserve, self.overstated));
+                (amounts(tenant.ceiling, 1), amounts(tenant.reserve, self.overstatement));
             let lane = LaneSpec { weight: tenant.weight, max, reserve, max_waiting: None };
             (LaneKey::new(&tenant.name).unwrap(), lane)
         };
@@ -248,7 +258,7 @@ impl Scenario {
     fn limit(&self, limit: usize) -> LimitDraft {
         let quota = match self.shape {
             Shape::OpenPreset => caps::OPEN_QUOTA,
-            _ => self.quotas[limit] * self.overstated,
+            _ => self.quotas[limit] * self.overstatement,
         };
         let cost = match (limit, self.has_dimensions) {
             (0, _) => Cost::One,

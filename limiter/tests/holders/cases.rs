@@ -13,20 +13,20 @@ const ID: HolderId = HolderId { node: 1, process: 1 };
 const OWNER: KeyId = KeyId(0xabc);
 
 /// A resource with fast grants and many slots, and a holder that has a block of the maximum size.
-struct Case {
+struct Fixture {
     state: State,
     holder: Holder,
     index: u64,
 }
 
-fn name() -> ResourceName {
+fn resource_name() -> ResourceName {
     ResourceName::new("api").unwrap()
 }
 
 fn acquire(key: impl std::fmt::Display) -> Acquire {
     Acquire {
         request: RequestId::new(&format!("{OWNER}:{key}")).unwrap(),
-        resource: name(),
+        resource: resource_name(),
         load: Load::Scalar(1),
         priority: Priority::DEFAULT,
         wait_ms: WaitMs::NONE,
@@ -37,12 +37,13 @@ fn acquire(key: impl std::fmt::Display) -> Acquire {
     }
 }
 
-fn copy(state: &State) -> State {
+/// Copies a state by serializing its records and loading them again.
+fn restored_copy(state: &State) -> State {
     let stored = state.to_records().map(|record| postcard::to_stdvec(&record).unwrap());
     State::from_records(stored.map(|bytes| postcard::from_bytes(&bytes).unwrap())).unwrap()
 }
 
-impl Case {
+impl Fixture {
     fn new() -> Self {
         let slots = LimitDraft {
             kind: Some(Kind::Concurrency),
@@ -51,22 +52,22 @@ impl Case {
         };
         let limits = BTreeMap::from([(LimitName::new("slots").unwrap(), slots)]);
         let spec = ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap();
-        let (state, holder) = (State::at_level(LEVEL_MAX), Holder::new(ID, name()));
-        let mut case = Self { state, holder, index: 0 };
-        case.apply(Command::PutResource(PutResource {
+        let (state, holder) = (State::at_level(LEVEL_MAX), Holder::new(ID, resource_name()));
+        let mut fixture = Self { state, holder, index: 0 };
+        fixture.apply(Command::PutResource(PutResource {
             request: RequestId::new("put").unwrap(),
-            resource: name(),
+            resource: resource_name(),
             spec: spec.with_grants(Grants::Fast).unwrap(),
             condition: Condition::Any,
             pattern: None,
         }));
 
-        assert_eq!(case.grant(&acquire("first")), Err(Miss::NoBlock));
-        let mut sync = case.report(Some(1));
+        assert_eq!(fixture.grant(&acquire("first")), Err(Miss::NoBlock));
+        let mut sync = fixture.report(Some(1));
         sync.opens[0].units = vec![(Cost::One, caps::BLOCK_PERMITS_MAX)];
-        case.apply(Command::SyncBlocks(sync));
-        assert_eq!(case.report(Some(2)).items(), 0);
-        case
+        fixture.apply(Command::SyncBlocks(sync));
+        assert_eq!(fixture.report(Some(2)).items(), 0);
+        fixture
     }
 
     fn apply(&mut self, command: Command) {
@@ -90,67 +91,70 @@ impl Case {
     }
 
     fn blocks(&self) -> u64 {
-        self.state.usage(&name(), self.state.now()).unwrap().blocks
+        self.state.usage(&resource_name(), self.state.now()).unwrap().blocks
     }
 }
 
 #[test]
 fn reports_stay_within_the_size_limit_and_close_a_block_last() {
-    let long = |prefix: usize, len: usize| format!("{prefix:a<len$}");
-    let dimension = |nth| (LimitName::new(&format!("d{}", long(nth, 31))).unwrap(), 1 << 48);
+    let padded = |prefix: usize, len: usize| format!("{prefix:a<len$}");
+    let dimension = |nth| (LimitName::new(&format!("d{}", padded(nth, 31))).unwrap(), 1 << 48);
     let large = Acquire {
         load: Load::Map((0..16).map(dimension).collect::<BTreeMap<_, _>>().into()),
-        metadata: Metadata::new((0..8).map(|nth| (long(nth, 32), long(nth, 90))).collect())
+        metadata: Metadata::new((0..8).map(|nth| (padded(nth, 32), padded(nth, 90))).collect())
             .unwrap(),
-        lane: LaneName::new(&long(1, caps::LANE_NAME_LEN_MAX)).ok(),
+        lane: LaneName::new(&padded(1, caps::LANE_NAME_LEN_MAX)).ok(),
         ..acquire("large")
     };
     for template in [acquire("small"), large] {
-        let mut case = Case::new();
+        let mut fixture = Fixture::new();
         for nth in 0..caps::BLOCK_PERMITS_MAX {
-            case.grant(&Acquire { request: acquire(nth).request, ..template.clone() }).unwrap();
+            fixture.grant(&Acquire { request: acquire(nth).request, ..template.clone() }).unwrap();
         }
-        assert_eq!(case.grant(&acquire("more")), Err(Miss::NoBlock));
+        assert_eq!(fixture.grant(&acquire("more")), Err(Miss::NoBlock));
 
         for _ in 0..caps::BLOCK_PERMITS_MAX / 100 {
-            let sync = case.report(None);
+            let sync = fixture.report(None);
             assert!(postcard::to_stdvec(&sync).unwrap().len() <= caps::SYNC_BYTES_MAX);
-            let settled = (case.state.leases_live() + sync.settles.len()) as u64;
+            let settled = (fixture.state.leases_live() + sync.settles.len()) as u64;
             assert!(sync.closes.is_empty() || settled == caps::BLOCK_PERMITS_MAX);
-            case.apply(Command::SyncBlocks(sync));
+            fixture.apply(Command::SyncBlocks(sync));
         }
-        assert_eq!((case.state.leases_live() as u64, case.blocks()), (caps::BLOCK_PERMITS_MAX, 0));
-        assert!(!case.holder.is_finished(caps::BLOCK_DEMAND_US - 1));
-        assert!(case.holder.is_finished(caps::BLOCK_DEMAND_US));
+        assert_eq!(
+            (fixture.state.leases_live() as u64, fixture.blocks()),
+            (caps::BLOCK_PERMITS_MAX, 0)
+        );
+        assert!(!fixture.holder.is_finished(caps::BLOCK_DEMAND_US - 1));
+        assert!(fixture.holder.is_finished(caps::BLOCK_DEMAND_US));
     }
 }
 
 #[test]
 fn a_holder_does_not_reuse_a_block_that_it_has_closed() {
-    let mut case = Case::new();
-    let earlier = copy(&case.state);
-    case.grant(&acquire("a")).unwrap();
-    let close = case.report(None);
-    case.apply(Command::SyncBlocks(close));
-    case.report(None);
-    assert!(!case.holder.has_blocks());
+    let mut fixture = Fixture::new();
+    let earlier = restored_copy(&fixture.state);
+    fixture.grant(&acquire("a")).unwrap();
+    let close = fixture.report(None);
+    fixture.apply(Command::SyncBlocks(close));
+    fixture.report(None);
+    assert!(!fixture.holder.has_blocks());
 
-    case.state = earlier;
-    case.report(Some(3));
-    assert_eq!(case.grant(&acquire("b")), Err(Miss::NoBlock));
+    fixture.state = earlier;
+    fixture.report(Some(3));
+    assert_eq!(fixture.grant(&acquire("b")), Err(Miss::NoBlock));
 }
 
 #[test]
 fn a_lease_without_its_key_keeps_its_owner() {
-    let mut case = Case::new();
+    let mut fixture = Fixture::new();
     let (duplicate, adopted) =
-        (case.grant(&acquire("a")).unwrap(), case.grant(&acquire("b")).unwrap());
-    case.apply(Command::Acquire(acquire("a")));
-    case.apply(Command::Adopt(Adopt { lease: adopted, owner: Some(OWNER) }));
-    let sync = case.report(None);
-    case.apply(Command::SyncBlocks(sync));
+        (fixture.grant(&acquire("a")).unwrap(), fixture.grant(&acquire("b")).unwrap());
+    fixture.apply(Command::Acquire(acquire("a")));
+    fixture.apply(Command::Adopt(Adopt { lease: adopted, owner: Some(OWNER) }));
+    let sync = fixture.report(None);
+    fixture.apply(Command::SyncBlocks(sync));
 
-    let state = copy(&case.state);
+    let state = restored_copy(&fixture.state);
     for lease in [duplicate, adopted] {
         let request = state.request(lease).unwrap().as_str();
         assert!(request.starts_with(&format!("{OWNER}:")), "{request}");
@@ -160,44 +164,47 @@ fn a_lease_without_its_key_keeps_its_owner() {
 
 #[test]
 fn a_restored_group_ends_its_blocks_by_their_timers() {
-    let mut case = Case::new();
-    let backup = copy(&case.state);
-    let (kept, lost) = (case.grant(&acquire("a")).unwrap(), case.grant(&acquire("b")).unwrap());
-    case.state = backup;
-    let first = next_epoch(case.state.highest_number());
-    case.state.begin_epoch(first);
+    let mut fixture = Fixture::new();
+    let backup = restored_copy(&fixture.state);
+    let (kept, lost) =
+        (fixture.grant(&acquire("a")).unwrap(), fixture.grant(&acquire("b")).unwrap());
+    fixture.state = backup;
+    let first = next_epoch(fixture.state.highest_number());
+    fixture.state.begin_epoch(first);
 
-    case.apply(Command::Adopt(Adopt { lease: kept, owner: Some(OWNER) }));
-    case.apply(Command::Acquire(acquire("c")));
-    let held = case.state.held(&name(), None, 9, LogTime(0)).unwrap();
+    fixture.apply(Command::Adopt(Adopt { lease: kept, owner: Some(OWNER) }));
+    fixture.apply(Command::Acquire(acquire("c")));
+    let held = fixture.state.held(&resource_name(), None, 9, LogTime(0)).unwrap();
     assert_eq!(held.iter().map(|view| view.id.seq).collect::<Vec<_>>(), [kept.seq, first + 1]);
-    while let Some(due) = case.state.next_due() {
-        case.apply_at(due, Command::Tick);
-        case.state.check().unwrap();
+    while let Some(due) = fixture.state.next_due() {
+        fixture.apply_at(due, Command::Tick);
+        fixture.state.check().unwrap();
     }
-    assert_eq!((case.blocks(), case.state.now()), (0, LogTime(67_000_000)));
-    assert!(!case.state.is_unsettled(lost, Some(OWNER)) && case.state.is_of_earlier_epoch(lost));
+    assert_eq!((fixture.blocks(), fixture.state.now()), (0, LogTime(67_000_000)));
+    assert!(
+        !fixture.state.is_unsettled(lost, Some(OWNER)) && fixture.state.is_of_earlier_epoch(lost)
+    );
 }
 
 #[test]
 fn block_timers_are_spread_over_entries() {
-    let (mut case, blocks) = (Case::new(), 3 * caps::WORK_PER_ENTRY_MAX as u64 / 4);
-    let mut asker = Holder::new(ID, name());
+    let (mut fixture, blocks) = (Fixture::new(), 3 * caps::WORK_PER_ENTRY_MAX as u64 / 4);
+    let mut other_holder = Holder::new(ID, resource_name());
     let request = FastRequest { acquire: &acquire("a"), owner: None, call: 1, is_keyed: false };
-    asker.grant(&case.state, request, (0, LogTime(0))).unwrap_err();
+    other_holder.grant(&fixture.state, request, (0, LogTime(0))).unwrap_err();
     let mut report = Report::new(ID);
-    asker.report(&case.state, 0, Some(9), &mut report);
+    other_holder.report(&fixture.state, 0, Some(9), &mut report);
     for process in 2..=blocks {
         let holder = HolderId { process, ..ID };
-        case.apply(Command::SyncBlocks(SyncBlocks { holder, ..report.sync.clone() }));
+        fixture.apply(Command::SyncBlocks(SyncBlocks { holder, ..report.sync.clone() }));
     }
-    assert_eq!(case.blocks(), blocks);
+    assert_eq!(fixture.blocks(), blocks);
 
     // Each block has two timers, and timers may use only half of an entry's work budget. So it
     // takes three entries to end all blocks.
     for _ in 0..3 {
-        assert!(case.state.next_due().is_some());
-        case.apply_at(LogTime(100_000_000), Command::Tick);
+        assert!(fixture.state.next_due().is_some());
+        fixture.apply_at(LogTime(100_000_000), Command::Tick);
     }
-    assert_eq!((case.blocks(), case.state.next_due()), (0, None));
+    assert_eq!((fixture.blocks(), fixture.state.next_due()), (0, None));
 }

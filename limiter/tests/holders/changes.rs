@@ -17,7 +17,7 @@ pub enum Change {
     /// Creates the resource or changes its quotas.
     Put,
     /// Turns fast grants off until the next put.
-    Commit,
+    DisableFastGrants,
     Pause,
     Resume,
     Delete,
@@ -25,7 +25,10 @@ pub enum Change {
 
 impl Change {
     pub fn random(rng: &mut StdRng) -> Self {
-        pick(rng, &[Self::Put, Self::Put, Self::Put, Self::Commit, Self::Pause, Self::Delete])
+        pick(
+            rng,
+            &[Self::Put, Self::Put, Self::Put, Self::DisableFastGrants, Self::Pause, Self::Delete],
+        )
     }
 }
 
@@ -43,7 +46,7 @@ pub struct Version {
 
 /// The response to a change, which the leader is holding back.
 #[derive(Debug)]
-struct Held {
+struct HeldResponse {
     name: ResourceName,
     index: u64,
     /// The newest version after the entry `index`.
@@ -54,7 +57,7 @@ struct Held {
 #[derive(Debug, Default)]
 pub struct Changes {
     pub versions: Vec<Version>,
-    held: Vec<Held>,
+    held: Vec<HeldResponse>,
     /// The newest version that a response has confirmed.
     confirmed: usize,
     /// True from the response to a pause until the resume.
@@ -80,14 +83,15 @@ impl Changes {
 impl World {
     /// Commits `commands` and then a change, in one entry.
     pub fn change(&mut self, change: Change, mut commands: Vec<Command>) {
-        let (request, Version { percent: before, mut deletes, .. }) =
-            (self.request(), self.newest());
+        let (request, Version { percent: old_percent, mut deletes, .. }) =
+            (self.next_request_id(), self.newest());
         let is_pausing = matches!(change, Change::Pause | Change::Resume);
-        let resource = if is_pausing { &self.setup.resource } else { &self.setup.changed }.clone();
+        let resource =
+            if is_pausing { &self.setup.resource } else { &self.setup.change_target }.clone();
         let (name, condition) = (resource.clone(), Condition::Any);
         let mut percent = pick(&mut self.rng, &[50, 50, 100, 100, 150]);
         commands.push(match change {
-            Change::Put | Change::Commit => {
+            Change::Put | Change::DisableFastGrants => {
                 let grants = if change == Change::Put { Grants::Fast } else { Grants::Committed };
                 let pattern = resource.is_template().then(|| NamePattern::new("a*").unwrap());
                 let spec = self.setup.spec(percent, grants);
@@ -113,24 +117,29 @@ impl World {
             self.changes.held.retain(|held| !held.is_pause);
         }
 
-        let (index, granted) = (self.log.len() as u64 + 1, self.grants.len());
+        let (index, grants_before) = (self.log.len() as u64 + 1, self.grants.len());
         let is_new = match self.commit(commands).pop().unwrap() {
             Ok(Reply::Put { resource, .. }) => resource.effective_index == index,
             Ok(reply) => reply == Reply::Deleted,
-            Err(refusal) => return assert_eq!(before, 0, "{refusal:?}"),
+            Err(rejection) => return assert_eq!(old_percent, 0, "{rejection:?}"),
         };
         if is_new {
             self.changes.versions.push(Version { index, at: self.now, percent, deletes });
         }
         // Waiters that this entry granted may have been granted before or after the change.
         let version = self.changes.versions.len() - 1;
-        for grant in &mut self.grants[granted..] {
+        for grant in &mut self.grants[grants_before..] {
             grant.versions = *grant.versions.start()..=version;
         }
         if self.leader.awaits_holders(&name, index, self.log_time()) {
-            self.note("held response");
+            self.count_situation("held response");
         }
-        self.changes.held.push(Held { name, index, version, is_pause: change == Change::Pause });
+        self.changes.held.push(HeldResponse {
+            name,
+            index,
+            version,
+            is_pause: change == Change::Pause,
+        });
         self.undo_later(change);
     }
 
@@ -139,22 +148,24 @@ impl World {
         self.changes.versions.last().copied().unwrap_or(none)
     }
 
+    /// Schedules the change that makes the resource usable again. After a put, reports the current
+    /// calendar period instead.
     fn undo_later(&mut self, change: Change) {
         let later = self.now + pick(&mut self.rng, &[100 * MS, 2_500 * MS, 3 * SECOND]);
         match change {
             Change::Put => self.begin_period(),
             Change::Resume => {}
-            Change::Pause => self.at(later, Action::Change(Change::Resume)),
-            Change::Commit => self.at(later, Action::Change(Change::Put)),
+            Change::Pause => self.schedule_at(later, Action::Change(Change::Resume)),
+            Change::DisableFastGrants => self.schedule_at(later, Action::Change(Change::Put)),
             Change::Delete => {
-                self.note("delete");
-                self.at(later, Action::Change(Change::Put));
+                self.count_situation("delete");
+                self.schedule_at(later, Action::Change(Change::Put));
             }
         }
     }
 
     /// Sends the responses that no longer have to wait for a holder.
-    pub fn release_responses(&mut self) {
+    pub fn send_ready_responses(&mut self) {
         let (now, Changes { held, confirmed, is_paused, .. }) =
             (self.log_time(), &mut self.changes);
         held.retain(|held| {

@@ -6,7 +6,7 @@ use ratequeue_limiter::{
     Phase, Priority, Refusal, Release, Reply, TtlMs, WaitMs, caps,
 };
 
-use super::nodes::Shot;
+use super::nodes::BurstTiming;
 use super::setup::{LOAD_MAX, MS, SECOND, pick};
 use super::world::{Action, World};
 
@@ -35,7 +35,7 @@ pub struct Grant {
 impl World {
     pub fn acquire(&mut self, load: u64, ttl_ms: u64, wait_ms: u64) -> Acquire {
         Acquire {
-            request: self.request(),
+            request: self.next_request_id(),
             resource: self.setup.resource.clone(),
             load: Load::Scalar(load),
             priority: Priority::DEFAULT,
@@ -48,57 +48,57 @@ impl World {
     }
 
     /// Sends an ordinary acquire to a random holder. After a miss, sends it to the leader.
-    pub fn call(&mut self) {
+    pub fn acquire_randomly(&mut self) {
         let nth = self.rng.random_range(0..self.nodes.len());
         let load = self.rng.random_range(1..=LOAD_MAX);
         let wait_ms = if self.rng.random_ratio(1, 10) { 500 } else { 0 };
         let acquire = self.acquire(load, self.setup.ttl_ms, wait_ms);
         let has_leader =
             !self.nodes[nth].is_partitioned(self.now) && self.now >= self.leaderless_until;
-        if self.ask_holder(nth, &acquire).is_err() && has_leader {
+        if self.acquire_from_holder(nth, &acquire).is_err() && has_leader {
             self.commit(vec![Command::Acquire(acquire)]);
         }
     }
 
     /// Acquires from one holder until it grants nothing more.
-    pub fn burst(&mut self, nth: usize, shot: Shot) {
+    pub fn burst(&mut self, nth: usize, timing: BurstTiming) {
         let ttl_ms = self.setup.ttl_ms;
-        let long = self.rng.random_ratio(1, 4).then_some((1, LONG_TTL_MS));
-        for (load, ttl_ms) in long.into_iter().chain([(LOAD_MAX, ttl_ms), (1, ttl_ms)]) {
+        let long_lease = self.rng.random_ratio(1, 4).then_some((1, LONG_TTL_MS));
+        for (load, ttl_ms) in long_lease.into_iter().chain([(LOAD_MAX, ttl_ms), (1, ttl_ms)]) {
             for _ in 0..=caps::BLOCK_PERMITS_MAX {
                 let acquire = self.acquire(load, ttl_ms, 0);
-                if self.ask_holder(nth, &acquire).is_err() {
+                if self.acquire_from_holder(nth, &acquire).is_err() {
                     break;
                 }
-                if shot == Shot::LastMicrosecond {
-                    self.note("grant in a block's last microsecond");
+                if timing == BurstTiming::LastMicrosecond {
+                    self.count_situation("grant in a block's last microsecond");
                 }
             }
         }
     }
 
-    fn ask_holder(&mut self, nth: usize, acquire: &Acquire) -> Result<(), Miss> {
-        let (owner, repeats) = (pick(&mut self.rng, &OWNERS), self.rng.random_ratio(1, 8));
+    fn acquire_from_holder(&mut self, nth: usize, acquire: &Acquire) -> Result<(), Miss> {
+        let (owner, is_retried) = (pick(&mut self.rng, &OWNERS), self.rng.random_ratio(1, 8));
         let request = FastRequest { acquire, owner, call: 1, is_keyed: true };
         let node = &mut self.nodes[nth];
         node.catch_up(&self.log, self.now);
         let now = (node.clock(self.now), node.replica.now());
         let view = node.holder.grant(&node.replica, request, now)?;
         let is_partitioned = node.is_partitioned(self.now);
-        if repeats {
+        if is_retried {
             assert_eq!(node.holder.grant(&node.replica, request, now), Err(Miss::Unsettled));
-            self.note("repeated key");
+            self.count_situation("repeated key");
         }
         if is_partitioned {
-            self.note("grant without the leader");
+            self.count_situation("grant without the leader");
         }
         if let Some(since) = self.waiters.values().min() {
             let waited_us = self.now - since;
             assert!(waited_us <= caps::BLOCK_VALID_US, "overtakes a waiter after {waited_us} us");
-            self.note("grant that overtakes a waiter");
+            self.count_situation("grant that overtakes a waiter");
         }
         self.check_recall(nth, &view);
-        self.receive(&view, owner);
+        self.receive_grant(&view, owner);
         Ok(())
     }
 
@@ -117,24 +117,24 @@ impl World {
     }
 
     /// Queues a request that needs a large part of a quota, and so waits for several seconds.
-    pub fn wait(&mut self) {
+    pub fn queue_large_request(&mut self) {
         self.saturate();
-        let most = self.setup.limits.iter().map(|limit| limit.quota(50)).min().unwrap();
-        let acquire = self.acquire(most, 300, 4_000);
+        let load = self.setup.limits.iter().map(|limit| limit.quota(50)).min().unwrap();
+        let acquire = self.acquire(load, 300, 4_000);
         self.commit(vec![Command::Acquire(acquire)]);
     }
 
     /// Checks and records a grant as its client receives it. May schedule a later use of the lease.
-    pub fn receive(&mut self, view: &LeaseView, owner: Option<KeyId>) {
+    pub fn receive_grant(&mut self, view: &LeaseView, owner: Option<KeyId>) {
         let Phase::Held(held) = &view.phase else { panic!("{view:?} is not held") };
-        self.note(if view.is_fast { "fast grant" } else { "committed grant" });
-        self.release_responses();
+        self.count_situation(if view.is_fast { "fast grant" } else { "committed grant" });
+        self.send_ready_responses();
         assert!(!self.changes.is_paused, "{view:?} is granted after the response to a pause");
         let version = self.changes.version_at(held.log_index);
         let versions = self.changes.in_effect();
         assert!(version >= *versions.start(), "{view:?} is granted after the response to a change");
         if version < *versions.end() {
-            self.note("grant during a held response");
+            self.count_situation("grant during a held response");
         }
 
         let (at, ttl_us) = (self.now, held.expires_in_ms * MS);
@@ -153,7 +153,7 @@ impl World {
         let times = [None, None, Some(0), Some(during_us), Some(ttl_us - 1)];
         if let Some(after_us) = pick(&mut self.rng, &times).filter(|_| view.is_fast || at % 2 == 0)
         {
-            self.at(at + after_us, Action::Use(self.grants.len() - 1));
+            self.schedule_at(at + after_us, Action::UseLease(self.grants.len() - 1));
         }
     }
 

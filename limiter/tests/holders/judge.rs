@@ -14,14 +14,14 @@ use super::world::World;
 const USE_US_MAX: u64 = LONG_TTL_MS * MS + SECOND;
 
 impl World {
-    pub fn judge(&mut self) {
-        check_numbers(&self.grants);
-        let (versions, mut full) = (&self.changes.versions, 0);
+    pub fn check_all_grants(&mut self) {
+        check_ids_and_tokens(&self.grants);
+        let (versions, mut filling_grants) = (&self.changes.versions, 0);
         for deletes in 0..=versions.last().unwrap().deletes {
-            let is_own = |grant: &&Grant| versions[grant.version].deletes == deletes;
-            let grants: Vec<_> = self.grants.iter().filter(is_own).collect();
+            let is_same_incarnation = |grant: &&Grant| versions[grant.version].deletes == deletes;
+            let grants: Vec<_> = self.grants.iter().filter(is_same_incarnation).collect();
             for limit in &self.setup.limits {
-                full += check_limit(limit, &grants, versions, deletes);
+                filling_grants += check_limit(limit, &grants, versions, deletes);
                 if let Some(window_us) = limit.metered_us().filter(|_| self.setup.is_adaptive) {
                     let mut meter = *limit;
                     meter.rule = Rule::Window(window_us);
@@ -29,35 +29,43 @@ impl World {
                 }
             }
         }
-        (0..full).for_each(|_| self.note("grant that fills a limit"));
+        (0..filling_grants).for_each(|_| self.count_situation("grant that fills a limit"));
     }
 }
 
 /// Asserts that lease numbers and fencing tokens are unique, and that each token is higher than all
 /// tokens that were granted more than 2 s earlier.
-fn check_numbers(grants: &[Grant]) {
+fn check_ids_and_tokens(grants: &[Grant]) {
     let (mut numbers, mut tokens) = (BTreeSet::new(), BTreeSet::new());
-    let (mut older, mut floor) = (grants.iter().peekable(), 0);
+    let (mut older, mut highest_old_token) = (grants.iter().peekable(), 0);
     for grant in grants {
         assert!(
             numbers.insert(grant.lease.seq) && tokens.insert(grant.token),
             "duplicate: {grant:?}"
         );
         while let Some(old) = older.next_if(|old| old.at + caps::BLOCK_VALID_US < grant.at) {
-            floor = floor.max(old.token);
+            highest_old_token = highest_old_token.max(old.token);
         }
-        assert!(grant.token > floor, "{grant:?} is not above the token {floor}");
+        assert!(
+            grant.token > highest_old_token,
+            "{grant:?} is not above the token {highest_old_token}"
+        );
     }
 }
 
 /// Checks each grant against the highest quota that may have been in effect. Returns the number of
-/// grants that filled that quota exactly.
+/// grants that filled that quota exactly. `deletes` selects an *incarnation* of the resource: its
+/// versions after that many deletes.
 fn check_limit(limit: &Limit, grants: &[&Grant], versions: &[Version], deletes: usize) -> u64 {
-    let is_own = |version: &&Version| version.deletes == deletes && version.percent > 0;
-    let mut changes = versions.iter().filter(is_own).peekable();
-    let (mut bucket, mut full) = (Bucket::default(), 0);
+    let is_same_incarnation =
+        |version: &&Version| version.deletes == deletes && version.percent > 0;
+    let mut changes = versions.iter().filter(is_same_incarnation).peekable();
+    let (mut bucket, mut filling_grants) = (Bucket::default(), 0);
     for (nth, grant) in grants.iter().enumerate() {
-        let percent = versions[grant.versions.clone()].iter().filter(is_own).map(|of| of.percent);
+        let percent = versions[grant.versions.clone()]
+            .iter()
+            .filter(is_same_incarnation)
+            .map(|version| version.percent);
         let quota = limit.quota(percent.max().unwrap());
         let cost = |grant: &&Grant| limit.cost(grant.load);
         let recent = |span_us: u64| {
@@ -85,9 +93,9 @@ fn check_limit(limit: &Limit, grants: &[&Grant], versions: &[Version], deletes: 
             }
         };
         assert!(used <= quota, "{used} of {quota} are used under {limit:?} with {grant:?}");
-        full += u64::from(used == quota);
+        filling_grants += u64::from(used == quota);
     }
-    full
+    filling_grants
 }
 
 /// A leaky bucket whose level is scaled by its window.

@@ -70,14 +70,14 @@ const SITUATIONS: [&str; 18] = [
     "block recalled by a cut",
 ];
 
-fn setting(name: &str, default: u64) -> u64 {
+fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
 #[test]
 fn holders_stay_within_the_limits_in_true_time() {
-    let first = setting("RATEQUEUE_HOLDERS_SEED", 1);
-    let runs = setting("RATEQUEUE_HOLDERS_RUNS", 150);
+    let first = env_number("RATEQUEUE_HOLDERS_SEED", 1);
+    let runs = env_number("RATEQUEUE_HOLDERS_RUNS", 150);
     let mut total: BTreeMap<&str, u64> = BTreeMap::new();
     for seed in first..first + runs {
         let Ok(tally) = std::panic::catch_unwind(|| World::new(seed).run()) else {

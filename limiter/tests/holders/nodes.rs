@@ -16,13 +16,13 @@ const RETRY_US: u64 = 300 * MS;
 
 /// The timing of a burst of requests, relative to the expiry of the targeted block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shot {
+pub enum BurstTiming {
     LastMicrosecond,
     Other,
 }
 
 /// A report that is in flight: the node has sent it, and has not applied its entry yet.
-struct Flight {
+struct PendingReport {
     number: u64,
     sync: SyncBlocks,
     retry_at: u64,
@@ -41,9 +41,10 @@ pub struct Node {
     clock: (u64, u64),
     id: HolderId,
     pub holder: Holder,
-    flight: Option<Flight>,
-    /// True if the node will be partitioned as soon as it has a new block. See `World::aim`.
-    pub is_aimed_at: bool,
+    pending: Option<PendingReport>,
+    /// True if the node will be partitioned as soon as it has a new block.
+    /// See `World::target_block_expiry`.
+    pub is_targeted: bool,
 }
 
 impl Node {
@@ -57,11 +58,12 @@ impl Node {
             clock: (1_000 * SECOND, MILLION + pick(rng, &[0, 0, 0, 500, 1_000]) - 500),
             id,
             holder: Holder::new(id, setup.resource.clone()),
-            flight: None,
-            is_aimed_at: false,
+            pending: None,
+            is_targeted: false,
         }
     }
 
+    /// The reading of the node's clock at the true time `now`.
     pub fn clock(&self, now: u64) -> u64 {
         self.clock.0 + now * self.clock.1 / MILLION
     }
@@ -99,12 +101,12 @@ impl World {
         let (node, now) = (&mut self.nodes[nth], self.now);
         node.catch_up(&self.log, now);
         let mut opened = None;
-        match &node.flight {
+        match &node.pending {
             None => {}
-            Some(Flight { index: Some(index), sync, .. }) if *index <= node.applied => {
+            Some(PendingReport { index: Some(index), sync, .. }) if *index <= node.applied => {
                 opened = sync.opens.first().map(|open| (open.sent_us, self.log[index - 1].stamp));
             }
-            Some(flight) if flight.index.is_some() || now < flight.retry_at => return,
+            Some(pending) if pending.index.is_some() || now < pending.retry_at => return,
             // Sometimes the node gives up on the report. Copies that are still in flight may then
             // arrive after later reports.
             Some(_) if self.rng.random_ratio(1, 3) => {}
@@ -115,23 +117,23 @@ impl World {
         let salt = Some(self.rng.random()).filter(|_| !self.rng.random_ratio(1, 300));
         let reading = node.clock(now);
         node.holder.report(&node.replica, reading, salt, &mut report);
-        let is_hit = node.is_aimed_at && node.holder.has_blocks();
-        if let Some((sent_us, stamp)) = opened.filter(|_| is_hit) {
-            self.aim(nth, sent_us, stamp);
+        let is_target_ready = node.is_targeted && node.holder.has_blocks();
+        if let Some((sent_us, stamp)) = opened.filter(|_| is_target_ready) {
+            self.target_block_expiry(nth, sent_us, stamp);
         }
-        let (number, sync) = (self.serial(), report.sync);
-        let flight =
-            (sync.items() > 0).then_some(Flight { number, sync, retry_at: 0, index: None });
-        self.nodes[nth].flight = flight;
+        let (number, sync) = (self.next_serial(), report.sync);
+        let pending =
+            (sync.items() > 0).then_some(PendingReport { number, sync, retry_at: 0, index: None });
+        self.nodes[nth].pending = pending;
         self.send(nth);
     }
 
     /// Sends the node's report, if it has one. The network may lose, delay or duplicate it.
     fn send(&mut self, nth: usize) {
         let is_partitioned = self.nodes[nth].is_partitioned(self.now);
-        let Some(flight) = &mut self.nodes[nth].flight else { return };
-        flight.retry_at = self.now + RETRY_US;
-        let (number, sync) = (flight.number, flight.sync.clone());
+        let Some(pending) = &mut self.nodes[nth].pending else { return };
+        pending.retry_at = self.now + RETRY_US;
+        let (number, sync) = (pending.number, pending.sync.clone());
         let copies = match self.rng.random_range(0..30) {
             _ if is_partitioned => 0,
             0 => 0,
@@ -140,13 +142,15 @@ impl World {
         };
         for copy in 0..copies {
             let is_late = copy > 0 || self.rng.random_ratio(1, 30);
-            let late = [100 * MS, SECOND, 2_500 * MS, 8 * SECOND];
-            let delay_us = pick(&mut self.rng, if is_late { &late } else { &[0, 0, 200, 20 * MS] });
-            self.at(self.now + delay_us, Action::Arrive(nth, number, sync.clone()));
+            let late_delays = [100 * MS, SECOND, 2_500 * MS, 8 * SECOND];
+            let delay_us =
+                pick(&mut self.rng, if is_late { &late_delays } else { &[0, 0, 200, 20 * MS] });
+            self.schedule_at(self.now + delay_us, Action::DeliverReport(nth, number, sync.clone()));
         }
     }
 
-    pub fn arrive(&mut self, nth: usize, number: u64, sync: SyncBlocks) {
+    /// Commits a report, rarely in one entry with a change. The leader's response may be lost.
+    pub fn deliver_report(&mut self, nth: usize, number: u64, sync: SyncBlocks) {
         let index = self.log.len() + 1;
         if !sync.opens.is_empty() && self.rng.random_ratio(1, 100) {
             let change = Change::random(&mut self.rng);
@@ -154,48 +158,52 @@ impl World {
         } else {
             self.commit(vec![Command::SyncBlocks(sync)]).remove(0).unwrap();
         }
-        let is_heard = !self.rng.random_ratio(1, 30);
-        let flight = self.nodes[nth].flight.as_mut();
-        if let Some(flight) = flight.filter(|flight| flight.number == number && is_heard) {
-            flight.index.get_or_insert(index);
+        let is_response_received = !self.rng.random_ratio(1, 30);
+        let pending = self.nodes[nth].pending.as_mut();
+        if let Some(pending) =
+            pending.filter(|pending| pending.number == number && is_response_received)
+        {
+            pending.index.get_or_insert(index);
         }
     }
 
     /// Partitions a node that has just received a block. Schedules requests to it around the
     /// block's expiry, while the resource is changed or saturated through the leader.
-    fn aim(&mut self, nth: usize, sent_us: u64, stamp: LogTime) {
-        let (now, expired) = (self.now, self.true_time(stamp.after_us(caps::BLOCK_VALID_US)));
+    fn target_block_expiry(&mut self, nth: usize, sent_us: u64, stamp: LogTime) {
+        let (now, expired_at) = (self.now, self.true_time(stamp.after_us(caps::BLOCK_VALID_US)));
         let length_us = pick(&mut self.rng, &[2_500 * MS, 8 * SECOND, 20 * SECOND]);
         let node = &mut self.nodes[nth];
-        node.is_aimed_at = false;
+        node.is_targeted = false;
         node.partition(now, length_us);
-        let last = node.last_before(sent_us + caps::BLOCK_VALID_US - caps::BLOCK_MARGIN_US);
+        let last_valid_at =
+            node.last_before(sent_us + caps::BLOCK_VALID_US - caps::BLOCK_MARGIN_US);
         // Sometimes skip the burst in the last microsecond, so that the block still has permits
         // when the later requests arrive.
         if self.rng.random_ratio(2, 3) {
-            self.at(last, Action::Burst(nth, Shot::LastMicrosecond));
+            self.schedule_at(last_valid_at, Action::Burst(nth, BurstTiming::LastMicrosecond));
         }
         for late_us in [0, 100 * MS, caps::BLOCK_GRACE_US + 500 * MS] {
-            self.at(expired + late_us, Action::Burst(nth, Shot::Other));
+            self.schedule_at(expired_at + late_us, Action::Burst(nth, BurstTiming::Other));
         }
 
         let soon = now + self.rng.random_range(0..SECOND);
         match self.rng.random_range(0..8) {
             0..3 => {
                 let change = Change::random(&mut self.rng);
-                self.at(soon, Action::Change(change));
+                self.schedule_at(soon, Action::Change(change));
             }
-            3 => self.at(now, Action::Wait),
-            5 if self.setup.is_adaptive => self.at(soon, Action::Pace),
+            3 => self.schedule_at(now, Action::QueueLargeRequest),
+            5 if self.setup.is_adaptive => self.schedule_at(soon, Action::ReportQuota),
             kind => {
-                let written_off = expired + caps::BLOCK_GRACE_US;
+                let written_off = expired_at + caps::BLOCK_GRACE_US;
                 let removed = written_off + self.setup.ttl_ms * MS;
-                for at in [soon, last.saturating_sub(1), expired, written_off, removed] {
-                    self.at(at, Action::Saturate);
+                for at in [soon, last_valid_at.saturating_sub(1), expired_at, written_off, removed]
+                {
+                    self.schedule_at(at, Action::Saturate);
                 }
                 if kind == 4 {
-                    self.at(soon, Action::Burst(nth, Shot::Other));
-                    self.at(soon + MS, Action::Restart(nth));
+                    self.schedule_at(soon, Action::Burst(nth, BurstTiming::Other));
+                    self.schedule_at(soon + MS, Action::Restart(nth));
                 }
             }
         }
@@ -203,13 +211,13 @@ impl World {
 
     /// Replaces the holder, and sometimes reboots the machine, which resets its clock.
     pub fn restart(&mut self, nth: usize) {
-        self.note("restart");
+        self.count_situation("restart");
         let node = &mut self.nodes[nth];
         if self.rng.random_ratio(2, 3) {
             node.id.process += 1;
             node.clock.0 -= pick(&mut self.rng, &[0, 10 * SECOND]);
             node.replica = State::from_records(node.replica.to_records()).unwrap();
         }
-        (node.holder, node.flight) = (Holder::new(node.id, self.setup.resource.clone()), None);
+        (node.holder, node.pending) = (Holder::new(node.id, self.setup.resource.clone()), None);
     }
 }

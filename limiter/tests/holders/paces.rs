@@ -5,14 +5,14 @@ use ratequeue_limiter::{
     Command, Feedback, LeaseView, LimitName, Phase, ProviderQuota, Release, Reply,
 };
 
-use super::nodes::Shot;
+use super::nodes::BurstTiming;
 use super::setup::{MS, Rule, pick};
 use super::world::{Action, World};
 
 impl World {
     /// Reports a provider quota in the release of a committed lease. If that cuts the pace,
     /// schedules bursts of requests to every holder shortly afterwards.
-    pub fn report_limit(&mut self) {
+    pub fn report_provider_quota(&mut self) {
         let acquire = self.acquire(1, 300, 0);
         let Ok(Reply::Acquired(view)) = self.commit(vec![Command::Acquire(acquire)]).remove(0)
         else {
@@ -45,14 +45,14 @@ impl World {
             return;
         }
 
-        self.note("cut");
+        self.count_situation("cut");
         self.cuts.push(self.log.len() as u64);
         for node in 0..self.nodes.len() {
             if self.nodes[node].holder.has_blocks() {
-                self.note("block recalled by a cut");
+                self.count_situation("block recalled by a cut");
             }
             for delay_us in [0, MS, 11 * MS, 151 * MS] {
-                self.at(self.now + delay_us, Action::Burst(node, Shot::Other));
+                self.schedule_at(self.now + delay_us, Action::Burst(node, BurstTiming::Other));
             }
         }
     }
@@ -65,8 +65,8 @@ impl World {
     /// Asserts that a holder that has applied a cut grants nothing from a block opened before it.
     pub fn check_recall(&self, node: usize, view: &LeaseView) {
         let Phase::Held(held) = &view.phase else { panic!("{view:?} is not held") };
-        let known = held.log_index..=self.nodes[node].applied as u64;
-        let cut = self.cuts.iter().find(|index| known.contains(index));
+        let applied_since_open = held.log_index..=self.nodes[node].applied as u64;
+        let cut = self.cuts.iter().find(|index| applied_since_open.contains(index));
         assert!(cut.is_none(), "{view:?} is granted after the cut in entry {cut:?}");
     }
 }

@@ -18,6 +18,7 @@ pub fn pick<T: Copy>(rng: &mut StdRng, from: &[T]) -> T {
     from[rng.random_range(0..from.len())]
 }
 
+/// The algorithm of a limit. `Window` and `Bucket` hold their window in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
     Window(u64),
@@ -100,7 +101,7 @@ pub struct Setup {
     /// The resource that clients acquire from.
     pub resource: ResourceName,
     /// The target of puts and deletes: the resource itself, or its template.
-    pub changed: ResourceName,
+    pub change_target: ResourceName,
     pub ttl_ms: u64,
     /// The mean time between two requests.
     pub gap_us: u64,
@@ -111,14 +112,14 @@ impl Setup {
     pub fn random(rng: &mut StdRng) -> Self {
         let limits: Vec<_> = (0..pick(rng, &[1, 1, 2])).map(|_| Limit::random(rng)).collect();
         let resource = ResourceName::new("api").unwrap();
-        let changed =
+        let change_target =
             if rng.random_ratio(1, 4) { resource.of_template() } else { resource.clone() };
         let ttl_ms = pick(rng, &[300, 1_500, 9_000]);
         let full_us = limits.iter().map(|limit| limit.gap_us(ttl_ms)).max().unwrap();
         let gap_us = (full_us * pick(rng, &[1, 3, 6])).clamp(20 * MS, 400 * MS);
         let has_rate = limits.iter().any(|limit| limit.rule != Rule::Concurrency);
         let is_adaptive = has_rate && rng.random_ratio(1, 3);
-        Self { limits, resource, changed, ttl_ms, gap_us, is_adaptive }
+        Self { limits, resource, change_target, ttl_ms, gap_us, is_adaptive }
     }
 
     pub fn spec(&self, percent: u64, grants: Grants) -> ResourceSpec {

@@ -30,10 +30,10 @@ struct Node {
     requests: u64,
     /// The time of the holder's next report, and the report in flight, which is applied just
     /// before.
-    next: (u64, Option<SyncBlocks>),
+    next_report: (u64, Option<SyncBlocks>),
 }
 
-fn name() -> ResourceName {
+fn resource_name() -> ResourceName {
     ResourceName::new("openai").unwrap()
 }
 
@@ -65,11 +65,12 @@ fn tokens(input: u64, output: u64) -> Load {
 
 impl Node {
     fn new(rpm: u64, tpm: u64) -> Self {
-        let (state, holder) = (State::at_level(LEVEL_MAX), Holder::new(ID, name()));
-        let mut node = Self { state, holder, now: 0, entries: 0, requests: 0, next: (0, None) };
+        let (state, holder) = (State::at_level(LEVEL_MAX), Holder::new(ID, resource_name()));
+        let mut node =
+            Self { state, holder, now: 0, entries: 0, requests: 0, next_report: (0, None) };
         node.apply(Command::PutResource(PutResource {
             request: RequestId::new("put").unwrap(),
-            resource: name(),
+            resource: resource_name(),
             spec: preset(rpm, tpm),
             condition: Condition::Any,
             pattern: None,
@@ -84,15 +85,15 @@ impl Node {
     }
 
     /// Sends the holder's reports until the time `until`.
-    fn run(&mut self, until: u64) {
-        while self.next.0 <= until {
-            self.now = self.next.0;
-            if let Some(sync) = self.next.1.take() {
+    fn run_until(&mut self, until: u64) {
+        while self.next_report.0 <= until {
+            self.now = self.next_report.0;
+            if let Some(sync) = self.next_report.1.take() {
                 self.apply(Command::SyncBlocks(sync));
             }
             let mut report = Report::new(ID);
             self.holder.report(&self.state, self.now, Some(self.now.into()), &mut report);
-            self.next = match report.sync.items() {
+            self.next_report = match report.sync.items() {
                 0 => (self.now + POLL_US, None),
                 _ => (self.now + ROUND_TRIP_US, Some(report.sync)),
             };
@@ -105,7 +106,7 @@ impl Node {
         self.requests += 1;
         let acquire = Acquire {
             request: RequestId::new(&self.requests.to_string()).unwrap(),
-            resource: name(),
+            resource: resource_name(),
             load,
             priority: Priority::DEFAULT,
             wait_ms: WaitMs::NONE,
@@ -120,8 +121,8 @@ impl Node {
         if !is_fast {
             self.apply(Command::Acquire(acquire));
         }
-        if self.next.1.is_none() {
-            self.next.0 = self.now;
+        if self.next_report.1.is_none() {
+            self.next_report.0 = self.now;
         }
         is_fast
     }
@@ -147,17 +148,17 @@ impl Traffic {
     fn fast_percent(self) -> u64 {
         let (mut node, mut rng) = (Node::new(self.rpm, self.tpm), StdRng::seed_from_u64(1));
         let gap_us = MINUTE * self.burst / self.requests_per_minute;
-        let (mut fast, mut all) = (0, 0);
+        let (mut fast, mut total) = (0, 0);
         let mut start = 0;
         while start < 6 * MINUTE {
-            node.run(node.now.max(start));
+            node.run_until(node.now.max(start));
             for _ in 0..self.burst {
                 let output = if self.is_embedding { 0 } else { 500 };
                 let is_fast = node.acquire(tokens(rng.random_range(1_000..3_000) - output, output));
                 if start >= MINUTE {
-                    (fast, all) = (fast + u64::from(is_fast), all + 1);
+                    (fast, total) = (fast + u64::from(is_fast), total + 1);
                 }
-                node.run(node.now + 200);
+                node.run_until(node.now + 200);
             }
             // Single requests are a Poisson process. Bursts are spaced out, because two overlapping
             // bursts would act as one larger burst.
@@ -167,7 +168,7 @@ impl Traffic {
             };
         }
         assert_eq!(node.state.defects(), 0);
-        100 * fast / all
+        100 * fast / total
     }
 }
 
@@ -198,7 +199,7 @@ fn nine_in_ten_grants_are_fast_up_to_half_the_quota() {
 fn the_cap_on_blocks_limits_the_fast_grants_of_a_burst() {
     let mut node = Node::new(500, 500_000);
     let mut burst = |at| {
-        node.run(at);
+        node.run_until(at);
         (0..60).filter(|_| node.acquire(Load::Scalar(2_000))).count()
     };
     assert_eq!([burst(0), burst(5_100 * MS)], [0, 41]);
@@ -209,9 +210,9 @@ fn blocks_are_renewed_for_longer_the_more_requests_there_were() {
     for (requests, seconds) in [(1, 1), (2, 4), (3, 9), (6, 30), (20, 30)] {
         let mut node = Node::new(500, 500_000);
         (0..requests).for_each(|_| _ = node.acquire(Load::Scalar(100)));
-        node.run(seconds * SECOND - POLL_US);
+        node.run_until(seconds * SECOND - POLL_US);
         assert!(node.holder.has_blocks(), "{requests} requests");
-        node.run(seconds * SECOND + 1_700 * MS);
+        node.run_until(seconds * SECOND + 1_700 * MS);
         assert!(!node.holder.has_blocks(), "{requests} requests");
     }
 }
@@ -225,9 +226,9 @@ fn only_a_holder_with_few_recent_requests_can_be_evicted() {
     assert_eq!(idle_at(&rare, [SECOND - 1, SECOND]), [None, Some(4 * SECOND)]);
     assert_eq!(idle_at(&busy, [15 * SECOND, 15 * SECOND + 1]), [None, Some(30 * SECOND)]);
 
-    rare.run(SECOND);
+    rare.run_until(SECOND);
     rare.holder.retire();
-    rare.run(SECOND + 2 * POLL_US);
+    rare.run_until(SECOND + 2 * POLL_US);
     assert!(rare.holder.is_finished(rare.now));
-    assert_eq!(rare.state.usage(&name(), rare.state.now()).unwrap().blocks, 0);
+    assert_eq!(rare.state.usage(&resource_name(), rare.state.now()).unwrap().blocks, 0);
 }

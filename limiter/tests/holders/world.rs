@@ -11,7 +11,7 @@ use ratequeue_limiter::{
 
 use super::changes::{Change, Changes};
 use super::clients::Grant;
-use super::nodes::{Node, Shot};
+use super::nodes::{BurstTiming, Node};
 use super::setup::{MS, PERIOD_US, SECOND, Setup, pick};
 
 const NODES: usize = 3;
@@ -21,24 +21,24 @@ const END_US: u64 = 40 * SECOND;
 #[derive(Debug)]
 pub enum Action {
     /// A client sends an acquire to a random node.
-    Call,
+    Acquire,
     /// Clients send acquires to one node until its holder misses.
-    Burst(usize, Shot),
+    Burst(usize, BurstTiming),
     /// Clients acquire through the leader until a limit is exhausted.
     Saturate,
     /// A large acquire joins the queue.
-    Wait,
+    QueueLargeRequest,
     /// The client of a grant releases or extends it.
-    Use(usize),
+    UseLease(usize),
     /// A node claims a lease that was granted from the queue, to deliver it to the client.
     Claim(LeaseId),
     /// A node catches up with the log, and sends its holder's report.
     Report(usize),
     /// A report reaches the leader.
-    Arrive(usize, u64, SyncBlocks),
+    DeliverReport(usize, u64, SyncBlocks),
     Change(Change),
     /// The provider reports a different quota.
-    Pace,
+    ReportQuota,
     Restart(usize),
     Fault,
     BeginPeriod,
@@ -56,6 +56,7 @@ pub struct World {
     pub setup: Setup,
     /// True time, in microseconds.
     pub now: u64,
+    /// The pending actions, by true time and then by order of scheduling.
     schedule: BTreeMap<(u64, u64), Action>,
     serial: u64,
     pub leader: State,
@@ -106,9 +107,10 @@ impl World {
     pub fn run(mut self) -> BTreeMap<&'static str, u64> {
         self.change(Change::Put, Vec::new());
         let reports = (0..NODES).map(Action::Report);
-        for action in [Action::BeginPeriod, Action::Call, Action::Fault].into_iter().chain(reports)
+        for action in
+            [Action::BeginPeriod, Action::Acquire, Action::Fault].into_iter().chain(reports)
         {
-            self.at(0, action);
+            self.schedule_at(0, action);
         }
         while let Some(((at, _), _)) = self.schedule.first_key_value() {
             let tick = self.leader.next_due().map(|due| self.true_time(due));
@@ -117,40 +119,42 @@ impl World {
                 self.commit(Vec::new());
             } else if let Some(((at, _), action)) = self.schedule.pop_first() {
                 self.now = self.now.max(at);
-                self.act(action);
+                self.perform(action);
             }
         }
-        self.come_to_rest();
-        self.judge();
+        self.run_until_idle();
+        self.check_all_grants();
         self.tally
     }
 
-    fn act(&mut self, action: Action) {
+    fn perform(&mut self, action: Action) {
         match action {
-            Action::Call => {
-                self.call();
+            Action::Acquire => {
+                self.acquire_randomly();
                 let gap_us = self.rng.random_range(0..2 * self.setup.gap_us);
-                self.repeat(gap_us, Action::Call);
+                self.repeat(gap_us, Action::Acquire);
             }
-            Action::Burst(node, shot) => self.burst(node, shot),
+            Action::Burst(node, timing) => self.burst(node, timing),
             Action::Report(node) => {
                 self.report(node);
                 let gap_us = self.rng.random_range(5 * MS..60 * MS);
                 self.repeat(gap_us, Action::Report(node));
             }
             Action::Restart(node) => self.restart(node),
-            _ if self.now < self.leaderless_until => self.at(self.leaderless_until, action),
+            _ if self.now < self.leaderless_until => {
+                self.schedule_at(self.leaderless_until, action)
+            }
             Action::Saturate => self.saturate(),
-            Action::Wait => self.wait(),
-            Action::Use(grant) => self.use_lease(grant),
+            Action::QueueLargeRequest => self.queue_large_request(),
+            Action::UseLease(grant) => self.use_lease(grant),
             Action::Claim(lease) => {
                 _ = self.commit(vec![Command::Reattach(Reattach { lease, call: 1 })])
             }
-            Action::Arrive(node, number, sync) => self.arrive(node, number, sync),
+            Action::DeliverReport(node, number, sync) => self.deliver_report(node, number, sync),
             Action::Change(change) => self.change(change, Vec::new()),
-            Action::Pace => self.report_limit(),
+            Action::ReportQuota => self.report_provider_quota(),
             Action::Fault => {
-                self.fault();
+                self.inject_fault();
                 let gap_us = self.rng.random_range(SECOND..7 * SECOND);
                 self.repeat(gap_us, Action::Fault);
             }
@@ -162,7 +166,8 @@ impl World {
         }
     }
 
-    fn fault(&mut self) {
+    /// Injects a random fault or change, or marks a node for `target_block_expiry`.
+    fn inject_fault(&mut self) {
         let node = self.rng.random_range(0..NODES);
         let length_us = pick(&mut self.rng, &[200 * MS, 2 * SECOND, 4 * SECOND]);
         match self.rng.random_range(0..12) {
@@ -177,8 +182,8 @@ impl World {
                 let change = Change::random(&mut self.rng);
                 self.change(change, Vec::new());
             }
-            5..8 if self.setup.is_adaptive => self.report_limit(),
-            _ => self.nodes[node].is_aimed_at = true,
+            5..8 if self.setup.is_adaptive => self.report_provider_quota(),
+            _ => self.nodes[node].is_targeted = true,
         }
     }
 
@@ -190,27 +195,29 @@ impl World {
         self.commit(commands);
     }
 
-    pub fn at(&mut self, at: u64, action: Action) {
-        let serial = self.serial();
+    pub fn schedule_at(&mut self, at: u64, action: Action) {
+        let serial = self.next_serial();
         self.schedule.insert((at, serial), action);
     }
 
+    /// Schedules an action again after `gap_us`, unless the run has reached `END_US`.
     fn repeat(&mut self, gap_us: u64, action: Action) {
         if self.now < END_US {
-            self.at(self.now + gap_us, action);
+            self.schedule_at(self.now + gap_us, action);
         }
     }
 
-    pub fn serial(&mut self) -> u64 {
+    pub fn next_serial(&mut self) -> u64 {
         self.serial += 1;
         self.serial
     }
 
-    pub fn request(&mut self) -> RequestId {
-        RequestId::new(&self.serial().to_string()).unwrap()
+    pub fn next_request_id(&mut self) -> RequestId {
+        RequestId::new(&self.next_serial().to_string()).unwrap()
     }
 
-    pub fn note(&mut self, situation: &'static str) {
+    /// Counts a situation for the coverage check.
+    pub fn count_situation(&mut self, situation: &'static str) {
         *self.tally.entry(situation).or_default() += 1;
     }
 
@@ -241,18 +248,24 @@ impl World {
                 EventKind::Ended { lease, .. } => _ = self.waiters.remove(&lease),
                 EventKind::Granted { lease, path: GrantPath::Committed, .. } => {
                     if self.waiters.remove(&lease).is_some() {
-                        self.at(self.now, Action::Claim(lease));
+                        self.schedule_at(self.now, Action::Claim(lease));
                     }
-                    self.receive(&self.leader.lease(lease, stamp).unwrap(), None);
+                    self.receive_grant(&self.leader.lease(lease, stamp).unwrap(), None);
                 }
-                EventKind::Granted { path: GrantPath::Adopted, .. } => self.note("adoption"),
-                EventKind::Block(BlockEvent::WrittenOff { .. }) => self.note("write-off"),
+                EventKind::Granted { path: GrantPath::Adopted, .. } => {
+                    self.count_situation("adoption")
+                }
+                EventKind::Block(BlockEvent::WrittenOff { .. }) => {
+                    self.count_situation("write-off")
+                }
                 EventKind::Block(BlockEvent::Ended { refunded, .. }) if !refunded.is_empty() => {
-                    self.note("refunded write-off");
+                    self.count_situation("refunded write-off");
                 }
                 EventKind::Block(BlockEvent::SettledLate { credited, .. }) => {
-                    self.note("settle after an adoption");
-                    credited.iter().for_each(|_| self.note("usage credited to a settle"));
+                    self.count_situation("settle after an adoption");
+                    credited
+                        .iter()
+                        .for_each(|_| self.count_situation("usage credited to a settle"));
                 }
                 _ => {}
             }
@@ -261,7 +274,7 @@ impl World {
     }
 
     /// Ticks with no clients until no block or lease is left. Then asserts that all replicas agree.
-    fn come_to_rest(&mut self) {
+    fn run_until_idle(&mut self) {
         self.now = self.now.max(self.leaderless_until);
         for _ in 0..10_000 {
             let usage = self.leader.usage(&self.setup.resource, self.log_time());

@@ -7,13 +7,13 @@ use ratequeue_limiter::{
     Action, ApiKey, ChangeKey, KeyChange, KeyId, KeyName, NamePattern, Scope, SecretDigest,
 };
 
-use super::{Result, number, number_next, request, take};
+use super::{Result, next_number, number, request_id, take};
 
 /// Parses a change to an API key, and returns it with its label.
 pub fn change(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<(String, ChangeKey)> {
     let verb = args.next_pos().ok_or("what is done to the key?")?.value.clone();
-    let id = KeyId(number_next(args)?);
-    let request = request(args, serial)?;
+    let id = KeyId(next_number(args)?);
+    let request = request_id(args, serial)?;
     let secret = SecretDigest([take(args, "secret").map(number).transpose()?.unwrap_or(0); 32]);
 
     let change = match verb.as_str() {
@@ -59,7 +59,7 @@ fn scope(text: &str) -> Result<Scope> {
 }
 
 /// Formats an API key: its identifying fields and its secrets.
-pub fn show(key: &ApiKey) -> String {
+pub fn format_key(key: &ApiKey) -> String {
     let scopes = key.scopes.iter().map(|scope| {
         let patterns: Vec<_> = scope.resources.iter().map(NamePattern::as_str).collect();
         format!(", may {:?} {}", scope.action, patterns.join(" "))

@@ -14,7 +14,7 @@ use ratequeue_limiter::{
     UsagePeriod, UsageRow,
 };
 
-use super::{Result, load, number, set, sharing, take};
+use super::{Result, load, number, parse_patch, sharing, take};
 
 /// Adds a billing setting to a patch. Returns false for any other argument.
 pub fn add_setting(arg: &Argument, patch: &mut ResourcePatch) -> Result<bool> {
@@ -24,11 +24,13 @@ pub fn add_setting(arg: &Argument, patch: &mut ResourcePatch) -> Result<bool> {
         Ok((PriceKey::new(key)?, (price != "null").then(|| number(price)).transpose()?))
     };
     match arg.key.as_deref().unwrap_or_default() {
-        "budgets" => patch.budgets = set(&arg.value, entries)?,
-        "shadow" => patch.shadow_budgets = set(&arg.value, entries)?,
-        "prices" => patch.prices = set(&arg.value, |text| text.split('/').map(price).collect())?,
-        "usage_days" => patch.usage_days = set(&arg.value, number)?,
-        "fail_fast" => patch.fail_fast = set(&arg.value, number)?,
+        "budgets" => patch.budgets = parse_patch(&arg.value, entries)?,
+        "shadow" => patch.shadow_budgets = parse_patch(&arg.value, entries)?,
+        "prices" => {
+            patch.prices = parse_patch(&arg.value, |text| text.split('/').map(price).collect())?
+        }
+        "usage_days" => patch.usage_days = parse_patch(&arg.value, number)?,
+        "fail_fast" => patch.fail_fast = parse_patch(&arg.value, number)?,
         _ => return Ok(false),
     }
     Ok(true)
@@ -56,19 +58,19 @@ pub fn usage(state: &State, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         to: take(args, "to").map_or(Ok(i32::MAX), number)?,
     };
     if take(args, "period") == Some("month") {
-        return Ok(months(state, &filter));
+        return Ok(format_months(state, &filter));
     }
     let next =
         |(_, after): &(_, Option<_>)| Some(state.daily_usage(&filter, Some(after.as_ref()?), 2));
     let pages = std::iter::successors(Some(state.daily_usage(&filter, None, 2)), next);
-    let lines: Vec<_> = pages.flat_map(|(rows, _)| rows).map(row).collect();
+    let lines: Vec<_> = pages.flat_map(|(rows, _)| rows).map(format_row).collect();
     Ok(if lines.is_empty() { "no usage".to_owned() } else { lines.join("\n") })
 }
 
-fn months(state: &State, filter: &UsageFilter) -> String {
+fn format_months(state: &State, filter: &UsageFilter) -> String {
     let rows = state.monthly_usage(filter, None, 100).0.into_iter().map(|month| {
         let estimate = month.estimated_spend.map_or("unknown".to_owned(), |it| it.to_string());
-        format!("{}, estimated spend {estimate}", row(month))
+        format!("{}, estimated spend {estimate}", format_row(month))
     });
     let gaps = state.usage_gaps(UsagePeriod::Month, filter);
     let gaps = gaps.iter().map(|gap| format!("gap until day {}: {:?}", gap.to, gap.cause));
@@ -76,7 +78,9 @@ fn months(state: &State, filter: &UsageFilter) -> String {
     if lines.is_empty() { "no usage".to_owned() } else { lines.join("\n") }
 }
 
-fn row(UsageRow { key, leases, used, dimensions, spend, estimated, .. }: UsageRow) -> String {
+fn format_row(
+    UsageRow { key, leases, used, dimensions, spend, estimated, .. }: UsageRow,
+) -> String {
     let dimensions: String = dimensions.iter().map(|(name, n)| format!(" {name}={n}")).collect();
     let spend = spend.map_or(String::new(), |spend| format!(", spend {spend}"));
     format!(

@@ -23,7 +23,7 @@ use ratequeue_limiter::{
     Report, ResourceName, State, SyncBlocks, Units,
 };
 
-use super::{Result, acquire, cost, number, number_next, print, resource, take, time_ms};
+use super::{Result, acquire, cost, next_number, number, print, resource, take, time_ms};
 
 /// The holders of a script, by node and resource.
 #[derive(Default)]
@@ -57,7 +57,7 @@ fn units(text: &str) -> Result<Units> {
 }
 
 pub fn close(args: &mut ArgumentConsumer<'_>) -> Result<SyncBlocks> {
-    let closes = vec![CloseBlock { block: number_next(args)?, granted: number_next(args)? }];
+    let closes = vec![CloseBlock { block: next_number(args)?, granted: next_number(args)? }];
     Ok(SyncBlocks { closes, ..SyncBlocks::new(HolderId { node: 0, process: 0 }) })
 }
 
@@ -71,20 +71,20 @@ pub fn summary(sync: &SyncBlocks) -> String {
 }
 
 /// The arguments of `sync` and `report`.
-pub struct Reporting {
+pub struct ReportArgs {
     node: u64,
     resource: ResourceName,
     units: Option<Units>,
-    stops: bool,
+    should_stop: bool,
 }
 
-impl Reporting {
+impl ReportArgs {
     pub fn parse(args: &mut ArgumentConsumer<'_>) -> Result<Self> {
         Ok(Self {
             node: node(args)?,
             resource: resource(args)?,
             units: take(args, "units").map(units).transpose()?,
-            stops: args.lookup_parse("stop")?.unwrap_or(false),
+            should_stop: args.lookup_parse("stop")?.unwrap_or(false),
         })
     }
 }
@@ -96,6 +96,7 @@ impl Holders {
         holder.or_insert_with(|| (id, Holder::new(id, resource.clone())))
     }
 
+    /// Returns a new salt for a block. A holder needs a unique one for each block that it opens.
     fn salt(&mut self) -> u128 {
         self.salts += 1;
         self.salts << 64
@@ -116,12 +117,12 @@ impl Holders {
         Ok((acquire.request.to_string(), result))
     }
 
-    pub fn report(&mut self, (state, now): (&State, LogTime), asked: &Reporting) -> SyncBlocks {
-        let salt = Some(self.salt()).filter(|_| !asked.stops);
-        let (id, holder) = self.holder(asked.node, &asked.resource);
+    pub fn report(&mut self, (state, now): (&State, LogTime), args: &ReportArgs) -> SyncBlocks {
+        let salt = Some(self.salt()).filter(|_| !args.should_stop);
+        let (id, holder) = self.holder(args.node, &args.resource);
         let mut report = Report::new(*id);
         holder.report(state, now.0, salt, &mut report);
-        if let (Some(open), Some(units)) = (report.sync.opens.first_mut(), &asked.units) {
+        if let (Some(open), Some(units)) = (report.sync.opens.first_mut(), &args.units) {
             open.units.clone_from(units);
         }
         report.sync

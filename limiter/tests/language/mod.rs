@@ -67,13 +67,13 @@ pub fn time_us(text: &str) -> Result<u64> {
         _ => return Err(format!("no unit of time: {unit}").into()),
     };
 
-    let (whole, part) = number.split_once('.').unwrap_or((number, ""));
-    let mut us = whole.parse::<u64>()? * unit_us;
-    let mut place_us = unit_us;
+    let (integer, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let mut us = integer.parse::<u64>()? * unit_us;
+    let mut digit_us = unit_us;
 
-    for digit in part.chars() {
-        place_us /= 10;
-        us += u64::from(digit.to_digit(10).ok_or("not a digit")?) * place_us;
+    for digit in fraction.chars() {
+        digit_us /= 10;
+        us += u64::from(digit.to_digit(10).ok_or("not a digit")?) * digit_us;
     }
 
     Ok(us)
@@ -129,10 +129,12 @@ fn true_up(text: &str) -> Result<TrueUp> {
     })
 }
 
-fn set<T>(text: &str, parse: impl FnOnce(&str) -> Result<T>) -> Result<Patch<T>> {
+/// Parses the value of a patch field. `null` resets the field.
+fn parse_patch<T>(text: &str, parse: impl FnOnce(&str) -> Result<T>) -> Result<Patch<T>> {
     if text == "null" { Ok(Patch::Reset) } else { Ok(Patch::Set(parse(text)?)) }
 }
 
+/// Parses any `FromStr` value. It is also used for booleans.
 fn number<T: std::str::FromStr<Err: Error + 'static>>(text: &str) -> Result<T> {
     Ok(text.parse()?)
 }
@@ -150,16 +152,16 @@ fn limit_patch(text: &str) -> Result<LimitPatch> {
             }
             "algorithm" => {
                 patch.algorithm =
-                    set(value, |text| kind(text)?.1.ok_or_else(|| "no algorithm".into()))?
+                    parse_patch(value, |text| kind(text)?.1.ok_or_else(|| "no algorithm".into()))?
             }
-            "quota" => patch.quota = set(value, number)?,
-            "window" => patch.window_ms = set(value, time_ms)?,
-            "burst" => patch.burst = set(value, number)?,
-            "cost" => patch.cost = set(value, cost)?,
-            "overdraft" => patch.overdraft = set(value, number)?,
-            "period" => patch.period = set(value, sharing::period)?,
-            "zone" => patch.time_zone = set(value, sharing::zone)?,
-            "true_up" => patch.true_up = set(value, true_up)?,
+            "quota" => patch.quota = parse_patch(value, number)?,
+            "window" => patch.window_ms = parse_patch(value, time_ms)?,
+            "burst" => patch.burst = parse_patch(value, number)?,
+            "cost" => patch.cost = parse_patch(value, cost)?,
+            "overdraft" => patch.overdraft = parse_patch(value, number)?,
+            "period" => patch.period = parse_patch(value, sharing::period)?,
+            "zone" => patch.time_zone = parse_patch(value, sharing::zone)?,
+            "true_up" => patch.true_up = parse_patch(value, true_up)?,
             _ => return Err(format!("no field of a limit: {field}").into()),
         }
     }
@@ -202,6 +204,7 @@ fn condition(args: &mut ArgumentConsumer<'_>) -> Result<Condition> {
     })
 }
 
+/// Consumes the argument `key=VALUE`, and returns its value.
 fn take<'a>(args: &mut ArgumentConsumer<'a>, key: &str) -> Option<&'a str> {
     args.lookup(key).map(|arg| arg.value.as_str())
 }
@@ -216,14 +219,14 @@ pub fn resource(args: &mut ArgumentConsumer<'_>) -> Result<ResourceName> {
 }
 
 /// Returns the request id of a change: the `id` argument, or a generated id.
-fn request(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<RequestId> {
+fn request_id(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<RequestId> {
     Ok(RequestId::new(&take(args, "id").map_or_else(|| format!("change-{serial}"), str::to_owned))?)
 }
 
 /// Parses a put. Returns the validation error if the resource is invalid.
 pub fn put(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PutResource> {
     let (resource, request, condition) =
-        (resource(args)?, request(args, serial)?, condition(args)?);
+        (resource(args)?, request_id(args, serial)?, condition(args)?);
     let (mut queue, mut lease) = (QueueSpec::default(), LeaseSpec::default());
     let mut feedback = FeedbackSpec {
         headroom_percent: take(args, "headroom").map_or(Ok(0), number)?,
@@ -245,7 +248,8 @@ pub fn put(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PutResource> 
         take(args, "max_waiting").map(number).transpose()?.unwrap_or(queue.max_waiting);
     let pattern = sharing::pattern(args)?;
     let (mut limits, mut rest) = (BTreeMap::new(), ResourcePatch::default());
-    rest.grants = take(args, "grants").map_or(Ok(Patch::Keep), |text| set(text, fast::grants))?;
+    rest.grants =
+        take(args, "grants").map_or(Ok(Patch::Keep), |text| parse_patch(text, fast::grants))?;
     for arg in args.rest_key() {
         if !sharing::add_lane(arg, &mut rest)? && !billing::add_setting(arg, &mut rest)? {
             limits.insert(limit_name(arg)?, limit_draft(&arg.value)?);
@@ -263,7 +267,7 @@ pub fn claim_of_put(args: &mut ArgumentConsumer<'_>) -> Result<Option<(u64, u64)
 }
 
 /// Builds a `PutClaimed` command if there is a claim, and a plain `PutResource` otherwise.
-pub fn under(claim: Option<(u64, u64)>, put: PutResource, scope: BudgetScope) -> Command {
+pub fn put_command(claim: Option<(u64, u64)>, put: PutResource, scope: BudgetScope) -> Command {
     match claim {
         Some((claim, fencing_token)) => {
             Command::PutClaimed(PutClaimed { put, claim, fencing_token, scope })
@@ -272,7 +276,8 @@ pub fn under(claim: Option<(u64, u64)>, put: PutResource, scope: BudgetScope) ->
     }
 }
 
-pub fn number_next(args: &mut ArgumentConsumer<'_>) -> Result<u64> {
+/// Consumes the next positional argument, which must be a number.
+pub fn next_number(args: &mut ArgumentConsumer<'_>) -> Result<u64> {
     number(&args.next_pos().ok_or("which number?")?.value)
 }
 
@@ -290,7 +295,7 @@ pub fn claim(args: &mut ArgumentConsumer<'_>) -> Result<ClaimName> {
 
 /// Parses the arguments of `unclaim`.
 pub fn unclaim(args: &mut ArgumentConsumer<'_>) -> Result<UnclaimName> {
-    let (resource, number) = (resource(args)?, number_next(args)?);
+    let (resource, number) = (resource(args)?, next_number(args)?);
     Ok(UnclaimName {
         resource,
         number,
@@ -300,7 +305,7 @@ pub fn unclaim(args: &mut ArgumentConsumer<'_>) -> Result<UnclaimName> {
 
 /// Parses the arguments of `fence`.
 pub fn fence(args: &mut ArgumentConsumer<'_>) -> Result<FenceClaims> {
-    Ok(FenceClaims { resource: resource(args)?, number: number_next(args)? })
+    Ok(FenceClaims { resource: resource(args)?, number: next_number(args)? })
 }
 
 fn limit_name(arg: &Argument) -> Result<LimitName> {
@@ -310,7 +315,7 @@ fn limit_name(arg: &Argument) -> Result<LimitName> {
 /// Parses the arguments of `patch`.
 pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResource> {
     let (resource, request, condition) =
-        (resource(args)?, request(args, serial)?, condition(args)?);
+        (resource(args)?, request_id(args, serial)?, condition(args)?);
     let scope = billing::scope(args)?;
     let mut patch = ResourcePatch::default();
     let (mut queue, mut lease) = (QueuePatch::default(), LeasePatch::default());
@@ -319,15 +324,15 @@ pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResour
     for arg in args.rest_key() {
         let value = arg.value.as_str();
         match arg.key.as_deref().unwrap_or_default() {
-            "max_waiting" => queue.max_waiting = set(value, number)?,
-            "max_wait" => queue.max_wait_ms = set(value, time_ms)?,
-            "claim_within" => queue.claim_ms = set(value, time_ms)?,
-            "ttl" => lease.default_ttl_ms = set(value, time_ms)?,
-            "max_ttl" => lease.max_ttl_ms = set(value, time_ms)?,
-            "max_pause" => feedback.max_pause_ms = set(value, time_ms)?,
-            "headroom" => feedback.headroom_percent = set(value, number)?,
-            "adaptive" => feedback.adaptive = set(value, |text| Ok(text == "true"))?,
-            "grants" => patch.grants = set(value, fast::grants)?,
+            "max_waiting" => queue.max_waiting = parse_patch(value, number)?,
+            "max_wait" => queue.max_wait_ms = parse_patch(value, time_ms)?,
+            "claim_within" => queue.claim_ms = parse_patch(value, time_ms)?,
+            "ttl" => lease.default_ttl_ms = parse_patch(value, time_ms)?,
+            "max_ttl" => lease.max_ttl_ms = parse_patch(value, time_ms)?,
+            "max_pause" => feedback.max_pause_ms = parse_patch(value, time_ms)?,
+            "headroom" => feedback.headroom_percent = parse_patch(value, number)?,
+            "adaptive" => feedback.adaptive = parse_patch(value, |text| Ok(text == "true"))?,
+            "grants" => patch.grants = parse_patch(value, fast::grants)?,
             "feedback" => patch.feedback = Patch::Reset,
             "queue" => patch.queue = Patch::Reset,
             "lease" => patch.lease = Patch::Reset,
@@ -356,7 +361,7 @@ pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResour
 pub fn delete(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<DeleteResource> {
     Ok(DeleteResource {
         resource: resource(args)?,
-        request: request(args, serial)?,
+        request: request_id(args, serial)?,
         condition: condition(args)?,
         force: take(args, "force").map_or(Ok(false), number)?,
         scope: billing::scope(args)?,
@@ -371,8 +376,8 @@ pub fn acquire(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Acquire> 
             &take(args, "key").map_or_else(|| format!("k{serial}"), str::to_owned),
         )?,
         load: take(args, "load").map(load).transpose()?.unwrap_or(Load::Scalar(1)),
-        priority: logged(take(args, "prio").map(number).transpose()?.unwrap_or(5_u8))?,
-        wait_ms: logged(take(args, "wait").map(time_ms).transpose()?.unwrap_or(0))?,
+        priority: decode_unchecked(take(args, "prio").map(number).transpose()?.unwrap_or(5_u8))?,
+        wait_ms: decode_unchecked(take(args, "wait").map(time_ms).transpose()?.unwrap_or(0))?,
         ttl_ms: ttl(args)?,
         metadata: Metadata::default(),
         lane: sharing::lane(args)?,
@@ -389,11 +394,11 @@ pub fn acquire(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Acquire> 
         metadata.insert(name.to_owned(), arg.value.clone());
     }
 
-    Ok(Acquire { metadata: logged(metadata)?, ..acquire })
+    Ok(Acquire { metadata: decode_unchecked(metadata)?, ..acquire })
 }
 
 /// Decodes a value without checking its bounds, as if from the log of an old version.
-fn logged<T: DeserializeOwned>(
+fn decode_unchecked<T: DeserializeOwned>(
     value: impl IntoDeserializer<'static, serde::de::value::Error>,
 ) -> Result<T> {
     Ok(T::deserialize(value.into_deserializer())?)
@@ -406,14 +411,15 @@ pub fn used(args: &mut ArgumentConsumer<'_>) -> Result<Option<Load>> {
 
 /// Parses the `ttl` argument of an acquire or an extend.
 pub fn ttl(args: &mut ArgumentConsumer<'_>) -> Result<Option<TtlMs>> {
-    take(args, "ttl").map(|text| logged(time_ms(text)?)).transpose()
+    take(args, "ttl").map(|text| decode_unchecked(time_ms(text)?)).transpose()
 }
 
 /// Parses the feedback of a release or an extend.
 pub fn feedback(args: &mut ArgumentConsumer<'_>) -> Result<Feedback> {
     let outcomes = [WorkOutcome::Ok, WorkOutcome::Failed, WorkOutcome::Throttled];
-    let outcome = take(args, "outcome")
-        .map(|text| outcomes.into_iter().find(|one| one.as_str() == text).ok_or("no such outcome"));
+    let outcome = take(args, "outcome").map(|text| {
+        outcomes.into_iter().find(|known| known.as_str() == text).ok_or("no such outcome")
+    });
     let Load::Map(observed) = load(take(args, "observed").unwrap_or("{}"))? else {
         return Err("observed is LIMIT.N".into());
     };
@@ -422,9 +428,9 @@ pub fn feedback(args: &mut ArgumentConsumer<'_>) -> Result<Feedback> {
         limit: take(args, "limit").map(number).transpose()?,
         reset_ms: take(args, "reset").map(time_ms).transpose()?,
     };
-    let described = observed.keys().filter(|_| quota != ProviderQuota::default());
+    let limits_with_quota = observed.keys().filter(|_| quota != ProviderQuota::default());
     Ok(Feedback {
-        quotas: described.map(|name| (name.clone(), quota)).collect(),
+        quotas: limits_with_quota.map(|name| (name.clone(), quota)).collect(),
         outcome: outcome.transpose()?,
         retry_after_ms: take(args, "retry").map(time_ms).transpose()?,
         observed: (*observed).clone(),
@@ -435,7 +441,7 @@ pub fn feedback(args: &mut ArgumentConsumer<'_>) -> Result<Feedback> {
 pub fn pause(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Pause> {
     Ok(Pause {
         resource: resource(args)?,
-        request: request(args, serial)?,
+        request: request_id(args, serial)?,
         for_ms: take(args, "for").map(time_ms).transpose()?,
         reason: take(args, "reason").map(str::to_owned),
     })
@@ -443,7 +449,7 @@ pub fn pause(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Pause> {
 
 /// Parses the arguments of `resume`.
 pub fn resume(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Resume> {
-    Ok(Resume { resource: resource(args)?, request: request(args, serial)? })
+    Ok(Resume { resource: resource(args)?, request: request_id(args, serial)? })
 }
 
 /// Parses the arguments of `set_usage`.
@@ -451,7 +457,7 @@ pub fn set_usage(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<SetUsag
     let Some(Load::Map(units)) = used(args)? else { return Err("used names limits".into()) };
     Ok(SetUsage {
         resource: resource(args)?,
-        request: request(args, serial)?,
+        request: request_id(args, serial)?,
         lane: sharing::lane(args)?,
         used: (*units).clone(),
     })

@@ -38,8 +38,8 @@ fn ms(ms: u64) -> String {
 /// Formats the refunds and debits, with a leading comma.
 fn corrected(refunded: &[(LimitName, u64)], debited: &[(LimitName, u64)]) -> String {
     let both = [("refunded", refunded), ("debited", debited)].into_iter();
-    let made = both.filter(|(_, units)| !units.is_empty());
-    made.map(|(word, units)| format!(", {word} {}", amounts(units))).collect()
+    let non_empty = both.filter(|(_, units)| !units.is_empty());
+    non_empty.map(|(verb, units)| format!(", {verb} {}", amounts(units))).collect()
 }
 
 fn amounts(amounts: &[(LimitName, u64)]) -> String {
@@ -56,10 +56,11 @@ fn cost(cost: &Cost) -> &str {
 }
 
 pub fn units(units: &Units) -> String {
-    let units: Vec<_> = units.iter().map(|(of, n)| format!("{}={n}", cost(of))).collect();
+    let units: Vec<_> = units.iter().map(|(unit, n)| format!("{}={n}", cost(unit))).collect();
     units.join(" ")
 }
 
+/// Formats the limits and lane ceilings that block a request, and its retry delay.
 fn blocked(blocked: &Blocked) -> String {
     let names: Vec<_> = blocked
         .violated
@@ -81,7 +82,7 @@ pub fn blockers(blocked: &Blocked) -> String {
 }
 
 /// Formats the usage of a lane's ceilings and reserves.
-pub fn parts(LaneLimits { ceilings, reserves }: &LaneLimits) -> String {
+pub fn lane_limits(LaneLimits { ceilings, reserves }: &LaneLimits) -> String {
     let kinds = [("max", ceilings), ("reserve", reserves)].into_iter();
     let parts = kinds.flat_map(|(kind, parts)| {
         parts.iter().map(move |it| format!("{kind} {} {}/{}", it.name, it.used, it.capacity))
@@ -91,26 +92,26 @@ pub fn parts(LaneLimits { ceilings, reserves }: &LaneLimits) -> String {
 
 pub fn refusal(refusal: &Refusal) -> String {
     match refusal {
-        Refusal::LimitExceeded(by) => format!("limit-exceeded: {}", blocked(by)),
-        Refusal::QueueFull(by) => format!("queue-full: {}", blocked(by)),
-        Refusal::WaitTimeout(by) => format!("wait-timeout: {}", blocked(by)),
+        Refusal::LimitExceeded(cause) => format!("limit-exceeded: {}", blocked(cause)),
+        Refusal::QueueFull(cause) => format!("queue-full: {}", blocked(cause)),
+        Refusal::WaitTimeout(cause) => format!("wait-timeout: {}", blocked(cause)),
         Refusal::LoadExceedsCapacity { limit, cost, capacity } => {
             format!("load-exceeds-capacity: {limit} costs {cost} of at most {capacity}")
         }
         Refusal::DimensionNeeded { limit, dimension } => {
             format!("dimension-needed: {limit} counts {dimension}")
         }
-        Refusal::InvalidResource(bad) => format!("invalid: {bad}"),
+        Refusal::InvalidResource(error) => format!("invalid: {error}"),
         Refusal::VersionConflict { version } => format!("version-conflict: version {version:?}"),
         Refusal::Malformed(text) => format!("malformed: {text}"),
-        Refusal::LeaseNotHeld(now) => format!("lease-not-held: {}", now.as_str()),
-        Refusal::LeaseEnded(now) => format!("lease-ended: {}", now.as_str()),
+        Refusal::LeaseNotHeld(state) => format!("lease-not-held: {}", state.as_str()),
+        Refusal::LeaseEnded(state) => format!("lease-ended: {}", state.as_str()),
         Refusal::Internal(what) => format!("internal: {what}"),
         Refusal::Paused { retry_after_ms } => {
             format!("paused, retry after {}", ms(*retry_after_ms))
         }
-        Refusal::Budget(by) => {
-            format!("budget {}, {}", by.budget, self::refusal(&by.fault.refusal()))
+        Refusal::Budget(cause) => {
+            format!("budget {}, {}", cause.budget, self::refusal(&cause.fault.refusal()))
         }
         Refusal::KeyNotFound => "key-not-found".to_owned(),
         Refusal::KeysExist => "keys-exist".to_owned(),
@@ -126,8 +127,8 @@ pub fn refusal(refusal: &Refusal) -> String {
         Refusal::ResourceDeleted => "resource-deleted".to_owned(),
         Refusal::ResourceExists => "resource-exists".to_owned(),
         Refusal::ClaimOutdated { fence } => format!("claim-outdated: fenced up to {fence}"),
-        Refusal::LaneQueueFull { lane, blocked: by } => {
-            format!("queue-full in {lane}: {}", blocked(by))
+        Refusal::LaneQueueFull { lane, blocked: cause } => {
+            format!("queue-full in {lane}: {}", blocked(cause))
         }
         Refusal::TooManyLanes
         | Refusal::NoLaneSpace { .. }
@@ -142,8 +143,8 @@ pub fn refusal(refusal: &Refusal) -> String {
         | Refusal::IsInstance { .. }
         | Refusal::MemberNotFound(_) => refusal.to_string(),
         Refusal::NamePast(past) => {
-            let places: Vec<_> = past.placements.iter().map(Placement::as_str).collect();
-            format!("name-past: was in {}, number {}", places.join(", "), past.number)
+            let placements: Vec<_> = past.placements.iter().map(Placement::as_str).collect();
+            format!("name-past: was in {}, number {}", placements.join(", "), past.number)
         }
     }
 }
@@ -158,17 +159,17 @@ fn bill(BillView { spend, budgets, over_budget, unpriced }: &BillView) -> String
 /// Formats a lease, without its label.
 pub fn lease(view: &LeaseView) -> String {
     match &view.phase {
-        Phase::Waiting(place) if place.deferred => format!(
+        Phase::Waiting(waiter) if waiter.deferred => format!(
             "deferred, retry after {}, until {}",
-            ms(place.retry_after_ms),
-            time(place.waits_until.0)
+            ms(waiter.retry_after_ms),
+            time(waiter.waits_until.0)
         ),
-        Phase::Waiting(place) => format!(
+        Phase::Waiting(waiter) => format!(
             "waiting, place {}, load ahead {}, retry after {}, until {}",
-            place.position,
-            place.load_ahead,
-            ms(place.retry_after_ms),
-            time(place.waits_until.0)
+            waiter.position,
+            waiter.load_ahead,
+            ms(waiter.retry_after_ms),
+            time(waiter.waits_until.0)
         ),
         Phase::Held(grant) => format!(
             "held, token {}, charged {}, waited {}, until {} (in {}), granted @{}{}{}",
@@ -183,9 +184,11 @@ pub fn lease(view: &LeaseView) -> String {
         ),
         Phase::Ended(end) => {
             let token = end.fencing_token.map_or(String::new(), |token| format!(", token {token}"));
-            let why =
-                end.refusal.as_ref().map_or(String::new(), |why| format!(", {}", refusal(why)));
-            format!("{} @{}{token}{why}", end.state.as_str(), end.ended_index)
+            let reason = end
+                .refusal
+                .as_ref()
+                .map_or(String::new(), |reason| format!(", {}", refusal(reason)));
+            format!("{} @{}{token}{reason}", end.state.as_str(), end.ended_index)
         }
     }
 }
@@ -211,7 +214,7 @@ fn paused(paused: Option<&PauseView>) -> String {
 }
 
 /// Formats the parameters with which the client requested a lease.
-pub fn said(view: &LeaseView) -> String {
+pub fn request_summary(view: &LeaseView) -> String {
     let load = match &view.load {
         Load::Scalar(load) => load.to_string(),
         Load::Map(map) => {
@@ -345,7 +348,7 @@ pub fn usage(usage: &ResourceUsage) -> String {
 
 pub fn outcome(outcome: &Outcome) -> String {
     match outcome {
-        Err(why) => format!("refused, {}", refusal(why)),
+        Err(reason) => format!("refused, {}", refusal(reason)),
         Ok(Reply::Put { created, resource }) => {
             let verb = if *created { "created" } else { "replaced" };
             format!("{verb}, version {} @{}", resource.version, resource.effective_index)
@@ -364,13 +367,13 @@ pub fn outcome(outcome: &Outcome) -> String {
                 + &prefixed(", warning: ", released.unpriced.as_ref())
         }
         Ok(Reply::Noted) => "noted".to_owned(),
-        Ok(Reply::Claimed { claim: made, fresh }) => {
-            format!("{}, {}", if *fresh { "claimed" } else { "claimed before" }, claim(made))
+        Ok(Reply::Claimed { claim: view, fresh }) => {
+            format!("{}, {}", if *fresh { "claimed" } else { "claimed before" }, claim(view))
         }
         Ok(Reply::Attended(view)) => format!("attended, {}", lease(view)),
         Ok(Reply::Level(level)) => format!("level {level}"),
         Ok(Reply::UsageDeleted(deleted)) => format!("{deleted:?}"),
-        Ok(Reply::Key(key)) => super::api_key::show(key),
+        Ok(Reply::Key(key)) => super::api_key::format_key(key),
         Ok(Reply::Fenced { fencing_token }) => format!("fenced, last token {fencing_token}"),
     }
 }
@@ -476,8 +479,12 @@ impl Labels {
                 let verb = if *is_over { "debited" } else { "charged" };
                 format!("{} {verb} {}", self.of(*lease), amounts(charged))
             }
-            BudgetEvent::Corrected { lease, corrections: made } => {
-                format!("{} corrected{}", self.of(*lease), corrected(&made.refunded, &made.debited))
+            BudgetEvent::Corrected { lease, corrections } => {
+                format!(
+                    "{} corrected{}",
+                    self.of(*lease),
+                    corrected(&corrections.refunded, &corrections.debited)
+                )
             }
             BudgetEvent::Synced { used, .. } => format!("synced to {}", amounts(used)),
             BudgetEvent::Over { entry, is_shadow } => {
@@ -487,7 +494,7 @@ impl Labels {
     }
 
     fn block_event(&self, event: &BlockEvent) -> String {
-        let noted = |verb: &str, units: &Vec<_>| match units.is_empty() {
+        let suffix = |verb: &str, units: &Vec<_>| match units.is_empty() {
             true => String::new(),
             false => format!(", {verb} {}", amounts(units)),
         };
@@ -496,14 +503,14 @@ impl Labels {
                 format!("block {block} opened, {}", units(reserved))
             }
             BlockEvent::SettledLate { lease, load, credited } => {
-                let credited = noted("credited", credited);
+                let credited = suffix("credited", credited);
                 format!("{} settled late, load {}{credited}", self.of(*lease), load.total())
             }
             BlockEvent::WrittenOff { block, debited } => {
                 format!("block {block} written off, debited {}", amounts(debited))
             }
             BlockEvent::Ended { block, refunded } => {
-                format!("block {block} ended{}", noted("refunded", refunded))
+                format!("block {block} ended{}", suffix("refunded", refunded))
             }
         }
     }
@@ -544,7 +551,8 @@ impl Labels {
                 EventKind::Budget(BudgetEvent::Over { .. }) => "over a budget",
                 EventKind::Budget(_) => "changed as a budget",
             };
-            let name = event.pattern.as_ref().map_or(event.resource.as_str(), |all| all.as_str());
+            let name =
+                event.pattern.as_ref().map_or(event.resource.as_str(), |pattern| pattern.as_str());
             *counts.entry(format!("{name}: {kind}")).or_default() += 1;
         }
 

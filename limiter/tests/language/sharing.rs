@@ -8,11 +8,11 @@ use ratequeue_limiter::{
     Patch, ResourceName, ResourcePatch, ZoneName,
 };
 
-use super::{Result, number, set, take, time_ms};
+use super::{Result, number, parse_patch, take, time_ms};
 
 pub fn period(text: &str) -> Result<CalendarPeriod> {
     use CalendarPeriod::{Day, Hour, Minute, Month, Week};
-    let found = [Minute, Hour, Day, Week, Month].into_iter().find(|one| one.as_str() == text);
+    let found = [Minute, Hour, Day, Week, Month].into_iter().find(|period| period.as_str() == text);
     Ok(found.ok_or("no such period")?)
 }
 
@@ -57,8 +57,8 @@ fn lane_patch(text: &str) -> Result<LanePatch> {
     let units = |text: &str| (text != "null").then(|| number(text)).transpose();
     for part in text.split('/') {
         match part.split('.').collect::<Vec<_>>()[..] {
-            ["weight", value] => patch.weight = set(value, number)?,
-            ["max_waiting", value] => patch.max_waiting = set(value, number)?,
+            ["weight", value] => patch.weight = parse_patch(value, number)?,
+            ["max_waiting", value] => patch.max_waiting = parse_patch(value, number)?,
             ["max", limit, value] => insert(&mut patch.max, LimitName::new(limit)?, units(value)?),
             ["reserve", limit, value] => {
                 insert(&mut patch.reserve, LimitName::new(limit)?, units(value)?)

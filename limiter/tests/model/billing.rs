@@ -16,11 +16,11 @@ pub fn check_held(model: &Model, lease: usize, grant: &Grant) -> Result<(), Stri
     let (bill, view) = (&model.bills[&lease], grant.bill.clone().unwrap_or_default());
     let charges = bill.charges.iter().filter(|charge| charge.charged.units > 0);
     let charges = charges.map(|it| (model.resources[it.budget].name, it.limit, it.charged.units));
-    let shown = view.budgets.iter().flat_map(|(budget, limits)| {
+    let actual = view.budgets.iter().flat_map(|(budget, limits)| {
         limits.iter().map(|(limit, units)| (budget.as_str(), limit.as_str(), *units))
     });
     let is_same = (view.spend, &view.over_budget) == (bill.spend, &bill.over_budget);
-    ensure(is_same && shown.eq(charges), || format!("{view:?} should be {bill:?}"))
+    ensure(is_same && actual.eq(charges), || format!("{view:?} should be {bill:?}"))
 }
 
 /// Checks the spend and the `unpriced` warning in the response to a release.
@@ -80,16 +80,19 @@ fn check_table(
         after = next;
     }
 
-    let shown = rows.iter().map(|row| {
+    let actual = rows.iter().map(|row| {
         let &UsageRow { ref key, leases, estimated, used, spend, .. } = row;
         let usage = Usage { used, spend, dimensions: dimensions(&row.dimensions) };
         let key = (key.resource.as_str(), key.lane.as_str(), Some(i64::from(key.day)));
         (key, leases, estimated, usage, row.estimated_spend)
     });
-    let dated = expected.iter().filter(|((_, _, day), _)| day.is_some()).map(|(key, (row, _))| {
-        let Row { leases, estimated, estimated_spend, usage } = *row;
-        let is_known = usage.spend.is_some() && model.level > 5;
-        (*key, leases, estimated, usage, is_known.then_some(estimated_spend))
-    });
-    ensure(shown.eq(dated) && len == expected.len(), || format!("{rows:?} should be {expected:?}"))
+    let expected_rows =
+        expected.iter().filter(|((_, _, day), _)| day.is_some()).map(|(key, (row, _))| {
+            let Row { leases, estimated, estimated_spend, usage } = *row;
+            let is_known = usage.spend.is_some() && model.level > 5;
+            (*key, leases, estimated, usage, is_known.then_some(estimated_spend))
+        });
+    ensure(actual.eq(expected_rows) && len == expected.len(), || {
+        format!("{rows:?} should be {expected:?}")
+    })
 }

@@ -5,7 +5,7 @@ use ratequeue_limiter::{
 };
 
 use crate::billing::check_released;
-use crate::naive::{Answer, Happens, LeaseStage};
+use crate::naive::{LeaseEvent, LeaseStage, Response};
 use crate::run::{Run, ensure};
 use crate::steps::ALL_NAMES;
 use crate::steps::translate::permit_id;
@@ -13,7 +13,7 @@ use crate::steps::translate::permit_id;
 impl Run {
     /// Checks that a lease of the model and an id of the core correspond. Records the id of a new
     /// lease.
-    fn same_lease(&mut self, lease: usize, id: LeaseId) -> Result<(), String> {
+    fn check_same_lease(&mut self, lease: usize, id: LeaseId) -> Result<(), String> {
         if lease == self.ids.len() {
             ensure(!self.ids.contains(&id), || format!("{id} was issued twice"))?;
             self.ids.push(id);
@@ -24,82 +24,89 @@ impl Run {
         })
     }
 
-    pub fn compare(&mut self, answer: &Answer, outcome: &Outcome) -> Result<(), String> {
-        let fits = match (answer, outcome) {
-            (Answer::Waiting(lease), Ok(Reply::Acquired(view))) => {
-                self.same_lease(*lease, view.id)?;
+    pub fn compare(&mut self, response: &Response, outcome: &Outcome) -> Result<(), String> {
+        let is_match = match (response, outcome) {
+            (Response::Waiting(lease), Ok(Reply::Acquired(view))) => {
+                self.check_same_lease(*lease, view.id)?;
                 view.state() == LeaseState::Waiting
             }
-            (Answer::Held(lease), Ok(Reply::Acquired(view))) => {
-                self.same_lease(*lease, view.id)?;
+            (Response::Held(lease), Ok(Reply::Acquired(view))) => {
+                self.check_same_lease(*lease, view.id)?;
                 view.state() == LeaseState::Held
             }
-            (Answer::Attended(lease, is), Ok(Reply::Attended(view))) => {
-                self.same_lease(*lease, view.id)?;
-                life(view.state()) == *is
+            (Response::Attended(lease, expected_stage), Ok(Reply::Attended(view))) => {
+                self.check_same_lease(*lease, view.id)?;
+                to_stage(view.state()) == *expected_stage
             }
-            (Answer::Extended(lease), Ok(Reply::Extended(view))) => {
-                self.same_lease(*lease, view.id)?;
+            (Response::Extended(lease), Ok(Reply::Extended(view))) => {
+                self.check_same_lease(*lease, view.id)?;
                 view.state() == LeaseState::Held
             }
-            (Answer::Released { life: end, refunded, debited }, Ok(Reply::Released(released))) => {
+            (
+                Response::Released { stage: end, refunded, debited },
+                Ok(Reply::Released(released)),
+            ) => {
                 let lease = self.ids.iter().position(|id| *id == released.id).unwrap();
                 check_released(&self.model, lease, released)?;
                 let named =
                     |amounts: &[(ratequeue_limiter::LimitName, u64)]| -> Vec<(String, u64)> {
                         amounts.iter().map(|(name, n)| (name.to_string(), *n)).collect()
                     };
-                life(released.state) == *end
+                to_stage(released.state) == *end
                     && named(&released.refunded) == *refunded
                     && named(&released.debited) == *debited
             }
-            (Answer::Put { created, version }, Ok(Reply::Put { created: c, resource })) => {
-                (created, *version) == (c, resource.version)
-            }
-            (Answer::Patched { version }, Ok(Reply::Patched(resource))) => {
+            (
+                Response::Put { created, version },
+                Ok(Reply::Put { created: actual_created, resource }),
+            ) => (created, *version) == (actual_created, resource.version),
+            (Response::Patched { version }, Ok(Reply::Patched(resource))) => {
                 *version == resource.version
             }
-            (Answer::Deleted, Ok(Reply::Deleted)) | (Answer::Noted, Ok(Reply::Noted)) => true,
-            (Answer::Permits(leases), Ok(Reply::Noted)) => {
+            (Response::Deleted, Ok(Reply::Deleted)) | (Response::Noted, Ok(Reply::Noted)) => true,
+            (Response::Permits(leases), Ok(Reply::Noted)) => {
                 for lease in leases {
                     let permit = &self.model.leases[*lease];
-                    self.same_lease(*lease, permit_id(permit.salt, permit.number))?;
+                    self.check_same_lease(*lease, permit_id(permit.salt, permit.number))?;
                 }
                 true
             }
-            (Answer::OneOf(answers), Err(refusal)) => answers.contains(&refused(refusal)?),
-            (answer, Err(refusal)) => *answer == refused(refusal)?,
+            (Response::OneOf(responses), Err(refusal)) => {
+                responses.contains(&rejection_response(refusal)?)
+            }
+            (response, Err(refusal)) => *response == rejection_response(refusal)?,
             _ => false,
         };
 
-        ensure(fits, || format!("expected {answer:?}, got {outcome:?}"))
+        ensure(is_match, || format!("expected {response:?}, got {outcome:?}"))
     }
 
     /// Compares the lease events of each resource, in order.
     pub fn compare_events(&self, applied: &Applied) -> Result<(), String> {
         for name in ALL_NAMES {
-            let mine = self
+            let expected = self
                 .model
                 .events
                 .iter()
                 .filter(|(id, _, _)| self.model.resources[*id].name == name);
-            let mine: Vec<_> = mine.map(|(_, lease, what)| (self.ids[*lease], *what)).collect();
+            let expected: Vec<_> =
+                expected.map(|(_, lease, lease_event)| (self.ids[*lease], *lease_event)).collect();
             let events = applied.events.iter().filter(|event| event.resource.as_str() == name);
-            let theirs: Vec<_> = events
+            let actual: Vec<_> = events
                 .filter_map(|event| match event.kind {
-                    EventKind::Queued { lease, .. } => Some((lease, Happens::Queued)),
-                    EventKind::Granted { lease, .. } => Some((lease, Happens::Granted)),
+                    EventKind::Queued { lease, .. } => Some((lease, LeaseEvent::Queued)),
+                    EventKind::Granted { lease, .. } => Some((lease, LeaseEvent::Granted)),
                     EventKind::Ended { lease, state, .. } => {
-                        Some((lease, Happens::Ends(life(state))))
+                        Some((lease, LeaseEvent::Ended(to_stage(state))))
                     }
-                    EventKind::Deferred { lease, .. } => Some((lease, Happens::Deferred)),
-                    EventKind::Recharged { lease } => Some((lease, Happens::Recharged)),
-                    EventKind::Withdrawn { lease } => Some((lease, Happens::Withdrawn)),
+                    EventKind::Deferred { lease, .. } => Some((lease, LeaseEvent::Deferred)),
+                    EventKind::Recharged { lease } => Some((lease, LeaseEvent::Recharged)),
+                    EventKind::Withdrawn { lease } => Some((lease, LeaseEvent::Withdrawn)),
                     _ => None,
                 })
                 .collect();
-            ensure(mine == theirs, || {
-                format!("events of {name}: expected {mine:?}, got {theirs:?}")
+            ensure(expected == actual, || {
+                format!("events of {name}: expected {expected:?}, got {actual:?}")
             })?;
         }
 
@@ -107,7 +114,7 @@ impl Run {
     }
 }
 
-pub fn life(state: LeaseState) -> LeaseStage {
+pub fn to_stage(state: LeaseState) -> LeaseStage {
     match state {
         LeaseState::Waiting => LeaseStage::Waiting,
         LeaseState::Held => LeaseStage::Held,
@@ -130,32 +137,34 @@ fn violated(blocked: &Blocked) -> Result<Vec<String>, String> {
         .collect())
 }
 
-pub fn refused(refusal: &Refusal) -> Result<Answer, String> {
+/// Converts the core's rejection to the model's response. Fails if the model has no equivalent.
+pub fn rejection_response(refusal: &Refusal) -> Result<Response, String> {
     Ok(match refusal {
-        Refusal::LimitExceeded(blocked) => Answer::LimitExceeded(violated(blocked)?),
-        Refusal::QueueFull(blocked) => Answer::QueueFull(violated(blocked)?),
-        Refusal::WaitTimeout(blocked) => violated(blocked).map(|_| Answer::WaitTimeout)?,
-        Refusal::LoadExceedsCapacity { limit, .. } => Answer::LoadExceeds(limit.to_string()),
-        Refusal::DimensionNeeded { limit, .. } => Answer::DimensionNeeded(limit.to_string()),
-        Refusal::IdempotencyConflict => Answer::Conflict,
-        Refusal::ResourceNotFound => Answer::NoResource,
-        Refusal::LeaseNotFound => Answer::NoLease,
-        Refusal::LeaseExpired => Answer::Expired,
-        Refusal::LeaseNotHeld(state) => Answer::NotHeld(life(*state)),
-        Refusal::LeaseEnded(state) => Answer::Ended(life(*state)),
-        Refusal::ResourceDeleted => Answer::ResourceDeleted,
-        Refusal::VersionConflict { version } => Answer::WrongVersion(*version),
-        Refusal::InvalidResource(_) => Answer::Invalid,
-        Refusal::Paused { .. } => Answer::Paused,
-        Refusal::Malformed(_) => Answer::Malformed,
-        Refusal::LaneQueueFull { blocked, .. } => Answer::LaneFull(violated(blocked)?),
-        Refusal::IsInstance { .. } => Answer::IsInstance,
-        Refusal::TemplateInUse => Answer::TemplateInUse,
-        Refusal::MemberNotFound(name) => Answer::NoMember(name.to_string()),
-        Refusal::Budget(refusal) => {
-            Answer::Budget(refusal.budget.clone(), Box::new(refused(&refusal.fault.refusal())?))
-        }
-        Refusal::Unpriced(_) => Answer::Unpriced,
+        Refusal::LimitExceeded(blocked) => Response::LimitExceeded(violated(blocked)?),
+        Refusal::QueueFull(blocked) => Response::QueueFull(violated(blocked)?),
+        Refusal::WaitTimeout(blocked) => violated(blocked).map(|_| Response::WaitTimeout)?,
+        Refusal::LoadExceedsCapacity { limit, .. } => Response::LoadExceeds(limit.to_string()),
+        Refusal::DimensionNeeded { limit, .. } => Response::DimensionNeeded(limit.to_string()),
+        Refusal::IdempotencyConflict => Response::Conflict,
+        Refusal::ResourceNotFound => Response::NoResource,
+        Refusal::LeaseNotFound => Response::NoLease,
+        Refusal::LeaseExpired => Response::Expired,
+        Refusal::LeaseNotHeld(state) => Response::NotHeld(to_stage(*state)),
+        Refusal::LeaseEnded(state) => Response::Ended(to_stage(*state)),
+        Refusal::ResourceDeleted => Response::ResourceDeleted,
+        Refusal::VersionConflict { version } => Response::WrongVersion(*version),
+        Refusal::InvalidResource(_) => Response::Invalid,
+        Refusal::Paused { .. } => Response::Paused,
+        Refusal::Malformed(_) => Response::Malformed,
+        Refusal::LaneQueueFull { blocked, .. } => Response::LaneFull(violated(blocked)?),
+        Refusal::IsInstance { .. } => Response::IsInstance,
+        Refusal::TemplateInUse => Response::TemplateInUse,
+        Refusal::MemberNotFound(name) => Response::NoMember(name.to_string()),
+        Refusal::Budget(refusal) => Response::Budget(
+            refusal.budget.clone(),
+            Box::new(rejection_response(&refusal.fault.refusal())?),
+        ),
+        Refusal::Unpriced(_) => Response::Unpriced,
         // The model has no name claims. `catalog.rs` tests them.
         Refusal::TooManyResources
         | Refusal::TooManyLeases

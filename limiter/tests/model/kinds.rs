@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::naive::{Answer, Happens, LeaseStage};
+use crate::naive::{LeaseEvent, LeaseStage, Response};
 
 /// The number of times that each kind of outcome and event occurred.
 pub type Tally = BTreeMap<&'static str, u64>;
@@ -131,69 +131,69 @@ pub const BILLING_KINDS: &[&str] = &[
     "hopeless",
 ];
 
-pub fn kind_of(answer: &Answer) -> &'static str {
-    match answer {
-        Answer::Waiting(_) => "waiting",
-        Answer::Held(_) => "held",
-        Answer::LimitExceeded(by) if by == &["queue"] => "only the queue",
-        Answer::LimitExceeded(by) if by[0].starts_with("lane:") => "ceiling exceeded",
-        Answer::LimitExceeded(_) => "limit exceeded",
-        Answer::QueueFull(_) => "queue full",
-        Answer::WaitTimeout => "wait timeout",
-        Answer::LoadExceeds(_) => "load exceeds",
-        Answer::DimensionNeeded(_) => "dimension needed",
-        Answer::Conflict => "conflict",
-        Answer::NoResource => "no resource",
-        Answer::NoLease => "no lease",
-        Answer::Expired => "expired",
-        Answer::NotHeld(_) => "not held",
-        Answer::Ended(_) => "ended",
-        Answer::ResourceDeleted => "resource deleted",
-        Answer::Released { refunded, .. } if !refunded.is_empty() => "refunded",
-        Answer::Released { debited, .. } if !debited.is_empty() => "debited",
-        Answer::Released { .. } => "released",
-        Answer::Extended(_) => "extended",
-        Answer::Paused => "paused",
-        Answer::Malformed => "malformed",
-        Answer::Attended(..) => "attended",
-        Answer::Put { .. } => "put",
-        Answer::Patched { .. } => "patched",
-        Answer::Deleted => "deleted",
-        Answer::WrongVersion(_) => "wrong version",
-        Answer::Invalid => "invalid",
-        Answer::Noted | Answer::Permits(_) => "noted",
-        Answer::LaneFull(_) => "lane full",
-        Answer::IsInstance => "is instance",
-        Answer::TemplateInUse => "template in use",
-        Answer::NoMember(_) => "no member",
-        Answer::OneOf(_) => "refused by a pool",
-        Answer::Unpriced => "load without a price",
-        Answer::Budget(_, fault) => match &**fault {
-            Answer::LimitExceeded(by) if by == &["queue"] => "budget with waiters",
-            Answer::LimitExceeded(_) => "budget exhausted",
-            Answer::Paused => "budget paused",
-            Answer::LoadExceeds(_) => "budget too small",
-            Answer::DimensionNeeded(_) => "budget needs a dimension",
-            Answer::NoResource => "budget missing",
-            Answer::Invalid => "budget ineligible",
+pub fn kind_of(response: &Response) -> &'static str {
+    match response {
+        Response::Waiting(_) => "waiting",
+        Response::Held(_) => "held",
+        Response::LimitExceeded(by) if by == &["queue"] => "only the queue",
+        Response::LimitExceeded(by) if by[0].starts_with("lane:") => "ceiling exceeded",
+        Response::LimitExceeded(_) => "limit exceeded",
+        Response::QueueFull(_) => "queue full",
+        Response::WaitTimeout => "wait timeout",
+        Response::LoadExceeds(_) => "load exceeds",
+        Response::DimensionNeeded(_) => "dimension needed",
+        Response::Conflict => "conflict",
+        Response::NoResource => "no resource",
+        Response::NoLease => "no lease",
+        Response::Expired => "expired",
+        Response::NotHeld(_) => "not held",
+        Response::Ended(_) => "ended",
+        Response::ResourceDeleted => "resource deleted",
+        Response::Released { refunded, .. } if !refunded.is_empty() => "refunded",
+        Response::Released { debited, .. } if !debited.is_empty() => "debited",
+        Response::Released { .. } => "released",
+        Response::Extended(_) => "extended",
+        Response::Paused => "paused",
+        Response::Malformed => "malformed",
+        Response::Attended(..) => "attended",
+        Response::Put { .. } => "put",
+        Response::Patched { .. } => "patched",
+        Response::Deleted => "deleted",
+        Response::WrongVersion(_) => "wrong version",
+        Response::Invalid => "invalid",
+        Response::Noted | Response::Permits(_) => "noted",
+        Response::LaneFull(_) => "lane full",
+        Response::IsInstance => "is instance",
+        Response::TemplateInUse => "template in use",
+        Response::NoMember(_) => "no member",
+        Response::OneOf(_) => "refused by a pool",
+        Response::Unpriced => "load without a price",
+        Response::Budget(_, fault) => match &**fault {
+            Response::LimitExceeded(by) if by == &["queue"] => "budget with waiters",
+            Response::LimitExceeded(_) => "budget exhausted",
+            Response::Paused => "budget paused",
+            Response::LoadExceeds(_) => "budget too small",
+            Response::DimensionNeeded(_) => "budget needs a dimension",
+            Response::NoResource => "budget missing",
+            Response::Invalid => "budget ineligible",
             _ => "budget without a name",
         },
     }
 }
 
-pub fn kind_of_event(what: Happens) -> &'static str {
-    match what {
-        Happens::Queued => "is queued",
-        Happens::Deferred => "is deferred",
-        Happens::Recharged => "is recharged",
-        Happens::Withdrawn => "is withdrawn",
-        Happens::Granted => "is granted",
-        Happens::Ends(LeaseStage::Released) => "is released",
-        Happens::Ends(LeaseStage::Expired) => "is expired",
-        Happens::Ends(LeaseStage::Cancelled) => "is cancelled",
-        Happens::Ends(LeaseStage::TimedOut) => "is timed out",
-        Happens::Ends(LeaseStage::Lapsed) => "is lapsed",
-        Happens::Ends(LeaseStage::Rejected | LeaseStage::Waiting | LeaseStage::Held) => {
+pub fn kind_of_event(lease_event: LeaseEvent) -> &'static str {
+    match lease_event {
+        LeaseEvent::Queued => "is queued",
+        LeaseEvent::Deferred => "is deferred",
+        LeaseEvent::Recharged => "is recharged",
+        LeaseEvent::Withdrawn => "is withdrawn",
+        LeaseEvent::Granted => "is granted",
+        LeaseEvent::Ended(LeaseStage::Released) => "is released",
+        LeaseEvent::Ended(LeaseStage::Expired) => "is expired",
+        LeaseEvent::Ended(LeaseStage::Cancelled) => "is cancelled",
+        LeaseEvent::Ended(LeaseStage::TimedOut) => "is timed out",
+        LeaseEvent::Ended(LeaseStage::Lapsed) => "is lapsed",
+        LeaseEvent::Ended(LeaseStage::Rejected | LeaseStage::Waiting | LeaseStage::Held) => {
             "is rejected"
         }
     }

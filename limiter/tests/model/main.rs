@@ -50,7 +50,7 @@ use steps::Step;
 type Check<'a> = &'a dyn Fn(&[Step]) -> Result<Tally, String>;
 
 /// Runs a sequence of steps, and converts a panic into an error so that it can be shrunk too.
-fn outcome(steps: &[Step], check: Check<'_>) -> Result<Tally, String> {
+fn run_catching_panics(steps: &[Step], check: Check<'_>) -> Result<Tally, String> {
     catch_unwind(AssertUnwindSafe(|| check(steps))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         Err(format!(
@@ -62,14 +62,14 @@ fn outcome(steps: &[Step], check: Check<'_>) -> Result<Tally, String> {
 }
 
 /// Shrinks a failing sequence: removes steps and commands for as long as it still fails.
-fn shortened(mut steps: Vec<Step>, check: Check<'_>) -> Vec<Step> {
+fn shrink(mut steps: Vec<Step>, check: Check<'_>) -> Vec<Step> {
     loop {
         let before = steps.iter().map(|step| 1 + step.commands.len()).sum::<usize>();
         let mut at = 0;
         while at < steps.len() {
             let mut shorter = steps.clone();
             shorter.remove(at);
-            if outcome(&shorter, check).is_err() { steps = shorter } else { at += 1 }
+            if run_catching_panics(&shorter, check).is_err() { steps = shorter } else { at += 1 }
         }
 
         for at in 0..steps.len() {
@@ -77,7 +77,11 @@ fn shortened(mut steps: Vec<Step>, check: Check<'_>) -> Vec<Step> {
             while command < steps[at].commands.len() {
                 let mut shorter = steps.clone();
                 shorter[at].commands.remove(command);
-                if outcome(&shorter, check).is_err() { steps = shorter } else { command += 1 }
+                if run_catching_panics(&shorter, check).is_err() {
+                    steps = shorter
+                } else {
+                    command += 1
+                }
             }
         }
 
@@ -87,44 +91,46 @@ fn shortened(mut steps: Vec<Step>, check: Check<'_>) -> Vec<Step> {
     }
 }
 
-fn setting(name: &str, default: u64) -> u64 {
+fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
+/// Returns true for the tenth of the seeds that also run with twins, which are slow.
 fn with_twins(seed: u64) -> bool {
     seed % 20 < 2
 }
 
-fn report(error: &str, steps: Vec<Step>, check: Check<'_>, seed: u64, commands: usize) {
-    let left = shortened(steps, check);
-    let error = outcome(&left, check).err().unwrap_or(error.to_owned());
-    let list: Vec<_> = left.iter().map(|step| format!("  {step:?}")).collect();
-    let again = format!(
+/// Shrinks a failing sequence, and panics with its steps and the command that reproduces it.
+fn report_failure(error: &str, steps: Vec<Step>, check: Check<'_>, seed: u64, commands: usize) {
+    let shrunk = shrink(steps, check);
+    let error = run_catching_panics(&shrunk, check).err().unwrap_or(error.to_owned());
+    let list: Vec<_> = shrunk.iter().map(|step| format!("  {step:?}")).collect();
+    let variables = format!(
         "RATEQUEUE_MODEL_SEED={seed} RATEQUEUE_MODEL_SEQUENCES=1 RATEQUEUE_MODEL_COMMANDS={commands}"
     );
     panic!(
-        "{error}\n{}\nagain: {again} cargo test -p ratequeue-limiter --test model",
+        "{error}\n{}\nagain: {variables} cargo test -p ratequeue-limiter --test model",
         list.join("\n")
     );
 }
 
 /// Runs the sequence of each seed. A run of at least 500 sequences must also cover each of `kinds`.
-fn sequences(
+fn check_sequences(
     seeds: impl Iterator<Item = u64>,
     steps_of: impl Fn(u64, usize) -> Vec<Step>,
     check: impl Fn(&[Step], u64) -> Result<Tally, String>,
     kinds: &[&str],
 ) {
-    let commands = usize::try_from(setting("RATEQUEUE_MODEL_COMMANDS", 80)).unwrap();
+    let commands = usize::try_from(env_number("RATEQUEUE_MODEL_COMMANDS", 80)).unwrap();
     let (mut total, mut count) = (Tally::new(), 0);
 
     for seed in seeds {
         let (steps, check) = (steps_of(seed, commands), |steps: &[Step]| check(steps, seed));
-        match outcome(&steps, &check) {
+        match run_catching_panics(&steps, &check) {
             Ok(tally) => {
                 tally.into_iter().for_each(|(kind, n)| *total.entry(kind).or_default() += n)
             }
-            Err(error) => report(&error, steps, &check, seed, commands),
+            Err(error) => report_failure(&error, steps, &check, seed, commands),
         }
         count += 1;
     }
@@ -143,26 +149,26 @@ fn sequences(
 /// Returns the seeds for a test that runs `1 / divisor` of the configured number of sequences,
 /// rounded up.
 fn seeds(divisor: u64) -> Range<u64> {
-    let first = setting("RATEQUEUE_MODEL_SEED", 1);
-    first..first + setting("RATEQUEUE_MODEL_SEQUENCES", 10_000).div_ceil(divisor)
+    let first = env_number("RATEQUEUE_MODEL_SEED", 1);
+    first..first + env_number("RATEQUEUE_MODEL_SEQUENCES", 10_000).div_ceil(divisor)
 }
 
 /// Runs every second sequence, so that two tests share the work.
-fn against_the_model(from: usize) {
+fn check_against_the_model(from: usize) {
     let check = |steps: &[Step], seed| {
         run(steps, steps::level(seed), with_twins(seed)).map(|(tally, _)| tally)
     };
-    sequences(seeds(1).skip(from).step_by(2), steps::steps, check, &KINDS);
+    check_sequences(seeds(1).skip(from).step_by(2), steps::steps, check, &KINDS);
 }
 
 #[test]
 fn random_commands_agree_with_the_model_on_odd_seeds() {
-    against_the_model(0);
+    check_against_the_model(0);
 }
 
 #[test]
 fn random_commands_agree_with_the_model_on_even_seeds() {
-    against_the_model(1);
+    check_against_the_model(1);
 }
 
 #[test]
@@ -170,19 +176,19 @@ fn billing_and_early_rejection_agree_with_the_model() {
     let check = |steps: &[Step], seed| {
         run(steps, ratequeue_limiter::LEVEL_MAX, with_twins(seed)).map(|(tally, _)| tally)
     };
-    sequences(seeds(20), steps::billing_steps, check, BILLING_KINDS);
+    check_sequences(seeds(20), steps::billing_steps, check, BILLING_KINDS);
 }
 
 #[test]
 fn billing_agrees_with_the_model_under_lanes_and_paces() {
     let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));
-    sequences(seeds(20), steps::tenant_steps, check, &adaptive::tenants::KINDS);
+    check_sequences(seeds(20), steps::tenant_steps, check, &adaptive::tenants::KINDS);
 }
 
 #[test]
 fn early_rejection_agrees_with_the_outcome_of_waiting() {
     let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));
-    sequences(seeds(20), steps::fail_fast_steps, check, &adaptive::trial::KINDS);
+    check_sequences(seeds(20), steps::fail_fast_steps, check, &adaptive::trial::KINDS);
 }
 
 /// Regression seeds for rare cases with lane reserves, which only longer runs have reached.
@@ -195,36 +201,36 @@ fn rare_reserves_agree_with_the_model() {
 #[test]
 fn adaptive_resources_admit_neither_too_much_nor_too_little() {
     let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));
-    sequences(seeds(8), steps::adaptive_steps, check, &adaptive::KINDS);
+    check_sequences(seeds(8), steps::adaptive_steps, check, &adaptive::KINDS);
 }
 
 #[test]
 fn lanes_stay_within_their_bounds() {
     let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));
-    sequences(seeds(4), steps::lane_steps, check, &["deferred", "recharged", "withdrawn"]);
+    check_sequences(seeds(4), steps::lane_steps, check, &["deferred", "recharged", "withdrawn"]);
 }
 
 #[test]
 fn lanes_in_use_survive_an_upgrade_from_level_4() {
     let check =
         |steps: &[Step], _| adaptive::run_from(ratequeue_limiter::LEVEL_SHARING, steps, true);
-    sequences(seeds(20), steps::upgrade_steps, check, &["deferred", "withdrawn"]);
+    check_sequences(seeds(20), steps::upgrade_steps, check, &["deferred", "withdrawn"]);
 }
 
-fn follow_the_group_from(level: u32) {
+fn check_upgrade_from(level: u32) {
     let check = |steps: &[Step], seed| adaptive::run_from(level, steps, with_twins(seed));
     let steps = |seed, commands| steps::released_steps(level, seed, commands);
-    sequences(seeds(20), steps, check, &["deferred", "withdrawn"]);
+    check_sequences(seeds(20), steps, check, &["deferred", "withdrawn"]);
 }
 
 #[test]
 fn resources_in_use_survive_an_upgrade_from_level_5() {
-    follow_the_group_from(ratequeue_limiter::LEVEL_PACE);
+    check_upgrade_from(ratequeue_limiter::LEVEL_PACE);
 }
 
 #[test]
 fn resources_in_use_survive_an_upgrade_from_level_6() {
-    follow_the_group_from(ratequeue_limiter::LEVEL_NOISE);
+    check_upgrade_from(ratequeue_limiter::LEVEL_NOISE);
 }
 
 /// Replays fixed sequences at levels 1 to 4, and compares the sums of their state digests. The

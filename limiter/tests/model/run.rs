@@ -32,6 +32,7 @@ pub struct Run {
 /// The most ticks that a state may need to become idle.
 const TICKS_MAX: usize = 500;
 
+/// Returns the error `text` unless the condition holds.
 pub fn ensure(holds: bool, text: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(text()) }
 }
@@ -59,7 +60,7 @@ pub fn run(steps: &[Step], level: u32, twins: bool) -> Result<(Tally, u64), Stri
     }
 
     run.twins.as_mut().map_or(Ok(()), Twins::finish)?;
-    comes_to_rest(&mut run.state, run.index)?;
+    check_becomes_idle(&mut run.state, run.index)?;
     let passed_over = run.model.leases.iter().filter(|lease| lease.passed_over).count() as u64;
     *run.tally.entry("passed over").or_default() += passed_over;
     Ok((run.tally, run.digests))
@@ -81,7 +82,7 @@ impl Run {
         };
 
         if step.advance == Advance::Due(0) && due.is_some() {
-            self.acts_alone_at(stamp)?;
+            self.check_tick_has_effect(stamp)?;
         }
         while let Some(at) = self.tick_before(stamp) {
             self.entry(at, &Step { commands: Vec::new(), ..*step })?;
@@ -111,12 +112,13 @@ impl Run {
         let (now, interval) = (self.state.now().0, caps::INSTANCE_EVICTION_US);
         let has_instances = self.model.resources.iter().any(|resource| resource.template.is_some());
         let is_outlived = self.model.leases.iter().any(|lease| {
-            lease.life == LeaseStage::Expired
+            lease.stage == LeaseStage::Expired
                 && (now + 1..=stamp.0).contains(&(lease.ended_at + caps::REMEMBERED_US_MIN))
         });
         (has_instances && (stamp.0 / interval > now / interval || is_outlived)).then_some(stamp)
     }
 
+    /// Applies one log entry to the core and to the model, and runs every check.
     fn entry(&mut self, stamp: LogTime, step: &Step) -> Result<(), String> {
         let now = self.state.now();
         self.index += 1;
@@ -147,27 +149,31 @@ impl Run {
         }
 
         self.model.begin(stamp.0);
-        let answers: Vec<_> =
-            step.commands.iter().map(|command| self.model.decide(command)).collect();
-        let forgotten = if self.model.level > 1 { 1_000 } else { 64 };
-        self.model.end(forgotten + applied.events.len());
+        let responses: Vec<_> =
+            step.commands.iter().map(|command| self.model.apply_command(command)).collect();
+        let eviction_budget = if self.model.level > 1 { 1_000 } else { 64 };
+        self.model.end(eviction_budget + applied.events.len());
         ensure(self.state.now() == now.max(stamp), || {
             format!("wrong log time: {}", self.state.now())
         })?;
 
-        for ((command, answer), outcome) in
-            step.commands.iter().zip(&answers).zip(&applied.outcomes)
+        for ((command, response), outcome) in
+            step.commands.iter().zip(&responses).zip(&applied.outcomes)
         {
-            self.compare(answer, outcome).map_err(|error| format!("{command:?}: {error}"))?;
+            self.compare(response, outcome).map_err(|error| format!("{command:?}: {error}"))?;
         }
 
         self.note_evictions()?;
-        let events = self.model.events.iter().map(|(_, _, what)| kind_of_event(*what));
-        for kind in answers.iter().map(kind_of).chain(events).chain(self.model.seen.drain(..)) {
+        let events =
+            self.model.events.iter().map(|(_, _, lease_event)| kind_of_event(*lease_event));
+        for kind in
+            responses.iter().map(kind_of).chain(events).chain(self.model.covered_cases.drain(..))
+        {
             *self.tally.entry(kind).or_default() += 1;
         }
 
-        let deferred = self.model.leases.iter().filter(|lease| lease.shown() != lease.life);
+        let deferred =
+            self.model.leases.iter().filter(|lease| lease.visible_stage() != lease.stage);
         *self.tally.entry("waits to be recharged").or_default() += deferred.count() as u64;
 
         let limits = self.model.resources.iter().flat_map(|resource| resource.limits.values());
@@ -192,9 +198,9 @@ impl Run {
 
     /// Checks that an empty entry at the due time changes something. If the state reported a due
     /// time too early, the leader would keep appending useless ticks.
-    fn acts_alone_at(&self, due: LogTime) -> Result<(), String> {
-        let mut alone = rebuilt(&self.state)?;
-        let applied = alone.apply(self.index + 1, due, Vec::new());
+    fn check_tick_has_effect(&self, due: LogTime) -> Result<(), String> {
+        let mut copy = rebuilt(&self.state)?;
+        let applied = copy.apply(self.index + 1, due, Vec::new());
         // Lanes and instances are unblocked and evicted without an event.
         let records = |state: &State| {
             state
@@ -208,14 +214,14 @@ impl Run {
             let blocks = state.to_records().filter(|(key, _)| matches!(key, RecordKey::Block(_)));
             blocks.collect::<Vec<_>>()
         };
-        let acts = !applied.events.is_empty()
-            || alone.usage_rows() < self.state.usage_rows()
-            || alone.monthly_rows() < self.state.monthly_rows()
+        let has_effect = !applied.events.is_empty()
+            || copy.usage_rows() < self.state.usage_rows()
+            || copy.monthly_rows() < self.state.monthly_rows()
             || self.model.has_rows_to_date()
-            || blocks(&alone) != blocks(&self.state)
+            || blocks(&copy) != blocks(&self.state)
             || (self.model.resources.iter().any(is_shared)
-                && records(&alone) != records(&self.state));
-        ensure(acts, || format!("nothing happens at the due time {due}"))
+                && records(&copy) != records(&self.state));
+        ensure(has_effect, || format!("nothing happens at the due time {due}"))
     }
 
     /// Maps each request to its latest lease. Includes evicted leases, which the core must not
@@ -232,7 +238,7 @@ impl Run {
 
 /// Checks that the state becomes idle without clients: the ticks eventually stop, and every lane
 /// and every unpaused instance is evicted.
-pub fn comes_to_rest(state: &mut State, index: u64) -> Result<(), String> {
+pub fn check_becomes_idle(state: &mut State, index: u64) -> Result<(), String> {
     for (index, number) in (index + 1..).zip(100..).take(TICKS_MAX) {
         let begin = |calendar: &core::Calendar| {
             let calendar = calendar.clone();

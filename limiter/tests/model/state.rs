@@ -3,10 +3,10 @@
 use ratequeue_limiter::{Applied, Cost, LeaseId, LogTime, Phase};
 
 use crate::billing::{check_held, check_rates, check_rows};
-use crate::compare::life;
+use crate::compare::to_stage;
 use crate::history::KnownLease;
 use crate::naive::LeaseStage;
-use crate::naive::limit::Tracked;
+use crate::naive::limit::TrackedLimit;
 use crate::run::{Run, ensure};
 use crate::steps::translate::resource_name;
 use crate::steps::{Command, Kind, LANES, Step, is_budget, is_template};
@@ -53,9 +53,9 @@ impl Run {
                 // A permit reserves one slot. If the limit has since been changed to count loads,
                 // settling the permit can take more than that.
                 let may_grow = changed || (settles && limit.cost != Cost::One);
-                let most = limit.quota.max(if may_grow { u64::MAX } else { *excess });
+                let allowed = limit.quota.max(if may_grow { u64::MAX } else { *excess });
                 let taken = limit.used + limit.reserved;
-                ensure(taken <= most, || {
+                ensure(taken <= allowed, || {
                     format!("{} holds {taken} of {}", limit.name, limit.quota)
                 })?;
                 *excess = taken;
@@ -71,8 +71,8 @@ impl Run {
         let now = self.model.now;
         for id in 0..self.model.resources.len() {
             let resource = &self.model.resources[id];
-            let is_there = !resource.deleted && !resource.is_evicted;
-            if !is_there || self.state.has_resource(&resource_name(resource.name)) {
+            let exists = !resource.deleted && !resource.is_evicted;
+            if !exists || self.state.has_resource(&resource_name(resource.name)) {
                 continue;
             }
             let is_fresh = resource.template.is_some()
@@ -84,8 +84,8 @@ impl Run {
                 && resource.limits.values().all(|limit| limit.used(0, now) == 0);
             ensure(is_fresh, || format!("{resource:?} was evicted while in use"))?;
             self.model.resources[id].is_evicted = true;
-            self.model.resources[id].limits.values_mut().for_each(Tracked::forget_feedback);
-            self.model.seen.push(if is_budget(self.model.resources[id].name) {
+            self.model.resources[id].limits.values_mut().for_each(TrackedLimit::forget_feedback);
+            self.model.covered_cases.push(if is_budget(self.model.resources[id].name) {
                 "budget evicted"
             } else {
                 "evicted"
@@ -98,18 +98,20 @@ impl Run {
         let now = self.state.now();
         for (nth, (lease, id)) in self.model.leases.iter().zip(&self.ids).enumerate() {
             let Some(view) = self.state.lease(*id, now) else {
-                ensure(lease.forgotten, || {
+                ensure(lease.is_evicted, || {
                     format!("{id} was evicted, but the model has {lease:?}")
                 })?;
                 continue;
             };
-            let same = !lease.forgotten && lease.shown() == life(view.state());
-            ensure(same, || format!("{id} is {:?}, but should be {:?}", view.state(), lease.life))?;
-            let timer = match &view.phase {
-                Phase::Waiting(place) => {
+            let is_same = !lease.is_evicted && lease.visible_stage() == to_stage(view.state());
+            ensure(is_same, || {
+                format!("{id} is {:?}, but should be {:?}", view.state(), lease.stage)
+            })?;
+            let are_timers_correct = match &view.phase {
+                Phase::Waiting(waiter) => {
                     let until =
-                        if lease.life == LeaseStage::Held { lease.deadline } else { lease.until };
-                    place.waits_until.0 == until && place.retry_after_ms >= 1
+                        if lease.stage == LeaseStage::Held { lease.deadline } else { lease.until };
+                    waiter.waits_until.0 == until && waiter.retry_after_ms >= 1
                 }
                 Phase::Held(grant) => {
                     check_held(&self.model, nth, grant)?;
@@ -117,12 +119,12 @@ impl Run {
                 }
                 Phase::Ended(_) => true,
             };
-            ensure(timer, || {
+            ensure(are_timers_correct, || {
                 format!("the timers of {id} differ from {lease:?}: {:?}", view.phase)
             })?;
 
             let name = |id: usize| self.model.resources[id].name;
-            let any_of = lease.pool.iter().flat_map(|_| lease.places()).map(name);
+            let any_of = lease.pool.iter().flat_map(|_| lease.resource_ids()).map(name);
             let is_placed = view.resource.as_str() == name(lease.resource)
                 && view.is_fast == lease.permit.is_some()
                 && view.any_of.iter().map(|name| name.as_str()).eq(any_of)
@@ -202,8 +204,12 @@ impl Run {
             format!("paused {paused:?}, should be until {until}")
         })?;
 
-        let queue: Vec<_> =
-            self.model.places(id, |_| true).into_iter().map(|lease| self.ids[lease]).collect();
+        let queue: Vec<_> = self
+            .model
+            .waiters_where(id, |_| true)
+            .into_iter()
+            .map(|lease| self.ids[lease])
+            .collect();
         let mut views = self.state.waiting(&name, None, 1000, now).ok_or("the resource is gone")?;
         ensure(views.iter().map(|view| view.id).eq(queue.iter().copied()), || {
             format!("the queue is not {queue:?}")
@@ -215,8 +221,9 @@ impl Run {
         // pool's lease shows its position in its best queue.
         views.retain(|view| !resource.lanes.is_on && !self.state.is_skipped(view.id));
         for (view, position) in views.iter().zip(1..).filter(|(view, _)| view.any_of.is_empty()) {
-            let right = matches!(&view.phase, Phase::Waiting(place) if place.position == position);
-            ensure(right, || format!("{} is not at queue position {position}", view.id))?;
+            let is_correct =
+                matches!(&view.phase, Phase::Waiting(waiter) if waiter.position == position);
+            ensure(is_correct, || format!("{} is not at queue position {position}", view.id))?;
         }
 
         Ok(())

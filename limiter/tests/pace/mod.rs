@@ -20,17 +20,17 @@ use std::ops::Range;
 
 use harness::group::preset;
 use provider::Algorithm::{Bucket, Fixed, Sliding};
-use provider::{Delay, MINUTE, Provider};
+use provider::{MINUTE, Provider, RetryAfter};
 use ratequeue_limiter::ResourceSpec;
 use run::{History, Workload, run, run_with};
 
 /// An open quota: none is configured, so only the pace limits requests.
-const NO_NUMBERS: f64 = f64::INFINITY;
+const OPEN_QUOTA: f64 = f64::INFINITY;
 /// Wrongly configured quotas, as multiples of the real quota.
-const WRONG: [f64; 3] = [2.0, 10.0, NO_NUMBERS];
+const WRONG_FACTORS: [f64; 3] = [2.0, 10.0, OPEN_QUOTA];
 
 /// A preset whose quotas are `factor` times the provider's.
-fn configured(provider: &Provider, factor: f64) -> ResourceSpec {
+fn scaled_preset(provider: &Provider, factor: f64) -> ResourceSpec {
     preset(provider.quotas.map(|quota| quota * factor))
 }
 
@@ -44,120 +44,126 @@ fn saturating(provider: &Provider, seed: u64) -> Workload {
 /// request quota, and with a binding token quota.
 fn providers() -> impl Iterator<Item = Provider> {
     let kinds = [
-        (Bucket(2.0), Delay::None),
-        (Bucket(MINUTE), Delay::None),
-        (Bucket(MINUTE), Delay::Exact),
-        (Sliding, Delay::None),
-        (Sliding, Delay::Exact),
-        (Fixed(17.0), Delay::None),
-        (Fixed(41.0), Delay::Minute),
+        (Bucket(2.0), RetryAfter::None),
+        (Bucket(MINUTE), RetryAfter::None),
+        (Bucket(MINUTE), RetryAfter::Exact),
+        (Sliding, RetryAfter::None),
+        (Sliding, RetryAfter::Exact),
+        (Fixed(17.0), RetryAfter::None),
+        (Fixed(41.0), RetryAfter::Minute),
     ];
-    kinds.into_iter().flat_map(|(algorithm, delay)| {
+    kinds.into_iter().flat_map(|(algorithm, retry_after)| {
         [[120.0, 1e10], [600.0, 1e10], [2_400.0, 1e10], [5_000.0, 150_000.0]].map(|quotas| {
-            Provider::new(algorithm, 0).with(|it| (it.quotas, it.delay) = (quotas, delay))
+            Provider::new(algorithm, 0)
+                .with(|it| (it.quotas, it.retry_after) = (quotas, retry_after))
         })
     })
 }
 
 /// Collects the runs that miss their targets, so that a failure shows all of them.
 #[derive(Default)]
-struct Verdicts(Vec<String>);
+struct Misses(Vec<String>);
 
-impl Verdicts {
-    /// Records a miss if, during `minutes`, less than `share` percent of the quota was used, or
-    /// more than `rejected` percent of the requests were rejected.
-    fn judge(
+impl Misses {
+    /// Records a miss if, during `minutes`, less than `min_used` percent of the quota was used, or
+    /// more than `max_rejected` percent of the requests were rejected.
+    fn check_targets(
         &mut self,
         label: &str,
         history: &History,
         minutes: Range<u32>,
-        share: f64,
-        rejected: f64,
+        min_used: f64,
+        max_rejected: f64,
     ) {
-        let seen = (history.share(&minutes), history.rejected(&minutes));
-        let line =
-            format!("{label}, minutes {minutes:?}: {:.0} % used, {:.1} % rejected", seen.0, seen.1);
+        let actual = (history.used_percent(&minutes), history.rejected_percent(&minutes));
+        let line = format!(
+            "{label}, minutes {minutes:?}: {:.0} % used, {:.1} % rejected",
+            actual.0, actual.1
+        );
         println!("{line}");
-        if seen.0 < share || seen.1 > rejected {
-            self.0.push(format!("{line}; {:?}", history.series()));
+        if actual.0 < min_used || actual.1 > max_rejected {
+            self.0.push(format!("{line}; {:?}", history.accepted_per_minute()));
         }
     }
 
-    fn assert_met(self) {
+    fn assert_none(self) {
         assert!(self.0.is_empty(), "missed:\n{}", self.0.join("\n"));
     }
 }
 
 fn label(provider: &Provider, factor: f64) -> String {
-    let Provider { algorithm, delay, quotas, .. } = provider;
-    format!("{algorithm:?} {delay:?} {quotas:?}, configured x{factor}")
+    let Provider { algorithm, retry_after, quotas, .. } = provider;
+    format!("{algorithm:?} {retry_after:?} {quotas:?}, configured x{factor}")
 }
 
 #[test]
 fn a_correctly_configured_quota_is_used_without_rejections() {
-    let mut verdicts = Verdicts::default();
+    let mut misses = Misses::default();
     for (seed, provider) in (0..).zip(providers()) {
         for has_headers in [false, true] {
             // A bucket that holds two seconds of quota cannot report a meaningful `remaining` per
             // minute.
             let has_headers = has_headers && provider.algorithm != Bucket(2.0);
             let provider = provider.clone().with(|it| it.has_headers = has_headers);
-            let (spec, workload) = (configured(&provider, 1.0), saturating(&provider, seed));
+            let (spec, workload) = (scaled_preset(&provider, 1.0), saturating(&provider, seed));
             let history = run(&spec, provider.clone(), workload, 8, seed);
-            verdicts.judge(&label(&provider, 1.0), &history, 2..8, 90.0, 1.0);
+            misses.check_targets(&label(&provider, 1.0), &history, 2..8, 90.0, 1.0);
             assert_eq!(history.failed_jobs(), 0, "{provider:?}");
         }
     }
-    verdicts.assert_met();
+    misses.assert_none();
 }
 
 #[test]
 fn large_loads_use_the_quota_too() {
-    let mut verdicts = Verdicts::default();
+    let mut misses = Misses::default();
     for (algorithm, has_headers) in [(Bucket(MINUTE), true), (Sliding, true), (Sliding, false)] {
         for tpm in [500_000.0, 1_100_000.0] {
             let provider = Provider::new(algorithm, 0)
                 .with(|it| (it.quotas, it.has_headers) = ([500.0, tpm], has_headers));
             let workload = Workload { tokens: |_| 30_000.0, ..Workload::saturating(20, 14.0) };
-            let history = run(&configured(&provider, 1.0), provider.clone(), workload, 30, 0);
-            verdicts.judge(&label(&provider, 1.0), &history, 2..30, 90.0, 1.0);
+            let history = run(&scaled_preset(&provider, 1.0), provider.clone(), workload, 30, 0);
+            misses.check_targets(&label(&provider, 1.0), &history, 2..30, 90.0, 1.0);
         }
     }
-    verdicts.assert_met();
+    misses.assert_none();
 }
 
 #[test]
 fn limit_headers_are_followed_up_and_down() {
-    let mut verdicts = Verdicts::default();
+    let mut misses = Misses::default();
     for (seed, provider) in (0..).zip(providers().filter(|it| it.algorithm != Bucket(2.0))) {
         for factor in [2.0, 0.5] {
-            let change = (6.0 * MINUTE, factor);
-            let provider = provider.clone().with(|it| (it.has_headers, it.change) = (true, change));
-            let (spec, workload) = (configured(&provider, NO_NUMBERS), saturating(&provider, seed));
+            let quota_change = (6.0 * MINUTE, factor);
+            let provider = provider
+                .clone()
+                .with(|it| (it.has_headers, it.quota_change) = (true, quota_change));
+            let (spec, workload) =
+                (scaled_preset(&provider, OPEN_QUOTA), saturating(&provider, seed));
             let history = run(&spec, provider.clone(), workload, 12, seed);
-            let label = format!("{}, then x{factor}", label(&provider, NO_NUMBERS));
-            verdicts.judge(&label, &history, 2..6, 90.0, 1.0);
+            let label = format!("{}, then x{factor}", label(&provider, OPEN_QUOTA));
+            misses.check_targets(&label, &history, 2..6, 90.0, 1.0);
             // A window that was filled under the old quota stays full for a while.
             let from = if matches!(provider.algorithm, Bucket(_)) { 6 } else { 8 };
-            verdicts.judge(&label, &history, from..12, 90.0, 1.0);
+            misses.check_targets(&label, &history, from..12, 90.0, 1.0);
             assert_eq!(history.failed_jobs(), 0, "{label}");
         }
     }
-    verdicts.assert_met();
+    misses.assert_none();
 }
 
 fn assert_rejections_find_the_quota(factor: f64) {
-    let mut verdicts = Verdicts::default();
+    let mut misses = Misses::default();
     for (seed, provider) in (0..).zip(providers()) {
         let (spec, workload) =
-            (configured(&provider, factor), saturating(&provider, seed + seed / 4));
+            (scaled_preset(&provider, factor), saturating(&provider, seed + seed / 4));
         let minutes = if provider.quotas[0] == 2_400.0 { 15 } else { 60 };
         let history = run(&spec, provider.clone(), workload, minutes, seed);
-        let share = if provider.delay == Delay::Minute { 75.0 } else { 85.0 };
-        verdicts.judge(&label(&provider, factor), &history, 2..8, share, 4.0);
-        verdicts.judge(&label(&provider, factor), &history, 2..minutes, share, 4.0);
+        let min_used = if provider.retry_after == RetryAfter::Minute { 75.0 } else { 85.0 };
+        misses.check_targets(&label(&provider, factor), &history, 2..8, min_used, 4.0);
+        misses.check_targets(&label(&provider, factor), &history, 2..minutes, min_used, 4.0);
     }
-    verdicts.assert_met();
+    misses.assert_none();
 }
 
 #[test]
@@ -172,7 +178,7 @@ fn rejections_find_a_quota_that_is_configured_ten_times_too_high() {
 
 #[test]
 fn rejections_find_a_quota_that_is_not_configured() {
-    assert_rejections_find_the_quota(NO_NUMBERS);
+    assert_rejections_find_the_quota(OPEN_QUOTA);
 }
 
 /// Without configured quotas or headers, the limiter cannot see whether the provider limits
@@ -183,11 +189,11 @@ fn a_small_quota_of_either_kind_is_found_when_each_rejection_costs_a_minute() {
         for minutes in [8, 30] {
             let shares = (0..40).map(|seed| {
                 let provider = Provider::new(Fixed(1.5 * seed as f64), 0)
-                    .with(|it| (it.quotas, it.delay) = (quotas, Delay::Minute));
-                let spec = configured(&provider, NO_NUMBERS);
+                    .with(|it| (it.quotas, it.retry_after) = (quotas, RetryAfter::Minute));
+                let spec = scaled_preset(&provider, OPEN_QUOTA);
                 let history = run(&spec, provider, Workload::saturating(20, 2.0), minutes, seed);
-                assert!(history.rejected(&(2..minutes)) <= 4.0, "{quotas:?}, seed {seed}");
-                history.share(&(2..minutes)).round() as u32
+                assert!(history.rejected_percent(&(2..minutes)) <= 4.0, "{quotas:?}, seed {seed}");
+                history.used_percent(&(2..minutes)).round() as u32
             });
             let mut shares: Vec<_> = shares.collect();
             shares.sort_unstable();
@@ -204,8 +210,8 @@ fn a_small_quota_of_either_kind_is_found_when_each_rejection_costs_a_minute() {
 fn a_small_window_of_tokens_is_found_with_few_rejections() {
     let rejected = (0..60).map(|seed| {
         let provider = Provider::new(Sliding, 0).with(|it| it.quotas = [500.0, 23_000.0]);
-        let spec = configured(&provider, WRONG[seed as usize % 3]);
-        run(&spec, provider, Workload::saturating(20, 1.3), 8, seed).rejected(&(2..8))
+        let spec = scaled_preset(&provider, WRONG_FACTORS[seed as usize % 3]);
+        run(&spec, provider, Workload::saturating(20, 1.3), 8, seed).rejected_percent(&(2..8))
     });
     let mut rejected: Vec<_> = rejected.collect();
     rejected.sort_by(f64::total_cmp);
@@ -214,18 +220,18 @@ fn a_small_window_of_tokens_is_found_with_few_rejections() {
 
 #[test]
 fn a_provider_without_any_burst_is_followed() {
-    let mut verdicts = Verdicts::default();
+    let mut misses = Misses::default();
     for (seed, rpm) in [(0, 120), (1, 600)] {
-        for factor in [1.0, 2.0, NO_NUMBERS] {
+        for factor in [1.0, 2.0, OPEN_QUOTA] {
             let provider = Provider::new(Bucket(0.0), rpm);
             let history = run(
-                &configured(&provider, factor),
+                &scaled_preset(&provider, factor),
                 provider.clone(),
                 saturating(&provider, seed),
                 20,
                 seed,
             );
-            verdicts.judge(
+            misses.check_targets(
                 &label(&provider, factor),
                 &history,
                 2..20,
@@ -234,63 +240,75 @@ fn a_provider_without_any_burst_is_followed() {
             );
         }
     }
-    verdicts.assert_met();
+    misses.assert_none();
 }
 
 #[test]
 fn random_rejections_do_not_throttle() {
-    let mut verdicts = Verdicts::default();
-    for (seed, provider) in (0..).zip(providers().filter(|it| it.delay == Delay::None)) {
-        for factor in [1.0, WRONG[seed as usize % 3]] {
-            let provider = provider.clone().with(|it| it.random = 0.02);
-            let (spec, workload) = (configured(&provider, factor), saturating(&provider, seed));
+    let mut misses = Misses::default();
+    for (seed, provider) in (0..).zip(providers().filter(|it| it.retry_after == RetryAfter::None)) {
+        for factor in [1.0, WRONG_FACTORS[seed as usize % 3]] {
+            let provider = provider.clone().with(|it| it.noise_share = 0.02);
+            let (spec, workload) = (scaled_preset(&provider, factor), saturating(&provider, seed));
             let history = run(&spec, provider.clone(), workload, 15, seed);
-            verdicts.judge(&label(&provider, factor), &history, 2..15, 85.0, 6.0);
+            misses.check_targets(&label(&provider, factor), &history, 2..15, 85.0, 6.0);
         }
     }
-    verdicts.assert_met();
+    misses.assert_none();
 }
 
 #[test]
 fn the_pace_survives_an_outage() {
-    let mut verdicts = Verdicts::default();
-    for (seed, provider) in (0..).zip(providers().filter(|it| it.delay == Delay::None)) {
-        for factor in [1.0, WRONG[seed as usize % 3]] {
+    let mut misses = Misses::default();
+    for (seed, provider) in (0..).zip(providers().filter(|it| it.retry_after == RetryAfter::None)) {
+        for factor in [1.0, WRONG_FACTORS[seed as usize % 3]] {
             let provider = provider.clone().with(|it| it.outage = 4.0 * MINUTE..6.0 * MINUTE);
-            let (spec, workload) = (configured(&provider, factor), saturating(&provider, seed));
+            let (spec, workload) = (scaled_preset(&provider, factor), saturating(&provider, seed));
             let history = run(&spec, provider.clone(), workload, 12, seed);
-            verdicts.judge(&label(&provider, factor), &history, 8..12, 85.0, 4.0);
-            let second_minute = history.within(&(5..6)).count();
-            assert!(second_minute <= 12, "{second_minute} requests to a provider that is down");
+            misses.check_targets(&label(&provider, factor), &history, 8..12, 85.0, 4.0);
+            let requests_in_second_minute = history.within(&(5..6)).count();
+            assert!(
+                requests_in_second_minute <= 12,
+                "{requests_in_second_minute} requests to a provider that is down"
+            );
         }
     }
-    verdicts.assert_met();
+    misses.assert_none();
 }
 
 /// At a high rate, many requests are in flight, and streaks of rejections often occur by chance.
 #[test]
 fn noise_does_not_mask_an_outage_and_costs_little_at_a_high_rate() {
-    for (seed, random_delay) in [(0, None), (1, Some(2.0))] {
+    for (seed, noise_retry_after) in [(0, None), (1, Some(2.0))] {
         let provider = Provider::new(Bucket(MINUTE), 20_000).with(|it| {
-            (it.random, it.random_delay, it.outage) =
-                (0.2, random_delay, 5.0 * MINUTE..7.0 * MINUTE);
+            (it.noise_share, it.noise_retry_after, it.outage) =
+                (0.2, noise_retry_after, 5.0 * MINUTE..7.0 * MINUTE);
         });
-        let (spec, workload) = (configured(&provider, 1.0), Workload::saturating(100, 2.0));
-        let free = run_with(None, provider.clone(), workload.clone(), 5, seed);
+        let (spec, workload) = (scaled_preset(&provider, 1.0), Workload::saturating(100, 2.0));
+        let unlimited = run_with(None, provider.clone(), workload.clone(), 5, seed);
         let history = run(&spec, provider, workload, 7, seed);
-        assert!(history.jobs(&(0..5)) >= 0.9 * free.jobs(&(0..5)), "{:?}", history.series());
-        let second_minute = history.within(&(6..7)).count();
-        assert!(second_minute <= 30, "{second_minute} requests to a provider that is down");
+        assert!(
+            history.completed_jobs(&(0..5)) >= 0.9 * unlimited.completed_jobs(&(0..5)),
+            "{:?}",
+            history.accepted_per_minute()
+        );
+        let requests_in_second_minute = history.within(&(6..7)).count();
+        assert!(
+            requests_in_second_minute <= 30,
+            "{requests_in_second_minute} requests to a provider that is down"
+        );
     }
 }
 
 #[test]
 fn noise_does_not_mask_a_long_retry_after() {
     let provider = Provider::new(Fixed(0.0), 600).with(|it| {
-        (it.random, it.random_delay, it.delay) = (0.2, Some(1.0), Delay::Minute);
-        it.change = (5.0 * MINUTE, 0.1);
+        (it.noise_share, it.noise_retry_after, it.retry_after) =
+            (0.2, Some(1.0), RetryAfter::Minute);
+        it.quota_change = (5.0 * MINUTE, 0.1);
     });
-    let history = run(&configured(&provider, 1.0), provider, Workload::saturating(10, 2.0), 7, 0);
+    let history =
+        run(&scaled_preset(&provider, 1.0), provider, Workload::saturating(10, 2.0), 7, 0);
     let gaps: Vec<_> =
         history.sent.windows(2).filter(|sent| sent[1].at - sent[0].at > 59.0).collect();
     let paused_at = gaps.first().unwrap()[0].at;
@@ -299,15 +317,15 @@ fn noise_does_not_mask_a_long_retry_after() {
 
 #[test]
 fn the_pace_recovers_from_an_outage_after_a_burst() {
-    let mut verdicts = Verdicts::default();
+    let mut misses = Misses::default();
     for from in [20.0, 60.0, 75.0] {
         let provider = Provider::new(Sliding, 0)
             .with(|it| (it.quotas, it.outage) = ([500.0, 40_000.0], from..180.0));
         let history =
-            run(&configured(&provider, 1.0), provider, Workload::saturating(20, 2.0), 8, 0);
-        verdicts.judge(&format!("from {from} s"), &history, 5..8, 88.0, 1.0);
+            run(&scaled_preset(&provider, 1.0), provider, Workload::saturating(20, 2.0), 8, 0);
+        misses.check_targets(&format!("from {from} s"), &history, 5..8, 88.0, 1.0);
     }
-    verdicts.assert_met();
+    misses.assert_none();
 }
 
 #[test]
@@ -315,7 +333,7 @@ fn rejected_tokens_do_not_let_the_next_request_through() {
     for algorithm in [Bucket(MINUTE), Sliding] {
         let provider = Provider::new(algorithm, 0).with(|it| it.quotas = [5_000.0, 40_000.0]);
         let history =
-            run(&configured(&provider, 2.0), provider, Workload::saturating(20, 2.0), 5, 0);
+            run(&scaled_preset(&provider, 2.0), provider, Workload::saturating(20, 2.0), 5, 0);
         assert!(history.failed_jobs() <= 2, "{algorithm:?}: {} jobs failed", history.failed_jobs());
     }
 }
@@ -323,33 +341,39 @@ fn rejected_tokens_do_not_let_the_next_request_through() {
 #[test]
 fn a_limit_that_is_no_longer_reported_does_not_hold_the_pace_down() {
     let provider = Provider::new(Sliding, 60).with(|it| {
-        (it.has_headers, it.headers_until, it.change) = (true, MINUTE, (2.0 * MINUTE, 10.0));
+        (it.has_headers, it.headers_until, it.quota_change) = (true, MINUTE, (2.0 * MINUTE, 10.0));
     });
-    let history = run(&preset([NO_NUMBERS; 2]), provider, Workload::saturating(50, 1.0), 30, 0);
-    let mut verdicts = Verdicts::default();
-    verdicts.judge("ten times the stated limit", &history, 22..30, 85.0, 4.0);
-    verdicts.assert_met();
+    let history = run(&preset([OPEN_QUOTA; 2]), provider, Workload::saturating(50, 1.0), 30, 0);
+    let mut misses = Misses::default();
+    misses.check_targets("ten times the stated limit", &history, 22..30, 85.0, 4.0);
+    misses.assert_none();
 }
 
 #[test]
 fn a_quota_that_changes_without_headers_is_found_again() {
-    let mut verdicts = Verdicts::default();
+    let mut misses = Misses::default();
     for algorithm in [Bucket(2.0), Sliding] {
         for factor in [2.0, 0.5] {
             let provider =
-                Provider::new(algorithm, 300).with(|it| it.change = (30.0 * MINUTE, factor));
+                Provider::new(algorithm, 300).with(|it| it.quota_change = (30.0 * MINUTE, factor));
             let history = run(
-                &configured(&provider, NO_NUMBERS),
+                &scaled_preset(&provider, OPEN_QUOTA),
                 provider.clone(),
                 saturating(&provider, 0),
                 60,
                 0,
             );
             let from = if factor > 1.0 { 42 } else { 32 };
-            verdicts.judge(&format!("{algorithm:?} then x{factor}"), &history, from..60, 85.0, 4.0);
+            misses.check_targets(
+                &format!("{algorithm:?} then x{factor}"),
+                &history,
+                from..60,
+                85.0,
+                4.0,
+            );
         }
     }
-    verdicts.assert_met();
+    misses.assert_none();
 }
 
 /// The arrival times of eight bursts, 70 seconds apart. Each is 88 % of a quota of 600.
@@ -367,7 +391,7 @@ fn a_workload_below_the_quota_never_waits() {
             let provider = Provider::new(algorithm, 600).with(|it| it.has_headers = has_headers);
             let count = jobs.len();
             let history =
-                run(&configured(&provider, 1.0), provider, Workload::of_jobs(jobs), 11, 0);
+                run(&scaled_preset(&provider, 1.0), provider, Workload::of_jobs(jobs), 11, 0);
             assert_eq!(history.sent.len(), count);
             assert!(
                 history.sent.iter().all(|sent| sent.is_ok && sent.waited == 0.0),
@@ -385,7 +409,7 @@ fn bursts_start_at_once_when_the_quota_is_learned() {
         let mut jobs = vec![0.0; if has_headers { 1 } else { 2_000 }];
         jobs.extend(bursts(10.0 * MINUTE));
         let history =
-            run(&configured(&provider, NO_NUMBERS), provider, Workload::of_jobs(jobs), 20, 0);
+            run(&scaled_preset(&provider, OPEN_QUOTA), provider, Workload::of_jobs(jobs), 20, 0);
         assert_eq!(history.within(&(10..20)).count(), 8 * 528);
         let late = history.within(&(10..20)).filter(|sent| !sent.is_ok || sent.waited > 0.0);
         assert_eq!(late.count(), 0, "headers: {has_headers}");
@@ -396,7 +420,8 @@ fn bursts_start_at_once_when_the_quota_is_learned() {
 fn a_cold_start_ramps_up_gradually() {
     let provider = Provider::new(Bucket(MINUTE), 100_000);
     let jobs = vec![5.0 * MINUTE; 1_000];
-    let history = run(&configured(&provider, NO_NUMBERS), provider, Workload::of_jobs(jobs), 6, 0);
+    let history =
+        run(&scaled_preset(&provider, OPEN_QUOTA), provider, Workload::of_jobs(jobs), 6, 0);
     let sent_by =
         |seconds| history.sent.iter().filter(|sent| sent.at < 5.0 * MINUTE + seconds).count();
     assert_eq!(sent_by(0.9), 4);
@@ -405,8 +430,8 @@ fn a_cold_start_ramps_up_gradually() {
 
 #[test]
 fn a_rejection_in_a_quiet_hour_does_not_throttle_the_next_busy_one() {
-    let mut verdicts = Verdicts::default();
-    for (factor, busy_from) in [(1.0, 31), (1.0, 60), (NO_NUMBERS, 60)] {
+    let mut misses = Misses::default();
+    for (factor, busy_from) in [(1.0, 31), (1.0, 60), (OPEN_QUOTA, 60)] {
         let outage = 30.0 * MINUTE..30.5 * MINUTE;
         let provider = Provider::new(Bucket(MINUTE), 1_200).with(|it| it.outage = outage);
         let workload = Workload {
@@ -414,44 +439,49 @@ fn a_rejection_in_a_quiet_hour_does_not_throttle_the_next_busy_one() {
             workers: vec![f64::from(busy_from) * MINUTE; 200],
             ..Workload::saturating(0, 1.0)
         };
-        let history = run(&configured(&provider, factor), provider, workload, busy_from + 1, 0);
-        assert!(history.rejected(&(30..31)) > 25.0);
-        verdicts.judge(&format!("x{factor}"), &history, busy_from..busy_from + 1, 85.0, 4.0);
+        let history = run(&scaled_preset(&provider, factor), provider, workload, busy_from + 1, 0);
+        assert!(history.rejected_percent(&(30..31)) > 25.0);
+        misses.check_targets(&format!("x{factor}"), &history, busy_from..busy_from + 1, 85.0, 4.0);
     }
-    verdicts.assert_met();
+    misses.assert_none();
 }
 
 #[test]
 fn a_changed_mix_of_loads_does_not_leave_the_wrong_limit_cut() {
     let smaller: fn(f64) -> f64 = |at| if at < 20.0 * MINUTE { 5_000.0 } else { 100.0 };
     let larger: fn(f64) -> f64 = |at| if at < 20.0 * MINUTE { 100.0 } else { 5_000.0 };
-    let mut verdicts = Verdicts::default();
+    let mut misses = Misses::default();
     for (tokens, mix) in [(smaller, "smaller"), (larger, "larger")] {
-        for quotas in [[NO_NUMBERS; 2], [1_200.0, 5e6], [6_000.0, 1e6]] {
+        for quotas in [[OPEN_QUOTA; 2], [1_200.0, 5e6], [6_000.0, 1e6]] {
             let provider = Provider::new(Sliding, 0).with(|it| it.quotas = [600.0, 500_000.0]);
             let workload = Workload { tokens, ..Workload::saturating(50, 1.0) };
             let history = run(&preset(quotas), provider, workload, 35, 0);
-            verdicts.judge(&format!("{quotas:?}, {mix} loads"), &history, 24..35, 85.0, 4.0);
+            misses.check_targets(&format!("{quotas:?}, {mix} loads"), &history, 24..35, 85.0, 4.0);
         }
     }
-    verdicts.assert_met();
+    misses.assert_none();
 }
 
 #[test]
 fn a_preset_admits_no_more_than_its_quota_in_any_minute() {
     // The provider's quota is larger, smaller, or enforced over seconds.
     for (algorithm, rpm) in [(Bucket(MINUTE), 5_000), (Sliding, 250), (Bucket(2.0), 500)] {
-        let provider = Provider::new(algorithm, rpm).with(|it| it.random = 0.02);
+        let provider = Provider::new(algorithm, rpm).with(|it| it.noise_share = 0.02);
         let history = run(&preset([500.0, 1e9]), provider, Workload::saturating(900, 1.0), 10, 0);
-        let most = history.sent.windows(501).map(|sent| sent[500].at - sent[0].at).reduce(f64::min);
-        assert!(most.unwrap() >= MINUTE, "{algorithm:?}: 501 requests in {most:?} s");
+        let shortest_span =
+            history.sent.windows(501).map(|sent| sent[500].at - sent[0].at).reduce(f64::min);
+        assert!(
+            shortest_span.unwrap() >= MINUTE,
+            "{algorithm:?}: 501 requests in {shortest_span:?} s"
+        );
     }
 }
 
 #[test]
 fn a_saturated_resource_grants_evenly_after_its_first_burst() {
     let provider = Provider::new(Bucket(MINUTE), 600);
-    let history = run(&configured(&provider, 1.0), provider, Workload::saturating(900, 1.0), 10, 0);
+    let history =
+        run(&scaled_preset(&provider, 1.0), provider, Workload::saturating(900, 1.0), 10, 0);
     let sent: Vec<_> = history.within(&(2..10)).collect();
     let longest_gap = sent.windows(2).map(|sent| sent[1].at - sent[0].at).fold(0.0, f64::max);
     assert!(longest_gap < 2.0, "{longest_gap} s without a grant");
@@ -459,14 +489,14 @@ fn a_saturated_resource_grants_evenly_after_its_first_burst() {
 
 #[test]
 fn a_small_bucket_tolerates_requests_that_arrive_late() {
-    let mut verdicts = Verdicts::default();
+    let mut misses = Misses::default();
     for rpm in 2..=40 {
         let provider = Provider::new(Bucket(MINUTE), rpm).with(|it| {
             (it.has_headers, it.reset, it.connects_at) = (true, provider::Reset::Full, 0.4);
         });
-        let (spec, label) = (configured(&provider, NO_NUMBERS), label(&provider, NO_NUMBERS));
+        let (spec, label) = (scaled_preset(&provider, OPEN_QUOTA), label(&provider, OPEN_QUOTA));
         let history = run(&spec, provider, Workload::saturating(2, 1.0), 10, rpm.into());
-        verdicts.judge(&label, &history, 0..10, 90.0, 0.0);
+        misses.check_targets(&label, &history, 0..10, 90.0, 0.0);
     }
-    verdicts.assert_met();
+    misses.assert_none();
 }

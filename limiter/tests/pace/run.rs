@@ -9,7 +9,7 @@ use ratequeue_limiter::{
 };
 
 use super::harness::agenda::{Agenda, Grant, Next};
-use super::harness::group::{Group, LIMITS, level, name, preset};
+use super::harness::group::{Group, LIMITS, level, limit_name, preset};
 use super::harness::seeds;
 use super::provider::{MINUTE, Provider, Response};
 
@@ -29,7 +29,7 @@ pub struct Workload {
     /// The lanes to which jobs are assigned, round-robin.
     pub lanes: &'static [&'static str],
     /// Additional jobs, each with its own size, lane and priority.
-    pub guests: Vec<Arrival>,
+    pub extra_jobs: Vec<Arrival>,
 }
 
 /// The arrival time and the parameters of one job.
@@ -50,7 +50,7 @@ impl Workload {
             latency,
             tokens: |_| 500.0,
             lanes: &[""],
-            guests: Vec::new(),
+            extra_jobs: Vec::new(),
         }
     }
 
@@ -61,18 +61,18 @@ impl Workload {
 
 /// One request to the provider.
 #[derive(Debug, Clone, Copy)]
-pub struct Sent {
+pub struct SentRequest {
     pub at: f64,
     /// The time in the limiter's queue.
     pub waited: f64,
     pub job: Arrival,
     pub is_ok: bool,
     /// True if its job has no retry left.
-    pub is_last: bool,
+    pub is_last_attempt: bool,
 }
 
 pub struct History {
-    pub sent: Vec<Sent>,
+    pub sent: Vec<SentRequest>,
     /// The jobs that were still in the queue at the end.
     queued: Vec<Arrival>,
     end: f64,
@@ -82,13 +82,14 @@ pub struct History {
 }
 
 impl History {
-    pub fn within(&self, minutes: &Range<u32>) -> impl Iterator<Item = &Sent> {
+    /// The requests that were sent during `minutes`.
+    pub fn within(&self, minutes: &Range<u32>) -> impl Iterator<Item = &SentRequest> {
         let seconds = f64::from(minutes.start) * MINUTE..f64::from(minutes.end) * MINUTE;
         self.sent.iter().filter(move |sent| seconds.contains(&sent.at))
     }
 
     /// The percentage of the provider's binding quota that was used.
-    pub fn share(&self, minutes: &Range<u32>) -> f64 {
+    pub fn used_percent(&self, minutes: &Range<u32>) -> f64 {
         let [rpm, tpm] = self.provider.quotas_at(f64::from(minutes.start) * MINUTE);
         let accepted = || self.within(minutes).filter(|sent| sent.is_ok);
         let tokens: f64 = accepted().map(|sent| sent.job.tokens).sum();
@@ -96,21 +97,21 @@ impl History {
     }
 
     /// The percentage of requests that were rejected.
-    pub fn rejected(&self, minutes: &Range<u32>) -> f64 {
+    pub fn rejected_percent(&self, minutes: &Range<u32>) -> f64 {
         let rejected = self.within(minutes).filter(|sent| !sent.is_ok).count();
         100.0 * rejected as f64 / self.within(minutes).count().max(1) as f64
     }
 
-    pub fn jobs(&self, minutes: &Range<u32>) -> f64 {
+    pub fn completed_jobs(&self, minutes: &Range<u32>) -> f64 {
         self.within(minutes).filter(|sent| sent.is_ok).count() as f64
     }
 
     /// A quantile of the time from the start of a job until the provider accepts it, or the run
-    /// ends. Includes only the jobs for which `counts` returns true.
-    pub fn wait(&self, quantile: f64, counts: impl Fn(&Arrival) -> bool) -> f64 {
+    /// ends. Includes only the jobs for which `include` returns true.
+    pub fn wait_quantile(&self, quantile: f64, include: impl Fn(&Arrival) -> bool) -> f64 {
         let accepted = self.sent.iter().filter(|sent| sent.is_ok).map(|sent| (&sent.job, sent.at));
         let jobs = accepted.chain(self.queued.iter().map(|job| (job, self.end)));
-        let waits = jobs.filter(|(job, _)| counts(job)).map(|(job, until)| until - job.at);
+        let waits = jobs.filter(|(job, _)| include(job)).map(|(job, until)| until - job.at);
         seeds::quantile(waits, quantile)
     }
 
@@ -128,24 +129,24 @@ impl History {
     /// The peak demand in any minute, including retries, as a fraction of the provider's quota.
     pub fn busiest_minute(&self) -> f64 {
         let [rpm, tpm] = self.provider.quotas;
-        let (mut oldest, mut tokens, mut most) = (0, 0.0, 0.0_f64);
+        let (mut oldest, mut tokens, mut peak) = (0, 0.0, 0.0_f64);
         for (nth, sent) in self.sent.iter().enumerate() {
             tokens += sent.job.tokens;
             while self.sent[oldest].at + MINUTE <= sent.at {
                 tokens -= self.sent[oldest].job.tokens;
                 oldest += 1;
             }
-            most = most.max((nth + 1 - oldest) as f64 / rpm).max(tokens / tpm);
+            peak = peak.max((nth + 1 - oldest) as f64 / rpm).max(tokens / tpm);
         }
-        most
+        peak
     }
 
     pub fn failed_jobs(&self) -> usize {
-        self.sent.iter().filter(|sent| !sent.is_ok && sent.is_last).count()
+        self.sent.iter().filter(|sent| !sent.is_ok && sent.is_last_attempt).count()
     }
 
     /// The number of accepted requests in each of the first 20 minutes, for failure messages.
-    pub fn series(&self) -> Vec<usize> {
+    pub fn accepted_per_minute(&self) -> Vec<usize> {
         (0..20).map(|m| self.within(&(m..m + 1)).filter(|sent| sent.is_ok).count()).collect()
     }
 }
@@ -154,7 +155,7 @@ impl History {
 struct Job {
     arrival: Arrival,
     retries: u32,
-    is_of_worker: bool,
+    is_from_worker: bool,
 }
 
 enum Step {
@@ -181,10 +182,11 @@ struct Run {
     provider: Provider,
     workload: Workload,
     dice: SmallRng,
-    started: usize,
-    sent: Vec<Sent>,
+    jobs_started: usize,
+    sent: Vec<SentRequest>,
 }
 
+/// Runs a workload through a resource with this definition.
 pub fn run(
     spec: &ResourceSpec,
     provider: Provider,
@@ -225,14 +227,16 @@ pub fn run_through(
         provider,
         workload: workload.clone(),
         dice: SmallRng::seed_from_u64(seed),
-        started: 0,
+        jobs_started: 0,
         sent: Vec::new(),
     };
     workload.jobs.iter().for_each(|at| run.start_job(*at, false));
     workload.workers.iter().for_each(|at| run.start_job(*at, true));
-    for &arrival in &workload.guests {
-        run.agenda
-            .schedule(arrival.at, Step::Acquire(Job { arrival, retries: 0, is_of_worker: false }));
+    for &arrival in &workload.extra_jobs {
+        run.agenda.schedule(
+            arrival.at,
+            Step::Acquire(Job { arrival, retries: 0, is_from_worker: false }),
+        );
     }
     while run.agenda.seconds() < f64::from(minutes) * MINUTE {
         run.step();
@@ -244,12 +248,12 @@ pub fn run_through(
 }
 
 impl Run {
-    fn start_job(&mut self, at: f64, is_of_worker: bool) {
+    fn start_job(&mut self, at: f64, is_from_worker: bool) {
         let tokens = ((self.workload.tokens)(at) * self.dice.random_range(0.2..1.8)).ceil();
-        let lane = self.workload.lanes[self.started % self.workload.lanes.len()];
-        self.started += 1;
+        let lane = self.workload.lanes[self.jobs_started % self.workload.lanes.len()];
+        self.jobs_started += 1;
         let arrival = Arrival { at, tokens, lane, priority: Priority::DEFAULT };
-        self.agenda.schedule(at, Step::Acquire(Job { arrival, retries: 0, is_of_worker }));
+        self.agenda.schedule(at, Step::Acquire(Job { arrival, retries: 0, is_from_worker }));
     }
 
     fn step(&mut self) {
@@ -257,7 +261,8 @@ impl Run {
             Next::Grants(grants) => grants,
             Next::Step(Step::Acquire(job)) if self.is_limited => {
                 let Arrival { lane, priority, tokens, .. } = job.arrival;
-                let acquire = self.agenda.group.wait(lane, priority, Load::Scalar(tokens as u64));
+                let acquire =
+                    self.agenda.group.waiting_acquire(lane, priority, Load::Scalar(tokens as u64));
                 self.agenda.apply(acquire, Some(job))
             }
             Next::Step(Step::Acquire(job)) => return self.send_without_lease(job),
@@ -284,12 +289,12 @@ impl Run {
         let at = self.agenda.seconds();
         let response = self.provider.request(job.arrival.tokens, at, self.dice.random());
         let Response { is_ok, .. } = response;
-        self.sent.push(Sent {
+        self.sent.push(SentRequest {
             at,
             waited,
             job: job.arrival,
             is_ok,
-            is_last: job.retries == RETRIES,
+            is_last_attempt: job.retries == RETRIES,
         });
         let latency = if is_ok { self.workload.latency } else { 0.05 };
         let latency = latency * self.dice.random_range(0.5..1.5);
@@ -309,7 +314,7 @@ impl Run {
             let backoff = response.retry_after.unwrap_or(0.5 * f64::from(1 << job.retries));
             self.agenda
                 .schedule(now + backoff, Step::Acquire(Job { retries: job.retries + 1, ..job }));
-        } else if job.is_of_worker {
+        } else if job.is_from_worker {
             self.start_job(now, true);
         }
     }
@@ -326,8 +331,8 @@ fn release(lease: LeaseId, response: Response) -> Command {
         let Some(headers) = headers else { continue };
         let reset_ms = headers.reset.map(|seconds| (seconds.clamp(1.0, MINUTE) * 1e3) as u64);
         let quota = ProviderQuota { limit: Some(headers.limit as u64), reset_ms };
-        feedback.observed.insert(name(limit), headers.remaining as u64);
-        feedback.quotas.insert(name(limit), quota);
+        feedback.observed.insert(limit_name(limit), headers.remaining as u64);
+        feedback.quotas.insert(limit_name(limit), quota);
     }
     let used = (!response.is_ok).then_some(Load::Scalar(0));
     Command::Release(Release { feedback, ..Release::new(lease, used) })

@@ -4,9 +4,9 @@ use std::fmt;
 
 use super::harness::dice::Dice;
 use super::harness::group::{level, preset};
-use super::harness::seeds::setting;
+use super::harness::seeds::env_number;
 use super::provider::Algorithm::{Bucket, Fixed, Sliding};
-use super::provider::{Delay, MINUTE, Provider, Reset};
+use super::provider::{MINUTE, Provider, Reset, RetryAfter};
 use super::run::{History, Limiter, Workload, run_through};
 
 /// The length of a run in minutes.
@@ -30,9 +30,10 @@ pub enum Shape {
 pub struct Scenario {
     pub provider: Provider,
     /// The configured quotas as a multiple of the provider's. Infinity means open quotas.
-    pub numbers: f64,
+    pub quota_factor: f64,
     pub workload: Workload,
     shape: Shape,
+    /// The load of the workload, as a multiple of the quota.
     demand: f64,
     seed: u64,
 }
@@ -42,21 +43,31 @@ impl Scenario {
     pub fn draw(dice: &mut Dice) -> Self {
         let offset = dice.within(0.0..MINUTE).round();
         let algorithm = dice.pick(&[Bucket(MINUTE), Sliding, Fixed(offset)]);
-        let jobs = dice
-            .magnitude(60.0..setting("RATEQUEUE_PACE_QUOTA").map_or(1_500.0, f64::from))
+        let jobs_per_minute = dice
+            .magnitude(60.0..env_number("RATEQUEUE_PACE_QUOTA").map_or(1_500.0, f64::from))
             .round();
         let provider = Provider::new(algorithm, 0).with(|it| {
-            it.quotas = dice.pick(&[[jobs, 10.0 * jobs * TOKENS], [10.0 * jobs, jobs * TOKENS]]);
+            it.quotas = dice.pick(&[
+                [jobs_per_minute, 10.0 * jobs_per_minute * TOKENS],
+                [10.0 * jobs_per_minute, jobs_per_minute * TOKENS],
+            ]);
             it.has_headers = dice.flip();
-            it.delay = dice.pick(&[Delay::None, Delay::Exact]);
-            let other = if algorithm == Sliding { Reset::Oldest } else { Reset::Full };
-            it.reset = dice.pick(&[Reset::None, Reset::Full, Reset::FullSeconds, other]);
+            it.retry_after = dice.pick(&[RetryAfter::None, RetryAfter::Exact]);
+            let algorithm_reset = if algorithm == Sliding { Reset::Oldest } else { Reset::Full };
+            it.reset = dice.pick(&[Reset::None, Reset::Full, Reset::FullSeconds, algorithm_reset]);
         });
-        let wrong = dice.pick(&[2.0, 10.0]);
-        let numbers = dice.pick(&[1.0, wrong, f64::INFINITY]);
+        let wrong_factor = dice.pick(&[2.0, 10.0]);
+        let quota_factor = dice.pick(&[1.0, wrong_factor, f64::INFINITY]);
         let lanes = dice.pick(&[&[""][..], &["a", "b", "c"]]);
         let workload = Workload { lanes, ..Workload::saturating(0, dice.magnitude(0.3..10.0)) };
-        Self { provider, numbers, workload, shape: Shape::Batch, demand: 0.0, seed: dice.seed() }
+        Self {
+            provider,
+            quota_factor,
+            workload,
+            shape: Shape::Batch,
+            demand: 0.0,
+            seed: dice.seed(),
+        }
     }
 
     /// The number of jobs that the provider accepts per minute.
@@ -66,9 +77,9 @@ impl Scenario {
 
     /// Adds rejections that do not depend on the rate.
     pub fn add_noise(&mut self, share: f64, dice: &mut Dice) {
-        self.provider.random = share;
-        self.provider.random_is_429 = dice.flip();
-        self.provider.random_delay = dice.pick(&[None, None, Some(1.0), Some(2.0)]);
+        self.provider.noise_share = share;
+        self.provider.noise_is_429 = dice.flip();
+        self.provider.noise_retry_after = dice.pick(&[None, None, Some(1.0), Some(2.0)]);
     }
 
     /// Adds work that begins at `from`, and needs `demand` times the quota.
@@ -98,38 +109,57 @@ impl Scenario {
         Self { seed: self.seed.wrapping_add(nth), ..self.clone() }
     }
 
+    /// Runs the scenario through the limiter, at the feature level under test.
     pub fn limited(&self, minutes: u32) -> History {
         self.at_level(level(), minutes)
     }
 
     pub fn at_level(&self, level: u32, minutes: u32) -> History {
-        let spec = preset(self.provider.quotas.map(|quota| quota * self.numbers));
-        self.through(Limiter::Resource(&spec, level), minutes)
+        let spec = preset(self.provider.quotas.map(|quota| quota * self.quota_factor));
+        self.run_with_limiter(Limiter::Resource(&spec, level), minutes)
     }
 
+    /// Runs the scenario without a limiter.
     pub fn unlimited(&self, minutes: u32) -> History {
-        self.through(Limiter::None, minutes)
+        self.run_with_limiter(Limiter::None, minutes)
     }
 
-    pub fn through(&self, limiter: Limiter<'_>, minutes: u32) -> History {
+    pub fn run_with_limiter(&self, limiter: Limiter<'_>, minutes: u32) -> History {
         run_through(limiter, self.provider.clone(), self.workload.clone(), minutes, self.seed)
     }
 }
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { provider, numbers, shape, demand, workload, .. } = self;
-        let Provider { algorithm, quotas, delay, random, random_during, random_delay, .. } =
-            provider;
+        let Self { provider, quota_factor, shape, demand, workload, .. } = self;
+        let Provider {
+            algorithm,
+            quotas,
+            retry_after,
+            noise_share,
+            noise_during,
+            noise_retry_after,
+            ..
+        } = provider;
         let headers = provider.has_headers.then_some(provider.reset);
-        write!(f, "{algorithm:?} {quotas:?} x{numbers}, delay {delay:?}, headers {headers:?}")?;
-        if *random > 0.0 {
-            write!(f, ", noise {random:.2} in {random_during:.0?} delay {random_delay:?}")?;
-            write!(f, " for {:.0} s a minute", provider.wave)?;
+        write!(
+            f,
+            "{algorithm:?} {quotas:?} x{quota_factor}, delay {retry_after:?}, headers {headers:?}"
+        )?;
+        if *noise_share > 0.0 {
+            write!(
+                f,
+                ", noise {noise_share:.2} in {noise_during:.0?} delay {noise_retry_after:?}"
+            )?;
+            write!(f, " for {:.0} s a minute", provider.noise_seconds_per_minute)?;
         }
-        if let Some((limit, window)) = &provider.omitted {
-            let Provider { algorithm, quotas, delay, .. } = &**limit;
-            write!(f, ", omitted {algorithm:?} {} in {window} s, delay {delay:?}", quotas[0])?;
+        if let Some((limit, window)) = &provider.hidden_limit {
+            let Provider { algorithm, quotas, retry_after, .. } = &**limit;
+            write!(
+                f,
+                ", omitted {algorithm:?} {} in {window} s, delay {retry_after:?}",
+                quotas[0]
+            )?;
         }
         let (latency, lanes) = (workload.latency, workload.lanes.len());
         write!(f, "; {shape:?} x{demand:.2}, {latency:.1} s, {lanes} lanes")

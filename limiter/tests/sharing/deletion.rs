@@ -6,7 +6,7 @@ use ratequeue_limiter::{
 };
 
 use super::Group;
-use super::months::{DECEMBER, JANUARY, days, priced};
+use super::months::{DECEMBER, JANUARY, days, priced_group};
 
 impl Group {
     /// Deletes the matching rows in steps, and asserts that each step matches its preview. Returns
@@ -17,7 +17,7 @@ impl Group {
         while let Some(from) = next {
             let delete = DeleteUsage { filter: filter.clone(), from };
             let preview = self.state.preview_deletion(&delete);
-            let outcome = self.decide(Command::DeleteUsage(delete));
+            let outcome = self.apply_one(Command::DeleteUsage(delete));
             assert_eq!(outcome, Ok(Reply::UsageDeleted(preview.clone())));
             let DeletedUsage { daily_rows, monthly_rows, spend, .. } = preview;
             sums.iter_mut()
@@ -30,7 +30,7 @@ impl Group {
     }
 
     /// The lane and the day of each daily row, and then of each monthly row.
-    fn rows(&self) -> [Vec<(String, i32)>; 2] {
+    fn row_keys(&self) -> [Vec<(String, i32)>; 2] {
         let all = days(i32::MIN, i32::MAX);
         let keys = |(rows, _): (Vec<UsageRow>, _)| {
             rows.into_iter().map(|row| (row.key.lane.to_string(), row.key.day)).collect()
@@ -44,20 +44,20 @@ impl Group {
 
 #[test]
 fn a_month_is_deleted_only_if_the_dates_cover_all_of_it() {
-    let mut group = priced(LEVEL_MAX, 400);
+    let mut group = priced_group(LEVEL_MAX, 400);
     for day in [DECEMBER, DECEMBER + 30, JANUARY + 1] {
         group.begin_day(day);
         ["a", "ab"].into_iter().for_each(|lane| group.spend(lane, Some(3)));
     }
-    let of_a = |from, to| UsageFilter { lane: LaneName::new("a").ok(), ..days(from, to) };
-    let elsewhere = UsageFilter { prefix: "apis".to_owned(), ..days(0, i32::MAX) };
-    assert_eq!(group.delete(&elsewhere), [0, 0, 0, 2]);
-    assert_eq!(group.delete(&of_a(DECEMBER + 1, JANUARY)), [1, 0, 3, 2]);
+    let lane_a_filter = |from, to| UsageFilter { lane: LaneName::new("a").ok(), ..days(from, to) };
+    let other_resources = UsageFilter { prefix: "apis".to_owned(), ..days(0, i32::MAX) };
+    assert_eq!(group.delete(&other_resources), [0, 0, 0, 2]);
+    assert_eq!(group.delete(&lane_a_filter(DECEMBER + 1, JANUARY)), [1, 0, 3, 2]);
     // The current month counts as fully covered if the dates extend to today.
-    assert_eq!(group.delete(&of_a(JANUARY, JANUARY + 1)), [1, 1, 3, 2]);
+    assert_eq!(group.delete(&lane_a_filter(JANUARY, JANUARY + 1)), [1, 1, 3, 2]);
 
     let row = |lane: &str, day| (lane.to_owned(), day);
-    let kept = [
+    let expected = [
         vec![
             row("a", DECEMBER),
             row("ab", DECEMBER),
@@ -66,12 +66,12 @@ fn a_month_is_deleted_only_if_the_dates_cover_all_of_it() {
         ],
         vec![row("a", DECEMBER), row("ab", DECEMBER), row("ab", JANUARY)],
     ];
-    assert_eq!(group.rows(), kept);
+    assert_eq!(group.row_keys(), expected);
 }
 
 #[test]
 fn many_rows_are_deleted_in_bounded_steps() {
-    let (mut group, lanes) = (priced(LEVEL_MAX, 35), caps::DELETE_ROWS_MAX as u64 + 1);
+    let (mut group, lanes) = (priced_group(LEVEL_MAX, 35), caps::DELETE_ROWS_MAX as u64 + 1);
     group.begin_day(JANUARY);
     (0..lanes).for_each(|nth| group.spend(&format!("t{nth}"), Some(2)));
     assert_eq!(group.delete(&days(0, JANUARY)), [lanes, lanes, 2 * lanes, 4]);
@@ -80,9 +80,9 @@ fn many_rows_are_deleted_in_bounded_steps() {
 
 #[test]
 fn a_late_report_amends_the_day_to_which_its_undated_usage_has_moved() {
-    let mut group = priced(LEVEL_MAX, 35);
-    let acquire = Acquire { ttl_ms: TtlMs::new(1).ok(), ..group.wait("a", 10) };
-    let Ok(Reply::Acquired(lease)) = group.decide(Command::Acquire(acquire)) else { panic!() };
+    let mut group = priced_group(LEVEL_MAX, 35);
+    let acquire = Acquire { ttl_ms: TtlMs::new(1).ok(), ..group.waiting_acquire("a", 10) };
+    let Ok(Reply::Acquired(lease)) = group.apply_one(Command::Acquire(acquire)) else { panic!() };
     group.now = group.now.after_ms(2);
     group.apply(vec![Command::Tick]);
     for day in [DECEMBER, DECEMBER + 1] {

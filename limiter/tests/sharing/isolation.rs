@@ -12,9 +12,10 @@ use ratequeue_limiter::{
 
 use super::{Group, rate, resource, slots, spec, units};
 
+/// Feature level 4 and the current level. `LEVELS.map` returns the results in this order.
 const LEVELS: [u32; 2] = [LEVEL_SHARING, LEVEL_MAX];
 
-fn paced(quota: u64, burst: u64, window_ms: u64) -> LimitDraft {
+fn overdraft_bucket(quota: u64, burst: u64, window_ms: u64) -> LimitDraft {
     LimitDraft {
         burst: Some(burst),
         overdraft: Some(true),
@@ -22,10 +23,11 @@ fn paced(quota: u64, burst: u64, window_ms: u64) -> LimitDraft {
     }
 }
 
-fn capped(max: u64) -> LaneSpec {
+fn lane_with_ceiling(max: u64) -> LaneSpec {
     LaneSpec { max: [(units(), max)].into(), ..LaneSpec::default() }
 }
 
+/// Returns the lease and the lane of each grant that an entry made.
 fn grants(applied: Applied) -> Vec<(LeaseId, String)> {
     let grants = applied.events.into_iter().filter_map(|event| {
         let EventKind::Granted { lease, .. } = event.kind else { return None };
@@ -36,29 +38,31 @@ fn grants(applied: Applied) -> Vec<(LeaseId, String)> {
 
 /// The requests of one lane: their estimated load, their real usage and their duration.
 #[derive(Clone, Copy)]
-struct Call {
+struct Workload {
     lane: &'static str,
     load: u64,
     used: u64,
-    ms: u64,
+    duration_ms: u64,
 }
 
-impl Call {
-    fn new(lane: &'static str, load: u64, used: u64, ms: u64) -> Self {
-        Self { lane, load, used, ms }
+impl Workload {
+    fn new(lane: &'static str, load: u64, used: u64, duration_ms: u64) -> Self {
+        Self { lane, load, used, duration_ms }
     }
 }
 
 impl Group {
+    /// Applies an acquire that may wait, and returns its lease, whether held or waiting.
     fn enqueue(&mut self, lane: &str, load: u64) -> LeaseView {
-        let acquire = Command::Acquire(self.wait(lane, load));
-        let Ok(Reply::Acquired(view)) = self.decide(acquire) else { panic!("rejected") };
+        let acquire = Command::Acquire(self.waiting_acquire(lane, load));
+        let Ok(Reply::Acquired(view)) = self.apply_one(acquire) else { panic!("rejected") };
         view
     }
 
-    fn attempt(&mut self, lane: &str, load: u64) -> Outcome {
-        let acquire = Acquire { wait_ms: WaitMs::NONE, ..self.wait(lane, load) };
-        self.decide(Command::Acquire(acquire))
+    /// Applies an acquire that does not wait.
+    fn try_acquire(&mut self, lane: &str, load: u64) -> Outcome {
+        let acquire = Acquire { wait_ms: WaitMs::NONE, ..self.waiting_acquire(lane, load) };
+        self.apply_one(Command::Acquire(acquire))
     }
 
     /// Advances the time by `ms` without releasing any lease. Returns the lane of each grant.
@@ -71,26 +75,28 @@ impl Group {
         lanes
     }
 
-    /// Runs twelve workers for each kind of request. Returns the number of grants for each kind.
-    fn saturate(&mut self, calls: [Call; 2], ms: u64) -> [u64; 2] {
+    /// Runs twelve workers for each workload. Returns the number of grants for each workload.
+    fn saturate(&mut self, workloads: [Workload; 2], ms: u64) -> [u64; 2] {
         let (until, mut counts) = (self.now.after_ms(ms), [0; 2]);
         let mut running = BTreeMap::new();
-        let workers = calls.repeat(12).into_iter();
-        let mut commands: Vec<_> =
-            workers.map(|call| Command::Acquire(self.wait(call.lane, call.load))).collect();
+        let workers = workloads.repeat(12).into_iter();
+        let mut commands: Vec<_> = workers
+            .map(|workload| Command::Acquire(self.waiting_acquire(workload.lane, workload.load)))
+            .collect();
         while self.now < until {
             for (lease, lane) in grants(self.apply(commands)) {
-                let nth = usize::from(lane != calls[0].lane);
+                let nth = usize::from(lane != workloads[0].lane);
                 counts[nth] += 1;
-                running.insert((self.now.after_ms(calls[nth].ms), lease), calls[nth]);
+                running
+                    .insert((self.now.after_ms(workloads[nth].duration_ms), lease), workloads[nth]);
             }
             let end = running.keys().next().map(|(end, _)| *end);
             self.now = end.into_iter().chain(self.state.next_due()).min().unwrap().max(self.now);
             commands = match running.first_entry().filter(|first| first.key().0 <= self.now) {
                 Some(first) => {
-                    let ((_, lease), call) = first.remove_entry();
-                    let release = Release::new(lease, Some(Load::Scalar(call.used)));
-                    let next = self.wait(call.lane, call.load);
+                    let ((_, lease), workload) = first.remove_entry();
+                    let release = Release::new(lease, Some(Load::Scalar(workload.used)));
+                    let next = self.waiting_acquire(workload.lane, workload.load);
                     vec![Command::Release(release), Command::Acquire(next)]
                 }
                 None => vec![Command::Tick],
@@ -125,13 +131,13 @@ fn a_late_grant_at_its_ceiling_delays_only_its_lane() {
     let outcomes = LEVELS.map(|level| {
         let mut group = Group::at_level(
             level,
-            &spec(paced(90_000, 3_600, 60_000), &[("trial", capped(3_000))]),
+            &spec(overdraft_bucket(90_000, 3_600, 60_000), &[("trial", lane_with_ceiling(3_000))]),
         );
         let late = group.enqueue("trial", 100).id;
         group.now = group.now.after_ms(2_000);
         group.enqueue("trial", 2_900);
         group.now = group.now.after_ms(4_000);
-        group.decide(Command::Recharge(Recharge { lease: late })).unwrap();
+        group.apply_one(Command::Recharge(Recharge { lease: late })).unwrap();
 
         let (usage, head) = (
             group.state.usage(&resource("api"), group.now),
@@ -140,11 +146,11 @@ fn a_late_grant_at_its_ceiling_delays_only_its_lane() {
         let head = head.unwrap();
         assert_eq!((usage.unwrap().deferred, head.lease, head.is_deferred), (1, late, true));
         assert_eq!((head.ceilings, head.fits_in_ms), (vec![units()], Some(53_600)));
-        let Err(Refusal::LimitExceeded(own)) = group.attempt("trial", 1) else {
+        let Err(Refusal::LimitExceeded(blocked)) = group.try_acquire("trial", 1) else {
             panic!("not rejected")
         };
-        assert!(own.retry_after_ms >= 53_600, "{own:?}");
-        group.attempt("other", 100).is_ok()
+        assert!(blocked.retry_after_ms >= 53_600, "{blocked:?}");
+        group.try_acquire("other", 100).is_ok()
     });
     assert_eq!(outcomes, [false, true]);
 }
@@ -197,7 +203,7 @@ fn a_mistaken_report_is_a_debt_of_at_most_one_quota() {
             group.enqueue(lane, 100);
         }
         let release = Release::new(first, Some(Load::Scalar(1_798_000_000)));
-        group.decide(Command::Release(release)).unwrap();
+        group.apply_one(Command::Release(release)).unwrap();
         group.serve(Vec::new(), 50, 100).iter().filter(|lane| *lane == "mistaken").count()
     });
     assert!(served[0] == 0 && (18..=26).contains(&served[1]), "{served:?} of 50");
@@ -205,23 +211,23 @@ fn a_mistaken_report_is_a_debt_of_at_most_one_quota() {
 
 #[test]
 fn a_lane_with_few_waiters_joins_a_queue_that_another_has_filled() {
-    let queued = LEVELS.map(|level| {
+    let accepted = LEVELS.map(|level| {
         let queue = QueueSpec { max_waiting: 100, ..QueueSpec::default() };
         let mut group =
             Group::at_level(level, &ResourceSpec { queue, ..spec(slots(1, Cost::One), &[]) });
         let mut fill = |lane: &str| {
-            let is_queued = |_: &u32| {
-                let acquire = Command::Acquire(group.wait(lane, 1));
-                let outcome = group.decide(acquire);
+            let is_accepted = |_: &u32| {
+                let acquire = Command::Acquire(group.waiting_acquire(lane, 1));
+                let outcome = group.apply_one(acquire);
                 assert!(matches!(outcome, Ok(_) | Err(Refusal::QueueFull(_))), "{outcome:?}");
                 outcome.is_ok()
             };
-            (0..).take_while(is_queued).count()
+            (0..).take_while(is_accepted).count()
         };
         let (bulk, first) = (fill("bulk"), fill("first"));
         [bulk, first, (0..20).map(|nth| fill(&format!("lane{nth}"))).sum()]
     });
-    assert_eq!(queued, [[101, 0, 0], [101, 10, 90]]);
+    assert_eq!(accepted, [[101, 0, 0], [101, 10, 90]]);
 }
 
 /// The request in the lane `large` fits that lane's reserve in `rpm`. But it never fits in the
@@ -230,7 +236,7 @@ fn a_lane_with_few_waiters_joins_a_queue_that_another_has_filled() {
 fn a_large_request_on_one_reserve_does_not_block_another_reserve() {
     let served = LEVELS.map(|level| {
         let rpm = LimitName::new("rpm").unwrap();
-        let requests = LimitDraft { cost: Some(Cost::One), ..paced(600, 600, 3_000) };
+        let requests = LimitDraft { cost: Some(Cost::One), ..overdraft_bucket(600, 600, 3_000) };
         let tokens = rate(Algorithm::TokenBucket, 30_000, 3_000);
         let limits = [(rpm.clone(), requests), (units(), tokens)].into();
         let reserving = LaneSpec { reserve: [(rpm, 60)].into(), ..LaneSpec::default() };
@@ -239,8 +245,9 @@ fn a_large_request_on_one_reserve_does_not_block_another_reserve() {
         let mut group = Group::at_level(level, &spec.with_lanes(lanes.into()).unwrap());
         for _ in 0..200 {
             let priority = Priority::new(0).unwrap();
-            let urgent = Command::Acquire(Acquire { priority, ..group.wait("bulk", 1_000) });
-            group.decide(urgent).unwrap();
+            let urgent =
+                Command::Acquire(Acquire { priority, ..group.waiting_acquire("bulk", 1_000) });
+            group.apply_one(urgent).unwrap();
         }
         group.enqueue("large", 10_000);
         (0..100).for_each(|_| _ = group.enqueue("small", 200));
@@ -257,13 +264,13 @@ fn a_large_request_on_one_reserve_does_not_block_another_reserve() {
 #[test]
 fn one_small_usage_report_does_not_give_a_lane_extra_grants() {
     for used in [0, 1] {
-        let mut group = Group::with(&spec(paced(10_000, 1_000, 1_000), &[]));
+        let mut group = Group::with_resource(&spec(overdraft_bucket(10_000, 1_000, 1_000), &[]));
         for (lane, used) in [("rival", 1_000), ("failed", used)] {
             group.enqueue(lane, 0);
             group.now = group.now.after_ms(1_000);
             let lease = group.enqueue(lane, 1_000).id;
             let release = Release::new(lease, Some(Load::Scalar(used)));
-            group.decide(Command::Release(release)).unwrap();
+            group.apply_one(Command::Release(release)).unwrap();
         }
         ["failed", "rival"].repeat(128).into_iter().for_each(|it| _ = group.enqueue(it, 1_000));
         let lanes = group.run_for(6_000);
@@ -274,10 +281,12 @@ fn one_small_usage_report_does_not_give_a_lane_extra_grants() {
 
 #[test]
 fn usage_that_a_limit_does_not_refund_earns_no_extra_grants() {
-    let limit = LimitDraft { true_up: Some(TrueUp::None), ..paced(30_000, 2_000, 2_000) };
-    let mut group = Group::with(&spec(limit, &[]));
-    let calls = [Call::new("frugal", 1_000, 50, 10), Call::new("exact", 1_000, 1_000, 10)];
-    let [frugal, exact] = group.saturate(calls, 20_000);
+    let limit =
+        LimitDraft { true_up: Some(TrueUp::None), ..overdraft_bucket(30_000, 2_000, 2_000) };
+    let mut group = Group::with_resource(&spec(limit, &[]));
+    let workloads =
+        [Workload::new("frugal", 1_000, 50, 10), Workload::new("exact", 1_000, 1_000, 10)];
+    let [frugal, exact] = group.saturate(workloads, 20_000);
     assert!(frugal.abs_diff(exact) <= 4 && exact > 140, "{frugal} and {exact}");
 }
 
@@ -287,9 +296,9 @@ fn lanes_share_the_time_of_slots_that_bind() {
         let mut spec = spec(rate(Algorithm::SlidingWindow, 1 << 40, 60_000), &[]);
         let only_slots = super::spec(slots(8, Cost::One), &[]).limits.remove(&units()).unwrap();
         spec.limits.insert(LimitName::new("slots").unwrap(), only_slots);
-        let long = Call::new("long", long_load, long_load, 1_000);
-        let short = Call::new("short", short_load, short_load, 50);
-        let [long, short] = Group::with(&spec).saturate([long, short], 120_000);
+        let long = Workload::new("long", long_load, long_load, 1_000);
+        let short = Workload::new("short", short_load, short_load, 50);
+        let [long, short] = Group::with_resource(&spec).saturate([long, short], 120_000);
         // Each lane should hold four slots on average, which is 400 in hundredths of a slot.
         let slots = [long * 1_000, short * 50].map(|ms| ms / 1_200);
         assert!(slots.iter().all(|it| (360..=440).contains(it)), "{slots:?} hundredths");
@@ -299,13 +308,13 @@ fn lanes_share_the_time_of_slots_that_bind() {
 #[test]
 fn a_lane_has_the_settings_of_its_longest_prefix() {
     let lanes = [
-        ("*", capped(1)),
-        ("pro:*", capped(2)),
-        ("pro:eu:*", capped(3)),
-        ("pro:eu:ann", capped(4)),
+        ("*", lane_with_ceiling(1)),
+        ("pro:*", lane_with_ceiling(2)),
+        ("pro:eu:*", lane_with_ceiling(3)),
+        ("pro:eu:ann", lane_with_ceiling(4)),
     ];
     let spec = spec(slots(100, Cost::One), &lanes);
-    let mut group = Group::with(&spec);
+    let mut group = Group::with_resource(&spec);
     assert_eq!(group.put("api", &spec).level(), LEVEL_FAIRNESS);
     for (lane, max) in
         [("pro", 1), ("pro:", 2), ("pro:a", 2), ("pro:b", 2), ("pro:eu:bob", 3), ("pro:eu:ann", 4)]

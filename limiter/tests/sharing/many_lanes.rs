@@ -10,9 +10,11 @@ use ratequeue_limiter::{
 
 use super::{Group, rate, resource, spec, units};
 
+/// More lanes than one log entry can update.
 const LANES: u64 = 4_500;
 
-fn capped(max: u64) -> ResourceSpec {
+/// A resource on which every lane may use `max` units per calendar minute.
+fn spec_with_lane_ceiling(max: u64) -> ResourceSpec {
     let lane = LaneSpec { max: [(units(), max)].into(), ..LaneSpec::default() };
     spec(rate(Algorithm::FixedWindow, 1 << 40, 0), &[("*", lane)])
 }
@@ -24,11 +26,11 @@ impl Group {
     }
 
     /// A group with many lanes that have a ceiling of 10. Each has used 6, and waits for 6 more.
-    fn crowded(level: u32) -> Self {
-        let mut group = Self::at_level(level, &capped(10));
+    fn with_many_lanes(level: u32) -> Self {
+        let mut group = Self::at_level(level, &spec_with_lane_ceiling(10));
         group.apply(vec![group.begin_period(1)]);
-        let lanes =
-            (0..2 * LANES).map(|nth| Command::Acquire(group.wait(&format!("l{}", nth / 2), 6)));
+        let lanes = (0..2 * LANES)
+            .map(|nth| Command::Acquire(group.waiting_acquire(&format!("l{}", nth / 2), 6)));
         let lanes = lanes.collect();
         group.apply(lanes);
         group
@@ -36,7 +38,7 @@ impl Group {
 
     /// Applies an entry to the state and to a reloaded copy, and asserts that they agree. Returns
     /// the lane of each grant, and the number of lanes that the entry changed.
-    fn step(&mut self, commands: Vec<Command>) -> (Vec<LaneName>, usize) {
+    fn apply_and_compare(&mut self, commands: Vec<Command>) -> (Vec<LaneName>, usize) {
         let mut copy = State::from_records(self.state.to_records()).unwrap();
         let generation = self.state.freeze(Extent::Full).unwrap().generation;
         self.state.abandon();
@@ -57,10 +59,10 @@ impl Group {
     }
 
     /// Applies commands and then ticks until no work is left over. Returns the grants by lane.
-    fn settle(&mut self, mut commands: Vec<Command>) -> BTreeMap<LaneName, u64> {
+    fn apply_until_idle(&mut self, mut commands: Vec<Command>) -> BTreeMap<LaneName, u64> {
         let mut granted = BTreeMap::new();
         loop {
-            let (lanes, changed) = self.step(std::mem::take(&mut commands));
+            let (lanes, changed) = self.apply_and_compare(std::mem::take(&mut commands));
             assert!(changed <= caps::WORK_PER_ENTRY_MAX, "an entry changes {changed} lanes");
             lanes.into_iter().for_each(|lane| *granted.entry(lane).or_default() += 1);
             if self.state.next_due().is_none_or(|due| due > self.now) {
@@ -69,8 +71,9 @@ impl Group {
         }
     }
 
-    fn attempt_last(&mut self, load: u64) -> Command {
-        let last = self.wait(&format!("l{}", LANES - 1), load);
+    /// Builds an acquire with the highest priority that does not wait.
+    fn acquire_in_last_lane(&mut self, load: u64) -> Command {
+        let last = self.waiting_acquire(&format!("l{}", LANES - 1), load);
         Command::Acquire(Acquire {
             wait_ms: WaitMs::NONE,
             priority: ratequeue_limiter::Priority::new(0).unwrap(),
@@ -78,7 +81,8 @@ impl Group {
         })
     }
 
-    fn used_of_last(&self) -> (u64, u64) {
+    /// The used and the remaining units of the last lane's ceiling.
+    fn last_lane_usage(&self) -> (u64, u64) {
         let lane = LaneName::new(&format!("l{}", LANES - 1)).unwrap();
         let ceiling =
             &self.state.lane_limits(&resource("api"), &lane, self.now).unwrap().ceilings[0];
@@ -86,73 +90,77 @@ impl Group {
     }
 }
 
-fn assert_one_each(granted: &BTreeMap<LaneName, u64>) {
+fn assert_one_grant_per_lane(granted: &BTreeMap<LaneName, u64>) {
     assert_eq!((granted.len() as u64, granted.values().sum()), (LANES, LANES));
 }
 
 #[test]
 fn a_change_applies_to_a_lane_before_the_sweep_reaches_it() {
-    let mut group = Group::crowded(LEVEL_MAX);
-    let put = group.put("api", &capped(7));
-    group.step(vec![put]);
-    assert_eq!(group.used_of_last(), (6, 1));
-    let attempt = group.attempt_last(2);
-    assert!(matches!(group.decide(attempt), Err(Refusal::LimitExceeded(_))));
+    let mut group = Group::with_many_lanes(LEVEL_MAX);
+    let put = group.put("api", &spec_with_lane_ceiling(7));
+    group.apply_and_compare(vec![put]);
+    assert_eq!(group.last_lane_usage(), (6, 1));
+    let acquire = group.acquire_in_last_lane(2);
+    assert!(matches!(group.apply_one(acquire), Err(Refusal::LimitExceeded(_))));
 
-    let put = group.put("api", &capped(12));
-    assert_one_each(&group.settle(vec![put]));
-    assert_eq!(group.used_of_last(), (12, 0));
+    let put = group.put("api", &spec_with_lane_ceiling(12));
+    assert_one_grant_per_lane(&group.apply_until_idle(vec![put]));
+    assert_eq!(group.last_lane_usage(), (12, 0));
 }
 
 #[test]
 fn a_lower_ceiling_stops_the_waiters_that_a_higher_one_had_admitted() {
-    let mut group = Group::crowded(LEVEL_MAX);
+    let mut group = Group::with_many_lanes(LEVEL_MAX);
     let pause = ratequeue_limiter::Pause {
-        request: group.request(),
+        request: group.next_request_id(),
         resource: resource("api"),
         for_ms: None,
         reason: None,
     };
-    let put = group.put("api", &capped(12));
-    assert!(group.settle(vec![Command::Pause(pause), put]).is_empty());
-    let resume = ratequeue_limiter::Resume { request: group.request(), resource: resource("api") };
-    let put = group.put("api", &capped(11));
-    assert!(group.settle(vec![put, Command::Resume(resume)]).is_empty());
+    let put = group.put("api", &spec_with_lane_ceiling(12));
+    assert!(group.apply_until_idle(vec![Command::Pause(pause), put]).is_empty());
+    let resume =
+        ratequeue_limiter::Resume { request: group.next_request_id(), resource: resource("api") };
+    let put = group.put("api", &spec_with_lane_ceiling(11));
+    assert!(group.apply_until_idle(vec![put, Command::Resume(resume)]).is_empty());
 }
 
 #[test]
 fn a_reset_reaches_every_lane() {
-    let mut group = Group::crowded(LEVEL_MAX);
-    assert_one_each(&group.settle(vec![group.begin_period(2)]));
-    assert_eq!(group.used_of_last(), (6, 4));
+    let mut group = Group::with_many_lanes(LEVEL_MAX);
+    assert_one_grant_per_lane(&group.apply_until_idle(vec![group.begin_period(2)]));
+    assert_eq!(group.last_lane_usage(), (6, 4));
 }
 
 #[test]
 fn lanes_keep_their_usage_through_the_upgrade() {
-    let mut group = Group::crowded(LEVEL_SHARING);
-    assert!(group.settle(vec![Command::RaiseLevel(LEVEL_MAX)]).is_empty());
-    assert_eq!(group.used_of_last(), (6, 4));
+    let mut group = Group::with_many_lanes(LEVEL_SHARING);
+    assert!(group.apply_until_idle(vec![Command::RaiseLevel(LEVEL_MAX)]).is_empty());
+    assert_eq!(group.last_lane_usage(), (6, 4));
 
     // A change during the upgrade visits every lane once.
-    let mut group = Group::crowded(LEVEL_SHARING);
-    let put = group.put("api", &capped(11));
-    assert!(group.step(vec![Command::RaiseLevel(LEVEL_MAX), put]).0.is_empty());
-    assert_eq!(group.used_of_last(), (6, 5));
-    assert_one_each(&group.settle(vec![group.begin_period(2)]));
+    let mut group = Group::with_many_lanes(LEVEL_SHARING);
+    let put = group.put("api", &spec_with_lane_ceiling(11));
+    assert!(group.apply_and_compare(vec![Command::RaiseLevel(LEVEL_MAX), put]).0.is_empty());
+    assert_eq!(group.last_lane_usage(), (6, 5));
+    assert_one_grant_per_lane(&group.apply_until_idle(vec![group.begin_period(2)]));
 }
 
 #[test]
 fn a_lane_beyond_the_limit_is_rejected_until_the_reset() {
-    let mut group = Group::with(&capped(10));
+    let mut group = Group::with_resource(&spec_with_lane_ceiling(10));
     group.apply(vec![group.begin_period(1)]);
     for nth in 0..caps::LANES_PER_RESOURCE_MAX {
-        let acquire = Command::Acquire(group.wait(&format!("l{nth}"), 1));
-        let Ok(Reply::Acquired(view)) = group.decide(acquire) else { panic!("rejected") };
-        group.decide(Command::Release(Release::new(view.id, None))).unwrap();
+        let acquire = Command::Acquire(group.waiting_acquire(&format!("l{nth}"), 1));
+        let Ok(Reply::Acquired(view)) = group.apply_one(acquire) else { panic!("rejected") };
+        group.apply_one(Command::Release(Release::new(view.id, None))).unwrap();
     }
     group.now = group.now.after_ms(15_000);
-    let acquire = Command::Acquire(group.wait("new", 1));
-    assert_eq!(group.decide(acquire.clone()), Err(Refusal::NoLaneSpace { retry_after_ms: 45_000 }));
+    let acquire = Command::Acquire(group.waiting_acquire("new", 1));
+    assert_eq!(
+        group.apply_one(acquire.clone()),
+        Err(Refusal::NoLaneSpace { retry_after_ms: 45_000 })
+    );
     group.apply(vec![group.begin_period(2)]);
-    assert!(group.decide(acquire).is_ok());
+    assert!(group.apply_one(acquire).is_ok());
 }

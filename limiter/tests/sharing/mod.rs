@@ -1,5 +1,7 @@
-//! Guarantees of lanes, templates, regional copies and daily usage whose tests need many leases or
-//! several groups.
+//! Tests of lanes, templates, regional copies of budgets, and usage history. They are written in
+//! Rust because they need too many leases or Raft groups for a golden script.
+//!
+//! This file has the helpers that they share. Some submodules add their own methods to `Group`.
 
 mod copies;
 mod daily;
@@ -17,10 +19,13 @@ use ratequeue_limiter::{
     State, WaitMs, caps,
 };
 
+/// The state machine of one Raft group, without Raft. The test sets the time and applies entries.
 struct Group {
     state: State,
+    /// The index of the last applied log entry.
     index: u64,
     now: LogTime,
+    /// The number of request ids generated so far.
     requests: u64,
 }
 
@@ -29,27 +34,31 @@ impl Group {
         Self { state: State::at_level(LEVEL_MAX), index: 0, now: LogTime(0), requests: 0 }
     }
 
-    fn with(spec: &ResourceSpec) -> Self {
+    /// A group at the highest feature level, with one resource named `api`.
+    fn with_resource(spec: &ResourceSpec) -> Self {
         Self::at_level(LEVEL_MAX, spec)
     }
 
+    /// A group at the feature level `level`, with one resource named `api`.
     fn at_level(level: u32, spec: &ResourceSpec) -> Self {
         let mut group = Self { state: State::at_level(level), ..Self::new() };
         let put = group.put("api", spec);
-        group.decide(put).unwrap();
+        group.apply_one(put).unwrap();
         group
     }
 
+    /// Applies the commands as one log entry, at the time `self.now`.
     fn apply(&mut self, commands: Vec<Command>) -> Applied {
         self.index += 1;
         self.state.apply(self.index, self.now, commands)
     }
 
-    fn decide(&mut self, command: Command) -> Outcome {
+    /// Applies one command as its own log entry, and returns its outcome.
+    fn apply_one(&mut self, command: Command) -> Outcome {
         self.apply(vec![command]).outcomes.remove(0)
     }
 
-    fn request(&mut self) -> RequestId {
+    fn next_request_id(&mut self) -> RequestId {
         self.requests += 1;
         RequestId::new(&format!("r{}", self.requests)).unwrap()
     }
@@ -58,7 +67,7 @@ impl Group {
     fn put(&mut self, name: &str, spec: &ResourceSpec) -> Command {
         let prefix = name.strip_suffix('*');
         Command::PutResource(PutResource {
-            request: self.request(),
+            request: self.next_request_id(),
             resource: prefix
                 .map_or_else(|| resource(name), |prefix| resource(prefix).of_template()),
             spec: spec.clone(),
@@ -67,10 +76,10 @@ impl Group {
         })
     }
 
-    /// An acquire that does not wait.
+    /// Builds an acquire that does not wait.
     fn acquire(&mut self, name: &str, load: u64) -> Acquire {
         Acquire {
-            request: self.request(),
+            request: self.next_request_id(),
             resource: resource(name),
             load: Load::Scalar(load),
             priority: Priority::DEFAULT,
@@ -82,8 +91,8 @@ impl Group {
         }
     }
 
-    /// An acquire that waits in a lane of `api`.
-    fn wait(&mut self, lane: &str, load: u64) -> Acquire {
+    /// Builds an acquire that waits for up to a minute in a lane of `api`.
+    fn waiting_acquire(&mut self, lane: &str, load: u64) -> Acquire {
         let (lane, wait_ms) = (LaneName::new(lane).ok(), WaitMs::new(60_000).unwrap());
         Acquire { lane, wait_ms, ..self.acquire("api", load) }
     }
@@ -93,10 +102,12 @@ fn resource(name: &str) -> ResourceName {
     ResourceName::new(name).unwrap()
 }
 
+/// The name of the limit that [`spec`] creates.
 fn units() -> LimitName {
     LimitName::new("units").unwrap()
 }
 
+/// A concurrency limit.
 fn slots(quota: u64, cost: Cost) -> LimitDraft {
     let (kind, quota, cost) = (Some(Kind::Concurrency), Some(quota), Some(cost));
     LimitDraft { kind, quota, cost, ..LimitDraft::default() }

@@ -16,31 +16,33 @@ pub(super) const JANUARY: i32 = 20_819;
 pub(super) const DECEMBER: i32 = JANUARY - 31;
 
 /// A group with one resource, on which one unit of load has a price of 1.
-pub(super) fn priced(level: u32, usage_days: u64) -> Group {
+pub(super) fn priced_group(level: u32, usage_days: u64) -> Group {
     let prices = BTreeMap::from([(PriceKey::new("load").unwrap(), caps::PRICE_UNITS)]).into();
     Group::at_level(level, &ResourceSpec { usage_days, prices, ..spec(slots(1, Cost::One), &[]) })
 }
 
+/// A filter for all resources and lanes, on the days `from..=to`.
 pub(super) fn days(from: i32, to: i32) -> UsageFilter {
     UsageFilter { prefix: String::new(), lane: None, from, to }
 }
 
 impl Group {
+    /// Moves the time to the start of `day`. Log time 0 is the start of `DECEMBER`.
     pub(super) fn begin_day(&mut self, day: i32) {
         self.now = LogTime(0).after_ms(u64::from(day.abs_diff(DECEMBER)) * DAY_MS);
         let (calendar, number) = (Calendar::UTC_DAYS, i64::from(day) * 86_400);
         let begin = BeginPeriod { calendar, number, remaining_ms: DAY_MS };
-        self.decide(Command::BeginPeriod(begin)).unwrap();
+        self.apply_one(Command::BeginPeriod(begin)).unwrap();
     }
 
     /// Acquires a lease with a load of 10, and releases it with the usage `used`.
     pub(super) fn spend(&mut self, lane: &str, used: Option<u64>) {
-        let acquire = Command::Acquire(self.wait(lane, 10));
-        let Ok(Reply::Acquired(lease)) = self.decide(acquire) else { panic!("rejected") };
-        self.decide(Command::Release(Release::new(lease.id, used.map(Load::Scalar)))).unwrap();
+        let acquire = Command::Acquire(self.waiting_acquire(lane, 10));
+        let Ok(Reply::Acquired(lease)) = self.apply_one(acquire) else { panic!("rejected") };
+        self.apply_one(Command::Release(Release::new(lease.id, used.map(Load::Scalar)))).unwrap();
     }
 
-    fn january(&self) -> Vec<UsageRow> {
+    fn january_rows(&self) -> Vec<UsageRow> {
         self.state.monthly_usage(&days(JANUARY, JANUARY), None, 5_000).0
     }
 
@@ -50,9 +52,9 @@ impl Group {
     }
 
     /// Fills a table with copies of one of its rows, for earlier days.
-    fn fill(&mut self, row: u64, copies: usize) {
+    fn fill_table(&mut self, row_id: u64, copies: usize) {
         let mut records = self.state.to_records();
-        let (_, row) = records.find(|(key, _)| *key == RecordKey::Usage(row)).unwrap();
+        let (_, row) = records.find(|(key, _)| *key == RecordKey::Usage(row_id)).unwrap();
         drop(records);
         let stored = postcard::to_stdvec(&row).unwrap();
         let ((kind, key), rest) = postcard::take_from_bytes::<(u8, UsageKey)>(&stored).unwrap();
@@ -67,25 +69,27 @@ impl Group {
 
 #[test]
 fn january_reads_the_same_for_13_months() {
-    for (level, usage_days, counted, estimate, gaps) in [
+    for (level, usage_days, days_counted, estimate, gaps) in [
         (LEVEL_MAX, 35, 31, Some(310), &[][..]),
         (LEVEL_MAX, 0, 31, Some(310), &[]),
         (LEVEL_BUDGETS, 35, 31, None, &[]),
         (LEVEL_BUDGETS, 5, 22, None, &[GapCause::BeforeMonths]),
         (LEVEL_BUDGETS, 0, 16, Some(160), &[GapCause::BeforeMonths]),
     ] {
-        let (mut group, expiry) = (priced(level, usage_days), JANUARY + 31 + 397);
+        let (mut group, expiry) = (priced_group(level, usage_days), JANUARY + 31 + 397);
         for day in DECEMBER..expiry {
             group.begin_day(day);
             group.spend("acme", Some(3));
             group.spend("acme", None);
             if day == JANUARY + 14 {
-                group.decide(Command::RaiseLevel(LEVEL_MAX)).unwrap();
+                group.apply_one(Command::RaiseLevel(LEVEL_MAX)).unwrap();
             }
             group.state = State::from_records(group.state.to_records()).unwrap();
             if day > JANUARY + 30 {
-                let [row] = &group.january()[..] else { panic!("no row on day {day}") };
-                let expected = (counted * 2, Some(counted * 13), estimate);
+                let [row] = &group.january_rows()[..] else { panic!("no row on day {day}") };
+                // Each day has two leases. One reports a usage of 3, and one keeps its estimate of
+                // 10.
+                let expected = (days_counted * 2, Some(days_counted * 13), estimate);
                 assert_eq!((row.leases, row.spend, row.estimated_spend), expected, "day {day}");
                 assert_eq!(group.gaps_of_january(UsagePeriod::Month), gaps);
                 assert_eq!(group.gaps_of_january(UsagePeriod::Auto).is_empty(), gaps.is_empty());
@@ -95,41 +99,41 @@ fn january_reads_the_same_for_13_months() {
             }
         }
         group.begin_day(expiry + 31);
-        assert_eq!(group.january(), []);
+        assert_eq!(group.january_rows(), []);
         assert!(group.gaps_of_january(UsagePeriod::Month).contains(&GapCause::MonthsExpired));
     }
 }
 
 #[test]
 fn an_upgrade_rolls_rows_up_in_bounded_steps_while_leases_end() {
-    let mut group = priced(LEVEL_BUDGETS, 35);
+    let mut group = priced_group(LEVEL_BUDGETS, 35);
     group.begin_day(JANUARY);
     (0..4_500).for_each(|nth| group.spend(&format!("t{nth}"), Some(1)));
-    group.decide(Command::RaiseLevel(LEVEL_MAX)).unwrap();
+    group.apply_one(Command::RaiseLevel(LEVEL_MAX)).unwrap();
     group.spend("t4499", Some(1));
     assert_eq!(group.gaps_of_january(UsagePeriod::Month), [GapCause::MonthsPending]);
 
     group.state = State::from_records(group.state.to_records()).unwrap();
     (0..4_499).for_each(|nth| group.spend(&format!("t{nth}"), Some(1)));
     assert_eq!(group.gaps_of_january(UsagePeriod::Month), []);
-    assert_eq!(Vec::from_iter(group.january().iter().map(|row| row.spend)), [Some(2); 4_500]);
+    assert_eq!(Vec::from_iter(group.january_rows().iter().map(|row| row.spend)), [Some(2); 4_500]);
 }
 
 #[test]
 fn a_full_usage_table_reports_a_gap_and_does_not_affect_the_other_table() {
     use UsagePeriod::{Auto, Day, Month};
     let (days_full, months_full) = (&[GapCause::DaysFull][..], &[GapCause::MonthsFull][..]);
-    for (row, max, lane, gaps) in [
+    for (row_id, max, lane, gaps) in [
         (1, caps::USAGE_ROWS_MAX, "acme", [days_full, &[], &[]]),
         (2, caps::MONTHLY_ROWS_MAX, "(other)", [&[], months_full, months_full]),
     ] {
-        let mut group = priced(LEVEL_MAX, 35);
+        let mut group = priced_group(LEVEL_MAX, 35);
         group.begin_day(DECEMBER);
         group.spend("z", None);
-        group.fill(row, max - 1);
+        group.fill_table(row_id, max - 1);
         group.begin_day(JANUARY);
         group.spend("acme", Some(5));
-        let [row] = &group.january()[..] else { panic!("no row") };
+        let [row] = &group.january_rows()[..] else { panic!("no row") };
         assert_eq!((row.key.lane.as_str(), row.spend), (lane, Some(5)));
         assert_eq!([Day, Month, Auto].map(|period| group.gaps_of_january(period)), gaps);
     }
@@ -137,7 +141,7 @@ fn a_full_usage_table_reports_a_gap_and_does_not_affect_the_other_table() {
 
 #[test]
 fn a_filter_skips_other_lanes_and_days_but_no_row_that_it_matches() {
-    let mut group = priced(LEVEL_MAX, 35);
+    let mut group = priced_group(LEVEL_MAX, 35);
     for day in JANUARY..JANUARY + 30 {
         group.begin_day(day);
         (0..40).filter(|n| (n + day) % 7 > 0).for_each(|n| group.spend(&format!("t{n}"), None));

@@ -12,12 +12,13 @@ use super::{Group, rate, resource, slots, spec, units};
 
 impl Group {
     /// Creates idle instances, `user:a0` and so on, with requests that can never fit.
-    fn instantiate(&mut self, count: usize) {
-        let crowd = (0..count).map(|n| self.acquire(&format!("user:a{n}"), caps::LOAD_MAX));
-        let crowd = crowd.map(Command::Acquire).collect();
-        self.apply(crowd);
+    fn create_idle_instances(&mut self, count: usize) {
+        let acquires = (0..count).map(|n| self.acquire(&format!("user:a{n}"), caps::LOAD_MAX));
+        let acquires = acquires.map(Command::Acquire).collect();
+        self.apply(acquires);
     }
 
+    /// The number of template changes that have not reached all instances yet.
     fn pending_changes(&self) -> usize {
         let is_change =
             |(key, _): &(RecordKey, Record)| matches!(key, RecordKey::TemplateChange(_));
@@ -25,11 +26,11 @@ impl Group {
     }
 }
 
-fn random_spec(random: &mut StdRng) -> ResourceSpec {
+fn random_spec(rng: &mut StdRng) -> ResourceSpec {
     let algorithms = [Algorithm::SlidingWindow, Algorithm::TokenBucket, Algorithm::FixedWindow];
-    let (quota, window_ms) = (random.random_range(3..30_u64), random.random_range(500..9_000));
+    let (quota, window_ms) = (rng.random_range(3..30_u64), rng.random_range(500..9_000));
     let ceiling = LaneSpec { max: [(units(), quota / 2 + 1)].into(), ..LaneSpec::default() };
-    spec(rate(algorithms[random.random_range(0..3_usize)], quota, window_ms), &[("a", ceiling)])
+    spec(rate(algorithms[rng.random_range(0..3_usize)], quota, window_ms), &[("a", ceiling)])
 }
 
 /// Each instance `user:zN` has a twin `twin:zN`, an ordinary resource that gets every change as a
@@ -37,17 +38,17 @@ fn random_spec(random: &mut StdRng) -> ResourceSpec {
 /// updates instances lags behind by many changes and period resets.
 #[test]
 fn a_lazy_instance_decides_like_a_resource_that_is_changed_at_once() {
-    const PAIRS: [&str; 2] = ["user:z", "twin:z"];
-    let (mut lagging, mut granted) = (0, 0);
+    const PREFIXES: [&str; 2] = ["user:z", "twin:z"];
+    let (mut pending_changes_seen, mut granted) = (0, 0);
     for seed in 0..2 {
-        let (mut group, mut random) = (Group::new(), StdRng::seed_from_u64(seed));
+        let (mut group, mut rng) = (Group::new(), StdRng::seed_from_u64(seed));
         for round in 0..60 {
             let mut entry = Vec::new();
-            if round == 0 || random.random_bool(0.5) {
-                let spec = random_spec(&mut random);
+            if round == 0 || rng.random_bool(0.5) {
+                let spec = random_spec(&mut rng);
                 entry.push(group.put("user:*", &spec));
                 entry.extend((0..30).map(|n| group.put(&format!("twin:z{n}"), &spec)));
-            } else if random.random_bool(0.3) {
+            } else if rng.random_bool(0.3) {
                 let calendar = Calendar { period: CalendarPeriod::Minute, zone: ZoneName::UTC };
                 entry.push(Command::BeginPeriod(BeginPeriod {
                     calendar,
@@ -56,17 +57,18 @@ fn a_lazy_instance_decides_like_a_resource_that_is_changed_at_once() {
                 }));
             }
             for _ in 0..4 {
-                let (n, load) = (random.random_range(0..30), random.random_range(1..10));
-                let lane = random.random_bool(0.3).then(|| LaneName::new("a").unwrap());
-                for name in PAIRS {
+                let (n, load) = (rng.random_range(0..30), rng.random_range(1..10));
+                let lane = rng.random_bool(0.3).then(|| LaneName::new("a").unwrap());
+                for name in PREFIXES {
                     let acquire = group.acquire(&format!("{name}{n}"), load);
                     entry.push(Command::Acquire(Acquire { lane: lane.clone(), ..acquire }));
                 }
             }
 
-            group.now = group.now.after_us(random.random_range(0..400_000));
+            group.now = group.now.after_us(rng.random_range(0..400_000));
             let mut outcomes = group.apply(entry).outcomes;
             let mut releases = Vec::new();
+            // The last 8 commands are the four pairs of acquires.
             for pair in outcomes.split_off(outcomes.len() - 8).chunks(2) {
                 let [Ok(Reply::Acquired(lazy)), Ok(Reply::Acquired(eager))] = pair else {
                     assert_eq!(pair[0], pair[1], "seed {seed}, round {round}");
@@ -77,13 +79,13 @@ fn a_lazy_instance_decides_like_a_resource_that_is_changed_at_once() {
                 granted += 1;
             }
             if round % 10 == 5 {
-                lagging += group.pending_changes();
+                pending_changes_seen += group.pending_changes();
                 group.state.check().unwrap();
                 group.state = State::from_records(group.state.to_records()).unwrap();
             }
             for n in 0..30 {
                 let usage = |name| group.state.usage(&resource(&format!("{name}{n}")), group.now);
-                let [lazy, eager] = PAIRS.map(usage);
+                let [lazy, eager] = PREFIXES.map(usage);
                 assert!(
                     lazy.is_none() || lazy == eager,
                     "seed {seed}, round {round}: {lazy:?}, {eager:?}"
@@ -91,11 +93,14 @@ fn a_lazy_instance_decides_like_a_resource_that_is_changed_at_once() {
             }
             group.apply(releases);
             if round == 0 {
-                group.instantiate(8_000);
+                group.create_idle_instances(8_000);
             }
         }
     }
-    assert!(lagging > 20 && granted > 100, "{lagging} pending changes, {granted} grants");
+    assert!(
+        pending_changes_seen > 20 && granted > 100,
+        "{pending_changes_seen} pending changes, {granted} grants"
+    );
 }
 
 #[test]
@@ -103,20 +108,20 @@ fn pending_template_changes_are_bounded() {
     let mut group = Group::new();
     let put = |group: &mut Group, quota| group.put("user:*", &spec(slots(quota, Cost::Load), &[]));
     let first = put(&mut group, 1);
-    group.decide(first).unwrap();
-    group.instantiate(caps::WORK_PER_ENTRY_MAX + 1);
+    group.apply_one(first).unwrap();
+    group.create_idle_instances(caps::WORK_PER_ENTRY_MAX + 1);
 
-    let most = caps::TEMPLATE_CHANGES_MAX as u64;
-    let changes = (0..=most).map(|n| put(&mut group, n + 2)).collect();
+    let max_changes = caps::TEMPLATE_CHANGES_MAX as u64;
+    let changes = (0..=max_changes).map(|n| put(&mut group, n + 2)).collect();
     let mut outcomes = group.apply(changes).outcomes;
     assert_eq!(outcomes.pop(), Some(Err(Refusal::TemplatesBusy)));
     assert!(outcomes.iter().all(Result::is_ok));
-    assert_eq!(group.state.resource(&resource("user:a999")).unwrap().version, most + 1);
+    assert_eq!(group.state.resource(&resource("user:a999")).unwrap().version, max_changes + 1);
 
     // The first tick completes the oldest change.
-    group.decide(Command::Tick).unwrap();
+    group.apply_one(Command::Tick).unwrap();
     let retry = put(&mut group, 1);
-    group.decide(retry).unwrap();
+    group.apply_one(retry).unwrap();
 }
 
 #[test]
@@ -125,11 +130,11 @@ fn an_unused_instance_is_evicted_within_a_minute() {
         let mut group = Group::new();
         group.now = LogTime(start_ms * 1_000 + 1);
         let put = group.put("user:*", &spec(rate(Algorithm::TokenBucket, 10, 1_000), &[]));
-        group.decide(put).unwrap();
-        group.instantiate(3_000);
+        group.apply_one(put).unwrap();
+        group.create_idle_instances(3_000);
         let acquire = Command::Acquire(group.acquire("user:z", 10));
-        let Ok(Reply::Acquired(view)) = group.decide(acquire) else { panic!("rejected") };
-        group.decide(Command::Release(Release::new(view.id, None))).unwrap();
+        let Ok(Reply::Acquired(view)) = group.apply_one(acquire) else { panic!("rejected") };
+        group.apply_one(Command::Release(Release::new(view.id, None))).unwrap();
 
         let deadline = group.now.after_ms(60_000);
         while let Some(tick) = group.state.next_tick().filter(|tick| *tick <= deadline) {
@@ -149,7 +154,7 @@ fn lists_include_the_names_that_sort_before_templates() {
     let (mut group, names) = (Group::new(), ["%C3%A9", "%C3%BC", "+", "a"]);
     for name in names.into_iter().chain(["t:*"]) {
         let put = group.put(name, &spec(slots(1, Cost::One), &[]));
-        group.decide(put).unwrap();
+        group.apply_one(put).unwrap();
     }
     let next = |from: Bound<&_>| group.state.resources(from, 1).pop().map(|view| view.name);
     let pages = std::iter::successors(next(Bound::Unbounded), |name| next(Bound::Excluded(name)));

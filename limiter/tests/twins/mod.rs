@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// The number of records drained at a time. It is small, so that a checkpoint spans many entries.
-const PIECE: usize = 2;
+const RECORDS_PER_STEP: usize = 2;
 
 /// The three states, and the log index they are at.
 pub struct Twins {
@@ -39,27 +39,31 @@ impl Twins {
         self.rebuilt = rebuild(self.rebuilt.to_records())?;
         self.checkpointed.step()?;
         let applied = self.state.apply(self.index, stamp, commands.clone());
-        let rebuilt = self.rebuilt.apply(self.index, stamp, decoded(&commands));
+        let rebuilt = self.rebuilt.apply(self.index, stamp, round_trip(&commands));
         let checkpointed = self.checkpointed.state.apply(self.index, stamp, commands);
 
         self.checkpointed.step()?;
-        same("the decoded outcomes", &decoded(&applied.outcomes), &applied.outcomes)?;
-        same("the results of the rebuilt state", &rebuilt, &applied)?;
-        same("the results of the checkpointed state", &checkpointed, &applied)?;
+        ensure_equal("the decoded outcomes", &round_trip(&applied.outcomes), &applied.outcomes)?;
+        ensure_equal("the results of the rebuilt state", &rebuilt, &applied)?;
+        ensure_equal("the results of the checkpointed state", &checkpointed, &applied)?;
 
         for (what, twin) in
             [("rebuilt", &mut self.rebuilt), ("checkpointed", &mut self.checkpointed.state)]
         {
-            same(
+            ensure_equal(
                 &format!("next_due of the {what} state"),
                 &twin.next_due(),
                 &self.state.next_due(),
             )?;
-            same(&format!("the digest of the {what} state"), &twin.digest(), &self.state.digest())?;
-            twin.check().map_err(|broken| format!("{what}: {broken}"))?;
+            ensure_equal(
+                &format!("the digest of the {what} state"),
+                &twin.digest(),
+                &self.state.digest(),
+            )?;
+            twin.check().map_err(|violation| format!("{what}: {violation}"))?;
         }
 
-        self.state.check().map_err(|broken| broken.to_string())?;
+        self.state.check().map_err(|violation| violation.to_string())?;
         Ok(applied)
     }
 
@@ -73,8 +77,8 @@ impl Twins {
     /// Completes the checkpoint in progress, and one more checkpoint in each slot.
     pub fn finish(&mut self) -> Result<(), String> {
         // Count completed checkpoints, because some are aborted.
-        let wanted = self.checkpointed.done + 3;
-        while self.checkpointed.done < wanted {
+        let target = self.checkpointed.completed + 3;
+        while self.checkpointed.completed < target {
             self.checkpointed.step()?;
         }
         Ok(())
@@ -85,10 +89,11 @@ impl Twins {
 struct Checkpointed {
     state: State,
     slots: [Slot; 2],
-    turn: usize,
+    current_slot: usize,
+    /// The checkpoint in progress: the generation, record count and digest that it must have.
     cut: Option<Cut>,
-    done: u64,
-    begun: u64,
+    completed: u64,
+    started: u64,
 }
 
 /// The records of a slot, and their checkpoint generation. If the generation is `None`, the slot's
@@ -96,7 +101,7 @@ struct Checkpointed {
 #[derive(Default)]
 struct Slot {
     records: BTreeMap<RecordKey, Record>,
-    period: Option<CheckpointGeneration>,
+    generation: Option<CheckpointGeneration>,
 }
 
 impl Checkpointed {
@@ -104,22 +109,31 @@ impl Checkpointed {
     fn new(state: State) -> Self {
         let loaded = Slot {
             records: state.to_records().collect(),
-            period: Some(state.checkpoint_generation()),
+            generation: Some(state.checkpoint_generation()),
         };
-        Self { state, slots: [Slot::default(), loaded], turn: 0, cut: None, done: 0, begun: 0 }
+        Self {
+            state,
+            slots: [Slot::default(), loaded],
+            current_slot: 0,
+            cut: None,
+            completed: 0,
+            started: 0,
+        }
     }
 
+    /// Writes the next few records of a checkpoint, and verifies the checkpoint once it is
+    /// complete.
     fn step(&mut self) -> Result<(), String> {
         if self.cut.is_none() {
             self.begin()?;
         }
 
         let Some(cut) = self.cut else { return Err("a checkpoint cannot be cut".to_owned()) };
-        let mut out = Vec::new();
-        let more = self.state.drain(PIECE, &mut out);
-        let slot = &mut self.slots[self.turn];
+        let mut drained = Vec::new();
+        let has_more = self.state.drain(RECORDS_PER_STEP, &mut drained);
+        let slot = &mut self.slots[self.current_slot];
 
-        for (key, record) in out {
+        for (key, record) in drained {
             match record {
                 Some(record) => slot.records.insert(key, record),
                 None => slot.records.remove(&key),
@@ -127,33 +141,33 @@ impl Checkpointed {
         }
 
         // Occasionally abort a checkpoint halfway, which invalidates its slot.
-        if self.begun % 5 == 3 && slot.records.len() > 3 {
+        if self.started % 5 == 3 && slot.records.len() > 3 {
             self.state.abandon();
             self.cut = None;
             return Ok(());
         }
 
-        if more {
+        if has_more {
             return Ok(());
         }
 
-        same("the records of a checkpoint", &(slot.records.len() as u64), &cut.records)?;
+        ensure_equal("the records of a checkpoint", &(slot.records.len() as u64), &cut.records)?;
         let mut stored = rebuild(slot.records.iter().map(|(key, record)| (*key, record.clone())))?;
-        same("the digest of a checkpoint", &stored.digest(), &cut.digest)?;
-        slot.period = Some(cut.generation);
-        self.turn = 1 - self.turn;
+        ensure_equal("the digest of a checkpoint", &stored.digest(), &cut.digest)?;
+        slot.generation = Some(cut.generation);
+        self.current_slot = 1 - self.current_slot;
         self.cut = None;
 
-        self.done += 1;
+        self.completed += 1;
         Ok(())
     }
 
     /// Begins the next checkpoint, incrementally if its slot's contents are known.
     fn begin(&mut self) -> Result<(), String> {
-        self.begun += 1;
-        let slot = &mut self.slots[self.turn];
-        let cut = match slot.period.take() {
-            Some(period) => self.state.freeze(Extent::Since(period)),
+        self.started += 1;
+        let slot = &mut self.slots[self.current_slot];
+        let cut = match slot.generation.take() {
+            Some(generation) => self.state.freeze(Extent::Since(generation)),
             None => Err(NotCut::TooOld),
         };
         self.cut = Some(match cut {
@@ -168,15 +182,24 @@ impl Checkpointed {
 }
 
 /// Serializes and deserializes a value, as storage would.
-fn decoded<T: Serialize + DeserializeOwned>(value: &T) -> T {
+fn round_trip<T: Serialize + DeserializeOwned>(value: &T) -> T {
     postcard::from_bytes(&postcard::to_stdvec(value).unwrap()).unwrap()
 }
 
 /// Rebuilds a state from records, after a round trip through their serialized form.
 fn rebuild(records: impl Iterator<Item = (RecordKey, Record)>) -> Result<State, String> {
-    State::from_records(records.map(|record| decoded(&record))).map_err(|bad| bad.to_string())
+    State::from_records(records.map(|record| round_trip(&record)))
+        .map_err(|error| error.to_string())
 }
 
-fn same<T: PartialEq + std::fmt::Debug>(what: &str, other: &T, this: &T) -> Result<(), String> {
-    if other == this { Ok(()) } else { Err(format!("{what} differ:\n  {other:?}\n  {this:?}")) }
+fn ensure_equal<T: PartialEq + std::fmt::Debug>(
+    what: &str,
+    actual: &T,
+    expected: &T,
+) -> Result<(), String> {
+    if actual == expected {
+        Ok(())
+    } else {
+        Err(format!("{what} differ:\n  {actual:?}\n  {expected:?}"))
+    }
 }

@@ -4,35 +4,35 @@ use tokio::io::AsyncWriteExt;
 
 use super::super::frame::{Batch, Kind};
 use super::super::hello::{Message, encode};
-use super::raw::{Raw, encode_batch, greeting, listener, requests};
+use super::raw::{Raw, encode_batch, hello_from, listener, requests};
 use super::*;
 
 /// Starts a server and a well-behaved client, node 1. The receiver reports every request from other
 /// nodes that reaches the service. Only intact requests, with the payload "whole", may appear
 /// there.
-async fn guarded() -> (Link, Link, mpsc::UnboundedReceiver<Bytes>) {
-    let (came, coming) = mpsc::unbounded_channel();
-    let (one, two) = pair(service(move |received| {
+async fn start_server_and_client() -> (Link, Link, mpsc::UnboundedReceiver<Bytes>) {
+    let (arrived_sender, arrivals) = mpsc::unbounded_channel();
+    let (node1, node2) = start_pair(service(move |received| {
         if received.from != 1 {
-            came.send(received.request.clone()).unwrap();
+            arrived_sender.send(received.request.clone()).unwrap();
         }
         async move { Ok(received.request) }.boxed()
     }))
     .await;
-    assert!(call(&one, Channel::Log, "before").await.is_ok());
-    (one, two, coming)
+    assert!(call(&node1, Channel::Log, "before").await.is_ok());
+    (node1, node2, arrivals)
 }
 
 /// Asserts that the well-behaved client still works, and that only its connection remains.
-async fn unaffected(one: &Link, two: &Link) {
-    assert_eq!(call(one, Channel::Log, "after").await.unwrap(), "after");
-    until("only the well-behaved client is connected", || two.connections() == 1).await;
-    assert!(one.peers()[0].channels.iter().all(|channel| channel.error.is_none()));
+async fn assert_client_unaffected(node1: &Link, node2: &Link) {
+    assert_eq!(call(node1, Channel::Log, "after").await.unwrap(), "after");
+    wait_until("only the well-behaved client is connected", || node2.connections() == 1).await;
+    assert!(node1.peers()[0].channels.iter().all(|channel| channel.error.is_none()));
 }
 
 #[tokio::test]
 async fn garbage_closes_the_connection_and_nothing_else() {
-    let (one, two, mut coming) = guarded().await;
+    let (node1, node2, mut arrivals) = start_server_and_client().await;
     let pieces: [&[u8]; 5] = [
         b"GET / HTTP/1.1\r\nhost: x\r\n\r\n",
         &[0; 64],
@@ -42,69 +42,69 @@ async fn garbage_closes_the_connection_and_nothing_else() {
     ];
 
     for garbage in pieces {
-        let mut raw = Raw::open(&two).await;
+        let mut raw = Raw::open(&node2).await;
         raw.send(garbage).await;
         raw.closed().await;
-        let mut raw = Raw::established(&two, 7, Channel::Log).await;
+        let mut raw = Raw::established(&node2, 7, Channel::Log).await;
         raw.send(garbage).await;
         raw.closed().await;
     }
 
-    assert!(coming.try_recv().is_err());
-    unaffected(&one, &two).await;
+    assert!(arrivals.try_recv().is_err());
+    assert_client_unaffected(&node1, &node2).await;
 }
 
 #[tokio::test]
 async fn an_oversized_length_prefix_closes_the_connection_at_once() {
-    let (one, two, _coming) = guarded().await;
-    for claim in [u32::MAX, u32::try_from(Channel::Forward.caps().frame_bytes_max).unwrap() + 1] {
-        let mut raw = Raw::established(&two, 7, Channel::Forward).await;
-        raw.send(&claim.to_le_bytes()).await;
+    let (node1, node2, _arrivals) = start_server_and_client().await;
+    for length in [u32::MAX, u32::try_from(Channel::Forward.caps().frame_bytes_max).unwrap() + 1] {
+        let mut raw = Raw::established(&node2, 7, Channel::Forward).await;
+        raw.send(&length.to_le_bytes()).await;
         raw.closed().await;
     }
-    let mut raw = Raw::open(&two).await;
+    let mut raw = Raw::open(&node2).await;
     raw.send(&u32::MAX.to_le_bytes()).await;
     raw.closed().await;
-    unaffected(&one, &two).await;
+    assert_client_unaffected(&node1, &node2).await;
 }
 
 #[tokio::test]
 async fn a_partial_frame_is_not_delivered() {
-    let (one, two, mut coming) = guarded().await;
-    let mut raw = Raw::established(&two, 7, Channel::Log).await;
+    let (node1, node2, mut arrivals) = start_server_and_client().await;
+    let mut raw = Raw::established(&node2, 7, Channel::Log).await;
     let frames = requests(raw.session, &["whole", "half"]);
     raw.send(&frames[..frames.len() - 1]).await;
-    assert_eq!(within(coming.recv()).await.unwrap(), "whole");
+    assert_eq!(within_deadline(arrivals.recv()).await.unwrap(), "whole");
     raw.stream.shutdown().await.unwrap();
     raw.closed().await;
-    assert!(coming.try_recv().is_err());
-    unaffected(&one, &two).await;
+    assert!(arrivals.try_recv().is_err());
+    assert_client_unaffected(&node1, &node2).await;
 }
 
 #[tokio::test]
 async fn replayed_frames_are_rejected() {
-    let (one, two, mut coming) = guarded().await;
-    let mut raw = Raw::established(&two, 7, Channel::Log).await;
+    let (node1, node2, mut arrivals) = start_server_and_client().await;
+    let mut raw = Raw::established(&node2, 7, Channel::Log).await;
     let recorded = requests(raw.session, &["whole"]);
     raw.send(&recorded).await;
-    assert_eq!(within(coming.recv()).await.unwrap(), "whole");
+    assert_eq!(within_deadline(arrivals.recv()).await.unwrap(), "whole");
     // Replay the frame on the same connection: its sequence number does not increase.
     raw.send(&recorded).await;
     raw.closed().await;
     // Replay it on a new connection: it carries the wrong session.
-    let mut raw = Raw::established(&two, 7, Channel::Log).await;
+    let mut raw = Raw::established(&node2, 7, Channel::Log).await;
     raw.send(&recorded).await;
     raw.closed().await;
-    assert!(coming.try_recv().is_err());
-    unaffected(&one, &two).await;
+    assert!(arrivals.try_recv().is_err());
+    assert_client_unaffected(&node1, &node2).await;
 }
 
 #[tokio::test]
 async fn missing_or_swapped_frames_are_detected() {
-    let (one, two, mut coming) = guarded().await;
+    let (node1, node2, mut arrivals) = start_server_and_client().await;
     let len = requests(0, &["whole"]).len();
     for swapped in [false, true] {
-        let mut raw = Raw::established(&two, 7, Channel::Log).await;
+        let mut raw = Raw::established(&node2, 7, Channel::Log).await;
         let frames = requests(raw.session, &["whole", "later"]);
         if swapped {
             raw.send(&[&frames[len..], &frames[..len]].concat()).await;
@@ -113,29 +113,29 @@ async fn missing_or_swapped_frames_are_detected() {
         }
         raw.closed().await;
     }
-    assert!(coming.try_recv().is_err());
-    unaffected(&one, &two).await;
+    assert!(arrivals.try_recv().is_err());
+    assert_client_unaffected(&node1, &node2).await;
 }
 
 #[tokio::test]
 async fn no_flipped_bit_reaches_the_service() {
-    let (one, two, mut coming) = guarded().await;
+    let (node1, node2, mut arrivals) = start_server_and_client().await;
     let len = requests(0, &["whole"]).len();
     for bit in 0..len * 8 {
-        let mut raw = Raw::established(&two, 7, Channel::Control).await;
+        let mut raw = Raw::established(&node2, 7, Channel::Control).await;
         let mut frame = requests(raw.session, &["whole"]);
         frame[bit / 8] ^= 1 << (bit % 8);
         raw.send(&frame).await;
         raw.stream.shutdown().await.unwrap();
         raw.closed().await;
     }
-    assert!(coming.try_recv().is_err());
-    unaffected(&one, &two).await;
+    assert!(arrivals.try_recv().is_err());
+    assert_client_unaffected(&node1, &node2).await;
 }
 
 #[tokio::test]
 async fn an_invalid_frame_with_a_valid_checksum_closes_the_connection() {
-    let (one, two, mut coming) = guarded().await;
+    let (node1, node2, mut arrivals) = start_server_and_client().await;
     // In order: a request with call number 0, an empty body, an empty group name, a group name
     // longer than the body, a group name that is not UTF-8, and a response sent to the server.
     let frames: [(Kind, u64, &[u8]); 6] = [
@@ -148,16 +148,16 @@ async fn an_invalid_frame_with_a_valid_checksum_closes_the_connection() {
     ];
 
     for (kind, call, body) in frames {
-        let mut raw = Raw::established(&two, 7, Channel::Control).await;
+        let mut raw = Raw::established(&node2, 7, Channel::Control).await;
         let mut batch = Batch::new(raw.session);
         batch.push(kind, call, &[], Bytes::from_static(body));
         raw.send(&encode_batch(batch)).await;
         raw.closed().await;
     }
 
-    assert!(coming.try_recv().is_err());
+    assert!(arrivals.try_recv().is_err());
     // Cancelling an unknown request is not a protocol error: its response may just have been sent.
-    let mut raw = Raw::established(&two, 7, Channel::Control).await;
+    let mut raw = Raw::established(&node2, 7, Channel::Control).await;
     let mut batch = Batch::new(raw.session);
     batch.push(Kind::Cancel, 5, &[], Bytes::new());
     batch.push(Kind::Request, 6, b"\x01g", Bytes::from_static(b"whole"));
@@ -165,21 +165,21 @@ async fn an_invalid_frame_with_a_valid_checksum_closes_the_connection() {
     raw.send(&encode_batch(batch)).await;
     assert!(raw.read_frame().await.ends_with(b"whole"));
     drop(raw);
-    unaffected(&one, &two).await;
+    assert_client_unaffected(&node1, &node2).await;
 }
 
 #[tokio::test]
 async fn a_client_rejects_corrupt_responses() {
-    let (one, listener) = (start(1, echo()).await, listener().await);
-    one.set_peer(2, listener.local_addr().unwrap().to_string());
+    let (node1, listener) = (start(1, echo()).await, listener().await);
+    node1.set_peer(2, listener.local_addr().unwrap().to_string());
 
     // The response has the wrong session (0), the wrong frame kind (1), the wrong call number (2),
     // or a flipped bit (3).
-    for damage in 0..4 {
-        let caller = one.clone();
+    for corruption in 0..4 {
+        let client = node1.clone();
         let waiting = tokio::spawn(async move {
             loop {
-                match call(&caller, Channel::Log, "x").await {
+                match call(&client, Channel::Log, "x").await {
                     Err(CallError::NotSent(_)) => {
                         tokio::time::sleep(Duration::from_millis(1)).await
                     }
@@ -190,39 +190,40 @@ async fn a_client_rejects_corrupt_responses() {
         let mut raw = Raw::accept(&listener).await;
         let request = raw.read_frame().await;
         let number = u64::from_le_bytes(request[21..29].try_into().unwrap());
-        let mut batch = Batch::new(if damage == 0 { 1 } else { raw.session });
-        let kind = if damage == 1 { Kind::Request } else { Kind::Answer };
+        let mut batch = Batch::new(if corruption == 0 { 1 } else { raw.session });
+        let kind = if corruption == 1 { Kind::Request } else { Kind::Answer };
         batch.push(
             kind,
-            if damage == 2 { number + 1 } else { number },
+            if corruption == 2 { number + 1 } else { number },
             &[],
             Bytes::from_static(b"forged"),
         );
-        let mut answer = encode_batch(batch);
-        if damage == 3 {
-            *answer.last_mut().unwrap() ^= 1;
+        let mut response = encode_batch(batch);
+        if corruption == 3 {
+            *response.last_mut().unwrap() ^= 1;
         }
-        raw.send(&answer).await;
+        raw.send(&response).await;
         raw.closed().await;
-        let result = within(waiting).await.unwrap();
-        assert!(matches!(result, Err(CallError::Lost(_))), "corruption {damage}: {result:?}");
+        let result = within_deadline(waiting).await.unwrap();
+        assert!(matches!(result, Err(CallError::Lost(_))), "corruption {corruption}: {result:?}");
     }
 }
 
 #[tokio::test]
 async fn a_delayed_connection_never_replaces_a_newer_one() {
-    let (one, two, mut coming) = guarded().await;
+    let (node1, node2, mut arrivals) = start_server_and_client().await;
     for successor_gone in [false, true] {
-        let mut delayed = Raw::open(&two).await;
-        let Message::Welcome(welcome) = delayed.exchange(greeting(7, 2, Channel::Log)).await else {
+        let mut delayed = Raw::open(&node2).await;
+        let Message::Welcome(welcome) = delayed.exchange(hello_from(7, 2, Channel::Log)).await
+        else {
             panic!("expected a welcome")
         };
-        let mut successor = Raw::established(&two, 7, Channel::Log).await;
+        let mut successor = Raw::established(&node2, 7, Channel::Log).await;
         successor.send(&requests(successor.session, &["whole"])).await;
-        assert_eq!(within(coming.recv()).await.unwrap(), "whole");
+        assert_eq!(within_deadline(arrivals.recv()).await.unwrap(), "whole");
         if successor_gone {
             drop(successor);
-            until("the newer connection is closed", || two.connections() == 1).await;
+            wait_until("the newer connection is closed", || node2.connections() == 1).await;
         }
         let late = [
             encode(&Message::Confirm { echo: welcome.session }).to_vec(),
@@ -232,13 +233,13 @@ async fn a_delayed_connection_never_replaces_a_newer_one() {
         delayed.closed().await;
     }
 
-    assert!(coming.try_recv().is_err());
-    unaffected(&one, &two).await;
+    assert!(arrivals.try_recv().is_err());
+    assert_client_unaffected(&node1, &node2).await;
 }
 
 #[tokio::test]
 async fn a_panic_in_the_service_closes_only_one_connection() {
-    let (one, two) = pair(service(|received| {
+    let (node1, node2) = start_pair(service(|received| {
         async move {
             assert!(received.request != "boom", "the test requested this panic");
             Ok(received.request)
@@ -246,9 +247,9 @@ async fn a_panic_in_the_service_closes_only_one_connection() {
         .boxed()
     }))
     .await;
-    assert!(call(&one, Channel::Log, "x").await.is_ok());
-    assert!(matches!(call(&one, Channel::Forward, "boom").await, Err(CallError::Lost(_))));
-    assert_eq!(channel_state(&one, Channel::Log), ChannelState::Connected);
-    call_until_answered(&one, Channel::Forward).await;
-    assert_eq!(two.connections(), 2);
+    assert!(call(&node1, Channel::Log, "x").await.is_ok());
+    assert!(matches!(call(&node1, Channel::Forward, "boom").await, Err(CallError::Lost(_))));
+    assert_eq!(channel_state(&node1, Channel::Log), ChannelState::Connected);
+    call_until_ok(&node1, Channel::Forward).await;
+    assert_eq!(node2.connections(), 2);
 }

@@ -6,7 +6,7 @@ use super::raw::{Raw, listener};
 use super::*;
 use crate::Lost;
 
-fn lost(result: Result<Bytes, CallError>) -> Lost {
+fn lost_reason(result: Result<Bytes, CallError>) -> Lost {
     match result {
         Err(CallError::Lost(reason)) => reason,
         other => panic!("expected lost, got {other:?}"),
@@ -15,174 +15,181 @@ fn lost(result: Result<Bytes, CallError>) -> Lost {
 
 #[tokio::test]
 async fn requests_resume_after_the_peer_restarts_or_is_replaced() {
-    let (one, two) = pair(echo()).await;
-    assert!(call(&one, Channel::Log, "x").await.is_ok());
-    let listen = two.address();
-    two.shutdown().await;
+    let (node1, node2) = start_pair(echo()).await;
+    assert!(call(&node1, Channel::Log, "x").await.is_ok());
+    let listen = node2.address();
+    node2.shutdown().await;
     // The same node restarts, and is then replaced by a new incarnation with another data
     // directory.
     for incarnation in [1, 2] {
         let listen = ListenAddress::At(listen);
-        let again =
+        let restarted =
             Link::start(LinkOptions { incarnation, listen, ..options(2) }, echo()).await.unwrap();
-        call_until_answered(&one, Channel::Log).await;
-        assert_eq!(one.peers()[0].met.unwrap().incarnation, incarnation);
-        again.shutdown().await;
+        call_until_ok(&node1, Channel::Log).await;
+        assert_eq!(node1.peers()[0].met.unwrap().incarnation, incarnation);
+        restarted.shutdown().await;
     }
 }
 
 #[tokio::test]
 async fn requests_to_a_dead_peer_fail_fast_with_a_known_outcome() {
-    let (one, two) = pair(echo()).await;
-    assert!(call(&one, Channel::Forward, "x").await.is_ok());
-    two.shutdown().await;
-    until("the disconnect is detected", || {
-        channel_state(&one, Channel::Forward) != ChannelState::Connected
+    let (node1, node2) = start_pair(echo()).await;
+    assert!(call(&node1, Channel::Forward, "x").await.is_ok());
+    node2.shutdown().await;
+    wait_until("the disconnect is detected", || {
+        channel_state(&node1, Channel::Forward) != ChannelState::Connected
     })
     .await;
-    let began = Instant::now();
-    let results = join_all((0..100).map(|_| call(&one, Channel::Forward, "y"))).await;
+    let started = Instant::now();
+    let results = join_all((0..100).map(|_| call(&node1, Channel::Forward, "y"))).await;
     assert!(
         results.iter().all(|result| result.as_ref().is_err_and(CallError::is_certain)),
         "{results:?}"
     );
-    assert!(began.elapsed() < Duration::from_millis(500), "requests to a dead peer must fail fast");
+    assert!(
+        started.elapsed() < Duration::from_millis(500),
+        "requests to a dead peer must fail fast"
+    );
 }
 
 #[tokio::test]
 async fn the_outcome_is_unknown_once_the_peer_has_the_request() {
-    let (silent, mut coming, mut going) = silent();
-    let (one, two) = pair(silent).await;
-    let open = tokio::spawn(one.call(2, Channel::Forward, GROUP, "x".into(), DEADLINE));
-    within(coming.recv()).await.unwrap();
-    two.shutdown().await;
-    within(going.recv()).await.unwrap();
-    assert!(matches!(lost(within(open).await.unwrap()), Lost::Broken(_)));
+    let (silent, mut arrivals, mut cancellations) = silent();
+    let (node1, node2) = start_pair(silent).await;
+    let pending = tokio::spawn(node1.call(2, Channel::Forward, GROUP, "x".into(), DEADLINE));
+    within_deadline(arrivals.recv()).await.unwrap();
+    node2.shutdown().await;
+    within_deadline(cancellations.recv()).await.unwrap();
+    assert!(matches!(lost_reason(within_deadline(pending).await.unwrap()), Lost::Broken(_)));
 }
 
 #[tokio::test]
 async fn a_request_that_times_out_before_connecting_is_not_sent() {
-    let (one, listener) = (start(1, echo()).await, listener().await);
-    one.set_peer(2, listener.local_addr().unwrap().to_string());
+    let (node1, listener) = (start(1, echo()).await, listener().await);
+    node1.set_peer(2, listener.local_addr().unwrap().to_string());
     // The listener never responds to the handshake.
-    let limited = one.call(2, Channel::Log, GROUP, "x".into(), Duration::from_millis(50));
-    assert_eq!(within(limited).await, Err(CallError::NotSent(NotSent::TimedOut)));
+    let request = node1.call(2, Channel::Log, GROUP, "x".into(), Duration::from_millis(50));
+    assert_eq!(within_deadline(request).await, Err(CallError::NotSent(NotSent::TimedOut)));
 }
 
 #[tokio::test]
 async fn a_request_is_not_sent_if_the_handshake_fails() {
-    let (one, listener) = (start(1, echo()).await, listener().await);
-    one.set_peer(2, listener.local_addr().unwrap().to_string());
-    let open = tokio::spawn(one.call(2, Channel::Log, GROUP, "x".into(), DEADLINE));
-    drop(within(listener.accept()).await.unwrap());
-    let result = within(open).await.unwrap();
+    let (node1, listener) = (start(1, echo()).await, listener().await);
+    node1.set_peer(2, listener.local_addr().unwrap().to_string());
+    let pending = tokio::spawn(node1.call(2, Channel::Log, GROUP, "x".into(), DEADLINE));
+    drop(within_deadline(listener.accept()).await.unwrap());
+    let result = within_deadline(pending).await.unwrap();
     assert!(matches!(result, Err(CallError::NotSent(NotSent::Down(_)))), "{result:?}");
 }
 
 #[tokio::test]
 async fn an_unknown_peer_is_not_called() {
-    let (one, _two) = pair(echo()).await;
-    let unknown = one.call(3, Channel::Log, GROUP, "x".into(), DEADLINE);
-    assert_eq!(within(unknown).await, Err(CallError::NotSent(NotSent::NoPeer)));
-    one.remove_peer(2);
-    assert_eq!(call(&one, Channel::Log, "x").await, Err(CallError::NotSent(NotSent::NoPeer)));
+    let (node1, _node2) = start_pair(echo()).await;
+    let unknown = node1.call(3, Channel::Log, GROUP, "x".into(), DEADLINE);
+    assert_eq!(within_deadline(unknown).await, Err(CallError::NotSent(NotSent::NoPeer)));
+    node1.remove_peer(2);
+    assert_eq!(call(&node1, Channel::Log, "x").await, Err(CallError::NotSent(NotSent::NoPeer)));
 }
 
 #[tokio::test]
 async fn requests_to_a_removed_or_moved_peer_fail() {
-    let (silent, mut coming, mut going) = silent();
-    let (one, two) = pair(silent).await;
-    let three = start(2, echo()).await;
+    let (silent, mut arrivals, mut cancellations) = silent();
+    let (node1, node2) = start_pair(silent).await;
+    let moved_node2 = start(2, echo()).await;
 
     for moved in [true, false] {
-        one.set_peer(2, two.address().to_string());
-        let open = tokio::spawn(one.call(2, Channel::Forward, GROUP, "x".into(), DEADLINE));
-        within(coming.recv()).await.unwrap();
+        node1.set_peer(2, node2.address().to_string());
+        let pending = tokio::spawn(node1.call(2, Channel::Forward, GROUP, "x".into(), DEADLINE));
+        within_deadline(arrivals.recv()).await.unwrap();
         if moved {
-            one.set_peer(2, three.address().to_string());
-            assert_eq!(call(&one, Channel::Forward, "moved").await.unwrap(), "moved");
+            node1.set_peer(2, moved_node2.address().to_string());
+            assert_eq!(call(&node1, Channel::Forward, "moved").await.unwrap(), "moved");
         } else {
-            one.remove_peer(2);
+            node1.remove_peer(2);
         }
-        assert_eq!(lost(within(open).await.unwrap()), Lost::Removed);
-        within(going.recv()).await.unwrap();
+        assert_eq!(lost_reason(within_deadline(pending).await.unwrap()), Lost::Removed);
+        within_deadline(cancellations.recv()).await.unwrap();
     }
 
-    assert!(one.peers().is_empty());
+    assert!(node1.peers().is_empty());
 }
 
 #[tokio::test]
 async fn setting_the_same_peer_again_changes_nothing() {
-    let (silent, mut coming, _going) = silent();
-    let (one, two) = pair(silent).await;
-    let mut open = one.call(2, Channel::Forward, GROUP, "x".into(), DEADLINE).boxed();
-    within(coming.recv()).await.unwrap();
-    one.set_peer(2, two.address().to_string());
-    assert!((&mut open).now_or_never().is_none());
-    assert_eq!(channel_state(&one, Channel::Forward), ChannelState::Connected);
+    let (silent, mut arrivals, _cancellations) = silent();
+    let (node1, node2) = start_pair(silent).await;
+    let mut pending = node1.call(2, Channel::Forward, GROUP, "x".into(), DEADLINE).boxed();
+    within_deadline(arrivals.recv()).await.unwrap();
+    node1.set_peer(2, node2.address().to_string());
+    assert!((&mut pending).now_or_never().is_none());
+    assert_eq!(channel_state(&node1, Channel::Forward), ChannelState::Connected);
 }
 
 #[tokio::test]
 async fn a_shutdown_ends_every_task_and_call() {
-    let (silent, mut coming, mut going) = silent();
-    let (one, two) = pair(silent).await;
-    two.set_peer(1, one.address().to_string());
-    let channels =
-        Channel::ALL.map(|channel| tokio::spawn(one.call(2, channel, GROUP, "x".into(), DEADLINE)));
-    for _ in 0..4 {
-        within(coming.recv()).await.unwrap();
+    let (silent, mut arrivals, mut cancellations) = silent();
+    let (node1, node2) = start_pair(silent).await;
+    node2.set_peer(1, node1.address().to_string());
+    let channels = Channel::ALL
+        .map(|channel| tokio::spawn(node1.call(2, channel, GROUP, "x".into(), DEADLINE)));
+    for _ in &channels {
+        within_deadline(arrivals.recv()).await.unwrap();
     }
 
-    assert!(within(two.call(1, Channel::Log, GROUP, "x".into(), DEADLINE)).await.is_ok());
-    let _mute = Raw::open(&one).await;
+    assert!(
+        within_deadline(node2.call(1, Channel::Log, GROUP, "x".into(), DEADLINE)).await.is_ok()
+    );
+    let _idle_connection = Raw::open(&node1).await;
     // One task per channel (five), one for the listener, and one for the pending handshake.
-    until("seven tasks are running", || one.tasks() == 7).await;
-    within(one.shutdown()).await;
-    assert_eq!((one.tasks(), one.connections()), (0, 0));
+    wait_until("seven tasks are running", || node1.tasks() == 7).await;
+    within_deadline(node1.shutdown()).await;
+    assert_eq!((node1.tasks(), node1.connections()), (0, 0));
 
-    for open in channels {
-        assert_eq!(lost(within(open).await.unwrap()), Lost::Shutdown);
-        within(going.recv()).await.unwrap();
+    for pending in channels {
+        assert_eq!(lost_reason(within_deadline(pending).await.unwrap()), Lost::Shutdown);
+        within_deadline(cancellations.recv()).await.unwrap();
     }
 
-    assert_eq!(call(&one, Channel::Log, "x").await, Err(CallError::NotSent(NotSent::Shutdown)));
-    one.set_peer(2, two.address().to_string());
-    assert_eq!(call(&one, Channel::Log, "x").await, Err(CallError::NotSent(NotSent::Shutdown)));
-    assert!(tokio::net::TcpStream::connect(one.address()).await.is_err());
-    until("the peer detects the disconnect", || two.connections() == 0).await;
-    within(two.shutdown()).await;
-    assert_eq!(two.tasks(), 0);
+    assert_eq!(call(&node1, Channel::Log, "x").await, Err(CallError::NotSent(NotSent::Shutdown)));
+    node1.set_peer(2, node2.address().to_string());
+    assert_eq!(call(&node1, Channel::Log, "x").await, Err(CallError::NotSent(NotSent::Shutdown)));
+    assert!(tokio::net::TcpStream::connect(node1.address()).await.is_err());
+    wait_until("the peer detects the disconnect", || node2.connections() == 0).await;
+    within_deadline(node2.shutdown()).await;
+    assert_eq!(node2.tasks(), 0);
 }
 
 #[tokio::test]
 async fn dropping_the_last_handle_ends_the_link() {
-    let (one, two) = pair(echo()).await;
-    let clone = one.clone();
-    assert!(call(&one, Channel::Log, "x").await.is_ok());
-    drop(one);
+    let (node1, node2) = start_pair(echo()).await;
+    let clone = node1.clone();
+    assert!(call(&node1, Channel::Log, "x").await.is_ok());
+    drop(node1);
     assert!(call(&clone, Channel::Log, "x").await.is_ok());
     let address = clone.address();
     drop(clone);
-    until("the peer detects the disconnect", || two.connections() == 0).await;
-    let began = Instant::now();
+    wait_until("the peer detects the disconnect", || node2.connections() == 0).await;
+    let started = Instant::now();
     while tokio::net::TcpStream::connect(address).await.is_ok() {
-        assert!(began.elapsed() < DEADLINE);
+        assert!(started.elapsed() < DEADLINE);
     }
 }
 
 #[tokio::test]
 async fn a_link_works_after_many_failed_attempts() {
-    let one = start(1, echo()).await;
-    let gone = listener().await;
-    let listen = gone.local_addr().unwrap();
-    drop(gone);
-    one.set_peer(2, listen.to_string());
+    let node1 = start(1, echo()).await;
+    let closed_listener = listener().await;
+    let listen = closed_listener.local_addr().unwrap();
+    drop(closed_listener);
+    node1.set_peer(2, listen.to_string());
     for _ in 0..50 {
-        down_reason(&one, Channel::Control).await;
+        down_reason(&node1, Channel::Control).await;
     }
-    until("the channel is down", || channel_state(&one, Channel::Control) == ChannelState::Down)
-        .await;
+    wait_until("the channel is down", || {
+        channel_state(&node1, Channel::Control) == ChannelState::Down
+    })
+    .await;
     let listen = ListenAddress::At(listen);
-    let _two = Link::start(LinkOptions { listen, ..options(2) }, echo()).await.unwrap();
-    call_until_answered(&one, Channel::Control).await;
+    let _node2 = Link::start(LinkOptions { listen, ..options(2) }, echo()).await.unwrap();
+    call_until_ok(&node1, Channel::Control).await;
 }

@@ -54,6 +54,7 @@ pub(super) fn service(
     Arc::new(FnService(handle))
 }
 
+/// Returns a service that responds with the request.
 pub(super) fn echo() -> Arc<dyn Service> {
     service(|received| async move { Ok(received.request) }.boxed())
 }
@@ -62,24 +63,24 @@ pub(super) fn echo() -> Arc<dyn Service> {
 /// arrives, and the second when its handler is dropped.
 pub(super) fn silent()
 -> (Arc<dyn Service>, mpsc::UnboundedReceiver<Bytes>, mpsc::UnboundedReceiver<Bytes>) {
-    let (came, coming) = mpsc::unbounded_channel();
-    let (went, going) = mpsc::unbounded_channel();
+    let (arrived_sender, arrivals) = mpsc::unbounded_channel();
+    let (cancelled_sender, cancellations) = mpsc::unbounded_channel();
     let silent = service(move |received| {
-        came.send(received.request.clone()).unwrap();
-        let gone = Gone(went.clone(), received.request);
+        arrived_sender.send(received.request.clone()).unwrap();
+        let notifier = DropNotifier(cancelled_sender.clone(), received.request);
         async move {
-            let _gone = gone;
+            let _notifier = notifier;
             std::future::pending().await
         }
         .boxed()
     });
-    (silent, coming, going)
+    (silent, arrivals, cancellations)
 }
 
 /// Sends a request's payload to a channel when its handler is dropped.
-struct Gone(mpsc::UnboundedSender<Bytes>, Bytes);
+struct DropNotifier(mpsc::UnboundedSender<Bytes>, Bytes);
 
-impl Drop for Gone {
+impl Drop for DropNotifier {
     fn drop(&mut self) {
         let _ = self.0.send(self.1.clone());
     }
@@ -105,22 +106,22 @@ pub(super) async fn start(node: NodeId, service: Arc<dyn Service>) -> Link {
 }
 
 /// Starts nodes 1 and 2. Node 1 has the address of node 2, which runs `service`.
-pub(super) async fn pair(service: Arc<dyn Service>) -> (Link, Link) {
-    let (one, two) = (start(1, echo()).await, start(2, service).await);
-    one.set_peer(2, two.address().to_string());
-    (one, two)
+pub(super) async fn start_pair(service: Arc<dyn Service>) -> (Link, Link) {
+    let (node1, node2) = (start(1, echo()).await, start(2, service).await);
+    node1.set_peer(2, node2.address().to_string());
+    (node1, node2)
 }
 
 /// Awaits a future. Panics after [`DEADLINE`].
-pub(super) async fn within<T>(future: impl Future<Output = T>) -> T {
+pub(super) async fn within_deadline<T>(future: impl Future<Output = T>) -> T {
     timeout(DEADLINE, future).await.expect("the deadline passed")
 }
 
-/// Polls until `holds` returns true. Panics after [`DEADLINE`].
-pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < DEADLINE, "timed out waiting until {what}");
+/// Polls until `condition` returns true. Panics after [`DEADLINE`].
+pub(super) async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !condition() {
+        assert!(started.elapsed() < DEADLINE, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
@@ -131,14 +132,15 @@ pub(super) async fn call(
     channel: Channel,
     text: &'static str,
 ) -> Result<Bytes, CallError> {
-    within(link.call(2, channel, GROUP, Bytes::from_static(text.as_bytes()), DEADLINE)).await
+    within_deadline(link.call(2, channel, GROUP, Bytes::from_static(text.as_bytes()), DEADLINE))
+        .await
 }
 
 /// Retries a request until it succeeds.
-pub(super) async fn call_until_answered(link: &Link, channel: Channel) {
-    let began = Instant::now();
+pub(super) async fn call_until_ok(link: &Link, channel: Channel) {
+    let started = Instant::now();
     while call(link, channel, "again").await.is_err() {
-        assert!(began.elapsed() < DEADLINE, "no response: {:?}", link.peers());
+        assert!(started.elapsed() < DEADLINE, "no response: {:?}", link.peers());
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }

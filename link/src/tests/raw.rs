@@ -6,15 +6,17 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::super::frame::{Batch, Kind};
 use super::super::hello::{Hello, Message, WIRE_MAX, WIRE_MIN, decode, encode};
-use super::{Channel, GROUP, Ipv4Addr, Link, within};
+use super::{Channel, GROUP, Ipv4Addr, Link, within_deadline};
 
+/// A TCP connection on which a test writes and reads frames by hand.
 pub(super) struct Raw {
     pub(super) stream: TcpStream,
     /// The session id that outgoing frames must carry.
     pub(super) session: u64,
 }
 
-pub(super) fn greeting(from: u64, to: u64, channel: Channel) -> Hello {
+/// Returns a valid hello from node `from` to node `to`.
+pub(super) fn hello_from(from: u64, to: u64, channel: Channel) -> Hello {
     Hello {
         wire_min: WIRE_MIN,
         wire_max: WIRE_MAX,
@@ -37,7 +39,7 @@ impl Raw {
     /// Connects to node 2 as node `from`, and completes the handshake.
     pub(super) async fn established(link: &Link, from: u64, channel: Channel) -> Self {
         let mut raw = Self::open(link).await;
-        let Message::Welcome(welcome) = raw.exchange(greeting(from, 2, channel)).await else {
+        let Message::Welcome(welcome) = raw.exchange(hello_from(from, 2, channel)).await else {
             panic!("expected a welcome")
         };
         raw.session = welcome.session;
@@ -47,11 +49,11 @@ impl Raw {
 
     /// Accepts a connection on `listener`, and completes the handshake as node 2.
     pub(super) async fn accept(listener: &TcpListener) -> Self {
-        let (stream, _) = within(listener.accept()).await.unwrap();
+        let (stream, _) = within_deadline(listener.accept()).await.unwrap();
         let mut raw = Self { stream, session: 0 };
         let Message::Hello(hello) = raw.message().await else { panic!("expected a hello") };
         raw.session = hello.session;
-        let mut welcome = greeting(2, hello.from, Channel::Control);
+        let mut welcome = hello_from(2, hello.from, Channel::Control);
         welcome.channel = hello.channel;
         welcome.echo = hello.session;
         raw.send(&encode(&Message::Welcome(welcome))).await;
@@ -70,21 +72,21 @@ impl Raw {
     }
 
     pub(super) async fn send(&mut self, bytes: &[u8]) {
-        within(self.stream.write_all(bytes)).await.unwrap();
+        within_deadline(self.stream.write_all(bytes)).await.unwrap();
     }
 
     /// Reads one length-prefixed frame.
     pub(super) async fn read_frame(&mut self) -> Bytes {
-        let len = within(self.stream.read_u32_le()).await.unwrap();
+        let len = within_deadline(self.stream.read_u32_le()).await.unwrap();
         let mut bytes = vec![0; len as usize];
-        within(self.stream.read_exact(&mut bytes)).await.unwrap();
+        within_deadline(self.stream.read_exact(&mut bytes)).await.unwrap();
         bytes.into()
     }
 
     /// Waits until the other side has closed the connection.
     pub(super) async fn closed(&mut self) {
         let mut rest = [0; 4096];
-        while within(self.stream.read(&mut rest)).await.is_ok_and(|read| read > 0) {}
+        while within_deadline(self.stream.read(&mut rest)).await.is_ok_and(|read| read > 0) {}
     }
 }
 

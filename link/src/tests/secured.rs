@@ -52,43 +52,44 @@ impl Cluster {
     }
 
     async fn start(&self, id: NodeId, service: Arc<dyn Service>) -> Link {
-        secured(id, Some(self.node(id)), service).await
+        start_with_tls(id, Some(self.node(id)), service).await
     }
 }
 
-async fn secured(node: NodeId, tls: Option<PortTls>, service: Arc<dyn Service>) -> Link {
+async fn start_with_tls(node: NodeId, tls: Option<PortTls>, service: Arc<dyn Service>) -> Link {
     Link::start(LinkOptions { tls, ..options(node) }, service).await.unwrap()
 }
 
-/// Starts node 1 with the TLS settings `one`, and returns the reason why it cannot reach `two`.
-async fn reason(one: Option<PortTls>, two: &Link) -> String {
-    let one = secured(1, one, echo()).await;
-    one.set_peer(2, two.address().to_string());
-    down_reason(&one, Channel::Control).await
+/// Starts node 1 with the TLS settings `node1`, and returns the reason why it cannot reach `node2`.
+async fn connect_failure(node1: Option<PortTls>, node2: &Link) -> String {
+    let node1 = start_with_tls(1, node1, echo()).await;
+    node1.set_peer(2, node2.address().to_string());
+    down_reason(&node1, Channel::Control).await
 }
 
 #[tokio::test]
 async fn every_channel_works_over_tls() {
     let cluster = Cluster::new("demo");
-    let (one, two) = (cluster.start(1, echo()).await, cluster.start(2, echo()).await);
-    one.set_peer(2, two.address().to_string());
+    let (node1, node2) = (cluster.start(1, echo()).await, cluster.start(2, echo()).await);
+    node1.set_peer(2, node2.address().to_string());
     for channel in Channel::ALL {
         // Larger than one TLS record, and larger than the TLS buffer.
         let request = Bytes::from(vec![7; 200 * 1024]);
-        let answer = within(one.call(2, channel, GROUP, request.clone(), DEADLINE)).await;
-        assert_eq!(answer.unwrap(), request, "{channel}");
+        let response =
+            within_deadline(node1.call(2, channel, GROUP, request.clone(), DEADLINE)).await;
+        assert_eq!(response.unwrap(), request, "{channel}");
     }
 }
 
 #[tokio::test]
 async fn a_wrong_certificate_is_rejected_on_both_sides() {
     let cluster = Cluster::new("demo");
-    let (ca, two) = (cluster.dir.path(), cluster.start(2, echo()).await);
+    let (ca, node2) = (cluster.dir.path(), cluster.start(2, echo()).await);
 
     let client = cluster.authority.client("ci", DAYS).unwrap();
     let other = Cluster::new("other");
 
-    for (tls, words) in [
+    for (tls, expected) in [
         (cluster.node(3), "the certificate belongs to node 3, not node 1"),
         (cluster.port(&client, ca), "ratequeue://demo/client/ci, but only nodes may use"),
         (other.node(1), "signed by another CA"),
@@ -97,48 +98,48 @@ async fn a_wrong_certificate_is_rejected_on_both_sides() {
             "our certificate has expired",
         ),
     ] {
-        let reason = reason(Some(tls), &two).await;
-        assert!(reason.contains(words), "{words}: {reason}");
+        let reason = connect_failure(Some(tls), &node2).await;
+        assert!(reason.contains(expected), "{expected}: {reason}");
     }
 
     // The client also checks the server, whose certificate here belongs to another node.
-    let wrong = secured(2, Some(cluster.node(3)), echo()).await;
-    let reason = reason(Some(cluster.node(1)), &wrong).await;
+    let wrong = start_with_tls(2, Some(cluster.node(3)), echo()).await;
+    let reason = connect_failure(Some(cluster.node(1)), &wrong).await;
     assert!(reason.contains("the certificate belongs to node 3, not node 2"), "{reason}");
 }
 
 #[tokio::test]
 async fn the_cluster_name_is_checked_as_well_as_the_authority() {
     let cluster = Cluster::new("demo");
-    let two = cluster.start(2, echo()).await;
+    let node2 = cluster.start(2, echo()).await;
     let strict = PortTls { cluster: "stage".to_owned(), ..cluster.node(1) };
-    let reason = reason(Some(strict), &two).await;
+    let reason = connect_failure(Some(strict), &node2).await;
     assert!(reason.contains("another cluster: ratequeue://demo/node/2"), "{reason}");
 }
 
 #[tokio::test]
 async fn plain_text_and_tls_interoperate_only_where_both_are_allowed() {
     let cluster = Cluster::new("demo");
-    let both = |id| PortTls { is_plain_allowed: true, ..cluster.node(id) };
+    let tls_or_plain = |id| PortTls { is_plain_allowed: true, ..cluster.node(id) };
 
     let strict = cluster.start(2, echo()).await;
-    let refused = reason(None, &strict).await;
-    assert!(refused.contains("the peer port requires TLS"), "{refused}");
+    let rejection = connect_failure(None, &strict).await;
+    assert!(rejection.contains("the peer port requires TLS"), "{rejection}");
     let plain = start(2, echo()).await;
-    let refused = reason(Some(cluster.node(1)), &plain).await;
-    assert!(refused.contains("started without certificates?"), "{refused}");
+    let rejection = connect_failure(Some(cluster.node(1)), &plain).await;
+    assert!(rejection.contains("started without certificates?"), "{rejection}");
 
-    let switching = secured(2, Some(both(2)), echo()).await;
-    for (one, two) in [
+    let switching = start_with_tls(2, Some(tls_or_plain(2)), echo()).await;
+    for (node1, node2) in [
         (None, &switching),
-        (Some(both(1)), &switching),
+        (Some(tls_or_plain(1)), &switching),
         (Some(cluster.node(1)), &switching),
-        (Some(both(1)), &plain),
-        (Some(both(1)), &strict),
+        (Some(tls_or_plain(1)), &plain),
+        (Some(tls_or_plain(1)), &strict),
     ] {
-        let one = secured(1, one, echo()).await;
-        one.set_peer(2, two.address().to_string());
-        call_until_answered(&one, Channel::Log).await;
+        let node1 = start_with_tls(1, node1, echo()).await;
+        node1.set_peer(2, node2.address().to_string());
+        call_until_ok(&node1, Channel::Log).await;
     }
 }
 
@@ -147,34 +148,35 @@ async fn plain_text_and_tls_interoperate_only_where_both_are_allowed() {
 #[tokio::test]
 async fn a_port_check_causes_no_warning() {
     let cluster = Cluster::new("demo");
-    let (one, two) = (cluster.node(1), cluster.node(2));
+    let (node1, node2) = (cluster.node(1), cluster.node(2));
     let me = LocalNode { cluster: "demo".to_owned(), node: 2, incarnation: 1, feature_level: 0 };
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
 
     for is_secured in [false, true] {
         let tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (accepted, _) = listener.accept().await.unwrap();
-        let looking = async {
+        let client_side = async {
             if is_secured {
                 // The client completes the TLS handshake, and closes without sending anything.
-                drop(ratequeue_tls::connect(&one.certificates, tcp).await.unwrap());
+                drop(ratequeue_tls::connect(&node1.certificates, tcp).await.unwrap());
             }
         };
-        let greeting = async {
-            let stream = stream::accept(accepted, Some(&two)).await?;
+        let server_side = async {
+            let stream = stream::accept(accepted, Some(&node2)).await?;
             server_handshake(stream, &me, &PeerRegistry::new(CancellationToken::new()))
                 .await
                 .map(drop)
         };
-        let (established, ()) = within(async { tokio::join!(greeting, looking) }).await;
+        let (established, ()) =
+            within_deadline(async { tokio::join!(server_side, client_side) }).await;
         assert!(established.as_ref().is_err_and(HandshakeError::is_closed), "{established:?}");
     }
 }
 
 #[tokio::test]
 async fn a_stalled_tls_handshake_times_out() {
-    let two = Cluster::new("demo").start(2, echo()).await;
-    let mut raw = raw::Raw::open(&two).await;
+    let node2 = Cluster::new("demo").start(2, echo()).await;
+    let mut raw = raw::Raw::open(&node2).await;
     raw.send(&[0x16, 3, 1]).await;
     raw.closed().await;
 }

@@ -124,9 +124,9 @@ async fn a_commit_index_of_a_later_term_commits_nothing() {
     group.receive_stream(Channel::Log, frames).next().await.unwrap();
     assert_eq!(committed().await, None);
 
-    let own = Some(RaftLogId::new(FIRST, 1));
-    send(&group, &heartbeat(FIRST, own)).await;
-    assert_eq!(committed().await, own);
+    let same_term = Some(RaftLogId::new(FIRST, 1));
+    send(&group, &heartbeat(FIRST, same_term)).await;
+    assert_eq!(committed().await, same_term);
 }
 
 /// Returns the frames of a snapshot of an empty state that ends at `applied`.

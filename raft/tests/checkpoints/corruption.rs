@@ -6,12 +6,12 @@ use std::path::Path;
 use ratequeue_raft::OpenError;
 use ratequeue_storage::{Entry, GroupName, LogId, LogOptions, LogStore, Slot};
 
-use super::{reopen_and_assert_digest, slots, work};
+use super::{reopen_and_assert_digest, run_workload, slots};
 use crate::common::hub::Cluster;
 use crate::common::*;
 
 /// Corrupts a slot: overwrites one record with another record's value, and keeps the header.
-fn damage(dir: &Path, slot: Slot) {
+fn corrupt_slot(dir: &Path, slot: Slot) {
     let store = open_store(dir);
     let group = GroupName::new("test").unwrap();
     let header = store.header(&group, slot).unwrap();
@@ -28,29 +28,29 @@ async fn a_corrupt_newest_slot_is_skipped_and_rewritten() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     for round in 0..3 {
-        work(&group, round).await;
+        run_workload(&group, round).await;
         group.checkpoint().await.unwrap();
     }
-    work(&group, 3).await;
+    run_workload(&group, 3).await;
     let digest = group.digest().await.1;
     drop(group);
-    let found = tokio::task::spawn_blocking({
+    let stored_slots = tokio::task::spawn_blocking({
         let dir = dir.path().to_path_buf();
         move || {
-            let found = slots(&dir);
-            damage(&dir, found[0].0);
-            found
+            let stored_slots = slots(&dir);
+            corrupt_slot(&dir, stored_slots[0].0);
+            stored_slots
         }
     })
     .await
     .unwrap();
-    assert_eq!(found.iter().map(|(_, header)| header.sequence).collect::<Vec<_>>(), [3, 2]);
+    assert_eq!(stored_slots.iter().map(|(_, header)| header.sequence).collect::<Vec<_>>(), [3, 2]);
 
     let group = reopen_and_assert_digest(dir.path(), digest).await;
     assert_eq!(group.status().checkpoint_read_errors, 1);
-    let is_rewritten = || group.status().checkpoint.filter(|made| made.sequence == 3);
+    let is_rewritten = || group.status().checkpoint.filter(|checkpoint| checkpoint.sequence == 3);
     eventually("the corrupt slot is rewritten", is_rewritten).await;
-    work(&group, 4).await;
+    run_workload(&group, 4).await;
     group.checkpoint().await.unwrap();
     let digest = group.digest().await.1;
     drop(group);
@@ -62,24 +62,24 @@ async fn a_corrupt_newest_slot_is_skipped_and_rewritten() {
 async fn without_an_intact_slot_the_state_is_rebuilt_from_an_unpurged_log() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
-    work(&group, 0).await;
+    run_workload(&group, 0).await;
     group.checkpoint().await.unwrap();
-    work(&group, 1).await;
+    run_workload(&group, 1).await;
     let digest = group.digest().await.1;
 
     drop(group);
     tokio::task::spawn_blocking({
         let dir = dir.path().to_path_buf();
-        move || damage(&dir, slots(&dir)[0].0)
+        move || corrupt_slot(&dir, slots(&dir)[0].0)
     })
     .await
     .unwrap();
 
     let group = reopen_and_assert_digest(dir.path(), digest).await;
     assert_eq!(group.status().checkpoint, None);
-    work(&group, 2).await;
+    run_workload(&group, 2).await;
     group.checkpoint().await.unwrap();
-    work(&group, 3).await;
+    run_workload(&group, 3).await;
     group.checkpoint().await.unwrap();
 
     let digest = group.digest().await.1;
@@ -115,7 +115,7 @@ async fn without_an_intact_slot_the_state_is_fetched_from_a_peer() {
     let dir = cluster.dir(victim);
     cluster.kill(victim);
     tokio::task::spawn_blocking(move || {
-        slots(&dir).iter().for_each(|(slot, _)| damage(&dir, *slot))
+        slots(&dir).iter().for_each(|(slot, _)| corrupt_slot(&dir, *slot))
     })
     .await
     .unwrap();
@@ -137,7 +137,7 @@ async fn without_an_intact_slot_the_state_is_fetched_from_a_peer() {
 /// time, the node must restart with the same state as its peers, and write checkpoints again.
 #[tokio::test]
 async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
-    const PLACES: usize = 5;
+    const POSITIONS: usize = 5;
     let mut cluster = Cluster::start(3, NodeSetup::default()).await;
     // Write more than one sled segment (half a MiB). With several segments, sled notices a
     // truncation only when it reads the missing data.
@@ -146,10 +146,12 @@ async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
     }
     let victim = cluster.followers(cluster.leader().await)[0];
 
-    for (place, way) in (0..PLACES).flat_map(|place| (0..3).map(move |way| (place, way))) {
+    for (position, kind) in
+        (0..POSITIONS).flat_map(|position| (0..3).map(move |kind| (position, kind)))
+    {
         for round in 0..2 {
             for n in 0..5 {
-                let name = format!("p{place}-{way}-{round}-{n}");
+                let name = format!("p{position}-{kind}-{round}-{n}");
                 cluster.submit(put(&name, 2)).await.outcome.unwrap();
             }
             cluster.wait_for_convergence().await;
@@ -162,11 +164,12 @@ async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
         let slots = cluster.dir(victim).join("state/slots");
         cluster.kill(victim);
         let files = ["test.0/db", "test.1/db"].map(|file| slots.join(file));
-        let damage = move || files.iter().for_each(|file| damage_file(file, place, PLACES, way));
-        tokio::task::spawn_blocking(damage).await.unwrap();
+        let corrupt_files =
+            move || files.iter().for_each(|file| corrupt_file(file, position, POSITIONS, kind));
+        tokio::task::spawn_blocking(corrupt_files).await.unwrap();
         cluster.open(victim).await;
         cluster.wait_for_convergence().await;
-        cluster.submit(put(&format!("after-{place}-{way}"), 1)).await.outcome.unwrap();
+        cluster.submit(put(&format!("after-{position}-{kind}"), 1)).await.outcome.unwrap();
         cluster.wait_for_convergence().await;
         cluster.group(victim).checkpoint().await.unwrap();
     }
@@ -202,16 +205,17 @@ async fn a_rolled_back_log_is_repaired_by_the_same_leader() {
     assert_eq!(cluster.group(leader).status().term, term);
 }
 
-/// Corrupts a file at offset number `place` of `places`. `way` selects the corruption: 0 truncates
-/// the file, 1 zeroes a block, and 2 flips a bit.
-fn damage_file(file: &Path, place: usize, places: usize, way: usize) {
+/// Corrupts a file at one of `positions` evenly spread offsets. `kind` selects the corruption: 0
+/// truncates the file, 1 zeroes a block, and 2 flips a bit.
+fn corrupt_file(file: &Path, position: usize, positions: usize, kind: usize) {
     let mut bytes = std::fs::read(file).unwrap();
     let written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
-    let at = written * (place + 1) / (places + 1) + place * 977 % 512;
-    match way {
-        0 => bytes.truncate(at),
-        1 => bytes[at..].iter_mut().take(4096).for_each(|byte| *byte = 0),
-        _ => bytes[at] ^= 1 << (place % 8),
+    // The second term shifts each offset by a different amount within a 512-byte sector.
+    let offset = written * (position + 1) / (positions + 1) + position * 977 % 512;
+    match kind {
+        0 => bytes.truncate(offset),
+        1 => bytes[offset..].iter_mut().take(4096).for_each(|byte| *byte = 0),
+        _ => bytes[offset] ^= 1 << (position % 8),
     }
     std::fs::write(file, bytes).unwrap();
 }
@@ -235,11 +239,11 @@ async fn a_fetched_state_replaces_an_unreplicated_log_tail() {
     eventually("purged", || cluster.group(victim).status().purged).await;
     let dir = cluster.dir(victim);
     cluster.kill(victim);
-    let damaged = dir.clone();
+    let victim_dir = dir.clone();
 
     tokio::task::spawn_blocking(move || {
-        slots(&damaged).iter().for_each(|(slot, _)| damage(&damaged, *slot));
-        let (log, state) = LogStore::open(damaged.join("log"), LogOptions::default()).unwrap();
+        slots(&victim_dir).iter().for_each(|(slot, _)| corrupt_slot(&victim_dir, *slot));
+        let (log, state) = LogStore::open(victim_dir.join("log"), LogOptions::default()).unwrap();
         let last = state.last.unwrap();
         let tail = (1..=100).map(|n| LogId { index: last.index + n, ..last });
         let payload = log.read(last.index..).unwrap().remove(0).payload;
@@ -271,7 +275,7 @@ async fn without_an_intact_slot_a_purged_log_fails_to_open() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     for round in 0..3 {
-        work(&group, round).await;
+        run_workload(&group, round).await;
         group.checkpoint().await.unwrap();
     }
 
@@ -279,7 +283,7 @@ async fn without_an_intact_slot_a_purged_log_fails_to_open() {
     drop(group);
     tokio::task::spawn_blocking({
         let dir = dir.path().to_path_buf();
-        move || slots(&dir).iter().for_each(|(slot, _)| damage(&dir, *slot))
+        move || slots(&dir).iter().for_each(|(slot, _)| corrupt_slot(&dir, *slot))
     })
     .await
     .unwrap();
@@ -293,7 +297,7 @@ async fn without_an_intact_slot_a_purged_log_fails_to_open() {
 async fn a_log_that_ends_before_its_checkpoint_fails_to_open() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
-    work(&group, 0).await;
+    run_workload(&group, 0).await;
     group.shutdown().await.unwrap();
     drop(group);
     let log = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
@@ -304,10 +308,10 @@ async fn a_log_that_ends_before_its_checkpoint_fails_to_open() {
     std::fs::remove_dir_all(log.unwrap()).unwrap();
 
     for _ in 0..2 {
-        let refused = try_open(dir.path(), &NodeSetup::default()).await;
+        let result = try_open(dir.path(), &NodeSetup::default()).await;
         assert!(
-            matches!(&refused, Err(OpenError::Damaged { detail, .. }) if detail.contains("truncated or removed")),
-            "{refused:?}"
+            matches!(&result, Err(OpenError::Damaged { detail, .. }) if detail.contains("truncated or removed")),
+            "{result:?}"
         );
     }
 }

@@ -9,17 +9,17 @@ use ratequeue_limiter::{Command, Metadata};
 use ratequeue_raft::{DiskPressure, Group, SubmitError};
 use ratequeue_storage::SpaceProbe;
 
-use super::{reopen_and_assert_digest, work};
+use super::{reopen_and_assert_digest, run_workload};
 use crate::common::*;
 
 /// The size of one log file.
 const FILE_BYTES: u64 = ratequeue_storage::caps::LOG_CHUNK_BYTES_MAX as u64;
 
 /// Returns options for a node with a simulated disk, and the value that sets its free bytes.
-fn disk() -> (NodeSetup, Arc<AtomicU64>) {
+fn simulated_disk() -> (NodeSetup, Arc<AtomicU64>) {
     let free = Arc::new(AtomicU64::new(u64::MAX));
-    let told = Arc::clone(&free);
-    let space = SpaceProbe::new(move |_| Ok(told.load(Ordering::SeqCst)));
+    let probed = Arc::clone(&free);
+    let space = SpaceProbe::new(move |_| Ok(probed.load(Ordering::SeqCst)));
     (NodeSetup { space, ..NodeSetup::default() }, free)
 }
 
@@ -44,7 +44,7 @@ async fn fill_log(group: &Group, bytes: u64) {
 #[tokio::test]
 async fn a_log_that_keeps_the_disk_full_is_purged() {
     let dir = tempfile::tempdir().unwrap();
-    let (setup, free) = disk();
+    let (setup, free) = simulated_disk();
     let group = open_alone_with(dir.path(), &setup).await;
     fill_log(&group, FILE_BYTES).await;
     drop(group);
@@ -53,8 +53,8 @@ async fn a_log_that_keeps_the_disk_full_is_purged() {
     free.store(64 * 1024 * 1024 - 1, Ordering::SeqCst);
     let group = try_open(dir.path(), &setup).await.unwrap();
     eventually("the node leads", || group.is_leader().then_some(())).await;
-    let refused = group.submit_local(acquire("r", "late")).await;
-    assert!(matches!(refused, Err(SubmitError::StorageFull)), "{refused:?}");
+    let rejected = group.submit_local(acquire("r", "late")).await;
+    assert!(matches!(rejected, Err(SubmitError::StorageFull)), "{rejected:?}");
     eventually("the first checkpoint", || group.status().checkpoint).await;
     eventually("the second checkpoint and the purge", || {
         (group.status().log_bytes <= FILE_BYTES).then_some(())
@@ -72,14 +72,14 @@ async fn a_log_that_keeps_the_disk_full_is_purged() {
 #[tokio::test]
 async fn the_disk_reserve_covers_the_state_in_both_slots() {
     let dir = tempfile::tempdir().unwrap();
-    let (setup, free) = disk();
+    let (setup, free) = simulated_disk();
     let group = open_alone_with(dir.path(), &setup).await;
     fill_log(&group, FILE_BYTES / 2).await;
 
     free.store(85 * 1024 * 1024, Ordering::SeqCst);
     tokio::time::sleep(Duration::from_millis(300)).await;
-    let refused = group.submit_local(acquire("r", "early")).await;
-    assert!(matches!(refused, Err(SubmitError::StorageFull)), "{refused:?}");
+    let rejected = group.submit_local(acquire("r", "early")).await;
+    assert!(matches!(rejected, Err(SubmitError::StorageFull)), "{rejected:?}");
 
     // No entries are appended meanwhile, so only the lack of space can trigger the checkpoints.
     let purged = || group.status().purged.is_some().then_some(());
@@ -91,9 +91,9 @@ async fn the_disk_reserve_covers_the_state_in_both_slots() {
 #[tokio::test]
 async fn shutdown_succeeds_without_space_for_a_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
-    let (setup, free) = disk();
+    let (setup, free) = simulated_disk();
     let group = open_alone_with(dir.path(), &setup).await;
-    work(&group, 0).await;
+    run_workload(&group, 0).await;
     let digest = group.digest().await.1;
     free.store(6 * 1024 * 1024, Ordering::SeqCst);
     group.shutdown().await.unwrap();
@@ -105,7 +105,7 @@ async fn shutdown_succeeds_without_space_for_a_checkpoint() {
 #[tokio::test]
 async fn a_waiter_can_retry_its_acquire_below_the_reserve() {
     let dir = tempfile::tempdir().unwrap();
-    let (setup, free) = disk();
+    let (setup, free) = simulated_disk();
     let group = open_alone_with(dir.path(), &setup).await;
     group.submit_local(put("r", 1)).await.unwrap().outcome.unwrap();
     let held = acquired(&group, acquire("r", "holder")).await;

@@ -9,7 +9,7 @@ use ratequeue_raft::Address;
 use ratequeue_storage::SpaceProbe;
 use tokio::sync::watch;
 
-use super::{reopen_and_assert_digest, work};
+use super::{reopen_and_assert_digest, run_workload};
 use crate::common::*;
 
 #[tokio::test]
@@ -27,7 +27,7 @@ async fn slots_stay_shared_below_level_5_and_without_space_for_a_copy() {
     group.form(BTreeMap::from([(1, Address::default())])).await.unwrap();
     eventually("the node leads", || (group.is_leader() && group.level() == 4).then_some(())).await;
     for round in 0..3 {
-        work(&group, round).await;
+        run_workload(&group, round).await;
         group.checkpoint().await.unwrap();
     }
     assert_eq!(layout(), [true, false, false]);

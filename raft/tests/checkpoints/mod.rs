@@ -13,7 +13,7 @@ use ratequeue_raft::Group;
 use ratequeue_storage::{GroupName, Header, Slot, StateStore};
 
 /// Submits a workload that touches every kind of record. Only its names depend on `round`.
-async fn work(group: &Group, round: usize) -> LeaseId {
+async fn run_workload(group: &Group, round: usize) -> LeaseId {
     group.submit_local(put(&format!("r{round}"), 2)).await.unwrap().outcome.unwrap();
     group.submit_local(put("shared", 3)).await.unwrap().outcome.unwrap();
     let mut last = None;

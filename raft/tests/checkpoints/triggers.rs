@@ -8,7 +8,7 @@ use ratequeue_limiter::Command;
 use ratequeue_raft::CheckpointPolicy;
 use ratequeue_storage::GroupName;
 
-use super::{reopen_and_assert_digest, slots_of, work};
+use super::{reopen_and_assert_digest, run_workload, slots_of};
 use crate::common::hub::Cluster;
 use crate::common::*;
 
@@ -16,20 +16,20 @@ use crate::common::*;
 async fn the_log_is_purged_up_to_the_older_checkpoint_and_restarts_keep_the_state() {
     let dir = tempfile::tempdir().unwrap();
     let mut group = open_alone(dir.path()).await;
-    let mut made = Vec::new();
+    let mut indexes = Vec::new();
 
     for round in 0..6 {
-        work(&group, round).await;
-        made.push(group.checkpoint().await.unwrap());
+        run_workload(&group, round).await;
+        indexes.push(group.checkpoint().await.unwrap());
         let status = group.status();
-        assert_eq!(status.checkpoint.unwrap().sequence, made.len() as u64);
-        if made.len() >= 2 {
-            let upto = made[made.len() - 2];
+        assert_eq!(status.checkpoint.unwrap().sequence, indexes.len() as u64);
+        if indexes.len() >= 2 {
+            let upto = indexes[indexes.len() - 2];
             eventually("purged", || (group.status().purged == upto).then_some(())).await;
         } else {
             assert_eq!(status.purged, None);
         }
-        work(&group, 100 + round).await;
+        run_workload(&group, 100 + round).await;
         let digest = group.digest().await.1;
         drop(group);
         group = reopen_and_assert_digest(dir.path(), digest).await;
@@ -37,7 +37,7 @@ async fn the_log_is_purged_up_to_the_older_checkpoint_and_restarts_keep_the_stat
 
     // Repeat without a restart between the checkpoints.
     for round in 6..10 {
-        work(&group, round).await;
+        run_workload(&group, round).await;
         group.checkpoint().await.unwrap();
     }
 
@@ -51,14 +51,14 @@ async fn the_log_is_purged_up_to_the_older_checkpoint_and_restarts_keep_the_stat
 async fn a_checkpoint_without_new_entries_is_skipped() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
-    work(&group, 0).await;
+    run_workload(&group, 0).await;
     let first = group.checkpoint().await.unwrap();
     assert_eq!(group.checkpoint().await.unwrap(), first);
     assert_eq!(group.status().checkpoint.unwrap().sequence, 1);
 }
 
 /// Asserts that every committed slot contains as many records as its header states.
-fn assert_whole(dir: &Path) {
+fn assert_slots_complete(dir: &Path) {
     let store = open_store(dir);
     for (slot, header) in slots_of(&store) {
         let (mut after, mut records) = (None, 0);
@@ -93,17 +93,19 @@ async fn an_interrupted_snapshot_leaves_the_checkpoints_intact() {
         cluster.group(follower).checkpoint().await.unwrap();
     }
 
-    cluster.hub.block_entries(follower);
+    cluster.network.block_entries(follower);
     for round in ["d", "e", "f"] {
         put_all(&cluster, &[round]).await;
         cluster.group(leader).checkpoint().await.unwrap();
     }
 
     eventually("purged", || cluster.group(leader).status().purged).await;
-    eventually("the snapshot transfer starts", || (cluster.hub.bulk_frames() >= 2).then_some(()))
-        .await;
+    eventually("the snapshot transfer starts", || {
+        (cluster.network.bulk_frames() >= 2).then_some(())
+    })
+    .await;
     cluster.kill(leader);
-    cluster.hub.heal();
+    cluster.network.heal();
     cluster.leader().await;
     cluster.submit(Command::Tick).await.outcome.unwrap();
 
@@ -114,24 +116,24 @@ async fn an_interrupted_snapshot_leaves_the_checkpoints_intact() {
     let dir = cluster.dir(follower);
     cluster.kill(follower);
 
-    tokio::task::spawn_blocking(move || assert_whole(&dir)).await.unwrap();
+    tokio::task::spawn_blocking(move || assert_slots_complete(&dir)).await.unwrap();
     cluster.open(follower).await;
     cluster.wait_for_convergence().await;
 }
 
 #[tokio::test]
 async fn checkpoints_are_made_by_log_growth_and_by_time() {
-    let grown = CheckpointPolicy { log_bytes: 2_000, interval: Duration::from_secs(3600) };
-    let aged = CheckpointPolicy { log_bytes: u64::MAX, interval: Duration::from_millis(50) };
-    for checkpoint in [grown, aged] {
+    let by_size = CheckpointPolicy { log_bytes: 2_000, interval: Duration::from_secs(3600) };
+    let by_time = CheckpointPolicy { log_bytes: u64::MAX, interval: Duration::from_millis(50) };
+    for checkpoint in [by_size, by_time] {
         let dir = tempfile::tempdir().unwrap();
         let group =
             open_alone_with(dir.path(), &NodeSetup { checkpoint, ..NodeSetup::default() }).await;
         for round in 0..20 {
-            work(&group, round).await;
+            run_workload(&group, round).await;
         }
         eventually("two checkpoints", || {
-            group.status().checkpoint.filter(|made| made.sequence >= 2)
+            group.status().checkpoint.filter(|written| written.sequence >= 2)
         })
         .await;
         let digest = group.digest().await.1;
@@ -145,12 +147,12 @@ async fn commands_are_applied_while_checkpoints_are_written() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     for round in 0..8 {
-        let (made, _) = tokio::join!(group.checkpoint(), async {
+        let (result, _) = tokio::join!(group.checkpoint(), async {
             for n in 0..10 {
-                work(&group, round * 100 + n).await;
+                run_workload(&group, round * 100 + n).await;
             }
         });
-        made.unwrap();
+        result.unwrap();
     }
     let digest = group.digest().await.1;
     drop(group);

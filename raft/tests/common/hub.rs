@@ -21,14 +21,14 @@ use tempfile::TempDir;
 use super::{DEADLINE, NodeSetup, eventually, try_open};
 
 /// The interval at which a blocked log frame checks whether it may reach its node.
-const STARVED_PAUSE: Duration = Duration::from_millis(20);
+const BLOCKED_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Default)]
 struct Faults {
     /// One-way partitions, as (sender, receiver). Frames are dropped without an error.
     cut: BTreeSet<(NodeId, NodeId)>,
     /// Nodes that receive no log entries. All other traffic reaches them.
-    starved: BTreeSet<NodeId>,
+    entries_blocked: BTreeSet<NodeId>,
     delay: Duration,
     /// The bandwidth of streams to these nodes, in bytes per second.
     bytes_per_s: BTreeMap<NodeId, u32>,
@@ -40,18 +40,19 @@ struct Faults {
     levels: BTreeMap<NodeId, u32>,
 }
 
+/// A simulated network that delivers frames between the groups of one process, and injects faults.
 #[derive(Debug, Default)]
-pub struct Hub {
+pub struct Network {
     groups: Mutex<BTreeMap<NodeId, Group>>,
     faults: Mutex<Faults>,
     frames: AtomicU64,
-    bulk: AtomicU64,
+    bulk_frames: AtomicU64,
     snapshots_broken: AtomicU64,
     /// The frames of the most recent snapshot.
     snapshot: Mutex<Vec<Bytes>>,
 }
 
-impl Hub {
+impl Network {
     /// Drops all frames from `from` to `to`. The opposite direction still works.
     pub fn cut(&self, from: NodeId, to: NodeId) {
         self.faults.lock().cut.insert((from, to));
@@ -67,12 +68,12 @@ impl Hub {
 
     /// Blocks the replication of log entries to a node. All its other traffic still flows.
     pub fn block_entries(&self, node: NodeId) {
-        self.faults.lock().starved.insert(node);
+        self.faults.lock().entries_blocked.insert(node);
     }
 
     /// Resumes the replication of log entries to a node. Other faults stay in effect.
     pub fn unblock_entries(&self, node: NodeId) {
-        self.faults.lock().starved.remove(&node);
+        self.faults.lock().entries_blocked.remove(&node);
     }
 
     /// Removes all faults.
@@ -100,14 +101,14 @@ impl Hub {
         self.faults.lock().breaks_snapshots = true;
     }
 
-    /// Returns the number of transfers that [`Hub::break_snapshots`] has interrupted.
+    /// Returns the number of transfers that [`Network::break_snapshots`] has interrupted.
     pub fn snapshots_broken(&self) -> u64 {
         self.snapshots_broken.load(Ordering::SeqCst)
     }
 
     /// Returns the number of snapshot frames sent so far.
     pub fn bulk_frames(&self) -> u64 {
-        self.bulk.load(Ordering::SeqCst)
+        self.bulk_frames.load(Ordering::SeqCst)
     }
 
     /// Returns the frames that have been sent of the most recent snapshot.
@@ -117,7 +118,7 @@ impl Hub {
 
     /// Applies the faults to one frame: it passes, is delayed, hangs forever in a partition, or
     /// fails with a broken connection.
-    async fn pass(&self, from: NodeId, to: NodeId) -> Result<(), TransportError> {
+    async fn apply_faults(&self, from: NodeId, to: NodeId) -> Result<(), TransportError> {
         let n = self.frames.fetch_add(1, Ordering::SeqCst);
         let (cut, delay, broken) = {
             let faults = self.faults.lock();
@@ -154,16 +155,16 @@ impl Hub {
     }
 }
 
-/// One node's transport over the hub.
+/// One node's transport over the simulated network.
 #[derive(Debug)]
 pub struct Link {
-    hub: Arc<Hub>,
+    network: Arc<Network>,
     from: NodeId,
 }
 
 impl Transport for Link {
     fn feature_level(&self, node: NodeId) -> Option<u32> {
-        self.hub.faults.lock().levels.get(&node).copied().or(Some(LEVEL_MAX))
+        self.network.faults.lock().levels.get(&node).copied().or(Some(LEVEL_MAX))
     }
 
     fn call(
@@ -172,26 +173,26 @@ impl Transport for Link {
         channel: Channel,
         frame: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let (hub, from, to) = (Arc::clone(&self.hub), self.from, to.node);
+        let (network, from, to) = (Arc::clone(&self.network), self.from, to.node);
         Box::pin(async move {
-            hub.pass(from, to).await?;
-            let group = hub.group(to)?;
-            let answer = match channel {
+            network.apply_faults(from, to).await?;
+            let group = network.group(to)?;
+            let response = match channel {
                 Channel::Forward => group
                     .receive_forwarded(frame)
                     .await
-                    .map_err(|refused| TransportError::Broken(refused.0))?,
+                    .map_err(|rejection| TransportError::Broken(rejection.0))?,
                 Channel::Control | Channel::Log | Channel::Bulk | Channel::Call => {
                     group.receive(frame).await
                 }
             };
             assert!(
-                answer.len() < channel.caps().frame_bytes_max,
+                response.len() < channel.caps().frame_bytes_max,
                 "the link would reject this reply"
             );
             drop(group);
-            hub.pass(to, from).await?;
-            Ok(answer)
+            network.apply_faults(to, from).await?;
+            Ok(response)
         })
     }
 
@@ -201,53 +202,58 @@ impl Transport for Link {
         channel: Channel,
         frames: BoxStream<'static, Bytes>,
     ) -> BoxFuture<'static, Result<Responses, TransportError>> {
-        let (hub, from, to) = (Arc::clone(&self.hub), self.from, to.node);
+        let (network, from, to) = (Arc::clone(&self.network), self.from, to.node);
         Box::pin(async move {
-            hub.pass(from, to).await?;
-            let group = hub.group(to)?;
-            let there = Arc::clone(&hub);
+            network.apply_faults(from, to).await?;
+            let group = network.group(to)?;
+            let frame_network = Arc::clone(&network);
             if channel == Channel::Bulk {
-                hub.snapshot.lock().clear();
+                network.snapshot.lock().clear();
             }
             let frames = frames.then(move |frame| {
-                let hub = Arc::clone(&there);
+                let network = Arc::clone(&frame_network);
                 async move {
                     if channel == Channel::Bulk {
-                        hub.bulk.fetch_add(1, Ordering::SeqCst);
-                        hub.snapshot.lock().push(frame.clone());
-                        if hub.faults.lock().breaks_snapshots && hub.snapshot.lock().len() > 1 {
-                            hub.snapshots_broken.fetch_add(1, Ordering::SeqCst);
+                        network.bulk_frames.fetch_add(1, Ordering::SeqCst);
+                        network.snapshot.lock().push(frame.clone());
+                        if network.faults.lock().breaks_snapshots
+                            && network.snapshot.lock().len() > 1
+                        {
+                            network.snapshots_broken.fetch_add(1, Ordering::SeqCst);
                             return None;
                         }
                     }
-                    while channel == Channel::Log && hub.faults.lock().starved.contains(&to) {
-                        tokio::time::sleep(STARVED_PAUSE).await;
+                    while channel == Channel::Log
+                        && network.faults.lock().entries_blocked.contains(&to)
+                    {
+                        tokio::time::sleep(BLOCKED_POLL_INTERVAL).await;
                     }
-                    let bandwidth = hub.faults.lock().bytes_per_s.get(&to).copied();
+                    let bandwidth = network.faults.lock().bytes_per_s.get(&to).copied();
                     if let Some(bytes_per_s) = bandwidth {
                         let time = Duration::from_secs(frame.len() as u64) / bytes_per_s;
                         tokio::time::sleep(time).await;
                     }
-                    hub.pass(from, to).await.ok().map(|()| frame)
+                    network.apply_faults(from, to).await.ok().map(|()| frame)
                 }
             });
             // The first broken frame breaks the stream.
             let frames = frames
                 .take_while(|frame| std::future::ready(frame.is_some()))
                 .filter_map(std::future::ready);
-            let answers = group.receive_stream(channel, Box::pin(frames));
-            let answers = answers.then(move |answer| {
-                let hub = Arc::clone(&hub);
-                async move { hub.pass(to, from).await.map(|()| answer) }
+            let responses = group.receive_stream(channel, Box::pin(frames));
+            let responses = responses.then(move |response| {
+                let network = Arc::clone(&network);
+                async move { network.apply_faults(to, from).await.map(|()| response) }
             });
-            let answers: Responses = Box::pin(answers);
-            Ok(answers)
+            let responses: Responses = Box::pin(responses);
+            Ok(responses)
         })
     }
 }
 
+/// The nodes of one Raft group, each with its own data directory, on a simulated network.
 pub struct Cluster {
-    pub hub: Arc<Hub>,
+    pub network: Arc<Network>,
     dirs: BTreeMap<NodeId, TempDir>,
     groups: BTreeMap<NodeId, Group>,
     setup: NodeSetup,
@@ -257,7 +263,7 @@ impl Cluster {
     /// Bootstraps a group of nodes 1 to `size`, and waits for a leader.
     pub async fn start(size: u64, setup: NodeSetup) -> Self {
         let dirs = (1..=size).map(|node| (node, tempfile::tempdir().unwrap())).collect();
-        let mut cluster = Self { hub: Arc::default(), dirs, groups: BTreeMap::new(), setup };
+        let mut cluster = Self { network: Arc::default(), dirs, groups: BTreeMap::new(), setup };
         for node in 1..=size {
             cluster.open(node).await;
         }
@@ -277,10 +283,11 @@ impl Cluster {
         cluster
     }
 
+    /// Starts or restarts a node from its data directory.
     pub async fn open(&mut self, node: NodeId) {
         let setup = NodeSetup {
             node,
-            transport: Arc::new(Link { hub: Arc::clone(&self.hub), from: node }),
+            transport: Arc::new(Link { network: Arc::clone(&self.network), from: node }),
             others: self
                 .dirs
                 .keys()
@@ -290,7 +297,7 @@ impl Cluster {
             ..self.setup.clone()
         };
         let group = try_open(self.dirs[&node].path(), &setup).await.unwrap();
-        self.hub.groups.lock().insert(node, group.clone());
+        self.network.groups.lock().insert(node, group.clone());
         self.groups.insert(node, group);
     }
 
@@ -313,7 +320,7 @@ impl Cluster {
     /// Stops a node without notifying its peers. Its log is closed cleanly: `crash_points/` tests
     /// the files that a real crash leaves behind.
     pub fn kill(&mut self, node: NodeId) {
-        self.hub.groups.lock().remove(&node);
+        self.network.groups.lock().remove(&node);
         self.groups.remove(&node);
     }
 
@@ -325,6 +332,7 @@ impl Cluster {
         self.groups.keys().copied().collect()
     }
 
+    /// Returns all running nodes except `leader`.
     pub fn followers(&self, leader: NodeId) -> Vec<NodeId> {
         self.nodes().into_iter().filter(|node| *node != leader).collect()
     }
@@ -348,7 +356,7 @@ impl Cluster {
 
     /// Submits a command to the current leader. Retries until there is a leader with a quorum.
     pub async fn submit(&self, command: Command) -> Applied {
-        let begun = std::time::Instant::now();
+        let started = std::time::Instant::now();
         loop {
             for node in self.nodes() {
                 match self.group(node).submit_local(command.clone()).await {
@@ -361,7 +369,7 @@ impl Cluster {
                     Err(error) => panic!("node {node} rejected {command:?}: {error}"),
                 }
             }
-            assert!(begun.elapsed() < DEADLINE, "no node accepted {command:?}");
+            assert!(started.elapsed() < DEADLINE, "no node accepted {command:?}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -369,7 +377,7 @@ impl Cluster {
     /// Waits until all running nodes have the same applied index and digest. These may differ from
     /// an earlier reading, because a leader also appends ticks and keepalives automatically.
     pub async fn wait_for_convergence(&self) {
-        let begun = std::time::Instant::now();
+        let started = std::time::Instant::now();
         loop {
             let mut digests = BTreeSet::new();
             for group in self.groups.values() {
@@ -378,7 +386,7 @@ impl Cluster {
             if digests.len() == 1 {
                 return;
             }
-            assert!(begun.elapsed() < DEADLINE, "the nodes did not converge: {digests:?}");
+            assert!(started.elapsed() < DEADLINE, "the nodes did not converge: {digests:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }

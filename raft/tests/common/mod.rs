@@ -72,6 +72,7 @@ pub fn put(resource: &str, quota: u64) -> Command {
     })
 }
 
+/// Builds an acquire of one unit with the request id `id`, a maximum wait and a TTL.
 pub fn acquire_for(resource: &str, id: &str, wait_ms: u64, ttl_ms: u64) -> Command {
     Command::Acquire(Acquire {
         request: request(id),
@@ -115,18 +116,19 @@ pub fn is_held(view: &LeaseView) -> bool {
     matches!(view.phase, Phase::Held(_))
 }
 
+/// Reads a lease from the node's local state.
 pub fn lease(group: &Group, id: LeaseId) -> Option<LeaseView> {
     group.read_now(|state, now| state.lease(id, now))
 }
 
 /// Polls `ready` every few milliseconds until it returns a value. Panics after [`DEADLINE`].
 pub async fn eventually<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         if let Some(value) = ready() {
             return value;
         }
-        assert!(begun.elapsed() < DEADLINE, "{what}: not within {DEADLINE:?}");
+        assert!(started.elapsed() < DEADLINE, "{what}: not within {DEADLINE:?}");
         tokio::time::sleep(Duration::from_millis(3)).await;
     }
 }
@@ -146,6 +148,7 @@ pub fn spawn_waiter(mut attachment: Attachment) -> impl Future<Output = Woken> {
     async { woken.await.unwrap() }
 }
 
+/// The options with which a test opens a node.
 #[derive(Clone)]
 pub struct NodeSetup {
     pub node: u64,
@@ -200,6 +203,7 @@ pub fn open_store_in(dir: &Path, space: SpaceProbe) -> StateStore {
     StateStore::open(dir.join("state"), options).unwrap().0
 }
 
+/// Opens a node's group in `dir`, without bootstrapping it.
 pub async fn try_open(dir: &Path, setup: &NodeSetup) -> Result<Group, OpenError> {
     init_log();
     let options = GroupOptions {
@@ -225,10 +229,10 @@ pub async fn try_open(dir: &Path, setup: &NodeSetup) -> Result<Group, OpenError>
     };
 
     // The node's previous instance releases its locks shortly after it is dropped.
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         match Group::open(options.clone()).await {
-            Err(error) if error.to_string().contains("in use") && begun.elapsed() < DEADLINE => {
+            Err(error) if error.to_string().contains("in use") && started.elapsed() < DEADLINE => {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             other => return other,

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::common::{DEADLINE, copy, open_store};
 
 /// Creates a temporary directory, in memory if possible, because these tests do not test the disk.
-pub fn temporary() -> TempDir {
+pub fn temp_data_dir() -> TempDir {
     let memory = PathBuf::from("/dev/shm");
     tempfile::Builder::new()
         .tempdir_in(if memory.is_dir() { memory } else { std::env::temp_dir() })
@@ -21,7 +21,7 @@ pub fn temporary() -> TempDir {
 }
 
 /// Log options with only a few entries per chunk file, so that a purge has files to remove.
-pub fn small() -> LogOptions {
+pub fn small_chunks() -> LogOptions {
     LogOptions { chunk_records_max: 8, ..LogOptions::default() }
 }
 
@@ -31,10 +31,10 @@ pub fn retry_while_locked<T, E: Debug>(
     open: impl Fn() -> Result<T, E>,
     is_locked: impl Fn(&E) -> bool,
 ) -> T {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         match open() {
-            Err(error) if is_locked(&error) && begun.elapsed() < DEADLINE => {
+            Err(error) if is_locked(&error) && started.elapsed() < DEADLINE => {
                 std::thread::sleep(Duration::from_millis(5));
             }
             opened => return opened.unwrap(),
@@ -52,10 +52,10 @@ pub fn split_log_into_small_chunks(dir: &Path) {
     let log = open_log(&dir.join("log"), LogOptions::default());
     let (state, entries) = (log.state(), log.read(..).unwrap());
     log.close().unwrap();
-    let whole = dir.join("log");
-    fs::remove_dir_all(&whole).unwrap();
+    let log_dir = dir.join("log");
+    fs::remove_dir_all(&log_dir).unwrap();
 
-    let (log, _) = LogStore::open(&whole, small()).unwrap();
+    let (log, _) = LogStore::open(&log_dir, small_chunks()).unwrap();
     log.save_vote(state.vote.unwrap()).unwrap();
     if let Some(purged) = state.purged {
         log.purge(purged).unwrap();
@@ -72,7 +72,7 @@ pub fn split_log_into_small_chunks(dir: &Path) {
 /// Replays the log in `killed` on top of the checkpoint in `before`, and returns the last index and
 /// the digest. Works on copies, so neither directory changes.
 pub fn replay_log(before: &Path, killed: &Path) -> (u64, u64) {
-    let dir = temporary();
+    let dir = temp_data_dir();
     copy(&before.join("state"), &dir.path().join("state"));
     copy(&killed.join("log"), &dir.path().join("log"));
     let store = open_store(dir.path());

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::common::hub::Cluster;
 use crate::common::*;
-use crate::directory::{split_log_into_small_chunks, temporary};
+use crate::directory::{split_log_into_small_chunks, temp_data_dir};
 use crate::points::Procedure;
 use crate::shim::{ChildRun, begin, child_dir, end, report};
 use crate::single_node::{count_log_files, run, wait_for_file_removal};
@@ -19,7 +19,7 @@ const FRAMES: &str = "frames";
 const ID: &str = "id";
 
 /// A cluster with a stopped follower that is so far behind that it needs a snapshot.
-struct Behind {
+struct LaggingFollower {
     cluster: Cluster,
     follower: NodeId,
     /// The follower's data directory, together with the snapshot's frames.
@@ -30,7 +30,7 @@ struct Behind {
     after: Option<(u64, u64)>,
 }
 
-async fn put_some(cluster: &Cluster, round: &str) {
+async fn put_and_acquire(cluster: &Cluster, round: &str) {
     for n in 0..8 {
         let name = format!("{round}-{n}");
         cluster.submit(put(&name, 1)).await.outcome.unwrap();
@@ -38,23 +38,23 @@ async fn put_some(cluster: &Cluster, round: &str) {
     }
 }
 
-impl Behind {
+impl LaggingFollower {
     async fn start() -> Self {
         let mut cluster = Cluster::start(3, NodeSetup::default()).await;
         let leader = cluster.leader().await;
         let follower = cluster.followers(leader)[0];
         for round in ["a", "b"] {
-            put_some(&cluster, round).await;
+            put_and_acquire(&cluster, round).await;
             cluster.wait_for_convergence().await;
             cluster.group(follower).checkpoint().await.unwrap();
         }
-        put_some(&cluster, "c").await;
+        put_and_acquire(&cluster, "c").await;
         cluster.wait_for_convergence().await;
         let dir = cluster.dir(follower);
         cluster.kill(follower);
 
         for round in ["d", "e", "f"] {
-            put_some(&cluster, round).await;
+            put_and_acquire(&cluster, round).await;
             cluster.wait_for_convergence().await;
             for node in cluster.nodes() {
                 cluster.group(node).checkpoint().await.unwrap();
@@ -63,7 +63,7 @@ impl Behind {
         for node in cluster.nodes() {
             eventually("purged", || cluster.group(node).status().purged).await;
         }
-        let prepared = temporary();
+        let prepared = temp_data_dir();
         let to = prepared.path().to_path_buf();
         tokio::task::spawn_blocking(move || {
             split_log_into_small_chunks(&dir);
@@ -71,11 +71,11 @@ impl Behind {
         })
         .await
         .unwrap();
-        let before = state_of(prepared.path(), follower).await;
+        let before = recovered_state(prepared.path(), follower).await;
 
         cluster.open(follower).await;
         cluster.wait_for_convergence().await;
-        let frames = cluster.hub.snapshot_frames();
+        let frames = cluster.network.snapshot_frames();
         cluster.kill(follower);
         write_frames(&prepared.path().join(FRAMES), &frames);
         std::fs::write(prepared.path().join(ID), follower.to_string()).unwrap();
@@ -84,15 +84,15 @@ impl Behind {
 
     /// Checks that the follower has either its old state or the new one, and can rejoin the
     /// cluster.
-    async fn check(&mut self, dir: TempDir, ran: &ChildRun) {
+    async fn check(&mut self, dir: TempDir, child: &ChildRun) {
         let id = self.follower;
         let alone = NodeSetup { node: id, ..NodeSetup::default() };
         let group = try_open(dir.path(), &alone).await.unwrap();
-        let found = at_rest(&group).await;
-        let acked = ran.reported("acked").next().is_some();
-        let after = *self.after.get_or_insert(found);
+        let recovered = settled_state(&group).await;
+        let acked = child.reported("acked").next().is_some();
+        let after = *self.after.get_or_insert(recovered);
         assert!(after.0 > self.before.0, "the snapshot is not newer: {after:?}");
-        assert!(found == after || (found == self.before && !acked), "{found:?}");
+        assert!(recovered == after || (recovered == self.before && !acked), "{recovered:?}");
         drop(group);
 
         // The leader may have seen this node acknowledge more entries than this copy contains. A
@@ -113,21 +113,21 @@ impl Behind {
 
 /// Returns the state that a node recovers from a directory without any peers. An earlier reading
 /// would not do: the follower may have received more entries just before it was killed.
-async fn state_of(folder: &Path, node: u64) -> (u64, u64) {
-    let (copied, from) = (temporary(), folder.to_path_buf());
+async fn recovered_state(dir: &Path, node: u64) -> (u64, u64) {
+    let (copied, from) = (temp_data_dir(), dir.to_path_buf());
     let to = copied.path().to_path_buf();
     tokio::task::spawn_blocking(move || copy(&from, &to)).await.unwrap();
     let alone = NodeSetup { node, ..NodeSetup::default() };
     let group = try_open(copied.path(), &alone).await.unwrap();
-    at_rest(&group).await
+    settled_state(&group).await
 }
 
 /// Waits until a group without peers stops applying entries, and returns its index and digest.
-async fn at_rest(group: &ratequeue_raft::Group) -> (u64, u64) {
-    const FOR: std::time::Duration = std::time::Duration::from_millis(150);
+async fn settled_state(group: &ratequeue_raft::Group) -> (u64, u64) {
+    const QUIET_PERIOD: std::time::Duration = std::time::Duration::from_millis(150);
     let mut state = group.digest().await;
     loop {
-        tokio::time::sleep(FOR).await;
+        tokio::time::sleep(QUIET_PERIOD).await;
         let now = group.digest().await;
         if now == state {
             return state;
@@ -158,34 +158,36 @@ fn read_frames(path: &Path) -> Vec<Bytes> {
 #[test]
 fn a_snapshot_from_the_leader() {
     if let Some(dir) = child_dir() {
-        return run(take_it(&dir));
+        return run(install_snapshot(&dir));
     }
 
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.unwrap();
-    let mut behind = runtime.block_on(Behind::start());
-    let prepared = temporary();
-    copy(behind.prepared.path(), prepared.path());
+    let mut lagging = runtime.block_on(LaggingFollower::start());
+    let prepared = temp_data_dir();
+    copy(lagging.prepared.path(), prepared.path());
 
     let (test, calls) = ("install::a_snapshot_from_the_leader", &["write", "fdatasync", "unlink"]);
     Procedure { test, prepared: prepared.path(), calls }
-        .crash_at_every_point(|dir, ran| runtime.block_on(behind.check(dir, ran)));
+        .crash_at_every_point(|dir, child| runtime.block_on(lagging.check(dir, child)));
 }
 
 /// Runs in the child: installs the recorded snapshot, and waits for the log purge that follows.
-async fn take_it(dir: &Path) {
+async fn install_snapshot(dir: &Path) {
     let node = std::fs::read_to_string(dir.join(ID)).unwrap().parse().unwrap();
     let frames = read_frames(&dir.join(FRAMES));
     let group = try_open(dir, &NodeSetup { node, ..NodeSetup::default() }).await.unwrap();
-    let (has, files) = (group.status().checkpoint.unwrap(), count_log_files(dir));
+    let (old_checkpoint, files) = (group.status().checkpoint.unwrap(), count_log_files(dir));
     begin();
     let frames = futures::stream::iter(frames).boxed();
     group.receive_stream(Channel::Bulk, frames).next().await.unwrap();
-    let newer = || group.status().checkpoint.filter(|made| made.sequence > has.sequence);
-    let made = eventually("installed", newer).await;
+    let newer = || {
+        group.status().checkpoint.filter(|checkpoint| checkpoint.sequence > old_checkpoint.sequence)
+    };
+    let installed = eventually("installed", newer).await;
     report("acked it");
-    eventually("purged", || (group.status().purged == made.applied).then_some(())).await;
+    eventually("purged", || (group.status().purged == installed.applied).then_some(())).await;
     wait_for_file_removal(dir, files).await;
     end()
 }

@@ -6,10 +6,10 @@ use ratequeue_storage::{DataDir, FORMAT, GroupName, Identity, OpenError};
 use tempfile::TempDir;
 
 use crate::common::*;
-use crate::directory::{retry_while_locked, temporary};
+use crate::directory::{retry_while_locked, temp_data_dir};
 use crate::points::Procedure;
 use crate::shim::{ChildRun, begin, child_dir, end, report};
-use crate::single_node::{run, work};
+use crate::single_node::{run, run_workload};
 
 const OLD: &str = "[1, 2, 3]";
 const NEW: &str = "[1, 2, 3, 4, 5]";
@@ -28,23 +28,25 @@ fn identity() -> Identity {
 #[test]
 fn the_identity() {
     if let Some(dir) = child_dir() {
-        let data = DataDir::open(&dir).unwrap();
+        let data_dir = DataDir::open(&dir).unwrap();
         begin();
-        data.write_identity(&identity()).unwrap();
+        data_dir.write_identity(&identity()).unwrap();
         report("acked it");
         end()
     }
 
-    let prepared = temporary();
+    let prepared = temp_data_dir();
     let calls = &["open", "write", "fsync", "rename"];
     let procedure = Procedure { test: "owner::the_identity", prepared: prepared.path(), calls };
-    procedure.crash_at_every_point(|dir, ran| {
-        let data = DataDir::open(dir.path()).unwrap();
-        let acked = ran.reported("acked").next().is_some();
-        assert!(data.identity() == Some(identity()) || (data.identity().is_none() && !acked));
+    procedure.crash_at_every_point(|dir, child| {
+        let data_dir = DataDir::open(dir.path()).unwrap();
+        let acked = child.reported("acked").next().is_some();
+        assert!(
+            data_dir.identity() == Some(identity()) || (data_dir.identity().is_none() && !acked)
+        );
 
-        data.write_identity(&identity()).unwrap();
-        drop(data);
+        data_dir.write_identity(&identity()).unwrap();
+        drop(data_dir);
         assert_eq!(DataDir::open(dir.path()).unwrap().identity(), Some(identity()));
     });
 }
@@ -53,51 +55,51 @@ fn the_identity() {
 #[test]
 fn the_founding() {
     if let Some(dir) = child_dir() {
-        let data = DataDir::open(&dir).unwrap();
+        let data_dir = DataDir::open(&dir).unwrap();
         begin();
-        data.write_founding(Some(NEW)).unwrap();
+        data_dir.write_founding(Some(NEW)).unwrap();
         report("acked new");
-        data.write_founding(None).unwrap();
+        data_dir.write_founding(None).unwrap();
         report("acked none");
         end()
     }
 
-    let prepared = temporary();
-    let data = DataDir::open(prepared.path()).unwrap();
-    data.write_identity(&identity()).unwrap();
-    data.write_founding(Some(OLD)).unwrap();
-    drop(data);
+    let prepared = temp_data_dir();
+    let data_dir = DataDir::open(prepared.path()).unwrap();
+    data_dir.write_identity(&identity()).unwrap();
+    data_dir.write_founding(Some(OLD)).unwrap();
+    drop(data_dir);
 
     let calls = &["open", "write", "fsync", "rename", "unlink"];
     let procedure = Procedure { test: "owner::the_founding", prepared: prepared.path(), calls };
-    procedure.crash_at_every_point(|dir, ran| {
-        let data = DataDir::open(dir.path()).unwrap();
-        assert_eq!(data.identity(), Some(identity()));
-        let found = data.founding().unwrap();
-        let allowed = match ran.reported("acked").last() {
+    procedure.crash_at_every_point(|dir, child| {
+        let data_dir = DataDir::open(dir.path()).unwrap();
+        assert_eq!(data_dir.identity(), Some(identity()));
+        let found = data_dir.founding().unwrap();
+        let allowed = match child.reported("acked").last() {
             None => [Some(OLD), Some(NEW)],
             Some("new") => [Some(NEW), None],
             _ => [None, None],
         };
         assert!(allowed.contains(&found.as_deref()), "{found:?}");
 
-        data.write_founding(Some(OLD)).unwrap();
-        drop(data);
-        let data = retry_while_locked(
+        data_dir.write_founding(Some(OLD)).unwrap();
+        drop(data_dir);
+        let data_dir = retry_while_locked(
             || DataDir::open(dir.path()),
             |error| matches!(error, OpenError::Locked { .. }),
         );
-        assert_eq!(data.founding().unwrap().as_deref(), Some(OLD));
+        assert_eq!(data_dir.founding().unwrap().as_deref(), Some(OLD));
     });
 }
 
 /// Opens the directory as a standalone node does: the identity first, then checkpoints and the log.
 async fn start(dir: &Path) -> ratequeue_raft::Group {
-    let data = DataDir::open(dir).unwrap();
-    data.write_identity(&identity()).unwrap();
-    assert_eq!(data.state_dir(), dir.join("state"));
+    let data_dir = DataDir::open(dir).unwrap();
+    data_dir.write_identity(&identity()).unwrap();
+    assert_eq!(data_dir.state_dir(), dir.join("state"));
     let name = GroupName::new("test").unwrap();
-    let setup = NodeSetup { log_dir: Some(data.log_dir(&name)), ..NodeSetup::default() };
+    let setup = NodeSetup { log_dir: Some(data_dir.log_dir(&name)), ..NodeSetup::default() };
     open_alone_with(dir, &setup).await
 }
 
@@ -113,22 +115,25 @@ fn the_first_start() {
         });
     }
 
-    let prepared = temporary();
+    let prepared = temp_data_dir();
     let calls = &["open", "write", "fsync", "fdatasync", "rename", "mkdir"];
     Procedure { test: "owner::the_first_start", prepared: prepared.path(), calls }
-        .crash_at_every_point(started_again);
+        .crash_at_every_point(check_restart);
 }
 
 /// Checks that a node can start from the files of an interrupted first start, and then works.
-fn started_again(dir: TempDir, ran: &ChildRun) {
+fn check_restart(dir: TempDir, child: &ChildRun) {
     let digest = run(async {
         let group = start(dir.path()).await;
         group.read_barrier_local().await.unwrap();
-        let is_there = group.read(|state| state.resource(&name("first")).is_some());
-        assert!(is_there || ran.reported("acked").next().is_none(), "an acknowledged put was lost");
-        work(&group, 0).await;
+        let has_resource = group.read(|state| state.resource(&name("first")).is_some());
+        assert!(
+            has_resource || child.reported("acked").next().is_none(),
+            "an acknowledged put was lost"
+        );
+        run_workload(&group, 0).await;
         group.checkpoint().await.unwrap();
-        work(&group, 1).await;
+        run_workload(&group, 1).await;
         group.digest().await.1
     });
     run(async {

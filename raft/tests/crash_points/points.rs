@@ -9,12 +9,12 @@ use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 use crate::common::copy;
-use crate::directory::temporary;
+use crate::directory::temp_data_dir;
 use crate::shim::{ChildRun, Point, Shim};
 
-/// Each of the first `ALL_OF` steps is a crash point. Of the later steps, `SAMPLE` are chosen at
-/// random.
-const ALL_OF: usize = 200;
+/// Each of the first `FIRST_STEPS` steps is a crash point. Of the later steps, `SAMPLE` are
+/// chosen at random.
+const FIRST_STEPS: usize = 200;
 const SAMPLE: usize = 20;
 const SEED: u64 = 1;
 
@@ -30,31 +30,31 @@ impl Procedure<'_> {
     /// Runs the procedure once without a crash, and then once for each crash point. After every
     /// run, `check` verifies the resulting directory.
     pub fn crash_at_every_point(&self, mut check: impl FnMut(TempDir, &ChildRun)) {
-        let (shim, begun) = (Shim::build(), Instant::now());
-        let undisturbed = self.run(&shim, None, &mut check);
+        let (shim, started) = (Shim::build(), Instant::now());
+        let baseline = self.run(&shim, None, &mut check);
         for call in self.calls {
             assert!(
-                undisturbed.calls.iter().any(|made| made == call),
-                "the procedure never called {call}: {undisturbed:?}"
+                baseline.calls.iter().any(|name| name == call),
+                "the procedure never called {call}: {baseline:?}"
             );
         }
 
         let only = std::env::var("RATEQUEUE_CRASH_POINT").ok();
         let only = only.map(|text| text.parse::<Point>().unwrap());
-        let points = only.map_or_else(|| points(&undisturbed.calls), |only| vec![only]);
+        let points = only.map_or_else(|| points(&baseline.calls), |only| vec![only]);
         let mut killed = 0;
         for point in &points {
             killed += usize::from(self.run(&shim, Some(*point), &mut check).killed);
         }
 
         let (steps, within) = (
-            undisturbed.calls.len(),
+            baseline.calls.len(),
             points.iter().filter(|point| matches!(point, Point::Within(_))).count(),
         );
         println!(
             "{}: {steps} steps; {killed} ends, {within} of them within a write; {:.1} s",
             self.test,
-            begun.elapsed().as_secs_f64()
+            started.elapsed().as_secs_f64()
         );
         // Thread scheduling varies, so a run may have a few steps fewer than the first run.
         assert!(
@@ -70,22 +70,22 @@ impl Procedure<'_> {
         point: Option<Point>,
         check: &mut impl FnMut(TempDir, &ChildRun),
     ) -> ChildRun {
-        let dir = temporary();
+        let dir = temp_data_dir();
         copy(self.prepared, dir.path());
-        let ran = shim.run(self.test, dir.path(), point);
-        let checked = catch_unwind(AssertUnwindSafe(|| check(dir, &ran)));
+        let child = shim.run(self.test, dir.path(), point);
+        let checked = catch_unwind(AssertUnwindSafe(|| check(dir, &child)));
 
         let Self { test, .. } = self;
-        let (at, only) = point.map_or_else(
+        let (location, env_prefix) = point.map_or_else(
             || ("the end".to_owned(), String::new()),
             |point| (point.to_string(), format!("RATEQUEUE_CRASH_POINT={point} ")),
         );
-        let last = &ran.calls[ran.calls.len().saturating_sub(5)..];
+        let last = &child.calls[child.calls.len().saturating_sub(5)..];
         assert!(
             checked.is_ok(),
-            "{test}, {at}, after {last:?}. To reproduce: {only}cargo test -p ratequeue-raft --test crash_points -- --exact {test}"
+            "{test}, {location}, after {last:?}. To reproduce: {env_prefix}cargo test -p ratequeue-raft --test crash_points -- --exact {test}"
         );
-        ran
+        child
     }
 }
 
@@ -98,8 +98,8 @@ fn points(calls: &[String]) -> Vec<Point> {
 
 fn sample(mut calls: Vec<usize>) -> Vec<usize> {
     let mut random = StdRng::seed_from_u64(SEED);
-    while calls.len() > ALL_OF + SAMPLE {
-        calls.remove(random.random_range(ALL_OF..calls.len()));
+    while calls.len() > FIRST_STEPS + SAMPLE {
+        calls.remove(random.random_range(FIRST_STEPS..calls.len()));
     }
     calls
 }

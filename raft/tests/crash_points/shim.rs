@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use tempfile::TempDir;
 
-use crate::directory::temporary;
+use crate::directory::temp_data_dir;
 
 /// The variable that names the child's data directory. It is set only in a child.
 const DIR: &str = "CRASH_DIR";
@@ -76,7 +76,7 @@ pub struct Shim {
 
 impl Shim {
     pub fn build() -> Self {
-        let dir = temporary();
+        let dir = temp_data_dir();
         let library = dir.path().join("shim.so");
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/crash_points/shim.c");
         let built = Command::new("cc")

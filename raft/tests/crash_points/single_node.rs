@@ -12,20 +12,21 @@ use ratequeue_storage::{GroupName, Layout, LogStore, Slot, SpaceProbe, StateStor
 use tempfile::TempDir;
 
 use crate::common::*;
-use crate::directory::{replay_log, small, split_log_into_small_chunks, temporary};
+use crate::directory::{replay_log, small_chunks, split_log_into_small_chunks, temp_data_dir};
 use crate::points::Procedure;
 use crate::shim::{ChildRun, begin, child_dir, end, report};
 
 /// The number of acquires that are acknowledged while the checkpoint is being written.
-const LATE: usize = 3;
+const CONCURRENT_ACQUIRES: usize = 3;
 
+/// Runs a future to completion on a new single-threaded runtime.
 pub fn run<T>(test: impl Future<Output = T>) -> T {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().build().unwrap().block_on(test)
 }
 
 /// Creates resources, some held leases and some released leases.
-pub async fn work(group: &Group, round: usize) {
+pub async fn run_workload(group: &Group, round: usize) {
     group.submit_local(put("shared", 100)).await.unwrap().outcome.unwrap();
     group.submit_local(put(&format!("r{round}"), 2)).await.unwrap().outcome.unwrap();
     for n in 0..6 {
@@ -37,8 +38,8 @@ pub async fn work(group: &Group, round: usize) {
 }
 
 /// Prepares a node with two checkpoints and later entries, in a log of many files.
-fn prepared() -> TempDir {
-    let dir = temporary();
+fn prepare_node() -> TempDir {
+    let dir = temp_data_dir();
     for round in 0..3 {
         run(async {
             let group = open_alone(dir.path()).await;
@@ -49,7 +50,7 @@ fn prepared() -> TempDir {
                 eventually("purged", || group.status().purged).await;
             }
             for part in 0..2 {
-                work(&group, round * 2 + part).await;
+                run_workload(&group, round * 2 + part).await;
             }
         });
         split_log_into_small_chunks(dir.path());
@@ -59,17 +60,18 @@ fn prepared() -> TempDir {
 
 /// Checks that the node restarts from `dir` with everything that it acknowledged, and that it can
 /// also restart from its next checkpoint.
-fn check(before: &Path, dir: TempDir, ran: &ChildRun) {
+fn check_recovery(before: &Path, dir: TempDir, child: &ChildRun) {
     let (last, digest) = replay_log(before, dir.path());
     // Each line holds the applied index, then the `seq` and `tag` of an acknowledged lease.
-    let acked: Vec<Vec<u64>> = ran
+    let acked: Vec<Vec<u64>> = child
         .reported("acked")
         .map(|line| line.split(' ').map(|number| number.parse().unwrap()).collect())
         .collect();
     let acked_upto = acked.iter().map(|numbers| numbers[0]).max().unwrap_or_default();
     assert!(last >= acked_upto, "the log ends at {last}, and {acked_upto} was acknowledged");
-    let has_ended = ["purged", "migrated"].iter().any(|word| ran.reported(word).next().is_some());
-    assert!(ran.killed || acked.len() == LATE || has_ended);
+    let has_completed =
+        ["purged", "migrated"].iter().any(|word| child.reported(word).next().is_some());
+    assert!(child.killed || acked.len() == CONCURRENT_ACQUIRES || has_completed);
 
     let after = run(async {
         let group = open_alone(dir.path()).await;
@@ -80,10 +82,10 @@ fn check(before: &Path, dir: TempDir, ran: &ChildRun) {
             assert!(lease(&group, id).is_some_and(|view| is_held(&view)), "{id} is lost");
         }
 
-        work(&group, 100).await;
-        let made = group.checkpoint().await.unwrap();
-        assert_eq!(group.status().checkpoint.unwrap().applied, made);
-        work(&group, 101).await;
+        run_workload(&group, 100).await;
+        let index = group.checkpoint().await.unwrap();
+        assert_eq!(group.status().checkpoint.unwrap().applied, index);
+        run_workload(&group, 101).await;
         group.digest().await.1
     });
     run(async {
@@ -101,11 +103,11 @@ pub fn count_log_files(dir: &Path) -> usize {
 /// Waits until the log's background thread has removed the files that a purge made obsolete.
 pub async fn wait_for_file_removal(dir: &Path, before: usize) {
     eventually("files are removed", || (count_log_files(dir) < before).then_some(())).await;
-    let mut now = count_log_files(dir);
+    let mut count = count_log_files(dir);
     loop {
         tokio::time::sleep(Duration::from_millis(20)).await;
-        let then = std::mem::replace(&mut now, count_log_files(dir));
-        if then == now {
+        let previous = std::mem::replace(&mut count, count_log_files(dir));
+        if previous == count {
             return;
         }
     }
@@ -119,15 +121,15 @@ fn a_checkpoint() {
             let files = count_log_files(&dir);
             let (older, newest) = (group.status().purged, group.status().checkpoint.unwrap());
             begin();
-            let calls = async {
-                for n in 0..LATE {
+            let acquires = async {
+                for n in 0..CONCURRENT_ACQUIRES {
                     let view = acquired(&group, acquire("shared", &format!("late-{n}"))).await;
                     let index = group.status().applied.unwrap();
                     report(&format!("acked {index} {} {}", view.id.seq, view.id.tag));
                 }
             };
-            let (made, ()) = tokio::join!(group.checkpoint(), calls);
-            made.unwrap();
+            let (result, ()) = tokio::join!(group.checkpoint(), acquires);
+            result.unwrap();
             eventually("purged", || (group.status().purged > older).then_some(())).await;
             assert_eq!(group.status().purged, newest.applied);
             wait_for_file_removal(&dir, files).await;
@@ -135,10 +137,10 @@ fn a_checkpoint() {
         });
     }
 
-    let prepared = prepared();
+    let prepared = prepare_node();
     let calls = &["write", "fdatasync", "fsync", "rename", "unlink"];
     Procedure { test: "single_node::a_checkpoint", prepared: prepared.path(), calls }
-        .crash_at_every_point(|dir, ran| check(prepared.path(), dir, ran));
+        .crash_at_every_point(|dir, child| check_recovery(prepared.path(), dir, child));
 }
 
 /// Rewrites both slots into the shared database, as an earlier release leaves them.
@@ -182,16 +184,16 @@ fn a_migration() {
         });
     }
 
-    let prepared = prepared();
+    let prepared = prepare_node();
     run(async { open_alone(prepared.path()).await.shutdown().await.unwrap() });
     share_slots(prepared.path());
     let calls = &["write", "fdatasync", "fsync", "unlink"];
     Procedure { test: "single_node::a_migration", prepared: prepared.path(), calls }
-        .crash_at_every_point(|dir, ran| check(prepared.path(), dir, ran));
+        .crash_at_every_point(|dir, child| check_recovery(prepared.path(), dir, child));
 }
 
 /// Returns the id of the last entry in the newest checkpoint.
-fn newest(store: &StateStore) -> ratequeue_storage::LogId {
+fn newest_checkpoint_id(store: &StateStore) -> ratequeue_storage::LogId {
     let group = GroupName::new("test").unwrap();
     let headers = Slot::ALL.into_iter().filter_map(|slot| store.header(&group, slot).ok());
     headers.filter_map(|header| header.applied).max().unwrap()
@@ -203,11 +205,11 @@ fn a_purge() {
         return run(async {
             let upto = {
                 let store = open_store(&dir);
-                let upto = newest(&store);
+                let upto = newest_checkpoint_id(&store);
                 store.close();
                 upto
             };
-            let (log, _) = LogStore::open(dir.join("log"), small()).unwrap();
+            let (log, _) = LogStore::open(dir.join("log"), small_chunks()).unwrap();
             let files = count_log_files(&dir);
             begin();
             log.purge(upto).unwrap();
@@ -218,8 +220,8 @@ fn a_purge() {
         });
     }
 
-    let prepared = prepared();
+    let prepared = prepare_node();
     let calls = &["write", "fdatasync", "unlink"];
     Procedure { test: "single_node::a_purge", prepared: prepared.path(), calls }
-        .crash_at_every_point(|dir, ran| check(prepared.path(), dir, ran));
+        .crash_at_every_point(|dir, child| check_recovery(prepared.path(), dir, child));
 }

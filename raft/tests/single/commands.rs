@@ -60,7 +60,7 @@ async fn all_requests_for_a_lease_wake_and_a_late_one_returns_at_once() {
         tasks.push(tokio::spawn(async move { attachment.ended_waiting().await }));
     }
 
-    let mut still = group.attach(other.id, 0);
+    let mut still_waiting = group.attach(other.id, 0);
     tokio::task::yield_now().await;
     group.submit_local(release(held.id)).await.unwrap().outcome.unwrap();
     for task in tasks {
@@ -74,12 +74,15 @@ async fn all_requests_for_a_lease_wake_and_a_late_one_returns_at_once() {
 
     tokio::select! {
         biased;
-        woken = still.ended_waiting() => panic!("spurious wake-up: {woken:?}"),
+        woken = still_waiting.ended_waiting() => panic!("spurious wake-up: {woken:?}"),
         () = tokio::task::yield_now() => {}
     }
 
     group.shutdown().await.unwrap();
-    assert_eq!(within_deadline("stopped", still.ended_waiting()).await, Woken::ShuttingDown);
+    assert_eq!(
+        within_deadline("stopped", still_waiting.ended_waiting()).await,
+        Woken::ShuttingDown
+    );
 }
 
 #[tokio::test]
@@ -89,9 +92,9 @@ async fn a_kill_loses_nothing_that_was_acknowledged() {
     let mut waiting = Vec::new();
     let mut digest = 0;
 
-    for life in 0..3 {
+    for run in 0..3 {
         let group = open_alone(dir.path()).await;
-        if life == 0 {
+        if run == 0 {
             group.submit_local(put("api", 5)).await.unwrap().outcome.unwrap();
         } else {
             group.read_barrier_local().await.unwrap();
@@ -104,12 +107,12 @@ async fn a_kill_loses_nothing_that_was_acknowledged() {
             assert!(group.read(|state| state.is_waiting(*id)));
         }
         for n in 0..4 {
-            let view = acquired(&group, acquire("api", &format!("{life}-{n}"))).await;
+            let view = acquired(&group, acquire("api", &format!("{run}-{n}"))).await;
             if is_held(&view) { held.push(view.id) } else { waiting.push(view.id) }
         }
         // A retry with the same request id returns the same lease.
-        let again = acquired(&group, acquire("api", &format!("{life}-0"))).await;
-        assert!(held.contains(&again.id) || waiting.contains(&again.id));
+        let retried = acquired(&group, acquire("api", &format!("{run}-0"))).await;
+        assert!(held.contains(&retried.id) || waiting.contains(&retried.id));
         digest = group.digest().await.1;
         // Simulate a kill: drop the tasks, the thread and the files without a shutdown.
         drop(group);
@@ -140,7 +143,7 @@ async fn a_lease_expires_automatically_and_never_early() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     group.submit_local(put("api", 1)).await.unwrap().outcome.unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     let first = acquired(&group, acquire_for("api", "a", 0, 200)).await;
     let second = acquired(&group, acquire_for("api", "b", 60_000, 60_000)).await;
 
@@ -149,11 +152,11 @@ async fn a_lease_expires_automatically_and_never_early() {
     let mut timed_out = group.attach(third.id, 0);
     let mut granted = group.attach(second.id, 0);
     within_deadline("timed out", timed_out.ended_waiting()).await;
-    assert!(begun.elapsed() >= Duration::from_millis(100));
+    assert!(started.elapsed() >= Duration::from_millis(100));
 
     assert_eq!(lease(&group, third.id).unwrap().state(), LeaseState::TimedOut);
     within_deadline("granted", granted.ended_waiting()).await;
-    assert!(begun.elapsed() >= Duration::from_millis(200));
+    assert!(started.elapsed() >= Duration::from_millis(200));
     assert_eq!(lease(&group, first.id).unwrap().state(), LeaseState::Expired);
     assert!(is_held(&lease(&group, second.id).unwrap()));
     let late = group.submit_local(release(first.id)).await.unwrap().outcome;
@@ -163,15 +166,15 @@ async fn a_lease_expires_automatically_and_never_early() {
 #[tokio::test]
 async fn log_time_is_never_ahead_of_real_time_across_restarts() {
     let dir = tempfile::tempdir().unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut last = LogTime(0);
 
-    for life in 0..4 {
+    for run in 0..4 {
         let group = open_alone(dir.path()).await;
         for n in 0..20 {
-            group.submit_local(put("api", n + 1 + life * 100)).await.unwrap().outcome.unwrap();
+            group.submit_local(put("api", n + 1 + run * 100)).await.unwrap().outcome.unwrap();
             let (applied, estimate) = group.read_now(|state, now| (state.now(), now));
-            let real = u64::try_from(begun.elapsed().as_micros()).unwrap();
+            let real = u64::try_from(started.elapsed().as_micros()).unwrap();
             assert!(applied >= last, "log time went back");
             assert!(estimate.0 <= real, "log time {estimate} is ahead of {real}us");
             assert!(applied <= estimate);
@@ -248,10 +251,10 @@ async fn a_single_node_is_ready_soon_after_its_start() {
     // The previous instance may be slow to release its lock, so take the fastest of a few starts.
     let mut best = Duration::MAX;
     for _ in 0..3 {
-        let begun = Instant::now();
+        let started = Instant::now();
         let group = open_alone(dir.path()).await;
         group.submit_local(put("api", 1)).await.unwrap().outcome.unwrap();
-        best = best.min(begun.elapsed());
+        best = best.min(started.elapsed());
         group.shutdown().await.unwrap();
     }
     assert!(best < Duration::from_millis(500), "{best:?}");

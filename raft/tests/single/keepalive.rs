@@ -16,24 +16,24 @@ async fn slow_only_leases_with_an_attached_request_are_kept_alive() {
     let early = acquired(&group, acquire("api", "early")).await;
 
     // Wait until the new leader has renewed all waiting leases for the last time.
-    let kept_all = caps::RENEW_WAITERS_AFTER[1];
-    tokio::time::sleep(kept_all + Duration::from_millis(500)).await;
-    let begun = Instant::now();
-    let kept = acquired(&group, acquire("api", "kept")).await;
+    let last_renewal = caps::RENEW_WAITERS_AFTER[1];
+    tokio::time::sleep(last_renewal + Duration::from_millis(500)).await;
+    let started = Instant::now();
+    let attached = acquired(&group, acquire("api", "kept")).await;
     let Command::Acquire(acquire) = acquire("api", "left") else { unreachable!() };
-    let left = acquired(&group, Command::Call(Call::new(acquire, 7))).await;
+    let abandoned = acquired(&group, Command::Call(Call::new(acquire, 7))).await;
     let mut events = group.events(None);
-    let attachment = group.attach(kept.id, 0);
+    let attachment = group.attach(attached.id, 0);
 
     // If a client disconnects between two keepalives, its lease does not get the second keepalive.
-    let disconnecting = group.attach(left.id, 0);
+    let disconnecting = group.attach(abandoned.id, 0);
     tokio::time::sleep(Duration::from_millis(200)).await;
     drop(disconnecting);
-    let detach = Command::Detach(Detach { calls: vec![(left.id, 7)], for_good: false });
+    let detach = Command::Detach(Detach { calls: vec![(abandoned.id, 7)], for_good: false });
     group.submit_local(detach).await.unwrap().outcome.unwrap();
-    let queued = begun.elapsed();
+    let queued = started.elapsed();
 
-    let mut ended = async || {
+    let mut next_ended = async || {
         loop {
             let batches = events.next(usize::MAX).await.unwrap();
             for event in batches.iter().flat_map(|batch| events_of(batch)) {
@@ -44,12 +44,15 @@ async fn slow_only_leases_with_an_attached_request_are_kept_alive() {
         }
     };
 
-    assert_eq!(within_deadline("cancelled", ended()).await, (early.id, LeaseState::Cancelled));
+    assert_eq!(within_deadline("cancelled", next_ended()).await, (early.id, LeaseState::Cancelled));
     let took = opened.elapsed();
-    assert!(took >= kept_all + Duration::from_secs(15), "{took:?}");
-    assert_eq!(within_deadline("cancelled", ended()).await, (left.id, LeaseState::Cancelled));
-    let took = begun.elapsed();
+    assert!(took >= last_renewal + Duration::from_secs(15), "{took:?}");
+    assert_eq!(
+        within_deadline("cancelled", next_ended()).await,
+        (abandoned.id, LeaseState::Cancelled)
+    );
+    let took = started.elapsed();
     assert!(took >= Duration::from_secs(15) && took < queued + Duration::from_secs(16), "{took:?}");
-    assert!(group.read(|state| state.is_waiting(kept.id)));
+    assert!(group.read(|state| state.is_waiting(attached.id)));
     drop(attachment);
 }

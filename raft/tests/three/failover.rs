@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use ratequeue_limiter::{LeaseId, LeaseState, Phase, Reply};
 use ratequeue_raft::{Group, SubmitError, Woken};
 
-use super::{acquire_anywhere, three};
+use super::{acquire_on_leader, start_three_nodes};
 use crate::common::hub::Cluster;
 use crate::common::*;
 
@@ -13,16 +13,16 @@ use crate::common::*;
 /// reached a leader during the failover.
 #[tokio::test]
 async fn slow_a_new_leader_gives_waiters_time_to_reconnect() {
-    let mut cluster = three().await;
+    let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
-    acquire_anywhere(&cluster, "held").await;
-    let begun = Instant::now();
-    let waiting = acquire_anywhere(&cluster, "waiting").await;
+    acquire_on_leader(&cluster, "held").await;
+    let started = Instant::now();
+    let waiting = acquire_on_leader(&cluster, "waiting").await;
 
     tokio::time::sleep(Duration::from_secs(7)).await;
     cluster.kill(cluster.leader().await);
     let leader = cluster.leader().await;
-    tokio::time::sleep(Duration::from_secs(17).saturating_sub(begun.elapsed())).await;
+    tokio::time::sleep(Duration::from_secs(17).saturating_sub(started.elapsed())).await;
     let group = cluster.group(leader);
     assert!(group.read(|state| state.is_waiting(waiting)));
 
@@ -35,25 +35,25 @@ async fn slow_a_new_leader_gives_waiters_time_to_reconnect() {
 
 #[tokio::test]
 async fn a_dead_leader_is_replaced_and_no_lease_is_lost() {
-    let mut cluster = three().await;
+    let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 3)).await.outcome.unwrap();
     let mut leases = Vec::new();
 
     for round in 0..3 {
         for n in 0..4 {
-            leases.push(acquire_anywhere(&cluster, &format!("{round}-{n}")).await);
+            leases.push(acquire_on_leader(&cluster, &format!("{round}-{n}")).await);
         }
         let leader = cluster.leader().await;
-        let before = standing(cluster.group(leader), &leases);
+        let before = lease_states(cluster.group(leader), &leases);
         let killed = Instant::now();
         cluster.kill(leader);
         cluster.leader().await;
-        acquire_anywhere(&cluster, &format!("{round}-0")).await;
+        acquire_on_leader(&cluster, &format!("{round}-0")).await;
         println!("decides again {:?} after the leader's death", killed.elapsed());
         cluster.open(leader).await;
         cluster.wait_for_convergence().await;
         for node in cluster.nodes() {
-            let after = standing(cluster.group(node), &leases);
+            let after = lease_states(cluster.group(node), &leases);
             assert_eq!(after, before, "on node {node}");
         }
     }
@@ -66,75 +66,75 @@ async fn a_dead_leader_is_replaced_and_no_lease_is_lost() {
 
 /// Returns each lease's state on a node, with its fencing token if it is held, or its queue
 /// position if it is waiting.
-fn standing(group: &Group, leases: &[LeaseId]) -> Vec<(LeaseState, Option<u64>)> {
-    let standing = |id: &LeaseId| {
+fn lease_states(group: &Group, leases: &[LeaseId]) -> Vec<(LeaseState, Option<u64>)> {
+    let state_of = |id: &LeaseId| {
         let view = lease(group, *id).unwrap();
         let number = match &view.phase {
             Phase::Held(grant) => Some(grant.fencing_token),
-            Phase::Waiting(place) => Some(place.position),
+            Phase::Waiting(waiter) => Some(waiter.position),
             Phase::Ended(_) => None,
         };
         (view.state(), number)
     };
-    leases.iter().map(standing).collect()
+    leases.iter().map(state_of).collect()
 }
 
 #[tokio::test]
 async fn timed_an_isolated_leader_fails_requests_promptly_and_keeps_its_waiters() {
-    let cluster = three().await;
+    let cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
-    let held = acquire_anywhere(&cluster, "a").await;
-    let old = cluster.leader().await;
-    let group = cluster.group(old);
+    let held = acquire_on_leader(&cluster, "a").await;
+    let old_leader = cluster.leader().await;
+    let group = cluster.group(old_leader);
     let waiting = acquired(group, acquire("api", "b")).await;
     let woken = spawn_waiter(group.attach(waiting.id, 0));
 
-    cluster.hub.isolate(old, cluster.followers(old));
-    let begun = Instant::now();
+    cluster.network.isolate(old_leader, cluster.followers(old_leader));
+    let started = Instant::now();
     let in_flight = group.submit_local(acquire("api", "c")).await;
     assert_eq!(in_flight, Err(SubmitError::UnknownOutcome));
-    assert!(begun.elapsed() < Duration::from_millis(1500), "{:?}", begun.elapsed());
+    assert!(started.elapsed() < Duration::from_millis(1500), "{:?}", started.elapsed());
     assert_eq!(group.leader(), None, "an isolated leader must report no leader");
-    let begun = Instant::now();
+    let started = Instant::now();
     assert_eq!(group.submit_local(acquire("api", "d")).await, Err(SubmitError::NoQuorum));
     assert_eq!(group.read_barrier_local().await, Err(SubmitError::NoQuorum));
-    assert!(begun.elapsed() < Duration::from_millis(1500), "{:?}", begun.elapsed());
+    assert!(started.elapsed() < Duration::from_millis(1500), "{:?}", started.elapsed());
 
-    let new = cluster.leader_of(cluster.followers(old)).await;
-    acquired(cluster.group(new), acquire("api", "e")).await;
-    cluster.hub.heal();
-    assert_eq!(cluster.leader().await, new);
+    let new_leader = cluster.leader_of(cluster.followers(old_leader)).await;
+    acquired(cluster.group(new_leader), acquire("api", "e")).await;
+    cluster.network.heal();
+    assert_eq!(cluster.leader().await, new_leader);
     cluster.wait_for_convergence().await;
     cluster.submit(release(held)).await.outcome.unwrap();
     assert_eq!(within_deadline("the waiter is granted", woken).await, Woken::NoLongerWaiting);
     // "c" never reached a majority and was discarded, so only "e" is still queued.
     let depth = cluster
-        .group(old)
+        .group(old_leader)
         .read_now(|state, now| state.usage(&name("api"), now).unwrap().queue_depth);
     assert_eq!(depth, 1);
 }
 
 #[tokio::test]
 async fn a_node_that_returns_does_not_depose_the_leader() {
-    let cluster = three().await;
+    let cluster = start_three_nodes().await;
     let leader = cluster.leader().await;
-    let away = cluster.followers(leader)[0];
+    let partitioned = cluster.followers(leader)[0];
     let term = cluster.group(leader).status().term;
-    cluster.hub.isolate(away, cluster.followers(away));
+    cluster.network.isolate(partitioned, cluster.followers(partitioned));
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     tokio::time::sleep(Duration::from_millis(1000)).await;
-    cluster.hub.heal();
+    cluster.network.heal();
     cluster.wait_for_convergence().await;
     assert_eq!((cluster.leader().await, cluster.group(leader).status().term), (leader, term));
 }
 
 #[tokio::test]
 async fn killing_all_nodes_loses_no_lease() {
-    let mut cluster = three().await;
+    let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 5)).await.outcome.unwrap();
     let mut leases = Vec::new();
     for n in 0..20 {
-        leases.push(acquire_anywhere(&cluster, &format!("r{n}")).await);
+        leases.push(acquire_on_leader(&cluster, &format!("r{n}")).await);
     }
 
     for node in cluster.nodes() {
@@ -170,20 +170,20 @@ async fn nothing_acknowledged_is_lost_under_mixed_faults() {
     for round in 0..12_u64 {
         let node = round % 3 + 1;
         match round % 4 {
-            0 => cluster.hub.isolate(node, cluster.followers(node)),
-            1 => cluster.hub.set_broken_permille(100),
+            0 => cluster.network.isolate(node, cluster.followers(node)),
+            1 => cluster.network.set_broken_permille(100),
             2 => cluster.kill(node),
             _ => {
-                cluster.hub.set_delay(Duration::from_millis(5));
-                cluster.hub.cut(node, node % 3 + 1);
+                cluster.network.set_delay(Duration::from_millis(5));
+                cluster.network.cut(node, node % 3 + 1);
             }
         }
-        let mut calls = Vec::new();
+        let mut tasks = Vec::new();
         for n in 0..60 {
             let groups: Vec<_> =
                 cluster.nodes().iter().map(|node| cluster.group(*node).clone()).collect();
             let command = acquire("api", &format!("{round}-{n}"));
-            calls.push(tokio::spawn(async move {
+            tasks.push(tokio::spawn(async move {
                 for attempt in 0..30 {
                     // A retry has the same request id, so an attempt with an unknown outcome cannot
                     // create a second lease.
@@ -197,18 +197,18 @@ async fn nothing_acknowledged_is_lost_under_mixed_faults() {
                 None
             }));
         }
-        for call in calls {
-            match within_deadline("a response", call).await.unwrap() {
+        for task in tasks {
+            match within_deadline("a response", task).await.unwrap() {
                 Some(Ok(Reply::Acquired(view))) => acknowledged.push(view.id),
                 None => {}
                 other => panic!("{other:?}"),
             }
         }
-        cluster.hub.heal();
+        cluster.network.heal();
         if round % 4 == 2 {
             cluster.open(node).await;
         }
-        acknowledged.push(acquire_anywhere(&cluster, &format!("{round}-end")).await);
+        acknowledged.push(acquire_on_leader(&cluster, &format!("{round}-end")).await);
     }
 
     cluster.leader().await;

@@ -12,74 +12,87 @@ use ratequeue_raft::{Address, ChangeError, Group, NodeRole, VoterChange};
 use ratequeue_storage::SpaceProbe;
 use tokio::task::JoinSet;
 
-use super::{acquire_anywhere, three};
+use super::{acquire_on_leader, start_three_nodes};
 use crate::common::hub::Cluster;
 use crate::common::*;
 
-/// Submits acquires to one node until `is_over` is set, and counts them.
-async fn caller(group: Group, name: String, calls: Arc<AtomicU64>, is_over: Arc<AtomicBool>) {
+/// Submits acquires to one node until `should_stop` is set, and counts them.
+async fn run_client(
+    group: Group,
+    name: String,
+    completed: Arc<AtomicU64>,
+    should_stop: Arc<AtomicBool>,
+) {
     let mut nth = 0;
-    while !is_over.load(Ordering::SeqCst) {
+    while !should_stop.load(Ordering::SeqCst) {
         let applied = group.submit(acquire("api", &format!("{name}-{nth}"))).await;
-        let decided = applied.expect("no request may be lost").outcome;
-        assert!(matches!(decided, Ok(Reply::Acquired(_))), "{decided:?}");
-        calls.fetch_add(1, Ordering::SeqCst);
+        let outcome = applied.expect("no request may be lost").outcome;
+        assert!(matches!(outcome, Ok(Reply::Acquired(_))), "{outcome:?}");
+        completed.fetch_add(1, Ordering::SeqCst);
         nth += 1;
     }
 }
 
 #[tokio::test]
 async fn a_leadership_transfer_loses_no_request() {
-    let cluster = three().await;
+    let cluster = start_three_nodes().await;
     cluster.submit(put("api", 1_000_000)).await.outcome.unwrap();
-    let (calls, is_over) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
-    let mut callers = JoinSet::new();
+    let (completed, should_stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
+    let mut clients = JoinSet::new();
     for (node, nth) in cluster.nodes().into_iter().flat_map(|node| [(node, 1), (node, 2)]) {
         let group = cluster.group(node).clone();
-        callers.spawn(caller(group, format!("{node}-{nth}"), calls.clone(), is_over.clone()));
+        clients.spawn(run_client(
+            group,
+            format!("{node}-{nth}"),
+            completed.clone(),
+            should_stop.clone(),
+        ));
     }
 
     for round in 0..3 {
-        let goes_on = calls.load(Ordering::SeqCst) + 100;
+        let target_count = completed.load(Ordering::SeqCst) + 100;
         within_deadline("100 more requests", async {
-            while calls.load(Ordering::SeqCst) < goes_on {
+            while completed.load(Ordering::SeqCst) < target_count {
                 tokio::task::yield_now().await;
             }
         })
         .await;
-        let old = cluster.leader().await;
-        let to = cluster.followers(old)[0];
-        assert_eq!(cluster.group(old).transfer_leadership(Some(to)).await.unwrap(), to);
-        acquired(cluster.group(to), acquire("api", &format!("first-{round}"))).await;
+        let old_leader = cluster.leader().await;
+        let target = cluster.followers(old_leader)[0];
+        assert_eq!(
+            cluster.group(old_leader).transfer_leadership(Some(target)).await.unwrap(),
+            target
+        );
+        acquired(cluster.group(target), acquire("api", &format!("first-{round}"))).await;
     }
 
-    is_over.store(true, Ordering::SeqCst);
-    while let Some(ended) = callers.join_next().await {
-        ended.unwrap();
+    should_stop.store(true, Ordering::SeqCst);
+    while let Some(result) = clients.join_next().await {
+        result.unwrap();
     }
     cluster.wait_for_convergence().await;
 }
 
 #[tokio::test]
 async fn a_transfer_without_a_target_picks_a_reachable_voter() {
-    let mut cluster = three().await;
+    let mut cluster = start_three_nodes().await;
     let leader = cluster.leader().await;
     let others = cluster.followers(leader);
     // Let both followers catch up, so that they differ only in whether they respond.
     cluster.wait_for_convergence().await;
     cluster.kill(others[1]);
     tokio::time::sleep(Duration::from_millis(600)).await;
-    let lost = cluster.group(leader).transfer_leadership(Some(others[1])).await;
+    let rejected = cluster.group(leader).transfer_leadership(Some(others[1])).await;
     assert!(
-        matches!(&lost, Err(ChangeError::Refused(why)) if why.contains("is unreachable")),
-        "{lost:?}"
+        matches!(&rejected, Err(ChangeError::Refused(reason)) if reason.contains("is unreachable")),
+        "{rejected:?}"
     );
     assert_eq!(cluster.group(leader).transfer_leadership(None).await, Ok(others[0]));
 }
 
 #[tokio::test]
 async fn a_change_of_voters_completes_after_its_request_is_dropped() {
-    let mut cluster = three().await;
+    let mut cluster = start_three_nodes().await;
     let leader = cluster.leader().await;
     cluster.add(4).await;
     let group = cluster.group(leader).clone();
@@ -88,17 +101,18 @@ async fn a_change_of_voters_completes_after_its_request_is_dropped() {
 
     let before = group.status().last_log_index.unwrap();
     // Dropping `sender` signals that the request has been dropped.
-    let (sender, left) = tokio::sync::oneshot::channel::<()>();
-    let (there, replaced) = (group.clone(), cluster.followers(leader)[0]);
+    let (sender, dropped) = tokio::sync::oneshot::channel::<()>();
+    let (task_group, replaced) = (group.clone(), cluster.followers(leader)[0]);
 
     tokio::spawn(async move {
         // Replace a voter, which takes two log entries: the joint configuration, then the final
         // one. Adding or removing a single voter would take only one.
         let (add, remove) = ([4].into(), [replaced].into());
-        let change = there.change_voters(VoterChange { add, remove, ..VoterChange::default() });
+        let change =
+            task_group.change_voters(VoterChange { add, remove, ..VoterChange::default() });
         // Drop the request when the first entry is in the log, but not yet committed.
         let first = async {
-            while there.status().last_log_index.unwrap() == before {
+            while task_group.status().last_log_index.unwrap() == before {
                 tokio::task::yield_now().await;
             }
         };
@@ -106,7 +120,7 @@ async fn a_change_of_voters_completes_after_its_request_is_dropped() {
         drop(sender);
     });
 
-    assert!(left.await.is_err());
+    assert!(dropped.await.is_err());
     eventually("both entries are in the log", || {
         (group.status().last_log_index.unwrap() == before + 2).then_some(())
     })
@@ -115,24 +129,24 @@ async fn a_change_of_voters_completes_after_its_request_is_dropped() {
 
 #[tokio::test]
 async fn a_removal_that_costs_fault_tolerance_or_the_majority_is_rejected() {
-    let mut cluster = three().await;
+    let mut cluster = start_three_nodes().await;
     let leader = cluster.leader().await;
     let others = cluster.followers(leader);
     let group = cluster.group(leader).clone();
     let without = |node| VoterChange { remove: [node].into(), ..VoterChange::default() };
-    let refused = group.change_voters(without(others[0])).await;
+    let rejected = group.change_voters(without(others[0])).await;
     assert!(
-        matches!(refused, Err(ChangeError::FewerLosses { before: 1, after: 0, .. })),
-        "{refused:?}"
+        matches!(rejected, Err(ChangeError::FewerLosses { before: 1, after: 0, .. })),
+        "{rejected:?}"
     );
 
     cluster.kill(others[1]);
     tokio::time::sleep(Duration::from_millis(600)).await;
     let shrink = |node| VoterChange { shrink: true, ..without(node) };
-    let refused = group.change_voters(shrink(others[0])).await;
+    let rejected = group.change_voters(shrink(others[0])).await;
     assert!(
-        matches!(refused, Err(ChangeError::NoMajority { answering: 1, voters: 2, .. })),
-        "{refused:?}"
+        matches!(rejected, Err(ChangeError::NoMajority { answering: 1, voters: 2, .. })),
+        "{rejected:?}"
     );
     assert_eq!(group.status().voters.len(), 3);
     group.change_voters(shrink(others[1])).await.unwrap();
@@ -141,29 +155,29 @@ async fn a_removal_that_costs_fault_tolerance_or_the_majority_is_rejected() {
 
 #[tokio::test]
 async fn an_oversized_membership_is_rejected_and_the_group_keeps_working() {
-    let cluster = three().await;
+    let cluster = start_three_nodes().await;
     let leader = cluster.leader().await;
     let group = cluster.group(leader);
     let many = (10..100).map(|node| (node, Address(format!("node-{node}")))).collect();
     assert!(
-        matches!(group.add_learners(many).await, Err(ChangeError::Refused(why)) if why.contains("64 members"))
+        matches!(group.add_learners(many).await, Err(ChangeError::Refused(reason)) if reason.contains("64 members"))
     );
     let long = [(4, Address("a".repeat(ADDRESS_BYTES_MAX + 1)))].into();
     assert!(
-        matches!(group.add_learners(long).await, Err(ChangeError::Refused(why)) if why.contains("640 bytes"))
+        matches!(group.add_learners(long).await, Err(ChangeError::Refused(reason)) if reason.contains("640 bytes"))
     );
     cluster.submit(put("api", 1)).await.outcome.unwrap();
 }
 
 #[tokio::test]
 async fn a_fourth_node_joins_by_snapshot_votes_and_leads() {
-    let mut cluster = three().await;
+    let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 5)).await.outcome.unwrap();
     let leader = cluster.leader().await;
 
     for round in 0..3 {
         for n in 0..20 {
-            acquire_anywhere(&cluster, &format!("{round}-{n}")).await;
+            acquire_on_leader(&cluster, &format!("{round}-{n}")).await;
         }
         cluster.group(leader).checkpoint().await.unwrap();
     }
@@ -175,7 +189,7 @@ async fn a_fourth_node_joins_by_snapshot_votes_and_leads() {
     cluster.wait_for_convergence().await;
     assert_eq!(cluster.group(4).status().role, NodeRole::Learner);
 
-    assert!(cluster.hub.bulk_frames() > 0);
+    assert!(cluster.network.bulk_frames() > 0);
     cluster
         .group(leader)
         .change_voters(VoterChange { add: [4].into(), ..VoterChange::default() })
@@ -194,18 +208,20 @@ async fn a_fourth_node_joins_by_snapshot_votes_and_leads() {
 #[tokio::test]
 async fn a_leader_with_a_full_disk_transfers_leadership_to_a_voter_with_space() {
     let full: Arc<Mutex<Vec<PathBuf>>> = Arc::default();
-    let told = Arc::clone(&full);
+    let probed = Arc::clone(&full);
     let space = SpaceProbe::new(move |path| {
-        Ok(if told.lock().iter().any(|dir| path.starts_with(dir)) { 20 << 20 } else { u64::MAX })
+        Ok(if probed.lock().iter().any(|dir| path.starts_with(dir)) { 20 << 20 } else { u64::MAX })
     });
     let cluster = Cluster::start(3, NodeSetup { space, ..NodeSetup::default() }).await;
     // Add latency, because a real network never responds instantly.
-    cluster.hub.set_delay(Duration::from_millis(2));
+    cluster.network.set_delay(Duration::from_millis(2));
     let leader = cluster.leader().await;
-    let [other, roomy] = cluster.followers(leader)[..] else { panic!("expected two followers") };
+    let [other, with_space] = cluster.followers(leader)[..] else {
+        panic!("expected two followers")
+    };
 
     full.lock().extend([other, leader].map(|node| cluster.dir(node)));
-    eventually("leadership is transferred", || cluster.group(roomy).is_leader().then_some(()))
+    eventually("leadership is transferred", || cluster.group(with_space).is_leader().then_some(()))
         .await;
 }
 

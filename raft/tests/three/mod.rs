@@ -12,11 +12,13 @@ use crate::common::hub::Cluster;
 use crate::common::*;
 use ratequeue_limiter::{LeaseId, Reply};
 
-async fn three() -> Cluster {
+/// Bootstraps a group of three nodes, and waits for a leader.
+async fn start_three_nodes() -> Cluster {
     Cluster::start(3, NodeSetup::default()).await
 }
 
-async fn acquire_anywhere(cluster: &Cluster, id: &str) -> LeaseId {
+/// Acquires `api` with the request id `id` on the current leader. The lease may be held or waiting.
+async fn acquire_on_leader(cluster: &Cluster, id: &str) -> LeaseId {
     match cluster.submit(acquire("api", id)).await.outcome {
         Ok(Reply::Acquired(view)) => view.id,
         other => panic!("not acquired: {other:?}"),

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use ratequeue_limiter::{Command, LeaseId, LimitName, Reply};
 use ratequeue_raft::{Group, NodeRole, SubmitError, Woken};
 
-use super::{acquire_anywhere, three};
+use super::{acquire_on_leader, start_three_nodes};
 use crate::common::*;
 
 #[tokio::test]
 async fn commands_reach_all_nodes_and_only_the_leader_accepts_them() {
-    let cluster = three().await;
+    let cluster = start_three_nodes().await;
     let leader = cluster.leader().await;
     let group = cluster.group(leader);
     group.submit_local(put("api", 2)).await.unwrap().outcome.unwrap();
@@ -35,7 +35,7 @@ async fn commands_reach_all_nodes_and_only_the_leader_accepts_them() {
 }
 
 /// Submits acquires as one batch. Returns the id of each lease, and whether it is held.
-async fn acquire_together(group: &Group, ids: &[&str]) -> Vec<(LeaseId, bool)> {
+async fn acquire_batch(group: &Group, ids: &[&str]) -> Vec<(LeaseId, bool)> {
     let commands = ids.iter().map(|id| acquire("api", id)).collect();
     let results = within_deadline("the batch", group.submit_all(commands)).await;
     let views = results.into_iter().map(|result| match result.unwrap().outcome {
@@ -47,16 +47,16 @@ async fn acquire_together(group: &Group, ids: &[&str]) -> Vec<(LeaseId, bool)> {
 
 #[tokio::test]
 async fn batched_commands_are_decided_in_order() {
-    let cluster = three().await;
+    let cluster = start_three_nodes().await;
     cluster.submit(put("api", 3)).await.outcome.unwrap();
     let leader = cluster.leader().await;
     let (ids, other) = (["a", "b", "c", "d"], cluster.followers(leader)[0]);
     assert!(cluster.group(other).submit_all(Vec::new()).await.is_empty());
 
-    let first = acquire_together(cluster.group(leader), &ids).await;
+    let first = acquire_batch(cluster.group(leader), &ids).await;
     assert_eq!(first.iter().map(|(_, held)| *held).collect::<Vec<_>>(), [true, true, true, false]);
-    let again = acquire_together(cluster.group(other), &ids).await;
-    assert_eq!(first, again, "a retry on another node must return the same leases");
+    let retried = acquire_batch(cluster.group(other), &ids).await;
+    assert_eq!(first, retried, "a retry on another node must return the same leases");
 
     // The commands of a batch are independent: a rejection does not affect the others.
     let mixed = vec![acquire("nowhere", "e"), release(first[0].0)];
@@ -67,27 +67,27 @@ async fn batched_commands_are_decided_in_order() {
 
 #[tokio::test]
 async fn batched_commands_survive_the_loss_of_the_leader() {
-    let cluster = three().await;
+    let cluster = start_three_nodes().await;
     cluster.submit(put("api", 100)).await.outcome.unwrap();
     let leader = cluster.leader().await;
     let others = cluster.followers(leader);
     let ids: Vec<_> = (0..50).map(|n| format!("r{n}")).collect();
     let ids: Vec<_> = ids.iter().map(String::as_str).collect();
 
-    cluster.hub.isolate(leader, others.clone());
-    let decided = acquire_together(cluster.group(others[0]), &ids).await;
-    assert!(decided.iter().all(|(_, held)| *held));
-    assert_eq!(decided, acquire_together(cluster.group(others[1]), &ids).await);
-    cluster.hub.heal();
+    cluster.network.isolate(leader, others.clone());
+    let leases = acquire_batch(cluster.group(others[0]), &ids).await;
+    assert!(leases.iter().all(|(_, held)| *held));
+    assert_eq!(leases, acquire_batch(cluster.group(others[1]), &ids).await);
+    cluster.network.heal();
     cluster.wait_for_convergence().await;
 }
 
 #[tokio::test]
 async fn a_request_on_a_follower_wakes_when_the_entry_reaches_it() {
-    let cluster = three().await;
+    let cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
-    let held = acquire_anywhere(&cluster, "a").await;
-    let waiting = acquire_anywhere(&cluster, "b").await;
+    let held = acquire_on_leader(&cluster, "a").await;
+    let waiting = acquire_on_leader(&cluster, "b").await;
     cluster.wait_for_convergence().await;
     let leader = cluster.leader().await;
     let follower = cluster.group(cluster.followers(leader)[0]);
@@ -99,15 +99,15 @@ async fn a_request_on_a_follower_wakes_when_the_entry_reaches_it() {
 
 #[tokio::test]
 async fn a_request_on_a_lagging_node_keeps_waiting_and_wakes_after_it_catches_up() {
-    let cluster = three().await;
+    let cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
-    let held = acquire_anywhere(&cluster, "a").await;
+    let held = acquire_on_leader(&cluster, "a").await;
     cluster.wait_for_convergence().await;
     let leader = cluster.leader().await;
     let node = cluster.followers(leader)[0];
 
     let follower = cluster.group(node);
-    cluster.hub.block_entries(node);
+    cluster.network.block_entries(node);
     let applied = follower.submit(acquire("api", "b")).await.unwrap();
     let Ok(Reply::Acquired(waiting)) = applied.outcome else { panic!("{applied:?}") };
     let mut attachment = follower.attach(waiting.id, applied.index);
@@ -116,7 +116,7 @@ async fn a_request_on_a_lagging_node_keeps_waiting_and_wakes_after_it_catches_up
     let early = tokio::time::timeout(Duration::from_secs(3), attachment.ended_waiting()).await;
     assert!(early.is_err(), "the request must still be waiting: {early:?}");
     assert!(lease(follower, waiting.id).is_none(), "the follower must still lag");
-    cluster.hub.heal();
+    cluster.network.heal();
     cluster.submit(release(held)).await.outcome.unwrap();
 
     assert_eq!(within_deadline("woken", attachment.ended_waiting()).await, Woken::NoLongerWaiting);
@@ -125,36 +125,40 @@ async fn a_request_on_a_lagging_node_keeps_waiting_and_wakes_after_it_catches_up
 
 #[tokio::test]
 async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
-    let cluster = three().await;
+    let cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let leader = cluster.leader().await;
     let group = cluster.group(leader);
     let commands: Vec<_> = (0..25_000).map(|n| acquire("api", &format!("r{n}"))).collect();
-    cluster.hub.isolate(leader, cluster.followers(leader));
-    let begun = Instant::now();
+    cluster.network.isolate(leader, cluster.followers(leader));
+    let started = Instant::now();
 
-    let calls = commands.into_iter().map(|command| group.submit_local(command));
-    let answers = within_deadline("responses", futures::future::join_all(calls)).await;
-    let count = |error: SubmitError| answers.iter().filter(|answer| **answer == Err(error)).count();
+    let requests = commands.into_iter().map(|command| group.submit_local(command));
+    let responses = within_deadline("responses", futures::future::join_all(requests)).await;
+    let count =
+        |error: SubmitError| responses.iter().filter(|response| **response == Err(error)).count();
 
-    let (unknown, none, full) = (
+    let (unknown, no_quorum, overloaded) = (
         count(SubmitError::UnknownOutcome),
         count(SubmitError::NoQuorum),
         count(SubmitError::Overloaded),
     );
 
-    assert_eq!(unknown + none + full, answers.len());
+    assert_eq!(unknown + no_quorum + overloaded, responses.len());
     // The requests in the two entries in flight have an unknown outcome. The queued requests fail
     // for lack of a quorum, and those that did not fit in the queue are rejected as overload.
-    assert!(unknown > 0 && none > 10_000 && full > 1_000, "{unknown} {none} {full}");
-    assert!(begun.elapsed() < Duration::from_secs(5));
+    assert!(
+        unknown > 0 && no_quorum > 10_000 && overloaded > 1_000,
+        "{unknown} {no_quorum} {overloaded}"
+    );
+    assert!(started.elapsed() < Duration::from_secs(5));
 }
 
 /// Each grant lists 16 long limit names, so the replies to the batch exceed the maximum frame size
 /// of the forward channel.
 #[tokio::test]
 async fn a_batch_with_an_oversized_reply_is_granted_once() {
-    let cluster = three().await;
+    let cluster = start_three_nodes().await;
     let Command::PutResource(mut wide) = put("api", 1_000) else { panic!("not a put") };
     let (_, limit) = wide.spec.limits.pop_first().unwrap();
     let named = |n| (LimitName::new(&format!("limit{n:a<27}")).unwrap(), limit.clone());
@@ -164,7 +168,7 @@ async fn a_batch_with_an_oversized_reply_is_granted_once() {
     let follower = cluster.group(cluster.followers(cluster.leader().await)[0]);
     let ids: Vec<String> = (0..500).map(|n| format!("r{n}")).collect();
     let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
-    assert!(acquire_together(follower, &ids).await.iter().all(|(_, is_held)| *is_held));
+    assert!(acquire_batch(follower, &ids).await.iter().all(|(_, is_held)| *is_held));
     cluster.wait_for_convergence().await;
     assert_eq!(follower.read(|state| state.leases_live()), 500);
 }

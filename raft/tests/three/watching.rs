@@ -3,58 +3,70 @@
 use futures::FutureExt;
 use ratequeue_raft::{EntrySource, EventsError, Group, JournalEntry, NodeId};
 
-use super::{acquire_anywhere, three};
+use super::{acquire_on_leader, start_three_nodes};
 use crate::common::*;
 
 /// Returns the entire contents of a node's journal.
-fn told(group: &Group) -> Vec<(u64, JournalEntry, EntrySource)> {
+fn read_journal(group: &Group) -> Vec<(u64, JournalEntry, EntrySource)> {
     let mut events = group.events(Some(0));
-    let mut told = Vec::new();
+    let mut journal = Vec::new();
     while let Some(read) = events.next(3).now_or_never() {
-        told.extend(read.unwrap().iter().map(|b| (b.index, b.what.clone(), b.entry_source)));
+        journal.extend(
+            read.unwrap().iter().map(|batch| (batch.index, batch.what.clone(), batch.entry_source)),
+        );
     }
-    told
+    journal
 }
 
-fn leaders(told: &[(u64, JournalEntry, EntrySource)]) -> Vec<NodeId> {
-    let leader = |what: &JournalEntry| match what {
+/// Returns the leaders that a journal announces, in order.
+fn leaders(journal: &[(u64, JournalEntry, EntrySource)]) -> Vec<NodeId> {
+    let leader = |entry: &JournalEntry| match entry {
         JournalEntry::NewLeader { leader, .. } => Some(*leader),
         JournalEntry::Events(_) => None,
     };
-    told.iter().filter_map(|(_, what, _)| leader(what)).collect()
+    journal.iter().filter_map(|(_, entry, _)| leader(entry)).collect()
 }
 
 #[tokio::test]
 async fn every_node_reports_the_same_events_even_after_a_restart() {
-    let mut cluster = three().await;
+    let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 3)).await.outcome.unwrap();
     for n in 0..5 {
-        acquire_anywhere(&cluster, &format!("first-{n}")).await;
+        acquire_on_leader(&cluster, &format!("first-{n}")).await;
     }
     let first = cluster.leader().await;
-    let before = told(cluster.group(first)).len();
+    let entries_before = read_journal(cluster.group(first)).len();
     cluster.kill(first);
     let second = cluster.leader().await;
-    acquire_anywhere(&cluster, "second").await;
+    acquire_on_leader(&cluster, "second").await;
     cluster.open(first).await;
     cluster.wait_for_convergence().await;
 
-    let of = |node| told(cluster.group(node));
-    let expected: Vec<_> = of(second).into_iter().map(|(at, what, _)| (at, what)).collect();
-    let events = expected.iter().filter(|(_, what)| matches!(what, JournalEntry::Events(_)));
+    let journal_of = |node| read_journal(cluster.group(node));
+    let expected: Vec<_> =
+        journal_of(second).into_iter().map(|(index, entry, _)| (index, entry)).collect();
+    let events = expected.iter().filter(|(_, entry)| matches!(entry, JournalEntry::Events(_)));
     assert_eq!(events.count(), 7, "{expected:?}");
     for node in cluster.nodes() {
-        let told: Vec<_> = of(node).into_iter().map(|(at, what, _)| (at, what)).collect();
-        assert_eq!(told, expected, "node {node}");
+        let journal: Vec<_> =
+            journal_of(node).into_iter().map(|(index, entry, _)| (index, entry)).collect();
+        assert_eq!(journal, expected, "node {node}");
     }
-    assert!(leaders(&of(second)).ends_with(&[second]), "{:?}", leaders(&of(second)));
+    assert!(
+        leaders(&journal_of(second)).ends_with(&[second]),
+        "{:?}",
+        leaders(&journal_of(second))
+    );
 
     // Each node records whether it applied an entry as leader, as follower or during replay.
-    let replayed = of(first).iter().filter(|told| told.2 == EntrySource::Replay).count();
-    assert!(replayed >= before, "{replayed} of {before}");
-    let led = |node: NodeId| of(node).iter().filter(|told| told.2 == EntrySource::Leader).count();
-    assert!(led(second) > 0);
-    assert_eq!(led(first), 0);
+    let replayed =
+        journal_of(first).iter().filter(|record| record.2 == EntrySource::Replay).count();
+    assert!(replayed >= entries_before, "{replayed} of {entries_before}");
+    let applied_as_leader = |node: NodeId| {
+        journal_of(node).iter().filter(|record| record.2 == EntrySource::Leader).count()
+    };
+    assert!(applied_as_leader(second) > 0);
+    assert_eq!(applied_as_leader(first), 0);
 
     // A reader waits for the next event, and gets an error when the group stops.
     let group = cluster.group(second);

@@ -13,7 +13,7 @@ use super::findings::{DAY_MS, Finding, NoReport, NodeProbe, RENEW_MS, Verdict, f
 use super::voters;
 use crate::cli::cluster::PollError;
 
-fn report() -> NodeReport {
+fn healthy_report() -> NodeReport {
     let disk = DiskView { free_bytes: 9 << 30, reserve_bytes: 1 << 26, room: RoomView::Enough };
     NodeReport {
         version: "1.0.0".to_owned(),
@@ -29,7 +29,7 @@ fn report() -> NodeReport {
 }
 
 /// Returns the probes of three healthy nodes, with node 1 as the leader.
-fn healthy() -> Vec<NodeProbe> {
+fn healthy_probes() -> Vec<NodeProbe> {
     let group = json!({
         "role": "follower", "leader": 1, "term": 4, "settled": true, "followers": {}, "voters": [1, 2, 3],
         "learners": [], "last_log_index": 9, "applied_index": 9, "lag": 0, "feature_level": 3, "digest": "0"
@@ -43,7 +43,7 @@ fn healthy() -> Vec<NodeProbe> {
     };
     let standing = |id| {
         let NodeView { id, region, http, peer } = node(id);
-        let report = Some(report());
+        let report = Some(healthy_report());
         NodeStanding { node: id, region, http, peer, reachable: true, error: None, report }
     };
     let probe = |id| {
@@ -60,16 +60,17 @@ fn healthy() -> Vec<NodeProbe> {
     [1, 2, 3].map(probe).into()
 }
 
-/// Applies `harm` to the probes of a healthy cluster, and returns the text of the resulting
+/// Applies `inject_fault` to the probes of a healthy cluster, and returns the text of the resulting
 /// warnings and failures.
-fn reported(harm: impl FnOnce(&mut [NodeProbe])) -> String {
-    let mut probes = healthy();
-    harm(&mut probes);
+fn problems_after(inject_fault: impl FnOnce(&mut [NodeProbe])) -> String {
+    let mut probes = healthy_probes();
+    inject_fault(&mut probes);
     let found = findings(&probes);
     found.iter().filter(|found| found.verdict != Verdict::Ok).map(Finding::lines).collect()
 }
 
-fn own(probe: &mut NodeProbe) -> &mut NodeReport {
+/// Returns the report that a probed node gave about itself.
+fn own_report(probe: &mut NodeProbe) -> &mut NodeReport {
     let id = probe.node.id;
     let items = probe.seen.as_mut().unwrap().items.iter_mut();
     items.into_iter().find(|item| item.node == id).unwrap().report.as_mut().unwrap()
@@ -77,7 +78,7 @@ fn own(probe: &mut NodeProbe) -> &mut NodeReport {
 
 #[test]
 fn a_healthy_cluster_passes_every_check() {
-    let found = findings(&healthy());
+    let found = findings(&healthy_probes());
     assert!(found.iter().all(|found| found.verdict == Verdict::Ok), "{found:?}");
     assert_eq!(found.len(), 8);
     assert!(found[1].found.contains("leader 1, 3 voters, tolerates 1 down"));
@@ -85,19 +86,23 @@ fn a_healthy_cluster_passes_every_check() {
 
 #[test]
 fn reports_each_problem_with_its_fix() {
-    let dead =
-        reported(|nodes| nodes[1].view = Err(PollError::Setup("connection refused".to_owned())));
+    let dead = problems_after(|nodes| {
+        nodes[1].view = Err(PollError::Setup("connection refused".to_owned()))
+    });
     assert!(dead.contains("node 2 is unreachable at http://n2:1: connection refused"));
     assert!(dead.contains("replace-node --id 2") && dead.contains("tolerates 0 more down"));
 
-    let cut = reported(|nodes| {
+    let partitioned = problems_after(|nodes| {
         let seen = nodes[2].seen.as_mut().unwrap();
         (seen.items[0].reachable, seen.items[0].error) = (false, Some("timed out".to_owned()));
     });
-    assert!(cut.contains("BAD     links") && cut.contains("node 3 cannot reach node 1 at n1:2"));
+    assert!(
+        partitioned.contains("BAD     links")
+            && partitioned.contains("node 3 cannot reach node 1 at n1:2")
+    );
 
-    type Harm = fn(&mut NodeReport);
-    let harms: [(Harm, &str); 7] = [
+    type Fault = fn(&mut NodeReport);
+    let faults: [(Fault, &str); 7] = [
         (|report| report.version = "1.1.0".to_owned(), "1.0.0 on [2, 3], 1.1.0 on [1]"),
         (|report| report.disk.as_mut().unwrap().room = RoomView::Low, "BAD     disks"),
         (|report| report.disk.as_mut().unwrap().free_bytes = 1 << 26, "warning disks"),
@@ -106,40 +111,47 @@ fn reports_each_problem_with_its_fix() {
         (|report| report.certificate_ends_ms = Some(1), "a certificate of node 1 has expired"),
         (|report| report.certificate_ends_ms = Some(1_000_000 + DAY_MS), "expires in 1 day\n"),
     ];
-    for (harm, words) in harms {
-        let reported = reported(|nodes| harm(own(&mut nodes[0])));
-        assert!(reported.contains(words), "{words}: {reported}");
+    for (inject_fault, expected) in faults {
+        let problems = problems_after(|nodes| inject_fault(own_report(&mut nodes[0])));
+        assert!(problems.contains(expected), "{expected}: {problems}");
     }
 }
 
 #[test]
 fn reports_a_leaderless_group_and_an_unformed_cluster() {
-    let view = |probe: &mut NodeProbe, change: fn(&mut ClusterView)| {
+    let edit_view = |probe: &mut NodeProbe, change: fn(&mut ClusterView)| {
         probe.view.as_mut().map(change).unwrap();
     };
-    let leaderless = reported(|nodes| {
+    let leaderless = problems_after(|nodes| {
         nodes[1].view = Err(PollError::TimedOut);
         nodes[2].view = Err(PollError::TimedOut);
-        view(&mut nodes[0], |view| view.groups.values_mut().for_each(|group| group.leader = None));
+        edit_view(&mut nodes[0], |view| {
+            view.groups.values_mut().for_each(|group| group.leader = None)
+        });
     });
     assert!(leaderless.contains("eu has no leader: 1 of 3 voters are reachable"), "{leaderless}");
     assert!(leaderless.contains("backup --data") && !leaderless.contains("replace-node"));
 
-    let wiped = reported(|nodes| {
-        view(&mut nodes[0], |view| view.groups.values_mut().for_each(|group| group.leader = None));
-        nodes[1..].iter_mut().for_each(|node| view(node, |view| view.groups.clear()));
+    let wiped = problems_after(|nodes| {
+        edit_view(&mut nodes[0], |view| {
+            view.groups.values_mut().for_each(|group| group.leader = None)
+        });
+        nodes[1..].iter_mut().for_each(|node| edit_view(node, |view| view.groups.clear()));
     });
     assert!(wiped.contains("1 of 3 voters") && wiped.contains("backup --data"), "{wiped}");
 
-    let new = reported(|nodes| {
-        nodes.iter_mut().for_each(|node| view(node, |view| view.cluster_id = None));
+    let unformed = problems_after(|nodes| {
+        nodes.iter_mut().for_each(|node| edit_view(node, |view| view.cluster_id = None));
     });
-    assert!(new.contains("not bootstrapped") && new.contains("cluster init"), "{new}");
+    assert!(
+        unformed.contains("not bootstrapped") && unformed.contains("cluster init"),
+        "{unformed}"
+    );
 }
 
 #[test]
 fn a_lost_region_is_removed_rather_than_replaced() {
-    let lost = reported(|nodes| {
+    let lost = problems_after(|nodes| {
         nodes[2].node.region = "us".to_owned();
         nodes[2].view = Err(PollError::TimedOut);
     });
@@ -148,7 +160,7 @@ fn a_lost_region_is_removed_rather_than_replaced() {
 
 #[test]
 fn a_node_without_reports_counts_as_an_earlier_version_and_not_as_a_broken_link() {
-    let mixed = reported(|nodes| {
+    let mixed = problems_after(|nodes| {
         nodes[2].seen = Err(NoReport::Unsupported);
         nodes[0].seen.as_mut().unwrap().items[2].reachable = false;
     });
@@ -161,30 +173,30 @@ fn a_fault_is_reported_from_its_threshold() {
     for (metric, healthy, faulty) in
         [("checkpoint_read_errors_total", "0", "1"), ("fast_settle_failing_seconds", "4.9", "5")]
     {
-        let of = |value| fault(2, &format!("ratequeue_{metric}{{group=\"eu\"}} {value}"));
-        assert_eq!(of(healthy), None);
-        assert!(of(faulty).unwrap().found.starts_with("eu: node 2 "), "{metric}");
+        let fault_at = |value| fault(2, &format!("ratequeue_{metric}{{group=\"eu\"}} {value}"));
+        assert_eq!(fault_at(healthy), None);
+        assert!(fault_at(faulty).unwrap().found.starts_with("eu: node 2 "), "{metric}");
     }
 }
 
 #[test]
 fn a_usage_table_gets_a_warning_when_80_percent_full() {
     for (metric, rows) in [("usage_rows", 800_000), ("usage_monthly_rows", 1_200_000)] {
-        let at = |rows| fault(1, &format!("ratequeue_{metric}{{group=\"eu\"}} {rows}"));
-        assert_eq!(at(rows - 1), None);
-        assert!(at(rows).unwrap().found.contains(&format!("table has {rows} of")));
+        let fault_at = |rows| fault(1, &format!("ratequeue_{metric}{{group=\"eu\"}} {rows}"));
+        assert_eq!(fault_at(rows - 1), None);
+        assert!(fault_at(rows).unwrap().found.contains(&format!("table has {rows} of")));
     }
 }
 
 #[test]
 fn a_wiped_member_is_reported_once_and_not_as_a_broken_link() {
-    let wiped = reported(|nodes| {
+    let wiped = problems_after(|nodes| {
         let view = nodes[1].view.as_mut().unwrap();
         (view.cluster_id, view.groups) = (None, BTreeMap::new());
         for probe in nodes {
-            let own = probe.node.id;
+            let own_id = probe.node.id;
             let others = probe.seen.as_mut().unwrap().items.iter_mut();
-            others.for_each(|other| other.reachable = (own == 2) == (other.node == 2));
+            others.for_each(|other| other.reachable = (own_id == 2) == (other.node == 2));
         }
     });
     assert_eq!(wiped.matches("BAD").count(), 1, "{wiped}");
@@ -194,6 +206,7 @@ fn a_wiped_member_is_reported_once_and_not_as_a_broken_link() {
 #[test]
 fn the_global_voters_get_a_warning_only_if_another_set_would_tolerate_more_failures() {
     let all: Vec<u64> = (1..=9).collect();
+    // Each letter of `regions` is the region of one node, in the order of the ids from 1.
     for (regions, voting, expected) in [
         ("aaa", &[1, 2, 3][..], None),
         ("aaaaa", &[1, 2, 3], Some("two failures")),
@@ -206,7 +219,7 @@ fn the_global_voters_get_a_warning_only_if_another_set_would_tolerate_more_failu
         ("aaabbbccc", &[1, 4, 7], Some("cluster rebalance")),
         ("aaabbbccc", &all, None),
     ] {
-        let probe = healthy().remove(0);
+        let probe = healthy_probes().remove(0);
         let node = |(region, id): (char, u64)| NodeView {
             id,
             region: region.into(),
@@ -224,19 +237,19 @@ fn the_global_voters_get_a_warning_only_if_another_set_would_tolerate_more_failu
 
 #[test]
 fn a_resource_gets_a_warning_if_most_of_its_grants_are_relayed() {
-    let found = |total: u64, relayed: u64| {
+    let finding_for = |total: u64, relayed: u64| {
         let mut grants = Grants::default();
-        let granted = r#"ratequeue_acquires_total{resource="ai/*",outcome="granted"}"#;
-        let fetched = r#"ratequeue_relayed_grants_total{resource="ai/*",region="eu"}"#;
+        let granted_metric = r#"ratequeue_acquires_total{resource="ai/*",outcome="granted"}"#;
+        let relayed_metric = r#"ratequeue_relayed_grants_total{resource="ai/*",region="eu"}"#;
         for region in ["us", "ap"] {
-            grants.read("eu", &format!("{granted} {total}"));
-            grants.read(region, &format!("{fetched} {relayed}"));
+            grants.read("eu", &format!("{granted_metric} {total}"));
+            grants.read(region, &format!("{relayed_metric} {relayed}"));
         }
         grants.findings().pop().map(|finding| finding.found)
     };
     assert_eq!(
-        found(100, 30).unwrap(),
+        finding_for(100, 30).unwrap(),
         "ai/* lives in eu, but 60 % of its grants went to ap and us"
     );
-    assert_eq!([found(100, 25), found(8, 4), found(0, 30)], [None, None, None]);
+    assert_eq!([finding_for(100, 25), finding_for(8, 4), finding_for(0, 30)], [None, None, None]);
 }

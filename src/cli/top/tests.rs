@@ -19,14 +19,16 @@ use super::state::{Action, State};
 /// to `depth`.
 fn series(depth: u32, held: u32, granted: u32, used: f64) -> Value {
     let depths: Vec<Option<u32>> = (0..60).map(|second| (depth + second).checked_sub(59)).collect();
-    let all = |n: u32| vec![Some(n); 60];
-    json!({"group": "eu", "queue_depth": depths, "held": all(held), "granted": all(granted),
-        "released": all(granted), "rejected": all(0), "expired": all(0), "wait_p50_ms": all(0),
-        "wait_p99_ms": all(depth * 100), "utilization": {"tpm": vec![used; 60]}})
+    let constant = |n: u32| vec![Some(n); 60];
+    json!({"group": "eu", "queue_depth": depths, "held": constant(held), "granted": constant(granted),
+        "released": constant(granted), "rejected": constant(0), "expired": constant(0), "wait_p50_ms": constant(0),
+        "wait_p99_ms": constant(depth * 100), "utilization": {"tpm": vec![used; 60]}})
 }
 
+/// The notice about the resources that the overview omits.
 const OMITTED: &str = "Not shown: resources in us. Use --region NAME.";
 
+/// Returns the overview of a cluster with the regions `eu` and `us`, as node 2 reports it.
 fn overview(resources: Value) -> Overview {
     let group = |leader: Option<u64>| {
         json!({"role": "follower", "leader": leader, "term": 1, "voters": [1, 2, 3], "learners": [],
@@ -50,7 +52,8 @@ fn overview(resources: Value) -> Overview {
     }
 }
 
-fn busy() -> State {
+/// Returns a state that shows the overview of three resources, two of which have waiters.
+fn busy_overview() -> State {
     State::new(overview(json!({
         "a-resource-with-a-name-that-is-too-long": series(0, 3, 2, 0.15),
         "openai/gpt-5": series(12, 20, 10, 1.0),
@@ -58,7 +61,7 @@ fn busy() -> State {
     })))
 }
 
-fn drawn(state: &State, color: bool, columns: u16, lines: u16) -> Buffer {
+fn render(state: &State, color: bool, columns: u16, lines: u16) -> Buffer {
     let mut terminal = Terminal::new(TestBackend::new(columns, lines)).unwrap();
     terminal.draw(|frame| draw(state, color, frame)).unwrap();
     terminal.backend().buffer().clone()
@@ -66,11 +69,12 @@ fn drawn(state: &State, color: bool, columns: u16, lines: u16) -> Buffer {
 
 /// Renders the state, and returns the text of each line.
 fn lines(state: &State) -> Vec<String> {
-    let buffer = drawn(state, true, 80, 24);
+    let buffer = render(state, true, 80, 24);
     let text: Vec<&str> = buffer.content.iter().map(|cell| cell.symbol()).collect();
     text.chunks(80).map(|line| line.concat().trim_end().to_owned()).collect()
 }
 
+/// Presses the keys in order, and returns the action of the last one.
 fn press(state: &mut State, keys: &[KeyCode]) -> Action {
     let mut action = Action::None;
     for key in keys {
@@ -86,9 +90,9 @@ fn names(state: &State) -> Vec<String> {
 
 #[test]
 fn the_overview_has_a_row_for_each_resource() {
-    let seen = lines(&busy());
+    let screen = lines(&busy_overview());
     assert_eq!(
-        seen[..8],
+        screen[..8],
         [
             "prod  4 nodes                                                         via node 2",
             "eu: leader 1   global: leader 4   us: RTT 82 ms",
@@ -100,27 +104,27 @@ fn the_overview_has_a_row_for_each_resource() {
             " a-resource-with-a-name-        0       3    2.0/s   15%       0 ms            ▁",
         ]
     );
-    assert!(seen[23].contains("/ filter") && seen[23].contains("q quit"), "{}", seen[23]);
+    assert!(screen[23].contains("/ filter") && screen[23].contains("q quit"), "{}", screen[23]);
 }
 
 #[test]
 fn the_header_shows_cluster_problems() {
-    let mut state = busy();
+    let mut state = busy_overview();
     let cluster = &mut state.overview.cluster;
     cluster.groups.get_mut("global").unwrap().leader = None;
     cluster.regions.get_mut("us").unwrap().reachable = false;
-    let silent = json!({"node": 3, "region": "eu", "http": "", "peer": "", "reachable": false,
+    let unreachable_node = json!({"node": 3, "region": "eu", "http": "", "peer": "", "reachable": false,
         "error": "no answer", "report": null});
-    state.inventory.nodes = vec![serde_json::from_value(silent).unwrap()];
+    state.inventory.nodes = vec![serde_json::from_value(unreachable_node).unwrap()];
 
-    let seen = lines(&state);
-    assert!(seen[0].starts_with("prod  4 nodes, node 3 unreachable"), "{}", seen[0]);
-    assert_eq!(seen[1], "global: NO LEADER   us: UNREACHABLE   eu: leader 1");
+    let screen = lines(&state);
+    assert!(screen[0].starts_with("prod  4 nodes, node 3 unreachable"), "{}", screen[0]);
+    assert_eq!(screen[1], "global: NO LEADER   us: UNREACHABLE   eu: leader 1");
 }
 
 #[test]
 fn rows_are_resorted_after_a_delay_and_the_selection_follows_its_resource() {
-    let mut state = busy();
+    let mut state = busy_overview();
     assert_eq!(names(&state), ["openai", "pdf-re", "a-reso"]);
     press(&mut state, &[KeyCode::Down]);
 
@@ -157,7 +161,7 @@ fn an_encoded_name_is_shown_and_filtered_as_text() {
 
 #[test]
 fn a_filter_can_be_typed_applied_and_cleared() {
-    let mut state = busy();
+    let mut state = busy_overview();
     // While a filter is being typed, `q` is part of it and does not quit.
     press(&mut state, &['/', 'q'].map(KeyCode::Char));
     assert_eq!(names(&state), Vec::<String>::new());
@@ -173,25 +177,29 @@ fn a_filter_can_be_typed_applied_and_cleared() {
 
 #[tokio::test]
 async fn shows_a_lost_connection_until_a_node_responds() {
-    let nobody = Client::new("http://127.0.0.1:1", None, Duration::from_millis(50)).unwrap();
-    let error: ClientError = nobody.cluster().await.unwrap_err();
-    let mut state = busy();
+    let unreachable_client =
+        Client::new("http://127.0.0.1:1", None, Duration::from_millis(50)).unwrap();
+    let error: ClientError = unreachable_client.cluster().await.unwrap_err();
+    let mut state = busy_overview();
     state.apply(Update::Overview(Err(error)));
     state.now = Duration::from_secs(3);
     assert_eq!(lines(&state)[3], OMITTED, "a short outage must not be shown");
     state.now = Duration::from_secs(75);
-    let said = lines(&state)[3].clone();
-    assert!(said.starts_with("No response for 1 min 15 s, showing old data: "), "{said}");
+    let status_line = lines(&state)[3].clone();
+    assert!(
+        status_line.starts_with("No response for 1 min 15 s, showing old data: "),
+        "{status_line}"
+    );
 
     state.apply(Update::Overview(Ok(overview(json!({})))));
     assert_eq!(lines(&state)[3], OMITTED);
 }
 
 /// Returns a state in which the detail view of `openai/gpt-5` is open.
-fn near() -> State {
-    let lease = |place: u64| {
-        json!({"id": format!("eu.0000000000000{place}zemyqa"), "resource": "openai/gpt-5",
-            "state": if place > 0 { "waiting" } else { "held" }, "position": place,
+fn detail_view() -> State {
+    let lease = |position: u64| {
+        json!({"id": format!("eu.0000000000000{position}zemyqa"), "resource": "openai/gpt-5",
+            "state": if position > 0 { "waiting" } else { "held" }, "position": position,
             "expires_in_ms": 59_000, "load": {"in": 1500, "out": 500}, "priority": 5,
             "metadata": {"job": "42"}})
     };
@@ -225,7 +233,7 @@ fn near() -> State {
         held: serde_json::from_value(json!({"items": [lease(0)], "next_cursor": null})).unwrap(),
     };
 
-    let mut state = busy();
+    let mut state = busy_overview();
     press(&mut state, &[KeyCode::Enter]);
     state.apply(Update::Detail("another".to_owned(), Ok(None)));
     state.apply(Update::Detail("openai/gpt-5".to_owned(), Ok(Some(detail))));
@@ -234,10 +242,10 @@ fn near() -> State {
 
 #[test]
 fn the_detail_view_shows_blockers_waiters_and_holders() {
-    let mut state = near();
-    let seen = lines(&state);
+    let mut state = detail_view();
+    let screen = lines(&state);
     assert_eq!(
-        seen[..13],
+        screen[..13],
         [
             "openai/gpt-5  in eu                                                   via node 2",
             "112 waiting (oldest 4.1 s)   1 held   10/s granted                           ▁▄█",
@@ -254,7 +262,7 @@ fn the_detail_view_shows_blockers_waiters_and_holders() {
             "2     …002zemyqa 2,000  5    job=42",
         ]
     );
-    assert_eq!(seen[20], "and 103 more");
+    assert_eq!(screen[20], "and 103 more");
 
     press(&mut state, &[KeyCode::PageDown]);
     assert!(lines(&state)[11].starts_with("9 "), "{}", lines(&state)[11]);
@@ -263,19 +271,19 @@ fn the_detail_view_shows_blockers_waiters_and_holders() {
 
 #[test]
 fn the_detail_view_reports_a_deleted_resource() {
-    let mut state = near();
+    let mut state = detail_view();
     state.apply(Update::Detail("openai/gpt-5".to_owned(), Ok(None)));
     assert_eq!(lines(&state)[1], "This resource was deleted.");
 }
 
 #[test]
 fn slow_renders_at_every_terminal_size() {
-    let mut typing = busy();
+    let mut typing = busy_overview();
     press(&mut typing, &[KeyCode::Char('/')]);
-    for state in [&busy(), &near(), &typing, &State::new(overview(json!({})))] {
+    for state in [&busy_overview(), &detail_view(), &typing, &State::new(overview(json!({})))] {
         for columns in 1..130 {
             for lines in [1, 2, 9, 10, 11, 24, 60] {
-                drawn(state, true, columns, lines);
+                render(state, true, columns, lines);
             }
         }
     }
@@ -285,7 +293,8 @@ fn slow_renders_at_every_terminal_size() {
 fn the_text_is_the_same_without_color() {
     let text =
         |buffer: &Buffer| -> String { buffer.content.iter().map(|cell| cell.symbol()).collect() };
-    let (color, none) = (drawn(&near(), true, 80, 24), drawn(&near(), false, 80, 24));
+    let (color, none) =
+        (render(&detail_view(), true, 80, 24), render(&detail_view(), false, 80, 24));
     assert_eq!(text(&color), text(&none));
     assert!(color.content.iter().any(|cell| cell.fg != Color::Reset));
     assert!(none.content.iter().all(|cell| cell.fg == Color::Reset && cell.bg == Color::Reset));
@@ -293,7 +302,7 @@ fn the_text_is_the_same_without_color() {
 
 #[test]
 fn unused_resources_are_listed_in_their_own_region() {
-    let mut state = busy();
+    let mut state = busy_overview();
     let listed = [("idle", "eu"), ("elsewhere", "us")];
     let resources = Vec::from(listed.map(|(name, group)| {
         let mut resource = ratequeue_api::ResourceDetail::default();
@@ -316,7 +325,7 @@ fn shows_a_pause_its_cause_and_provider_429s() {
     assert!(screen[2].contains("3.0/s 429s"), "{}", screen[2]);
     assert!(screen[5].starts_with(">[paused:429] r "), "{}", screen[5]);
 
-    let mut state = near();
+    let mut state = detail_view();
     let stats = &mut state.open.as_mut().unwrap().detail.as_mut().unwrap().stats;
     stats.paused = serde_json::from_value(paused["paused"].take()).unwrap();
     stats.recent.throttled = 30;
@@ -328,7 +337,7 @@ fn shows_a_pause_its_cause_and_provider_429s() {
 
 #[test]
 fn the_detail_view_shows_lanes_and_the_cause_of_each_wait() {
-    let mut state = near();
+    let mut state = detail_view();
     let detail = state.open.as_mut().unwrap().detail.as_mut().unwrap();
     let lane = |waiting| json!({"weight": 2, "queue_depth": waiting, "held": 0, "granted": 4, "granted_load": 9});
     detail.stats.lanes =
@@ -343,9 +352,13 @@ fn the_detail_view_shows_lanes_and_the_cause_of_each_wait() {
         (lease.lane, lease.blocked_by) = (Some(lane.to_owned()), vec![cause.to_owned()]);
     }
 
-    let words = |line: &String| line.split_whitespace().collect::<Vec<_>>().join(" ");
+    let collapse_spaces = |line: &String| line.split_whitespace().collect::<Vec<_>>().join(" ");
     assert_eq!(
-        lines(&state)[7..18].iter().map(words).filter(|line| !line.is_empty()).collect::<Vec<_>>(),
+        lines(&state)[7..18]
+            .iter()
+            .map(collapse_spaces)
+            .filter(|line| !line.is_empty())
+            .collect::<Vec<_>>(),
         [
             "Lane trial is at its max of tpm: 2,900 of 3,000 used; next grant in 4.1 s",
             "LANE WEIGHT WAITING HELD IN 10 S USED",
@@ -358,7 +371,7 @@ fn the_detail_view_shows_lanes_and_the_cause_of_each_wait() {
         ]
     );
     for (columns, lines) in [(1, 1), (30, 12), (64, 14), (140, 60)] {
-        drawn(&state, true, columns, lines);
+        render(&state, true, columns, lines);
     }
 }
 
@@ -369,7 +382,7 @@ fn both_views_show_quota_utilization_instead_of_bucket_utilization() {
     let row = lines(&State::new(overview(json!({"r": bucket}))))[5].clone();
     assert!(row.contains(" 40% "), "{row}");
 
-    let mut state = near();
+    let mut state = detail_view();
     let stats = &mut state.open.as_mut().unwrap().detail.as_mut().unwrap().stats;
     let tpm = stats.limits.get_mut("tpm").unwrap();
     (tpm.capacity, tpm.used, tpm.quota_used, tpm.quota_utilization) =

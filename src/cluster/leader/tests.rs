@@ -21,7 +21,7 @@ struct World {
     /// region that it does not connect.
     opposite_ms: [u64; 3],
     /// True for each link that is down, in the same order as `opposite_ms`.
-    cut: [bool; 3],
+    link_down: [bool; 3],
     voters: Vec<NodeId>,
     ineligible: Vec<NodeId>,
 }
@@ -33,26 +33,27 @@ fn region_of(node: NodeId) -> usize {
 impl World {
     fn new() -> Self {
         let voters = (1..=9).collect();
-        Self { opposite_ms: [150, 120, 80], cut: [false; 3], voters, ineligible: Vec::new() }
+        Self { opposite_ms: [150, 120, 80], link_down: [false; 3], voters, ineligible: Vec::new() }
     }
 
     fn random(rng: &mut StdRng) -> Self {
-        let mut cut = [false; 3];
-        cut[rng.random_range(0..3)] = rng.random();
+        let mut link_down = [false; 3];
+        link_down[rng.random_range(0..3)] = rng.random();
         Self {
             opposite_ms: [(); 3].map(|()| rng.random_range(20..=500)),
-            cut,
+            link_down,
             voters: if rng.random() { vec![1, 4, 7] } else { (1..=9).collect() },
             ineligible: (1..=9).filter(|_| rng.random_ratio(1, 5)).collect(),
         }
     }
 
+    /// Returns the round-trip time between two regions, or `None` if their link is down.
     fn link_ms(&self, from: usize, to: usize) -> Option<u64> {
         if from == to {
             return Some(0);
         }
         let opposite = 3 - from - to;
-        (!self.cut[opposite]).then_some(self.opposite_ms[opposite])
+        (!self.link_down[opposite]).then_some(self.opposite_ms[opposite])
     }
 
     fn reaches_all(&self, node: NodeId) -> bool {
@@ -62,11 +63,12 @@ impl World {
     /// Returns the acquire latency under this leader, summed over the three regions. Each acquire
     /// takes a round trip to the leader, plus the leader's round trip to the nearest other region
     /// to commit. Assumes that all links are up.
-    fn acquires_ms(&self, leader: NodeId) -> u64 {
+    fn total_latency_ms(&self, leader: NodeId) -> u64 {
         let links = (0..3).filter_map(|region| self.link_ms(region_of(leader), region));
         links.clone().sum::<u64>() + 3 * links.filter(|ms| *ms > 0).min().unwrap()
     }
 
+    /// Returns the report of a node about its eligibility and its links.
     fn standing(&self, node: NodeId) -> Standing {
         let link = |region| self.link_ms(region_of(node), region);
         let others = (0..3).filter(|region| *region != region_of(node));
@@ -80,6 +82,7 @@ impl World {
         }
     }
 
+    /// Returns what `leader` knows after it has polled every node that it can reach.
     fn survey(&self, leader: NodeId) -> Survey {
         let responds = |node: &NodeId| self.link_ms(region_of(leader), region_of(*node)).is_some();
         Survey {
@@ -102,12 +105,13 @@ impl World {
 #[test]
 fn a_leader_moves_only_for_a_clear_gain() {
     let world = World::new();
+    // The argument of `advice` is true if the leader is pinned.
     assert_eq!(world.survey(8).advice(false), Some((1, Reason::Latency)));
     assert_eq!(world.survey(4).advice(false), None);
     assert_eq!(world.survey(2).advice(false), None);
 
-    let one_building = World { opposite_ms: [9, 1, 1], ..World::new() };
-    assert_eq!(one_building.survey(8).advice(false), None);
+    let low_latency = World { opposite_ms: [9, 1, 1], ..World::new() };
+    assert_eq!(low_latency.survey(8).advice(false), None);
 }
 
 #[test]
@@ -116,14 +120,14 @@ fn a_pinned_leader_moves_only_if_a_region_cannot_reach_it_or_it_is_ineligible() 
     assert_eq!(world.survey(8).advice(true), None);
     world.ineligible = vec![8];
     assert_eq!(world.survey(8).advice(true), Some((1, Reason::Ineligible)));
-    (world.ineligible, world.cut[US]) = (Vec::new(), true);
+    (world.ineligible, world.link_down[US]) = (Vec::new(), true);
     assert_eq!(world.survey(8).advice(true), Some((4, Reason::Unreachable)));
 }
 
 #[test]
 fn a_leader_stays_when_a_whole_region_is_lost() {
     let mut world = World::new();
-    (world.cut[EU], world.cut[US]) = (true, true);
+    (world.link_down[EU], world.link_down[US]) = (true, true);
     assert_eq!(world.survey(1).advice(false), None);
     assert_eq!(world.survey(5).advice(false), None);
 }
@@ -158,7 +162,7 @@ fn the_successor_is_the_most_up_to_date_eligible_voter_of_the_best_region() {
     survey.lags.insert(4, 1);
     assert_eq!(survey.successor(), Some(5));
 
-    let world = World { cut: [false, false, true], ..World::new() };
+    let world = World { link_down: [false, false, true], ..World::new() };
     assert_eq!(world.survey(1).successor().map(region_of), Some(AP));
 }
 
@@ -176,10 +180,10 @@ fn in_any_network_leadership_reaches_a_near_optimal_node_in_at_most_one_move() {
         if eligible().any(|node| world.reaches_all(*node)) {
             assert!(world.reaches_all(last) && !world.ineligible.contains(&last), "{case}");
         }
-        if let Some(best_ms) = eligible().map(|node| world.acquires_ms(*node)).min()
-            && world.cut == [false; 3]
+        if let Some(best_ms) = eligible().map(|node| world.total_latency_ms(*node)).min()
+            && world.link_down == [false; 3]
         {
-            assert!(world.acquires_ms(last) <= (best_ms * 5 / 4).max(best_ms + 30), "{case}");
+            assert!(world.total_latency_ms(last) <= (best_ms * 5 / 4).max(best_ms + 30), "{case}");
         }
     }
 }

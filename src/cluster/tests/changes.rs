@@ -14,6 +14,8 @@ use super::super::{checks, global, global_voters, region};
 use super::cluster::{Cluster, Group};
 
 impl Cluster {
+    /// Stores a member and its pending change in the address book. A new member starts as a learner
+    /// of the global group.
     fn record(&mut self, node: NodeView, change: Option<Change>) {
         let entry = Entry { node, change };
         self.members.insert(entry.node.id, entry.address());
@@ -22,75 +24,85 @@ impl Cluster {
         }
     }
 
-    /// Returns true if a membership request for node `about` can be recorded now: the global group
+    /// Returns true if a membership request for `node_id` can be recorded now: the global group
     /// has a leader, and no other node has a change in progress.
-    fn takes_requests(&self, about: NodeId) -> bool {
+    fn accepts_change(&self, node_id: NodeId) -> bool {
         let book = self.book();
-        let is_other = book.changes().any(|(id, _)| id != about);
-        self.global.leader.is_some() && !is_other
+        let is_other_changing = book.changes().any(|(id, _)| id != node_id);
+        self.global.leader.is_some() && !is_other_changing
     }
 
-    pub fn add(&mut self, new: &NodeView) -> bool {
-        let (book, report) = (self.book(), self.report(&new.region));
-        let has_names = self.names.contains(&new.region);
-        let may = self.takes_requests(new.id) && self.alive.contains(&new.id);
-        if !may {
+    /// Simulates `cluster add-node`. Returns true if a change was recorded.
+    pub fn add(&mut self, new_node: &NodeView) -> bool {
+        let (book, report) = (self.book(), self.report(&new_node.region));
+        let owns_resources = self.regions_with_resources.contains(&new_node.region);
+        let is_allowed = self.accepts_change(new_node.id) && self.alive.contains(&new_node.id);
+        if !is_allowed {
             return false;
         }
 
-        if let Some(entry) = book.get(new.id) {
+        if let Some(entry) = book.get(new_node.id) {
             // The node is already a member. Adding it again cancels its removal, or restores the
             // vote that it lost to a replacement that was cancelled.
-            let joins = matches!(entry.change, Some(Change::Joining { .. }));
-            let votes = |group: &GroupView| group.voters.contains(&new.id);
-            let lacks_vote = report.group().is_some_and(|group| !votes(group));
-            let is_news = !joins && (entry.change.is_some() || lacks_vote);
-            if is_news {
-                self.record(new.clone(), Some(Change::Joining { replaces: None }));
+            let is_joining = matches!(entry.change, Some(Change::Joining { .. }));
+            let is_voter = |group: &GroupView| group.voters.contains(&new_node.id);
+            let lacks_vote = report.group().is_some_and(|group| !is_voter(group));
+            let needs_change = !is_joining && (entry.change.is_some() || lacks_vote);
+            if needs_change {
+                self.record(new_node.clone(), Some(Change::Joining { replaces: None }));
             }
-            return is_news;
+            return needs_change;
         }
 
-        if checks::joins_region(&book, new, &report, has_names).is_err() {
+        if checks::joins_region(&book, new_node, &report, owns_resources).is_err() {
             return false;
         }
-        self.record(new.clone(), Some(Change::Joining { replaces: None }));
+        self.record(new_node.clone(), Some(Change::Joining { replaces: None }));
         true
     }
 
-    pub fn replace(&mut self, old: NodeId, new: &NodeView) -> bool {
-        let (book, report) = (self.book(), self.report(&new.region));
-        let may = self.takes_requests(new.id) && self.alive.contains(&new.id) && old != new.id;
-        if !may || !checks::check_replacement(&book, &report, old, new.id).is_ok_and(|done| !done) {
-            return false;
-        }
-        let has_names = self.names.contains(&new.region);
-        if book.get(new.id).is_none()
-            && checks::joins_region(&book, new, &report, has_names).is_err()
+    /// Simulates `cluster replace-node`. Returns true if a change was recorded.
+    pub fn replace(&mut self, old: NodeId, new_node: &NodeView) -> bool {
+        let (book, report) = (self.book(), self.report(&new_node.region));
+        let is_allowed = self.accepts_change(new_node.id)
+            && self.alive.contains(&new_node.id)
+            && old != new_node.id;
+        if !is_allowed
+            || !checks::check_replacement(&book, &report, old, new_node.id).is_ok_and(|done| !done)
         {
             return false;
         }
-        self.record(new.clone(), Some(Change::Joining { replaces: Some(old) }));
+        let owns_resources = self.regions_with_resources.contains(&new_node.region);
+        if book.get(new_node.id).is_none()
+            && checks::joins_region(&book, new_node, &report, owns_resources).is_err()
+        {
+            return false;
+        }
+        self.record(new_node.clone(), Some(Change::Joining { replaces: Some(old) }));
         true
     }
 
+    /// Simulates `cluster remove-node`. Returns true if a change was recorded.
     pub fn remove(&mut self, id: NodeId, shrink: bool) -> bool {
         let book = self.book();
-        let Some(entry) = book.get(id).filter(|_| self.takes_requests(id)) else { return false };
+        let Some(entry) = book.get(id).filter(|_| self.accepts_change(id)) else { return false };
         if matches!(entry.change, Some(Change::Leaving { .. })) {
             return false;
         }
         let region = &entry.node.region;
-        let (report, has_names) = (self.report(region), self.names.contains(region));
-        let Ok(gone) = checks::leaves_region(&book, entry, &report, has_names, shrink) else {
+        let (report, owns_resources) =
+            (self.report(region), self.regions_with_resources.contains(region));
+        let Ok(gone) = checks::leaves_region(&book, entry, &report, owns_resources, shrink) else {
             return false;
         };
 
-        let now = self.global.all_voters();
-        if now.contains(&id) {
+        let current = self.global.all_voters();
+        if current.contains(&id) {
             let wanted = global_voters(book.without(id).nodes(), self.per_region);
             let is_settled = self.global.before.is_none();
-            if checks::leaves_global(id, &now, is_settled, &wanted, &self.alive, shrink).is_err() {
+            if checks::leaves_global(id, &current, is_settled, &wanted, &self.alive, shrink)
+                .is_err()
+            {
                 return false;
             }
         }
@@ -126,11 +138,11 @@ impl Cluster {
     pub fn step_region(&mut self, name: &str, may_die: bool) -> bool {
         let book = self.book();
         let Some(group) = self.regions.get(name).filter(|group| !group.voters.is_empty()) else {
-            return self.form_first(name, &book);
+            return self.form_new_region(name, &book);
         };
 
         let Some(leader) = group.leader else { return false };
-        match region::next(&group.standing(), &book) {
+        match region::next(&group.membership(), &book) {
             None => false,
             Some(region::Step::FinishVoters) => {
                 self.group(name).finish();
@@ -161,6 +173,8 @@ impl Cluster {
         }
     }
 
+    /// Takes one step to remove node `id` from its region's group. If the node is the leader, that
+    /// step is a leadership transfer.
     fn leave_region(
         &mut self,
         name: &str,
@@ -183,10 +197,10 @@ impl Cluster {
     }
 
     /// Forms the group of a new region on its first node.
-    fn form_first(&mut self, name: &str, book: &AddressBook) -> bool {
+    fn form_new_region(&mut self, name: &str, book: &AddressBook) -> bool {
         let first = book.region(name).into_iter().find(|id| region::is_first(*id, name, book));
         let Some(first) = first.filter(|id| self.alive.contains(id)) else { return false };
-        if self.global.leader.is_none() || self.names.contains(name) {
+        if self.global.leader.is_none() || self.regions_with_resources.contains(name) {
             return false;
         }
         let group = Group { name: name.to_owned(), voters: [first].into(), ..Group::default() };
@@ -214,15 +228,15 @@ impl Cluster {
                     let voters = group.all_voters();
                     voters.contains(&id) && replaces.is_none_or(|old| !voters.contains(&old))
                 };
-                if !self.region_has(entry, joined) || !self.alive.contains(&id) {
+                if !self.region_satisfies(entry, joined) || !self.alive.contains(&id) {
                     return false;
                 }
-                let rest = replaces.map_or_else(|| book.clone(), |old| book.without(old));
-                if !self.update_voters(&rest, replaces, false, may_die) {
+                let remaining = replaces.map_or_else(|| book.clone(), |old| book.without(old));
+                if !self.update_voters(&remaining, replaces, false, may_die) {
                     return false;
                 }
                 if let Some(old) = replaces {
-                    self.forget(old);
+                    self.remove_member(old);
                 }
                 self.record(entry.node.clone(), None);
                 true
@@ -232,19 +246,21 @@ impl Cluster {
                 let left = |group: &Group| {
                     !group.all_voters().contains(&id) && !group.learners.contains(&id)
                 };
-                if !gone && !self.region_has(entry, left) {
+                if !gone && !self.region_satisfies(entry, left) {
                     return false;
                 }
                 if !self.update_voters(&book.without(id), Some(id), shrink, may_die) {
                     return false;
                 }
-                self.forget(id);
+                self.remove_member(id);
                 true
             }
         }
     }
 
-    fn region_has(&self, entry: &Entry, is_done: impl Fn(&Group) -> bool) -> bool {
+    /// Returns true if the node's regional group has a leader, is not in joint consensus, and
+    /// satisfies `is_done`.
+    fn region_satisfies(&self, entry: &Entry, is_done: impl Fn(&Group) -> bool) -> bool {
         let group = self.regions.get(&entry.node.region);
         group
             .is_some_and(|group| group.leader.is_some() && group.before.is_none() && is_done(group))
@@ -258,29 +274,29 @@ impl Cluster {
         shrink: bool,
         may_die: bool,
     ) -> bool {
-        let now = self.global.all_voters();
-        let Some(wanted) = next_voters(&now, book.nodes(), self.per_region, without) else {
+        let current = self.global.all_voters();
+        let Some(wanted) = next_voters(&current, book.nodes(), self.per_region, without) else {
             return true;
         };
         if self.global.leader.is_some_and(|leader| !wanted.contains(&leader)) {
-            let mut candidates = wanted.intersection(&now).peekable();
+            let mut candidates = wanted.intersection(&current).peekable();
             if candidates.peek().is_some() {
                 let next = candidates.find(|id| self.alive.contains(id)).copied();
                 self.global.leader = next.or(self.global.leader);
                 return false;
             }
         }
-        let spreads = must_spread(&now, book.nodes());
+        let spreads = must_spread(&current, book.nodes());
         if spreads {
             self.global.floor = self.global.floor.min(1);
         }
         let shrink = shrink || spreads;
-        let (add, remove) = (&wanted - &now, &now - &wanted);
+        let (add, remove) = (&wanted - &current, &current - &wanted);
         let change = VoterChange { add, remove, keep: true, shrink };
         self.change_voters(crate::config::GLOBAL, &change, may_die)
     }
 
-    fn forget(&mut self, id: NodeId) {
+    fn remove_member(&mut self, id: NodeId) {
         assert!(
             !self.global.all_voters().contains(&id),
             "node {id} is removed while still a voter"

@@ -30,7 +30,7 @@ pub struct Group {
 }
 
 impl Group {
-    fn of(name: &str, voters: BTreeSet<NodeId>) -> Self {
+    fn new(name: &str, voters: BTreeSet<NodeId>) -> Self {
         let floor = tolerated_losses(voters.len());
         Self { name: name.to_owned(), voters, floor, ..Self::default() }
     }
@@ -40,7 +40,8 @@ impl Group {
         self.before.iter().flatten().chain(&self.voters).copied().collect()
     }
 
-    pub fn standing(&self) -> Membership {
+    /// Returns the membership from which a region's leader chooses its next step.
+    pub fn membership(&self) -> Membership {
         Membership {
             name: self.name.clone(),
             voters: self.all_voters(),
@@ -69,10 +70,11 @@ impl Group {
 
     /// Begins a change of voters by entering joint consensus. [`Group::finish`] completes it.
     pub fn begin(&mut self, change: &VoterChange, alive: &BTreeSet<NodeId>) -> Result<(), String> {
-        let now = self.all_voters();
-        let answers = |node| alive.contains(&node);
-        let wanted = change.voters(&self.name, &now, answers).map_err(|error| error.to_string())?;
-        if wanted == now {
+        let current = self.all_voters();
+        let is_alive = |node| alive.contains(&node);
+        let wanted =
+            change.voters(&self.name, &current, is_alive).map_err(|error| error.to_string())?;
+        if wanted == current {
             return Ok(());
         }
         assert!(
@@ -81,16 +83,16 @@ impl Group {
             self.name
         );
 
-        let after = tolerated_losses(wanted.len());
+        let tolerated = tolerated_losses(wanted.len());
         assert!(
-            after >= self.floor || change.shrink,
-            "{}: voters changed from {now:?} to {wanted:?}, but must tolerate {} failures",
+            tolerated >= self.floor || change.shrink,
+            "{}: voters changed from {current:?} to {wanted:?}, but must tolerate {} failures",
             self.name,
             self.floor
         );
-        self.floor = if change.shrink { after } else { self.floor.max(after) };
+        self.floor = if change.shrink { tolerated } else { self.floor.max(tolerated) };
         if change.keep {
-            self.learners.extend(now.difference(&wanted));
+            self.learners.extend(current.difference(&wanted));
         }
         self.learners.retain(|id| !wanted.contains(id));
         self.before = Some(std::mem::replace(&mut self.voters, wanted));
@@ -114,18 +116,19 @@ pub struct Cluster {
     pub global: Group,
     pub regions: BTreeMap<String, Group>,
     /// The regions that own resources.
-    pub names: BTreeSet<String>,
+    pub regions_with_resources: BTreeSet<String>,
+    /// The setting `voters_per_region` of the global group.
     pub per_region: Option<u32>,
     /// Ids that were never used.
-    pub fresh: Vec<NodeId>,
+    pub unused_ids: Vec<NodeId>,
 }
 
 impl Cluster {
     /// Creates a bootstrapped cluster of one to five regions with one to five nodes each. The node
     /// ids are random.
     pub fn new(random: &mut StdRng) -> Self {
-        let mut fresh: Vec<NodeId> = (1..1_000).collect();
-        fresh.shuffle(random);
+        let mut unused_ids: Vec<NodeId> = (1..1_000).collect();
+        unused_ids.shuffle(random);
         let per_region = random.random_ratio(2, 5).then(|| random.random_range(1..=3));
         let mut cluster = Self {
             random: rand::SeedableRng::seed_from_u64(random.random()),
@@ -134,17 +137,17 @@ impl Cluster {
             members: BTreeMap::new(),
             global: Group::default(),
             regions: BTreeMap::new(),
-            names: BTreeSet::new(),
+            regions_with_resources: BTreeSet::new(),
             per_region,
-            fresh,
+            unused_ids,
         };
 
         for nth in 0..random.random_range(1..=5) {
             let region = format!("r{nth}");
             let ids = (0..random.random_range(1..=5)).map(|_| cluster.start(&region).id);
-            let group = Group::of(&region, ids.collect());
+            let group = Group::new(&region, ids.collect());
             if random.random_ratio(2, 3) {
-                cluster.names.insert(region.clone());
+                cluster.regions_with_resources.insert(region.clone());
             }
             cluster.regions.insert(region, group);
         }
@@ -152,14 +155,14 @@ impl Cluster {
             cluster.members.insert(node.id, Entry::settled(node.clone()).address());
         }
         let voters = global_voters(cluster.nodes.values(), per_region);
-        cluster.global = Group::of(GLOBAL, voters);
+        cluster.global = Group::new(GLOBAL, voters);
         cluster.elect();
         cluster
     }
 
     /// Starts a new node.
     pub fn start(&mut self, region: &str) -> NodeView {
-        let id = self.fresh.pop().unwrap();
+        let id = self.unused_ids.pop().unwrap();
         let node = NodeView {
             id,
             region: region.to_owned(),
@@ -183,8 +186,8 @@ impl Cluster {
     /// each leaderless group that has a live majority.
     pub fn elect(&mut self) {
         for group in self.regions.values_mut().chain([&mut self.global]) {
-            let leads = |id: &NodeId| self.alive.contains(id) && group.has_majority(&self.alive);
-            group.leader = group.leader.filter(leads);
+            let can_lead = |id: &NodeId| self.alive.contains(id) && group.has_majority(&self.alive);
+            group.leader = group.leader.filter(can_lead);
             if group.leader.is_none() && group.has_majority(&self.alive) {
                 let candidates: Vec<_> = group.voters.intersection(&self.alive).copied().collect();
                 group.leader = Some(candidates[self.random.random_range(0..candidates.len())]);
@@ -199,16 +202,18 @@ impl Cluster {
         empty_view(id, groups.map(|group| (group.name.clone(), group.view(id))).collect())
     }
 
+    /// Polls the members of a region, and returns their status reports. A node that is down fails.
     pub fn report(&self, region: &str) -> RegionReport {
         let book = self.book();
-        let asked = book.nodes().filter(|node| node.region == region).map(|node| {
+        let responses = book.nodes().filter(|node| node.region == region).map(|node| {
             let view = self.alive.contains(&node.id).then(|| self.view(node.id));
             (node.clone(), view.ok_or(PeerError::Failed))
         });
-        RegionReport { nodes: asked.collect(), region: region.to_owned() }
+        RegionReport { nodes: responses.collect(), region: region.to_owned() }
     }
 }
 
+/// Returns a node's status report with these groups, and placeholders in the other fields.
 pub fn empty_view(node: NodeId, groups: BTreeMap<String, GroupView>) -> ClusterView {
     ClusterView {
         name: "c".to_owned(),
@@ -224,6 +229,7 @@ pub fn empty_view(node: NodeId, groups: BTreeMap<String, GroupView>) -> ClusterV
     }
 }
 
+/// Returns the status of a group without members or a leader.
 pub fn empty_group() -> GroupView {
     GroupView {
         role: Role::Follower,

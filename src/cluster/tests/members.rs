@@ -11,20 +11,21 @@ use ratequeue_raft::{Address, NodeId, tolerated_losses};
 use super::super::global_voters;
 use super::super::votes::next_voters;
 use super::cluster::Cluster;
-use super::{Seen, sequences};
+use super::{Coverage, run_sequences};
 
 /// The number of random steps per sequence. After them, all pending changes must complete within
-/// `STEPS_TO_THE_END` rounds.
+/// `COMPLETION_ROUNDS_MAX` rounds.
 const STEPS: usize = 40;
-const STEPS_TO_THE_END: usize = 60;
+const COMPLETION_ROUNDS_MAX: usize = 60;
 
-fn any<T: Copy>(random: &mut StdRng, of: impl IntoIterator<Item = T>) -> Option<T> {
-    let of: Vec<T> = of.into_iter().collect();
-    (!of.is_empty()).then(|| of[random.random_range(0..of.len())])
+/// Returns a random element, or `None` if there are none.
+fn pick_random<T: Copy>(random: &mut StdRng, choices: impl IntoIterator<Item = T>) -> Option<T> {
+    let choices: Vec<T> = choices.into_iter().collect();
+    (!choices.is_empty()).then(|| choices[random.random_range(0..choices.len())])
 }
 
 /// Counts the voters in each region.
-fn by_region<'a>(
+fn voters_by_region<'a>(
     voters: &BTreeSet<NodeId>,
     members: impl IntoIterator<Item = &'a NodeView>,
 ) -> BTreeMap<&'a str, usize> {
@@ -46,45 +47,45 @@ fn step(cluster: &mut Cluster, random: &mut StdRng) -> Option<&'static str> {
     let members = || cluster.members.keys().copied();
     let region = format!("r{}", random.random_range(0..6));
 
-    let said = match random.random_range(0..20) {
+    let action = match random.random_range(0..20) {
         0..=1 => {
             let node = cluster.start(&region);
             cluster.add(&node).then_some("added")
         }
         2 => {
             // Add an existing node, which may be a member that is still joining or leaving.
-            let node = any(random, cluster.nodes.keys().copied())?;
+            let node = pick_random(random, cluster.nodes.keys().copied())?;
             cluster.add(&cluster.nodes[&node].clone()).then_some("added")
         }
         3..=4 => {
-            let (id, shrink) = (any(random, members())?, random.random_ratio(1, 3));
-            let said = if shrink { "removed with shrink" } else { "removed" };
-            cluster.remove(id, shrink).then_some(said)
+            let (id, shrink) = (pick_random(random, members())?, random.random_ratio(1, 3));
+            let label = if shrink { "removed with shrink" } else { "removed" };
+            cluster.remove(id, shrink).then_some(label)
         }
         5..=6 => {
-            let old = any(random, members())?;
+            let old = pick_random(random, members())?;
             let new = cluster.start(&cluster.nodes[&old].region.clone());
             cluster.replace(old, &new).then_some("replaced")
         }
         7 => {
-            let id = any(random, cluster.alive.iter().copied())?;
-            cluster.alive.remove(&id).then_some("lost")
+            let id = pick_random(random, cluster.alive.iter().copied())?;
+            cluster.alive.remove(&id).then_some("node failed")
         }
         8 if random.random_ratio(1, 3) => {
             // A whole region fails.
             let nodes = &cluster.nodes;
             cluster.alive.retain(|id| nodes[id].region != region);
-            Some("lost a region")
+            Some("region failed")
         }
         8..=10 => {
             let nodes = &cluster.nodes;
-            let back = nodes.values().filter(|node| node.region == region).map(|node| node.id);
-            cluster.alive.extend(back);
-            Some("back")
+            let restarted = nodes.values().filter(|node| node.region == region).map(|node| node.id);
+            cluster.alive.extend(restarted);
+            Some("restarted")
         }
         11 => {
-            let id = any(random, cluster.nodes.keys().copied())?;
-            cluster.alive.insert(id).then_some("back")
+            let id = pick_random(random, cluster.nodes.keys().copied())?;
+            cluster.alive.insert(id).then_some("restarted")
         }
         12..=15 => {
             let may_die = cluster.global.floor > 0;
@@ -94,11 +95,11 @@ fn step(cluster: &mut Cluster, random: &mut StdRng) -> Option<&'static str> {
     };
 
     cluster.elect();
-    said
+    action
 }
 
 /// Asserts the invariants that must hold after every step.
-fn check(cluster: &Cluster) {
+fn assert_invariants(cluster: &Cluster) {
     for group in cluster.regions.values().chain([&cluster.global]) {
         let tolerates = tolerated_losses(group.voters.len());
         assert!(
@@ -109,14 +110,15 @@ fn check(cluster: &Cluster) {
     for id in &cluster.global.all_voters() {
         assert!(cluster.members.contains_key(id), "voter {id} is missing from the address book");
     }
-    let is_under_way = |address: &&Address| address.0.split(' ').count() > 3;
-    let under_way = cluster.members.values().filter(is_under_way).count();
-    assert!(under_way <= 1, "{under_way} changes are in progress at once");
+    // An address has three fields. Any further field describes the member's pending change.
+    let has_change = |address: &&Address| address.0.split(' ').count() > 3;
+    let in_progress = cluster.members.values().filter(has_change).count();
+    assert!(in_progress <= 1, "{in_progress} changes are in progress at once");
 }
 
 /// Restarts all nodes, and asserts that every pending change completes. Also checks that adding a
 /// member that has no vote in its region gives it one.
-fn check_end(cluster: &mut Cluster) {
+fn assert_changes_complete(cluster: &mut Cluster) {
     cluster.alive = cluster.nodes.keys().copied().collect();
     cluster.elect();
     run_to_completion(cluster);
@@ -139,37 +141,39 @@ fn check_end(cluster: &mut Cluster) {
     }
 
     // The global voters differ from the ideal set only if changing them would cost fault tolerance.
-    let (now, wanted) = (&cluster.global.voters, global_voters(book.nodes(), cluster.per_region));
+    let (current, wanted) =
+        (&cluster.global.voters, global_voters(book.nodes(), cluster.per_region));
     assert!(
-        *now == wanted || tolerated_losses(wanted.len()) < tolerated_losses(now.len()),
-        "the global voters are {now:?} instead of {wanted:?}"
+        *current == wanted || tolerated_losses(wanted.len()) < tolerated_losses(current.len()),
+        "the global voters are {current:?} instead of {wanted:?}"
     );
 }
 
+/// Runs the leaders' steps until they are idle, and asserts that no change is left in progress.
 fn run_to_completion(cluster: &mut Cluster) {
     let regions: Vec<String> = (0..6).map(|nth| format!("r{nth}")).collect();
-    let mut idle = 0;
-    for _ in 0..STEPS_TO_THE_END {
+    let mut idle_rounds = 0;
+    for _ in 0..COMPLETION_ROUNDS_MAX {
         let mut has_stepped = false;
         for region in &regions {
             has_stepped |= cluster.step_region(region, false);
         }
         has_stepped |= cluster.step_global(false);
         cluster.elect();
-        check(cluster);
+        assert_invariants(cluster);
         // A leadership transfer does not count as a step, but a step follows it, so allow idle
         // rounds.
-        idle = if has_stepped { 0 } else { idle + 1 };
-        if idle > 2 {
+        idle_rounds = if has_stepped { 0 } else { idle_rounds + 1 };
+        if idle_rounds > 2 {
             break;
         }
     }
 
     let groups = || cluster.regions.values().chain([&cluster.global]);
-    let under_way: Vec<_> = cluster.book().changes().collect();
+    let in_progress: Vec<_> = cluster.book().changes().collect();
     assert!(
-        under_way.is_empty(),
-        "changes did not complete: {under_way:?} {:?}",
+        in_progress.is_empty(),
+        "changes did not complete: {in_progress:?} {:?}",
         groups().collect::<Vec<_>>()
     );
     for group in groups() {
@@ -179,25 +183,26 @@ fn run_to_completion(cluster: &mut Cluster) {
 
 #[test]
 fn slow_membership_changes_never_reduce_fault_tolerance_unasked() {
-    let enough = ["added", "removed", "removed with shrink", "replaced", "lost", "half way"];
-    sequences("membership_changes_never", &enough, |random, seen| {
+    let required_cases =
+        ["added", "removed", "removed with shrink", "replaced", "node failed", "joint consensus"];
+    run_sequences("membership_changes_never", &required_cases, |random, coverage| {
         let mut cluster = Cluster::new(random);
         for _ in 0..STEPS {
-            if let Some(what) = step(&mut cluster, random) {
-                *seen.entry(what).or_default() += 1;
+            if let Some(action) = step(&mut cluster, random) {
+                *coverage.entry(action).or_default() += 1;
             }
-            check(&cluster);
+            assert_invariants(&cluster);
             let groups = cluster.regions.values().chain([&cluster.global]);
             if groups.into_iter().any(|group| group.before.is_some()) {
-                *seen.entry("half way").or_default() += 1;
+                *coverage.entry("joint consensus").or_default() += 1;
             }
         }
-        check_end(&mut cluster);
+        assert_changes_complete(&mut cluster);
     });
 }
 
 /// Returns random members in random regions.
-fn members(random: &mut StdRng) -> Vec<NodeView> {
+fn random_members(random: &mut StdRng) -> Vec<NodeView> {
     let mut ids: Vec<NodeId> = (1..100).collect();
     ids.shuffle(random);
     let mut members = Vec::new();
@@ -212,40 +217,44 @@ fn members(random: &mut StdRng) -> Vec<NodeView> {
 
 #[test]
 fn the_choice_of_global_voters_depends_on_the_members_alone() {
-    sequences("the_choice_of_global_voters", &["three regions"], |random, seen: &mut Seen| {
-        let mut members = members(random);
-        let per_region = random.random_ratio(1, 2).then(|| random.random_range(1..=3));
-        let voters = global_voters(&members, per_region);
-        let regions = by_region(&voters, &members);
+    run_sequences(
+        "the_choice_of_global_voters",
+        &["three regions"],
+        |random, coverage: &mut Coverage| {
+            let mut members = random_members(random);
+            let per_region = random.random_ratio(1, 2).then(|| random.random_range(1..=3));
+            let voters = global_voters(&members, per_region);
+            let regions = voters_by_region(&voters, &members);
 
-        // Neither the order of the nodes nor names and addresses matter.
-        let mut others = members.clone();
-        others.shuffle(random);
-        for node in &mut others {
-            node.region = format!("s{}", 9 - node.region[1..].parse::<u64>().unwrap());
-            node.peer = format!("elsewhere:{}", node.id);
-        }
-        assert_eq!(global_voters(&others, per_region), voters);
-        assert_eq!(next_voters(&voters, &others, per_region, None), None);
+            // Neither the order of the nodes nor names and addresses matter.
+            let mut renamed = members.clone();
+            renamed.shuffle(random);
+            for node in &mut renamed {
+                node.region = format!("s{}", 9 - node.region[1..].parse::<u64>().unwrap());
+                node.peer = format!("elsewhere:{}", node.id);
+            }
+            assert_eq!(global_voters(&renamed, per_region), voters);
+            assert_eq!(next_voters(&voters, &renamed, per_region, None), None);
 
-        if members.len() >= 3 && per_region.is_none() {
-            assert!(tolerated_losses(voters.len()) > 0, "{voters:?} of {members:?}");
-        }
+            if members.len() >= 3 && per_region.is_none() {
+                assert!(tolerated_losses(voters.len()) > 0, "{voters:?} of {members:?}");
+            }
 
-        // Every region has a voter. With three or more regions, a majority survives the loss of any
-        // one.
-        assert!(regions.values().all(|count| *count > 0), "{regions:?}");
-        if regions.len() >= 3 {
-            *seen.entry("three regions").or_default() += 1;
-            assert!(survives_each_region(&voters, &regions), "{per_region:?}: {regions:?}");
-        }
+            // Every region has a voter. With three or more regions, a majority survives the loss of any
+            // one.
+            assert!(regions.values().all(|count| *count > 0), "{regions:?}");
+            if regions.len() >= 3 {
+                *coverage.entry("three regions").or_default() += 1;
+                assert!(survives_each_region(&voters, &regions), "{per_region:?}: {regions:?}");
+            }
 
-        // After a member is removed, votes move only if that costs no fault tolerance.
-        let before = global_voters(&members, per_region);
-        members.pop();
-        if let Some(next) = next_voters(&before, &members, per_region, None) {
-            assert_eq!(next, global_voters(&members, per_region));
-            assert!(tolerated_losses(next.len()) >= tolerated_losses(before.len()));
-        }
-    });
+            // After a member is removed, votes move only if that costs no fault tolerance.
+            let before = global_voters(&members, per_region);
+            members.pop();
+            if let Some(next) = next_voters(&before, &members, per_region, None) {
+                assert_eq!(next, global_voters(&members, per_region));
+                assert!(tolerated_losses(next.len()) >= tolerated_losses(before.len()));
+            }
+        },
+    );
 }

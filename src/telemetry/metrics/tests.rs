@@ -7,9 +7,9 @@ use std::path::PathBuf;
 
 use super::table::{Kind, Metric, TABLE};
 
-const BEGIN: &str = "<!-- From here to the end of the table: written by `make fix`. -->\n";
+const TABLE_MARKER: &str = "<!-- From here to the end of the table: written by `make fix`. -->\n";
 
-fn docs(file: &str) -> PathBuf {
+fn docs_path(file: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("docs").join(file)
 }
 
@@ -27,17 +27,17 @@ fn markdown() -> String {
 
 #[test]
 fn the_metrics_reference_matches_the_table() {
-    let page = docs("reference/metrics.md");
-    let found = fs::read_to_string(&page).unwrap();
-    let (before, rest) = found.split_once(BEGIN).unwrap();
+    let page = docs_path("reference/metrics.md");
+    let actual = fs::read_to_string(&page).unwrap();
+    let (before, rest) = actual.split_once(TABLE_MARKER).unwrap();
     let after = rest.find("\n\n").map_or("", |end| &rest[end + 1..]);
-    let expected = format!("{before}{BEGIN}{}{after}", markdown());
+    let expected = format!("{before}{TABLE_MARKER}{}{after}", markdown());
 
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         fs::write(&page, expected).unwrap();
     } else {
         assert!(
-            found == expected,
+            actual == expected,
             "docs/reference/metrics.md does not match the metrics table: run make fix"
         );
     }
@@ -50,7 +50,7 @@ fn metric_names_are_unique_and_follow_the_conventions() {
     for metric in TABLE {
         let is_total = metric.name.ends_with("_total");
         assert_eq!(is_total, metric.kind == Kind::Counter, "{}", metric.name);
-        let known = [
+        let known_labels = [
             "resource",
             "limit",
             "lane",
@@ -66,7 +66,7 @@ fn metric_names_are_unique_and_follow_the_conventions() {
             "version",
             "certificate",
         ];
-        assert!(metric.labels.iter().all(|label| known.contains(label)), "{}", metric.name);
+        assert!(metric.labels.iter().all(|label| known_labels.contains(label)), "{}", metric.name);
     }
 }
 
@@ -78,7 +78,7 @@ fn names_in(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn the_grafana_dashboard_and_the_alerts_use_only_existing_metrics() {
-    let told: BTreeSet<String> = TABLE
+    let exported: BTreeSet<String> = TABLE
         .iter()
         .flat_map(|metric| match metric.kind {
             Kind::Histogram => {
@@ -89,10 +89,10 @@ fn the_grafana_dashboard_and_the_alerts_use_only_existing_metrics() {
         .collect();
 
     for file in ["grafana/ratequeue.json", "prometheus/alerts.yml", "prometheus/alerts_test.yml"] {
-        let text = fs::read_to_string(docs(file)).unwrap();
+        let text = fs::read_to_string(docs_path(file)).unwrap();
         let used = names_in(&text);
         assert!(used.len() > 5, "{file}: {used:?}");
-        let unknown: Vec<_> = used.iter().filter(|name| !told.contains(**name)).collect();
+        let unknown: Vec<_> = used.iter().filter(|name| !exported.contains(**name)).collect();
         assert!(unknown.is_empty(), "{file} uses {unknown:?}, which no node exports");
     }
 }

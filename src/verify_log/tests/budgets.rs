@@ -13,9 +13,11 @@ mod copies;
 mod random;
 
 const DAY_MS: u64 = 86_400_000;
+/// The daily spending cap of each tenant.
 const CAP: u64 = 20_000;
 
-pub(super) fn day(number: i64) -> Command {
+/// Returns the command that starts the UTC day with this number.
+pub(super) fn begin_day(number: i64) -> Command {
     let (calendar, number) = (Calendar::UTC_DAYS, number * 86_400);
     Command::BeginPeriod(BeginPeriod { calendar, number, remaining_ms: DAY_MS })
 }
@@ -32,12 +34,12 @@ fn name(name: &str) -> LimitName {
     LimitName::new(name).unwrap()
 }
 
-fn map(parts: &[(&str, u64)]) -> Load {
+fn dimension_load(parts: &[(&str, u64)]) -> Load {
     Load::Map(Arc::new(parts.iter().map(|(part, units)| (name(part), *units)).collect()))
 }
 
 fn tokens(input: u64, output: u64) -> Load {
-    map(&[("input", input), ("output", output)])
+    dimension_load(&[("input", input), ("output", output)])
 }
 
 fn prices(prices: &[(&str, u64)]) -> Prices {
@@ -45,7 +47,7 @@ fn prices(prices: &[(&str, u64)]) -> Prices {
     prices.collect::<BTreeMap<_, _>>().into()
 }
 
-fn entries(entries: &[&str]) -> Vec<BudgetEntry> {
+fn budget_entries(entries: &[&str]) -> Vec<BudgetEntry> {
     entries.iter().map(|entry| BudgetEntry::new(entry).unwrap()).collect()
 }
 
@@ -53,59 +55,73 @@ fn daily(quota: u64) -> Rule {
     Rule::FixedWindow { quota, period: CalendarPeriod::Day }
 }
 
-fn capped(rule: Rule, cost: Cost) -> ResourceSpec {
+/// Returns a resource with a single limit, named `cap`.
+fn capped_resource(rule: Rule, cost: Cost) -> ResourceSpec {
     let limits = [(name("cap"), LimitSpec { cost, ..limit(rule) })].into();
     ResourceSpec { limits, ..ResourceSpec::default() }
 }
 
-fn model(input_price: u64) -> ResourceSpec {
+/// Returns a priced resource that charges a tenant budget and a shadow budget per user. Prices are
+/// per million tokens, so an output token costs 10.
+fn model_resource(input_price: u64) -> ResourceSpec {
     ResourceSpec {
-        budgets: entries(&["tenant:{lane}"]),
-        shadow_budgets: entries(&["user:{metadata.user}"]),
+        budgets: budget_entries(&["tenant:{lane}"]),
+        shadow_budgets: budget_entries(&["user:{metadata.user}"]),
         prices: prices(&[("input", input_price), ("output", 10_000_000)]),
         usage_days: 1,
         fail_fast: true,
-        ..capped(daily(10_000), Cost::Load)
+        ..capped_resource(daily(10_000), Cost::Load)
     }
 }
 
 impl Group {
     /// Creates a group with the priced resource `gpt`. The tenant `acme` holds two leases with a
     /// spend of 7,500 each, and the default user has exceeded its shadow budget.
-    fn billed() -> Self {
+    fn with_budgets() -> Self {
         let mut group = Self::new();
         let commands = vec![
-            group.define("tenant:*", capped(daily(CAP), Cost::Dimension(name("spend")))),
-            group.define("user:*", capped(daily(1), Cost::One)),
-            group.define("gpt", model(2_500_000)),
-            day(1),
+            group.define("tenant:*", capped_resource(daily(CAP), Cost::Dimension(name("spend")))),
+            group.define("user:*", capped_resource(daily(1), Cost::One)),
+            group.define("gpt", model_resource(2_500_000)),
+            begin_day(1),
         ];
         group.apply(0, commands);
-        let acquires = vec![group.ask("acme", 1_000, 500), group.ask("acme", 1_000, 500)];
+        let acquires = vec![
+            group.acquire_tokens("acme", 1_000, 500),
+            group.acquire_tokens("acme", 1_000, 500),
+        ];
         group.apply(0, acquires);
-        assert_eq!((group.leases.len(), group.details()), (2, vec![]));
+        assert_eq!((group.leases.len(), group.breach_messages()), (2, vec![]));
         group
     }
 
+    /// Returns a put of a resource, or of a template if `name` ends with `*`.
     fn define(&mut self, name: &str, spec: ResourceSpec) -> Command {
         let Command::PutResource(put) = self.put(rules(1, 1)) else { panic!() };
         let pattern = name.ends_with('*').then(|| NamePattern::of_template(name).unwrap());
         Command::PutResource(PutResource { resource: resource(name), spec, pattern, ..put })
     }
 
-    fn ask(&mut self, lane: &str, input: u64, output: u64) -> Command {
+    /// Returns an acquire of input and output tokens on `gpt`. The lane selects the tenant.
+    fn acquire_tokens(&mut self, lane: &str, input: u64, output: u64) -> Command {
         let Command::Acquire(acquire) = self.acquire(0) else { panic!() };
         let (lane, load) = (LaneName::new(lane).ok(), tokens(input, output));
         Command::Acquire(Acquire { resource: resource("gpt"), lane, load, ..acquire })
     }
 
+    /// Returns a release of the first lease that reports 1,000 input tokens and `output` output
+    /// tokens.
     fn release_first(&self, output: u64) -> Command {
         Command::Release(Release::new(self.leases[0], Some(tokens(1_000, output))))
     }
 
     /// Applies a command to the limiter, and lets `edit` tamper with the log entry before the
     /// verifier sees it.
-    fn doctor(&mut self, mut command: Command, edit: impl FnOnce(&mut Command, &mut Applied)) {
+    fn apply_tampered(
+        &mut self,
+        mut command: Command,
+        edit: impl FnOnce(&mut Command, &mut Applied),
+    ) {
         self.index += 1;
         let mut applied = self.state.apply(self.index, LogTime(self.now), vec![command.clone()]);
         edit(&mut command, &mut applied);
@@ -124,7 +140,7 @@ impl Group {
         let kind = EventKind::Refused { load: 0, priority: 5, rejection, budget };
         let (standing, lane, pattern, buckets) = Default::default();
         let event = Event { resource: resource("gpt"), standing, kind, lane, pattern, buckets };
-        self.doctor(Command::Tick, |command, applied| {
+        self.apply_tampered(Command::Tick, |command, applied| {
             (*command, applied.outcomes, applied.events) =
                 (acquire, vec![Err(refusal)], vec![event]);
         });
@@ -132,63 +148,80 @@ impl Group {
 
     #[track_caller]
     fn assert_breach(&self, text: &str) {
-        assert!(self.details().iter().any(|it| it.contains(text)), "{text}: {:?}", self.details());
+        assert!(
+            self.breach_messages().iter().any(|message| message.contains(text)),
+            "{text}: {:?}",
+            self.breach_messages()
+        );
     }
 }
 
-fn of_tenant(applied: &mut Applied) -> &mut Event {
-    applied.events.iter_mut().find(|it| it.resource.as_str().starts_with("tenant:")).unwrap()
+/// Returns the first event of a tenant's budget.
+fn tenant_event(applied: &mut Applied) -> &mut Event {
+    applied.events.iter_mut().find(|event| event.resource.as_str().starts_with("tenant:")).unwrap()
 }
 
-fn charge(applied: &mut Applied) -> (&mut u64, &mut bool) {
-    let kind = &mut of_tenant(applied).kind;
+/// Returns the units charged to the tenant's budget, and the flag that marks an overrun.
+fn tenant_charge(applied: &mut Applied) -> (&mut u64, &mut bool) {
+    let kind = &mut tenant_event(applied).kind;
     let EventKind::Budget(BudgetEvent::Charged { charged, is_over, .. }) = kind else { panic!() };
     (&mut charged[0].1, is_over)
 }
 
-fn corrections(applied: &mut Applied) -> &mut Corrections {
-    let kind = &mut of_tenant(applied).kind;
+fn tenant_corrections(applied: &mut Applied) -> &mut Corrections {
+    let kind = &mut tenant_event(applied).kind;
     let EventKind::Budget(BudgetEvent::Corrected { corrections, .. }) = kind else { panic!() };
     corrections
 }
 
-fn end(applied: &mut Applied) -> &mut EndDetails {
+/// Returns the details of the last event, which must be the end of a lease.
+fn end_details(applied: &mut Applied) -> &mut EndDetails {
     let kind = &mut applied.events.last_mut().unwrap().kind;
     let EventKind::Ended { details: Some(details), .. } = kind else { panic!() };
     details
 }
 
-fn omit(applied: &mut Applied, name: &str) {
+/// Removes all events of the resource `name`.
+fn omit_events(applied: &mut Applied, name: &str) {
     applied.events.retain(|event| event.resource.as_str() != name);
 }
 
+/// A function that tampers with the result of a log entry.
 type Edit = fn(&mut Applied);
 
 #[test]
 fn a_grant_is_charged_to_exactly_its_budgets() {
     let cases: [(Edit, &str); 7] = [
-        (|it| omit(it, "tenant:acme"), "not charged to its budget tenant:{lane}"),
-        (|it| omit(it, "user:default"), "not charged to its budget user:{metadata.user}"),
-        (|it| of_tenant(it).resource = resource("tenant:b"), "which its grant does not name"),
-        (|it| it.events.push(it.events.last().unwrap().clone()), "to user:default twice"),
-        (|it| *charge(it).0 -= 1, "charged 12 to cap of tenant:acme, but costs 13"),
-        (|it| *charge(it).0 += 1, "charged 14 to cap of tenant:acme, but costs 13"),
-        (|it| *charge(it).1 = true, "over the enforced budget tenant:acme"),
+        (|entry| omit_events(entry, "tenant:acme"), "not charged to its budget tenant:{lane}"),
+        (
+            |entry| omit_events(entry, "user:default"),
+            "not charged to its budget user:{metadata.user}",
+        ),
+        (
+            |entry| tenant_event(entry).resource = resource("tenant:b"),
+            "which its grant does not name",
+        ),
+        (|entry| entry.events.push(entry.events.last().unwrap().clone()), "to user:default twice"),
+        (|entry| *tenant_charge(entry).0 -= 1, "charged 12 to cap of tenant:acme, but costs 13"),
+        (|entry| *tenant_charge(entry).0 += 1, "charged 14 to cap of tenant:acme, but costs 13"),
+        (|entry| *tenant_charge(entry).1 = true, "over the enforced budget tenant:acme"),
     ];
     for (edit, breach) in cases {
-        let mut group = Group::billed();
-        let acquire = group.ask("acme", 1, 1);
-        group.doctor(acquire, |_, applied| edit(applied));
+        let mut group = Group::with_budgets();
+        let acquire = group.acquire_tokens("acme", 1, 1);
+        group.apply_tampered(acquire, |_, applied| edit(applied));
         group.assert_breach(breach);
     }
 }
 
 #[test]
 fn an_overrun_is_a_breach_even_if_most_of_the_usage_precedes_the_checkpoint() {
-    let mut group = Group::billed();
+    let mut group = Group::with_budgets();
     group.audit = Verifier::new("eu", &group.state);
-    let acquire = group.ask("other", 0, 501);
-    group.doctor(acquire, |_, applied| of_tenant(applied).resource = resource("tenant:acme"));
+    let acquire = group.acquire_tokens("other", 0, 501);
+    group.apply_tampered(acquire, |_, applied| {
+        tenant_event(applied).resource = resource("tenant:acme")
+    });
     group.assert_breach("20010 of 20000 units after the grant of 5010");
     group.assert_breach("cap counts 15000 units, but its charges sum to 20010");
 }
@@ -196,41 +229,70 @@ fn an_overrun_is_a_breach_even_if_most_of_the_usage_precedes_the_checkpoint() {
 #[test]
 fn a_release_is_corrected_and_priced_by_its_reported_usage() {
     let cases: [(u64, Edit, &str); 7] = [
-        (100, |it| corrections(it).refunded[0].1 += 1, "refunded 4001 in cap of tenant:acme"),
-        (100, |it| omit(it, "tenant:acme"), "refunded 0 in cap of tenant:acme, but 4000 were due"),
-        (600, |it| corrections(it).debited[0].1 += 1, "debited 1001 in cap of tenant:acme"),
-        (600, |it| omit(it, "tenant:acme"), "debited 0 in cap of tenant:acme, but 1000 were due"),
-        (100, |it| of_tenant(it).resource = resource("tenant:b"), "where it has no open charge"),
-        (100, |it| end(it).spend = Some(2_000), "spend of 2000, but its prices give 3500"),
-        (100, |it| end(it).is_waived = true, "was waived as throttled"),
+        (
+            100,
+            |entry| tenant_corrections(entry).refunded[0].1 += 1,
+            "refunded 4001 in cap of tenant:acme",
+        ),
+        (
+            100,
+            |entry| omit_events(entry, "tenant:acme"),
+            "refunded 0 in cap of tenant:acme, but 4000 were due",
+        ),
+        (
+            600,
+            |entry| tenant_corrections(entry).debited[0].1 += 1,
+            "debited 1001 in cap of tenant:acme",
+        ),
+        (
+            600,
+            |entry| omit_events(entry, "tenant:acme"),
+            "debited 0 in cap of tenant:acme, but 1000 were due",
+        ),
+        (
+            100,
+            |entry| tenant_event(entry).resource = resource("tenant:b"),
+            "where it has no open charge",
+        ),
+        (
+            100,
+            |entry| end_details(entry).spend = Some(2_000),
+            "spend of 2000, but its prices give 3500",
+        ),
+        (100, |entry| end_details(entry).is_waived = true, "was waived as throttled"),
     ];
     for (output, edit, breach) in cases {
-        let mut group = Group::billed();
-        let cheaper = group.define("gpt", model(1_000_000));
+        let mut group = Group::with_budgets();
+        let cheaper = group.define("gpt", model_resource(1_000_000));
         group.apply(0, vec![cheaper]);
-        group.doctor(group.release_first(output), |_, applied| edit(applied));
+        group.apply_tampered(group.release_first(output), |_, applied| edit(applied));
         group.assert_breach(breach);
     }
 }
 
 #[test]
 fn a_lease_from_the_checkpoint_refunds_at_most_its_charge() {
-    let mut group = Group::billed();
+    let mut group = Group::with_budgets();
     group.audit = Verifier::new("eu", &group.state);
-    group.doctor(group.release_first(0), |_, applied| corrections(applied).refunded[0].1 = 7_501);
+    group.apply_tampered(group.release_first(0), |_, applied| {
+        tenant_corrections(applied).refunded[0].1 = 7_501
+    });
     group.assert_breach("refunded 7501 in cap of tenant:acme");
 }
 
 #[test]
 fn daily_usage_counts_each_ended_lease_once() {
     let cases: [(Edit, &str); 3] = [
-        (|it| omit(it, "gpt"), "lane acme has leases 1 instead of 0"),
-        (|it| it.events.push(it.events.last().unwrap().clone()), "leases 1 instead of 2"),
-        (|it| end(it).dimensions = Some(tokens(100, 1_000)), "input 1000 instead of 100"),
+        (|entry| omit_events(entry, "gpt"), "lane acme has leases 1 instead of 0"),
+        (|entry| entry.events.push(entry.events.last().unwrap().clone()), "leases 1 instead of 2"),
+        (
+            |entry| end_details(entry).dimensions = Some(tokens(100, 1_000)),
+            "input 1000 instead of 100",
+        ),
     ];
     for (edit, breach) in cases {
-        let mut group = Group::billed();
-        group.doctor(group.release_first(100), |_, applied| edit(applied));
+        let mut group = Group::with_budgets();
+        group.apply_tampered(group.release_first(100), |_, applied| edit(applied));
         group.assert_breach(breach);
         group.assert_breach("the daily usage of the lane acme");
         group.assert_breach("the monthly usage of the lane acme");
@@ -239,27 +301,27 @@ fn daily_usage_counts_each_ended_lease_once() {
 
 #[test]
 fn the_release_of_an_expired_lease_adds_only_its_excess() {
-    let mut group = Group::billed();
+    let mut group = Group::with_budgets();
     group.apply(1_000_000, vec![Command::Tick]);
-    let shown = group.release_first(600);
-    group.doctor(group.release_first(700), |command, _| *command = shown);
+    let logged_release = group.release_first(600);
+    group.apply_tampered(group.release_first(700), |command, _| *command = logged_release);
     group.assert_breach("used 3200 instead of 3100");
     group.assert_breach("debited 2000 in cap of tenant:acme, but 1000 were due");
 }
 
 #[test]
 fn an_override_does_not_inherit_usage_that_its_template_has_dropped() {
-    let mut group = Group::billed();
-    let window = |cost| capped(rules(10, DAY_MS)[1], cost);
+    let mut group = Group::with_budgets();
+    let window = |cost| capped_resource(rules(10, DAY_MS)[1], cost);
     let commands = [
         group.define("tenant:*", window(Cost::Load)),
-        group.ask("acme", 10, 0),
+        group.acquire_tokens("acme", 10, 0),
         group.define("tenant:*", window(Cost::One)),
         group.define("tenant:acme", window(Cost::Load)),
-        group.ask("acme", 10, 0),
+        group.acquire_tokens("acme", 10, 0),
     ];
     commands.into_iter().for_each(|command| drop(group.apply(0, vec![command])));
-    assert_eq!((group.leases.len(), group.details()), (4, vec![]));
+    assert_eq!((group.leases.len(), group.breach_messages()), (4, vec![]));
 }
 
 #[test]
@@ -271,10 +333,10 @@ fn a_rejection_by_a_budget_needs_a_cause() {
         ("new", 501, "tenant:acme", 1),
         ("acme", 1, "user:default", 1),
     ] {
-        let mut group = Group::billed();
-        let acquire = group.ask(lane, 0, output);
+        let mut group = Group::with_budgets();
+        let acquire = group.acquire_tokens(lane, 0, output);
         group.forge_rejection(acquire, Some(budget));
-        assert_eq!(group.details().len(), breaches, "{lane} {output} {budget}");
+        assert_eq!(group.breach_messages().len(), breaches, "{lane} {output} {budget}");
     }
 }
 
@@ -282,10 +344,15 @@ fn a_rejection_by_a_budget_needs_a_cause() {
 fn an_early_rejection_must_allow_for_refunds_and_resets() {
     let almost_a_day_us = (DAY_MS - 3_000) * 1_000;
     for (input, after_us, breaches) in [(8_501, 0, 0), (8_500, 0, 1), (8_501, almost_a_day_us, 1)] {
-        let mut group = Group::billed();
+        let mut group = Group::with_budgets();
         group.apply(after_us, vec![group.release_first(500)]);
-        let acquire = group.ask("new", input, 0);
+        let acquire = group.acquire_tokens("new", input, 0);
         group.forge_rejection(acquire, None);
-        assert_eq!(group.details().len(), breaches, "{input} {:?}", group.details());
+        assert_eq!(
+            group.breach_messages().len(),
+            breaches,
+            "{input} {:?}",
+            group.breach_messages()
+        );
     }
 }

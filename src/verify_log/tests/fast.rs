@@ -24,6 +24,7 @@ impl Group {
         group
     }
 
+    /// Returns a put of `api` with fast grants. Each lease takes one slot, whatever its load.
     fn put_fast(&mut self, quota: u64, window_ms: u64) -> PutResource {
         let Command::PutResource(mut put) = self.put(rules(quota, window_ms)) else { panic!() };
         put.spec.grants = Grants::Fast;
@@ -32,13 +33,13 @@ impl Group {
         put
     }
 
-    fn request_for(&mut self, load: u64) -> Acquire {
+    fn acquire_request(&mut self, load: u64) -> Acquire {
         let Command::Acquire(acquire) = self.acquire(load) else { panic!() };
         acquire
     }
 
     /// Opens a block with 10 permits and 40 units of load. Returns its id and the decisions.
-    fn open(&mut self) -> (u64, Vec<Decision>) {
+    fn open_block(&mut self) -> (u64, Vec<Decision>) {
         let units = vec![(Cost::One, 10), (Cost::Load, 40)];
         let open = OpenBlock { resource: api(), sent_us: 0, salt: SALT, units, ttl_ms: 1_000 };
         let sync = SyncBlocks { opens: vec![open], ..SyncBlocks::new(NODE) };
@@ -48,12 +49,13 @@ impl Group {
 
     /// Settles a permit. The limiter charges its load even if the block has too few units left.
     fn settle(&mut self, seq: u64, load: u64) -> Vec<Decision> {
-        let (lease, acquire) = (LeaseId { seq, tag: 0 }, self.request_for(load));
+        let (lease, acquire) = (LeaseId { seq, tag: 0 }, self.acquire_request(load));
         let settle = Settle { lease, acquire, ttl_ms: 1_000, call: 0 };
         let sync = SyncBlocks { settles: vec![settle], ..SyncBlocks::new(NODE) };
         self.apply(0, vec![Command::SyncBlocks(sync)])
     }
 
+    /// Passes the verifier a forged grant of `lease`.
     pub(super) fn forge_grant(&mut self, lease: LeaseId, fencing_token: u64, path: GrantPath) {
         let (load, priority, waited_us) = (1, 5, 0);
         self.granted(EventKind::Granted { lease, load, priority, fencing_token, waited_us, path });
@@ -67,7 +69,8 @@ impl Group {
         self.forge_grant(*self.leases.last().unwrap(), 1_000, GrantPath::Committed);
     }
 
-    pub(super) fn details(&self) -> Vec<&str> {
+    /// Returns the message of each breach that the verifier has found.
+    pub(super) fn breach_messages(&self) -> Vec<&str> {
         self.audit.breaches().1.iter().map(|breach| breach.detail.as_str()).collect()
     }
 }
@@ -76,18 +79,24 @@ impl Group {
 struct Node {
     id: HolderId,
     holder: Holder,
-    silent_until: u64,
+    partitioned_until: u64,
 }
 
 impl Node {
     fn new(node: u64) -> Self {
         let id = HolderId { node, process: 1 };
-        Self { id, holder: Holder::new(id, api()), silent_until: 0 }
+        Self { id, holder: Holder::new(id, api()), partitioned_until: 0 }
     }
 
-    fn act(&mut self, group: &mut Group, random: &mut StdRng, commands: &mut Vec<Command>) {
+    /// Makes up to two fast grants, and adds the holder's commands to `commands`.
+    fn grant_and_sync(
+        &mut self,
+        group: &mut Group,
+        random: &mut StdRng,
+        commands: &mut Vec<Command>,
+    ) {
         for _ in 0..random.random_range(0..3) {
-            let acquire = group.request_for(random.random_range(1..5));
+            let acquire = group.acquire_request(random.random_range(1..5));
             let request = FastRequest { acquire: &acquire, owner: None, call: 0, is_keyed: true };
             let now = (group.now, group.state.now());
             let Ok(view) = self.holder.grant(&group.state, request, now) else { continue };
@@ -99,9 +108,9 @@ impl Node {
             }
         }
         if random.random_range(0..100) == 0 {
-            self.silent_until = group.now + random.random_range(0..9_000_000);
+            self.partitioned_until = group.now + random.random_range(0..9_000_000);
         }
-        if self.silent_until <= group.now {
+        if self.partitioned_until <= group.now {
             let mut report = SyncReport::new(self.id);
             self.holder.report(&group.state, group.now, Some(random.random()), &mut report);
             commands.push(Command::SyncBlocks(report.sync));
@@ -111,7 +120,7 @@ impl Node {
 
 fn random_history(seed: u64, is_adaptive: bool) -> Vec<Decision> {
     let (mut random, mut group) = (StdRng::seed_from_u64(seed), Group::fast(1_000));
-    group.apply(0, vec![Command::RaiseLevel(LEVEL_MAX), budgets::day(0)]);
+    group.apply(0, vec![Command::RaiseLevel(LEVEL_MAX), budgets::begin_day(0)]);
     if is_adaptive {
         group.is_adaptive = true;
         let put = group.put_fast(CAPACITY, 1_000);
@@ -120,13 +129,17 @@ fn random_history(seed: u64, is_adaptive: bool) -> Vec<Decision> {
     let (mut nodes, mut decisions) = ([Node::new(1), Node::new(2)], Vec::new());
     for step in 0..300 {
         let mut commands = Vec::new();
-        nodes.iter_mut().for_each(|node| node.act(&mut group, &mut random, &mut commands));
+        nodes
+            .iter_mut()
+            .for_each(|node| node.grant_and_sync(&mut group, &mut random, &mut commands));
         let lease = group.leases.pop().filter(|_| random.random_bool(0.8));
         let command = match (random.random_range(0..40), lease) {
             (0, _) => Command::PutResource(group.put_fast(random.random_range(40..200), 1_000)),
             (1..4, _) => group.acquire(random.random_range(1..40)),
-            (4..10, Some(lease)) if is_adaptive => pace::report(&mut random, lease, 2 * CAPACITY),
-            (4..6, Some(lease)) => report(&mut random, lease),
+            (4..10, Some(lease)) if is_adaptive => {
+                pace::random_feedback(&mut random, lease, 2 * CAPACITY)
+            }
+            (4..6, Some(lease)) => random_report(&mut random, lease),
             (_, Some(lease)) => {
                 Command::Release(Release::new(lease, Some(Load::Scalar(random.random_range(0..6)))))
             }
@@ -137,11 +150,11 @@ fn random_history(seed: u64, is_adaptive: bool) -> Vec<Decision> {
 
         // Restart the verifier from the current state, as if it had loaded a checkpoint.
         if step == 150 && seed.is_multiple_of(2) {
-            assert_eq!(group.details(), [""; 0], "seed {seed}");
+            assert_eq!(group.breach_messages(), [""; 0], "seed {seed}");
             group.audit = Verifier::new("eu", &group.state);
         }
     }
-    assert_eq!(group.details(), [""; 0], "seed {seed}");
+    assert_eq!(group.breach_messages(), [""; 0], "seed {seed}");
     decisions
 }
 
@@ -158,18 +171,19 @@ fn a_block_beyond_the_pace_is_a_breach() {
         group.is_adaptive = true;
         let put = group.put_fast(CAPACITY, 1_000);
         group.apply(0, vec![Command::PutResource(put)]);
-        group.open();
+        group.open_block();
         group.forge_pace(60, PaceCause::ProviderLimit);
         let units = vec![(Cost::One, 1), (Cost::Load, load)];
         group.granted(EventKind::Block(BlockEvent::Opened { block: 500, units }));
-        assert_eq!(group.details().len(), breaches, "{:?}", group.details());
+        assert_eq!(group.breach_messages().len(), breaches, "{:?}", group.breach_messages());
     }
 }
 
 #[test]
 fn real_block_holders_stay_within_every_bound() {
     let decisions = (0..30).flat_map(|seed| random_history(seed, false));
-    let dump: String = decisions.map(|one| serde_json::to_string(&one).unwrap()).collect();
+    let dump: String =
+        decisions.map(|decision| serde_json::to_string(&decision).unwrap()).collect();
     let kinds = ["block_opened", "block_written_off", "block_ended", "settled_late", "queued"];
     for kind in kinds.into_iter().chain(["fast", "fast_duplicate", "adopted"]) {
         assert!(
@@ -182,7 +196,7 @@ fn real_block_holders_stay_within_every_bound() {
 #[test]
 fn a_dump_describes_a_block_without_its_salt() {
     let mut group = Group::fast(HOUR_MS);
-    let (block, mut decisions) = group.open();
+    let (block, mut decisions) = group.open_block();
     decisions.extend(group.settle(block, 15));
     decisions.extend(group.apply(7_000_000, vec![Command::Tick]));
     decisions.extend(group.apply(1_000_000, vec![Command::Tick]));
@@ -210,10 +224,10 @@ fn a_committed_grant_of_reserved_or_charged_units_is_a_breach() {
     ];
     for step in steps {
         let mut group = Group::fast(HOUR_MS);
-        let (block, _) = group.open();
+        let (block, _) = group.open_block();
         step(&mut group, block);
         group.forge_committed(61);
-        assert_eq!(group.details(), ["101 of 100 units after the grant of 61"; 2]);
+        assert_eq!(group.breach_messages(), ["101 of 100 units after the grant of 61"; 2]);
     }
 }
 
@@ -226,7 +240,7 @@ fn a_block_that_does_not_fit_or_omits_a_cost_is_a_breach() {
         (vec![(Cost::One, 1)], [0, 1, 1]),
     ] {
         let mut group = Group::fast(HOUR_MS);
-        let (block, _) = group.open();
+        let (block, _) = group.open_block();
         group.settle(block, 5);
         group.granted(EventKind::Block(BlockEvent::Opened { block: 500, units }));
         assert_eq!(["slots", "window", "bucket"].map(|name| group.report(name).breaches), breaches);
@@ -236,14 +250,14 @@ fn a_block_that_does_not_fit_or_omits_a_cost_is_a_breach() {
 #[test]
 fn closing_a_block_late_refunds_at_most_its_write_off() {
     let mut group = Group::fast(HOUR_MS);
-    let (block, _) = group.open();
+    let (block, _) = group.open_block();
     group.apply(7_000_000, vec![Command::Tick]);
     let refunded = vec![(LimitName::new("window").unwrap(), 41)];
     group.granted(EventKind::Block(BlockEvent::Ended { block, refunded }));
-    assert_eq!(group.details(), ["41 units were refunded of a charge of 40"]);
+    assert_eq!(group.breach_messages(), ["41 units were refunded of a charge of 40"]);
 
     let mut group = Group::fast(HOUR_MS);
-    let (block, _) = group.open();
+    let (block, _) = group.open_block();
     group.apply(0, vec![Command::RaiseLevel(LEVEL_MAX)]);
     group.apply(7_000_000, vec![Command::Tick]);
     group.settle(block, 5);
@@ -251,37 +265,37 @@ fn closing_a_block_late_refunds_at_most_its_write_off() {
     let acquire = group.acquire(94);
     let sync = Command::SyncBlocks(SyncBlocks { closes, ..SyncBlocks::new(NODE) });
     group.apply(0, vec![sync, acquire]);
-    assert_eq!((group.details(), group.report("window").most), (vec![], 99));
+    assert_eq!((group.breach_messages(), group.report("window").most), (vec![], 99));
 }
 
 #[test]
 fn a_write_off_frees_no_slots() {
     let mut group = Group::fast(HOUR_MS);
-    group.open();
+    group.open_block();
     group.apply(7_000_000, vec![Command::Tick]);
     let units = vec![(Cost::One, 91), (Cost::Load, 1)];
     group.granted(EventKind::Block(BlockEvent::Opened { block: 500, units }));
-    assert_eq!(group.details(), ["101 of 100 units after a block reserved 91"]);
+    assert_eq!(group.breach_messages(), ["101 of 100 units after a block reserved 91"]);
 }
 
 #[test]
 fn settling_more_than_a_block_reserved_is_a_breach_even_after_a_write_off() {
     for wait_us in [0, 7_000_000] {
         let mut group = Group::fast(HOUR_MS);
-        let (block, _) = group.open();
+        let (block, _) = group.open_block();
         group.settle(block, 30);
         group.apply(wait_us, vec![Command::Tick]);
         group.settle(block + 1, 10);
-        assert_eq!(group.details(), [""; 0]);
+        assert_eq!(group.breach_messages(), [""; 0]);
         group.settle(block + 2, 1);
-        assert_eq!(group.details(), ["permit 3 costs 1 of load; its block has 0 left"]);
+        assert_eq!(group.breach_messages(), ["permit 3 costs 1 of load; its block has 0 left"]);
     }
 }
 
 #[test]
 fn a_permit_that_is_forged_or_repeated_is_a_breach() {
     let mut group = Group::fast(HOUR_MS);
-    let (block, _) = group.open();
+    let (block, _) = group.open_block();
     group.settle(block, 1);
     let acquire = group.acquire(1);
     group.apply(0, vec![acquire]);
@@ -302,7 +316,7 @@ fn a_permit_that_is_forged_or_repeated_is_a_breach() {
         "permit 11 belongs to no block",
         "permit 2 was settled without a lease",
     ];
-    assert_eq!(group.details(), expected);
+    assert_eq!(group.breach_messages(), expected);
 }
 
 #[test]
@@ -310,21 +324,22 @@ fn a_committed_grant_that_reuses_a_fencing_token_of_a_block_is_a_breach() {
     let mut group = Group::fast(HOUR_MS);
     let acquire = group.acquire(1);
     group.apply(0, vec![acquire]);
-    group.open();
+    group.open_block();
     group.forge_grant(group.leases[0], 11, GrantPath::Committed);
-    assert_eq!(group.details(), ["the fencing token 11 follows 11"]);
+    assert_eq!(group.breach_messages(), ["the fencing token 11 follows 11"]);
 }
 
 #[test]
 fn a_pause_forbids_opening_a_block_but_allows_settling_a_permit() {
     let mut group = Group::fast(HOUR_MS);
-    let (block, _) = group.open();
-    let pause = Pause { request: group.request(), resource: api(), for_ms: None, reason: None };
+    let (block, _) = group.open_block();
+    let pause =
+        Pause { request: group.next_request_id(), resource: api(), for_ms: None, reason: None };
     group.apply(0, vec![Command::Pause(pause)]);
     assert_eq!(group.settle(block, 1).len(), 1);
     let units = vec![(Cost::One, 1), (Cost::Load, 1)];
     group.granted(EventKind::Block(BlockEvent::Opened { block: 500, units }));
-    assert_eq!(group.details(), ["granted during a pause"]);
+    assert_eq!(group.breach_messages(), ["granted during a pause"]);
 }
 
 #[test]
@@ -333,7 +348,7 @@ fn the_blocks_of_a_deleted_instance_do_not_count_for_its_successor() {
     let template = ResourceName::new("all").unwrap().of_template();
     let mut deleted = api();
     for is_last in [false, true] {
-        let (request, resource, condition) = (group.request(), deleted, Condition::Any);
+        let (request, resource, condition) = (group.next_request_id(), deleted, Condition::Any);
         let delete = DeleteResource { request, resource, condition, force: is_last, scope: None };
         let put = PutResource {
             resource: template.clone(),
@@ -345,9 +360,9 @@ fn the_blocks_of_a_deleted_instance_do_not_count_for_its_successor() {
         group.apply(0, vec![acquire]);
         if !is_last {
             group.apply(1_000_000, vec![Command::Tick]);
-            group.open();
+            group.open_block();
         }
         deleted = template.clone();
     }
-    assert_eq!((group.details(), group.report("window").most), (vec![], CAPACITY));
+    assert_eq!((group.breach_messages(), group.report("window").most), (vec![], CAPACITY));
 }

@@ -19,7 +19,7 @@ const SHAPES: [Shape; 5] =
 
 #[test]
 fn slow_saturated_lanes_cause_no_breach() {
-    let mut closest: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut peak_percent: BTreeMap<&str, u64> = BTreeMap::new();
     let seeds = std::env::var("RATEQUEUE_FAIRNESS_SEEDS").map_or(30, |text| text.parse().unwrap());
     for seed in 1..=seeds {
         let scenario = Scenario::random(seed, &SHAPES);
@@ -35,18 +35,21 @@ fn slow_saturated_lanes_cause_no_breach() {
         });
         assert_eq!(verifier.breaches().1.first(), None, "{scenario:?}");
         for report in verifier.reports() {
-            let percent = closest.entry(report.rule).or_default();
+            let percent = peak_percent.entry(report.rule).or_default();
             *percent = (report.most * 100 / report.bound.max(1)).max(*percent);
         }
     }
     // Check the coverage: the histories must reach at least 99 % of a ceiling and of a reserve.
-    assert!(closest["lane_max"] >= 99 && closest["lane_reserve"] >= 99, "{closest:?}");
+    assert!(
+        peak_percent["lane_max"] >= 99 && peak_percent["lane_reserve"] >= 99,
+        "{peak_percent:?}"
+    );
 }
 
 impl Group {
-    /// Returns a put of a resource with one limit. With `has_parts`, the lane `capped` has a
+    /// Returns a put of a resource with one limit. With `has_lanes`, the lane `capped` has a
     /// ceiling of 5 units and the lane `chat` has a reserve of 8 units.
-    fn put_lanes(&mut self, rule: Rule, has_parts: bool) -> Command {
+    fn put_lanes(&mut self, rule: Rule, has_lanes: bool) -> Command {
         let Command::PutResource(mut put) = self.put(rules(QUOTA, 1_000)) else {
             panic!("expected a put")
         };
@@ -54,7 +57,7 @@ impl Group {
         put.spec.limits = [(name.clone(), limit(rule))].into();
         let capped = LaneSpec { max: [(name.clone(), 5)].into(), ..LaneSpec::default() };
         let chat = LaneSpec { reserve: [(name, 8)].into(), ..LaneSpec::default() };
-        let lanes = [("capped", capped), ("chat", chat)].into_iter().filter(|_| has_parts);
+        let lanes = [("capped", capped), ("chat", chat)].into_iter().filter(|_| has_lanes);
         put.spec.lanes = lanes.map(|(key, lane)| (LaneKey::new(key).unwrap(), lane)).collect();
         Command::PutResource(put)
     }
@@ -115,19 +118,19 @@ fn a_refund_that_is_applied_after_the_next_grant_is_not_a_breach() {
     put.spec.lease = LeaseSpec::default();
     group.apply(0, vec![Command::PutResource(put)]);
 
-    let mut wait = |load| {
+    let mut waiting_acquire = |load| {
         let Command::Acquire(acquire) = group.acquire(load) else { panic!("expected an acquire") };
         Command::Acquire(Acquire { wait_ms: WaitMs::new(60_000).unwrap(), ttl_ms: None, ..acquire })
     };
-    let acquires = vec![wait(12), wait(12), wait(1)];
+    let acquires = vec![waiting_acquire(12), waiting_acquire(12), waiting_acquire(1)];
     group.apply(2_000_000, acquires);
     let [first, second, _] = group.leases[..] else { panic!("expected three leases") };
     let release = Release::new(first, Some(Load::Scalar(1)));
     let decisions = group.apply(700_000, vec![Command::Release(release)]);
-    let is_surplus = |it: &Decision| matches!(it.kind, DecisionKind::Refunded(_));
+    let is_surplus = |decision: &Decision| matches!(decision.kind, DecisionKind::Refunded(_));
     assert!(decisions.iter().any(is_surplus), "{decisions:?}");
     let decisions = group.apply(0, vec![Command::Release(Release::new(second, None))]);
-    let is_grant = |it: &Decision| matches!(it.kind, DecisionKind::Granted { .. });
+    let is_grant = |decision: &Decision| matches!(decision.kind, DecisionKind::Granted { .. });
     assert!(decisions.iter().any(is_grant), "{decisions:?}");
     assert_eq!(group.audit.breaches().1.first(), None);
 }

@@ -31,7 +31,8 @@ impl Group {
         put
     }
 
-    fn take(&mut self, load: u64) -> LeaseId {
+    /// Acquires `load`, asserts that it is granted at once, and returns the lease.
+    fn grant(&mut self, load: u64) -> LeaseId {
         let acquire = self.acquire(load);
         let decisions = self.apply(0, vec![acquire]);
         assert!(matches!(decisions[0].kind, DecisionKind::Granted { .. }), "{decisions:?}");
@@ -43,6 +44,7 @@ impl Group {
         self.apply(0, vec![Command::Release(release)])
     }
 
+    /// Passes the verifier a forged change of the pace of both rate limits.
     pub(super) fn forge_pace(&mut self, pace: u64, cause: PaceCause) {
         for limit in [name("window"), name("bucket")] {
             self.granted(EventKind::Paced { limit, pace: Some(pace), cause: Some(cause) });
@@ -50,8 +52,9 @@ impl Group {
     }
 
     /// Forges the grant of a load, whether or not it fits. Returns the breaches.
-    fn force(mut self, load: u64) -> Vec<String> {
-        let pause = Pause { request: self.request(), resource: api(), for_ms: None, reason: None };
+    fn breaches_after_grant(mut self, load: u64) -> Vec<String> {
+        let pause =
+            Pause { request: self.next_request_id(), resource: api(), for_ms: None, reason: None };
         let acquire = self.acquire(load);
         // Pause the resource, so that the acquire is queued and gets a lease id without a grant.
         // Both commands bypass the verifier.
@@ -59,55 +62,61 @@ impl Group {
             self.state.apply(1_000, LogTime(self.now), vec![Command::Pause(pause), acquire]);
         let Ok(Reply::Acquired(view)) = &applied.outcomes[1] else { panic!("{applied:?}") };
         self.forge_grant(view.id, 1_000, GrantPath::Committed);
-        self.details().into_iter().map(str::to_owned).collect()
+        self.breach_messages().into_iter().map(str::to_owned).collect()
     }
 }
 
+/// Returns feedback in which the provider reports `limit` as both its quota and its remaining
+/// units.
 fn provider_limit(limit: u64) -> Feedback {
     let quotas = [(name("bucket"), ProviderQuota { limit: Some(limit), reset_ms: None })].into();
     Feedback { observed: [(name("bucket"), limit)].into(), quotas, ..Feedback::default() }
 }
 
-/// Asserts that `most` is the largest grant that the verifier accepts after the steps of `history`.
+/// Asserts that `max_load` is the largest grant that the verifier accepts after `history`.
 #[track_caller]
-fn assert_admits(most: u64, history: impl Fn() -> Group) {
-    assert_eq!(history().force(most), [""; 0]);
-    assert_eq!(history().force(most + 1).len(), 1);
+fn assert_admits(max_load: u64, history: impl Fn() -> Group) {
+    assert_eq!(history().breaches_after_grant(max_load), [""; 0]);
+    assert_eq!(history().breaches_after_grant(max_load + 1).len(), 1);
 }
 
 #[test]
 fn a_refund_above_the_charge_is_a_breach() {
     for (units, details) in [(30, &[][..]), (31, &["31 units were refunded of a charge of 30"])] {
         let mut group = Group::adaptive(100, 1_000);
-        let lease = group.take(30);
-        group.take(50);
+        let lease = group.grant(30);
+        group.grant(50);
         group.granted(EventKind::Deferred { lease, refunded: vec![(name("bucket"), units)] });
-        assert_eq!(group.details(), details);
+        assert_eq!(group.breach_messages(), details);
     }
 }
 
 /// Returns a group that granted 80 of 100 units 0.9 s ago. Its bucket has refilled, but the grant
 /// is still within the window of one second.
-fn refilled() -> Group {
+fn refilled_group() -> Group {
     let mut group = Group::adaptive(100, 1_000);
-    group.take(80);
+    group.grant(80);
     group.apply(900_000, vec![Command::Tick]);
     group
 }
 
 #[test]
 fn a_refilled_bucket_admits_only_its_quota_in_a_window() {
-    assert_admits(20, refilled);
-    assert_eq!(refilled().force(21), ["21 units were admitted after 80 in a window of 100"]);
+    assert_admits(20, refilled_group);
+    assert_eq!(
+        refilled_group().breaches_after_grant(21),
+        ["21 units were admitted after 80 in a window of 100"]
+    );
 
-    let mut group = refilled();
+    let mut group = refilled_group();
     group.apply(100_000, vec![Command::Tick]);
-    assert_eq!(group.force(100), [""; 0]);
+    assert_eq!(group.breaches_after_grant(100), [""; 0]);
 }
 
 #[test]
 fn only_an_adaptive_limit_of_at_most_a_minute_is_metered() {
-    let rules = |group: Group| group.audit.reports().iter().map(|one| one.rule).collect::<Vec<_>>();
+    let rules =
+        |group: Group| group.audit.reports().iter().map(|report| report.rule).collect::<Vec<_>>();
     assert_eq!(rules(Group::adaptive(100, 60_000)), ["token_bucket", "adaptive_window"]);
     assert_eq!(rules(Group::adaptive(100, 60_001)), ["token_bucket"]);
     assert_eq!(rules(Group::new()), ["token_bucket", "concurrency", "sliding_window"]);
@@ -116,7 +125,7 @@ fn only_an_adaptive_limit_of_at_most_a_minute_is_metered() {
 #[test]
 fn unused_units_leave_the_window_although_the_bucket_refunds_none() {
     assert_admits(70, || {
-        let mut group = refilled();
+        let mut group = refilled_group();
         group.release(group.leases[0], Some(30), Feedback::default());
         group
     });
@@ -141,7 +150,7 @@ fn the_usage_of_a_dimension_is_trued_up_under_its_name_or_its_alias() {
 #[test]
 fn the_window_carries_over_a_change_of_the_quota() {
     assert_admits(40, || {
-        let mut group = refilled();
+        let mut group = refilled_group();
         let put = group.put_bucket(120, 1_000);
         group.apply(0, vec![Command::PutResource(put)]);
         group
@@ -152,11 +161,11 @@ fn the_window_carries_over_a_change_of_the_quota() {
 fn the_limit_of_a_provider_is_exact_until_a_resume() {
     let paced = |change: fn(&mut Group)| {
         let mut group = Group::adaptive(1_000, 1_000);
-        let lease = group.take(1);
+        let lease = group.grant(1);
         group.release(lease, Some(0), provider_limit(500));
         change(&mut group);
         group.apply(SECOND_US, vec![Command::Tick]);
-        group.take(100);
+        group.grant(100);
         group
     };
     assert_admits(400, || paced(|_| {}));
@@ -171,10 +180,10 @@ fn the_limit_of_a_provider_is_exact_until_a_resume() {
     });
     assert_admits(800, || {
         let mut group = paced(|group| {
-            let resume = Resume { request: group.request(), resource: api() };
+            let resume = Resume { request: group.next_request_id(), resource: api() };
             group.apply(0, vec![Command::Resume(resume)]);
         });
-        group.take(100);
+        group.grant(100);
         group.apply(SECOND_US / 2, vec![Command::Tick]);
         group
     });
@@ -182,15 +191,15 @@ fn the_limit_of_a_provider_is_exact_until_a_resume() {
 
 #[test]
 fn only_a_lower_limit_restarts_the_accepted_count() {
-    for (new, most) in [(40, 39), (60, 29)] {
-        assert_admits(most, || {
+    for (new_pace, max_load) in [(40, 39), (60, 29)] {
+        assert_admits(max_load, || {
             let mut group = Group::adaptive(100, 1_000);
             group.forge_pace(50, PaceCause::ProviderLimit);
             group.apply(SECOND_US, vec![Command::Tick]);
-            group.take(30);
-            group.forge_pace(new, PaceCause::ProviderLimit);
+            group.grant(30);
+            group.forge_pace(new_pace, PaceCause::ProviderLimit);
             group.apply(SECOND_US / 2, vec![Command::Tick]);
-            group.take(1);
+            group.grant(1);
             group
         });
     }
@@ -200,7 +209,7 @@ fn only_a_lower_limit_restarts_the_accepted_count() {
 fn an_estimated_pace_may_slightly_exceed_the_last_paced_event() {
     assert_admits(435, || {
         let mut group = Group::adaptive(1_000, 1_000);
-        group.take(100);
+        group.grant(100);
         group.forge_pace(500, PaceCause::Throttled);
         group
     });
@@ -208,12 +217,12 @@ fn an_estimated_pace_may_slightly_exceed_the_last_paced_event() {
 
 #[test]
 fn only_a_limit_with_an_open_quota_may_admit_twice_a_reported_pace() {
-    for (quota, most) in [(1_000, 50), (OPEN_QUOTA, 250)] {
-        assert_admits(most, || {
+    for (quota, max_load) in [(1_000, 50), (OPEN_QUOTA, 250)] {
+        assert_admits(max_load, || {
             let mut group = Group::adaptive(quota, 1_000);
             group.forge_pace(300, PaceCause::ProviderLimit);
             group.apply(SECOND_US, vec![Command::Tick]);
-            group.take(if quota == 1_000 { 250 } else { 350 });
+            group.grant(if quota == 1_000 { 250 } else { 350 });
             group
         });
     }
@@ -225,10 +234,10 @@ fn a_rejected_request_counts_against_the_quota_but_not_the_pace() {
         let mut group = Group::adaptive(100, 1_000);
         group.forge_pace(pace, PaceCause::ProviderLimit);
         group.apply(SECOND_US, vec![Command::Tick]);
-        let (lease, outcome) = (group.take(12), WorkOutcome::Throttled);
+        let (lease, outcome) = (group.grant(12), WorkOutcome::Throttled);
         group.granted(EventKind::Reported { lease, outcome, retry_after_ms: None });
         group.apply(900_000, vec![Command::Tick]);
-        group.take(5);
+        group.grant(5);
         group
     };
     assert_admits(7, || rejected(12));
@@ -238,7 +247,7 @@ fn a_rejected_request_counts_against_the_quota_but_not_the_pace() {
 #[test]
 fn an_evicted_instance_starts_again_at_its_quota() {
     let mut group = Group::adaptive(100, 1_000);
-    let (request, resource, condition) = (group.request(), api(), Condition::Any);
+    let (request, resource, condition) = (group.next_request_id(), api(), Condition::Any);
     let delete = DeleteResource { request, resource, condition, force: false, scope: None };
     let put = PutResource {
         resource: ResourceName::new("all").unwrap().of_template(),
@@ -246,7 +255,7 @@ fn an_evicted_instance_starts_again_at_its_quota() {
         ..group.put_bucket(100, 1_000)
     };
     group.apply(0, vec![Command::DeleteResource(delete), Command::PutResource(put)]);
-    let lease = group.take(1);
+    let lease = group.grant(1);
     group.release(lease, None, provider_limit(10));
     for _ in 0..3 {
         group.apply(core_caps::PACE_KEPT_US, vec![Command::Tick]);
@@ -254,16 +263,16 @@ fn an_evicted_instance_starts_again_at_its_quota() {
 
     let acquires = vec![group.acquire(30), group.acquire(30)];
     let decisions = group.apply(0, acquires);
-    assert!(decisions.iter().all(|one| matches!(one.kind, DecisionKind::Granted { .. })));
-    assert_eq!(group.details(), [""; 0]);
+    assert!(decisions.iter().all(|decision| matches!(decision.kind, DecisionKind::Granted { .. })));
+    assert_eq!(group.breach_messages(), [""; 0]);
     group.apply(SECOND_US / 2, vec![Command::Tick]);
-    assert_eq!(group.force(41).len(), 1);
+    assert_eq!(group.breaches_after_grant(41).len(), 1);
 }
 
 #[test]
 fn a_dump_shows_the_pace() {
     let mut group = Group::adaptive(100, 1_000);
-    let lease = group.take(1);
+    let lease = group.grant(1);
     let decisions = group.release(lease, None, provider_limit(40));
     let paced =
         json!({"decision": "paced", "limit": "bucket", "pace": 40, "cause": "provider_limit"});
@@ -272,7 +281,7 @@ fn a_dump_shows_the_pace() {
 
 /// Returns a release or an extend with random feedback, or a recharge, as for a grant that was
 /// delivered late.
-pub(super) fn report(random: &mut StdRng, lease: LeaseId, limit_max: u64) -> Command {
+pub(super) fn random_feedback(random: &mut StdRng, lease: LeaseId, limit_max: u64) -> Command {
     let mut feedback = Feedback::default();
     if random.random_bool(0.2) {
         feedback.outcome = Some(WorkOutcome::Throttled);
@@ -299,11 +308,12 @@ pub(super) fn report(random: &mut StdRng, lease: LeaseId, limit_max: u64) -> Com
     }
 }
 
-fn random_load(random: &mut StdRng, most: u64) -> Load {
+fn random_load(random: &mut StdRng, max_units: u64) -> Load {
     if random.random_bool(0.5) {
-        return Load::Scalar(random.random_range(0..most));
+        return Load::Scalar(random.random_range(0..max_units));
     }
-    let dimensions = ["input", "output"].map(|key| (name(key), random.random_range(0..most / 2)));
+    let dimensions =
+        ["input", "output"].map(|key| (name(key), random.random_range(0..max_units / 2)));
     Load::Map(Arc::new(dimensions.into()))
 }
 
@@ -343,10 +353,10 @@ fn random_history(seed: u64) -> (Vec<Decision>, bool) {
             let held = group.state.held(&api(), None, 100, group.state.now()).unwrap();
             commands.push(match random.random_range(0..100) {
                 0 if seed.is_multiple_of(2) => random_put(&mut group, &mut random),
-                1 => Command::Resume(Resume { request: group.request(), resource: api() }),
+                1 => Command::Resume(Resume { request: group.next_request_id(), resource: api() }),
                 2..40 if !held.is_empty() => {
                     let lease = held[random.random_range(0..held.len())].id;
-                    report(&mut random, lease, 100)
+                    random_feedback(&mut random, lease, 100)
                 }
                 _ => {
                     let Command::Acquire(acquire) = group.acquire(0) else { panic!() };
@@ -363,16 +373,19 @@ fn random_history(seed: u64) -> (Vec<Decision>, bool) {
         }
     }
     assert_eq!(group.audit.breaches().1, [], "seed {seed}");
-    let is_filled = |one: &Report| one.rule == "adaptive_window" && one.most * 10 >= one.bound * 8;
+    let is_filled =
+        |report: &Report| report.rule == "adaptive_window" && report.most * 10 >= report.bound * 8;
     (decisions, group.audit.reports().iter().any(is_filled))
 }
 
-pub(super) fn assert_frequent(decisions: &[Decision], words: &[&str]) {
+/// Asserts that each of the `expected` strings occurs at least ten times in the serialized
+/// decisions.
+pub(super) fn assert_frequent(decisions: &[Decision], expected: &[&str]) {
     let dump = serde_json::to_string(decisions).unwrap();
-    for word in words {
+    for text in expected {
         assert!(
-            dump.matches(&format!("\"{word}\"")).count() >= 10,
-            "too few decisions contain {word}"
+            dump.matches(&format!("\"{text}\"")).count() >= 10,
+            "too few decisions contain {text}"
         );
     }
 }
@@ -382,6 +395,6 @@ fn slow_adaptive_resources_keep_their_quota_and_their_pace() {
     let (decisions, filled): (Vec<_>, Vec<_>) = (0..120).map(random_history).unzip();
     let filled = filled.into_iter().filter(|is_filled| *is_filled).count();
     assert!(filled >= 30, "only {filled} histories filled a window");
-    let words = ["provider_limit", "starting", "throttled", "observed", "recharged", "debited"];
-    assert_frequent(&decisions.concat(), &words);
+    let expected = ["provider_limit", "starting", "throttled", "observed", "recharged", "debited"];
+    assert_frequent(&decisions.concat(), &expected);
 }

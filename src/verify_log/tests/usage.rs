@@ -8,9 +8,9 @@ fn name(limit: &str) -> LimitName {
     LimitName::new(limit).unwrap()
 }
 
-fn set(group: &mut Group, lane: Option<&str>, limits: &[&str], used: u64) -> Command {
+fn set_usage(group: &mut Group, lane: Option<&str>, limits: &[&str], used: u64) -> Command {
     Command::SetUsage(SetUsage {
-        request: group.request(),
+        request: group.next_request_id(),
         resource: api(),
         lane: lane.map(|lane| LaneName::new(lane).unwrap()),
         used: limits.iter().map(|limit| (name(limit), used)).collect(),
@@ -23,7 +23,8 @@ fn a_count_restarts_from_the_usage_that_was_set() {
         let mut group = Group::new();
         let acquire = group.acquire(QUOTA);
         group.apply(0, vec![acquire]);
-        let (lease, set) = (group.leases[0], set(&mut group, None, &["window", "bucket"], used));
+        let (lease, set) =
+            (group.leases[0], set_usage(&mut group, None, &["window", "bucket"], used));
         group.apply(0, vec![Command::Release(Release::new(lease, None)), set]);
 
         let (load, priority, path) = (QUOTA, 5, GrantPath::Committed);
@@ -41,7 +42,7 @@ fn a_count_restarts_from_the_usage_that_was_set() {
 
 #[test]
 fn random_histories_that_set_the_usage_have_no_breach() {
-    let mut sets = 0;
+    let mut usage_changes = 0;
     for seed in 0..60 {
         let mut random = StdRng::seed_from_u64(seed);
         let mut group = Group::new();
@@ -64,9 +65,9 @@ fn random_histories_that_set_the_usage_have_no_breach() {
                 (0, _) => {
                     let limit = ["window", "bucket"][random.random_range(0..2)];
                     let lane = random.random_bool(0.5).then_some(lane);
-                    set(&mut group, lane, &[limit], random.random_range(0..=QUOTA))
+                    set_usage(&mut group, lane, &[limit], random.random_range(0..=QUOTA))
                 }
-                (1..3, Some(lease)) => report(&mut random, lease),
+                (1..3, Some(lease)) => random_report(&mut random, lease),
                 (3..11, Some(lease)) => {
                     let used = Load::Scalar(random.random_range(0..5));
                     Command::Release(Release::new(lease, Some(used)))
@@ -79,9 +80,9 @@ fn random_histories_that_set_the_usage_have_no_breach() {
                 }
             };
             let decisions = group.apply(random.random_range(0..60_000), vec![command]);
-            sets += decisions
+            usage_changes += decisions
                 .iter()
-                .filter(|it| matches!(it.kind, DecisionKind::UsageSet { .. }))
+                .filter(|decision| matches!(decision.kind, DecisionKind::UsageSet { .. }))
                 .count();
             group.state.check().unwrap();
         }
@@ -91,5 +92,5 @@ fn random_histories_that_set_the_usage_have_no_breach() {
             "seed {seed}"
         );
     }
-    assert!(sets > 500, "{sets}");
+    assert!(usage_changes > 500, "{usage_changes}");
 }

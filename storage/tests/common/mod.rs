@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ratequeue_storage::{Entry, LogId, LogOptions, LogStore, Vote};
 
 /// Log options with only a few entries per chunk, so that a short test creates many chunks.
-pub fn small() -> LogOptions {
+pub fn small_chunks() -> LogOptions {
     LogOptions { chunk_bytes_max: 2_000, chunk_records_max: 32, ..LogOptions::default() }
 }
 

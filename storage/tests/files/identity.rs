@@ -24,7 +24,7 @@ fn identity() -> Identity {
 }
 
 /// Initializes a data directory with the test identity.
-fn owned(dir: &Path) {
+fn init_data_dir(dir: &Path) {
     DataDir::open(dir).unwrap().write_identity(&identity()).unwrap();
 }
 
@@ -53,7 +53,7 @@ fn the_identity_is_written_once_and_survives_a_restart() {
 #[test]
 fn another_identity_is_rejected_with_the_field_that_differs() {
     let dir = tempfile::tempdir().unwrap();
-    owned(dir.path());
+    init_data_dir(dir.path());
     let data = DataDir::open(dir.path()).unwrap();
 
     let others = [
@@ -107,7 +107,7 @@ fn a_directory_without_its_identity_is_corrupt_despite_other_files() {
 fn a_fresh_volume_is_not_foreign() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("lost+found")).unwrap();
-    owned(dir.path());
+    init_data_dir(dir.path());
 }
 
 #[test]
@@ -122,27 +122,29 @@ fn a_file_is_not_a_directory() {
 #[test]
 fn every_corruption_of_the_identity_file_is_detected() {
     let dir = tempfile::tempdir().unwrap();
-    owned(dir.path());
+    init_data_dir(dir.path());
     let path = dir.path().join("identity.json");
     let text = fs::read(&path).unwrap();
 
-    for at in 0..text.len() {
+    for offset in 0..text.len() {
         for bit in 0..8 {
-            let mut damaged = text.clone();
-            damaged[at] ^= 1 << bit;
-            fs::write(&path, damaged).unwrap();
+            let mut corrupted = text.clone();
+            corrupted[offset] ^= 1 << bit;
+            fs::write(&path, corrupted).unwrap();
             match DataDir::open(dir.path()) {
                 Err(OpenError::Damaged { .. } | OpenError::NewerFormat { .. }) => {}
                 // A change to the whitespace between JSON tokens is harmless.
-                Ok(data) => assert_eq!(data.identity(), Some(identity()), "bit {bit} of byte {at}"),
-                Err(error) => panic!("bit {bit} of byte {at}: {error}"),
+                Ok(data) => {
+                    assert_eq!(data.identity(), Some(identity()), "bit {bit} of byte {offset}")
+                }
+                Err(error) => panic!("bit {bit} of byte {offset}: {error}"),
             }
         }
-        fs::write(&path, &text[..at]).unwrap();
-        let cut = DataDir::open(dir.path());
+        fs::write(&path, &text[..offset]).unwrap();
+        let truncated = DataDir::open(dir.path());
         assert!(
-            matches!(cut, Err(OpenError::Damaged { .. })) || at == text.len() - 1,
-            "truncated at {at}"
+            matches!(truncated, Err(OpenError::Damaged { .. })) || offset == text.len() - 1,
+            "truncated at {offset}"
         );
     }
 }
@@ -150,7 +152,7 @@ fn every_corruption_of_the_identity_file_is_detected() {
 #[test]
 fn a_missing_identity_beside_a_log_is_corruption() {
     let dir = tempfile::tempdir().unwrap();
-    owned(dir.path());
+    init_data_dir(dir.path());
     fs::create_dir(dir.path().join("log")).unwrap();
     fs::remove_file(dir.path().join("identity.json")).unwrap();
     let error = DataDir::open(dir.path()).unwrap_err();
@@ -169,7 +171,7 @@ fn a_newer_format_is_rejected() {
 #[test]
 fn a_raised_format_persists_and_keeps_the_identity() {
     let dir = tempfile::tempdir().unwrap();
-    owned(dir.path());
+    init_data_dir(dir.path());
     let data = DataDir::open(dir.path()).unwrap();
     let before = data.identity().unwrap();
     data.raise_format(FORMAT_MAX).unwrap();

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::channel;
 use std::thread;
 
-use crate::common::{append, entries, entry, id, indexes, small, vote};
+use crate::common::{append, entries, entry, id, indexes, small_chunks, vote};
 use bytes::Bytes;
 use ratequeue_storage::{Entry, LogError, LogOptions, LogState, LogStore, ReadLimit};
 
@@ -22,7 +22,7 @@ type Step = Box<dyn Fn(&LogStore)>;
 #[test]
 fn every_step_survives_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut log, state) = LogStore::open(dir.path(), small()).unwrap();
+    let (mut log, state) = LogStore::open(dir.path(), small_chunks()).unwrap();
     assert_eq!(state, LogState { created: true, ..LogState::default() });
 
     let steps: Vec<(&str, Step)> = vec![
@@ -46,16 +46,16 @@ fn every_step_survives_a_restart() {
 
     for (name, step) in steps {
         step(&log);
-        let (state, held) = (log.state(), log.read(..).unwrap());
-        if let Some(first) = held.first() {
+        let (state, stored) = (log.state(), log.read(..).unwrap());
+        if let Some(first) = stored.first() {
             assert_eq!(first.id.index, state.first_index(), "{name}");
         }
-        assert_eq!(held.len() as u64, state.next_index() - state.first_index(), "{name}");
+        assert_eq!(stored.len() as u64, state.next_index() - state.first_index(), "{name}");
         log.close().unwrap();
-        let (again, reopened) = LogStore::open(dir.path(), small()).unwrap();
-        assert_eq!(reopened, LogState { created: false, ..state }, "{name}");
-        assert_eq!(again.read(..).unwrap(), held, "{name}");
-        log = again;
+        let (reopened_log, reopened_state) = LogStore::open(dir.path(), small_chunks()).unwrap();
+        assert_eq!(reopened_state, LogState { created: false, ..state }, "{name}");
+        assert_eq!(reopened_log.read(..).unwrap(), stored, "{name}");
+        log = reopened_log;
     }
 
     assert_eq!(log.state().vote, Some(vote(1, 0, true)));
@@ -66,11 +66,11 @@ fn every_step_survives_a_restart() {
 fn acknowledged_writes_survive_a_restart_without_a_close() {
     let dir = tempfile::tempdir().unwrap();
     for round in 0..5 {
-        let (log, _) = LogStore::open(dir.path(), small()).unwrap();
+        let (log, _) = LogStore::open(dir.path(), small_chunks()).unwrap();
         append(&log, entries(1, round * 10..(round + 1) * 10));
         log.save_vote(vote(round + 1, 1, false)).unwrap();
     }
-    let (log, state) = LogStore::open(dir.path(), small()).unwrap();
+    let (log, state) = LogStore::open(dir.path(), small_chunks()).unwrap();
     assert_eq!(indexes(&log.read(..).unwrap()), (0..50).collect::<Vec<_>>());
     assert_eq!(state.vote, Some(vote(5, 1, false)));
 }
@@ -78,30 +78,30 @@ fn acknowledged_writes_survive_a_restart_without_a_close() {
 #[test]
 fn callbacks_run_in_order_and_exactly_once() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = LogStore::open(dir.path(), small()).unwrap();
+    let (log, _) = LogStore::open(dir.path(), small_chunks()).unwrap();
     let (tx, rx) = channel();
 
     for index in 0..500 {
         let tx = tx.clone();
-        let told =
+        let callback =
             Box::new(move |result: std::io::Result<()>| tx.send((index, result.is_ok())).unwrap());
         if index % 50 == 7 {
-            log.save_vote_with(vote(index, 1, true), told).unwrap();
+            log.save_vote_with(vote(index, 1, true), callback).unwrap();
             append(&log, entries(1, index..index + 1));
         } else {
-            log.append(entries(1, index..index + 1), told).unwrap();
+            log.append(entries(1, index..index + 1), callback).unwrap();
         }
     }
 
     drop(tx);
-    let told: Vec<(u64, bool)> = rx.iter().collect();
-    assert_eq!(told, (0..500).map(|index| (index, true)).collect::<Vec<_>>());
+    let results: Vec<(u64, bool)> = rx.iter().collect();
+    assert_eq!(results, (0..500).map(|index| (index, true)).collect::<Vec<_>>());
 }
 
 #[test]
 fn an_invalid_write_is_rejected_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = LogStore::open(dir.path(), small()).unwrap();
+    let (log, _) = LogStore::open(dir.path(), small_chunks()).unwrap();
     append(&log, entries(2, 0..10));
     log.save_vote(vote(2, 1, false)).unwrap();
     log.save_committed(id(2, 5)).unwrap();
@@ -121,9 +121,8 @@ fn an_invalid_write_is_rejected_and_changes_nothing() {
     let (tx, rx) = channel();
     for entries in appends {
         let tx = tx.clone();
-        let refused =
-            log.append(entries, Box::new(move |result| tx.send(result.is_err()).unwrap()));
-        assert!(matches!(refused, Err(LogError::Refused(_))), "{refused:?}");
+        let result = log.append(entries, Box::new(move |result| tx.send(result.is_err()).unwrap()));
+        assert!(matches!(result, Err(LogError::Refused(_))), "{result:?}");
     }
 
     drop(tx);
@@ -148,7 +147,7 @@ fn an_invalid_write_is_rejected_and_changes_nothing() {
 
     append(&log, entries(2, 10..11));
     log.close().unwrap();
-    let (log, state) = LogStore::open(dir.path(), small()).unwrap();
+    let (log, state) = LogStore::open(dir.path(), small_chunks()).unwrap();
     assert_eq!(indexes(&log.read(..).unwrap()), (3..11).collect::<Vec<_>>());
     assert_eq!(state.committed, Some(id(2, 5)));
 }
@@ -156,23 +155,23 @@ fn an_invalid_write_is_rejected_and_changes_nothing() {
 #[test]
 fn a_snapshot_of_a_later_term_discards_a_divergent_log() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = LogStore::open(dir.path(), small()).unwrap();
+    let (log, _) = LogStore::open(dir.path(), small_chunks()).unwrap();
     append(&log, entries(1, 0..100));
     log.purge(id(2, 50)).unwrap();
     assert_eq!((log.state().purged, log.state().last), (Some(id(2, 50)), Some(id(2, 50))));
     assert_eq!(log.read(..).unwrap(), []);
     append(&log, entries(2, 51..60));
-    let held = log.read(..).unwrap();
-    assert_eq!(held, entries(2, 51..60));
+    let stored = log.read(..).unwrap();
+    assert_eq!(stored, entries(2, 51..60));
     log.close().unwrap();
-    let (log, _) = LogStore::open(dir.path(), small()).unwrap();
-    assert_eq!(log.read(..).unwrap(), held);
+    let (log, _) = LogStore::open(dir.path(), small_chunks()).unwrap();
+    assert_eq!(log.read(..).unwrap(), stored);
 }
 
 #[test]
 fn reads_are_bounded() {
     let dir = tempfile::tempdir().unwrap();
-    let options = LogOptions { tail_entries_max: 5, ..small() };
+    let options = LogOptions { tail_entries_max: 5, ..small_chunks() };
     let (log, _) = LogStore::open(dir.path(), options).unwrap();
     append(&log, entries(1, 0..400));
     let read = |range: std::ops::Range<u64>, entries_max, bytes_max| {
@@ -203,7 +202,7 @@ fn reads_are_bounded() {
 #[test]
 fn purging_frees_disk_space() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = LogStore::open(dir.path(), small()).unwrap();
+    let (log, _) = LogStore::open(dir.path(), small_chunks()).unwrap();
     append(&log, entries(1, 0..1_000));
     let files = || fs::read_dir(dir.path().join("wal")).unwrap().count();
     let (before, bytes) = (files(), log.disk_bytes());
@@ -212,7 +211,7 @@ fn purging_frees_disk_space() {
     // Closing syncs the purge, and waits for the removal of the files, which follows the sync.
     log.close().unwrap();
     assert!(files() < before / 5, "{} of {before} left", files());
-    let (log, _) = LogStore::open(dir.path(), small()).unwrap();
+    let (log, _) = LogStore::open(dir.path(), small_chunks()).unwrap();
     assert!(log.disk_bytes() < bytes / 5);
     assert_eq!(indexes(&log.read(..).unwrap()), (991..1_000).collect::<Vec<_>>());
 }
@@ -220,7 +219,7 @@ fn purging_frees_disk_space() {
 #[test]
 fn readers_see_a_consistent_log_during_appends_truncations_and_purges() {
     let dir = tempfile::tempdir().unwrap();
-    let options = LogOptions { tail_entries_max: 20, ..small() };
+    let options = LogOptions { tail_entries_max: 20, ..small_chunks() };
     let (log, _) = LogStore::open(dir.path(), options).unwrap();
     let (done, reads) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
 
@@ -228,15 +227,16 @@ fn readers_see_a_consistent_log_during_appends_truncations_and_purges() {
         .map(|seed| {
             let (log, done, reads) = (log.clone(), Arc::clone(&done), Arc::clone(&reads));
             thread::spawn(move || {
-                let mut turn = seed;
+                let mut rng_state = seed;
                 while !done.load(Ordering::Relaxed) {
                     let state = log.state();
-                    turn = turn.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                    // A linear congruential generator picks the start of the next read.
+                    rng_state = rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                     let span = (state.next_index() - state.first_index()).max(1);
-                    let from = state.first_index() + (turn >> 33) % span;
-                    let held = log.read(from..from + 30).unwrap();
-                    for (at, entry) in held.iter().enumerate() {
-                        assert_eq!(entry.id.index, held[0].id.index + at as u64);
+                    let from = state.first_index() + (rng_state >> 33) % span;
+                    let stored = log.read(from..from + 30).unwrap();
+                    for (offset, entry) in stored.iter().enumerate() {
+                        assert_eq!(entry.id.index, stored[0].id.index + offset as u64);
                         assert_eq!(
                             entry.payload,
                             crate::common::entry(entry.id.term, entry.id.index).payload
@@ -274,12 +274,12 @@ fn readers_see_a_consistent_log_during_appends_truncations_and_purges() {
 #[test]
 fn an_open_log_is_locked_and_a_closed_log_rejects_writes() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = LogStore::open(dir.path(), small()).unwrap();
-    let second = LogStore::open(dir.path(), small()).unwrap_err();
+    let (log, _) = LogStore::open(dir.path(), small_chunks()).unwrap();
+    let second = LogStore::open(dir.path(), small_chunks()).unwrap_err();
     assert!(matches!(second, LogError::Locked { .. }) && second.needs_operator(), "{second}");
     log.close().unwrap();
     log.close().unwrap();
     assert!(matches!(log.save_vote(vote(1, 1, true)), Err(LogError::Closed)));
     assert!(matches!(log.write_mark(), Err(LogError::Closed)));
-    LogStore::open(dir.path(), small()).unwrap();
+    LogStore::open(dir.path(), small_chunks()).unwrap();
 }

@@ -25,9 +25,9 @@ fn slots_alternate_and_survive_restarts() {
         let (store, opened) = open(dir.path());
         assert_eq!((opened.recovered, opened.moved_aside), (sequence > 1, None));
         let found = store.slots(&group()).map(|header| header.map_or(0, |header| header.sequence));
-        let mut newest = found;
-        newest.sort_unstable();
-        assert_eq!(newest, [sequence.max(2) - 2, sequence - 1]);
+        let mut sequences = found;
+        sequences.sort_unstable();
+        assert_eq!(sequences, [sequence.max(2) - 2, sequence - 1]);
         fill(&store, slot, sequence, 700);
         let mut sink = Sink::default();
         assert_eq!(store.read_slot(&group(), slot, &mut sink).unwrap(), sink.header(sequence));
@@ -52,9 +52,9 @@ fn an_unchanged_record_need_not_be_rewritten() {
     sink.records.insert((KIND_LEASE, 7), value(1_234_567, 40)).unwrap();
     writer.commit(&sink.header(3)).unwrap();
 
-    let mut again = Sink::default();
-    assert_eq!(store.read_slot(&group(), Slot::Zero, &mut again).unwrap(), sink.header(3));
-    assert_eq!(again.records, sink.records);
+    let mut read_back = Sink::default();
+    assert_eq!(store.read_slot(&group(), Slot::Zero, &mut read_back).unwrap(), sink.header(3));
+    assert_eq!(read_back.records, sink.records);
 }
 
 #[test]
@@ -68,8 +68,8 @@ fn an_unfinished_slot_is_never_the_base_of_an_incremental_write() {
     // This writer wrongly assumes that the slot still has its earlier records.
     let mut writer = store.begin(&group(), Slot::Zero).unwrap();
     writer.put(KIND_LEASE, 8, &value(1_234_567, 40)).unwrap();
-    let refused = writer.commit(&Header { records: 600, ..Sink::default().header(2) }).unwrap_err();
-    assert!(matches!(refused, StateError::Incomplete { records: 1, expected: 600 }), "{refused}");
+    let error = writer.commit(&Header { records: 600, ..Sink::default().header(2) }).unwrap_err();
+    assert!(matches!(error, StateError::Incomplete { records: 1, expected: 600 }), "{error}");
     assert_eq!(store.header(&group(), Slot::Zero), Err(SlotError::Empty));
 }
 
@@ -90,15 +90,16 @@ fn repeated_puts_and_deletes_are_counted_once() {
     assert_eq!(bytes(&store), None, "the size is unknown during a write");
     writer.commit(&sink.header(2)).unwrap();
 
-    let values: usize = sink.records.values().map(|value| value.len() + RECORD_KEY_BYTES).sum();
-    assert_eq!(bytes(&store), Some(u64::try_from(values).unwrap()));
+    let expected_bytes: usize =
+        sink.records.values().map(|value| value.len() + RECORD_KEY_BYTES).sum();
+    assert_eq!(bytes(&store), Some(u64::try_from(expected_bytes).unwrap()));
     let store = {
         drop(store);
         open(dir.path()).0
     };
     assert_eq!(bytes(&store), None, "the size is unknown until the slot is read");
     store.read_slot(&group(), Slot::Zero, &mut Sink::default()).unwrap();
-    assert_eq!(bytes(&store), Some(u64::try_from(values).unwrap()));
+    assert_eq!(bytes(&store), Some(u64::try_from(expected_bytes).unwrap()));
 }
 
 #[test]
@@ -137,8 +138,8 @@ fn a_slot_reuses_the_unused_space_of_its_file() {
 
     let dir = tempfile::tempdir().unwrap();
     let free = Arc::new(AtomicU64::new(u64::MAX));
-    let told = Arc::clone(&free);
-    let space = SpaceProbe::new(move |_| Ok(told.load(Ordering::SeqCst)));
+    let probed_free = Arc::clone(&free);
+    let space = SpaceProbe::new(move |_| Ok(probed_free.load(Ordering::SeqCst)));
     let options = StateOptions { pause: Duration::ZERO, space, ..StateOptions::default() };
     let (store, _) = StateStore::open(dir.path().join("state"), options).unwrap();
     let unused = || store.space(&group(), Slot::Zero, Layout::Shared).unused;
@@ -157,18 +158,18 @@ fn a_slot_reuses_the_unused_space_of_its_file() {
 
 #[test]
 fn an_unfinished_slot_reads_as_empty() {
-    for finish in ["dropped", "restarted", "one step only"] {
+    for interruption in ["dropped", "restarted", "one step only"] {
         let dir = tempfile::tempdir().unwrap();
         let (store, _) = open(dir.path());
         fill(&store, Slot::Zero, 1, 600);
         fill(&store, Slot::One, 2, 600);
         let mut writer = store.begin(&group(), Slot::Zero).unwrap();
-        if finish != "one step only" {
+        if interruption != "one step only" {
             (0..400).for_each(|id| writer.put(KIND_LEASE, id, &value(id + 1, 10)).unwrap());
         }
 
         drop(writer);
-        let store = if finish == "restarted" {
+        let store = if interruption == "restarted" {
             drop(store);
             open(dir.path()).0
         } else {
@@ -176,7 +177,7 @@ fn an_unfinished_slot_reads_as_empty() {
         };
 
         let slots = store.slots(&group());
-        assert_eq!(slots[0], None, "{finish}");
+        assert_eq!(slots[0], None, "{interruption}");
         assert_eq!(
             store.read_slot(&group(), Slot::Zero, &mut Sink::default()),
             Err(SlotError::Empty)
@@ -194,18 +195,22 @@ fn a_header_that_does_not_match_its_records_is_detected() {
 
     let (store, _) = open(dir.path());
     // Two records are written. A wrong count fails the commit, and a wrong digest fails the read.
-    for (records, digest) in [(1, 0), (2, 1), (0, 0)] {
+    for (records, digest_flip) in [(1, 0), (2, 1), (0, 0)] {
         let mut sink = Sink::default();
         let mut writer = store.begin(&group(), Slot::Zero).unwrap();
         for id in 0..2 {
             writer.put(KIND_META, id, &value(id, 5)).unwrap();
             sink.records.insert((KIND_META, id), value(id, 5));
         }
-        let right = sink.header(1);
-        let committed = writer.commit(&Header { records, digest: right.digest ^ digest, ..right });
+        let correct = sink.header(1);
+        let committed =
+            writer.commit(&Header { records, digest: correct.digest ^ digest_flip, ..correct });
         if records != 2 {
-            let refused = committed.unwrap_err();
-            assert!(matches!(refused, StateError::Incomplete { records: 2, .. }), "{refused}");
+            let commit_error = committed.unwrap_err();
+            assert!(
+                matches!(commit_error, StateError::Incomplete { records: 2, .. }),
+                "{commit_error}"
+            );
             assert_eq!(store.header(&group(), Slot::Zero), Err(SlotError::Empty));
             continue;
         }
@@ -241,7 +246,7 @@ fn groups_and_slots_do_not_mix() {
 fn pages_have_all_records_in_order() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path());
-    let whole = fill(&store, Slot::One, 1, 95);
+    let written = fill(&store, Slot::One, 1, 95);
 
     for size in [1, 7, 95, 10_000] {
         let (mut after, mut records) = (None, Vec::new());
@@ -252,7 +257,7 @@ fn pages_have_all_records_in_order() {
             after = Some((last.kind, last.id));
             records.extend(page.into_iter().map(|record| ((record.kind, record.id), record.value)));
         }
-        assert_eq!(records, whole.records.clone().into_iter().collect::<Vec<_>>());
+        assert_eq!(records, written.records.clone().into_iter().collect::<Vec<_>>());
     }
 
     assert_eq!(store.page(&group(), Slot::Zero, None, 10), Err(SlotError::Empty));
@@ -264,14 +269,14 @@ fn an_invalid_record_or_header_is_rejected() {
     let (store, _) = open(dir.path());
     let mut writer = store.begin(&group(), Slot::Zero).unwrap();
 
-    let refused = [
+    let results = [
         writer.put(99, 1, &value(1, 1)),
         writer.put(0, 0, &value(1, 1)),
         writer.put(KIND_RESOURCE, 1, b"no envelope"),
         writer.put(KIND_RESOURCE, 1, &vec![0; 140_000]),
     ];
 
-    for result in refused {
+    for result in results {
         assert!(matches!(result, Err(StateError::Refused { .. })), "{result:?}");
     }
 
@@ -286,8 +291,8 @@ fn an_invalid_record_or_header_is_rejected() {
 
 #[test]
 fn a_sink_error_aborts_the_read() {
-    struct Refusing;
-    impl ratequeue_storage::RecordSink for Refusing {
+    struct FailingSink;
+    impl ratequeue_storage::RecordSink for FailingSink {
         fn record(&mut self, _: u8, id: u64, _: &[u8]) -> Result<(), SlotError> {
             if id == 5 { Err(SlotError::Sink("five".into())) } else { Ok(()) }
         }
@@ -298,7 +303,7 @@ fn a_sink_error_aborts_the_read() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path());
     fill(&store, Slot::Zero, 1, 10);
-    let error = store.read_slot(&group(), Slot::Zero, &mut Refusing).unwrap_err();
+    let error = store.read_slot(&group(), Slot::Zero, &mut FailingSink).unwrap_err();
     assert_eq!(error, SlotError::Sink("five".into()));
 }
 
@@ -363,9 +368,9 @@ fn large_records_round_trip() {
     writer.commit(&Header { applied: None::<LogId>, ..sink.header(1) }).unwrap();
     drop(store);
     let (store, _) = open(dir.path());
-    let mut again = Sink::default();
-    store.read_slot(&group(), Slot::Zero, &mut again).unwrap();
-    assert_eq!(again.records, sink.records);
+    let mut read_back = Sink::default();
+    store.read_slot(&group(), Slot::Zero, &mut read_back).unwrap();
+    assert_eq!(read_back.records, sink.records);
 }
 
 #[test]
@@ -397,7 +402,7 @@ fn the_shared_database_is_deleted_once_every_slot_of_every_group_has_moved() {
 
     let writer = store.begin_empty(&other, Slot::Zero, Layout::Separate).unwrap();
     writer.commit(&empty.header(2)).unwrap();
-    let left = fs::read_dir(dir.path().join("state")).unwrap();
-    assert_eq!(left.map(|entry| entry.unwrap().file_name()).collect::<Vec<_>>(), ["slots"]);
+    let remaining = fs::read_dir(dir.path().join("state")).unwrap();
+    assert_eq!(remaining.map(|entry| entry.unwrap().file_name()).collect::<Vec<_>>(), ["slots"]);
     assert_eq!(store.slots(&group()), moved);
 }

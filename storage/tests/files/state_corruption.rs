@@ -15,13 +15,13 @@ use crate::sink::{Sink, fill_in, group, open};
 use ratequeue_storage::{Layout, Slot};
 
 /// A store after several checkpoints, and the records that each checkpoint contained.
-struct Template {
+struct Fixture {
     dir: tempfile::TempDir,
     layout: Layout,
     history: BTreeMap<u64, Sink>,
 }
 
-fn template(layout: Layout) -> Template {
+fn fixture(layout: Layout) -> Fixture {
     let dir = tempfile::tempdir().unwrap();
     let mut history = BTreeMap::new();
     let mut slot = Slot::Zero;
@@ -30,16 +30,16 @@ fn template(layout: Layout) -> Template {
         history.insert(sequence, fill_in(&store, layout, slot, sequence, 3_000));
         slot = slot.other();
     }
-    Template { dir, layout, history }
+    Fixture { dir, layout, history }
 }
 
-fn copy(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let target = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
-            copy(&entry.path(), &target);
+            copy_dir(&entry.path(), &target);
         } else {
             fs::copy(entry.path(), target).unwrap();
         }
@@ -50,16 +50,16 @@ fn copy(from: &Path, to: &Path) {
 #[derive(Debug, Default)]
 struct Outcomes {
     /// Slots that still hold their latest checkpoint.
-    whole: u32,
+    latest: u32,
     /// Slots that hold an earlier checkpoint, intact.
     older: u32,
     /// Slots whose read failed.
-    noticed: u32,
+    detected: u32,
     /// Stores that moved a database aside when they were opened.
     moved_aside: u32,
 }
 
-impl Template {
+impl Fixture {
     /// Corrupts a copy of the file with `damage`, opens the store, and checks that every slot that
     /// verifies contains exactly the records that were written.
     fn check(
@@ -70,7 +70,7 @@ impl Template {
         damage: impl FnOnce(&mut Vec<u8>),
     ) {
         let dir = tempfile::tempdir().unwrap();
-        copy(&self.dir.path().join("state"), &dir.path().join("state"));
+        copy_dir(&self.dir.path().join("state"), &dir.path().join("state"));
         let path = dir.path().join(self.database()).join(file);
         let mut bytes = fs::read(&path).unwrap();
         damage(&mut bytes);
@@ -83,15 +83,16 @@ impl Template {
             let mut sink = Sink::default();
             let Ok(header) = store.read_slot(&group(), slot, &mut sink) else {
                 assert!(!is_independent, "{what}: slot {slot} is lost too");
-                outcomes.noticed += 1;
+                outcomes.detected += 1;
                 continue;
             };
             assert_eq!(
                 self.history[&header.sequence], sink,
                 "{what}: slot {slot} differs from the written records"
             );
+            // The fixture wrote checkpoints 1 to 4, alternating between the slots.
             let newest = if slot == Slot::Zero { 3 } else { 4 };
-            if header.sequence == newest { outcomes.whole += 1 } else { outcomes.older += 1 }
+            if header.sequence == newest { outcomes.latest += 1 } else { outcomes.older += 1 }
         }
 
         // The store must be writable again, if necessary after moving its database aside.
@@ -100,10 +101,10 @@ impl Template {
             store.move_aside(store.generation(), what).unwrap();
         }
 
-        let again = fill_in(&store, self.layout, Slot::Zero, 5, 100);
+        let rewritten = fill_in(&store, self.layout, Slot::Zero, 5, 100);
         let mut sink = Sink::default();
         store.read_slot(&group(), Slot::Zero, &mut sink).unwrap();
-        assert_eq!(sink, again, "{what}");
+        assert_eq!(sink, rewritten, "{what}");
     }
 
     /// Returns the directory of the database that holds slot 0.
@@ -111,6 +112,7 @@ impl Template {
         if self.layout == Layout::Shared { "state" } else { "state/slots/eu-west-1.0" }
     }
 
+    /// Returns the name and the length of each file of that database.
     fn files(&self) -> Vec<(PathBuf, usize)> {
         let state = self.dir.path().join(self.database());
         let mut files = Vec::new();
@@ -127,7 +129,7 @@ impl Template {
 }
 
 /// Returns `count` deterministic offsets, spread over a file of `len` bytes.
-fn places(len: usize, count: usize) -> impl Iterator<Item = usize> {
+fn offsets(len: usize, count: usize) -> impl Iterator<Item = usize> {
     (0..count).map(move |n| (n * len / count + n * 7_919 % 1_000) % len)
 }
 
@@ -142,32 +144,32 @@ fn corruption_of_a_separate_slot_leaves_the_other_intact() {
 }
 
 fn corrupt_every_file(layout: Layout) {
-    let template = template(layout);
+    let fixture = fixture(layout);
     let mut outcomes = Outcomes::default();
-    template.check(Path::new("db"), "no damage", &mut outcomes, |_| {});
-    assert_eq!((outcomes.whole, outcomes.noticed), (2, 0), "{outcomes:?}");
+    fixture.check(Path::new("db"), "no damage", &mut outcomes, |_| {});
+    assert_eq!((outcomes.latest, outcomes.detected), (2, 0), "{outcomes:?}");
 
-    for (file, len) in template.files() {
+    for (file, len) in fixture.files() {
         let count = if len > 10_000 { 20 } else { 6 };
         let name = file.display();
-        for at in places(len, count) {
-            template.check(
+        for offset in offsets(len, count) {
+            fixture.check(
                 &file,
-                &format!("{name}: bit flipped at {at}"),
+                &format!("{name}: bit flipped at {offset}"),
                 &mut outcomes,
-                |bytes| bytes[at] ^= 0x10,
+                |bytes| bytes[offset] ^= 0x10,
             );
-            template.check(&file, &format!("{name}: cut at {at}"), &mut outcomes, |bytes| {
-                bytes.truncate(at)
+            fixture.check(&file, &format!("{name}: cut at {offset}"), &mut outcomes, |bytes| {
+                bytes.truncate(offset)
             });
-            template.check(&file, &format!("{name}: zeros at {at}"), &mut outcomes, |bytes| {
-                let end = len.min(at + 4_096);
-                bytes[at..end].fill(0);
+            fixture.check(&file, &format!("{name}: zeros at {offset}"), &mut outcomes, |bytes| {
+                let end = len.min(offset + 4_096);
+                bytes[offset..end].fill(0);
             });
         }
     }
 
     // Corruption of unused bytes proves nothing, so many of the cases must have been detected.
-    assert!(outcomes.noticed > 40, "{outcomes:?}");
+    assert!(outcomes.detected > 40, "{outcomes:?}");
     println!("{outcomes:?}");
 }

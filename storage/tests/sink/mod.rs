@@ -46,6 +46,7 @@ impl Sink {
     }
 }
 
+/// Builds the header of a checkpoint without records.
 pub fn header(sequence: u64) -> Header {
     Header {
         applied: Some(LogId { term: 1, node: 1, index: sequence * 100 }),

@@ -7,7 +7,7 @@ use crate::harness::billing::cap;
 use crate::harness::{InProcessNode, concurrency, rate};
 
 /// Starts a node with a resource `r`. Each lane of `r` is a tenant, with a budget of 10 load units.
-async fn tenants(limits: Value) -> InProcessNode {
+async fn node_with_tenants(limits: Value) -> InProcessNode {
     let node = InProcessNode::start().await;
     node.client.define("tenants", json!({"match": "tenant:*", "limits": cap(10, "load")})).await;
     node.client.define("r", json!({"limits": limits, "budgets": ["tenant:{lane}"]})).await;
@@ -16,7 +16,7 @@ async fn tenants(limits: Value) -> InProcessNode {
 
 #[tokio::test]
 async fn a_grant_charges_its_budget_once_and_a_rejection_charges_nothing() {
-    let node = tenants(cap(100, "load")).await;
+    let node = node_with_tenants(cap(100, "load")).await;
     let client = &node.client;
     for _ in 0..2 {
         let lease = acquire_with_key(client, "same", json!({"lane": "acme", "load": 8})).await;
@@ -62,7 +62,7 @@ async fn budget_errors_are_the_same_for_single_batch_and_pool_acquires() {
 
     // `value` is the request's `metadata.b`, which selects the budget. The rest is the expected
     // error.
-    for (value, budget, status, code, words) in [
+    for (value, budget, status, code, expected) in [
         ("queued", "b:queued", 429, "limit-exceeded", "Blocked by: queue"),
         ("spent", "b:spent", 429, "limit-exceeded", "Blocked by: cap"),
         ("paused", "b:paused", 429, "paused", "is paused"),
@@ -77,16 +77,16 @@ async fn budget_errors_are_the_same_for_single_batch_and_pool_acquires() {
         let body = json!({"load": 5, "metadata": {"b": value}, "wait_ms": 60_000});
         let (mut item, mut pool) = (body.clone(), body.clone());
         (item["resource"], pool["any_of"]) = (json!("r"), json!(["r", "other"]));
-        let alone = client.acquire("r", body).await;
-        alone.assert_budget_problem(budget, status, code).assert_detail(&[words]);
+        let single = client.acquire("r", body).await;
+        single.assert_budget_problem(budget, status, code).assert_detail(&[expected]);
         client
             .post("/v1/acquire", pool)
             .await
             .assert_budget_problem(budget, status, code)
-            .assert_detail(&[words]);
+            .assert_detail(&[expected]);
         let batch = client.post("/v1/acquire:batch", json!({"items": [item]})).await;
         for field in ["status", "code", "budget", "violated", "resource"] {
-            assert_eq!(batch.body["items"][0][field], alone.body[field], "{}", batch.text);
+            assert_eq!(batch.body["items"][0][field], single.body[field], "{}", batch.text);
         }
     }
     assert_eq!([client.cap_used("r").await, client.cap_used("other").await], [0, 0]);
@@ -94,26 +94,27 @@ async fn budget_errors_are_the_same_for_single_batch_and_pool_acquires() {
 
 #[tokio::test]
 async fn a_waiter_gets_the_error_of_the_budget_that_rejects_it_at_its_turn() {
-    let node = tenants(concurrency(1)).await;
+    let node = node_with_tenants(concurrency(1)).await;
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
     let body = json!({"lane": "acme", "wait_ms": 60_000, "hold_ms": 0});
     let polled = acquire_with_key(client, "polled", body.clone()).await.is(202).id();
-    let open = start_long_poll(client, json!({"lane": "acme"})).await;
+    let long_poll = start_long_poll(client, json!({"lane": "acme"})).await;
     client.granted("tenant:acme", json!({"load": 10})).await;
     client.release(&held.id()).await.is(200);
 
     wait_for_state(client, &polled, "rejected").await;
-    for rejected in [open.await.unwrap(), acquire_with_key(client, "polled", body).await] {
+    for rejected in [long_poll.await.unwrap(), acquire_with_key(client, "polled", body).await] {
         rejected.assert_budget_problem("tenant:acme", 429, "limit-exceeded");
         assert!(rejected.u64("retry_after_ms") > 3_000_000);
     }
 
     let held = client.granted("r", json!({})).await;
-    let open = start_long_poll(client, json!({})).await;
+    let long_poll = start_long_poll(client, json!({})).await;
     client.patch("/v1/resources/r", json!({"budgets": ["gone"]})).await.is(200);
     client.release(&held.id()).await.is(200);
-    open.await
+    long_poll
+        .await
         .unwrap()
         .assert_budget_problem("gone", 404, "resource-not-found")
         .assert_detail(&["placement local"]);
@@ -121,7 +122,7 @@ async fn a_waiter_gets_the_error_of_the_budget_that_rejects_it_at_its_turn() {
 
 #[tokio::test]
 async fn an_exhausted_tenant_with_1000_waiters_blocks_no_other_tenant() {
-    let node = tenants(concurrency(1)).await;
+    let node = node_with_tenants(concurrency(1)).await;
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
     let items = vec![json!({"resource": "r", "lane": "acme", "wait_ms": 60_000}); 250];
@@ -140,7 +141,7 @@ async fn an_exhausted_tenant_with_1000_waiters_blocks_no_other_tenant() {
 
 #[tokio::test]
 async fn rejections_by_a_paused_resource_charge_no_budget() {
-    let node = tenants(rate(100, 60_000)).await;
+    let node = node_with_tenants(rate(100, 60_000)).await;
     let client = &node.client;
     client.post("/v1/resources/r/pause", json!({})).await.is(200);
     for wait_ms in 0..5 {
@@ -153,7 +154,7 @@ async fn rejections_by_a_paused_resource_charge_no_budget() {
 
 #[tokio::test]
 async fn a_shadow_budget_counts_and_can_then_be_enforced() {
-    let node = tenants(rate(100, 60_000)).await;
+    let node = node_with_tenants(rate(100, 60_000)).await;
     let client = &node.client;
     let shadow = json!({"budgets": null, "shadow_budgets": ["tenant:{lane}"]});
     client.patch("/v1/resources/r", shadow).await.is(200);

@@ -26,13 +26,13 @@ async fn an_invalid_combination_names_the_field_and_changes_nothing() {
         body.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
         let plain = body.clone();
         body["regional_copies"] = true.into();
-        let words = ["regional_copies", reason];
-        client.put("/v1/resources/b", body).await.is(422).assert_detail(&words);
+        let expected = ["regional_copies", reason];
+        client.put("/v1/resources/b", body).await.is(422).assert_detail(&expected);
         client.get("/v1/resources/b").await.is(404);
 
         client.put("/v1/resources/b", plain).await.is(201);
         let patch = client.patch("/v1/resources/b", json!({"regional_copies": true})).await;
-        patch.is(422).assert_detail(&words);
+        patch.is(422).assert_detail(&expected);
         assert_eq!(client.get("/v1/resources/b").await.body["version"], 1);
         client.delete("/v1/resources/b").await.is(204);
     }

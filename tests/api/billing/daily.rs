@@ -14,13 +14,14 @@ async fn use_once(client: &Client, resource: &str, lane: &str) {
 }
 
 /// Returns a resource definition that retains daily usage for 35 days.
-fn kept(placement: &str) -> Value {
+fn with_daily_usage(placement: &str) -> Value {
     json!({"limits": rate(100_000, 60_000), "usage_days": 35, "placement": placement})
 }
 
 /// Returns the resource and the lane of each usage row that matches `query`, joined by a space.
-async fn names(client: &Client, query: &str) -> Vec<String> {
-    let name = |row: &Value| ["resource", "lane"].map(|it| row[it].as_str().unwrap()).join(" ");
+async fn row_names(client: &Client, query: &str) -> Vec<String> {
+    let name =
+        |row: &Value| ["resource", "lane"].map(|field| row[field].as_str().unwrap()).join(" ");
     client.daily_usage(query).await.iter().map(name).collect()
 }
 
@@ -28,7 +29,7 @@ async fn names(client: &Client, query: &str) -> Vec<String> {
 async fn a_row_sums_released_and_expired_leases_and_outlives_its_resource() {
     let (day, node) = (stable_day().await, InProcessNode::start().await);
     let client = &node.client;
-    client.define("r", kept("local")).await;
+    client.define("r", with_daily_usage("local")).await;
     client.patch("/v1/resources/r", json!({"prices": prices()})).await.is(200);
     let lease = client.granted("r", json!({"load": {"input": 1_000, "output": 3_000}})).await;
     assert!(client.daily_usage("").await.is_empty());
@@ -53,18 +54,18 @@ async fn rows_are_filtered_and_paged_across_groups() {
     let (day, node) = (stable_day().await, InProcessNode::start().await);
     let (client, long, mut all) = (&node.client, "z".repeat(256), Vec::new());
     for (name, placement) in [("a/1", "local"), ("a/2", "global"), (&long, "local")] {
-        client.define(name, kept(placement)).await;
+        client.define(name, with_daily_usage(placement)).await;
         for lane in ["x%2Cy", "y+"] {
             use_once(client, name, lane).await;
             all.push(format!("{name} {lane}"));
         }
     }
     for query in ["", "limit=1", "limit=3", "from=2000-01-01", &format!("from={day}&to={day}")] {
-        assert_eq!(names(client, query).await, all, "{query}");
+        assert_eq!(row_names(client, query).await, all, "{query}");
     }
-    assert_eq!(names(client, "prefix=a%2F&lane=y%2B&limit=1").await, ["a/1 y+", "a/2 y+"]);
+    assert_eq!(row_names(client, "prefix=a%2F&lane=y%2B&limit=1").await, ["a/1 y+", "a/2 y+"]);
     for query in ["prefix=b", "lane=x", "to=2000-01-01", "from=9999-12-31"] {
-        assert!(names(client, query).await.is_empty(), "{query}");
+        assert!(row_names(client, query).await.is_empty(), "{query}");
     }
     assert!(client.get("/v1/usage?limit=6").await.is(200).body["next_cursor"].is_null());
 }
@@ -79,7 +80,7 @@ async fn monthly_and_daily_rows_together_count_each_lease_once() {
         ("c", "global", json!({"prices": priced})),
         ("d", "local", json!({"prices": priced, "usage_days": 0})),
     ] {
-        client.define(name, kept(placement)).await;
+        client.define(name, with_daily_usage(placement)).await;
         use_once(client, name, "x").await;
         client.patch(&format!("/v1/resources/{name}"), change).await.is(200);
         use_once(client, name, "x").await;
@@ -88,7 +89,7 @@ async fn monthly_and_daily_rows_together_count_each_lease_once() {
     for limit in [1, 2, 100] {
         let rows = client.daily_usage(&format!("period=auto&limit={limit}")).await;
         assert_eq!(rows.iter().map(|row| row["leases"].as_u64().unwrap()).sum::<u64>(), 12);
-        let months = names(client, &format!("period=month&from={day}&limit={limit}")).await;
+        let months = row_names(client, &format!("period=month&from={day}&limit={limit}")).await;
         assert_eq!(months, ["a x", "a y", "c x", "c y", "d x", "d y"]);
     }
     let row = json!({
@@ -108,13 +109,13 @@ async fn a_key_reads_only_the_rows_of_its_resources() {
     let (_, node) = (stable_day().await, InProcessNode::with_keys().await);
     let lanes: Vec<_> = (0..70).map(|n| n.to_string()).collect();
     for (name, count) in [("a", 70), ("b", 2), ("c", 70), ("d1", 1), ("e", 1)] {
-        node.client.define(name, kept("local")).await;
+        node.client.define(name, with_daily_usage("local")).await;
         join_all(lanes[..count].iter().map(|lane| use_once(&node.client, name, lane))).await;
     }
     let reader = node.client.scoped("read", &["b", "d*"]).await;
-    assert_eq!(names(&reader, "limit=1").await, ["b 0", "b 1", "d1 0"]);
-    assert_eq!(names(&node.client.scoped("read", &["*1"]).await, "").await, ["d1 0"]);
-    assert_eq!(names(&node.client, "").await.len(), 144);
+    assert_eq!(row_names(&reader, "limit=1").await, ["b 0", "b 1", "d1 0"]);
+    assert_eq!(row_names(&node.client.scoped("read", &["*1"]).await, "").await, ["d1 0"]);
+    assert_eq!(row_names(&node.client, "").await.len(), 144);
 }
 
 #[tokio::test]

@@ -28,10 +28,10 @@ async fn deleting_usage_reports_row_counts_and_does_not_change_budgets() {
 
     let expected = json!({"daily_rows": 1, "monthly_rows": 1, "spend": 10, "next_cursor": null});
     // A dry run reports the same counts as the real deletion, but keeps the rows of both lanes.
-    for (flags, left) in [("&dry_run=true", 2), ("", 1)] {
+    for (flags, lanes_left) in [("&dry_run=true", 2), ("", 1)] {
         let deleted = client.delete(&format!("/v1/usage?placement=local&lane=acme{flags}")).await;
         assert_eq!(deleted.is(200).body, expected);
-        assert_eq!([lanes("day").await.len(), lanes("month").await.len()], [left; 2]);
+        assert_eq!([lanes("day").await.len(), lanes("month").await.len()], [lanes_left; 2]);
     }
     assert_eq!(lanes("day").await, ["acme2"]);
     assert_eq!(client.get("/v1/resources/all/usage").await.body["limits"]["cap"]["used"], 15);

@@ -8,7 +8,7 @@ use crate::harness::{Client, InProcessNode, concurrency, eventually};
 const ACQUIRE: &str = "/v1/resources/r/acquire";
 
 /// A node with one slot on `r`, where a request costs 1,000 and a unit of input costs 1.
-async fn priced() -> InProcessNode {
+async fn priced_node() -> InProcessNode {
     stable_day().await;
     let node = InProcessNode::with_keys().await;
     node.client.create("money", cap(1_000_000, "spend")).await;
@@ -41,7 +41,7 @@ async fn totals(client: &Client) -> [u64; 4] {
 #[tokio::test]
 async fn a_late_release_gives_the_same_bill_as_one_in_time() {
     // Each case is the body of a release, and the `totals` of one lease that is released with it.
-    for (report, due) in [
+    for (report, expected) in [
         (json!({}), [1, 1, 1_100, 1_100]),
         (json!({"unused": true}), [0, 0, 0, 0]),
         (json!({"outcome": "throttled"}), [0, 0, 0, 0]),
@@ -51,7 +51,7 @@ async fn a_late_release_gives_the_same_bill_as_one_in_time() {
         (json!({"used": {"images": 1}}), [1, 1, 1_100, 1_100]),
         (json!({"billed": {"cache_write_1h": 5}, "estimated": false}), [1, 0, 1_010, 0]),
     ] {
-        let node = priced().await;
+        let node = priced_node().await;
         let client = &node.client;
         // The first lease expires before its release, and the second is released in time.
         let late = client.granted("r", request(200)).await;
@@ -61,16 +61,16 @@ async fn a_late_release_gives_the_same_bill_as_one_in_time() {
             client.release_with(&late, report.clone()).await.problem(410, "lease-expired");
             assert_eq!(
                 client.release_with(&timely, report.clone()).await.is(200).u64("spend"),
-                due[2]
+                expected[2]
             );
-            assert_eq!(totals(client).await, due.map(|sum| 2 * sum), "{report}");
+            assert_eq!(totals(client).await, expected.map(|sum| 2 * sum), "{report}");
         }
     }
 }
 
 #[tokio::test]
 async fn an_unused_release_cannot_report_usage_and_is_still_billed_after_an_extend() {
-    let node = priced().await;
+    let node = priced_node().await;
     let client = &node.client;
     let lease = client.granted("r", request(60_000)).await;
     for (field, value) in [
@@ -90,7 +90,7 @@ async fn an_unused_release_cannot_report_usage_and_is_still_billed_after_an_exte
 
 #[tokio::test]
 async fn a_grant_from_the_queue_is_charged_only_if_a_poll_delivered_it() {
-    let node = priced().await;
+    let node = priced_node().await;
     let client = &node.client;
     let holder = client.granted("r", request(60_000)).await;
     // No client polls the first waiter, so only the second one is billed.
@@ -105,7 +105,7 @@ async fn a_grant_from_the_queue_is_charged_only_if_a_poll_delivered_it() {
 
 #[tokio::test]
 async fn a_grant_that_another_key_may_have_used_is_charged() {
-    let node = priced().await;
+    let node = priced_node().await;
     let (admin, owner) = (&node.client, node.client.scoped("acquire", &["*"]).await);
     let holder = admin.granted("r", request(60_000)).await;
     let waiter = owner.post_idempotent(ACQUIRE, "k", request(2_000)).await;
@@ -116,10 +116,10 @@ async fn a_grant_that_another_key_may_have_used_is_charged() {
 
 #[tokio::test]
 async fn an_unused_release_with_extended_is_billed_only_if_an_extend_reported_usage() {
-    let node = priced().await;
+    let node = priced_node().await;
     let client = &node.client;
     let unused = json!({"unused": true, "extended": true});
-    for (used, due) in [(Value::Null, [0; 4]), (json!({"input": 7}), [2, 2, 2_200, 2_200])] {
+    for (used, expected) in [(Value::Null, [0; 4]), (json!({"input": 7}), [2, 2, 2_200, 2_200])] {
         let late = client.granted("r", request(60_000)).await;
         client.extend(&late.id(), json!({"ttl_ms": 200, "used": used})).await.is(200);
         assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
@@ -139,23 +139,23 @@ async fn an_unused_release_with_extended_is_billed_only_if_an_extend_reported_us
         for _ in 0..2 {
             client.release_with(&late, unused.clone()).await.problem(410, "lease-expired");
             client.release_with(&timely, unused.clone()).await.is(200);
-            assert_eq!(totals(client).await, due, "{used}");
+            assert_eq!(totals(client).await, expected, "{used}");
         }
     }
 }
 
 #[tokio::test]
 async fn a_retried_acquire_names_its_expired_lease() {
-    let node = priced().await;
+    let node = priced_node().await;
     let client = &node.client;
     let mut body = json!({"load": {"input": 100}, "ttl_ms": 1_000});
     // The response to this request is considered lost, so its lease expires.
     let lost = client.post_idempotent(ACQUIRE, "k", body.clone()).await;
     assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
 
-    let again = client.post_idempotent(ACQUIRE, "k", body.clone()).await;
-    assert_eq!(again.problem(410, "lease-ended").str("lease"), lost.id());
-    assert_eq!(again.body.get("violated"), None);
+    let retried = client.post_idempotent(ACQUIRE, "k", body.clone()).await;
+    assert_eq!(retried.problem(410, "lease-ended").str("lease"), lost.id());
+    assert_eq!(retried.body.get("violated"), None);
     (body["resource"], body["key"]) = (json!("r"), json!("k"));
     let batch = client.post_idempotent("/v1/acquire:batch", "b", json!({"items": [body]})).await;
     assert_eq!(batch.body["items"][0]["lease"], lost.id());

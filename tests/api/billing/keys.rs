@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::harness::InProcessNode;
 use crate::harness::billing::cap;
 
-const R: &str = "/v1/resources/team:r";
+const RESOURCE: &str = "/v1/resources/team:r";
 const TEMPLATE: &str = "/v1/templates/team";
 const TENANT: &str = "tenant:{lane}";
 
@@ -22,17 +22,17 @@ fn template(pattern: &str, budgets: &[&str]) -> Value {
 async fn a_key_needs_a_scope_only_for_the_budgets_that_it_changes() {
     let node = InProcessNode::with_keys().await;
     let team = node.client.scoped("resources", &["team:*", "tenant:a*"]).await;
-    let both = node.client.scoped("resources", &["team:*", "tenant:*"]).await;
-    for (path, with, without) in [
-        (R, resource(&[TENANT]), resource(&[])),
+    let team_and_tenants = node.client.scoped("resources", &["team:*", "tenant:*"]).await;
+    for (path, with_budget, without_budget) in [
+        (RESOURCE, resource(&[TENANT]), resource(&[])),
         (TEMPLATE, template("team:*", &[TENANT]), template("team:*", &[])),
     ] {
-        team.put(path, with.clone())
+        team.put(path, with_budget.clone())
             .await
             .problem(403, "forbidden")
             .assert_detail(&[TENANT, "`resources`"]);
-        both.put(path, with.clone()).await.is(201);
-        team.put(path, without).await.is(403);
+        team_and_tenants.put(path, with_budget.clone()).await.is(201);
+        team.put(path, without_budget).await.is(403);
         for patch in [
             json!({"budgets": null}),
             json!({"budgets": [], "shadow_budgets": [TENANT]}),
@@ -40,11 +40,11 @@ async fn a_key_needs_a_scope_only_for_the_budgets_that_it_changes() {
         ] {
             team.patch(path, patch).await.is(403);
         }
-        assert_eq!(team.put(path, with).await.is(200).u64("version"), 1);
+        assert_eq!(team.put(path, with_budget).await.is(200).u64("version"), 1);
         for _ in 0..2 {
             let patch = json!({"budgets": ["tenant:a{lane}", TENANT, "tenant:acme"]});
             let patched =
-                team.call(Method::PATCH, path, &[("Idempotency-Key", path)], Some(patch)).await;
+                team.request(Method::PATCH, path, &[("Idempotency-Key", path)], Some(patch)).await;
             assert_eq!(patched.is(200).u64("version"), 2);
         }
         team.delete(path).await.is(204);
@@ -61,13 +61,13 @@ async fn an_override_or_a_narrower_template_cannot_bypass_a_budget() {
 
     team.put("/v1/templates/narrow", template("team:n*", &[])).await.is(403);
     team.put("/v1/templates/narrow", template("team:n*", &[TENANT])).await.is(201);
-    for path in [R, "/v1/resources/team:unused"] {
+    for path in [RESOURCE, "/v1/resources/team:unused"] {
         team.put(path, resource(&[])).await.is(403);
         team.patch(path, json!({"budgets": null})).await.is(403);
         team.patch(path, json!({"usage_days": 1})).await.is(200);
         team.delete(path).await.is(204);
     }
-    for path in [R, "/v1/templates/narrow"] {
+    for path in [RESOURCE, "/v1/templates/narrow"] {
         admin.patch(path, json!({"budgets": [TENANT, "extra"]})).await.is(200);
         team.delete(path).await.is(403).assert_detail(&["extra"]);
     }
@@ -78,8 +78,8 @@ async fn a_put_cannot_drop_a_budget_that_is_added_at_the_same_time() {
     let node = InProcessNode::with_keys().await;
     let (admin, team) = (&node.client, node.client.scoped("resources", &["team:*"]).await);
     for _ in 0..20 {
-        assert!(admin.put(R, resource(&[])).await.is_success());
-        tokio::join!(admin.put(R, resource(&[TENANT])), team.put(R, resource(&[])));
-        assert_eq!(admin.get(R).await.body["budgets"], json!([TENANT]));
+        assert!(admin.put(RESOURCE, resource(&[])).await.is_success());
+        tokio::join!(admin.put(RESOURCE, resource(&[TENANT])), team.put(RESOURCE, resource(&[])));
+        assert_eq!(admin.get(RESOURCE).await.body["budgets"], json!([TENANT]));
     }
 }

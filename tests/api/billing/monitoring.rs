@@ -10,7 +10,7 @@ use crate::harness::billing::{cap, prices};
 use crate::harness::{InProcessNode, concurrency, eventually};
 
 /// A node with a priced resource `r`, on which each tenant may spend 10,000.
-async fn priced() -> InProcessNode {
+async fn priced_node() -> InProcessNode {
     let node = InProcessNode::start().await;
     let mut limits = cap(10_000, "spend");
     limits["cap"]["algorithm"] = json!("token_bucket");
@@ -24,40 +24,41 @@ async fn priced() -> InProcessNode {
 }
 
 /// Returns the body of an acquire whose load costs 7,500.
-fn chat(lane: &str) -> Value {
+fn chat_request(lane: &str) -> Value {
     json!({"lane": lane, "load": {"input": 1_000, "output": 500}})
 }
 
 /// Returns the body of a release whose usage costs 4,000.
-fn used() -> Value {
+fn usage_report() -> Value {
     json!({"used": {"input": 1_000, "output": 150}})
 }
 
 /// Polls `/metrics` until the response contains `line`, and returns the response body.
 async fn metrics_with(node: &InProcessNode, line: &str) -> String {
-    let read =
-        || async { Some(node.client.get("/metrics").await.text).filter(|it| it.contains(line)) };
+    let read = || async {
+        Some(node.client.get("/metrics").await.text).filter(|text| text.contains(line))
+    };
     eventually(line, read).await
 }
 
 #[tokio::test]
 async fn events_have_the_budget_the_spend_and_the_dimensions() {
-    let (node, timeout) = (priced().await, Duration::from_secs(10));
+    let (node, timeout) = (priced_node().await, Duration::from_secs(10));
     let mut events =
         Client::new(&node.url(), None, timeout).unwrap().events(&EventsRequest::default());
     events.next_detail().await.unwrap();
-    let lease = node.client.granted("r", chat("acme")).await;
-    node.client.acquire("r", chat("acme")).await.is(429);
-    node.client.waiting("r", chat("other")).await;
+    let lease = node.client.granted("r", chat_request("acme")).await;
+    node.client.acquire("r", chat_request("acme")).await.is(429);
+    node.client.waiting("r", chat_request("other")).await;
     node.client.patch("/v1/resources/r", json!({"budgets": ["gone"]})).await.is(200);
-    node.client.release_with(&lease, used()).await.is(200);
+    node.client.release_with(&lease, usage_report()).await.is(200);
 
     for expected in [
         json!({"kind": "granted"}),
         json!({"kind": "rejected", "reason": "limit-exceeded", "budget": "tenant:acme"}),
         json!({"kind": "queued"}),
         json!({"kind": "limit_changed"}),
-        json!({"kind": "released", "spend": 4_000, "dimensions": used()["used"]}),
+        json!({"kind": "released", "spend": 4_000, "dimensions": usage_report()["used"]}),
         json!({"kind": "rejected", "reason": "resource-not-found", "budget": "gone"}),
     ] {
         let message = tokio::time::timeout(timeout, events.next_detail()).await.unwrap().unwrap();
@@ -70,15 +71,15 @@ async fn events_have_the_budget_the_spend_and_the_dimensions() {
 
 #[tokio::test]
 async fn metrics_and_statistics_show_actual_usage_and_budgets() {
-    let node = priced().await;
+    let node = priced_node().await;
     let client = &node.client;
     let throttled = json!({"outcome": "throttled"});
     for (lane, report) in
-        [("acme", used()), ("b", used()), ("default", json!({})), ("c", throttled)]
+        [("acme", usage_report()), ("b", usage_report()), ("default", json!({})), ("c", throttled)]
     {
-        client.release_with(&client.granted("r", chat(lane)).await, report).await.is(200);
+        client.release_with(&client.granted("r", chat_request(lane)).await, report).await.is(200);
     }
-    client.acquire("r", chat("acme")).await.is(429);
+    client.acquire("r", chat_request("acme")).await.is(429);
 
     let text = metrics_with(&node, r#"budget="tenant:{lane}",shadow="false"} 1"#).await;
     for (metric, labels, value) in [
@@ -124,19 +125,21 @@ async fn clients_cannot_add_series_without_bound() {
 
 #[tokio::test]
 async fn the_series_of_a_budget_count_its_rejections_separately() {
-    let node = priced().await;
+    let node = priced_node().await;
     let client = &node.client;
-    let first = client.granted("r", chat("other")).await;
-    let second = client.waiting("r", chat("acme")).await;
+    let first = client.granted("r", chat_request("other")).await;
+    let second = client.waiting("r", chat_request("acme")).await;
     // The budget rejects one request in the queue, and one on its arrival.
-    client.waiting("r", chat("acme")).await;
+    client.waiting("r", chat_request("acme")).await;
     for lease in [first, second] {
         client.release_with(&lease, json!({})).await.is(200);
     }
-    client.acquire("r", chat("acme")).await.is(429);
+    client.acquire("r", chat_request("acme")).await.is(429);
 
     let sum = |row: &Value| row.as_array().into_iter().flatten().filter_map(Value::as_u64).sum();
-    let sums = |of: &Value| -> [u64; 2] { [sum(&of["rejected"]), sum(&of["rejected_as_budget"])] };
+    let sums = |counts: &Value| -> [u64; 2] {
+        [sum(&counts["rejected"]), sum(&counts["rejected_as_budget"])]
+    };
     let series = eventually("the rejections are in the series", async || {
         let series = client.get("/v1/stats?range=1m").await.body;
         (sums(&series["total"]) == [2, 2]).then_some(series)

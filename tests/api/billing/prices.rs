@@ -6,7 +6,7 @@ use crate::harness::billing::{cap, prices};
 use crate::harness::{ApiResponse, Client, InProcessNode, rate};
 
 /// A node with a priced resource `r` and its budget `money`.
-async fn priced(limits: Value) -> InProcessNode {
+async fn priced_node(limits: Value) -> InProcessNode {
     let node = InProcessNode::start().await;
     node.client.create("money", cap(1_000_000, "spend")).await;
     node.client
@@ -16,15 +16,15 @@ async fn priced(limits: Value) -> InProcessNode {
 }
 
 /// Acquires a lease whose load is 1,500 tokens and costs 7,500.
-async fn chat(client: &Client) -> ApiResponse {
+async fn acquire_chat(client: &Client) -> ApiResponse {
     client.granted("r", json!({"load": {"input": 1_000, "output": 500}, "wait_ms": 10_000})).await
 }
 
 #[tokio::test]
 async fn billed_usage_is_charged_at_the_prices_of_the_grant() {
-    let node = priced(rate(90_000, 60_000)).await;
+    let node = priced_node(rate(90_000, 60_000)).await;
     let client = &node.client;
-    let lease = chat(client).await;
+    let lease = acquire_chat(client).await;
     assert_eq!((lease.u64("spend"), &lease.body["charged"]), (7_500, &json!({"tpm": 1_500})));
     assert_eq!(lease.body["budgets"], json!({"money": {"cap": 7_500}}));
 
@@ -37,7 +37,8 @@ async fn billed_usage_is_charged_at_the_prices_of_the_grant() {
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 1_500);
 
     // This is how clients report a provider's 400.
-    let item = json!({"id": chat(client).await.id(), "outcome": "failed", "billed": {"input": 0}});
+    let item =
+        json!({"id": acquire_chat(client).await.id(), "outcome": "failed", "billed": {"input": 0}});
     let batch = client.post("/v1/release:batch", json!({"items": [item]})).await;
     assert_eq!(batch.body["items"][0]["spend"], 0, "{}", batch.text);
     assert_eq!(client.cap_used("money").await, 2_500);
@@ -45,10 +46,10 @@ async fn billed_usage_is_charged_at_the_prices_of_the_grant() {
 
 #[tokio::test]
 async fn a_throttled_lease_is_free_unless_its_retry_succeeds() {
-    let node = priced(rate(90_000, 60_000)).await;
+    let node = priced_node(rate(90_000, 60_000)).await;
     let client = &node.client;
     for (report, spend) in [(json!({}), 0), (json!({"outcome": "ok"}), 7_500)] {
-        let lease = chat(client).await;
+        let lease = acquire_chat(client).await;
         client
             .extend(&lease.id(), json!({"outcome": "throttled", "retry_after_ms": 1}))
             .await
@@ -60,9 +61,9 @@ async fn a_throttled_lease_is_free_unless_its_retry_succeeds() {
 
 #[tokio::test]
 async fn an_unpriced_load_is_rejected_and_an_unpriced_report_warns() {
-    let node = priced(cap(100, "one")).await;
+    let node = priced_node(cap(100, "one")).await;
     let client = &node.client;
-    for (load, word) in [
+    for (load, expected) in [
         (json!(5), "prices.load"),
         (json!({"images": 1}), "prices.images"),
         (json!({"spend": 1}), "spend"),
@@ -71,12 +72,12 @@ async fn an_unpriced_load_is_rejected_and_an_unpriced_report_warns() {
             .acquire("r", json!({"load": load}))
             .await
             .problem(400, "bad-request")
-            .assert_detail(&["load", word]);
+            .assert_detail(&["load", expected]);
     }
     let huge = client.acquire("r", json!({"load": {"output": 1_u64 << 52}})).await;
     huge.problem(422, "load-exceeds-capacity").assert_detail(&["spend"]);
 
-    let lease = chat(client).await;
+    let lease = acquire_chat(client).await;
     for billed in [
         json!(5),
         json!({}),
@@ -96,7 +97,7 @@ async fn an_unpriced_load_is_rejected_and_an_unpriced_report_warns() {
 
 #[tokio::test]
 async fn spend_and_priced_dimensions_cause_no_warning() {
-    let node = priced(cap(90_000, "output")).await;
+    let node = priced_node(cap(90_000, "output")).await;
     let client = &node.client;
     let lease = client.granted("r", json!({"load": {"input": 5}})).await;
     client.release_with(lease.warns(&[]), json!({"used": {"input": 4}})).await.warns(&[]);
@@ -109,7 +110,7 @@ async fn spend_and_priced_dimensions_cause_no_warning() {
 
 #[tokio::test]
 async fn counts_spend_depends_on_both_the_name_and_the_cost_of_a_limit() {
-    let node = priced(rate(90_000, 60_000)).await;
+    let node = priced_node(rate(90_000, 60_000)).await;
     let client = &node.client;
     let limit = |cost| cap(5_000, cost)["cap"].clone();
     let limits = json!({"spend_per_hour": limit("spend"), "spend_per_call": limit("one")});
@@ -126,9 +127,9 @@ async fn counts_spend_depends_on_both_the_name_and_the_cost_of_a_limit() {
 
 #[tokio::test]
 async fn counted_units_correct_the_limits_but_not_the_spend() {
-    let node = priced(rate(90_000, 60_000)).await;
+    let node = priced_node(rate(90_000, 60_000)).await;
     let client = &node.client;
-    let lease = chat(client).await;
+    let lease = acquire_chat(client).await;
     let invalid = client.release_with(&lease, json!({"counted": -1})).await;
     invalid.problem(400, "bad-request").assert_detail(&["counted"]);
 
@@ -144,7 +145,7 @@ async fn a_misspelled_dimension_in_counted_gets_a_warning() {
     let node = InProcessNode::start().await;
     node.client.create("r", cap(90_000, "input")).await;
     let report = json!({"used": {"input": 5}, "counted": {"inptu": 5}});
-    let released = node.client.release_with(&chat(&node.client).await, report).await;
+    let released = node.client.release_with(&acquire_chat(&node.client).await, report).await;
     released.warns(&["counts any dimension in counted (inptu)"]);
 }
 
@@ -152,14 +153,14 @@ async fn a_misspelled_dimension_in_counted_gets_a_warning() {
 async fn counted_units_apply_to_all_windows_unless_the_release_names_the_longest() {
     let node = InProcessNode::start().await;
     let client = &node.client;
-    let per = |ms: u64| json!({"kind": "rate", "quota": 90_000, "window_ms": ms});
-    client.create("r", json!({"tpm": per(60_000), "tpd": per(86_400_000)})).await;
+    let limit_per = |ms: u64| json!({"kind": "rate", "quota": 90_000, "window_ms": ms});
+    client.create("r", json!({"tpm": limit_per(60_000), "tpd": limit_per(86_400_000)})).await;
 
     let mut report = json!({"used": 100, "counted": 1_000});
-    let released = client.release_with(&chat(client).await, report.clone()).await;
+    let released = client.release_with(&acquire_chat(client).await, report.clone()).await;
     assert_eq!(released.body["refunded"], json!({"tpm": 500, "tpd": 500}));
 
-    let lease = chat(client).await;
+    let lease = acquire_chat(client).await;
     report["counted_window_ms"] = json!(-1);
     let invalid = client.release_with(&lease, report.clone()).await;
     invalid.problem(400, "bad-request").assert_detail(&["counted_window_ms"]);

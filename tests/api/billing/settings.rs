@@ -6,10 +6,10 @@ use serde_json::{Map, Value, json};
 use crate::harness::billing::{cap, prices};
 use crate::harness::{InProcessNode, concurrency};
 
-const R: &str = "/v1/resources/r";
+const RESOURCE: &str = "/v1/resources/r";
 
 /// Adds a limit to the settings if they have none, which makes them a complete definition.
-fn limited(mut settings: Value) -> Value {
+fn with_limits(mut settings: Value) -> Value {
     settings.as_object_mut().unwrap().entry("limits").or_insert(cap(100_000, "load"));
     settings
 }
@@ -25,10 +25,13 @@ async fn settings_round_trip_and_are_omitted_at_their_defaults() {
     let fields = ["/budgets", "/shadow_budgets", "/prices", "/usage_days", "/queue/fail_fast"];
     let mut template = settings.clone();
     template["match"] = json!("t:*");
-    for (path, body) in [(R, &settings), ("/v1/templates/t", &template)] {
-        client.put(path, limited(body.clone())).await.is(201);
-        let again = client.put(path, client.get(path).await.body).await;
-        assert_eq!(fields.map(|it| again.body.pointer(it)), fields.map(|it| settings.pointer(it)));
+    for (path, body) in [(RESOURCE, &settings), ("/v1/templates/t", &template)] {
+        client.put(path, with_limits(body.clone())).await.is(201);
+        let round_trip = client.put(path, client.get(path).await.body).await;
+        assert_eq!(
+            fields.map(|field| round_trip.body.pointer(field)),
+            fields.map(|field| settings.pointer(field))
+        );
 
         let patch = json!({"budgets": ["c"], "prices": {"output": null, "input": 0, "one": 7}});
         let patched = client.patch(path, patch).await.body;
@@ -37,7 +40,7 @@ async fn settings_round_trip_and_are_omitted_at_their_defaults() {
 
         let nulls = settings.as_object().unwrap().keys().map(|key| (key.clone(), Value::Null));
         let reset = client.patch(path, nulls.collect()).await;
-        assert_eq!(fields.map(|it| reset.is(200).body.pointer(it)), [None; 5]);
+        assert_eq!(fields.map(|field| reset.is(200).body.pointer(field)), [None; 5]);
     }
 }
 
@@ -45,7 +48,7 @@ async fn settings_round_trip_and_are_omitted_at_their_defaults() {
 async fn a_bad_setting_names_its_field_and_changes_nothing() {
     let node = InProcessNode::start().await;
     let client = &node.client;
-    let before = client.define("r", limited(json!({}))).await;
+    let before = client.define("r", with_limits(json!({}))).await;
     let many: Map<_, _> = (0..17).map(|n| (format!("d{n}"), json!(1))).collect();
     let mut cases = vec![
         (json!({"budgets": "a"}), 400, "budgets"),
@@ -71,13 +74,17 @@ async fn a_bad_setting_names_its_field_and_changes_nothing() {
     }
     for (settings, status, field) in cases {
         let code = if status == 400 { "bad-request" } else { "invalid-resource" };
-        client.patch(R, settings.clone()).await.problem(status, code).assert_detail(&[field]);
-        let mut body = limited(settings);
-        client.put(R, body.clone()).await.problem(status, code).assert_detail(&[field]);
+        client
+            .patch(RESOURCE, settings.clone())
+            .await
+            .problem(status, code)
+            .assert_detail(&[field]);
+        let mut body = with_limits(settings);
+        client.put(RESOURCE, body.clone()).await.problem(status, code).assert_detail(&[field]);
         body["match"] = json!("t:*");
         client.put("/v1/templates/t", body).await.problem(status, code).assert_detail(&[field]);
     }
-    assert_eq!(client.get(R).await.body, before.body);
+    assert_eq!(client.get(RESOURCE).await.body, before.body);
 }
 
 #[tokio::test]
@@ -87,24 +94,30 @@ async fn a_definition_warns_about_budgets_that_cannot_work() {
     client.define("tenants", json!({"match": "tenant:*", "limits": cap(5, "spend")})).await;
     client.create("team:a", cap(5, "one")).await;
     client.create("slots", concurrency(1)).await;
-    client.define("elsewhere", limited(json!({"placement": "global"}))).await;
-    client.define("r", limited(json!({}))).await;
+    client.define("elsewhere", with_limits(json!({"placement": "global"}))).await;
+    client.define("r", with_limits(json!({}))).await;
 
-    for (entry, words) in [
+    for (entry, expected) in [
         ("elsewhere", "no resource or template in the placement local"),
         ("user:{lane}", "no resource or template"),
         ("slots", "concurrency"),
         ("r", "itself"),
         ("tenant:{lane}", "template tenants, because it limits spend"),
     ] {
-        client.patch(R, json!({"budgets": [entry]})).await.warns(&[words]);
-        client.put(R, limited(json!({"shadow_budgets": [entry]}))).await.warns(&[words]);
-        client.put(R, limited(json!({}))).await.warns(&["no longer charged for r"]);
+        client.patch(RESOURCE, json!({"budgets": [entry]})).await.warns(&[expected]);
+        client
+            .put(RESOURCE, with_limits(json!({"shadow_budgets": [entry]})))
+            .await
+            .warns(&[expected]);
+        client.put(RESOURCE, with_limits(json!({}))).await.warns(&["no longer charged for r"]);
     }
     let budgets = ["tenant:{lane}", "tenant:all", "tenant:eu:{lane}", "team:{lane}"];
-    client.put(R, limited(json!({"budgets": budgets, "prices": prices()}))).await.warns(&[]);
-    client.patch(R, json!({"grants": "fast"})).await.warns(&["budgets or prices"]);
-    client.patch(R, json!({"budgets": null, "prices": null})).await.warns(&[]);
+    client
+        .put(RESOURCE, with_limits(json!({"budgets": budgets, "prices": prices()})))
+        .await
+        .warns(&[]);
+    client.patch(RESOURCE, json!({"grants": "fast"})).await.warns(&["budgets or prices"]);
+    client.patch(RESOURCE, json!({"budgets": null, "prices": null})).await.warns(&[]);
 }
 
 #[tokio::test]
@@ -145,7 +158,9 @@ async fn a_put_warns_about_the_prices_and_lane_settings_that_it_drops() {
     ];
     for (field, before, after, warnings) in cases {
         let template = json!({"match": "t:*", "limits": limits});
-        for (path, mut body) in [(R, json!({"limits": limits})), ("/v1/templates/t", template)] {
+        for (path, mut body) in
+            [(RESOURCE, json!({"limits": limits})), ("/v1/templates/t", template)]
+        {
             body[field] = before.clone();
             assert!(client.put(path, body.clone()).await.is_success());
             body[field] = after.clone();

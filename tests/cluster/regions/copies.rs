@@ -7,11 +7,11 @@ use super::{AP, EU, US, local_regions};
 use crate::backup::{lose_everything, restore};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 /// The example from docs/regions.md, adapted so that a request costs 1.00 and a tenant may spend
 /// 10.00 per month.
-const FILE: &str = "
+const TENANTS_YAML: &str = "
 x-model: &model {concurrency: 100, price: {one: 1000000}, budgets: ['tenant:{lane}'], usage_days: 2}
 templates:
   tenants: {match: 'tenant:*', spend: 10/month, placement: global, regional_copies: true}
@@ -28,6 +28,7 @@ async fn cli(cluster: &Cluster, node: u64, args: &str) -> std::process::Output {
     run(&[args.split(' ').collect(), vec!["--url", &urls]].concat(), &[]).await
 }
 
+/// Starts three regions with one node each, and applies [`TENANTS_YAML`].
 async fn with_tenants() -> Cluster {
     let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     for (node, _) in MODELS {
@@ -35,7 +36,7 @@ async fn with_tenants() -> Cluster {
         eventually("the feature level is raised", is_raised).await;
     }
     let file = cluster.file.with_file_name("tenants.yaml");
-    std::fs::write(&file, FILE).unwrap();
+    std::fs::write(&file, TENANTS_YAML).unwrap();
     let applied = cli(&cluster, 1, &format!("resource apply {}", file.display())).await;
     assert_success(&applied);
     assert!(!crate::cluster::stderr(&applied).contains("Budget"), "{applied:?}");
@@ -51,11 +52,11 @@ async fn request(client: &Client, model: &str) -> ApiResponse {
     response
 }
 
-/// Waits until the global budget of `acme` shows a spend of `whole` currency units.
-async fn await_spend(client: &Client, whole: u64) {
+/// Waits until the global budget of `acme` shows a spend of `units` currency units.
+async fn await_spend(client: &Client, units: u64) {
     let is_counted = async || {
         let usage = client.get("/v1/resources/tenant:acme/usage").await.body;
-        (usage["limits"]["spend_per_month"]["used"] == whole * 1_000_000).then_some(())
+        (usage["limits"]["spend_per_month"]["used"] == units * 1_000_000).then_some(())
     };
     eventually("the global budget has the spend", is_counted).await;
 }
@@ -72,7 +73,7 @@ async fn await_reports(client: &Client) {
 
 #[tokio::test]
 async fn a_tenant_has_one_cap_and_one_view_in_all_regions() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = with_tenants().await;
     for (node, model) in MODELS.into_iter().cycle().take(10) {
         request(cluster.at(node), model).await.is(200);
@@ -89,9 +90,9 @@ async fn a_tenant_has_one_cap_and_one_view_in_all_regions() {
 
     for command in ["resource usage tenant:acme", "usage --lane acme"] {
         let has_all = async || {
-            let shown = assert_success(&cli(&cluster, 2, command).await);
-            assert!(shown.contains("spend_per_month") && !shown.contains("overdue"), "{shown}");
-            shown.contains("rejected in all regions in the last hour: 3\n").then_some(())
+            let output = assert_success(&cli(&cluster, 2, command).await);
+            assert!(output.contains("spend_per_month") && !output.contains("overdue"), "{output}");
+            output.contains("rejected in all regions in the last hour: 3\n").then_some(())
         };
         eventually("the rejections of all regions are shown", has_all).await;
     }
@@ -104,7 +105,7 @@ async fn a_tenant_has_one_cap_and_one_view_in_all_regions() {
 
 #[tokio::test]
 async fn a_region_without_the_global_group_grants_what_remains_and_reports_it_later() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = with_tenants().await;
     request(cluster.at(1), "eu").await.is(200);
     await_spend(cluster.at(3), 1).await;
@@ -117,10 +118,10 @@ async fn a_region_without_the_global_group_grants_what_remains_and_reports_it_la
         if nth == 4 {
             cluster.node_mut(3).kill().await;
             cluster.node_mut(3).start().await;
-            let leads = async || {
+            let is_serving = async || {
                 cluster.node(3).try_get("/v1/resources/ap").await.filter(ApiResponse::is_success)
             };
-            eventually("the region serves requests again", leads).await;
+            eventually("the region serves requests again", is_serving).await;
         }
     }
     request(cluster.at(3), "ap").await.is(429);
@@ -136,13 +137,13 @@ async fn a_region_without_the_global_group_grants_what_remains_and_reports_it_la
 
 #[tokio::test]
 async fn a_restored_cluster_keeps_the_spend_and_its_regions_keep_reporting() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = with_tenants().await;
     for (node, model) in MODELS.into_iter().cycle().take(6) {
         request(cluster.at(node), model).await.is(200);
     }
     await_spend(cluster.at(1), 6).await;
-    let file = cluster.tree().path().join("backup").to_str().unwrap().to_owned();
+    let file = cluster.test_dir().path().join("backup").to_str().unwrap().to_owned();
     let backup = ["backup", "--cluster", cluster.file.to_str().unwrap(), "--to", &file];
     assert_success(&run(&backup, &[]).await);
 
@@ -161,7 +162,7 @@ async fn a_restored_cluster_keeps_the_spend_and_its_regions_keep_reporting() {
 
 #[tokio::test]
 async fn a_budget_that_is_added_charges_the_requests_that_are_waiting() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = with_tenants().await;
     let client = cluster.at(2);
     let plain = json!({"limits": concurrency(1), "prices": {"one": 1_000_000_000_000_u64}});
@@ -177,7 +178,7 @@ async fn a_budget_that_is_added_charges_the_requests_that_are_waiting() {
 
 #[tokio::test]
 async fn the_usage_of_a_tenant_is_deleted_in_every_region_that_responds() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = with_tenants().await;
     for (node, model) in MODELS {
         request(cluster.at(node), model).await.is(200);

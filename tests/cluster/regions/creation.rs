@@ -11,14 +11,14 @@ use tokio::io::AsyncWriteExt;
 use super::{AP, ENTRY_NODES, EU, REGIONS, US, local_regions, nine_nodes};
 use crate::cluster::{Cluster, GLOBAL};
 use crate::harness::{ApiResponse, concurrency, eventually};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 const RACERS: usize = 50;
 const RACES: usize = 6;
 
 #[tokio::test]
 async fn one_of_many_racing_creations_wins() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
 
     let cluster = nine_nodes().await;
     for race in 0..RACES {
@@ -39,39 +39,47 @@ async fn one_of_many_racing_creations_wins() {
                     .await
             }
         });
-        let answers = join_all(racers).await;
-        let with = |status: u16| answers.iter().filter(|answer| answer.status == status).count();
-        let (won, lost) = (with(201), with(412) + with(409));
-        let other = answers.iter().find(|answer| ![201, 409, 412].contains(&answer.status));
+        let responses = join_all(racers).await;
+        let count =
+            |status: u16| responses.iter().filter(|response| response.status == status).count();
+        let (won, lost) = (count(201), count(412) + count(409));
+        let unexpected =
+            responses.iter().find(|response| ![201, 409, 412].contains(&response.status));
         println!(
             "creation: race {race}: {won} created, {} say 412, {} say 409",
-            with(412),
-            with(409)
+            count(412),
+            count(409)
         );
-        assert!(other.is_none(), "{:?}", other.map(|answer| (&answer.call, &answer.text)));
+        assert!(
+            unexpected.is_none(),
+            "{:?}",
+            unexpected.map(|response| (&response.request, &response.text))
+        );
         assert_eq!((won, lost), (1, RACERS - 1));
-        let winner = answers.iter().find(|answer| answer.status == 201).unwrap().str("placement");
-        for door in ENTRY_NODES {
-            assert_eq!(cluster.at(door).get(&name).await.is(200).str("placement"), winner);
+        let winner =
+            responses.iter().find(|response| response.status == 201).unwrap().str("placement");
+        for node in ENTRY_NODES {
+            assert_eq!(cluster.at(node).get(&name).await.is(200).str("placement"), winner);
         }
-        lives_once(&cluster, &name[14..], winner).await;
+        // Strip the 14 bytes of `/v1/resources/`.
+        assert_exists_only_in(&cluster, &name[14..], winner).await;
     }
 }
 
 /// Asserts that a resource exists only in the group `placement`.
-async fn lives_once(cluster: &Cluster, name: &str, placement: &str) {
+async fn assert_exists_only_in(cluster: &Cluster, name: &str, placement: &str) {
     // Any replica of the group may serve a list, so wait until all have caught up.
     let holders = if placement == GLOBAL { (1..=9).collect() } else { cluster.ids_in(placement) };
     cluster.assert_converged_in(placement, &holders).await;
-    for door in ENTRY_NODES {
-        let page = cluster.at(door).get("/v1/resources?limit=1000").await;
+    for node in ENTRY_NODES {
+        let page = cluster.at(node).get("/v1/resources?limit=1000").await;
         let items = page.is(200).body["items"].as_array().unwrap();
-        let places: Vec<_> = items
+        let placements: Vec<_> = items
             .iter()
             .filter(|item| item["name"] == name)
             .map(|item| &item["placement"])
             .collect();
-        assert_eq!(places, [&json!(placement)], "{name} as node {door} lists it");
+        assert_eq!(placements, [&json!(placement)], "{name} as node {node} lists it");
     }
 }
 
@@ -81,7 +89,7 @@ async fn kill_all_but_one(cluster: &mut Cluster, region: &str) {
     }
 }
 
-async fn start_again(cluster: &mut Cluster, region: &str) {
+async fn restart_region(cluster: &mut Cluster, region: &str) {
     for id in cluster.ids_in(region) {
         if !cluster.node(id).is_running() {
             cluster.node_mut(id).start().await;
@@ -95,53 +103,53 @@ async fn start_again(cluster: &mut Cluster, region: &str) {
 /// The name is reserved in the catalog, but the target region has no quorum to create the resource.
 #[tokio::test]
 async fn an_interrupted_creation_is_completed_or_rolled_back() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = nine_nodes().await;
     kill_all_but_one(&mut cluster, US).await;
     // Once the node reports `no-quorum`, it proposes nothing that could be committed later.
     eventually("the remaining node returns no-quorum", || async {
         // The idempotency key forces a proposal, because the region may have a record of it.
         // Without a key, a read rejects the unknown name.
-        let answer =
+        let response =
             cluster.at(4).post_idempotent("/v1/resources/none/acquire", "none", json!({})).await;
-        (answer.body["code"] == "no-quorum").then_some(())
+        (response.body["code"] == "no-quorum").then_some(())
     })
     .await;
     let put = |placement: &str| json!({"placement": placement, "limits": concurrency(1)});
     for name in ["finished", "moved"] {
         let path = format!("/v1/resources/{name}");
-        let answer = cluster
+        let response = cluster
             .at(1)
-            .call(Method::PUT, &path, &[("Idempotency-Key", name)], Some(put(US)))
+            .request(Method::PUT, &path, &[("Idempotency-Key", name)], Some(put(US)))
             .await;
-        answer.problem(503, "no-quorum");
+        response.problem(503, "no-quorum");
         cluster.at(7).get(&path).await.problem(503, "no-quorum");
         // The name cannot be used in another region while the outcome of the creation is unknown.
         assert!([409, 503].contains(&cluster.at(1).put(&path, put(EU)).await.status));
     }
-    start_again(&mut cluster, US).await;
+    restart_region(&mut cluster, US).await;
     let again = [("Idempotency-Key", "finished")];
     let finished =
-        cluster.at(2).call(Method::PUT, "/v1/resources/finished", &again, Some(put(US))).await;
+        cluster.at(2).request(Method::PUT, "/v1/resources/finished", &again, Some(put(US))).await;
     assert_eq!(finished.is(201).str("placement"), US);
 
     // The other creation is never retried. It is rolled back once it is too old to be in progress.
     let moved = eventually("the name is free", || async {
-        let answer = cluster.at(8).put("/v1/resources/moved", put(AP)).await;
-        if answer.status != 201 {
-            answer
+        let response = cluster.at(8).put("/v1/resources/moved", put(AP)).await;
+        if response.status != 201 {
+            response
                 .problem(409, "placement-conflict")
                 .assert_detail(&["is being created in us-east-1"]);
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        (answer.status == 201).then_some(answer)
+        (response.status == 201).then_some(response)
     })
     .await;
     assert_eq!(moved.str("placement"), AP);
-    lives_once(&cluster, "moved", AP).await;
-    lives_once(&cluster, "finished", US).await;
+    assert_exists_only_in(&cluster, "moved", AP).await;
+    assert_exists_only_in(&cluster, "finished", US).await;
     // A late retry of the first creation does not create a second resource.
-    let late = cluster.at(1).call(
+    let late = cluster.at(1).request(
         Method::PUT,
         "/v1/resources/moved",
         &[("Idempotency-Key", "moved")],
@@ -153,31 +161,32 @@ async fn an_interrupted_creation_is_completed_or_rolled_back() {
 /// The global leader's region is lost while names are being reserved.
 #[tokio::test]
 async fn creations_survive_the_loss_of_the_global_leader() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = nine_nodes().await;
     let leader = cluster.leader_of(GLOBAL).await;
     let lost = cluster.region_of(leader).to_owned();
-    let left: Vec<u64> = (1..=9).filter(|id| cluster.region_of(*id) != lost).collect();
+    let survivors: Vec<u64> = (1..=9).filter(|id| cluster.region_of(*id) != lost).collect();
 
-    let creating = left.iter().flat_map(|id| (0..8).map(move |nth| (*id, nth))).map(|(id, nth)| {
-        let client = ratequeue_api::client::Client::new(
-            &cluster.node(id).url(),
-            None,
-            Duration::from_secs(20),
-        )
-        .unwrap();
-        let placement =
-            if nth % 2 == 0 { cluster.region_of(id).to_owned() } else { GLOBAL.to_owned() };
-        async move {
-            tokio::time::sleep(Duration::from_millis(nth * 30)).await;
-            let resource = json!({"placement": placement, "limits": concurrency(1)});
-            let name = format!("r-{id}-{nth}");
-            (
-                name.clone(),
-                client.put_resource(&name, &serde_json::from_value(resource).unwrap()).await,
+    let creating =
+        survivors.iter().flat_map(|id| (0..8).map(move |nth| (*id, nth))).map(|(id, nth)| {
+            let client = ratequeue_api::client::Client::new(
+                &cluster.node(id).url(),
+                None,
+                Duration::from_secs(20),
             )
-        }
-    });
+            .unwrap();
+            let placement =
+                if nth % 2 == 0 { cluster.region_of(id).to_owned() } else { GLOBAL.to_owned() };
+            async move {
+                tokio::time::sleep(Duration::from_millis(nth * 30)).await;
+                let resource = json!({"placement": placement, "limits": concurrency(1)});
+                let name = format!("r-{id}-{nth}");
+                (
+                    name.clone(),
+                    client.put_resource(&name, &serde_json::from_value(resource).unwrap()).await,
+                )
+            }
+        });
 
     let creating: Vec<_> = creating.map(tokio::spawn).collect();
     tokio::time::sleep(Duration::from_millis(60)).await;
@@ -188,17 +197,23 @@ async fn creations_survive_the_loss_of_the_global_leader() {
     for created in creating {
         let (name, view) = created.await.unwrap();
         let view = view.unwrap_or_else(|error| panic!("{name}: {error}"));
-        for door in [left[0], left[5]] {
-            let seen = cluster.at(door).get(&format!("/v1/resources/{name}")).await;
-            assert_eq!(seen.is(200).str("placement"), view.placement, "{name} at {door}");
+        for node in [survivors[0], survivors[5]] {
+            let response = cluster.at(node).get(&format!("/v1/resources/{name}")).await;
+            assert_eq!(response.is(200).str("placement"), view.placement, "{name} at {node}");
         }
     }
 }
 
-async fn put_again(cluster: &Cluster, at: u64, name: &str, key: &str, body: Value) -> ApiResponse {
+async fn put_with_key(
+    cluster: &Cluster,
+    at: u64,
+    name: &str,
+    key: &str,
+    body: Value,
+) -> ApiResponse {
     cluster
         .at(at)
-        .call(
+        .request(
             Method::PUT,
             &format!("/v1/resources/{name}"),
             &[("Idempotency-Key", key)],
@@ -211,20 +226,20 @@ async fn put_again(cluster: &Cluster, at: u64, name: &str, key: &str, body: Valu
 /// creation, both in the original region and in another.
 #[tokio::test]
 async fn a_retried_put_does_not_recreate_a_deleted_resource() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let body = || json!({"limits": concurrency(1)});
-    for (name, created, again) in [("here", 1, 1), ("there", 1, 2), ("back", 2, 1)] {
+    for (name, created_at, retried_at) in [("here", 1, 1), ("there", 1, 2), ("back", 2, 1)] {
         let path = format!("/v1/resources/{name}");
-        let region = cluster.region_of(created).to_owned();
+        let region = cluster.region_of(created_at).to_owned();
         let key = format!("key-{name}");
         assert_eq!(
-            put_again(&cluster, created, name, &key, body()).await.is(201).str("placement"),
+            put_with_key(&cluster, created_at, name, &key, body()).await.is(201).str("placement"),
             region
         );
-        cluster.at(created).delete(&path).await.is(204);
-        for door in [again, created] {
-            let repeated = put_again(&cluster, door, name, &key, body()).await;
+        cluster.at(created_at).delete(&path).await.is(204);
+        for node in [retried_at, created_at] {
+            let repeated = put_with_key(&cluster, node, name, &key, body()).await;
             assert_eq!(
                 repeated.is(201).str("placement"),
                 region,
@@ -233,25 +248,25 @@ async fn a_retried_put_does_not_recreate_a_deleted_resource() {
             cluster.at(1).get(&path).await.problem(404, "resource-not-found");
             cluster.at(2).get(&path).await.problem(404, "resource-not-found");
         }
-        put_again(&cluster, again, name, &key, json!({"limits": concurrency(2)}))
+        put_with_key(&cluster, retried_at, name, &key, json!({"limits": concurrency(2)}))
             .await
             .problem(422, "idempotency-conflict");
 
         // The old creation does not block a new resource of the same name in another region.
-        let elsewhere = cluster.region_of(3 - created).to_owned();
-        let wanted = json!({"limits": concurrency(1), "placement": elsewhere});
-        let new = cluster.at(created).put(&path, wanted).await;
+        let elsewhere = cluster.region_of(3 - created_at).to_owned();
+        let definition = json!({"limits": concurrency(1), "placement": elsewhere});
+        let new = cluster.at(created_at).put(&path, definition).await;
         assert_eq!(new.is(201).str("placement"), elsewhere);
         cluster.assert_converged_in(GLOBAL, &[1, 2]).await;
-        for door in [again, created] {
-            let repeated = put_again(&cluster, door, name, &key, body()).await;
+        for node in [retried_at, created_at] {
+            let repeated = put_with_key(&cluster, node, name, &key, body()).await;
             assert_eq!(
                 repeated.is(201).str("placement"),
                 region,
                 "a retry gets the first response"
             );
             assert_eq!(
-                cluster.at(door).get(&path).await.is(200).u64("version"),
+                cluster.at(node).get(&path).await.is(200).u64("version"),
                 1,
                 "the new resource is unchanged"
             );
@@ -263,14 +278,14 @@ async fn a_retried_put_does_not_recreate_a_deleted_resource() {
 /// region.
 #[tokio::test]
 async fn a_retried_change_does_not_affect_a_later_resource_of_the_same_name() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let path = "/v1/resources/moved";
-    let said = |answer: ApiResponse| {
-        (answer.status, answer.body["placement"].clone(), answer.body["limits"].clone())
+    let summary = |response: ApiResponse| {
+        (response.status, response.body["placement"].clone(), response.body["limits"].clone())
     };
 
-    let mut made = Vec::new();
+    let mut changes = Vec::new();
     for placement in [EU, US, GLOBAL, EU] {
         let created = json!({"placement": placement, "limits": concurrency(1)});
         for (method, condition, body, status) in [
@@ -279,24 +294,24 @@ async fn a_retried_change_does_not_affect_a_later_resource_of_the_same_name() {
             (Method::PATCH, None, Some(json!({"limits": {"slots": {"quota": 3}}})), 200),
             (Method::DELETE, None, None, 204),
         ] {
-            let (cluster, key) = (&cluster, format!("key-{}", made.len()));
-            let change = async move |door| {
+            let (cluster, key) = (&cluster, format!("key-{}", changes.len()));
+            let change = async move |node| {
                 let mut headers = vec![("Idempotency-Key", key.as_str())];
                 headers.extend(condition);
-                cluster.at(door).send_with_retry(method.clone(), path, &headers, body.clone()).await
+                cluster.at(node).send_with_retry(method.clone(), path, &headers, body.clone()).await
             };
             let first = change(1).await;
             first.is(status);
-            made.push((change, said(first)));
+            changes.push((change, summary(first)));
 
             // A node's replica of the catalog may lag, so wait for both nodes to catch up.
             cluster.assert_converged_in(GLOBAL, &[1, 2]).await;
-            let before = said(cluster.at(1).get(path).await);
-            for (nth, (change, first)) in made.iter().enumerate() {
-                for door in [1, 2] {
-                    let what = format!("change {nth} of {}, at node {door}", made.len());
-                    assert_eq!(said(change(door).await), *first, "{what}");
-                    assert_eq!(said(cluster.at(door).get(path).await), before, "{what}");
+            let before = summary(cluster.at(1).get(path).await);
+            for (nth, (change, first)) in changes.iter().enumerate() {
+                for node in [1, 2] {
+                    let what = format!("change {nth} of {}, at node {node}", changes.len());
+                    assert_eq!(summary(change(node).await), *first, "{what}");
+                    assert_eq!(summary(cluster.at(node).get(path).await), before, "{what}");
                 }
             }
         }
@@ -306,7 +321,7 @@ async fn a_retried_change_does_not_affect_a_later_resource_of_the_same_name() {
 /// Names that need percent-encoding in a path also work when the request is relayed.
 #[tokio::test]
 async fn names_are_encoded_across_regions() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let names = ["a+b=c~[1]", "azure/gpt-4.1-ptu", "models/gemini-1.5-pro", "user@example.com"];
 
@@ -317,12 +332,12 @@ async fn names_are_encoded_across_regions() {
             .put(&path, json!({"placement": placement, "limits": concurrency(1)}))
             .await
             .is(201);
-        for door in [1, 2] {
-            assert_eq!(cluster.at(door).get(&path).await.is(200).str("name"), name);
-            let held = cluster.at(door).post(&format!("{path}/acquire"), json!({})).await;
+        for node in [1, 2] {
+            assert_eq!(cluster.at(node).get(&path).await.is(200).str("name"), name);
+            let held = cluster.at(node).post(&format!("{path}/acquire"), json!({})).await;
             assert_eq!(held.is(200).str("resource"), name);
-            cluster.at(3 - door).release(&held.id()).await.is(200);
-            cluster.at(door).patch(&path, json!({"queue": {"max_waiting": 7}})).await.is(200);
+            cluster.at(3 - node).release(&held.id()).await.is(200);
+            cluster.at(node).patch(&path, json!({"queue": {"max_waiting": 7}})).await.is(200);
         }
     }
 
@@ -354,39 +369,39 @@ async fn names_are_encoded_across_regions() {
 /// Clients disconnect right after sending their creation requests.
 #[tokio::test]
 async fn a_creation_completes_after_its_client_disconnects() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let body = json!({"placement": US, "limits": concurrency(1)}).to_string();
     let address = cluster.at(1).address();
-    const GONE: usize = 24;
+    const CLIENTS: usize = 24;
 
-    for nth in 0..GONE {
-        let call = format!(
+    for nth in 0..CLIENTS {
+        let request = format!(
             "PUT /v1/resources/gone-{nth} HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
-        let mut caller = tokio::net::TcpStream::connect(&address).await.unwrap();
-        caller.write_all(call.as_bytes()).await.unwrap();
+        let mut stream = tokio::net::TcpStream::connect(&address).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
         // Disconnect at varying points between reserving the name and creating the resource.
         tokio::time::sleep(Duration::from_micros(300 * nth as u64)).await;
     }
 
-    let (begun, mut created) = (Instant::now(), 0);
-    for nth in 0..GONE {
+    let (start, mut created) = (Instant::now(), 0);
+    for nth in 0..CLIENTS {
         // An unfinished creation would block the name in other regions for 10 s.
         let other = json!({"placement": EU, "limits": concurrency(1)});
-        let answer = eventually("the creation is no longer in progress", || async {
-            let answer =
+        let response = eventually("the creation is no longer in progress", || async {
+            let response =
                 cluster.at(1).put(&format!("/v1/resources/gone-{nth}"), other.clone()).await;
-            let is_half_made =
-                answer.status == 409 && answer.str("detail").contains("is being created in");
-            (!is_half_made).then_some(answer)
+            let is_in_progress =
+                response.status == 409 && response.str("detail").contains("is being created in");
+            (!is_in_progress).then_some(response)
         })
         .await;
-        created += usize::from(answer.status == 409);
+        created += usize::from(response.status == 409);
     }
 
-    println!("creation: {created} of {GONE} created, all known after {:?}", begun.elapsed());
+    println!("creation: {created} of {CLIENTS} created, all known after {:?}", start.elapsed());
     assert!(created > 0, "no creation started before its client disconnected");
-    assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
+    assert!(start.elapsed() < Duration::from_secs(8), "{:?}", start.elapsed());
 }

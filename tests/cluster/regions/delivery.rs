@@ -10,11 +10,11 @@ use tokio::time::sleep;
 use super::{AP, EU, US, local_regions};
 use crate::cluster::{Cluster, assert_success};
 use crate::harness::{concurrency, eventually, rate};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 #[tokio::test]
 async fn feedback_and_pauses_are_relayed_to_the_owning_region() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     cluster.at(1).create("far", rate(1000, 3_600_000)).await;
     let client = cluster.at(2);
@@ -36,7 +36,7 @@ async fn feedback_and_pauses_are_relayed_to_the_owning_region() {
 
 #[tokio::test]
 async fn a_batch_does_not_return_a_lease_that_expired_while_another_region_stalled() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     for (node, name) in [(1, "near"), (2, "stalled"), (3, "far")] {
         cluster.at(node).create(name, concurrency(9)).await;
@@ -64,7 +64,7 @@ async fn a_batch_does_not_return_a_lease_that_expired_while_another_region_stall
 
 #[tokio::test]
 async fn grants_made_while_a_follower_is_stopped_are_not_delivered_together() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = Cluster::formed(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     cluster.at(leader).create("r", rate(10, 1000)).await;
@@ -101,7 +101,7 @@ async fn grants_made_while_a_follower_is_stopped_are_not_delivered_together() {
 
 #[tokio::test]
 async fn below_level_4_a_lease_is_still_renewed_and_released() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     cluster.node_mut(3).level_max = Some(3);
     cluster.start().await;

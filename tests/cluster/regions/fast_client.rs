@@ -9,19 +9,20 @@ use serde_json::json;
 
 use super::{EU, US, local_regions};
 use crate::harness::concurrency;
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 #[tokio::test]
 async fn no_request_moves_a_client_to_the_global_leader() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let leader = cluster.leader_of("global").await;
-    let own = 3 - leader;
+    let local = 3 - leader;
     let body = json!({"placement": "global", "limits": concurrency(1_000)});
-    cluster.at(own).create_fast("r", body).await;
-    cluster.at(own).granted_fast("r", json!({})).await;
+    cluster.at(local).create_fast("r", body).await;
+    cluster.at(local).granted_fast("r", json!({})).await;
 
-    let client = Client::new(&cluster.urls([own, leader]), None, Duration::from_secs(30)).unwrap();
+    let client =
+        Client::new(&cluster.urls([local, leader]), None, Duration::from_secs(30)).unwrap();
     let work = async || {
         let lease =
             client.acquire("r", &AcquireRequest::default(), &Client::new_key(), |_| ()).await;
@@ -45,5 +46,5 @@ async fn no_request_moves_a_client_to_the_global_leader() {
     let counts_acquires = async |id| {
         cluster.at(id).get("/metrics").await.text.contains("ratequeue_fast_misses_total{")
     };
-    assert_eq!((counts_acquires(own).await, counts_acquires(leader).await), (true, false));
+    assert_eq!((counts_acquires(local).await, counts_acquires(leader).await), (true, false));
 }

@@ -9,27 +9,31 @@ use super::{AP, EU, US, local_regions};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success, stdout};
 use crate::harness::{concurrency, eventually};
 use crate::load::{Limits, Load};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
-async fn ids(cluster: &Cluster, at: u64, field: &str) -> BTreeSet<u64> {
+/// Returns the global group's `voters` or `learners`, as node `at` reports them.
+async fn global_members(cluster: &Cluster, at: u64, field: &str) -> BTreeSet<u64> {
     let group =
         cluster.at(at).get("/v1/cluster").await.is(200).body["groups"][GLOBAL][field].clone();
     group.as_array().unwrap().iter().map(|id| id.as_u64().unwrap()).collect()
 }
 
 /// Waits until node `at` reports these voters and learners for the global group.
-async fn global_is(cluster: &Cluster, at: u64, voters: &[u64], learners: &[u64]) {
-    let wanted: [BTreeSet<u64>; 2] =
+async fn wait_for_global_members(cluster: &Cluster, at: u64, voters: &[u64], learners: &[u64]) {
+    let expected: [BTreeSet<u64>; 2] =
         [voters.iter().copied().collect(), learners.iter().copied().collect()];
-    eventually(&format!("node {at} reports the voters and learners {wanted:?}"), || async {
-        let found = [ids(cluster, at, "voters").await, ids(cluster, at, "learners").await];
-        (found == wanted).then_some(())
+    eventually(&format!("node {at} reports the voters and learners {expected:?}"), || async {
+        let found = [
+            global_members(cluster, at, "voters").await,
+            global_members(cluster, at, "learners").await,
+        ];
+        (found == expected).then_some(())
     })
     .await;
 }
 
 /// Waits until node `at` reports a region as unreachable.
-async fn knows_to_be_lost(cluster: &Cluster, at: u64, region: &str) {
+async fn wait_until_unreachable(cluster: &Cluster, at: u64, region: &str) {
     eventually("the region is reported as unreachable", || async {
         let body = cluster.at(at).get("/v1/cluster").await.is(200).body.clone();
         (body["regions"][region]["reachable"] == false).then_some(())
@@ -39,11 +43,11 @@ async fn knows_to_be_lost(cluster: &Cluster, at: u64, region: &str) {
 
 #[tokio::test]
 async fn a_region_is_added_to_a_running_cluster() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured_in(&[(EU, 3)]);
     cluster.start().await;
     cluster.init().await;
-    global_is(&cluster, 1, &[1, 2, 3], &[]).await;
+    wait_for_global_members(&cluster, 1, &[1, 2, 3], &[]).await;
     let limits = Limits { slots: 5, rate: 50, window: std::time::Duration::from_millis(50) };
     cluster.at(1).create("work", limits.json()).await;
     let load = Load::start(&cluster.urls([1, 2, 3]), "work", 8);
@@ -62,30 +66,30 @@ async fn a_region_is_added_to_a_running_cluster() {
         cluster.node(id).ready().await;
     }
 
-    let before = json!({"placement": US, "limits": concurrency(1)});
-    cluster.at(1).put("/v1/resources/early", before.clone()).await.problem(422, "invalid-resource");
+    let in_us = json!({"placement": US, "limits": concurrency(1)});
+    cluster.at(1).put("/v1/resources/early", in_us.clone()).await.problem(422, "invalid-resource");
     for id in [4, 5, 6] {
         if id != 4 {
             cluster.configure_node_in(US, id).start().await;
         }
         cluster.at(id).get("/readyz").await.problem(503, "no-quorum");
-        let said = assert_success(&cluster.cli(&["add-node", "--id", &id.to_string()]).await);
-        assert!(said.contains(&format!("node {id} votes in group {US} now")), "{said}");
+        let output = assert_success(&cluster.cli(&["add-node", "--id", &id.to_string()]).await);
+        assert!(output.contains(&format!("node {id} votes in group {US} now")), "{output}");
         cluster.node(id).ready().await;
         if id == 4 {
             // The new node takes over node 3's vote, which is allowed only because the group still
             // tolerates one failure.
-            global_is(&cluster, 1, &[1, 2, 4], &[3]).await;
+            wait_for_global_members(&cluster, 1, &[1, 2, 4], &[3]).await;
         }
         // Repeating the command changes nothing.
         assert_success(&cluster.cli(&["add-node", "--id", &id.to_string()]).await);
     }
     // By the cluster file's rule, each of two regions has two global voters.
-    for door in 1..=6 {
-        global_is(&cluster, door, &[1, 2, 4, 5], &[3, 6]).await;
+    for node in 1..=6 {
+        wait_for_global_members(&cluster, node, &[1, 2, 4, 5], &[3, 6]).await;
     }
     assert_eq!(cluster.groups_of(US).await[&4]["voters"], json!([4, 5, 6]));
-    cluster.at(2).put("/v1/resources/early", before).await.is(201);
+    cluster.at(2).put("/v1/resources/early", in_us).await.is(201);
     let lease = cluster.at(3).granted("early", json!({})).await.id();
     assert!(lease.starts_with("us-east-1."), "{lease}");
     cluster.at(6).granted("work", json!({"wait_ms": 60_000})).await;
@@ -101,9 +105,9 @@ async fn a_region_is_added_to_a_running_cluster() {
 
 #[tokio::test]
 async fn a_lost_voter_of_both_groups_is_replaced() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = local_regions(&[(EU, 3), (US, 1), (AP, 1)]).await;
-    global_is(&cluster, 2, &[1, 4, 5], &[2, 3]).await;
+    wait_for_global_members(&cluster, 2, &[1, 4, 5], &[2, 3]).await;
     cluster
         .at(4)
         .put("/v1/resources/g", json!({"placement": GLOBAL, "limits": concurrency(2)}))
@@ -114,13 +118,13 @@ async fn a_lost_voter_of_both_groups_is_replaced() {
     cluster.node_mut(1).kill().await;
     cluster.configure_node_in(EU, 6).start().await;
     assert_success(&cluster.cli(&["replace-node", "--id", "1", "--with", "6"]).await);
-    for door in 2..=6 {
+    for node in 2..=6 {
         // The region's next node becomes a voter, and the lost node is removed.
-        global_is(&cluster, door, &[2, 4, 5], &[3, 6]).await;
-        assert_eq!(cluster.at(door).lease(&lease).await.is(200).str("state"), "held");
+        wait_for_global_members(&cluster, node, &[2, 4, 5], &[3, 6]).await;
+        assert_eq!(cluster.at(node).lease(&lease).await.is(200).str("state"), "held");
     }
     assert_success(&cluster.cli(&["remove-node", "--shrink", "--id", "6"]).await);
-    global_is(&cluster, 4, &[2, 4, 5], &[3]).await;
+    wait_for_global_members(&cluster, 4, &[2, 4, 5], &[3]).await;
     cluster.node_mut(6).kill().await;
     assert_eq!(cluster.at(2).group().await["voters"], json!([2, 3]));
     // The last voter of a region cannot be removed while the region has resources.
@@ -133,10 +137,10 @@ async fn a_lost_voter_of_both_groups_is_replaced() {
 
     // An unreachable region must not be treated as new, or it would get a second group.
     cluster.node_mut(5).kill().await;
-    knows_to_be_lost(&cluster, 4, AP).await;
+    wait_until_unreachable(&cluster, 4, AP).await;
     // A name is not reserved for a region that cannot create the resource.
-    let there = json!({"placement": AP, "limits": concurrency(1)});
-    cluster.at(4).put("/v1/resources/free", there).await.problem(503, "no-quorum");
+    let definition = json!({"placement": AP, "limits": concurrency(1)});
+    cluster.at(4).put("/v1/resources/free", definition).await.problem(503, "no-quorum");
     cluster.at(4).put("/v1/resources/free", json!({"limits": concurrency(1)})).await.is(201);
     cluster.configure_node_in(AP, 7).start().await;
     assert_failure(
@@ -160,14 +164,14 @@ async fn a_lost_voter_of_both_groups_is_replaced() {
 
 /// Asserts that a region whose only node is unreachable gets no second group, whatever the cluster
 /// file says, because the original group may return.
-async fn no_other_group_is_made_of_it(cluster: &mut Cluster) {
+async fn assert_no_second_group(cluster: &mut Cluster) {
     cluster.configure_node_in(AP, 4).start().await;
     assert_failure(
         &cluster.cli(&["add-node", "--id", "4"]).await,
         1,
         &["region ap-south-1 has nodes already ([3])"],
     );
-    global_is(cluster, 1, &[1, 2, 3], &[]).await;
+    wait_for_global_members(cluster, 1, &[1, 2, 3], &[]).await;
     cluster.remove_from_file(3);
     assert_failure(
         &cluster.cli(&["add-node", "--id", "4"]).await,
@@ -175,12 +179,12 @@ async fn no_other_group_is_made_of_it(cluster: &mut Cluster) {
         &["region ap-south-1 has nodes already ([3])"],
     );
     assert_failure(&cluster.cli(&["init"]).await, 1, &["ap-south-1 are not part of it"]);
-    global_is(cluster, 1, &[1, 2, 3], &[]).await;
+    wait_for_global_members(cluster, 1, &[1, 2, 3], &[]).await;
 }
 
 /// Asserts that a removed region's name can be reused only once the catalog no longer assigns any
 /// resource to that region.
-async fn a_node_comes_to_it_once_its_names_are_free(cluster: &mut Cluster, token: u64) {
+async fn assert_region_is_reusable_once_names_are_free(cluster: &mut Cluster, token: u64) {
     cluster.remove_from_file(3);
     cluster.configure_node_in(AP, 5).start().await;
     assert_failure(
@@ -208,7 +212,7 @@ async fn a_node_comes_to_it_once_its_names_are_free(cluster: &mut Cluster, token
 
 #[tokio::test]
 async fn removing_a_lost_region_frees_its_resource_names() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     for name in ["a", "b"] {
         cluster
@@ -222,62 +226,63 @@ async fn removing_a_lost_region_frees_its_resource_names() {
     }
     let token = cluster.at(1).granted("a", json!({})).await.u64("fencing_token");
     cluster.node_mut(3).kill().await;
-    knows_to_be_lost(&cluster, 1, AP).await;
+    wait_until_unreachable(&cluster, 1, AP).await;
     // The region has no reachable leader, and the response must not name another node instead.
     let undecided = cluster.at(1).acquire("a", json!({})).await;
     undecided.problem(503, "no-quorum");
     assert_eq!(undecided.header("ratequeue-leader"), None);
-    let several = json!({"items": [{"resource": "a"}, {"resource": "a"}]});
-    let undecided = cluster.at(1).post("/v1/acquire:batch", several).await;
+    let batch = json!({"items": [{"resource": "a"}, {"resource": "a"}]});
+    let undecided = cluster.at(1).post("/v1/acquire:batch", batch).await;
     assert_eq!(undecided.is(200).body["items"][1]["code"], "no-quorum");
     assert_eq!(undecided.header("ratequeue-leader"), None);
     let keyed = cluster
         .at(1)
-        .call(Method::DELETE, "/v1/resources/never", &[("idempotency-key", "k")], None)
+        .request(Method::DELETE, "/v1/resources/never", &[("idempotency-key", "k")], None)
         .await;
     keyed.problem(404, "resource-not-found");
 
-    no_other_group_is_made_of_it(&mut cluster).await;
+    assert_no_second_group(&mut cluster).await;
     cluster.remove_from_file(4);
     cluster.node_mut(4).kill().await;
     cluster.configure_node_in(AP, 3);
     assert_failure(&cluster.cli(&["status"]).await, 1, &[]);
     // The node may only be down temporarily, so discarding its region's resources needs `--shrink`.
-    let words = ["is the last node of region ap-south-1", "bring it back", "--shrink"];
-    assert_failure(&cluster.cli(&["remove-node", "--id", "3"]).await, 1, &words);
-    let out = assert_success(&cluster.cli(&["remove-node", "--id", "3", "--shrink"]).await);
-    assert!(out.contains("node 3 is not a member of the cluster"), "{out}");
-    for door in [1, 2] {
-        global_is(&cluster, door, &[1, 2], &[]).await;
+    let expected = ["is the last node of region ap-south-1", "bring it back", "--shrink"];
+    assert_failure(&cluster.cli(&["remove-node", "--id", "3"]).await, 1, &expected);
+    let output = assert_success(&cluster.cli(&["remove-node", "--id", "3", "--shrink"]).await);
+    assert!(output.contains("node 3 is not a member of the cluster"), "{output}");
+    for node in [1, 2] {
+        wait_for_global_members(&cluster, node, &[1, 2], &[]).await;
     }
     for name in ["a", "b"] {
         cluster.at(2).acquire(name, json!({})).await.problem(404, "resource-not-found");
     }
-    a_node_comes_to_it_once_its_names_are_free(&mut cluster, token).await;
+    assert_region_is_reusable_once_names_are_free(&mut cluster, token).await;
 }
 
 /// A node is removed while its region is unreachable. The region applies the removal when it
 /// returns.
 #[tokio::test]
 async fn a_returning_region_applies_a_removal_that_it_missed() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = local_regions(&[(EU, 1), (US, 3), (AP, 1)]).await;
-    let there = json!({"placement": US, "limits": concurrency(1)});
-    cluster.at(1).put("/v1/resources/theirs", there).await.is(201);
+    let definition = json!({"placement": US, "limits": concurrency(1)});
+    cluster.at(1).put("/v1/resources/theirs", definition).await.is(201);
     let lease = cluster.at(2).granted("theirs", json!({"ttl_ms": 600_000})).await.id();
     for id in [2, 3, 4] {
         cluster.node_mut(id).kill().await;
     }
-    knows_to_be_lost(&cluster, 1, US).await;
+    wait_until_unreachable(&cluster, 1, US).await;
 
     // The region may return with only the other two voters, and would then tolerate no failure.
-    let words = [US, "voters [2, 3]", "tolerate the loss of 0", "--shrink"];
-    assert_failure(&cluster.cli(&["remove-node", "--id", "4"]).await, 1, &words);
+    let expected = [US, "voters [2, 3]", "tolerate the loss of 0", "--shrink"];
+    assert_failure(&cluster.cli(&["remove-node", "--id", "4"]).await, 1, &expected);
     assert_success(&cluster.cli(&["remove-node", "--id", "4", "--shrink"]).await);
     // No node can join the region until the others have returned or have been removed.
     cluster.configure_node_in(US, 6).start().await;
-    let words = ["bring them back", "lost permanently", "`ratequeue cluster remove-node --id N`"];
-    assert_failure(&cluster.cli(&["add-node", "--id", "6"]).await, 1, &words);
+    let expected =
+        ["bring them back", "lost permanently", "`ratequeue cluster remove-node --id N`"];
+    assert_failure(&cluster.cli(&["add-node", "--id", "6"]).await, 1, &expected);
     cluster.node_mut(6).kill().await;
     cluster.remove_from_file(6);
 
@@ -299,11 +304,11 @@ async fn a_returning_region_applies_a_removal_that_it_missed() {
 
 #[tokio::test]
 async fn drain_moves_the_global_leader_and_status_shows_a_lost_region() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = super::nine_nodes().await;
     let leader = cluster.leader_of(GLOBAL).await;
-    let said = assert_success(&cluster.cli(&["drain", "--id", &leader.to_string()]).await);
-    assert!(said.contains("leads group global"), "{said}");
+    let output = assert_success(&cluster.cli(&["drain", "--id", &leader.to_string()]).await);
+    assert!(output.contains("leads group global"), "{output}");
     assert_ne!(cluster.leader_of(GLOBAL).await, leader);
     let moved = assert_success(
         &cluster.cli(&["transfer-leader", "--group", GLOBAL, "--to", &leader.to_string()]).await,
@@ -318,11 +323,13 @@ async fn drain_moves_the_global_leader_and_status_shows_a_lost_region() {
     for id in cluster.ids_in(AP) {
         cluster.node_mut(id).kill().await;
     }
-    let view = |body: &Value, region: &str| body["regions"][region]["reachable"].clone();
-    for door in [1, 4] {
+    let reachable = |body: &Value, region: &str| body["regions"][region]["reachable"].clone();
+    for node in [1, 4] {
         eventually("the region is reported as unreachable", || async {
-            let body = cluster.at(door).get("/v1/cluster").await.is(200).body.clone();
-            (view(&body, AP) == false && view(&body, EU) == true && view(&body, US) == true)
+            let body = cluster.at(node).get("/v1/cluster").await.is(200).body.clone();
+            (reachable(&body, AP) == false
+                && reachable(&body, EU) == true
+                && reachable(&body, US) == true)
                 .then_some(())
         })
         .await;
@@ -337,12 +344,12 @@ async fn drain_moves_the_global_leader_and_status_shows_a_lost_region() {
 
 #[tokio::test]
 async fn slow_fencing_tokens_keep_rising_after_a_second_region_is_lost() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = local_regions(&[("a", 1), ("b", 1), ("c", 1), ("d", 1)]).await;
     let lose = async |cluster: &mut Cluster, id| {
         let (region, text) = (cluster.region_of(id).to_owned(), format!("{id}"));
         cluster.node_mut(id).kill().await;
-        knows_to_be_lost(cluster, 3, &region).await;
+        wait_until_unreachable(cluster, 3, &region).await;
         assert_success(&cluster.cli(&["remove-node", "--shrink", "--id", &text]).await);
     };
     cluster.at(1).create("y", concurrency(9)).await;

@@ -6,11 +6,11 @@ use super::wan::Wan;
 use super::{AP, REGIONS};
 use crate::harness::{concurrency, eventually};
 use crate::keys::catch_up;
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 #[tokio::test]
 async fn timed_a_revoked_key_acquires_only_the_resources_of_a_partitioned_region() {
-    let _turn = Turn::alone();
+    let _machine = MachineLock::alone();
     let Some((wan, mut cluster)) = Wan::with_nodes() else { return };
     let key = cluster.start_with_keys().await;
     let admin = |id| cluster.at(id).with_key(&key);
@@ -18,9 +18,9 @@ async fn timed_a_revoked_key_acquires_only_the_resources_of_a_partitioned_region
         admin(cluster.ids_in(region)[0]).create(region, concurrency(1_000)).await;
     }
     let scopes = json!([{"action": "acquire"}]);
-    let made = admin(1).post("/v1/keys", json!({"name": "worker", "scopes": scopes})).await;
+    let created = admin(1).post("/v1/keys", json!({"name": "worker", "scopes": scopes})).await;
     let acquire = async |id, resource| {
-        let worker = cluster.at(id).with_key(made.is(201).str("key"));
+        let worker = cluster.at(id).with_key(created.is(201).str("key"));
         worker.acquire(resource, json!({"ttl_ms": 1_000})).await
     };
     for id in 1..=9 {
@@ -29,7 +29,7 @@ async fn timed_a_revoked_key_acquires_only_the_resources_of_a_partitioned_region
 
     wan.cut(AP);
     eventually("the key is revoked", || async {
-        let revoked = admin(1).delete(&format!("/v1/keys/{}", made.str("id"))).await;
+        let revoked = admin(1).delete(&format!("/v1/keys/{}", created.str("id"))).await;
         [204, 404].contains(&revoked.status).then_some(())
     })
     .await;

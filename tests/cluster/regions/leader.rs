@@ -6,7 +6,7 @@ use super::wan::Wan;
 use super::{AP, ENTRY_NODES, EU, US, local_regions};
 use crate::cluster::{Cluster, GLOBAL, assert_success};
 use crate::harness::{eventually, rate};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 async fn transfer(cluster: &Cluster, to: u64) {
     let args = ["transfer-leader", "--group", GLOBAL, "--to", &to.to_string()];
@@ -28,7 +28,7 @@ async fn drain_global(cluster: &Cluster, id: u64) {
 
 #[tokio::test]
 async fn a_drained_node_is_not_chosen_until_it_restarts_or_an_operator_names_it() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     transfer(&cluster, 1).await;
     drain_global(&cluster, 2).await;
@@ -53,7 +53,7 @@ async fn a_drained_node_is_not_chosen_until_it_restarts_or_an_operator_names_it(
 
 #[tokio::test]
 async fn a_stopping_regional_leader_avoids_a_drained_node() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     for (drained, eligible) in [(2, 3), (3, 2)] {
         assert_success(&cluster.cli(&["transfer-leader", "--to", &eligible.to_string()]).await);
@@ -68,7 +68,7 @@ async fn a_stopping_regional_leader_avoids_a_drained_node() {
 
 #[tokio::test]
 async fn global_resources_are_served_everywhere_while_one_link_is_cut() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let Some((wan, cluster)) = Wan::with_cluster().await else { return };
     let body = json!({"placement": GLOBAL, "limits": rate(1_000_000, 60_000)});
     cluster.at(1).put("/v1/resources/world", body).await.is(201);

@@ -10,10 +10,10 @@ use super::{REGIONS, wan};
 use crate::cluster::GLOBAL;
 use crate::harness::concurrency;
 use crate::load::{Limits, Load};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 const LIMITS: Limits = Limits { slots: 5, rate: 100, window: Duration::from_millis(500) };
-const CALLERS: usize = 6;
+const WORKERS: usize = 6;
 
 /// Covers the expiry of the leader's lease, an election, and the time to learn its result. The
 /// design target is twice the election timeout plus 500 ms, and the test prints the measured gap.
@@ -24,11 +24,11 @@ const LOCAL_GAP_MAX: Duration = Duration::from_millis(1_500);
 
 #[tokio::test]
 async fn timed_the_cluster_survives_the_loss_of_a_region() {
-    let _turn = Turn::alone();
+    let _machine = MachineLock::alone();
     let Some((_wan, mut cluster)) = Wan::with_cluster().await else { return };
     let leader = cluster.leader_of(GLOBAL).await;
     let lost = cluster.region_of(leader).to_owned();
-    let rest: Vec<&str> = REGIONS.into_iter().filter(|region| *region != lost).collect();
+    let surviving: Vec<&str> = REGIONS.into_iter().filter(|region| *region != lost).collect();
     let body = json!({"placement": GLOBAL, "limits": LIMITS.json()});
     cluster.at(1).put("/v1/resources/everybodys", body).await.is(201);
     cluster
@@ -38,30 +38,30 @@ async fn timed_the_cluster_survives_the_loss_of_a_region() {
         .is(201);
     let kept = cluster.at(4).granted("kept", json!({"ttl_ms": 600_000})).await.id();
     let (mut locals, mut global) = (Vec::new(), None);
-    for region in &rest {
+    for region in &surviving {
         let (ids, urls) = (cluster.ids_in(region), cluster.urls(cluster.ids_in(region)));
         cluster.at(ids[0]).create(region, LIMITS.json()).await;
-        locals.push(Load::start(&urls, region, CALLERS));
+        locals.push(Load::start(&urls, region, WORKERS));
         match &mut global {
-            None => global = Some(Load::start(&urls, "everybodys", CALLERS)),
-            Some(load) => load.add_workers(&urls, "everybodys", CALLERS),
+            None => global = Some(Load::start(&urls, "everybodys", WORKERS)),
+            Some(load) => load.add_workers(&urls, "everybodys", WORKERS),
         }
     }
     let global = global.unwrap();
     global.wait_for_grants(20).await;
 
-    let at = Instant::now();
+    let killed_at = Instant::now();
     for id in cluster.ids_in(&lost) {
         cluster.node_mut(id).kill().await;
     }
     global.wait_for_grants(10).await;
-    let went_on = Instant::now();
+    let resumed = Instant::now();
     for load in &locals {
         load.wait_for_grants(50).await;
     }
-    let door = cluster.ids_in(rest[0])[1];
-    assert_eq!(cluster.at(door).lease(&kept).await.is(200).str("state"), "held");
-    cluster.at(door).put("/v1/resources/new", json!({"limits": concurrency(1)})).await.is(201);
+    let node = cluster.ids_in(surviving[0])[1];
+    assert_eq!(cluster.at(node).lease(&kept).await.is(200).str("state"), "held");
+    cluster.at(node).put("/v1/resources/new", json!({"limits": concurrency(1)})).await.is(201);
     for id in cluster.ids_in(&lost) {
         cluster.node_mut(id).start().await;
     }
@@ -72,17 +72,17 @@ async fn timed_the_cluster_survives_the_loss_of_a_region() {
     let history = global.stop().await;
     history.assert_no_failures();
     history.assert_within_limits(LIMITS);
-    let gap = history.longest_gap(at, went_on);
+    let gap = history.longest_gap(killed_at, resumed);
     println!(
         "loss: {lost} with the global leader: global gap {gap:.2?} at {} ms",
         wan::ROUND_TRIP_MS
     );
     assert!(gap <= GLOBAL_GAP_MAX, "the global resource granted nothing for {gap:.0?}");
-    for (load, region) in locals.into_iter().zip(rest) {
+    for (load, region) in locals.into_iter().zip(surviving) {
         let history = load.stop().await;
         history.assert_no_failures();
         history.assert_within_limits(LIMITS);
-        let gap = history.longest_gap(at, went_on);
+        let gap = history.longest_gap(killed_at, resumed);
         println!("loss: {region}: longest gap {gap:.0?}");
         assert!(gap <= LOCAL_GAP_MAX, "the loss stalled {region} for {gap:.0?}");
     }

@@ -10,33 +10,34 @@ use super::{ENTRY_NODES, REGIONS};
 use crate::cluster::{Cluster, GLOBAL};
 use crate::harness::{ApiResponse, concurrency, eventually};
 use crate::load::{History, Limits, Load, median};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 /// The number of grants per regional resource during a full partition. A debug build gets fewer
 /// than `cargo test --release`, because its nine nodes would take minutes on a small machine.
 const LOCAL_GRANTS: usize = if cfg!(debug_assertions) { 1_000 } else { 10_000 };
-const LOCAL_CALLERS: usize = 6;
+const LOCAL_WORKERS: usize = 6;
 /// These limits are never reached, so the workers run as fast as their region can commit.
-const LOCAL: Limits = Limits { slots: 1_000, rate: 1_000_000, window: Duration::from_millis(50) };
-const GLOBAL_CALLERS: usize = 4;
+const LOCAL_LIMITS: Limits =
+    Limits { slots: 1_000, rate: 1_000_000, window: Duration::from_millis(50) };
+const GLOBAL_WORKERS: usize = 4;
 /// The limits of the global resource `everybodys`, which the workers of all regions share.
-const EVERYBODYS: Limits = Limits { slots: 5, rate: 20, window: Duration::from_millis(500) };
+const GLOBAL_LIMITS: Limits = Limits { slots: 5, rate: 20, window: Duration::from_millis(500) };
 
 /// The time for which a grant committed before the partition may still be in flight to its client.
-const ON_ITS_WAY: Duration = Duration::from_millis(1_000);
+const IN_FLIGHT_MAX: Duration = Duration::from_millis(1_000);
 /// The time after which a node has detected the partition, and rejects every request quickly.
-const KNOWN_AFTER: Duration = Duration::from_millis(GLOBAL_ELECTION_MAX_MS * 4);
+const DETECTION_TIME: Duration = Duration::from_millis(GLOBAL_ELECTION_MAX_MS * 4);
 /// One election timeout, doubled for a machine that is busy with the workers of all regions. The
 /// test prints the measured latencies.
-const ANSWER_WITHIN: Duration = Duration::from_millis(GLOBAL_ELECTION_MAX_MS * 2);
+const LATENCY_MAX: Duration = Duration::from_millis(GLOBAL_ELECTION_MAX_MS * 2);
 
 /// Creates a resource in each region, and starts workers on it that use that region's nodes.
 async fn local_loads(cluster: &Cluster) -> Vec<Load> {
     let mut loads = Vec::new();
     for region in REGIONS {
         let ids = cluster.ids_in(region);
-        cluster.at(ids[0]).create(region, LOCAL.json()).await;
-        loads.push(Load::start(&cluster.urls(ids), region, LOCAL_CALLERS));
+        cluster.at(ids[0]).create(region, LOCAL_LIMITS.json()).await;
+        loads.push(Load::start(&cluster.urls(ids), region, LOCAL_WORKERS));
     }
     loads
 }
@@ -45,36 +46,44 @@ async fn local_loads(cluster: &Cluster) -> Vec<Load> {
 async fn global_load(cluster: &Cluster) -> Load {
     // A short TTL frees the slots of workers whose releases time out during the partition.
     let lease = json!({"default_ttl_ms": 30_000});
-    let body = json!({"placement": GLOBAL, "limits": EVERYBODYS.json(), "lease": lease});
+    let body = json!({"placement": GLOBAL, "limits": GLOBAL_LIMITS.json(), "lease": lease});
     cluster.at(1).put("/v1/resources/everybodys", body).await.is(201);
     let mut load =
-        Load::start(&cluster.urls(cluster.ids_in(REGIONS[0])), "everybodys", GLOBAL_CALLERS);
+        Load::start(&cluster.urls(cluster.ids_in(REGIONS[0])), "everybodys", GLOBAL_WORKERS);
     for region in &REGIONS[1..] {
-        load.add_workers(&cluster.urls(cluster.ids_in(region)), "everybodys", GLOBAL_CALLERS);
+        load.add_workers(&cluster.urls(cluster.ids_in(region)), "everybodys", GLOBAL_WORKERS);
     }
     load
 }
 
 /// Asserts that a request promptly fails with `no-quorum`, and returns its latency.
-async fn refused(answer: impl Future<Output = ApiResponse>) -> Duration {
-    let begun = Instant::now();
-    let answer = answer.await;
-    answer.problem(503, "no-quorum");
-    let took = begun.elapsed();
-    assert!(took <= ANSWER_WITHIN, "the no-quorum response took {took:.0?}: {}", answer.call);
-    took
+async fn assert_no_quorum(request: impl Future<Output = ApiResponse>) -> Duration {
+    let start = Instant::now();
+    let response = request.await;
+    response.problem(503, "no-quorum");
+    let latency = start.elapsed();
+    assert!(
+        latency <= LATENCY_MAX,
+        "the no-quorum response took {latency:.0?}: {}",
+        response.request
+    );
+    latency
 }
 
 /// Asserts that every node of a region rejects the requests that need another region.
-async fn is_cut_off(cluster: &Cluster, region: &str) {
+async fn assert_cut_off(cluster: &Cluster, region: &str) {
     let other = REGIONS.into_iter().find(|other| *other != region).unwrap();
-    let mut took = Vec::new();
+    let mut latencies = Vec::new();
     for id in cluster.ids_in(region) {
         let node = cluster.at(id);
-        took.push(refused(node.acquire("everybodys", json!({"ttl_ms": 1_000}))).await);
-        took.push(refused(node.acquire(other, json!({"ttl_ms": 1_000}))).await);
-        took.push(refused(node.put("/v1/resources/new", json!({"limits": concurrency(1)}))).await);
-        took.push(refused(node.acquire("never-there", json!({}))).await);
+        latencies
+            .push(assert_no_quorum(node.acquire("everybodys", json!({"ttl_ms": 1_000}))).await);
+        latencies.push(assert_no_quorum(node.acquire(other, json!({"ttl_ms": 1_000}))).await);
+        latencies.push(
+            assert_no_quorum(node.put("/v1/resources/new", json!({"limits": concurrency(1)})))
+                .await,
+        );
+        latencies.push(assert_no_quorum(node.acquire("never-there", json!({}))).await);
         node.get("/readyz").await.is(200);
         let view = node.get("/v1/cluster").await.is(200).body.clone();
         assert_eq!(
@@ -85,21 +94,21 @@ async fn is_cut_off(cluster: &Cluster, region: &str) {
         assert!(list.as_array().is_some_and(|regions| regions.contains(&json!(other))), "{list}");
     }
 
-    took.sort_unstable();
+    latencies.sort_unstable();
     println!(
         "cut: {region} says no-quorum within {:.0?} (median), {:.0?} (longest)",
-        median(&took),
-        took[took.len() - 1]
+        median(&latencies),
+        latencies[latencies.len() - 1]
     );
 }
 
 /// Asserts that after a partition, every node serves every resource again and the replicas
 /// converge.
-async fn heals(cluster: &Cluster) {
-    for door in 1..=9 {
+async fn assert_recovered(cluster: &Cluster) {
+    for node in 1..=9 {
         for name in REGIONS.into_iter().chain(["everybodys"]) {
-            eventually(&format!("{name} is granted through node {door}"), || async {
-                (cluster.at(door).acquire(name, json!({"ttl_ms": 1_000})).await.status == 200)
+            eventually(&format!("{name} is granted through node {node}"), || async {
+                (cluster.at(node).acquire(name, json!({"ttl_ms": 1_000})).await.status == 200)
                     .then_some(())
             })
             .await;
@@ -113,19 +122,19 @@ async fn heals(cluster: &Cluster) {
 
 /// Asserts that every failure was caused by a missing quorum, or by a client that was unreachable
 /// for so long that its queue position or lease expired.
-fn failed_for_a_reason(history: &History) {
+fn assert_only_expected_failures(history: &History) {
     // A request that was in flight when the partition began may time out in the client before the
     // node returns `unknown-outcome`.
     let reasons =
         ["no-quorum", "unknown-outcome", "outcome unknown", "lease-ended", "lease-expired"];
-    let reason = |text: &String| reasons.iter().any(|code| text.contains(code));
-    let other = history.failures.iter().find(|failure| !reason(failure));
+    let is_expected = |text: &String| reasons.iter().any(|code| text.contains(code));
+    let other = history.failures.iter().find(|failure| !is_expected(failure));
     assert!(other.is_none(), "{other:?}");
 }
 
 #[tokio::test]
 async fn timed_fully_partitioned_regions_serve_their_own_resources() {
-    let _turn = Turn::alone();
+    let _machine = MachineLock::alone();
     let Some((wan, cluster)) = Wan::with_cluster().await else { return };
     let locals = local_loads(&cluster).await;
     let global = global_load(&cluster).await;
@@ -133,9 +142,9 @@ async fn timed_fully_partitioned_regions_serve_their_own_resources() {
 
     wan.cut_all();
     let cut = Instant::now();
-    tokio::time::sleep(KNOWN_AFTER).await;
+    tokio::time::sleep(DETECTION_TIME).await;
     for region in REGIONS {
-        is_cut_off(&cluster, region).await;
+        assert_cut_off(&cluster, region).await;
     }
     for load in &locals {
         load.wait_for_grants_since(cut, LOCAL_GRANTS).await;
@@ -156,24 +165,24 @@ async fn timed_fully_partitioned_regions_serve_their_own_resources() {
         history.assert_tokens_rise();
     }
     let history = global.stop().await;
-    let meanwhile = history
+    let during_partition = history
         .grants
         .iter()
-        .filter(|grant| grant.received > cut + ON_ITS_WAY && grant.received < healed)
+        .filter(|grant| grant.received > cut + IN_FLIGHT_MAX && grant.received < healed)
         .count();
     println!(
-        "cut: global: {} grants, {meanwhile} of them while all links were cut",
+        "cut: global: {} grants, {during_partition} of them while all links were cut",
         history.grants.len()
     );
-    assert_eq!(meanwhile, 0, "a global lease was granted without a majority");
-    failed_for_a_reason(&history);
-    history.assert_within_limits(EVERYBODYS);
-    heals(&cluster).await;
+    assert_eq!(during_partition, 0, "a global lease was granted without a majority");
+    assert_only_expected_failures(&history);
+    history.assert_within_limits(GLOBAL_LIMITS);
+    assert_recovered(&cluster).await;
 }
 
 #[tokio::test]
 async fn timed_global_resources_stay_available_on_the_majority_side() {
-    let _turn = Turn::alone();
+    let _machine = MachineLock::alone();
     let Some((wan, cluster)) = Wan::with_cluster().await else { return };
     let locals = local_loads(&cluster).await;
     let global = global_load(&cluster).await;
@@ -182,34 +191,34 @@ async fn timed_global_resources_stay_available_on_the_majority_side() {
     let leader = cluster.leader_of(GLOBAL).await;
     let lost = cluster.region_of(leader).to_owned();
     let rest: Vec<&str> = REGIONS.into_iter().filter(|region| *region != lost).collect();
-    let elsewhere =
-        Load::start(&cluster.urls(cluster.ids_in(rest[0])), "everybodys", GLOBAL_CALLERS);
+    let majority_load =
+        Load::start(&cluster.urls(cluster.ids_in(rest[0])), "everybodys", GLOBAL_WORKERS);
 
     wan.cut(&lost);
     let cut = Instant::now();
-    elsewhere.wait_for_grants(10).await;
+    majority_load.wait_for_grants(10).await;
     let gap = cut.elapsed();
-    tokio::time::sleep(KNOWN_AFTER.saturating_sub(cut.elapsed())).await;
-    is_cut_off(&cluster, &lost).await;
-    for door in ENTRY_NODES.into_iter().filter(|door| cluster.region_of(*door) != lost) {
+    tokio::time::sleep(DETECTION_TIME.saturating_sub(cut.elapsed())).await;
+    assert_cut_off(&cluster, &lost).await;
+    for node in ENTRY_NODES.into_iter().filter(|node| cluster.region_of(*node) != lost) {
         cluster
-            .at(door)
-            .put(&format!("/v1/resources/new-{door}"), json!({"limits": concurrency(1)}))
+            .at(node)
+            .put(&format!("/v1/resources/new-{node}"), json!({"limits": concurrency(1)}))
             .await
             .is(201);
     }
-    elsewhere.wait_for_grants(20).await;
+    majority_load.wait_for_grants(20).await;
     let healed = Instant::now();
     wan.heal();
     println!(
         "cut: {lost} with the global leader; ten global grants elsewhere after {gap:.0?} at {ROUND_TRIP_MS} ms"
     );
 
-    let others = elsewhere.stop().await;
-    others.assert_no_failures();
+    let majority_history = majority_load.stop().await;
+    majority_history.assert_no_failures();
     println!(
         "cut: the longest gap of global grants elsewhere {:.1?}",
-        others.longest_gap(cut, healed)
+        majority_history.longest_gap(cut, healed)
     );
     for (load, region) in locals.into_iter().zip(REGIONS) {
         let history = load.stop().await;
@@ -218,7 +227,7 @@ async fn timed_global_resources_stay_available_on_the_majority_side() {
         history.assert_tokens_rise();
     }
     let history = global.stop().await;
-    failed_for_a_reason(&history);
-    history.merge(others).assert_within_limits(EVERYBODYS);
-    heals(&cluster).await;
+    assert_only_expected_failures(&history);
+    history.merge(majority_history).assert_within_limits(GLOBAL_LIMITS);
+    assert_recovered(&cluster).await;
 }

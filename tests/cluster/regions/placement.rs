@@ -8,24 +8,25 @@ use serde_json::{Value, json};
 use super::{AP, ENTRY_NODES, EU, REGIONS, US, nine_nodes};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, stdout};
 use crate::harness::{ApiResponse, concurrency, eventually, run};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
-async fn place(cluster: &Cluster, at: u64, name: &str, placement: &str) -> ApiResponse {
+/// Creates a resource with two slots in `placement`, through node `at`.
+async fn create_in(cluster: &Cluster, at: u64, name: &str, placement: &str) -> ApiResponse {
     let body = json!({"placement": placement, "limits": concurrency(2)});
-    let answer = cluster.at(at).put(&format!("/v1/resources/{name}"), body).await;
-    assert_eq!(answer.is(201).str("placement"), placement);
-    answer
+    let response = cluster.at(at).put(&format!("/v1/resources/{name}"), body).await;
+    assert_eq!(response.is(201).str("placement"), placement);
+    response
 }
 
 #[tokio::test]
 async fn a_resource_is_acquired_through_any_node_right_after_it_was_created() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = nine_nodes().await;
     for (nth, placement) in [EU, US, AP, GLOBAL].into_iter().enumerate() {
-        for door in ENTRY_NODES {
-            for other in ENTRY_NODES.into_iter().chain([6]).filter(|other| *other != door) {
-                let name = format!("r{nth}-{door}-{other}");
-                place(&cluster, door, &name, placement).await;
+        for node in ENTRY_NODES {
+            for other in ENTRY_NODES.into_iter().chain([6]).filter(|other| *other != node) {
+                let name = format!("r{nth}-{node}-{other}");
+                create_in(&cluster, node, &name, placement).await;
                 let lease = cluster.at(other).granted(&name, json!({"ttl_ms": 600_000})).await;
                 assert!(lease.id().starts_with(&format!("{placement}.")), "{}", lease.id());
             }
@@ -47,45 +48,45 @@ async fn a_resource_is_acquired_through_any_node_right_after_it_was_created() {
     }
 
     // A batch names the owning group's leader, just as a single acquire does.
-    let asked = json!({"items": vec![json!({"resource": "r1-4-1"}); 3]});
-    let batch = cluster.at(7).post("/v1/acquire:batch", asked).await;
-    let alone = cluster.at(7).post("/v1/resources/r1-4-1/acquire", json!({})).await;
-    assert!(alone.header("ratequeue-leader").is_some());
-    assert_eq!(batch.is(200).header("ratequeue-leader"), alone.header("ratequeue-leader"));
+    let body = json!({"items": vec![json!({"resource": "r1-4-1"}); 3]});
+    let batch = cluster.at(7).post("/v1/acquire:batch", body).await;
+    let single = cluster.at(7).post("/v1/resources/r1-4-1/acquire", json!({})).await;
+    assert!(single.header("ratequeue-leader").is_some());
+    assert_eq!(batch.is(200).header("ratequeue-leader"), single.header("ratequeue-leader"));
 }
 
 #[tokio::test]
 async fn every_lease_operation_works_from_another_region() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = nine_nodes().await;
     for placement in [EU, GLOBAL] {
         let name = format!("in-{placement}");
-        place(&cluster, 1, &name, placement).await;
-        let (here, far) = (cluster.at(4), cluster.at(8));
+        create_in(&cluster, 1, &name, placement).await;
+        let (at_us, at_ap) = (cluster.at(4), cluster.at(8));
         let key = format!("key-{placement}");
         let held =
-            here.post_idempotent(&format!("/v1/resources/{name}/acquire"), &key, json!({})).await;
+            at_us.post_idempotent(&format!("/v1/resources/{name}/acquire"), &key, json!({})).await;
         let id = held.is(200).id();
         let again =
-            far.post_idempotent(&format!("/v1/resources/{name}/acquire"), &key, json!({})).await;
+            at_ap.post_idempotent(&format!("/v1/resources/{name}/acquire"), &key, json!({})).await;
         assert_eq!(
             again.is(200).id(),
             id,
             "an idempotency key returns the same lease through any node"
         );
-        assert_eq!(far.lease(&id).await.is(200).str("state"), "held");
-        assert_eq!(far.extend(&id, json!({"ttl_ms": 70_000})).await.is(200).str("state"), "held");
-        let is_listed = || async { (far.leases(&name, "held").await.len() == 1).then_some(()) };
+        assert_eq!(at_ap.lease(&id).await.is(200).str("state"), "held");
+        assert_eq!(at_ap.extend(&id, json!({"ttl_ms": 70_000})).await.is(200).str("state"), "held");
+        let is_listed = || async { (at_ap.leases(&name, "held").await.len() == 1).then_some(()) };
         eventually("the lease is listed", is_listed).await;
         let stats = eventually("the stats count the lease", || async {
-            let stats = far.stats(&name).await;
+            let stats = at_ap.stats(&name).await;
             (stats["held"] == 1).then_some(stats)
         });
         assert_eq!(stats.await["limits"]["slots"]["used"], 1);
-        assert!(far.release(&id).await.is(200).log_index() > 0);
-        assert_eq!(here.lease(&id).await.is(200).str("state"), "released");
+        assert!(at_ap.release(&id).await.is(200).log_index() > 0);
+        assert_eq!(at_us.lease(&id).await.is(200).str("state"), "released");
         assert_eq!(
-            here.release(&id).await.is(200).str("state"),
+            at_us.release(&id).await.is(200).str("state"),
             "released",
             "a retried release gets the same response"
         );
@@ -96,21 +97,21 @@ async fn every_lease_operation_works_from_another_region() {
 
 #[tokio::test]
 async fn responses_name_the_serving_node_and_the_leader() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = nine_nodes().await;
     for placement in [US, GLOBAL] {
-        place(&cluster, 1, placement, placement).await;
+        create_in(&cluster, 1, placement, placement).await;
         let leader = cluster.leader_of(placement).await;
-        for door in ENTRY_NODES {
-            let answer = cluster.at(door).granted(placement, json!({"ttl_ms": 1})).await;
-            let served: u64 = answer.header("ratequeue-served-by").unwrap().parse().unwrap();
-            let expected = if placement == GLOBAL { cluster.region_of(door) } else { US };
-            assert_eq!(cluster.region_of(served), expected, "{}", answer.call);
+        for node in ENTRY_NODES {
+            let response = cluster.at(node).granted(placement, json!({"ttl_ms": 1})).await;
+            let served: u64 = response.header("ratequeue-served-by").unwrap().parse().unwrap();
+            let expected = if placement == GLOBAL { cluster.region_of(node) } else { US };
+            assert_eq!(cluster.region_of(served), expected, "{}", response.request);
             assert_eq!(
-                answer.header("ratequeue-leader"),
+                response.header("ratequeue-leader"),
                 Some(cluster.node(leader).url().as_str()),
                 "{}",
-                answer.call
+                response.request
             );
             // Follow the header to the leader, as a client library would.
             cluster.at(leader).granted(placement, json!({"ttl_ms": 1})).await;
@@ -120,7 +121,7 @@ async fn responses_name_the_serving_node_and_the_leader() {
 
 #[tokio::test]
 async fn an_acquire_can_wait_in_the_queue_of_another_region() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = nine_nodes().await;
     for placement in [EU, GLOBAL] {
         let body = json!({"placement": placement, "limits": concurrency(1)});
@@ -146,14 +147,14 @@ async fn an_acquire_can_wait_in_the_queue_of_another_region() {
 /// the disconnect to that region.
 #[tokio::test]
 async fn a_disconnected_client_loses_its_position_in_another_region() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = nine_nodes().await;
     let body = json!({"placement": EU, "limits": concurrency(1)});
     cluster.at(1).put("/v1/resources/r", body).await.is(201);
     cluster.at(1).granted("r", json!({"ttl_ms": 600_000})).await;
-    let leaving = cluster.at(4).clone();
-    let call = leaving.acquire("r", json!({"wait_ms": 600_000}));
-    let _ = tokio::time::timeout(Duration::from_secs(2), call).await;
+    let client = cluster.at(4).clone();
+    let acquire = client.acquire("r", json!({"wait_ms": 600_000}));
+    let _ = tokio::time::timeout(Duration::from_secs(2), acquire).await;
     assert_eq!(cluster.at(1).leases("r", "waiting").await.len(), 1, "the acquire was queued");
     eventually("the waiter has left the queue", || async {
         cluster.at(1).leases("r", "waiting").await.is_empty().then_some(())
@@ -163,41 +164,40 @@ async fn a_disconnected_client_loses_its_position_in_another_region() {
 
 #[tokio::test]
 async fn a_waiter_in_another_region_is_notified_when_its_node_stops() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = nine_nodes().await;
     let body = json!({"placement": EU, "limits": concurrency(1)});
     cluster.at(1).put("/v1/resources/r", body).await.is(201);
     let held = cluster.at(1).granted("r", json!({"ttl_ms": 600_000})).await.id();
-    let there = cluster.at(4).clone();
+    let client = cluster.at(4).clone();
 
     let path = "/v1/resources/r/acquire";
-    let call =
-        tokio::spawn(
-            async move { there.post_idempotent(path, "k", json!({"wait_ms": 600_000})).await },
-        );
+    let acquire = tokio::spawn(async move {
+        client.post_idempotent(path, "k", json!({"wait_ms": 600_000})).await
+    });
     eventually("the acquire is queued", || async {
         (cluster.at(1).leases("r", "waiting").await.len() == 1).then_some(())
     })
     .await;
 
     cluster.node_mut(4).stop().await;
-    call.await.unwrap().problem(503, "shutting-down");
+    acquire.await.unwrap().problem(503, "shutting-down");
     cluster.at(7).release(&held).await.is(200);
     cluster.at(5).post_idempotent(path, "k", json!({"wait_ms": 600_000})).await.is(200);
 }
 
 #[tokio::test]
 async fn a_limit_change_from_any_region_takes_effect_at_once() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
 
     let cluster = nine_nodes().await;
     for placement in [EU, GLOBAL] {
-        place(&cluster, 4, placement, placement).await;
-        for (nth, door) in ENTRY_NODES.into_iter().cycle().take(12).enumerate() {
+        create_in(&cluster, 4, placement, placement).await;
+        for (nth, node) in ENTRY_NODES.into_iter().cycle().take(12).enumerate() {
             let quota = 1 + nth % 3;
             let patch = json!({"limits": {"slots": {"quota": quota}}});
             let changed =
-                cluster.at(door).patch(&format!("/v1/resources/{placement}"), patch).await;
+                cluster.at(node).patch(&format!("/v1/resources/{placement}"), patch).await;
             assert_eq!(changed.is(200).u64("effective_index"), changed.log_index());
             for _ in 0..quota {
                 cluster
@@ -218,16 +218,16 @@ async fn a_limit_change_from_any_region_takes_effect_at_once() {
 
 #[tokio::test]
 async fn a_name_has_one_placement_and_conflicts_report_it() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = nine_nodes().await;
     let unknown = json!({"placement": "mars", "limits": concurrency(1)});
-    let nowhere = cluster
+    let missing = cluster
         .at(4)
         .patch("/v1/resources/r", json!({"placement": AP, "queue": {"max_waiting": 1}}))
         .await;
-    nowhere.problem(404, "resource-not-found");
-    let refused = cluster.at(4).put("/v1/resources/r", unknown).await;
-    refused
+    missing.problem(404, "resource-not-found");
+    let rejected = cluster.at(4).put("/v1/resources/r", unknown).await;
+    rejected
         .problem(422, "invalid-resource")
         .assert_detail(&["ap-south-1, eu-west-1, us-east-1, global"]);
 
@@ -235,31 +235,35 @@ async fn a_name_has_one_placement_and_conflicts_report_it() {
     // it in the region that owns it.
     let limits = |quota: u64| json!({"limits": concurrency(quota)});
     assert_eq!(cluster.at(5).put("/v1/resources/r", limits(1)).await.is(201).str("placement"), US);
-    for door in ENTRY_NODES {
-        let replaced = cluster.at(door).put("/v1/resources/r", limits(2)).await;
+    for node in ENTRY_NODES {
+        let replaced = cluster.at(node).put("/v1/resources/r", limits(2)).await;
         assert_eq!(replaced.is(200).str("placement"), US);
     }
-    for (door, placement) in [(1, EU), (4, EU), (7, GLOBAL), (5, AP)] {
+    for (node, placement) in [(1, EU), (4, EU), (7, GLOBAL), (5, AP)] {
         let body = json!({"placement": placement, "limits": concurrency(3)});
-        let refused = cluster.at(door).put("/v1/resources/r", body).await;
-        refused.problem(409, "placement-conflict").assert_detail(&[
+        let rejected = cluster.at(node).put("/v1/resources/r", body).await;
+        rejected.problem(409, "placement-conflict").assert_detail(&[
             "lives in us-east-1",
             "Delete it",
             placement,
         ]);
-        let refused =
-            cluster.at(door).patch("/v1/resources/r", json!({"placement": placement})).await;
-        refused.problem(409, "placement-conflict").assert_detail(&["lives in us-east-1"]);
+        let rejected =
+            cluster.at(node).patch("/v1/resources/r", json!({"placement": placement})).await;
+        rejected.problem(409, "placement-conflict").assert_detail(&["lives in us-east-1"]);
     }
-    let new = [("If-None-Match", "*")];
-    for door in ENTRY_NODES {
-        let refused =
-            cluster.at(door).call(Method::PUT, "/v1/resources/r", &new, Some(limits(1))).await;
-        refused.problem(412, "version-conflict");
+    let create_only = [("If-None-Match", "*")];
+    for node in ENTRY_NODES {
+        let rejected = cluster
+            .at(node)
+            .request(Method::PUT, "/v1/resources/r", &create_only, Some(limits(1)))
+            .await;
+        rejected.problem(412, "version-conflict");
         let stale = [("If-Match", "\"99\"")];
-        let refused =
-            cluster.at(door).call(Method::PUT, "/v1/resources/none", &stale, Some(limits(1))).await;
-        refused.problem(412, "version-conflict");
+        let rejected = cluster
+            .at(node)
+            .request(Method::PUT, "/v1/resources/none", &stale, Some(limits(1)))
+            .await;
+        rejected.problem(412, "version-conflict");
     }
     assert_eq!(
         cluster.at(9).get("/v1/resources/r").await.is(200).body["limits"]["slots"]["quota"],
@@ -269,14 +273,14 @@ async fn a_name_has_one_placement_and_conflicts_report_it() {
 
 #[tokio::test]
 async fn a_deleted_name_is_free_for_another_placement_at_once() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = nine_nodes().await;
     let mut token = 0;
 
     for (nth, placement) in [EU, US, GLOBAL, AP, EU, GLOBAL].into_iter().enumerate() {
-        place(&cluster, ENTRY_NODES[nth % 3], "r", placement).await;
-        for door in [ENTRY_NODES[(nth + 1) % 3], ENTRY_NODES[(nth + 2) % 3]] {
-            let lease = cluster.at(door).granted("r", json!({"ttl_ms": 600_000})).await;
+        create_in(&cluster, ENTRY_NODES[nth % 3], "r", placement).await;
+        for node in [ENTRY_NODES[(nth + 1) % 3], ENTRY_NODES[(nth + 2) % 3]] {
+            let lease = cluster.at(node).granted("r", json!({"ttl_ms": 600_000})).await;
             assert!(
                 lease.u64("fencing_token") > token,
                 "fencing tokens rise: {token}, then {}",
@@ -293,15 +297,15 @@ async fn a_deleted_name_is_free_for_another_placement_at_once() {
         })
         .await;
         let key = format!("delete-{nth}");
-        for door in [ENTRY_NODES[(nth + 2) % 3], ENTRY_NODES[nth % 3]] {
+        for node in [ENTRY_NODES[(nth + 2) % 3], ENTRY_NODES[nth % 3]] {
             let key = [("Idempotency-Key", key.as_str())];
-            cluster.at(door).call(Method::DELETE, "/v1/resources/r", &key, None).await.is(204);
+            cluster.at(node).request(Method::DELETE, "/v1/resources/r", &key, None).await.is(204);
         }
         waiting.await.unwrap().problem(410, "resource-deleted");
-        for door in ENTRY_NODES {
-            cluster.at(door).get("/v1/resources/r").await.problem(404, "resource-not-found");
-            cluster.at(door).acquire("r", json!({})).await.problem(404, "resource-not-found");
-            let deleted = cluster.at(door).call(Method::DELETE, "/v1/resources/r", &[], None);
+        for node in ENTRY_NODES {
+            cluster.at(node).get("/v1/resources/r").await.problem(404, "resource-not-found");
+            cluster.at(node).acquire("r", json!({})).await.problem(404, "resource-not-found");
+            let deleted = cluster.at(node).request(Method::DELETE, "/v1/resources/r", &[], None);
             deleted.await.problem(404, "resource-not-found");
         }
     }
@@ -309,30 +313,32 @@ async fn a_deleted_name_is_free_for_another_placement_at_once() {
 
 #[tokio::test]
 async fn the_list_has_the_resources_of_all_regions_in_name_order() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = nine_nodes().await;
     let mut names = Vec::new();
     for (nth, placement) in REGIONS.into_iter().chain([GLOBAL]).cycle().take(18).enumerate() {
         let name = format!("r{:02}", (nth * 7) % 18);
-        place(&cluster, ENTRY_NODES[nth % 3], &name, placement).await;
+        create_in(&cluster, ENTRY_NODES[nth % 3], &name, placement).await;
         names.push((name, placement));
     }
     names.sort_unstable();
-    for door in ENTRY_NODES {
+    for node in ENTRY_NODES {
         eventually("the node lists all resources", || async {
-            (items(&cluster.at(door).get("/v1/resources").await) == owned(&names)).then_some(())
+            (names_and_placements(&cluster.at(node).get("/v1/resources").await)
+                == to_owned_pairs(&names))
+            .then_some(())
         })
         .await;
         let (mut paged, mut cursor) = (Vec::new(), String::new());
         loop {
             let page =
-                cluster.at(door).get(&format!("/v1/resources?limit=5&cursor={cursor}")).await;
+                cluster.at(node).get(&format!("/v1/resources?limit=5&cursor={cursor}")).await;
             assert!(page.is(200).body.get("unreachable").is_none(), "{}", page.text);
-            paged.extend(items(&page));
+            paged.extend(names_and_placements(&page));
             let Some(next) = page.body["next_cursor"].as_str() else { break };
             cursor = next.to_owned();
         }
-        assert_eq!(paged, owned(&names));
+        assert_eq!(paged, to_owned_pairs(&names));
     }
 
     for id in cluster.ids_in(AP) {
@@ -350,9 +356,9 @@ async fn the_list_has_the_resources_of_all_regions_in_name_order() {
         "{metrics}"
     );
     let listed = run(&["resource", "list", "--url", &cluster.node(1).url()], &[]).await;
-    let said = assert_failure(&listed, 1, &["the list is incomplete", AP]);
+    let message = assert_failure(&listed, 1, &["the list is incomplete", AP]);
     assert!(
-        stdout(&listed).contains("us-east-1") && !said.contains("us-east-1"),
+        stdout(&listed).contains("us-east-1") && !message.contains("us-east-1"),
         "{}",
         stdout(&listed)
     );
@@ -361,15 +367,18 @@ async fn the_list_has_the_resources_of_all_regions_in_name_order() {
         (!page.body["unreachable"].is_null()).then_some(page)
     })
     .await;
-    assert_eq!((&page.is(200).body["unreachable"], items(&page)), (&json!([AP]), owned(&rest)));
+    assert_eq!(
+        (&page.is(200).body["unreachable"], names_and_placements(&page)),
+        (&json!([AP]), to_owned_pairs(&rest))
+    );
 }
 
-fn items(page: &ApiResponse) -> Vec<(String, String)> {
+fn names_and_placements(page: &ApiResponse) -> Vec<(String, String)> {
     let text = |item: &Value, field: &str| item[field].as_str().unwrap().to_owned();
     let items = page.is(200).body["items"].as_array().unwrap();
     items.iter().map(|item| (text(item, "name"), text(item, "placement"))).collect()
 }
 
-fn owned(names: &[(String, &str)]) -> Vec<(String, String)> {
+fn to_owned_pairs(names: &[(String, &str)]) -> Vec<(String, String)> {
     names.iter().map(|(name, placement)| (name.clone(), (*placement).to_owned())).collect()
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{AP, EU, US, local_regions};
 use crate::cluster::{Cluster, GLOBAL, assert_success, stderr, stdout};
 use crate::harness::{eventually, rate, run};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
 /// Runs a command against one node.
 async fn run_at(cluster: &Cluster, node: u64, args: &[&str]) -> Output {
@@ -23,7 +23,7 @@ async fn apply(cluster: &Cluster, node: u64, yaml: &str, flags: &[&str]) -> Outp
 
 #[tokio::test]
 async fn the_commands_print_the_placement_that_they_chose() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let (in_eu, in_us) = (format!("placement: \"{EU}\""), format!("placement: \"{US}\""));
     let template = ["template", "create", "ai", "--match", "ai/*", "--rate", "9/1m"];
@@ -48,7 +48,7 @@ async fn the_commands_print_the_placement_that_they_chose() {
 
 #[tokio::test]
 async fn apply_continues_past_a_lost_region() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     let file = |quota: u64| {
         let rule = |region: &str| format!("rate: {quota}/1m, placement: {region}");
@@ -70,7 +70,7 @@ async fn apply_continues_past_a_lost_region() {
 
 #[tokio::test]
 async fn doctor_finds_a_resource_that_is_mostly_used_from_another_region() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     let template = ["template", "create", "ai", "--match", "ai/*", "--rate", "900/1m"];
     assert_success(&run_at(&cluster, 1, &template).await);
@@ -97,7 +97,7 @@ async fn doctor_finds_a_resource_that_is_mostly_used_from_another_region() {
 /// cluster. A PUT or PATCH warns if a limit's window is no longer than that margin.
 #[tokio::test]
 async fn a_put_warns_if_the_margin_of_a_global_grant_reaches_its_window() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured_in(&[(EU, 1), (US, 1)]);
     cluster.global = "[global]\nround_trip_ms = 100\n".to_owned();
     cluster.write();

@@ -5,12 +5,12 @@ use serde_json::json;
 use super::{AP, REGIONS, US, nine_nodes};
 use crate::cluster::{Cluster, GLOBAL, assert_success};
 use crate::harness::{eventually, rate};
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 use crate::voters::{advises_rebalance, voters};
 
 #[tokio::test]
 async fn a_new_cluster_survives_the_loss_of_a_node_and_then_of_another_region() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = nine_nodes().await;
     assert!(!advises_rebalance(&cluster).await);
     let body = json!({"placement": GLOBAL, "limits": rate(1_000, 60_000)});
@@ -34,7 +34,7 @@ async fn a_new_cluster_survives_the_loss_of_a_node_and_then_of_another_region() 
 
 #[tokio::test]
 async fn a_cluster_that_was_bootstrapped_with_an_older_node_keeps_its_voters_until_a_rebalance() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured_in(&REGIONS.map(|region| (region, 3)));
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();

@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 pub const ROUND_TRIP_MS: u64 = 80;
 
 /// The cluster file states a slightly longer round-trip time than the network has.
-const GLOBAL: &str = "[global]\nround_trip_ms = 100\n";
+const GLOBAL_SECTION: &str = "[global]\nround_trip_ms = 100\n";
 
 /// The global group's longest election timeout, which follows from `round_trip_ms`.
 pub const GLOBAL_ELECTION_MAX_MS: u64 = 900;
@@ -26,6 +26,7 @@ pub struct Wan {
     tag: String,
 }
 
+/// Runs `net.py`, and returns its stdout, or its stderr if it fails.
 fn net(args: &[&str]) -> Result<String, String> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testnet/net.py");
     let output = Command::new("python3").arg(script).args(args).output();
@@ -52,35 +53,35 @@ impl Wan {
         let args =
             ["up", "--tag", &wan.tag, "--regions", "3", "--nodes", "3", "--rtt-ms", &round_trip];
 
-        let made = match net(&[&args[..], &["--until-pid", &pid]].concat()) {
-            Ok(made) => made,
-            Err(why)
+        let layout = match net(&[&args[..], &["--until-pid", &pid]].concat()) {
+            Ok(layout) => layout,
+            Err(error)
                 if std::env::var("RATEQUEUE_TEST_NO_NETNS").is_ok_and(|value| value == "1") =>
             {
-                println!("regions: left out: {why}");
+                println!("regions: left out: {error}");
                 return None;
             }
-            Err(why) => panic!(
-                "the network cannot be made: {why}. Run this as root with python3 and nftables (scripts/setup.sh test), or \
+            Err(error) => panic!(
+                "the network cannot be made: {error}. Run this as root with python3 and nftables (scripts/setup.sh test), or \
                  leave it out with RATEQUEUE_TEST_NO_NETNS=1"
             ),
         };
 
-        let made: Value = serde_json::from_str(&made).unwrap();
+        let layout: Value = serde_json::from_str(&layout).unwrap();
         let mut nodes = Vec::new();
-        for (region, name) in made["regions"].as_array().unwrap().iter().zip(REGIONS) {
+        for (region, name) in layout["regions"].as_array().unwrap().iter().zip(REGIONS) {
             let namespace = region["namespace"].as_str().unwrap();
             for node in region["nodes"].as_array().unwrap() {
-                let at =
+                let address =
                     |field: &str| -> SocketAddr { node[field].as_str().unwrap().parse().unwrap() };
-                let place = Addresses { http: at("http"), peer: at("peer") };
+                let addresses = Addresses { http: address("http"), peer: address("peer") };
                 let id = u64::try_from(nodes.len()).unwrap() + 1;
-                nodes.push((id, name.to_owned(), place, Some(namespace.to_owned())));
+                nodes.push((id, name.to_owned(), addresses, Some(namespace.to_owned())));
             }
         }
 
         let mut cluster = Cluster::of("test", nodes[0].2.http.ip(), nodes);
-        cluster.global = GLOBAL.to_owned();
+        cluster.global = GLOBAL_SECTION.to_owned();
         cluster.write();
         Some((wan, cluster))
     }

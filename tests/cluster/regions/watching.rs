@@ -8,14 +8,15 @@ use serde_json::json;
 
 use super::{EU, US, local_regions};
 use crate::harness::concurrency;
-use crate::turn::Turn;
+use crate::machine_lock::MachineLock;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 async fn next(events: &mut EventReader) -> EventMessage {
-    tokio::time::timeout(PATIENCE, events.next()).await.expect("a message arrives in time").unwrap()
+    tokio::time::timeout(TIMEOUT, events.next()).await.expect("a message arrives in time").unwrap()
 }
 
+/// Reads `count` events of the resource `far`, and returns their kinds.
 async fn kinds(events: &mut EventReader, count: usize) -> Vec<EventKind> {
     let mut kinds = Vec::new();
     while kinds.len() < count {
@@ -28,7 +29,7 @@ async fn kinds(events: &mut EventReader, count: usize) -> Vec<EventKind> {
 
 #[tokio::test]
 async fn events_of_another_region_are_streamed_and_its_loss_is_reported() {
-    let _turn = Turn::shared();
+    let _machine = MachineLock::shared();
     let mut cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let body = json!({"placement": EU, "limits": concurrency(1)});
     cluster.at(2).put("/v1/resources/far", body).await.is(201);
@@ -48,12 +49,12 @@ async fn events_of_another_region_are_streamed_and_its_loss_is_reported() {
     let waiting = cluster.at(1).waiting("far", json!({})).await;
     cluster.at(2).release(&held.id()).await.is(200);
     cluster.at(1).release(&waiting.id()).await.is(200);
-    let told = {
+    let expected = {
         use EventKind::{Granted, Queued, Released};
         [Granted, Queued, Released, Granted, Released]
     };
     for reader in &mut readers {
-        assert_eq!(kinds(reader, told.len()).await, told);
+        assert_eq!(kinds(reader, expected.len()).await, expected);
     }
 
     cluster.node_mut(1).kill().await;

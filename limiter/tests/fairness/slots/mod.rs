@@ -17,7 +17,7 @@ const INTERVALS: [f64; 4] = [5.0, 15.0, 50.0, 150.0];
 /// allowed error. A result above 1 is unfair.
 ///
 /// A slot cannot be preempted, so the allowed error is the tolerance plus two holds per slot.
-fn error(workload: &Workload, mut run: Run<'_>, from_s: f64) -> f64 {
+fn share_error(workload: &Workload, mut run: Run<'_>, from_s: f64) -> f64 {
     let (hold_s, mut error) = (workload.longest_hold_s(), 0.0_f64);
     for length_s in INTERVALS.map(|holds| holds * hold_s) {
         run = run.until(from_s + length_s);
@@ -30,8 +30,9 @@ fn error(workload: &Workload, mut run: Run<'_>, from_s: f64) -> f64 {
     error
 }
 
-fn cold_error(workload: &Workload, level: u32) -> f64 {
-    error(workload, Run::new(workload, level), workload.start_s())
+/// The share error on a new resource, measured from the time at which all tenants have started.
+fn cold_start_error(workload: &Workload, level: u32) -> f64 {
+    share_error(workload, Run::new(workload, level), workload.start_s())
 }
 
 /// Random workloads in which every tenant always has waiters.
@@ -68,13 +69,13 @@ fn batch_and_chat(load: fn(u64) -> Load) -> Workload {
 }
 
 /// The largest number of consecutive grants to the first tenant.
-fn longest_series(run: &Run<'_>) -> usize {
+fn longest_streak(run: &Run<'_>) -> usize {
     run.holds.split(|hold| hold.tenant != 0).map(<[_]>::len).max().unwrap()
 }
 
 #[test]
 fn lanes_get_their_shares_from_a_cold_start() {
-    assert_fair(workloads(), |workload| cold_error(workload, LEVEL_MAX));
+    assert_fair(workloads(), |workload| cold_start_error(workload, LEVEL_MAX));
 }
 
 /// The feature level is raised from 5 during the run. The measurement starts two minutes later,
@@ -85,7 +86,7 @@ fn lanes_with_waiters_and_held_leases_get_their_shares_after_an_upgrade() {
     assert_fair(workloads().filter(|it| it.longest_hold_s() >= 2.0), |workload| {
         let holds = [0.01, 1.5, 20.0][workload.seed as usize % 3];
         let at_s = workload.start_s() + holds * workload.longest_hold_s();
-        error(workload, Run::new(workload, LEVEL_FAIRNESS).raised_at(at_s), at_s + 120.0)
+        share_error(workload, Run::new(workload, LEVEL_FAIRNESS).upgraded_at(at_s), at_s + 120.0)
     });
 }
 
@@ -94,7 +95,7 @@ fn an_upgrade_serves_a_lane_that_level_5_has_starved() {
     for (workload, by_s) in [(paid_and_free(), 12.0), (batch_and_chat(tokens), 20.0)] {
         let served = |run: Run<'_>| run.until(by_s).slot_time(1, 0.0, by_s) > 0.0;
         assert!(!served(Run::new(&workload, LEVEL_FAIRNESS)));
-        assert!(served(Run::new(&workload, LEVEL_FAIRNESS).raised_at(10.0)), "{workload:?}");
+        assert!(served(Run::new(&workload, LEVEL_FAIRNESS).upgraded_at(10.0)), "{workload:?}");
     }
 }
 
@@ -102,7 +103,7 @@ fn an_upgrade_serves_a_lane_that_level_5_has_starved() {
 fn the_random_workloads_find_both_faults_of_level_5() {
     for has_rate in [false, true] {
         let mut workloads = workloads().filter(|it| it.rpm.is_some() == has_rate);
-        assert!(workloads.any(|workload| cold_error(&workload, LEVEL_FAIRNESS) > 2.0));
+        assert!(workloads.any(|workload| cold_start_error(&workload, LEVEL_FAIRNESS) > 2.0));
     }
 }
 
@@ -139,11 +140,11 @@ fn slow_first_leases_do_not_starve_another_lane() {
 #[test]
 fn a_long_prompt_does_not_wait_longer_for_a_slot() {
     let workload = batch_and_chat(tokens);
-    let series = |level| longest_series(&Run::new(&workload, level).until(300.0));
-    assert!(series(LEVEL_FAIRNESS) > 25);
+    let streak = |level| longest_streak(&Run::new(&workload, level).until(300.0));
+    assert!(streak(LEVEL_FAIRNESS) > 25);
     // The batch takes both slots before the chat worker acquires again. A FIFO queue would give the
     // batch 8 consecutive grants.
-    assert!(series(LEVEL_MAX) <= 4, "{}", series(LEVEL_MAX));
+    assert!(streak(LEVEL_MAX) <= 4, "{}", streak(LEVEL_MAX));
 }
 
 #[test]
@@ -153,5 +154,5 @@ fn scalar_loads_with_only_a_concurrency_limit_keep_the_grant_order_of_level_5() 
         |run: Run<'_>| -> Vec<_> { run.until(600.0).holds.iter().map(|it| it.tenant).collect() };
     let expected = order(Run::new(&workload, LEVEL_FAIRNESS));
     assert_eq!(order(Run::new(&workload, LEVEL_MAX)), expected);
-    assert_eq!(order(Run::new(&workload, LEVEL_FAIRNESS).raised_at(50.0)), expected);
+    assert_eq!(order(Run::new(&workload, LEVEL_FAIRNESS).upgraded_at(50.0)), expected);
 }

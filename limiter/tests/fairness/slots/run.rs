@@ -25,7 +25,7 @@ enum Step {
     Acquire(usize),
     Release(usize, LeaseId),
     Keepalive,
-    Raise,
+    Upgrade,
 }
 
 pub struct Run<'a> {
@@ -54,6 +54,7 @@ impl<'a> Run<'a> {
             waiting: Vec::new(),
         };
         run.schedule(0.0, Step::Put);
+        // A waiter is cancelled after 15 s without a keepalive.
         run.schedule(14.0, Step::Keepalive);
         for (nth, tenant) in workload.tenants.iter().enumerate() {
             (0..tenant.workers).for_each(|_| run.schedule(tenant.start_s, Step::Acquire(nth)));
@@ -62,11 +63,12 @@ impl<'a> Run<'a> {
     }
 
     /// Schedules an upgrade to the highest feature level.
-    pub fn raised_at(mut self, at_s: f64) -> Self {
-        self.schedule(at_s, Step::Raise);
+    pub fn upgraded_at(mut self, at_s: f64) -> Self {
+        self.schedule(at_s, Step::Upgrade);
         self
     }
 
+    /// Runs the scheduled steps until the time reaches `end_s`.
     pub fn until(mut self, end_s: f64) -> Self {
         while self.seconds() < end_s {
             let ((at, _), step) = self.steps.pop_first().unwrap();
@@ -127,7 +129,7 @@ impl<'a> Run<'a> {
                 self.schedule(at_s + 14.0, Step::Keepalive);
                 Command::Keepalive(Keepalive { leases: self.waiting[..].into() })
             }
-            Step::Raise => Command::RaiseLevel(LEVEL_MAX),
+            Step::Upgrade => Command::RaiseLevel(LEVEL_MAX),
         }
     }
 
@@ -140,14 +142,18 @@ impl<'a> Run<'a> {
                 EventKind::Queued { lease, .. } => self.waiting.push(lease),
                 EventKind::Granted { lease, .. } => {
                     self.waiting.retain(|other| *other != lease);
-                    self.hold(event.lane.as_ref().unwrap().as_str()[1..].parse().unwrap(), lease);
+                    self.start_hold(
+                        event.lane.as_ref().unwrap().as_str()[1..].parse().unwrap(),
+                        lease,
+                    );
                 }
                 _ => {}
             }
         }
     }
 
-    fn hold(&mut self, tenant: usize, lease: LeaseId) {
+    /// Records a grant, and schedules its release after a random hold time.
+    fn start_hold(&mut self, tenant: usize, lease: LeaseId) {
         let Workload { spread, warm_up_s, .. } = *self.workload;
         let factor = self.dice.random_range(1.0 - spread..=1.0 + spread);
         let granted = self.seconds();

@@ -69,7 +69,7 @@ impl Workload {
     /// The mean number of slots that each tenant should hold.
     pub fn shares(&self) -> Vec<f64> {
         let weights: Vec<_> = self.tenants.iter().map(|tenant| (tenant.weight, 0.0)).collect();
-        Scenario::plain(Shape::Buckets, [0; 2], 0, &weights).shares(self.slots as f64, true)
+        Scenario::fixed(Shape::Buckets, [0; 2], 0, &weights).shares(self.slots as f64, true)
     }
 
     pub fn longest_hold_s(&self) -> f64 {

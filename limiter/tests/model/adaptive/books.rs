@@ -1,5 +1,5 @@
-//! Tracks a lower bound ([`Floor`]) and an upper bound ([`Cover`]) on the usage of each rate limit
-//! of one resource, from the commands and events of each log entry.
+//! Tracks a lower bound ([`LowerBound`]) and an upper bound ([`UpperBound`]) on the usage of each
+//! rate limit of one resource, from the commands and events of each log entry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,15 +9,16 @@ use ratequeue_limiter::{
     PauseCause, ResourceName, ResourceSpec, ResourceUsage, State, WorkOutcome, caps,
 };
 
-use super::cover::Cover;
-use super::floor::Floor;
+use super::cover::UpperBound;
+use super::floor::LowerBound;
 use super::{Lease, Limit};
 use crate::run::ensure;
 
+/// The two bounds on the usage of one rate limit.
 #[derive(Debug, Default)]
-struct Account {
-    floor: Floor,
-    cover: Cover,
+struct LimitBounds {
+    lower: LowerBound,
+    upper: UpperBound,
     /// The calendar period, the pace and the provider's limit after the last entry.
     generation: Option<u64>,
     pace: u64,
@@ -25,16 +26,16 @@ struct Account {
 }
 
 #[derive(Debug, Default)]
-pub struct Books {
+pub struct UsageBounds {
     /// The definition after the last entry, which is the template's if there is no instance.
     spec: Option<Arc<ResourceSpec>>,
     pub usage: Option<ResourceUsage>,
-    accounts: BTreeMap<LimitName, Account>,
+    by_limit: BTreeMap<LimitName, LimitBounds>,
     /// The latest time at which a pause caused by a `throttled` report can end.
     throttled_until: u64,
     now: u64,
     /// The cases that have occurred, for the coverage tally.
-    pub seen: Vec<&'static str>,
+    pub covered_cases: Vec<&'static str>,
 }
 
 /// A command that succeeded in changing the resource or its template.
@@ -45,77 +46,83 @@ pub enum Changed {
     Resumed,
 }
 
-impl Books {
-    fn each(
+impl UsageBounds {
+    /// Visits each rate limit with its bounds, and adds the limit's name and usage to an error.
+    fn for_each_rate_limit(
         &mut self,
-        mut visit: impl FnMut(&Limit<'_>, &mut Account) -> Result<(), String>,
+        mut visit: impl FnMut(&Limit<'_>, &mut LimitBounds) -> Result<(), String>,
     ) -> Result<(), String> {
         let Some(resource) = &self.spec else { return Ok(()) };
         for (name, spec) in resource.limits.iter().filter(|(_, spec)| spec.rule.is_rate()) {
             let mut usages = self.usage.iter().flat_map(|usage| &usage.limits);
             let usage = usages.find(|usage| usage.name == *name);
-            let account = self.accounts.entry(name.clone()).or_default();
-            visit(&Limit { name, spec, resource, usage }, account)
+            let bounds = self.by_limit.entry(name.clone()).or_default();
+            visit(&Limit { name, spec, resource, usage }, bounds)
                 .map_err(|error| format!("{name} with {usage:?}: {error}"))?;
         }
         Ok(())
     }
 
     /// Takes the definition and the paces from the state after an entry, and checks the paces.
-    pub fn read(
+    pub fn refresh(
         &mut self,
         state: &State,
         name: &ResourceName,
         changed: Option<Changed>,
     ) -> Result<(), String> {
         let view = state.resource(name).or_else(|| state.template_of(name));
-        let before = std::mem::replace(&mut self.spec, view.map(|view| view.spec));
+        let old_spec = std::mem::replace(&mut self.spec, view.map(|view| view.spec));
         (self.usage, self.now) = (state.usage(name, state.now()), state.now().0);
         let limits = self.spec.as_ref().map(|spec| &spec.limits);
-        self.accounts.retain(|name, _| {
+        self.by_limit.retain(|name, _| {
             limits.and_then(|limits| limits.get(name)).is_some_and(|limit| limit.rule.is_rate())
         });
 
-        let (now, mut seen) = (self.now, Vec::new());
-        self.each(|limit, Account { floor, cover, generation, pace, provider_limit }| {
-            floor.end_entry();
-            let period = limit.spec.calendar().and_then(|calendar| state.periods().get(&calendar));
-            let period = period.map(|period| period.generation);
-            if std::mem::replace(generation, period) != period {
-                floor.restart(true);
-                cover.begin_period();
-            }
-            let stated = limit.usage.and_then(|usage| usage.provider_limit);
-            let stated_before = std::mem::replace(provider_limit, stated);
-            if stated_before.is_some() && stated.is_some() && stated != stated_before {
-                floor.restart_accepted();
-            }
-            if std::mem::replace(pace, limit.pace()) != limit.pace() {
-                floor.restart_pace(0);
-                cover.probed_at = now;
-                if before.is_some() {
-                    cover.disturbed_at = cover.disturbed_at.max(now);
+        let (now, mut covered_cases) = (self.now, Vec::new());
+        self.for_each_rate_limit(
+            |limit, LimitBounds { lower, upper, generation, pace, provider_limit }| {
+                lower.end_entry();
+                let period =
+                    limit.spec.calendar().and_then(|calendar| state.periods().get(&calendar));
+                let period = period.map(|period| period.generation);
+                if std::mem::replace(generation, period) != period {
+                    lower.restart(true);
+                    upper.begin_period();
                 }
-                seen.extend(limit.usage.and_then(|usage| usage.pace_cause).map(PaceCause::as_str));
-            }
+                let reported = limit.usage.and_then(|usage| usage.provider_limit);
+                let reported_before = std::mem::replace(provider_limit, reported);
+                if reported_before.is_some() && reported.is_some() && reported != reported_before {
+                    lower.restart_accepted();
+                }
+                if std::mem::replace(pace, limit.pace()) != limit.pace() {
+                    lower.restart_pace(0);
+                    upper.probed_at = now;
+                    if old_spec.is_some() {
+                        upper.disturbed_at = upper.disturbed_at.max(now);
+                    }
+                    covered_cases.extend(
+                        limit.usage.and_then(|usage| usage.pace_cause).map(PaceCause::as_str),
+                    );
+                }
 
-            let old = before
-                .as_ref()
-                .and_then(|spec| Some((spec.feedback, spec.limits.get(limit.name)?)));
-            match (changed, old) {
-                (Some(Changed::Resumed), _) => floor.restart_pace(0),
-                (Some(changed), Some((feedback, old))) => {
-                    let is_alike = (&old.cost, old.rule.window_ms(), feedback.adaptive)
-                        == (&limit.spec.cost, limit.spec.rule.window_ms(), true);
-                    floor.restart(is_alike && changed == Changed::Definition);
-                    cover.exhaust(limit.spec.rule, now);
-                    (cover.probed_at, cover.disturbed_at) = (now, cover.disturbed_at.max(now));
+                let old = old_spec
+                    .as_ref()
+                    .and_then(|spec| Some((spec.feedback, spec.limits.get(limit.name)?)));
+                match (changed, old) {
+                    (Some(Changed::Resumed), _) => lower.restart_pace(0),
+                    (Some(changed), Some((feedback, old))) => {
+                        let is_compatible = (&old.cost, old.rule.window_ms(), feedback.adaptive)
+                            == (&limit.spec.cost, limit.spec.rule.window_ms(), true);
+                        lower.restart(is_compatible && changed == Changed::Definition);
+                        upper.exhaust(limit.spec.rule, now);
+                        (upper.probed_at, upper.disturbed_at) = (now, upper.disturbed_at.max(now));
+                    }
+                    _ => {}
                 }
-                _ => {}
-            }
-            check_pace(limit, changed)
-        })?;
-        self.seen.append(&mut seen);
+                check_pace(limit, changed)
+            },
+        )?;
+        self.covered_cases.append(&mut covered_cases);
         Ok(())
     }
 
@@ -136,25 +143,25 @@ impl Books {
             self.throttled_until = self.throttled_until.max(now + pause_ms * 1000);
         }
         let throttled_until = self.throttled_until;
-        let _ = self.each(|limit, Account { floor, cover, .. }| {
+        let _ = self.for_each_rate_limit(|limit, LimitBounds { lower, upper, .. }| {
             if let Some(used) = usage_by_window(limit.spec.rule.window_ms()) {
-                floor.report_usage(limit, id, used);
+                lower.report_usage(limit, id, used);
                 // A dimension that the report omits keeps its charge.
-                let most =
+                let max_units =
                     used.total() + if let Load::Map(_) = used { lease.load.total() } else { 0 };
-                cover.charge(Some(&lease.lane), most, now);
+                upper.charge(Some(&lease.lane), max_units, now);
             }
             if is_rejected {
-                floor.reject(id);
-                cover.disturbed_at = throttled_until;
+                lower.reject(id);
+                upper.disturbed_at = throttled_until;
             }
             if feedback.observed.contains_key(limit.name) {
                 let reset_ms = feedback.quotas.get(limit.name).and_then(|quota| quota.reset_ms);
                 let early_ms = limit.spec.calendar().map(|_| caps::EARLY_OBSERVATION_MS);
-                floor.restart_pace(now + reset_ms.max(early_ms).unwrap_or(0) * 1000);
-                cover.disturbed_at = cover.disturbed_at.max(now);
+                lower.restart_pace(now + reset_ms.max(early_ms).unwrap_or(0) * 1000);
+                upper.disturbed_at = upper.disturbed_at.max(now);
                 if !limit.is_metered() {
-                    cover.exhaust(limit.spec.rule, now);
+                    upper.exhaust(limit.spec.rule, now);
                 }
             }
             Ok(())
@@ -162,52 +169,52 @@ impl Books {
     }
 
     /// Applies an event to the bounds. If it is a grant, first checks that the grant was allowed.
-    pub fn follow(
+    pub fn apply_event(
         &mut self,
         event: &EventKind,
         leases: &BTreeMap<LeaseId, Lease>,
     ) -> Result<(), String> {
-        let (now, mut seen) = (self.now, Vec::new());
-        self.each(|limit, Account { floor, cover, .. }| {
+        let (now, mut covered_cases) = (self.now, Vec::new());
+        self.for_each_rate_limit(|limit, LimitBounds { lower, upper, .. }| {
             let cost = |id: &LeaseId| leases[id].load.cost(&limit.spec.cost);
             match event {
-                EventKind::Granted { path: GrantPath::Adopted, .. } => cover.probed_at = now,
+                EventKind::Granted { path: GrantPath::Adopted, .. } => upper.probed_at = now,
                 EventKind::Granted { lease: id, .. } | EventKind::Recharged { lease: id } => {
                     // Skip the check for permits, which are charged after their grant. The tests in
                     // `tests/holders/` cover them.
                     let is_fast =
                         matches!(event, EventKind::Granted { path, .. } if path.is_fast());
-                    if !is_fast && floor.check(limit, &leases[id], now)? {
-                        seen.push("grant that fills a pace");
+                    if !is_fast && lower.check(limit, &leases[id], now)? {
+                        covered_cases.push("grant that fills a pace");
                     }
-                    floor.charge(*id, &leases[id], cost(id), now);
-                    cover.charge(Some(&leases[id].lane), cost(id), now);
-                    cover.probed_at = now;
+                    lower.charge(*id, &leases[id], cost(id), now);
+                    upper.charge(Some(&leases[id].lane), cost(id), now);
+                    upper.probed_at = now;
                     if matches!(event, EventKind::Granted { waited_us: 1.., .. }) {
-                        floor.may_be_spaced = true;
-                        cover.disturbed_at = cover.disturbed_at.max(now);
+                        lower.may_be_spaced = true;
+                        upper.disturbed_at = upper.disturbed_at.max(now);
                     }
                 }
-                EventKind::Ended { lease, state: LeaseState::Lapsed, .. } => floor.lapse(*lease),
-                EventKind::Deferred { lease, .. } => floor.defer(*lease),
+                EventKind::Ended { lease, state: LeaseState::Lapsed, .. } => lower.lapse(*lease),
+                EventKind::Deferred { lease, .. } => lower.defer(*lease),
                 EventKind::Debited { lease, .. } => {
-                    floor.confirm(*lease);
-                    cover.charge(Some(&leases[lease].lane), leases[lease].most, now);
+                    lower.confirm(*lease);
+                    upper.charge(Some(&leases[lease].lane), leases[lease].max_cost, now);
                 }
                 EventKind::Block(BlockEvent::WrittenOff { debited, .. }) => {
                     let own = debited.iter().filter(|(name, _)| name == limit.name);
-                    cover.charge(None, own.map(|(_, units)| units).sum(), now);
-                    cover.probed_at = now;
+                    upper.charge(None, own.map(|(_, units)| units).sum(), now);
+                    upper.probed_at = now;
                 }
                 EventKind::Block(BlockEvent::SettledLate { load, .. }) => {
-                    cover.charge(None, load.cost(&limit.spec.cost), now);
-                    cover.probed_at = now;
+                    upper.charge(None, load.cost(&limit.spec.cost), now);
+                    upper.probed_at = now;
                 }
                 _ => {}
             }
             Ok(())
         })?;
-        self.seen.append(&mut seen);
+        self.covered_cases.append(&mut covered_cases);
         Ok(())
     }
 
@@ -218,29 +225,34 @@ impl Books {
         violated: &[LimitName],
         ceilings: &[LimitName],
     ) -> Result<(), String> {
-        let (now, mut seen) = (self.now, Vec::new());
-        self.each(|limit, Account { cover, .. }| {
+        let (now, mut covered_cases) = (self.now, Vec::new());
+        self.for_each_rate_limit(|limit, LimitBounds { upper, .. }| {
             let is_paced = limit.pace() < limit.spec.rule.quota();
             if violated.contains(limit.name) {
-                cover.check_blocked(limit, lease, now)?;
+                upper.check_blocked(limit, lease, now)?;
                 let kind =
                     if limit.is_metered() { "held by a pace" } else { "held by a long pace" };
-                seen.extend(is_paced.then_some(kind));
+                covered_cases.extend(is_paced.then_some(kind));
 
                 let mut lanes = limit.resource.lanes.values();
-                let is_shared = lanes.any(|lane| lane.reserve.contains_key(limit.name));
+                let has_reserves = lanes.any(|lane| lane.reserve.contains_key(limit.name));
                 let remaining = limit.usage.map_or(0, |usage| usage.remaining);
-                ensure(is_shared || lease.load.cost(&limit.spec.cost).max(1) > remaining, || {
-                    format!("{lease:?} is blocked although it fits the reported remaining units")
-                })?;
+                ensure(
+                    has_reserves || lease.load.cost(&limit.spec.cost).max(1) > remaining,
+                    || {
+                        format!(
+                            "{lease:?} is blocked although it fits the reported remaining units"
+                        )
+                    },
+                )?;
             }
             if ceilings.contains(limit.name) {
-                cover.check_ceiling(limit, lease, now)?;
-                seen.extend(is_paced.then_some("held by a ceiling under a pace"));
+                upper.check_ceiling(limit, lease, now)?;
+                covered_cases.extend(is_paced.then_some("held by a ceiling under a pace"));
             }
             Ok(())
         })?;
-        self.seen.append(&mut seen);
+        self.covered_cases.append(&mut covered_cases);
         Ok(())
     }
 }
@@ -251,15 +263,15 @@ impl Books {
 fn check_pace(limit: &Limit<'_>, changed: Option<Changed>) -> Result<(), String> {
     let Some(usage) = limit.usage else { return Ok(()) };
     let reported = usage.provider_limit.filter(|_| limit.resource.feedback.adaptive);
-    let most = reported.unwrap_or(u64::MAX).min(limit.spec.rule.quota());
-    let least = if limit.is_metered() { 1 } else { most };
-    ensure((least..=most).contains(&limit.pace()) && usage.pace != Some(usage.quota), || {
-        format!("the pace is not between {least} and {most}")
+    let max = reported.unwrap_or(u64::MAX).min(limit.spec.rule.quota());
+    let min = if limit.is_metered() { 1 } else { max };
+    ensure((min..=max).contains(&limit.pace()) && usage.pace != Some(usage.quota), || {
+        format!("the pace is not between {min} and {max}")
     })?;
 
-    let is_new = matches!(usage.pace_cause, None | Some(PaceCause::Starting))
+    let is_feedback_cleared = matches!(usage.pace_cause, None | Some(PaceCause::Starting))
         && (usage.provider_limit, usage.debited) == (None, 0);
-    ensure(changed != Some(Changed::Resumed) || is_new, || {
+    ensure(changed != Some(Changed::Resumed) || is_feedback_cleared, || {
         "a resume kept provider feedback".to_owned()
     })
 }

@@ -1,13 +1,13 @@
-//! The rule of a rate limit, applied to a list of charges.
+//! A reference model of a rate limit. It checks whether a cost fits, given the earlier charges.
 
 use ratequeue_limiter::{Rule, caps};
 
-/// The time of a charge and its units.
-pub type Units = (u64, u128);
+/// A charge, as (time in microseconds, units).
+pub type TimedCharge = (u64, u128);
 
 /// The direction in which a capacity check may err.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Side {
+pub enum Bias {
     /// Errs toward fitting, so a cost that still does not fit must not be granted.
     Lenient,
     /// Errs toward not fitting, so a cost that still fits must be granted.
@@ -38,14 +38,14 @@ pub fn scaled(rule: Rule, quota: u64) -> Rule {
 }
 
 /// The rule of a bucket that may run into debt until a whole quota is in use.
-pub fn overdrawn(rule: Rule) -> Rule {
+pub fn with_overdraft_burst(rule: Rule) -> Rule {
     let Rule::TokenBucket { quota, window_ms, .. } = rule else { return rule };
     Rule::TokenBucket { quota, window_ms, burst: Some(quota.max(rule.capacity())) }
 }
 
 /// Returns the most permissive rule for a lane ceiling. If its burst is below its quota, its bucket
 /// may refill beyond the burst by an eighth of the quota while the lane waits.
-pub fn banked(rule: Rule) -> Rule {
+pub fn with_ceiling_slack(rule: Rule) -> Rule {
     match rule {
         Rule::TokenBucket { quota, window_ms, burst: Some(burst) } if burst < quota => {
             Rule::TokenBucket { quota, window_ms, burst: Some(burst + quota.div_ceil(8)) }
@@ -58,30 +58,33 @@ pub fn banked(rule: Rule) -> Rule {
 /// nothing is in use. For a fixed window, pass only the charges of the current period.
 pub fn fits(
     rule: Rule,
-    charges: impl Iterator<Item = Units>,
+    charges: impl Iterator<Item = TimedCharge>,
     cost: u64,
     now: u64,
-    side: Side,
+    bias: Bias,
 ) -> bool {
     let (window_us, capacity) = (window_us(rule), u128::from(rule.capacity()));
     let free = capacity.saturating_sub(cost.into());
     match rule {
         Rule::TokenBucket { quota, .. } => {
+            // The backlog is scaled by the window, so that `quota` drains in each microsecond.
             let (quota, scale) = (u128::from(quota), u128::from(window_us));
             // Debts beyond one quota may be forgiven.
-            let most = if side == Side::Lenient { (capacity + quota) * scale } else { u128::MAX };
-            let (mut backlog, mut then) = (0_u128, 0);
+            let max_backlog =
+                if bias == Bias::Lenient { (capacity + quota) * scale } else { u128::MAX };
+            let (mut backlog, mut previous_at) = (0_u128, 0);
             for (at, units) in charges.chain([(now, 0)]) {
-                backlog = backlog.saturating_sub(quota * u128::from(at - then));
-                (backlog, then) = ((backlog + units * scale).min(most), at);
+                backlog = backlog.saturating_sub(quota * u128::from(at - previous_at));
+                (backlog, previous_at) = ((backlog + units * scale).min(max_backlog), at);
             }
             backlog <= free * scale
         }
         Rule::SlidingWindow { .. } => {
-            let late_us = window_us.div_ceil(caps::SEGMENTS_PER_WINDOW);
-            let span_us = window_us + if side == Side::Strict { late_us } else { 0 };
-            let counting = charges.filter(|(at, _)| at + span_us > now);
-            counting.map(|(_, units)| units).sum::<u128>() <= free
+            // The core expires charges segment by segment, so one may count for an extra segment.
+            let segment_us = window_us.div_ceil(caps::SEGMENTS_PER_WINDOW);
+            let span_us = window_us + if bias == Bias::Strict { segment_us } else { 0 };
+            let in_window = charges.filter(|(at, _)| at + span_us > now);
+            in_window.map(|(_, units)| units).sum::<u128>() <= free
         }
         _ => charges.map(|(_, units)| units).sum::<u128>() <= free,
     }

@@ -3,14 +3,14 @@
 
 use ratequeue_limiter::{PaceCause, Rule, caps};
 
-use super::bound::{Side, Units, fits, scaled, window_us};
+use super::bound::{Bias, TimedCharge, fits, scaled, window_us};
 use super::{Lease, Limit};
 use crate::run::ensure;
 
 #[derive(Debug, Default)]
-pub struct Cover {
+pub struct UpperBound {
     /// The charges, each with its lane. A charge without a lane counts in every lane.
-    charges: Vec<(Units, Option<String>)>,
+    charges: Vec<(TimedCharge, Option<String>)>,
     /// The index of the first charge of the current calendar period.
     period_from: usize,
     /// The last time at which provider feedback or a saturated queue may have used up the capacity
@@ -21,7 +21,7 @@ pub struct Cover {
     pub probed_at: u64,
 }
 
-impl Cover {
+impl UpperBound {
     pub fn begin_period(&mut self) {
         self.period_from = self.charges.len();
     }
@@ -40,7 +40,7 @@ impl Cover {
         let is_own =
             |other: &Option<String>| lane.is_none() || other.is_none() || other.as_deref() == lane;
         let charges = self.charges[from..].iter().filter(|(_, other)| is_own(other));
-        fits(rule, charges.map(|(units, _)| *units), cost, now, Side::Strict)
+        fits(rule, charges.map(|(units, _)| *units), cost, now, Bias::Strict)
     }
 
     /// Checks that a limit has a reason to block a request.
@@ -74,6 +74,7 @@ impl Cover {
             Some(PaceCause::Starting) => 1,
             _ => scaled(rule, pace).capacity().min(pace - limit.headroom()),
         };
+        // Dividing microseconds by 500 gives twice the window in milliseconds.
         let two_windows = Rule::SlidingWindow { quota: burst, window_ms: window_us(rule) / 500 };
         (self.disturbed_at == 0 || now >= self.disturbed_at + window_us(two_windows))
             && self.fits(two_windows, None, cost, now)

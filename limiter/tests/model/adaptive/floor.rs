@@ -3,7 +3,9 @@
 
 use ratequeue_limiter::{LeaseId, Load, Rule, caps};
 
-use super::bound::{Side, Units, banked, fits, overdrawn, scaled, sliding};
+use super::bound::{
+    Bias, TimedCharge, fits, scaled, sliding, with_ceiling_slack, with_overdraft_burst,
+};
 use super::{Lease, Limit};
 use crate::run::ensure;
 
@@ -26,7 +28,7 @@ struct Charge {
 /// counts. The index skips all existing charges when the contract no longer specifies how much they
 /// count.
 #[derive(Debug, Default)]
-pub struct Floor {
+pub struct LowerBound {
     charges: Vec<Charge>,
     /// The first charge that counts against the configured rule and the ceilings.
     rule_from: usize,
@@ -44,7 +46,7 @@ pub struct Floor {
     pub may_be_spaced: bool,
 }
 
-impl Floor {
+impl LowerBound {
     /// Ends a log entry. If `report_usage` suspended counting, it resumes with the next charge.
     pub fn end_entry(&mut self) {
         self.rule_from = self.rule_from.min(self.charges.len());
@@ -70,6 +72,7 @@ impl Floor {
         (self.pace_from, self.pace_after) = (self.charges.len(), self.pace_after.max(until));
     }
 
+    /// Changes the latest charge of a lease, and restarts the bounds that this makes uncertain.
     fn correct(&mut self, lease: LeaseId, change: impl FnOnce(&mut Charge)) {
         self.restart_pace(0);
         let found = self.charges.iter().rposition(|charge| charge.lease == lease);
@@ -128,19 +131,24 @@ impl Floor {
         });
     }
 
-    fn units(&self, from: usize, counts: impl Fn(&Charge) -> bool) -> impl Iterator<Item = Units> {
-        let charges = self.charges.iter().skip(from).filter(move |charge| counts(charge));
+    /// The charges from the index `from` on for which `include` returns true.
+    fn charges_from(
+        &self,
+        from: usize,
+        include: impl Fn(&Charge) -> bool,
+    ) -> impl Iterator<Item = TimedCharge> {
+        let charges = self.charges.iter().skip(from).filter(move |charge| include(charge));
         charges.map(|charge| (charge.at, charge.units.into()))
     }
 
     /// Returns the headroom that a request may borrow. Borrowing requires an earlier grant to a
     /// lower priority, or to another lane at the same priority.
-    fn loan(&self, limit: &Limit<'_>, lease: &Lease) -> u64 {
-        let is_rival = |charge: &Charge| {
+    fn borrowable_headroom(&self, limit: &Limit<'_>, lease: &Lease) -> u64 {
+        let is_competing = |charge: &Charge| {
             charge.priority > lease.priority
                 || (charge.priority == lease.priority && charge.lane != lease.lane)
         };
-        let may_borrow = self.charges.iter().any(is_rival);
+        let may_borrow = self.charges.iter().any(is_competing);
         if may_borrow { limit.headroom().min(limit.pace() / 20) } else { 0 }
     }
 
@@ -148,9 +156,12 @@ impl Floor {
     /// from the headroom.
     pub fn check(&self, limit: &Limit<'_>, lease: &Lease, now: u64) -> Result<bool, String> {
         let (cost, rule) = (lease.load.cost(&limit.spec.cost), limit.spec.rule);
-        let check = |bound: &str, rule: Rule, cost: u64, units: &mut dyn Iterator<Item = Units>| {
+        let check = |bound: &str,
+                     rule: Rule,
+                     cost: u64,
+                     units: &mut dyn Iterator<Item = TimedCharge>| {
             let units: Vec<_> = units.collect();
-            ensure(fits(rule, units.iter().copied(), cost, now, Side::Lenient), || {
+            ensure(fits(rule, units.iter().copied(), cost, now, Bias::Lenient), || {
                 format!("a grant of {cost} exceeds the {bound}, {rule:?}, at {now} after {units:?}")
             })
         };
@@ -162,28 +173,29 @@ impl Floor {
         // allow a larger burst.
         let is_reserved =
             limit.spec.overdraft && limit.lane(lease).reserve.contains_key(limit.name);
-        let widened = |rule| if is_reserved { overdrawn(rule) } else { rule };
+        let widened = |rule| if is_reserved { with_overdraft_burst(rule) } else { rule };
         let is_kept = |charge: &Charge| !charge.is_deferred;
-        let needed = cost.min(overdraft_needs(limit, lease));
-        let kept = &mut self.units(self.rule_from, is_kept);
+        let needed = cost.min(max_capacity_needed(limit, lease));
+        let kept = &mut self.charges_from(self.rule_from, is_kept);
         check("configured limit", widened(rule), needed, kept)?;
         if let Some(ceiling) = limit.ceiling(lease) {
             let is_own = |charge: &Charge| is_kept(charge) && charge.lane == lease.lane;
             check(
                 "ceiling",
-                banked(ceiling),
+                with_ceiling_slack(ceiling),
                 cost.min(ceiling.capacity()),
-                &mut self.units(self.rule_from, is_own),
+                &mut self.charges_from(self.rule_from, is_own),
             )?;
         }
 
         if limit.is_metered() {
             let is_sent = |charge: &Charge| is_kept(charge) || charge.is_used;
             let quota = sliding(rule, rule.quota());
-            check("quota", quota, cost, &mut self.units(self.meter_from, is_sent))?;
+            check("quota", quota, cost, &mut self.charges_from(self.meter_from, is_sent))?;
 
             let from = self.meter_from.max(self.accepted_from);
-            let accepted = || self.units(from, |charge| is_sent(charge) && !charge.is_rejected);
+            let accepted =
+                || self.charges_from(from, |charge| is_sent(charge) && !charge.is_rejected);
             let below_headroom = sliding(rule, limit.pace() - limit.headroom());
             if limit.may_refill() {
                 let twice = sliding(rule, 2 * limit.pace());
@@ -192,12 +204,12 @@ impl Floor {
             }
             check("pace", sliding(rule, limit.pace()), cost, &mut accepted())?;
             if !self.may_be_spaced {
-                let lent = below_headroom.quota() + self.loan(limit, lease);
-                check("pace less the headroom", sliding(rule, lent), 1, &mut accepted())?;
+                let allowed = below_headroom.quota() + self.borrowable_headroom(limit, lease);
+                check("pace less the headroom", sliding(rule, allowed), 1, &mut accepted())?;
             }
             let after = accepted().chain([(now, cost.into())]);
             return Ok(
-                limit.pace() < rule.quota() && !fits(below_headroom, after, 1, now, Side::Lenient)
+                limit.pace() < rule.quota() && !fits(below_headroom, after, 1, now, Bias::Lenient)
             );
         }
 
@@ -205,10 +217,10 @@ impl Floor {
         if limit.pace() < rule.quota()
             && self.charges.last().is_some_and(|last| now < last.at + probe_us)
         {
-            let counts = |charge: &Charge| is_kept(charge) && charge.at > self.pace_after;
+            let is_paced = |charge: &Charge| is_kept(charge) && charge.at > self.pace_after;
             let paced = widened(scaled(rule, limit.pace()));
             let from = self.pace_from.max(self.rule_from);
-            check("pace of a long window", paced, cost, &mut self.units(from, counts))?;
+            check("pace of a long window", paced, cost, &mut self.charges_from(from, is_paced))?;
         }
         Ok(false)
     }
@@ -216,7 +228,7 @@ impl Floor {
 
 /// Returns the most free capacity that a request can need for a grant. With overdraft, that is the
 /// part of the burst that other lanes have not reserved.
-fn overdraft_needs(limit: &Limit<'_>, lease: &Lease) -> u64 {
+fn max_capacity_needed(limit: &Limit<'_>, lease: &Lease) -> u64 {
     let (rule, lanes) = (limit.spec.rule, &limit.resource.lanes);
     let others = lanes.iter().filter(|(key, _)| key.as_str() != lease.lane);
     let reserves = others.filter_map(|(_, lane)| lane.reserve.get(limit.name));

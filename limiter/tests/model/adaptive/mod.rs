@@ -7,7 +7,7 @@
 //!   books.rs  tracks the charges of a resource from its commands and events
 //!   floor.rs  no grant exceeds the configured limit, a ceiling, or the quota or pace of a window
 //!   cover.rs  no limit blocks a request without a reason, or for long after any feedback
-//!   bound.rs  the arithmetic that floor.rs and cover.rs share
+//!   bound.rs  a reference model of a rate limit, which floor.rs and cover.rs share
 //! ```
 //! `tenants.rs` checks budgets in such a run, and `trial.rs` early rejection.
 //!
@@ -30,11 +30,11 @@ use ratequeue_limiter::{
 };
 
 use crate::kinds::Tally;
-use crate::run::{comes_to_rest, ensure, reload};
+use crate::run::{check_becomes_idle, ensure, reload};
 use crate::steps::translate::{self, resource_name};
 use crate::steps::{Advance, Command, NAMES, Step, is_budget, is_template};
 use crate::twins::Twins;
-use books::{Books, Changed};
+use books::{Changed, UsageBounds};
 use tenants::Tenants;
 
 /// The cases that a long run must cover.
@@ -65,13 +65,13 @@ struct Lease {
     lane: String,
     priority: u8,
     /// An upper bound on its cost under any limit.
-    most: u64,
+    max_cost: u64,
 }
 
 impl Lease {
     fn new(load: &Load, lane: Option<&LaneName>, priority: u8) -> Self {
         let lane = lane.map_or("default", LaneName::as_str).to_owned();
-        Self { load: load.clone(), lane, priority, most: load.total().max(1) }
+        Self { load: load.clone(), lane, priority, max_cost: load.total().max(1) }
     }
 }
 
@@ -85,6 +85,7 @@ struct Limit<'a> {
 }
 
 impl Limit<'_> {
+    /// Returns true for an adaptive limit with a window of at most a minute.
     fn is_metered(&self) -> bool {
         self.resource.feedback.adaptive && bound::window_us(self.spec.rule) <= 60_000_000
     }
@@ -119,10 +120,10 @@ struct Run {
     state: State,
     twins: Option<Twins>,
     index: u64,
-    books: BTreeMap<&'static str, Books>,
+    bounds: BTreeMap<&'static str, UsageBounds>,
     leases: BTreeMap<LeaseId, Lease>,
     /// The resource that granted each lease.
-    places: BTreeMap<LeaseId, &'static str>,
+    resource_of_lease: BTreeMap<LeaseId, &'static str>,
     requests: BTreeMap<u64, LeaseId>,
     /// The salts of the blocks, by id.
     salts: BTreeMap<u64, u128>,
@@ -152,7 +153,7 @@ pub fn run_from(level: u32, steps: &[Step], twins: bool) -> Result<Tally, String
         run.step(step).map_err(|error| format!("at entry {}: {error}", run.index))?;
     }
     run.twins.as_mut().map_or(Ok(()), Twins::finish)?;
-    comes_to_rest(&mut run.state, run.index)?;
+    check_becomes_idle(&mut run.state, run.index)?;
     Ok(run.tally)
 }
 
@@ -175,9 +176,9 @@ impl Run {
             state: State::at_level(level),
             twins: twins.then(|| Twins::at_level(level)),
             index: 0,
-            books: NAMES.map(|name| (name, Books::default())).into(),
+            bounds: NAMES.map(|name| (name, UsageBounds::default())).into(),
             leases: BTreeMap::new(),
-            places: BTreeMap::new(),
+            resource_of_lease: BTreeMap::new(),
             requests: BTreeMap::new(),
             salts: BTreeMap::new(),
             has_date: false,
@@ -195,7 +196,7 @@ impl Run {
         // Ignore distant due times, which belong to evictions. Advancing that far would make the
         // rest of most sequences trivial.
         let due = self.state.next_due().filter(|due| due.since_us(now) < 2 * caps::PACE_KEPT_US);
-        // Start at time 1, because the accounts in `books.rs` use time 0 to mean "never".
+        // Start at time 1, because the bounds in `books.rs` use time 0 to mean "never".
         let stamp = now.max(LogTime(1)).max(match step.advance {
             Advance::By(us) => now.after_us(us),
             Advance::Back(_) => now,
@@ -208,14 +209,14 @@ impl Run {
             // The core repeatedly rechecks an instance whose calendar period is overdue, so skip
             // ahead if no lease is live.
             let is_idle = ticks > IDLE_TICKS_MAX && self.state.leases_live() == 0;
-            self.entry(if is_idle { stamp } else { due }, &Command::Tick)?;
+            self.apply_and_check(if is_idle { stamp } else { due }, &Command::Tick)?;
         }
         step.commands.iter().try_for_each(|command| {
-            self.entry(stamp, command).map_err(|error| format!("{command:?}: {error}"))
+            self.apply_and_check(stamp, command).map_err(|error| format!("{command:?}: {error}"))
         })
     }
 
-    fn entry(&mut self, stamp: LogTime, step: &Command) -> Result<(), String> {
+    fn apply_and_check(&mut self, stamp: LogTime, step: &Command) -> Result<(), String> {
         let block_of = |name: &str, nth: usize| {
             let blocks = self.state.blocks_of(&resource_name(name));
             let block = blocks.iter().rev().nth(nth % blocks.len().max(1))?;
@@ -228,10 +229,10 @@ impl Run {
         if self.level < LEVEL_MAX {
             return Ok(());
         }
-        let seen = match (&mut self.tenants, &command) {
+        let covered_cases = match (&mut self.tenants, &command) {
             (Some(tenants), _) => {
-                tenants.follow(&self.state, (step, &command), &applied)?;
-                std::mem::take(&mut tenants.model.seen)
+                tenants.apply_entry(&self.state, (step, &command), &applied)?;
+                std::mem::take(&mut tenants.model.covered_cases)
             }
             (
                 None,
@@ -239,7 +240,7 @@ impl Run {
             ) => trial::check(&self.state, acquire, &applied.events)?,
             _ => Vec::new(),
         };
-        seen.into_iter().for_each(|kind| *self.tally.entry(kind).or_default() += 1);
+        covered_cases.into_iter().for_each(|kind| *self.tally.entry(kind).or_default() += 1);
         for name in NAMES {
             self.check(name, step, &command, &applied)
                 .map_err(|error| format!("{name}/{error}"))?;
@@ -290,8 +291,8 @@ impl Run {
                     let view = self.state.lease(*lease, self.state.now()).unwrap();
                     self.leases
                         .insert(*lease, Lease::new(&view.load, view.lane.as_ref(), view.priority));
-                    let place = NAMES.iter().find(|name| **name == event.resource.as_str());
-                    self.places.extend(place.map(|place| (*lease, *place)));
+                    let resource = NAMES.iter().find(|name| **name == event.resource.as_str());
+                    self.resource_of_lease.extend(resource.map(|resource| (*lease, *resource)));
                     let request = match step {
                         Command::Adopt { request, .. } if view.is_fast => Some(*request),
                         _ => self.state.request(*lease).unwrap().as_str()[1..].parse().ok(),
@@ -320,17 +321,17 @@ impl Run {
         command: &core::Command,
         applied: &Applied,
     ) -> Result<(), String> {
-        let (books, resource) = (self.books.get_mut(name).unwrap(), resource_name(name));
-        let changed = changed(step, name).filter(|_| applied.outcomes[0].is_ok());
-        let existed = books.usage.is_some();
-        books.read(&self.state, &resource, changed)?;
-        books
-            .seen
-            .extend((existed && books.usage.is_none() && changed.is_none()).then_some("evicted"));
+        let (bounds, resource) = (self.bounds.get_mut(name).unwrap(), resource_name(name));
+        let changed = change_to(step, name).filter(|_| applied.outcomes[0].is_ok());
+        let existed = bounds.usage.is_some();
+        bounds.refresh(&self.state, &resource, changed)?;
+        bounds
+            .covered_cases
+            .extend((existed && bounds.usage.is_none() && changed.is_none()).then_some("evicted"));
 
         if let core::Command::Release(core::Release { lease, used, feedback, .. })
         | core::Command::Extend(core::Extend { lease, used, feedback, .. }) = command
-            && self.places.get(lease) == Some(&name)
+            && self.resource_of_lease.get(lease) == Some(&name)
         {
             let counted = |window_ms| match command {
                 core::Command::Release(release)
@@ -341,10 +342,10 @@ impl Run {
                 _ => None,
             };
             let usage = |window_ms| counted(window_ms).or(used.as_ref());
-            books.report(*lease, &self.leases[lease], usage, feedback);
+            bounds.report(*lease, &self.leases[lease], usage, feedback);
         }
         for event in applied.events.iter().filter(|event| event.resource == resource) {
-            books.follow(&event.kind, &self.leases)?;
+            bounds.apply_event(&event.kind, &self.leases)?;
         }
 
         if let (
@@ -357,13 +358,13 @@ impl Run {
         {
             let violated: Vec<_> = blocked.violated.iter().flatten().cloned().collect();
             let request = Lease::new(&acquire.load, acquire.lane.as_ref(), acquire.priority.get());
-            books.check_blocked(&request, &violated, &blocked.ceilings)?;
+            bounds.check_blocked(&request, &violated, &blocked.ceilings)?;
         }
         if let Some(head) = self.state.queue_head(&resource, self.state.now()) {
-            books.check_blocked(&self.leases[&head.lease], &head.violated, &head.ceilings)?;
+            bounds.check_blocked(&self.leases[&head.lease], &head.violated, &head.ceilings)?;
             check_estimate(&self.state, &resource, &head)?;
         }
-        books.seen.drain(..).for_each(|kind| *self.tally.entry(kind).or_default() += 1);
+        bounds.covered_cases.drain(..).for_each(|kind| *self.tally.entry(kind).or_default() += 1);
         Ok(())
     }
 }
@@ -379,18 +380,19 @@ fn check_estimate(state: &State, name: &ResourceName, head: &QueueHead) -> Resul
         && state.lane_usage(name, 1).is_empty()
         // `retry_after_ms` anticipates the next calendar reset, but `fits_in_ms` does not.
         && usage.limits.iter().all(|limit| limit.resets_in_ms.is_none());
-    let (Phase::Waiting(place), Some(fits_in_ms), true) = (&lease.phase, head.fits_in_ms, is_plain)
+    let (Phase::Waiting(waiter), Some(fits_in_ms), true) =
+        (&lease.phase, head.fits_in_ms, is_plain)
     else {
         return Ok(());
     };
     let expected = fits_in_ms.min(caps::DURATION_MS_MAX)..=fits_in_ms.saturating_add(61_000);
-    ensure(expected.contains(&place.retry_after_ms), || {
-        format!("{head:?} has a wrong wait estimate in {place:?}")
+    ensure(expected.contains(&waiter.retry_after_ms), || {
+        format!("{head:?} has a wrong wait estimate in {waiter:?}")
     })
 }
 
 /// The effect that a command has on a resource if it succeeds.
-fn changed(command: &Command, name: &str) -> Option<Changed> {
+fn change_to(command: &Command, name: &str) -> Option<Changed> {
     let (resource, changed) = match command {
         Command::Put { resource, .. } | Command::Patch { resource, .. } => {
             (resource, Changed::Definition)

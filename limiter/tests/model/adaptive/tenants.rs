@@ -12,8 +12,8 @@ use ratequeue_limiter::{
 };
 
 use crate::billing::{check_ended, check_held, check_rates, check_released, check_rows};
-use crate::compare::refused;
-use crate::naive::{Answer, Model};
+use crate::compare::rejection_response;
+use crate::naive::{Model, Response};
 use crate::run::ensure;
 use crate::steps::translate::resource_name;
 use crate::steps::{
@@ -43,7 +43,7 @@ pub struct Tenants {
     held: BTreeSet<LeaseId>,
 }
 
-fn number(lease: LeaseId) -> usize {
+fn lease_number(lease: LeaseId) -> usize {
     usize::try_from(lease.seq).unwrap()
 }
 
@@ -78,7 +78,7 @@ impl Tenants {
 
     /// Applies a log entry with one command to the model, and compares the model with the core's
     /// state.
-    pub fn follow(
+    pub fn apply_entry(
         &mut self,
         state: &State,
         (step, command): (&Command, &core::Command),
@@ -89,16 +89,16 @@ impl Tenants {
         if outcome.is_ok() {
             self.configure(step);
         }
-        self.follow_report(state, (step, command), outcome)?;
+        self.apply_report(state, (step, command), outcome)?;
         if let (Command::Acquire(acquire, _), Err(refusal)) = (step, outcome) {
             self.check_arrival(acquire, refusal, &applied.events)?;
         }
-        applied.events.iter().try_for_each(|event| self.follow_event(state, event))?;
+        applied.events.iter().try_for_each(|event| self.apply_event(state, event))?;
         self.model.end(usize::MAX);
 
         for lease in &self.held {
             if let Some(Phase::Held(grant)) = state.lease(*lease, state.now()).map(|it| it.phase) {
-                check_held(&self.model, number(*lease), &grant)?;
+                check_held(&self.model, lease_number(*lease), &grant)?;
             }
         }
         for (id, resource) in self.model.resources.iter().enumerate() {
@@ -129,10 +129,10 @@ impl Tenants {
             | Command::BeginPeriod { .. } => {}
             _ => return,
         }
-        self.model.decide(&step);
+        self.model.apply_command(&step);
     }
 
-    fn follow_report(
+    fn apply_report(
         &mut self,
         state: &State,
         commands: (&Command, &core::Command),
@@ -140,26 +140,26 @@ impl Tenants {
     ) -> Result<(), String> {
         match (commands, outcome) {
             ((Command::Extend { report, .. }, _), Ok(Reply::Extended(lease))) => {
-                self.model.extend_bill(number(lease.id), report);
+                self.model.extend_bill(lease_number(lease.id), report);
             }
             ((Command::Release { report, .. }, _), Ok(Reply::Released(released))) => {
                 if released.state == LeaseState::Lapsed {
-                    let is_unused = self.model.bills[&number(released.id)].is_unused(report);
+                    let is_unused = self.model.bills[&lease_number(released.id)].is_unused(report);
                     let is_retry = report.is_unused && !self.held.contains(&released.id);
                     return ensure(is_unused || is_retry, || {
                         format!("{released:?} lapsed although it was used")
                     });
                 }
                 if self.held.remove(&released.id) {
-                    self.model.release_bill(number(released.id), report);
+                    self.model.release_bill(lease_number(released.id), report);
                 }
-                check_released(&self.model, number(released.id), released)?;
+                check_released(&self.model, lease_number(released.id), released)?;
             }
             (
                 (Command::Release { report, .. }, core::Command::Release(release)),
                 Err(Refusal::LeaseExpired),
             ) if self.expired.remove(&release.lease) => {
-                let lease = number(release.lease);
+                let lease = lease_number(release.lease);
                 let resource = &self.model.resources[self.model.bills[&lease].resource];
                 if !resource.deleted && state.has_resource(&resource_name(resource.name)) {
                     self.model.release_bill_late(lease, report);
@@ -176,9 +176,9 @@ impl Tenants {
         self.model.find_or_instantiate(name.unwrap()).unwrap()
     }
 
-    fn fault(&mut self, event: &Event, acquire: &Acquire) -> Option<Answer> {
+    fn expected_rejection(&mut self, event: &Event, acquire: &Acquire) -> Option<Response> {
         let id = self.resource(event);
-        self.model.billing_fault(id, acquire)
+        self.model.billing_rejection(id, acquire)
     }
 
     /// Checks that if a budget or a missing price rejects a new request, the model finds the same
@@ -193,36 +193,33 @@ impl Tenants {
         let (Some(event), Refusal::Budget(_) | Refusal::Unpriced(_)) = (event, refusal) else {
             return Ok(());
         };
-        self.model.seen.push("rejected by a budget on arrival");
-        let fault = self.fault(event, acquire);
-        ensure(fault == Some(refused(refusal)?), || format!("{refusal:?} should be {fault:?}"))
+        self.model.covered_cases.push("rejected by a budget on arrival");
+        let expected = self.expected_rejection(event, acquire);
+        ensure(expected == Some(rejection_response(refusal)?), || {
+            format!("{refusal:?} should be {expected:?}")
+        })
     }
 
-    fn follow_event(&mut self, state: &State, event: &Event) -> Result<(), String> {
+    fn apply_event(&mut self, state: &State, event: &Event) -> Result<(), String> {
         match &event.kind {
             &EventKind::Queued { lease, .. } | &EventKind::Granted { lease, .. } => {
                 let (id, acquire) = (self.resource(event), request_of(state, lease));
-                let fault = self.fault(event, &acquire);
-                ensure(fault.is_none(), || format!("{event:?} despite {fault:?}"))?;
+                let expected = self.expected_rejection(event, &acquire);
+                ensure(expected.is_none(), || format!("{event:?} despite {expected:?}"))?;
                 if matches!(event.kind, EventKind::Granted { .. }) {
-                    self.model.charge_budgets(number(lease), id, &acquire);
+                    self.model.charge_budgets(lease_number(lease), id, &acquire);
                     self.held.insert(lease);
                 }
             }
             EventKind::Ended { lease, state: end, details, .. } => {
-                self.follow_end(
-                    state,
-                    event,
-                    (*lease, *end),
-                    &details.clone().unwrap_or_default(),
-                )?;
+                self.apply_end(state, event, (*lease, *end), &details.clone().unwrap_or_default())?;
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn follow_end(
+    fn apply_end(
         &mut self,
         state: &State,
         event: &Event,
@@ -231,20 +228,20 @@ impl Tenants {
     ) -> Result<(), String> {
         self.held.remove(&lease);
         if let Some(budget) = &details.budget {
-            self.model.seen.push("rejected by a budget after waiting");
-            let fault = self.fault(event, &request_of(state, lease));
-            let is_same = matches!(&fault, Some(Answer::Budget(name, _)) if name == budget);
-            return ensure(is_same, || format!("{event:?} should be {fault:?}"));
+            self.model.covered_cases.push("rejected by a budget after waiting");
+            let expected = self.expected_rejection(event, &request_of(state, lease));
+            let is_same = matches!(&expected, Some(Response::Budget(name, _)) if name == budget);
+            return ensure(is_same, || format!("{event:?} should be {expected:?}"));
         }
         if end == LeaseState::Lapsed {
-            self.model.lapse_bill(number(lease));
+            self.model.lapse_bill(lease_number(lease));
         } else if end == LeaseState::Expired {
             self.expired.insert(lease);
-            self.model.expire_bill(number(lease));
+            self.model.expire_bill(lease_number(lease));
         }
         match end {
             LeaseState::Released | LeaseState::Expired => {
-                check_ended(&self.model, number(lease), details)
+                check_ended(&self.model, lease_number(lease), details)
             }
             _ => Ok(()),
         }

@@ -51,12 +51,12 @@ pub fn check(
     acquire: &Acquire,
     events: &[Event],
 ) -> Result<Vec<&'static str>, String> {
-    let is_refused = events.iter().any(|event| matches!(event.kind, EventKind::Refused { .. }));
+    let is_rejected = events.iter().any(|event| matches!(event.kind, EventKind::Refused { .. }));
     let queued = events.iter().filter(|event| matches!(event.kind, EventKind::Queued { .. }));
     let queued: Vec<_> = queued.map(|event| &event.resource).collect();
-    let mut seen = Vec::new();
-    if !is_refused && queued.is_empty() {
-        return Ok(seen);
+    let mut covered_cases = Vec::new();
+    if !is_rejected && queued.is_empty() {
+        return Ok(covered_cases);
     }
 
     let members: Vec<_> = acquire.members().filter_map(|name| state.resource(name)).collect();
@@ -66,12 +66,12 @@ pub fn check(
         if !member.spec.fail_fast || wait_ms.min(member.spec.queue.max_wait_ms) == 0 {
             continue;
         }
-        seen.extend(match queued.contains(&&member.name) {
+        covered_cases.extend(match queued.contains(&&member.name) {
             true => Vec::from_iter(check_queued(state, &member.name, acquire, wait_ms)?),
             false => check_rejected(state, &member.name, acquire, wait_ms)?,
         });
     }
-    Ok(seen)
+    Ok(covered_cases)
 }
 
 fn check_rejected(
@@ -82,11 +82,12 @@ fn check_rejected(
 ) -> Result<Vec<&'static str>, String> {
     let (spec, usage) =
         (state.resource(name).unwrap().spec, state.usage(name, state.now()).unwrap());
-    let lane = spec.lane(acquire.lane.as_ref().unwrap_or(&core::LaneName::DEFAULT)).max_waiting;
+    let lane_max_waiting =
+        spec.lane(acquire.lane.as_ref().unwrap_or(&core::LaneName::DEFAULT)).max_waiting;
     let waiting = state.waiting(name, None, 1_000, state.now()).unwrap();
     let in_lane = waiting.iter().filter(|waiter| waiter.lane == acquire.lane).count();
     if waiting.len() >= spec.queue.max_waiting as usize
-        || lane.is_some_and(|max| in_lane >= max as usize)
+        || lane_max_waiting.is_some_and(|max| in_lane >= max as usize)
     {
         return Ok(Vec::new());
     }
@@ -132,21 +133,22 @@ fn check_queued(
     }
     // A request that fits at the very end of its wait may be queued, although it then times out.
     let mut trial = Trial::new(state, name)?;
-    let blocked = trial.wait(acquire, wait_ms + 1, Refund::Lapse).map_err(|why| why.to_string())?;
+    let blocked =
+        trial.wait(acquire, wait_ms + 1, Refund::Lapse).map_err(|error| error.to_string())?;
     let Some(blocked) = blocked else { return Ok(Some("queued and granted")) };
 
     let spec = state.resource(name).unwrap().spec;
     let usage = trial.state.usage(name, trial.state.now()).unwrap();
     let is_rate = |limit: &LimitName| spec.limits[limit].rule.is_rate();
     let is_full = usage.limits.iter().filter(|limit| is_rate(&limit.name)).any(|limit| {
-        let is_shared = spec.lanes.values().any(|lane| lane.reserve.contains_key(&limit.name));
+        let has_reserves = spec.lanes.values().any(|lane| lane.reserve.contains_key(&limit.name));
         // While the quota is unknown, `used` omits the debit.
-        let own = limit.used.checked_sub(limit.debited).unwrap_or(limit.used);
+        let granted_units = limit.used.checked_sub(limit.debited).unwrap_or(limit.used);
         let cost = acquire.load.cost(&limit.cost);
-        let exceeds_quota =
-            own > 0 && own + cost > limit.quota.max(spec.limits[&limit.name].rule.capacity());
+        let exceeds_quota = granted_units > 0
+            && granted_units + cost > limit.quota.max(spec.limits[&limit.name].rule.capacity());
         blocked.violated.contains(&Some(limit.name.clone()))
-            && (exceeds_quota || !(is_shared || spec.feedback.adaptive))
+            && (exceeds_quota || !(has_reserves || spec.feedback.adaptive))
     });
     let is_paused = usage.paused.as_ref().is_some_and(|pause| pause.remaining_ms.is_some());
     ensure(!is_paused && !is_full && !blocked.ceilings.iter().any(is_rate), || {

@@ -21,8 +21,8 @@ pub struct KnownLease {
 }
 
 #[derive(Debug, Clone)]
-struct Seen {
-    places: Vec<ResourceName>,
+struct LeaseRecord {
+    resources: Vec<ResourceName>,
     priority: u8,
     state: LeaseState,
 }
@@ -32,7 +32,7 @@ struct Seen {
 pub struct History {
     now: LogTime,
     tokens: BTreeSet<u64>,
-    leases: BTreeMap<LeaseId, Seen>,
+    leases: BTreeMap<LeaseId, LeaseRecord>,
 }
 
 fn ensure(holds: bool, text: impl FnOnce() -> String) -> Result<(), String> {
@@ -65,7 +65,7 @@ impl History {
                 EventKind::Deleted => self.deleted(&event.resource),
                 _ => {}
             }
-            self.counted(event, &known)?;
+            self.check_counts(event, &known)?;
         }
 
         Ok(())
@@ -73,14 +73,18 @@ impl History {
 
     /// Checks an event's counts of waiting and held leases. A waiter that is passed over (skipped
     /// because its client disconnected) does not count as waiting.
-    fn counted(&self, event: &Event, of: &impl Fn(LeaseId) -> KnownLease) -> Result<(), String> {
+    fn check_counts(
+        &self,
+        event: &Event,
+        lookup: &impl Fn(LeaseId) -> KnownLease,
+    ) -> Result<(), String> {
         let Some(standing) = event.standing else { return Ok(()) };
         let (mut waiting, mut held) = (0..=0, 0);
-        for (lease, seen) in &self.leases {
-            match seen.state {
-                _ if !seen.places.contains(&event.resource) => {}
+        for (lease, record) in &self.leases {
+            match record.state {
+                _ if !record.resources.contains(&event.resource) => {}
                 LeaseState::Waiting => {
-                    let counts = u64::from(!of(*lease).may_be_overtaken);
+                    let counts = u64::from(!lookup(*lease).may_be_overtaken);
                     waiting = waiting.start() + counts..=waiting.end() + 1;
                 }
                 LeaseState::Held => held += 1,
@@ -88,19 +92,25 @@ impl History {
             }
         }
 
-        let fits = waiting.contains(&standing.queue_depth) && standing.held == held;
-        ensure(fits, || format!("expected {waiting:?} waiting and {held} held leases in {event:?}"))
+        let is_match = waiting.contains(&standing.queue_depth) && standing.held == held;
+        ensure(is_match, || {
+            format!("expected {waiting:?} waiting and {held} held leases in {event:?}")
+        })
     }
 
     fn begin(&mut self, event: &Event, lease: LeaseId, known: KnownLease, state: LeaseState) {
-        let seen = Seen { places: vec![event.resource.clone()], priority: known.priority, state };
-        self.leases.insert(lease, seen);
+        let record = LeaseRecord {
+            resources: vec![event.resource.clone()],
+            priority: known.priority,
+            state,
+        };
+        self.leases.insert(lease, record);
     }
 
     fn queued(&mut self, event: &Event, lease: LeaseId, known: KnownLease) -> Result<(), String> {
-        if let Some(seen) = self.leases.get_mut(&lease) {
-            let is_new = known.is_pooled && !seen.places.contains(&event.resource);
-            seen.places.push(event.resource.clone());
+        if let Some(record) = self.leases.get_mut(&lease) {
+            let is_new = known.is_pooled && !record.resources.contains(&event.resource);
+            record.resources.push(event.resource.clone());
             return ensure(is_new, || format!("{lease} joined the queue again"));
         }
         ensure(self.leases.keys().all(|other| other.seq < lease.seq), || {
@@ -111,12 +121,12 @@ impl History {
     }
 
     fn withdrawn(&mut self, event: &Event, lease: LeaseId) -> Result<(), String> {
-        let places =
-            &mut self.leases.get_mut(&lease).ok_or("an unknown lease is withdrawn")?.places;
-        let before = places.len();
-        places.retain(|place| *place != event.resource);
-        ensure(before > 1 && places.len() == before - 1, || {
-            format!("invalid withdrawal: {lease} now waits in {places:?}")
+        let resources =
+            &mut self.leases.get_mut(&lease).ok_or("an unknown lease is withdrawn")?.resources;
+        let before = resources.len();
+        resources.retain(|resource| *resource != event.resource);
+        ensure(before > 1 && resources.len() == before - 1, || {
+            format!("invalid withdrawal: {lease} now waits in {resources:?}")
         })
     }
 
@@ -128,22 +138,23 @@ impl History {
         event: &Event,
         lease: LeaseId,
         path: GrantPath,
-        of: &impl Fn(LeaseId) -> KnownLease,
+        lookup: &impl Fn(LeaseId) -> KnownLease,
     ) -> Result<(), String> {
-        let known = of(lease);
-        let before = self.leases.get(&lease).map(|seen| seen.state);
+        let known = lookup(lease);
+        let before = self.leases.get(&lease).map(|record| record.state);
         ensure(before.is_none_or(|state| state == LeaseState::Waiting), || {
             format!("{lease} was granted in the state {before:?}")
         })?;
-        let is_elsewhere = |seen: &Seen| seen.places != [event.resource.clone()];
+        let is_elsewhere = |record: &LeaseRecord| record.resources != [event.resource.clone()];
         ensure(!self.leases.get(&lease).is_some_and(is_elsewhere), || {
             format!("{lease} still waits elsewhere")
         })?;
-        let mine = (known.priority, lease.seq);
-        let overtaken = self.leases.iter().find(|(other, seen)| {
-            let before = seen.places.contains(&event.resource) && (seen.priority, other.seq) < mine;
+        let order = (known.priority, lease.seq);
+        let overtaken = self.leases.iter().find(|(other, record)| {
+            let before =
+                record.resources.contains(&event.resource) && (record.priority, other.seq) < order;
             let counts = |other: KnownLease| other.lane == known.lane && !other.may_be_overtaken;
-            seen.state == LeaseState::Waiting && before && counts(of(**other))
+            record.state == LeaseState::Waiting && before && counts(lookup(**other))
         });
         ensure(overtaken.is_none() || path.is_fast(), || {
             format!("{lease} overtook {overtaken:?}")
@@ -159,32 +170,33 @@ impl History {
         known: KnownLease,
     ) -> Result<(), String> {
         let now = self.now;
-        let Some(seen) = self.leases.get_mut(&lease) else {
+        let Some(record) = self.leases.get_mut(&lease) else {
             return Err(format!("{lease} ended before it began"));
         };
 
-        let fitting = match state {
-            LeaseState::Released => seen.state == LeaseState::Held,
-            LeaseState::Expired => seen.state == LeaseState::Held && now >= known.deadline,
+        let is_valid = match state {
+            LeaseState::Released => record.state == LeaseState::Held,
+            LeaseState::Expired => record.state == LeaseState::Held && now >= known.deadline,
             LeaseState::Lapsed => {
-                seen.state == LeaseState::Held
+                record.state == LeaseState::Held
                     && known.claim_until.is_some_and(|at| now >= at.min(known.deadline))
             }
-            LeaseState::TimedOut => seen.state == LeaseState::Waiting && now >= known.until,
-            LeaseState::Cancelled | LeaseState::Rejected => seen.state == LeaseState::Waiting,
+            LeaseState::TimedOut => record.state == LeaseState::Waiting && now >= known.until,
+            LeaseState::Cancelled | LeaseState::Rejected => record.state == LeaseState::Waiting,
             LeaseState::Waiting | LeaseState::Held => false,
         };
 
-        ensure(fitting, || {
-            format!("{lease} must not go from {:?} to {state:?} at {now}: {known:?}", seen.state)
+        ensure(is_valid, || {
+            format!("{lease} must not go from {:?} to {state:?} at {now}: {known:?}", record.state)
         })?;
-        seen.state = state;
+        record.state = state;
         Ok(())
     }
 
     /// Drops the held leases of a deleted resource, which get no events.
     fn deleted(&mut self, resource: &ResourceName) {
-        self.leases
-            .retain(|_, seen| !seen.places.contains(resource) || seen.state != LeaseState::Held);
+        self.leases.retain(|_, record| {
+            !record.resources.contains(resource) || record.state != LeaseState::Held
+        });
     }
 }

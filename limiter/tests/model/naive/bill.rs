@@ -88,7 +88,7 @@ pub struct Bill {
     reported: Option<Load>,
     /// True if a `throttled` report can waive the bill. That requires budgets, prices or daily
     /// usage.
-    pub heeds_throttling: bool,
+    pub is_waivable: bool,
     is_throttled: bool,
     has_output: bool,
     pub is_unsettled: bool,
@@ -118,7 +118,7 @@ impl Bill {
             over_budget: Vec::new(),
             reports: Vec::new(),
             reported: None,
-            heeds_throttling: false,
+            is_waivable: false,
             is_throttled: false,
             has_output: false,
             is_unsettled: false,
@@ -165,7 +165,7 @@ impl Bill {
         let mut billed = report.billed.into_iter().flatten();
         self.has_output |= matches!(used, Some(Used::Map([_, Some(1..)])))
             || billed.any(|(name, units)| name.starts_with("output") && *units > 0);
-        self.is_throttled |= report.throttled.is_some() && self.heeds_throttling;
+        self.is_throttled |= report.throttled.is_some() && self.is_waivable;
         self.is_throttled &= report.is_ok != Some(true);
 
         // An extend without usage reports only an outcome, which is recorded above.
@@ -229,8 +229,9 @@ impl Bill {
 
     /// The highest reported units of each dimension.
     pub fn highest(&self) -> [Option<u64>; 2] {
-        let of = |used: &Used, i: usize| if let Used::Map(units) = used { units[i] } else { None };
-        [0, 1].map(|i| self.reports.iter().filter_map(|used| of(used, i)).max())
+        let units_of =
+            |used: &Used, i: usize| if let Used::Map(units) = used { units[i] } else { None };
+        [0, 1].map(|i| self.reports.iter().filter_map(|used| units_of(used, i)).max())
     }
 
     fn running_totals(&self) -> Option<Load> {

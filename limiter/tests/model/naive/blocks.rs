@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::limit::{Charged, capacity, cost_of};
 use super::pools::is_final;
-use super::{Answer, LeaseStage, Model};
+use super::{LeaseStage, Model, Response};
 use crate::steps::{Acquire, COSTS, Cost, Kind, Load, Open, Sync};
 
 const SECOND_US: u64 = 1_000_000;
@@ -52,11 +52,11 @@ impl Model {
     /// The units of a limit that blocks reserve.
     pub fn reserved(&self, id: usize, limit: &str) -> u64 {
         let spec = &self.resources[id].limits[limit].spec;
-        let of = |block: &Block| match spec.kind {
+        let reserved_by = |block: &Block| match spec.kind {
             Kind::Concurrency => block.permits - block.settled - block.adopted.len() as u64,
             _ => block.units[spec.cost as usize],
         };
-        self.blocks_of(id).map(of).sum()
+        self.blocks_of(id).map(reserved_by).sum()
     }
 
     /// Returns the units charged to a limit for written-off blocks. They are refunded if the holder
@@ -80,30 +80,30 @@ impl Model {
         self.blocks.iter().position(has)
     }
 
-    pub(super) fn sync(&mut self, sync: &Sync) -> Answer {
-        let mut made = Vec::new();
+    pub(super) fn sync(&mut self, sync: &Sync) -> Response {
+        let mut created = Vec::new();
         if let Some(target) = self.block_target(sync.resource, sync.block).cloned() {
             let next = (target.first + target.settled).saturating_add_signed(sync.skip);
             for (number, (acquire, call)) in (next..).zip(&sync.settles) {
                 let Some(block) = self.block_with(number) else { continue };
-                made.extend(self.settle_permit(block, (number, target.salt), acquire, *call));
+                created.extend(self.settle_permit(block, (number, target.salt), acquire, *call));
                 let is_last = number + 1 == next + sync.settles.len() as u64;
                 if is_last || self.block_with(number + 1) != Some(block) {
-                    self.turns(self.blocks[block].resource);
+                    self.grant_waiters(self.blocks[block].resource);
                 }
             }
             let granted = sync.close.map(|more| target.settled + more);
             let is_closed =
                 |block: &Block| (block.first, Some(block.settled)) == (target.first, granted);
             if let Some(block) = self.blocks.iter().position(is_closed) {
-                self.seen.push("block closed");
+                self.covered_cases.push("block closed");
                 let block = self.blocks.remove(block);
                 self.refund_write_off(&block);
-                self.turns(target.resource);
+                self.grant_waiters(target.resource);
             }
         }
         sync.open.iter().for_each(|open| self.open(sync.resource, open));
-        Answer::Permits(made)
+        Response::Permits(created)
     }
 
     fn refund_write_off(&mut self, block: &Block) {
@@ -111,22 +111,22 @@ impl Model {
         for (name, limit) in resource.limits.iter_mut().filter(|_| self.level > 4) {
             let charge = block.charges.get(name).filter(|charge| charge.uid == limit.uid);
             if charge.is_some_and(|charge| limit.refund(charge, charge.units, self.now) > 0) {
-                self.seen.push("write-off refunded");
+                self.covered_cases.push("write-off refunded");
             }
         }
     }
 
     /// After a rejection, recalls the blocks of each resource on which the request would have fit
     /// if no blocks had reserved capacity.
-    pub(super) fn recall_after(&mut self, acquire: &Acquire, answer: &Answer) {
-        let is_rejected = match answer {
-            Answer::OneOf(refusals) => {
-                !is_final(&refusals[0]) || matches!(refusals[0], Answer::Budget(..))
+    pub(super) fn recall_after(&mut self, acquire: &Acquire, response: &Response) {
+        let is_rejected = match response {
+            Response::OneOf(rejections) => {
+                !is_final(&rejections[0]) || matches!(rejections[0], Response::Budget(..))
             }
-            Answer::LimitExceeded(_)
-            | Answer::QueueFull(_)
-            | Answer::LaneFull(_)
-            | Answer::Budget(..) => true,
+            Response::LimitExceeded(_)
+            | Response::QueueFull(_)
+            | Response::LaneFull(_)
+            | Response::Budget(..) => true,
             _ => false,
         };
         let names = std::iter::once(&acquire.resource).chain(&acquire.alternatives);
@@ -138,11 +138,11 @@ impl Model {
             });
             if fits_alone
                 && !self.blocking(id, &acquire.load).is_empty()
-                && self.impossible(id, &acquire.load).is_none()
-                && !self.is_waited_for(id)
+                && self.permanent_rejection(id, &acquire.load).is_none()
+                && !self.has_waiters(id)
                 && !self.is_paused(id)
             {
-                self.seen.push("recalled by a rejection");
+                self.covered_cases.push("recalled by a rejection");
                 self.recalled_until.insert(id, self.now + 3 * SECOND_US);
             }
         }
@@ -152,8 +152,8 @@ impl Model {
         self.recalled_until.get(&id).is_some_and(|until| self.now < *until)
     }
 
-    pub(super) fn is_waited_for(&self, id: usize) -> bool {
-        !self.places(id, |_| true).is_empty() || self.first_deferred(id).is_some()
+    pub(super) fn has_waiters(&self, id: usize) -> bool {
+        !self.waiters_where(id, |_| true).is_empty() || self.first_deferred(id).is_some()
     }
 
     /// Settles one permit of a block. Returns the lease that this creates, if any.
@@ -166,7 +166,7 @@ impl Model {
     ) -> Option<usize> {
         let block = &mut self.blocks[block];
         if number != block.first + block.settled {
-            self.seen.push("settle ignored");
+            self.covered_cases.push("settle ignored");
             return None;
         }
         let (id, costs) = (block.resource, COSTS.map(|cost| cost_of(cost, &acquire.load)));
@@ -178,21 +178,24 @@ impl Model {
         let permit = if block.is_overdrawn { Permit::Overdrawn } else { Permit::Reserved };
         let was_adopted = block.adopted.remove(&number);
         if self.resources[id].deleted {
-            self.seen.push("settled after a delete");
+            self.covered_cases.push("settled after a delete");
             return None;
         }
         if was_adopted {
-            self.seen.push("settled after its adoption");
+            self.covered_cases.push("settled after its adoption");
             self.settle_adopted(id, number, costs);
             let lease =
-                self.leases.iter().position(|lease| lease.number == number && !lease.forgotten);
+                self.leases.iter().position(|lease| lease.number == number && !lease.is_evicted);
             lease.into_iter().for_each(|lease| self.settle_bill(lease, acquire));
             return None;
         }
 
-        let is_taken = self.of_request(acquire.request).is_some()
-            || self.memos.iter().any(|memo| memo.request == acquire.request);
-        self.seen.push(if is_taken { "duplicate key" } else { "settled" });
+        let is_taken = self.lease_of_request(acquire.request).is_some()
+            || self
+                .remembered
+                .iter()
+                .any(|request_record| request_record.request == acquire.request);
+        self.covered_cases.push(if is_taken { "duplicate key" } else { "settled" });
         let lease = self.hold_permit(id, (number, salt), acquire, call, permit);
         self.leases[lease].is_unkeyed = is_taken;
         Some(lease)
@@ -207,12 +210,12 @@ impl Model {
         permit: Permit,
     ) -> usize {
         self.open_lane(id, acquire.lane);
-        let lease = self.admit(acquire, call, &[id], number);
+        let lease = self.create_lease(acquire, call, &[id], number);
         (self.leases[lease].permit, self.leases[lease].salt) = (Some(permit), salt);
         self.leases[lease].ttl_ms = acquire.ttl_ms.unwrap();
         // A permit never waits. Mark it as held first, so that charging its lane does not count it
         // as a waiter.
-        self.leases[lease].life = LeaseStage::Held;
+        self.leases[lease].stage = LeaseStage::Held;
         self.grant(lease, false);
         lease
     }
@@ -221,9 +224,11 @@ impl Model {
     /// has already debited.
     fn settle_adopted(&mut self, id: usize, number: u64, costs: [u64; 3]) {
         let lease = self.leases.iter_mut().find(|lease| lease.number == number).unwrap();
-        let is_corrected = self.level > 4 && !lease.forgotten;
+        let is_corrected = self.level > 4 && !lease.is_evicted;
         let debited = match &lease.released {
-            Some(Answer::Released { debited, life: LeaseStage::Released, .. }) if is_corrected => {
+            Some(Response::Released { debited, stage: LeaseStage::Released, .. })
+                if is_corrected =>
+            {
                 debited.iter().cloned().collect()
             }
             _ => BTreeMap::new(),
@@ -240,7 +245,7 @@ impl Model {
     }
 
     fn write_off(&mut self, nth: usize) {
-        self.seen.push("block written off");
+        self.covered_cases.push("block written off");
         let block = &mut self.blocks[nth];
         block.is_written_off = true;
         block.due = block.opened_at + WRITE_OFF_US + block.ttl_ms * 1000;
@@ -255,8 +260,8 @@ impl Model {
 
     /// Adopts a permit: creates its lease before the block holder has settled it. Later steps refer
     /// to the lease by `request`.
-    pub(super) fn adopt(&mut self, request: u64, target: Option<&Block>, skip: i64) -> Answer {
-        let none = Answer::Permits(Vec::new());
+    pub(super) fn adopt(&mut self, request: u64, target: Option<&Block>, skip: i64) -> Response {
+        let none = Response::Permits(Vec::new());
         let Some(target) = target else { return none };
         let number = (target.first + target.settled).saturating_add_signed(skip);
         let Some(block) = self.block_with(number) else { return none };
@@ -282,9 +287,9 @@ impl Model {
         };
         let lease = self.hold_permit(id, (number, target.salt), &acquire, 0, Permit::Adopted);
         (self.leases[lease].is_unkeyed, self.leases[lease].progress.is_delivered) = (true, true);
-        self.seen.push("adopted");
-        self.turns(id);
-        Answer::Permits(vec![lease])
+        self.covered_cases.push("adopted");
+        self.grant_waiters(id);
+        Response::Permits(vec![lease])
     }
 
     fn open(&mut self, name: &str, open: &Open) {
@@ -294,10 +299,10 @@ impl Model {
             self.resources[block.resource].name == name && block.holder == open.holder
         };
         let own: Vec<_> = self.blocks.iter().filter(is_own).map(|block| block.salt).collect();
-        let is_waited_for = self.is_waited_for(id) || self.is_recalled(id);
+        let has_waiters = self.has_waiters(id) || self.is_recalled(id);
         let is_changing = resource.changed_in == self.entries;
         let is_fast = resource.spec.is_fast && !resource.spec.billing.is_billed();
-        if !is_fast || is_changing || is_waited_for || self.is_paused(id) {
+        if !is_fast || is_changing || has_waiters || self.is_paused(id) {
             return;
         }
 
@@ -338,7 +343,7 @@ impl Model {
             is_overdrawn: false,
         });
         self.numbers += units[0];
-        self.seen.push("block opened");
+        self.covered_cases.push("block opened");
     }
 
     /// Writes off or removes the blocks whose timers are due, earliest first.
@@ -349,13 +354,13 @@ impl Model {
             let id = self.blocks[nth].resource;
             self.settle(id);
             let is_needed =
-                !self.resources[id].deleted && (self.is_waited_for(id) || self.is_recalled(id));
+                !self.resources[id].deleted && (self.has_waiters(id) || self.is_recalled(id));
             let latest = self.blocks[nth].opened_at + WRITE_OFF_US;
             if self.blocks[nth].is_written_off {
-                self.seen.push("block removed");
+                self.covered_cases.push("block removed");
                 self.blocks.remove(nth);
             } else if is_needed || latest <= self.now {
-                self.seen.extend((self.now < latest).then_some("written off early"));
+                self.covered_cases.extend((self.now < latest).then_some("written off early"));
                 self.write_off(nth);
             } else {
                 self.blocks[nth].due = latest.min(self.now + SECOND_US);

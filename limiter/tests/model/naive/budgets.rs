@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::bill::{Bill, BudgetCharge, MAX, price_of};
 use super::limit::{Charged, cost, max_cost};
-use super::{Answer, LeaseStage, Model};
+use super::{LeaseStage, Model, Response};
 use crate::steps::{ALL_NAMES, Acquire, Cost, Kind, Limit, Load, Report, TrueUp};
 
 /// Expands the placeholders of a budget entry for a request. Returns the entry unchanged if the
@@ -24,7 +24,7 @@ impl Model {
         for (nth, entry) in billing.budgets.iter().chain(&billing.shadow_budgets).enumerate() {
             let name = expand(entry, acquire);
             if budgets.iter().any(|(known, _)| *known == name) {
-                self.seen.push("budget named twice");
+                self.covered_cases.push("budget named twice");
             } else {
                 budgets.push((name, nth < billing.budgets.len()));
             }
@@ -44,26 +44,26 @@ impl Model {
 
     /// Returns the rejection that the prices or the budgets of a resource cause for a request now,
     /// if any.
-    pub fn billing_fault(&mut self, id: usize, acquire: &Acquire) -> Option<Answer> {
+    pub fn billing_rejection(&mut self, id: usize, acquire: &Acquire) -> Option<Response> {
         let prices = self.prices(id);
         match price_of(&prices, &acquire.load) {
-            None if !prices.is_empty() => return Some(Answer::Unpriced),
-            Some(spend) if spend > MAX => return Some(Answer::LoadExceeds("spend".to_owned())),
+            None if !prices.is_empty() => return Some(Response::Unpriced),
+            Some(spend) if spend > MAX => return Some(Response::LoadExceeds("spend".to_owned())),
             _ => {}
         }
         // Even a shadow budget is instantiated on arrival.
         self.budgets_of(id, acquire).into_iter().find_map(|(name, is_enforced)| {
             let budget = self.eligible_budget(id, name);
             let fault = budget.and_then(|budget| self.check_budget(id, budget, &acquire.load));
-            Some(Answer::Budget(name.to_owned(), Box::new(fault.err().filter(|_| is_enforced)?)))
+            Some(Response::Budget(name.to_owned(), Box::new(fault.err().filter(|_| is_enforced)?)))
         })
     }
 
-    fn eligible_budget(&mut self, id: usize, name: &'static str) -> Result<usize, Answer> {
+    fn eligible_budget(&mut self, id: usize, name: &'static str) -> Result<usize, Response> {
         if name.contains('{') {
-            return Err(Answer::Malformed);
+            return Err(Response::Malformed);
         }
-        let budget = self.find_or_instantiate(name).ok_or(Answer::NoResource)?;
+        let budget = self.find_or_instantiate(name).ok_or(Response::NoResource)?;
         let has_prices = !self.resources[id].spec.billing.prices.is_empty();
         let is_allowed = |limit: &Limit| {
             limit.kind != Kind::Concurrency && (has_prices || limit.cost != Cost::Spend)
@@ -73,7 +73,7 @@ impl Model {
             && !spec.is_fast
             && spec.lanes.is_empty()
             && spec.billing.entries() == 0;
-        if is_eligible { Ok(budget) } else { Err(Answer::Invalid) }
+        if is_eligible { Ok(budget) } else { Err(Response::Invalid) }
     }
 
     /// The cost of a load of resource `id` under a limit of one of its budgets.
@@ -85,16 +85,18 @@ impl Model {
         }
     }
 
-    fn check_budget(&self, id: usize, budget: usize, load: &Load) -> Result<(), Answer> {
+    fn check_budget(&self, id: usize, budget: usize, load: &Load) -> Result<(), Response> {
         let is_free = self.resources[id].spec.billing.prices.values().all(|price| *price == 0);
         let mut exhausted = Vec::new();
         for (name, limit) in &self.resources[budget].spec.limits {
             let cost = self.budget_cost(id, limit, load);
             match (limit.cost, load) {
                 (Cost::DimensionA | Cost::Output, Load::Scalar(_)) => {
-                    return Err(Answer::DimensionNeeded((*name).to_owned()));
+                    return Err(Response::DimensionNeeded((*name).to_owned()));
                 }
-                _ if cost > max_cost(limit) => return Err(Answer::LoadExceeds((*name).to_owned())),
+                _ if cost > max_cost(limit) => {
+                    return Err(Response::LoadExceeds((*name).to_owned()));
+                }
                 (Cost::Spend, _) if is_free => {}
                 _ if self.fits(budget, name, cost.max(1)) => {}
                 _ => exhausted.push((*name).to_owned()),
@@ -102,13 +104,13 @@ impl Model {
         }
 
         if self.is_paused(budget) {
-            Err(Answer::Paused)
-        } else if self.is_waited_for(budget) {
-            Err(Answer::LimitExceeded(vec!["queue".to_owned()]))
+            Err(Response::Paused)
+        } else if self.has_waiters(budget) {
+            Err(Response::LimitExceeded(vec!["queue".to_owned()]))
         } else if exhausted.is_empty() {
             Ok(())
         } else {
-            Err(Answer::LimitExceeded(exhausted))
+            Err(Response::LimitExceeded(exhausted))
         }
     }
 
@@ -116,7 +118,7 @@ impl Model {
     pub fn charge_budgets(&mut self, lease: usize, id: usize, acquire: &Acquire) {
         let billing = &self.resources[id].spec.billing;
         let mut bill = Bill::new(id, acquire, self.prices(id));
-        bill.heeds_throttling = billing.is_billed();
+        bill.is_waivable = billing.is_billed();
         for (name, _) in self.budgets_of(id, acquire) {
             let Ok(budget) = self.eligible_budget(id, name) else {
                 bill.over_budget.push(name.to_owned());
@@ -124,7 +126,11 @@ impl Model {
             };
             let is_over = self.check_budget(id, budget, &acquire.load).is_err();
             bill.over_budget.extend(is_over.then(|| name.to_owned()));
-            self.seen.push(if is_over { "over a shadow budget" } else { "budget charged" });
+            self.covered_cases.push(if is_over {
+                "over a shadow budget"
+            } else {
+                "budget charged"
+            });
             for (limit, spec) in self.resources[budget].spec.limits.clone() {
                 let counted = self.budget_cost(id, &spec, &acquire.load);
                 let tracked = self.resources[budget].limits.get_mut(limit).unwrap();
@@ -132,7 +138,8 @@ impl Model {
                     true => tracked.overdraw(lease, counted, self.now),
                     false => tracked.charge(lease, counted, self.now),
                 };
-                self.seen.extend((charged.units < counted).then_some("shadow debt capped"));
+                self.covered_cases
+                    .extend((charged.units < counted).then_some("shadow debt capped"));
                 bill.charges.push(BudgetCharge {
                     budget,
                     limit,
@@ -155,7 +162,7 @@ impl Model {
     ) {
         let mut bill = Bill::new(id, acquire, BTreeMap::new());
         bill.is_unsettled = is_adopted && self.resources[id].spec.billing.usage_days > 0;
-        bill.heeds_throttling = bill.is_unsettled;
+        bill.is_waivable = bill.is_unsettled;
         self.bills.insert(lease, bill);
     }
 
@@ -163,8 +170,8 @@ impl Model {
     pub fn open_charges(&self, budget: usize) -> impl Iterator<Item = &Charged> {
         let open = self.bills.iter().filter(|(lease, _)| {
             let lease = &self.leases[**lease];
-            matches!(lease.life, LeaseStage::Held | LeaseStage::Expired)
-                && !lease.forgotten
+            matches!(lease.stage, LeaseStage::Held | LeaseStage::Expired)
+                && !lease.is_evicted
                 && !lease.progress.released_late
         });
         let charges = open.flat_map(|(_, bill)| &bill.charges);
@@ -175,13 +182,13 @@ impl Model {
     fn report_bill(&mut self, lease: usize, report: &Report, is_final: bool) -> bool {
         let bill = self.bills.get_mut(&lease).unwrap();
         let is_counted = self.resources[bill.resource].spec.billing.usage_days > 0;
-        bill.heeds_throttling |= is_counted && report.throttled.is_some() && !bill.has_ended;
+        bill.is_waivable |= is_counted && report.throttled.is_some() && !bill.has_ended;
         let usage = bill.record(report, is_final);
         if bill.is_waived() {
             return false;
         }
-        self.seen.extend(bill.is_unpriced.then_some("report without a price"));
-        self.seen.extend(bill.spend.and(report.billed).map(|_| "billed"));
+        self.covered_cases.extend(bill.is_unpriced.then_some("report without a price"));
+        self.covered_cases.extend(bill.spend.and(report.billed).map(|_| "billed"));
         self.correct_budgets(lease, usage.as_ref(), is_final);
         true
     }
@@ -203,8 +210,8 @@ impl Model {
         let bill = self.bills.get_mut(&lease).unwrap();
         bill.expire();
         let is_counted = self.resources[bill.resource].spec.billing.usage_days > 0;
-        bill.awaits_report = self.level > 5 && (bill.heeds_throttling || is_counted);
-        bill.heeds_throttling |= bill.awaits_report;
+        bill.awaits_report = self.level > 5 && (bill.is_waivable || is_counted);
+        bill.is_waivable |= bill.awaits_report;
         self.count_lease(lease);
     }
 
@@ -233,7 +240,7 @@ impl Model {
         for BudgetCharge { budget, limit, charged, .. } in &self.bills[&lease].charges {
             let limit = self.resources[*budget].limits.get_mut(limit);
             if limit.is_some_and(|limit| limit.refund(charged, charged.units, self.now) > 0) {
-                self.seen.push(kind);
+                self.covered_cases.push(kind);
             }
             self.touched.push_back(*budget);
         }
@@ -252,7 +259,7 @@ impl Model {
                     && limit.spec.kind != Kind::Concurrency
             });
             let Some(limit) = limit else {
-                self.seen.push("budget gone before its correction");
+                self.covered_cases.push("budget gone before its correction");
                 continue;
             };
             if bill.awaits_report && limit.is_reset_since(charged) == Some(true) {
@@ -271,14 +278,14 @@ impl Model {
             }
             if actual > *counted && limit.spec.true_up != TrueUp::None {
                 *paid += limit.debit(actual - std::mem::replace(counted, actual), self.now);
-                self.seen.push("budget debited");
+                self.covered_cases.push("budget debited");
             } else if is_final && actual < *paid && limit.spec.true_up == TrueUp::Both {
                 let unused = (*paid - actual).min(charged.units);
                 let units = limit.refund_unused(charged, unused, self.now);
                 limit.surplus = 0;
                 let is_reset = limit.is_reset_since(charged) == Some(true);
-                self.seen.extend(is_reset.then_some("budget reset before its refund"));
-                self.seen.extend((units > 0).then_some("budget refunded"));
+                self.covered_cases.extend(is_reset.then_some("budget reset before its refund"));
+                self.covered_cases.extend((units > 0).then_some("budget refunded"));
             }
             self.touched.push_back(*budget);
         }

@@ -39,12 +39,12 @@ impl Model {
         }
         let is_adjacent = number.abs_diff(old.number) * 800 <= calendar.0;
         if number < old.number && now < old.began + calendar.0 * 1_250 {
-            let is_possible = old.jump.is_some_and(|(_, left, its_end)| {
-                number > left || (number == left && ends <= its_end + SKEW_US)
+            let is_possible = old.jump.is_some_and(|(_, old_number, old_end)| {
+                number > old_number || (number == old_number && ends <= old_end + SKEW_US)
             });
             if is_possible && (!is_adjacent || ends > now + SKEW_US) {
                 *period = Period { number, began: now, ends, ..old };
-                self.seen.push("jump undone");
+                self.covered_cases.push("jump undone");
             }
             return;
         }
@@ -55,7 +55,11 @@ impl Model {
         if number == old.counted {
             return;
         }
-        self.seen.push(if number > old.number { "reset" } else { "reset to an earlier period" });
+        self.covered_cases.push(if number > old.number {
+            "reset"
+        } else {
+            "reset to an earlier period"
+        });
 
         for resource in &mut self.resources {
             let counters = resource.limits.values_mut().chain(resource.lanes.counters());
@@ -74,21 +78,21 @@ impl Model {
         let limit = &self.resources[lease.resource].limits[name];
         let (length_ms, zone) = limit.calendar()?;
         let period = self.periods.get(&(length_ms, zone))?;
-        let is_earlier = match lease.life {
+        let is_earlier = match lease.stage {
             LeaseStage::Held => (lease.charges.get(name))
                 .and_then(|charge| limit.is_reset_since(charge))
                 .unwrap_or(lease.progress.charged_at < period.began),
             _ => lease.arrived < period.began,
         };
         if is_earlier {
-            self.seen.push("observed in an earlier period");
+            self.covered_cases.push("observed in an earlier period");
             return Some(self.now);
         }
 
         let twelfth_us = length_ms / 12 * 1000;
         let is_early = self.now < period.began + twelfth_us
             && period.ends.saturating_sub(self.now).div_ceil(1000) * 8 >= length_ms * 7;
-        self.seen.extend(is_early.then_some("observed just after a reset"));
+        self.covered_cases.extend(is_early.then_some("observed just after a reset"));
         is_early.then_some(self.now + twelfth_us.min(60_000_000))
     }
 

@@ -4,57 +4,63 @@
 use std::collections::BTreeMap;
 
 use super::lanes::Lanes;
-use super::limit::Tracked;
-use super::{Answer, Model, Pause, RememberedRequest, Resource};
+use super::limit::TrackedLimit;
+use super::{Model, Pause, RememberedRequest, Resource, Response};
 use crate::steps::{
     BillingChange, Change, Command, Condition, Kind, Lane, LaneChange, Limit, Spec, TrueUp,
 };
 
 impl Model {
-    pub(super) fn change_once(&mut self, request: u64, command: &Command) -> Answer {
-        if let Some(memo) = self.memos.iter().find(|memo| memo.request == request) {
-            return if memo.command == *command { memo.answer.clone() } else { Answer::Conflict };
+    pub(super) fn change_once(&mut self, request: u64, command: &Command) -> Response {
+        if let Some(request_record) =
+            self.remembered.iter().find(|request_record| request_record.request == request)
+        {
+            return if request_record.command == *command {
+                request_record.response.clone()
+            } else {
+                Response::Conflict
+            };
         }
 
-        if self.of_request(request).is_some() {
-            return Answer::Conflict;
+        if self.lease_of_request(request).is_some() {
+            return Response::Conflict;
         }
 
-        let answer = self.change(command);
-        if matches!(answer, Answer::Put { .. } | Answer::Patched { .. } | Answer::Deleted) {
-            self.memos.push(RememberedRequest {
+        let response = self.change(command);
+        if matches!(response, Response::Put { .. } | Response::Patched { .. } | Response::Deleted) {
+            self.remembered.push(RememberedRequest {
                 request,
                 command: command.clone(),
-                answer: answer.clone(),
+                response: response.clone(),
                 at: self.now,
                 renewed: false,
             });
         }
 
-        answer
+        response
     }
 
-    fn change(&mut self, command: &Command) -> Answer {
+    fn change(&mut self, command: &Command) -> Response {
         match command {
             Command::Put { resource, spec, condition, .. } => self.put(resource, spec, *condition),
             Command::Patch { resource, limit, change, condition, .. } => {
                 let found = self.find(resource).filter(|id| self.resources[*id].template.is_none());
                 let Some(id) = found else {
                     let template = self.template_for(resource);
-                    return template.map_or(Answer::NoResource, |_| Answer::IsInstance);
+                    return template.map_or(Response::NoResource, |_| Response::IsInstance);
                 };
-                if let Some(wrong) = self.wrong_version(Some(id), *condition) {
-                    return wrong;
+                if let Some(conflict) = self.wrong_version(Some(id), *condition) {
+                    return conflict;
                 }
                 let mut spec = self.resources[id].spec.clone();
-                if !patched(&mut spec, limit, change)
+                if !apply_patch(&mut spec, limit, change)
                     || !spec.has_valid_lanes()
                     || !spec.has_valid_grants()
                 {
-                    return Answer::Invalid;
+                    return Response::Invalid;
                 }
                 self.replace_spec(id, spec);
-                Answer::Patched { version: self.resources[id].version }
+                Response::Patched { version: self.resources[id].version }
             }
             Command::Delete { resource, force, .. } => self.delete(resource, *force),
             Command::Pause { resource, for_ms, .. } => {
@@ -63,28 +69,28 @@ impl Model {
             }
             Command::Resume { resource, .. } => self.change_pause(resource, |resource| {
                 resource.pause = Pause::default();
-                resource.limits.values_mut().for_each(Tracked::forget_feedback);
+                resource.limits.values_mut().for_each(TrackedLimit::forget_feedback);
             }),
             _ => unreachable!("not a change"),
         }
     }
 
-    fn put(&mut self, name: &'static str, spec: &Spec, condition: Condition) -> Answer {
+    fn put(&mut self, name: &'static str, spec: &Spec, condition: Condition) -> Response {
         let found = self.find(name).filter(|id| !self.resources[*id].is_evicted);
         let created = found.is_none_or(|id| self.resources[id].template.is_some());
-        let wrong = self.wrong_version(found, condition);
-        if let Some(wrong) = wrong.filter(|_| !created || condition != Condition::Absent) {
-            return wrong;
+        let conflict = self.wrong_version(found, condition);
+        if let Some(conflict) = conflict.filter(|_| !created || condition != Condition::Absent) {
+            return conflict;
         }
 
         let id = found.unwrap_or_else(|| self.create(name, spec));
         if self.resources[id].template.take().is_some() {
-            self.seen.push("override");
+            self.covered_cases.push("override");
         }
         if created || self.level == 1 || self.resources[id].spec != *spec {
             self.replace_spec(id, spec.clone());
         }
-        Answer::Put { created, version: self.resources[id].version }
+        Response::Put { created, version: self.resources[id].version }
     }
 
     /// Creates a resource without limits, or revives an evicted instance with its usage.
@@ -106,41 +112,41 @@ impl Model {
             });
             self.resources.len() - 1
         });
-        self.resources_made += 1;
+        self.resources_created += 1;
         let resource = &mut self.resources[id];
-        (resource.version, resource.is_evicted, resource.rank) = (0, false, self.resources_made);
+        (resource.version, resource.is_evicted, resource.rank) = (0, false, self.resources_created);
         id
     }
 
-    fn delete(&mut self, name: &str, force: bool) -> Answer {
+    fn delete(&mut self, name: &str, force: bool) -> Response {
         let found = self.find(name).filter(|id| !self.resources[*id].is_evicted);
-        let Some(id) = found else { return Answer::NoResource };
+        let Some(id) = found else { return Response::NoResource };
         let instances = self.instances(id);
-        let heir = self.heir_of(name);
-        if !force && heir.is_none() && instances.iter().any(|id| self.has_leases(*id)) {
-            return Answer::TemplateInUse;
+        let fallback = self.fallback_template(name);
+        if !force && fallback.is_none() && instances.iter().any(|id| self.has_leases(*id)) {
+            return Response::TemplateInUse;
         }
 
         match self.template_for(name).filter(|_| self.resources[id].template.is_none()) {
             Some(template) => {
-                self.seen.push("reverted");
-                self.follow(id, template);
+                self.covered_cases.push("reverted");
+                self.adopt_template(id, template);
                 self.resources[id].changed_in = self.entries;
             }
             None => self.resources[id].deleted = true,
         }
         for &instance in &instances {
-            let Some(heir) = heir else {
+            let Some(fallback) = fallback else {
                 self.resources[instance].deleted = true;
                 continue;
             };
-            self.follow(instance, heir);
+            self.adopt_template(instance, fallback);
             self.resources[instance].changed_in = self.entries;
         }
         self.forget_calendars();
         self.settle(id);
-        instances.into_iter().for_each(|id| self.visit(id));
-        Answer::Deleted
+        instances.into_iter().for_each(|id| self.settle_with_dependents(id));
+        Response::Deleted
     }
 
     fn replace_spec(&mut self, id: usize, spec: Spec) {
@@ -148,7 +154,7 @@ impl Model {
         self.resources[id].version += 1;
         self.resources[id].changed_in = self.entries;
         self.settle(id);
-        self.publish(id);
+        self.apply_template(id);
         self.forget_calendars();
     }
 
@@ -156,21 +162,21 @@ impl Model {
         &mut self,
         resource: &'static str,
         change: impl FnOnce(&mut Resource),
-    ) -> Answer {
-        let Some(id) = self.find_or_instantiate(resource) else { return Answer::NoResource };
+    ) -> Response {
+        let Some(id) = self.find_or_instantiate(resource) else { return Response::NoResource };
         change(&mut self.resources[id]);
-        self.turns(id);
-        Answer::Patched { version: self.resources[id].version }
+        self.grant_waiters(id);
+        Response::Patched { version: self.resources[id].version }
     }
 
-    fn wrong_version(&self, found: Option<usize>, condition: Condition) -> Option<Answer> {
+    fn wrong_version(&self, found: Option<usize>, condition: Condition) -> Option<Response> {
         let version = found.map(|id| self.resources[id].version);
-        let right = match condition {
+        let is_match = match condition {
             Condition::Any => true,
             Condition::Absent => version.is_none(),
             Condition::Version(wanted) => version == Some(wanted),
         };
-        (!right).then_some(Answer::WrongVersion(version))
+        (!is_match).then_some(Response::WrongVersion(version))
     }
 
     /// Carries the usage over to a new spec. The caller settles the resource.
@@ -180,7 +186,7 @@ impl Model {
         let resource = &mut self.resources[id];
         resource.limits.retain(|name, _| spec.limits.contains_key(name));
         for (name, limit) in &spec.limits {
-            let starts_unused = |known: &Tracked| {
+            let starts_unused = |known: &TrackedLimit| {
                 self.level > 3 && known.spec.cost != limit.cost && limit.kind != Kind::Concurrency
             };
             if let Some(known) = resource.limits.get_mut(name).filter(|known| !starts_unused(known))
@@ -190,10 +196,10 @@ impl Model {
                     known.cap_backlog(self.now);
                 }
             } else {
-                self.limits_made += 1;
+                self.limits_created += 1;
                 resource
                     .limits
-                    .insert(name, Tracked::new(limit.clone(), self.limits_made, self.now));
+                    .insert(name, TrackedLimit::new(limit.clone(), self.limits_created, self.now));
             }
         }
 
@@ -217,7 +223,7 @@ fn patch_billing(spec: &mut Spec, change: BillingChange) {
 }
 
 /// Applies a patch. Returns false if the result is invalid.
-fn patched(spec: &mut Spec, name: &'static str, change: &Change) -> bool {
+fn apply_patch(spec: &mut Spec, name: &'static str, change: &Change) -> bool {
     if let Change::ClaimMs(claim_ms) = change {
         spec.claim_ms = claim_ms.unwrap_or(5_000);
         return true;

@@ -88,7 +88,7 @@ impl Model {
         if (is_daily && amend(&mut self.rows, days).is_some()) || is_monthly {
             amend(&mut self.months, days.map(|day| day.map(|day| month(day).0)));
         }
-        self.seen.push("row amended");
+        self.covered_cases.push("row amended");
     }
 
     pub(super) fn count_excess(&mut self, lease: usize, before: Usage) {
@@ -106,7 +106,7 @@ impl Model {
         };
         bill.settle(acquire);
         if bill.has_ended {
-            self.seen.push("counted at its settle");
+            self.covered_cases.push("counted at its settle");
             self.count_lease(lease);
         }
     }
@@ -130,7 +130,7 @@ impl Model {
         for_month.into_iter().for_each(|more| self.add_to_month(key, more));
         self.bills.get_mut(&lease).unwrap().posted =
             Some((key, more, is_daily, for_month.is_some()));
-        self.seen.push(kind);
+        self.covered_cases.push(kind);
     }
 
     pub(super) fn keeps_usage(&self, billing: &Billing) -> bool {
@@ -188,7 +188,7 @@ impl Model {
             if let Some(unpriced) = unpriced.filter(|row| *row != Row::default()) {
                 self.add_to_month(key, unpriced);
             }
-            self.seen.push("row dated");
+            self.covered_cases.push("row dated");
         }
         for ((resource, lane, _), (more, until)) in undated(&mut self.months) {
             let key = (resource, lane, today.map(|day| month(day).0));
@@ -199,6 +199,6 @@ impl Model {
         let before = self.rows.len();
         self.rows.retain(|_, (_, expiry)| *expiry > self.now);
         self.months.retain(|_, (_, expiry)| *expiry > self.now);
-        self.seen.extend((self.rows.len() < before).then_some("row expired"));
+        self.covered_cases.extend((self.rows.len() < before).then_some("row expired"));
     }
 }

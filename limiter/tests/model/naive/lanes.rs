@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::limit::Tracked;
+use super::limit::TrackedLimit;
 use super::shares::{Counter, Part};
 use super::{LeaseStage, Model};
 use crate::steps::{Acquire, LANES};
@@ -35,25 +35,26 @@ struct Lane {
     idle_since: Option<u64>,
 }
 
-fn at(times: &Times, priority: u8) -> u64 {
+fn time_at(times: &Times, priority: u8) -> u64 {
     times.get(&priority).copied().unwrap_or(0)
 }
 
 fn raise(times: &mut Times, priority: u8, time: u64) {
-    times.insert(priority, at(times, priority).max(time));
+    times.insert(priority, time_at(times, priority).max(time));
 }
 
 impl Lanes {
-    pub(super) fn counters(&mut self) -> impl Iterator<Item = &mut Tracked> {
+    pub(super) fn counters(&mut self) -> impl Iterator<Item = &mut TrackedLimit> {
         self.parts.values_mut().map(|part| &mut part.tracked)
     }
 
     fn time(&self, lane: &str, priority: u8) -> u64 {
-        self.by_name.get(lane).map_or(0, |lane| at(&lane.times, priority))
+        self.by_name.get(lane).map_or(0, |lane| time_at(&lane.times, priority))
     }
 }
 
 impl Model {
+    /// Turns on virtual times if the request names a lane, or the resource configures lanes.
     pub(super) fn open_lane(&mut self, id: usize, lane: &str) {
         let resource = &mut self.resources[id];
         resource.lanes.is_on |= lane != "default" || !resource.spec.lanes.is_empty();
@@ -74,7 +75,7 @@ impl Model {
     /// resource's virtual time.
     fn turn(&self, id: usize, lease: usize, acquire: &Acquire, is_new: bool) -> Turn {
         let (lanes, priority) = (&self.resources[id].lanes, acquire.priority);
-        let floor = if is_new { at(&lanes.clock, priority) } else { 0 };
+        let floor = if is_new { time_at(&lanes.clock, priority) } else { 0 };
         let start = lanes.time(acquire.lane, priority).max(floor);
         (priority, start + self.virtual_cost(id, acquire.lane, acquire.load.total()), lease)
     }
@@ -93,8 +94,8 @@ impl Model {
     }
 
     fn is_next(&self, id: usize, turn: Turn, lane: &str) -> bool {
-        let is_rival = |other: &&Turn| self.leases[other.2].acquire.lane != lane;
-        self.ready(id).iter().filter(is_rival).all(|other| turn < *other)
+        let is_other_lane = |other: &&Turn| self.leases[other.2].acquire.lane != lane;
+        self.ready(id).iter().filter(is_other_lane).all(|other| turn < *other)
     }
 
     /// Returns the waiter whose turn it is, or the first waiter if ceilings block every lane.
@@ -102,6 +103,7 @@ impl Model {
         self.ready(id).first().map(|turn| turn.2).or(self.queue(id).first().copied())
     }
 
+    /// Returns true if a new request can be granted without queueing.
     pub(super) fn admits(&self, id: usize, acquire: &Acquire) -> bool {
         let is_behind = |lease: &usize| acquire.priority < self.leases[*lease].acquire.priority;
         let is_next = || self.is_next(id, self.turn(id, usize::MAX, acquire, true), acquire.lane);
@@ -128,11 +130,13 @@ impl Model {
     /// priority, so that the lane gets no credit for the time it was idle.
     pub(super) fn activate_lane(&mut self, id: usize, lease: usize) {
         let Acquire { lane, priority, .. } = self.leases[lease].acquire;
-        let is_peer =
+        let has_same_priority =
             |other: &usize| *other != lease && self.leases[*other].acquire.priority == priority;
-        if self.resources[id].lanes.is_on && !self.lane_queue(id, lane).iter().any(is_peer) {
+        if self.resources[id].lanes.is_on
+            && !self.lane_queue(id, lane).iter().any(has_same_priority)
+        {
             let Lanes { clock, by_name, .. } = &mut self.resources[id].lanes;
-            raise(&mut by_name.entry(lane).or_default().times, priority, at(clock, priority));
+            raise(&mut by_name.entry(lane).or_default().times, priority, time_at(clock, priority));
         }
     }
 
@@ -151,9 +155,9 @@ impl Model {
             *other < lease && self.leases[*other].acquire.priority == acquire.priority
         };
         if !is_next {
-            self.seen.push("granted out of turn");
+            self.covered_cases.push("granted out of turn");
         } else if self.queue(id).iter().any(is_earlier) {
-            self.seen.push("overtakes another lane");
+            self.covered_cases.push("overtakes another lane");
         }
 
         self.charge_parts(lease);
@@ -168,8 +172,9 @@ impl Model {
     /// Charges the lane of a permit. A permit always advances its lane's virtual time, even out of
     /// turn. It is older than all waiters, so it wins a tie.
     fn charge_lane_for_permit(&mut self, id: usize, lease: usize, acquire: &Acquire) {
-        let is_peer = |other: &usize| self.leases[*other].acquire.priority == acquire.priority;
-        let is_new = !self.lane_queue(id, acquire.lane).iter().any(is_peer);
+        let has_same_priority =
+            |other: &usize| self.leases[*other].acquire.priority == acquire.priority;
+        let is_new = !self.lane_queue(id, acquire.lane).iter().any(has_same_priority);
         let turn = self.turn(id, 0, acquire, is_new);
         let is_next = self.ready(id).iter().all(|other| turn <= *other);
         self.charge_parts(lease);
@@ -190,7 +195,7 @@ impl Model {
         let [before, after] = [before, after].map(|load| self.virtual_cost(id, lane, load));
         let Lanes { clock, by_name, .. } = &mut self.resources[id].lanes;
         let lane = by_name.entry(lane).or_default();
-        let time = lane.times.entry(priority).or_insert(at(clock, priority));
+        let time = lane.times.entry(priority).or_insert(time_at(clock, priority));
         *time = (*time + after).saturating_sub(before);
         lane.idle_since = None;
     }
@@ -205,20 +210,20 @@ impl Model {
             let head = self.lane_queue(id, name).first().map(|head| &self.leases[*head].acquire);
             let is_blocked = head.is_some_and(|head| !self.full_ceilings(id, head).is_empty());
             let has_leases = self.leases.iter().any(|lease| {
-                let is_live = matches!(lease.life, LeaseStage::Waiting | LeaseStage::Held);
+                let is_live = matches!(lease.stage, LeaseStage::Waiting | LeaseStage::Held);
                 is_live && lease.is_in(id) && lease.acquire.lane == name
             });
 
             let Lanes { clock, by_name, parts, .. } = &mut self.resources[id].lanes;
             let lane = by_name.entry(name).or_default();
             if std::mem::replace(&mut lane.is_blocked, is_blocked) && !is_blocked {
-                self.seen.push("lane unblocked");
+                self.covered_cases.push("lane unblocked");
                 clock.iter().for_each(|(priority, time)| raise(&mut lane.times, *priority, *time));
             }
             match lane.idle_since {
                 _ if has_leases => lane.idle_since = None,
                 None => {
-                    lane.times.retain(|priority, time| *time > at(clock, *priority));
+                    lane.times.retain(|priority, time| *time > time_at(clock, *priority));
                     lane.idle_since = Some(now);
                 }
                 Some(since) if now >= since + 60_000_000 => lane.times.clear(),

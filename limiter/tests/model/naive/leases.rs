@@ -2,49 +2,51 @@
 
 use std::collections::BTreeMap;
 
-use super::{Answer, Happens, Lease, LeaseStage, Model, Presence, Progress};
+use super::{Lease, LeaseEvent, LeaseStage, Model, Presence, Progress, Response};
 use crate::steps::{Acquire, Report};
 
 impl Model {
-    pub(super) fn acquire(&mut self, acquire: &Acquire, call: u64) -> Answer {
-        if let Some(lease) = self.of_request(acquire.request) {
+    pub(super) fn acquire(&mut self, acquire: &Acquire, call: u64) -> Response {
+        if let Some(lease) = self.lease_of_request(acquire.request) {
             if self.leases[lease].acquire != *acquire {
-                return Answer::Conflict;
+                return Response::Conflict;
             }
-            self.call_for(lease, call);
+            self.attach(lease, call);
             return self.acquired(lease);
         }
 
-        if self.memos.iter().any(|memo| memo.request == acquire.request) {
-            return Answer::Conflict;
+        if self.remembered.iter().any(|request_record| request_record.request == acquire.request) {
+            return Response::Conflict;
         }
 
         if !acquire.alternatives.is_empty() {
             return self.acquire_any(acquire, call);
         }
         let Some(id) = self.find_or_instantiate(acquire.resource) else {
-            return Answer::NoResource;
+            return Response::NoResource;
         };
-        let lease = self.admission(id, acquire).map(|now| self.accept(acquire, call, &[id], now));
-        self.turns(id);
-        lease.map_or_else(|refusal| refusal, |lease| self.acquired(lease))
+        let lease = self
+            .admission(id, acquire)
+            .map(|is_granted| self.accept(acquire, call, &[id], is_granted));
+        self.grant_waiters(id);
+        lease.map_or_else(|rejection| rejection, |lease| self.acquired(lease))
     }
 
-    pub(super) fn acquired(&self, lease: usize) -> Answer {
-        match self.leases[lease].shown() {
-            LeaseStage::Waiting => Answer::Waiting(lease),
-            LeaseStage::Held => Answer::Held(lease),
-            ended => self.leases[lease].why.clone().unwrap_or(Answer::Ended(ended)),
+    pub(super) fn acquired(&self, lease: usize) -> Response {
+        match self.leases[lease].visible_stage() {
+            LeaseStage::Waiting => Response::Waiting(lease),
+            LeaseStage::Held => Response::Held(lease),
+            ended => self.leases[lease].reason.clone().unwrap_or(Response::Ended(ended)),
         }
     }
 
     /// Returns true if a resource grants a request at once, and false if it queues it.
-    pub(super) fn admission(&mut self, id: usize, acquire: &Acquire) -> Result<bool, Answer> {
-        if let Some(answer) = self.impossible_for(id, acquire) {
-            return Err(answer);
+    pub(super) fn admission(&mut self, id: usize, acquire: &Acquire) -> Result<bool, Response> {
+        if let Some(response) = self.permanent_rejection_in_lane(id, acquire) {
+            return Err(response);
         }
-        if let Some(answer) = self.billing_fault(id, acquire) {
-            return Err(answer);
+        if let Some(response) = self.billing_rejection(id, acquire) {
+            return Err(response);
         }
         self.open_lane(id, acquire.lane);
         if self.admits(id, acquire) {
@@ -52,64 +54,64 @@ impl Model {
         }
 
         let is_hopeless = self.is_hopeless(id, acquire);
-        self.seen.extend(is_hopeless.then_some("hopeless"));
-        let (spec, waiters) = (&self.resources[id].spec, self.places(id, |_| true));
+        self.covered_cases.extend(is_hopeless.then_some("hopeless"));
+        let (spec, waiters) = (&self.resources[id].spec, self.waiters_where(id, |_| true));
         let in_lane = waiters.iter().filter(|id| self.leases[**id].acquire.lane == acquire.lane);
         let waits = acquire.wait_ms.min(spec.max_wait_ms) > 0 && !is_hopeless;
         if !waits && self.is_paused(id) {
-            Err(Answer::Paused)
+            Err(Response::Paused)
         } else if !waits {
-            Err(Answer::LimitExceeded(self.violated(id, acquire)))
+            Err(Response::LimitExceeded(self.violated(id, acquire)))
         } else if waiters.len() >= spec.max_waiting as usize {
-            Err(Answer::QueueFull(self.violated(id, acquire)))
+            Err(Response::QueueFull(self.violated(id, acquire)))
         } else if spec
             .lane(acquire.lane)
             .max_waiting
             .is_some_and(|max| in_lane.count() >= max as usize)
         {
-            Err(Answer::LaneFull(self.violated(id, acquire)))
+            Err(Response::LaneFull(self.violated(id, acquire)))
         } else {
             Ok(false)
         }
     }
 
-    /// Creates a lease, and either grants it or adds it to the queue of each resource in `places`.
+    /// Creates a lease, and either grants it or adds it to the queue of each resource in `queues`.
     pub(super) fn accept(
         &mut self,
         acquire: &Acquire,
         call: u64,
-        places: &[usize],
+        queues: &[usize],
         is_granted: bool,
     ) -> usize {
         self.numbers += 1;
-        let lease = self.admit(acquire, call, places, self.numbers);
+        let lease = self.create_lease(acquire, call, queues, self.numbers);
         if is_granted {
             self.grant(lease, false);
             return lease;
         }
-        self.leases[lease].pool = (!acquire.alternatives.is_empty()).then(|| places[1..].to_vec());
-        for id in places {
+        self.leases[lease].pool = (!acquire.alternatives.is_empty()).then(|| queues[1..].to_vec());
+        for id in queues {
             self.activate_lane(*id, lease);
-            self.events.push((*id, lease, Happens::Queued));
+            self.events.push((*id, lease, LeaseEvent::Queued));
         }
         lease
     }
 
     /// Creates a lease that has yet to be granted or queued.
-    pub(super) fn admit(
+    pub(super) fn create_lease(
         &mut self,
         acquire: &Acquire,
         call: u64,
-        places: &[usize],
+        queues: &[usize],
         number: u64,
     ) -> usize {
-        let (lease, spec) = (self.leases.len(), &self.resources[places[0]].spec);
-        let max_wait_ms = places.iter().map(|id| self.resources[*id].spec.max_wait_ms).max();
+        let (lease, spec) = (self.leases.len(), &self.resources[queues[0]].spec);
+        let max_wait_ms = queues.iter().map(|id| self.resources[*id].spec.max_wait_ms).max();
         self.leases.push(Lease {
             acquire: acquire.clone(),
             number,
-            resource: places[0],
-            life: LeaseStage::Waiting,
+            resource: queues[0],
+            stage: LeaseStage::Waiting,
             arrived: self.now,
             until: self.now + acquire.wait_ms.min(max_wait_ms.unwrap()) * 1000,
             alive_until: self.now + 15_000_000,
@@ -120,10 +122,10 @@ impl Model {
             passed_over: false,
             claim_until: None,
             charges: BTreeMap::new(),
-            why: None,
+            reason: None,
             released: None,
             ended_at: 0,
-            forgotten: false,
+            is_evicted: false,
             progress: Progress::default(),
             pool: None,
             lane_charges: Vec::new(),
@@ -135,19 +137,19 @@ impl Model {
         lease
     }
 
-    pub(super) fn release(&mut self, request: u64, report: &Report) -> Answer {
-        let Some(lease) = self.target(request) else { return Answer::NoLease };
+    pub(super) fn release(&mut self, request: u64, report: &Report) -> Response {
+        let Some(lease) = self.target(request) else { return Response::NoLease };
         let id = self.leases[lease].resource;
         let (mut refunded, mut debited) = (Vec::new(), Vec::new());
 
-        let life = match self.leases[lease].life {
+        let stage = match self.leases[lease].stage {
             LeaseStage::Waiting => LeaseStage::Cancelled,
-            LeaseStage::Held if self.is_malformed(id, report) => return Answer::Malformed,
+            LeaseStage::Held if self.is_malformed(id, report) => return Response::Malformed,
             LeaseStage::Held if self.bills[&lease].is_unused(report) => {
-                self.seen.push("released unused");
+                self.covered_cases.push("released unused");
                 self.leases[lease].claim_until = Some(self.now);
                 self.lapse(lease);
-                self.turns(id);
+                self.grant_waiters(id);
                 return self.leases[lease].released.clone().unwrap();
             }
             LeaseStage::Lapsed if report.is_unused => {
@@ -164,10 +166,10 @@ impl Model {
                 let is_first = !self.leases[lease].progress.released_late;
                 if self.level > 3 && is_first && !self.resources[id].deleted {
                     if self.is_malformed(id, report) {
-                        return Answer::Malformed;
+                        return Response::Malformed;
                     }
                     if self.leases[lease].progress.is_archived {
-                        self.seen.push("released after its retention");
+                        self.covered_cases.push("released after its retention");
                         self.report(
                             lease,
                             &Report { throttled: None, observed: None, ..*report },
@@ -179,40 +181,46 @@ impl Model {
                     }
                     self.release_bill_late(lease, report);
                     self.leases[lease].progress.released_late = true;
-                    self.turns(id);
+                    self.grant_waiters(id);
                 }
-                return Answer::Expired;
+                return Response::Expired;
             }
             // A release of a lease that was already released or cancelled always gets the same
             // response.
             LeaseStage::Released | LeaseStage::Cancelled => {
-                let cancelled = Answer::Released { life: LeaseStage::Cancelled, refunded, debited };
+                let cancelled =
+                    Response::Released { stage: LeaseStage::Cancelled, refunded, debited };
                 return self.leases[lease].released.clone().unwrap_or(cancelled);
             }
             ended @ (LeaseStage::TimedOut | LeaseStage::Rejected | LeaseStage::Lapsed) => {
-                return Answer::Ended(ended);
+                return Response::Ended(ended);
             }
         };
 
-        let answer = Answer::Released { life, refunded, debited };
-        self.end_lease(lease, life, None);
-        self.leases[lease].released = Some(answer.clone());
+        let response = Response::Released { stage, refunded, debited };
+        self.end_lease(lease, stage, None);
+        self.leases[lease].released = Some(response.clone());
         loop {
-            self.turns(id);
+            self.grant_waiters(id);
             let limits = self.resources[id].limits.values_mut().filter(|limit| limit.surplus > 0);
             if limits.map(|limit| limit.spend_surplus(self.now)).sum::<u64>() == 0 {
                 break;
             }
         }
         self.resources[id].limits.values_mut().for_each(|limit| limit.surplus = 0);
-        answer
+        response
     }
 
-    pub(super) fn extend(&mut self, request: u64, ttl_ms: Option<u64>, report: &Report) -> Answer {
-        let Some(lease) = self.target(request) else { return Answer::NoLease };
+    pub(super) fn extend(
+        &mut self,
+        request: u64,
+        ttl_ms: Option<u64>,
+        report: &Report,
+    ) -> Response {
+        let Some(lease) = self.target(request) else { return Response::NoLease };
         let id = self.leases[lease].resource;
-        match self.leases[lease].life {
-            LeaseStage::Held if self.is_malformed(id, report) => Answer::Malformed,
+        match self.leases[lease].stage {
+            LeaseStage::Held if self.is_malformed(id, report) => Response::Malformed,
             LeaseStage::Held => {
                 self.abort_deferral(lease);
                 let spec = &self.resources[id].spec;
@@ -226,11 +234,11 @@ impl Model {
                 self.leases[lease].presence = Presence::Attached;
                 self.report(lease, report, false);
                 self.extend_bill(lease, report);
-                self.turns(id);
-                Answer::Extended(lease)
+                self.grant_waiters(id);
+                Response::Extended(lease)
             }
-            LeaseStage::Expired => Answer::Expired,
-            other => Answer::NotHeld(other),
+            LeaseStage::Expired => Response::Expired,
+            other => Response::NotHeld(other),
         }
     }
 }

@@ -4,7 +4,7 @@ use crate::steps::{Cost, Kind, Limit, Load};
 
 /// An event in the history of a rate limit.
 #[derive(Debug, Clone)]
-enum Happened {
+enum HistoryEntry {
     /// A charge to a lease, or a debit without a lease.
     Charge { lease: Option<usize>, units: u64 },
     /// A refund by a lease.
@@ -19,22 +19,22 @@ enum Happened {
 
 /// A limit with its history.
 #[derive(Debug, Clone)]
-pub struct Tracked {
+pub struct TrackedLimit {
     pub spec: Limit,
     /// Identifies the limit. It changes when the limit is removed and created again.
     pub uid: u64,
     /// Identifies the history. It changes with the window or the algorithm.
-    pub era: u64,
+    pub history_id: u64,
     /// The unused units that the current release has reported, and that are not refunded yet.
     pub surplus: u64,
-    history: Vec<(u64, Happened)>,
+    history: Vec<(u64, HistoryEntry)>,
     /// The grants since the limit last changed, less their refunds, as (time, lease, units).
     grants: Vec<(u64, usize, u64)>,
-    /// The number of calendar resets so far. Each reset also increments `era`.
+    /// The number of calendar resets so far. Each reset also increments `history_id`.
     resets: u64,
     /// A copy of the limit that also includes the debits from observations (the remaining quota
     /// that a provider reports), and the time at which those debits end.
-    debited: Option<(Box<Tracked>, Option<u64>)>,
+    debited: Option<(Box<TrackedLimit>, Option<u64>)>,
     pub provider_limit: Option<u64>,
 }
 
@@ -42,7 +42,7 @@ pub struct Tracked {
 #[derive(Debug, Clone)]
 pub struct Charged {
     pub uid: u64,
-    pub era: u64,
+    pub history_id: u64,
     pub units: u64,
     /// Identifies the charge in the history.
     pub owner: usize,
@@ -78,19 +78,19 @@ fn window_us(limit: &Limit) -> u64 {
 /// Returns the time at which a charge made at `at` leaves a sliding window. The window moves in
 /// segments of 1/64 of its length.
 fn counts_until(at: u64, limit: &Limit) -> u64 {
-    let width = window_us(limit).div_ceil(64);
-    (at / width) * width + width + window_us(limit)
+    let segment_us = window_us(limit).div_ceil(64);
+    (at / segment_us) * segment_us + segment_us + window_us(limit)
 }
 
-impl Tracked {
+impl TrackedLimit {
     pub fn new(spec: Limit, uid: u64, now: u64) -> Self {
         let quota = spec.quota;
         Self {
             spec,
             uid,
-            era: uid << 32,
+            history_id: uid << 32,
             surplus: 0,
-            history: vec![(now, Happened::Quota { quota })],
+            history: vec![(now, HistoryEntry::Quota { quota })],
             grants: Vec::new(),
             resets: 0,
             debited: None,
@@ -127,8 +127,9 @@ impl Tracked {
                 now + u64::try_from(self.backlog(now).div_ceil(self.spec.quota.into())).unwrap()
             }
             Kind::Window => {
-                let counting = self.counting(now).into_iter().filter(|(_, _, units)| *units > 0);
-                counting.map(|(at, ..)| counts_until(at, &self.spec)).fold(now, u64::max)
+                let live_charges =
+                    self.live_charges(now).into_iter().filter(|(_, _, units)| *units > 0);
+                live_charges.map(|(at, ..)| counts_until(at, &self.spec)).fold(now, u64::max)
             }
             Kind::Fixed(_) | Kind::Concurrency => now,
         }
@@ -183,26 +184,26 @@ impl Tracked {
 
     /// Returns the contents of a bucket, oldest first, as (lease, remaining units). The units are
     /// scaled by the window.
-    fn fluid(&self, now: u64) -> Vec<(Option<usize>, u128)> {
+    fn bucket_contents(&self, now: u64) -> Vec<(Option<usize>, u128)> {
         let scale = u128::from(window_us(&self.spec));
         let mut queue: Vec<(Option<usize>, u128)> = Vec::new();
-        let (mut then, mut quota) = (0, 0);
+        let (mut previous_at, mut quota) = (0, 0);
 
-        for (at, happened) in
-            self.history.iter().chain(std::iter::once(&(now, Happened::Carry { scaled: 0 })))
+        for (at, entry) in
+            self.history.iter().chain(std::iter::once(&(now, HistoryEntry::Carry { scaled: 0 })))
         {
-            drain(&mut queue, u128::from(at - then) * u128::from(quota));
-            then = *at;
-            match happened {
-                Happened::Charge { lease, units } => {
+            drain(&mut queue, u128::from(at - previous_at) * u128::from(quota));
+            previous_at = *at;
+            match entry {
+                HistoryEntry::Charge { lease, units } => {
                     queue.push((*lease, u128::from(*units) * scale))
                 }
-                Happened::Refund { lease, units } => {
-                    give_back(&mut queue, *lease, u128::from(*units) * scale)
+                HistoryEntry::Refund { lease, units } => {
+                    refund_to_bucket(&mut queue, *lease, u128::from(*units) * scale)
                 }
-                Happened::Carry { scaled } => queue.push((None, *scaled)),
-                Happened::Drain { scaled } => drain(&mut queue, *scaled),
-                Happened::Quota { quota: next } => quota = *next,
+                HistoryEntry::Carry { scaled } => queue.push((None, *scaled)),
+                HistoryEntry::Drain { scaled } => drain(&mut queue, *scaled),
+                HistoryEntry::Quota { quota: next } => quota = *next,
             }
         }
 
@@ -210,26 +211,30 @@ impl Tracked {
     }
 
     fn backlog(&self, now: u64) -> u128 {
-        self.fluid(now).iter().map(|(_, scaled)| scaled).sum()
+        self.bucket_contents(now).iter().map(|(_, scaled)| scaled).sum()
     }
 
     /// Returns the charges that still count in a window, as (time, lease, units).
-    fn counting(&self, now: u64) -> Vec<(u64, Option<usize>, u64)> {
-        let mut counting: Vec<(u64, Option<usize>, u64)> = Vec::new();
-        for (at, happened) in &self.history {
-            match happened {
-                Happened::Charge { lease, units } => counting.push((*at, *lease, *units)),
-                Happened::Refund { lease, units } => {
-                    let own =
-                        counting.iter_mut().find(|(_, other, _)| *other == Some(*lease)).unwrap();
+    fn live_charges(&self, now: u64) -> Vec<(u64, Option<usize>, u64)> {
+        let mut live_charges: Vec<(u64, Option<usize>, u64)> = Vec::new();
+        for (at, entry) in &self.history {
+            match entry {
+                HistoryEntry::Charge { lease, units } => live_charges.push((*at, *lease, *units)),
+                HistoryEntry::Refund { lease, units } => {
+                    let own = live_charges
+                        .iter_mut()
+                        .find(|(_, other, _)| *other == Some(*lease))
+                        .unwrap();
                     own.2 -= units;
                 }
-                Happened::Carry { .. } | Happened::Drain { .. } | Happened::Quota { .. } => {}
+                HistoryEntry::Carry { .. }
+                | HistoryEntry::Drain { .. }
+                | HistoryEntry::Quota { .. } => {}
             }
         }
-        counting
+        live_charges
             .retain(|(at, _, _)| self.calendar().is_some() || counts_until(*at, &self.spec) > now);
-        counting
+        live_charges
     }
 
     /// Returns the units in use, rounded up. `held` is the current cost of the held leases.
@@ -241,7 +246,7 @@ impl Tracked {
         match self.spec.kind {
             Kind::Concurrency => held,
             Kind::Window | Kind::Fixed(_) => {
-                self.counting(now).iter().map(|(_, _, units)| units).sum()
+                self.live_charges(now).iter().map(|(_, _, units)| units).sum()
             }
             Kind::Bucket => {
                 u64::try_from(self.backlog(now).div_ceil(u128::from(window_us(&self.spec))))
@@ -276,7 +281,7 @@ impl Tracked {
 
     /// Begins a new calendar period.
     pub fn reset(&mut self) {
-        (self.era, self.resets, self.debited) = (self.era + 1, self.resets + 1, None);
+        (self.history_id, self.resets, self.debited) = (self.history_id + 1, self.resets + 1, None);
         self.history.clear();
         self.grants.clear();
     }
@@ -284,12 +289,13 @@ impl Tracked {
     /// Returns true if a new calendar period has begun since a charge. Returns `None` if the limit
     /// was recreated since then, or its window or algorithm has changed.
     pub fn is_reset_since(&self, charge: &Charged) -> Option<bool> {
-        let is_own = charge.uid == self.uid && charge.era - charge.resets == self.era - self.resets;
+        let is_own = charge.uid == self.uid
+            && charge.history_id - charge.resets == self.history_id - self.resets;
         is_own.then_some(charge.resets < self.resets)
     }
 
     /// The exact usage, and the factor by which it is scaled.
-    pub fn exact(&self, held: u64, now: u64) -> (u128, u128) {
+    pub fn exact_usage(&self, held: u64, now: u64) -> (u128, u128) {
         match self.spec.kind {
             Kind::Bucket => {
                 let debited = self.debited(now).map_or(0, |debited| debited.backlog(now));
@@ -307,8 +313,14 @@ impl Tracked {
             debited.count(lease, units, now);
             debited.cap_backlog(now);
         }
-        self.history.push((now, Happened::Charge { lease: Some(lease), units }));
-        Charged { uid: self.uid, era: self.era, units, owner: lease, resets: self.resets }
+        self.history.push((now, HistoryEntry::Charge { lease: Some(lease), units }));
+        Charged {
+            uid: self.uid,
+            history_id: self.history_id,
+            units,
+            owner: lease,
+            resets: self.resets,
+        }
     }
 
     pub fn charge(&mut self, lease: usize, units: u64, now: u64) -> Charged {
@@ -321,31 +333,40 @@ impl Tracked {
     pub fn overdraw(&mut self, lease: usize, units: u64, now: u64) -> Charged {
         self.debited_mut(now).map(|debited| debited.overdraw(lease, units, now));
         let units = units.min(self.debitable(now));
-        self.history.push((now, Happened::Charge { lease: Some(lease), units }));
+        self.history.push((now, HistoryEntry::Charge { lease: Some(lease), units }));
         self.drop_drained_debits(now);
-        Charged { uid: self.uid, era: self.era, units, owner: lease, resets: self.resets }
+        Charged {
+            uid: self.uid,
+            history_id: self.history_id,
+            units,
+            owner: lease,
+            resets: self.resets,
+        }
     }
 
     /// Debits up to `units`; returns how many.
     pub fn debit(&mut self, units: u64, now: u64) -> u64 {
         self.debited_mut(now).map(|debited| debited.debit(units, now));
         let units = units.min(self.debitable(now));
-        self.history.push((now, Happened::Charge { lease: None, units }));
+        self.history.push((now, HistoryEntry::Charge { lease: None, units }));
         units
     }
 
     /// Refunds up to `units` of a charge; returns how many.
     pub fn refund(&mut self, charged: &Charged, units: u64, now: u64) -> u64 {
         let lease = charged.owner;
-        let units =
-            if charged.era == self.era { units.min(self.refundable(lease, now)) } else { 0 };
+        let units = if charged.history_id == self.history_id {
+            units.min(self.refundable(lease, now))
+        } else {
+            0
+        };
         if units > 0 {
-            self.history.push((now, Happened::Refund { lease, units }));
+            self.history.push((now, HistoryEntry::Refund { lease, units }));
             match self.debited_mut(now) {
                 Some(debited) if debited.spec.kind == Kind::Bucket => {
                     _ = debited.refill(units, now)
                 }
-                Some(debited) => debited.history.push((now, Happened::Refund { lease, units })),
+                Some(debited) => debited.history.push((now, HistoryEntry::Refund { lease, units })),
                 None => {}
             }
             if let Some(grant) = self.grants.iter_mut().find(|(_, other, _)| *other == lease) {
@@ -358,7 +379,7 @@ impl Tracked {
     /// Refunds units that a release reports as unused. With overdraft, the refund may come from any
     /// part of the backlog, not only from the lease's own charge.
     pub fn refund_unused(&mut self, charged: &Charged, units: u64, now: u64) -> u64 {
-        if !self.spec.overdraft || charged.era != self.era {
+        if !self.spec.overdraft || charged.history_id != self.history_id {
             return self.refund(charged, units, now);
         }
         self.surplus = units;
@@ -378,7 +399,7 @@ impl Tracked {
         let units = units.min(self.used(0, now));
         self.debited_mut(now).map(|debited| debited.refill(units, now));
         let scaled = u128::from(units) * u128::from(window_us(&self.spec));
-        self.history.push((now, Happened::Drain { scaled }));
+        self.history.push((now, HistoryEntry::Drain { scaled }));
         units
     }
 
@@ -386,9 +407,9 @@ impl Tracked {
     pub fn cap_backlog(&mut self, now: u64) {
         self.debited_mut(now).into_iter().for_each(|debited| debited.cap_backlog(now));
         if self.spec.kind == Kind::Bucket {
-            let most = (capacity(&self.spec) + self.spec.quota) * window_us(&self.spec);
-            let scaled = self.backlog(now).saturating_sub(most.into());
-            self.history.push((now, Happened::Drain { scaled }));
+            let max = (capacity(&self.spec) + self.spec.quota) * window_us(&self.spec);
+            let scaled = self.backlog(now).saturating_sub(max.into());
+            self.history.push((now, HistoryEntry::Drain { scaled }));
         }
         self.drop_drained_debits(now);
     }
@@ -396,16 +417,16 @@ impl Tracked {
     fn refundable(&self, lease: usize, now: u64) -> u64 {
         match self.spec.kind {
             Kind::Window | Kind::Fixed(_) => self
-                .counting(now)
+                .live_charges(now)
                 .iter()
-                .filter(|(_, of, _)| *of == Some(lease))
+                .filter(|(_, owner, _)| *owner == Some(lease))
                 .map(|(_, _, n)| n)
                 .sum(),
             Kind::Bucket => {
                 let left: u128 = self
-                    .fluid(now)
+                    .bucket_contents(now)
                     .iter()
-                    .filter(|(of, _)| *of == Some(lease))
+                    .filter(|(owner, _)| *owner == Some(lease))
                     .map(|(_, n)| n)
                     .sum();
                 u64::try_from(left / u128::from(window_us(&self.spec))).unwrap()
@@ -417,12 +438,12 @@ impl Tracked {
     /// Returns the units that can still be debited. The usage may exceed the capacity by at most
     /// one quota.
     fn debitable(&self, now: u64) -> u64 {
-        let most = capacity(&self.spec) + self.spec.quota;
+        let max = capacity(&self.spec) + self.spec.quota;
         match self.spec.kind {
-            Kind::Window | Kind::Fixed(_) => most.saturating_sub(self.own_used(0, now)),
+            Kind::Window | Kind::Fixed(_) => max.saturating_sub(self.own_used(0, now)),
             Kind::Bucket => {
                 let scale = u128::from(window_us(&self.spec));
-                u64::try_from((u128::from(most) * scale).saturating_sub(self.backlog(now)) / scale)
+                u64::try_from((u128::from(max) * scale).saturating_sub(self.backlog(now)) / scale)
                     .unwrap()
             }
             Kind::Concurrency => 0,
@@ -438,7 +459,7 @@ impl Tracked {
 
         for (at, _, units) in self.grants.iter().rev() {
             sum += u128::from(*units);
-            let most = match self.spec.kind {
+            let max = match self.spec.kind {
                 Kind::Concurrency => return,
                 Kind::Window if now - at >= window => return,
                 Kind::Window | Kind::Fixed(_) => u128::from(self.spec.quota) * u128::from(window),
@@ -448,7 +469,7 @@ impl Tracked {
                 }
             };
             assert!(
-                sum * u128::from(window) <= most,
+                sum * u128::from(window) <= max,
                 "{sum} were granted from {at} to {now} under {:?}",
                 self.spec
             );
@@ -460,7 +481,7 @@ impl Tracked {
         let old = std::mem::replace(&mut self.spec, spec);
         self.grants.clear();
         let new = self.spec.clone();
-        let quota = Happened::Quota { quota: new.quota };
+        let quota = HistoryEntry::Quota { quota: new.quota };
         let same_window = old.window_ms == new.window_ms;
         let before = Self { spec: old.clone(), debited: None, ..self.clone() };
         // Provider feedback is valid only for the same window length, and its debits only for the
@@ -480,22 +501,22 @@ impl Tracked {
                 let scaled = before.backlog(now) * u128::from(window_us(&new));
                 vec![(
                     now,
-                    Happened::Carry { scaled: scaled.div_ceil(u128::from(window_us(&old))) },
+                    HistoryEntry::Carry { scaled: scaled.div_ceil(u128::from(window_us(&old))) },
                 )]
             }
             (Kind::Window, Kind::Window) => {
-                let width = window_us(&old).div_ceil(64);
-                let latest = |at: u64| ((at / width) * width + width - 1).min(now);
-                let counting = before.counting(now).into_iter();
-                counting
-                    .map(|(at, _, units)| (latest(at), Happened::Charge { lease: None, units }))
+                let segment_us = window_us(&old).div_ceil(64);
+                let latest = |at: u64| ((at / segment_us) * segment_us + segment_us - 1).min(now);
+                let live_charges = before.live_charges(now).into_iter();
+                live_charges
+                    .map(|(at, _, units)| (latest(at), HistoryEntry::Charge { lease: None, units }))
                     .collect()
             }
             (Kind::Concurrency, _) | (_, Kind::Concurrency) => Vec::new(),
-            _ => vec![(now, Happened::Charge { lease: None, units: before.used(0, now) })],
+            _ => vec![(now, HistoryEntry::Charge { lease: None, units: before.used(0, now) })],
         };
 
-        self.era += 1;
+        self.history_id += 1;
         self.history = vec![(now, quota)];
         self.history.extend(carried);
         self.history.sort_by_key(|(at, _)| *at);
@@ -504,18 +525,18 @@ impl Tracked {
 
 /// Refunds units to a bucket. The newest charge shrinks directly. A refund of any other charge is
 /// taken from the front, as if it had drained.
-fn give_back(queue: &mut Vec<(Option<usize>, u128)>, lease: usize, scaled: u128) {
+fn refund_to_bucket(queue: &mut Vec<(Option<usize>, u128)>, lease: usize, scaled: u128) {
     match queue.iter_mut().rev().find(|(_, left)| *left > 0) {
-        Some((of, left)) if *of == Some(lease) => *left -= scaled,
+        Some((owner, left)) if *owner == Some(lease) => *left -= scaled,
         _ => drain(queue, scaled),
     }
 }
 
 fn drain(queue: &mut Vec<(Option<usize>, u128)>, mut scaled: u128) {
     while scaled > 0 && !queue.is_empty() {
-        let gone = queue[0].1.min(scaled);
-        queue[0].1 -= gone;
-        scaled -= gone;
+        let drained = queue[0].1.min(scaled);
+        queue[0].1 -= drained;
+        scaled -= drained;
         if queue[0].1 == 0 {
             queue.remove(0);
         }

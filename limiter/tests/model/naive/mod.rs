@@ -28,7 +28,7 @@ use blocks::{Block, Permit};
 use calendars::Period;
 use daily::Rows;
 use lanes::Lanes;
-use limit::{Charged, Tracked, capacity, cost, max_cost};
+use limit::{Charged, TrackedLimit, capacity, cost, max_cost};
 use reports::{Pause, Progress};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub enum Presence {
 
 /// The outcome of a command, without the values that are estimates.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     Waiting(usize),
     Held(usize),
     LimitExceeded(Vec<String>),
@@ -69,7 +69,7 @@ pub enum Answer {
     Ended(LeaseStage),
     ResourceDeleted,
     Released {
-        life: LeaseStage,
+        stage: LeaseStage,
         refunded: Vec<(String, u64)>,
         debited: Vec<(String, u64)>,
     },
@@ -93,23 +93,23 @@ pub enum Answer {
     TemplateInUse,
     NoMember(String),
     /// The budget that rejected the request, and its rejection.
-    Budget(String, Box<Answer>),
+    Budget(String, Box<Response>),
     Unpriced,
     /// The rejections by a pool's resources. Estimates decide which one is reported.
-    OneOf(Vec<Answer>),
+    OneOf(Vec<Response>),
     /// The leases that were created for settled or adopted permits.
     Permits(Vec<usize>),
 }
 
 /// An event of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Happens {
+pub enum LeaseEvent {
     Queued,
     Granted,
     Deferred,
     Recharged,
     Withdrawn,
-    Ends(LeaseStage),
+    Ended(LeaseStage),
 }
 
 #[derive(Debug, Clone)]
@@ -119,23 +119,27 @@ pub struct Lease {
     /// be lower than the numbers of earlier leases.
     pub number: u64,
     pub resource: usize,
-    pub life: LeaseStage,
+    pub stage: LeaseStage,
     arrived: u64,
+    /// The time at which its wait times out.
     pub until: u64,
+    /// The time at which a waiter is cancelled unless it gets a keepalive.
     pub alive_until: u64,
     pub ttl_ms: u64,
+    /// The time at which a held lease expires.
     pub deadline: u64,
     call: u64,
     pub presence: Presence,
     /// True if the queue has ever skipped this lease because its client had disconnected.
     pub passed_over: bool,
+    /// The time at which its grant lapses unless a client claims it.
     pub claim_until: Option<u64>,
     charges: BTreeMap<&'static str, Charged>,
     /// The reason why a waiting lease ended, as reported to its request.
-    why: Option<Answer>,
-    released: Option<Answer>,
+    reason: Option<Response>,
+    released: Option<Response>,
     pub ended_at: u64,
-    pub forgotten: bool,
+    pub is_evicted: bool,
     pub progress: Progress,
     /// The other resources in whose queues a pool's lease waits, besides `resource`.
     pub pool: Option<Vec<usize>>,
@@ -152,7 +156,7 @@ pub struct Lease {
 pub struct Resource {
     pub name: &'static str,
     pub spec: Spec,
-    pub limits: BTreeMap<&'static str, Tracked>,
+    pub limits: BTreeMap<&'static str, TrackedLimit>,
     pub version: u64,
     pub deleted: bool,
     pub pause: Pause,
@@ -180,11 +184,12 @@ impl Resource {
     }
 }
 
+/// A successful change of a resource, stored so that a retry gets the same response.
 #[derive(Debug)]
 struct RememberedRequest {
     request: u64,
     command: Command,
-    answer: Answer,
+    response: Response,
     at: u64,
     renewed: bool,
 }
@@ -195,18 +200,18 @@ pub struct Model {
     pub now: u64,
     pub leases: Vec<Lease>,
     pub resources: Vec<Resource>,
-    memos: Vec<RememberedRequest>,
-    limits_made: u64,
+    remembered: Vec<RememberedRequest>,
+    limits_created: u64,
     /// The day assigned to the usage rows that were created before any date was known. Set from
     /// level 7 on.
     first_date: Option<i64>,
     /// Each request's lease at the start of the entry. A release in the entry refers to that lease.
     pub targets: BTreeMap<u64, usize>,
     /// The events of the current entry, as (resource, lease, event).
-    pub events: Vec<(usize, usize, Happens)>,
+    pub events: Vec<(usize, usize, LeaseEvent)>,
     /// The rare cases that occurred in the current entry, for the coverage tally.
-    pub seen: Vec<&'static str>,
-    resources_made: u64,
+    pub covered_cases: Vec<&'static str>,
+    resources_created: u64,
     /// The current periods, by period length and time zone.
     periods: BTreeMap<(u64, &'static str), Period>,
     /// The resources that have yet to be settled because a pool's lease changed them.
@@ -231,11 +236,12 @@ impl Model {
         Self { level, ..Self::default() }
     }
 
+    /// Begins a log entry: advances the time, and runs the timers that are due.
     pub fn begin(&mut self, stamp: u64) {
         if self.level > 3 && stamp > self.now + 5_000_000 {
-            for memo in &mut self.memos {
-                if !memo.renewed && memo.at + 5_000_000 >= self.now {
-                    (memo.at, memo.renewed) = (stamp, true);
+            for request_record in &mut self.remembered {
+                if !request_record.renewed && request_record.at + 5_000_000 >= self.now {
+                    (request_record.at, request_record.renewed) = (stamp, true);
                 }
             }
         }
@@ -250,43 +256,43 @@ impl Model {
     fn settle_all(&mut self) {
         let mut ids: Vec<_> = (0..self.resources.len()).collect();
         ids.sort_by_key(|id| self.resources[*id].rank);
-        ids.into_iter().for_each(|id| self.visit(id));
+        ids.into_iter().for_each(|id| self.settle_with_dependents(id));
     }
 
     /// Evicts at most `steps` old records at the end of an entry.
     pub fn end(&mut self, steps: usize) {
         for _ in 0..steps {
             let lease = (0..self.leases.len())
-                .filter(|id| self.is_over(*id))
+                .filter(|id| self.is_evictable(*id))
                 .min_by_key(|id| self.leases[*id].ended_at);
-            let memo = (!self.memos.is_empty()).then_some(0);
+            let request_record = (!self.remembered.is_empty()).then_some(0);
             let lease_at = lease.map(|id| self.leases[id].ended_at);
-            let memo_at = memo.map(|id| self.memos[id].at);
+            let request_record_at = request_record.map(|id| self.remembered[id].at);
 
-            let old = |at: u64| at + 60_000_000 <= self.now;
-            match (lease_at, memo_at) {
-                (Some(at), other) if other.is_none_or(|other| at <= other) && old(at) => {
+            let is_old = |at: u64| at + 60_000_000 <= self.now;
+            match (lease_at, request_record_at) {
+                (Some(at), other) if other.is_none_or(|other| at <= other) && is_old(at) => {
                     let awaits = self.bills.get(&lease.unwrap()).is_some_and(|it| it.awaits_report);
                     let lease = &mut self.leases[lease.unwrap()];
                     lease.progress.is_archived = awaits && !lease.progress.released_late;
-                    (lease.forgotten, lease.is_unkeyed) = (!lease.progress.is_archived, true);
+                    (lease.is_evicted, lease.is_unkeyed) = (!lease.progress.is_archived, true);
                 }
-                (other, Some(at)) if other.is_none_or(|other| at < other) && old(at) => {
-                    _ = self.memos.remove(0)
+                (other, Some(at)) if other.is_none_or(|other| at < other) && is_old(at) => {
+                    _ = self.remembered.remove(0)
                 }
                 _ => break,
             }
         }
         for lease in self.leases.iter_mut().filter(|lease| lease.progress.is_archived) {
-            lease.forgotten = lease.ended_at + 600_000_000 <= self.now;
+            lease.is_evicted = lease.ended_at + 600_000_000 <= self.now;
         }
     }
 
-    fn is_over(&self, id: usize) -> bool {
+    fn is_evictable(&self, id: usize) -> bool {
         let lease = &self.leases[id];
-        !lease.forgotten
+        !lease.is_evicted
             && !lease.progress.is_archived
-            && !matches!(lease.life, LeaseStage::Waiting | LeaseStage::Held)
+            && !matches!(lease.stage, LeaseStage::Waiting | LeaseStage::Held)
     }
 
     pub fn find(&self, name: &str) -> Option<usize> {
@@ -294,22 +300,23 @@ impl Model {
     }
 
     /// Returns the current lease of a request.
-    pub fn of_request(&self, request: u64) -> Option<usize> {
-        let is_known = |lease: &Lease| !lease.forgotten && !lease.is_unkeyed;
+    pub fn lease_of_request(&self, request: u64) -> Option<usize> {
+        let is_known = |lease: &Lease| !lease.is_evicted && !lease.is_unkeyed;
         self.leases.iter().position(|lease| lease.acquire.request == request && is_known(lease))
     }
 
     /// Returns the waiters in queue order, without those that were passed over.
     pub fn queue(&self, resource: usize) -> Vec<usize> {
-        self.places(resource, |presence| presence != Presence::PassedOver)
+        self.waiters_where(resource, |presence| presence != Presence::PassedOver)
     }
 
-    pub fn places(&self, resource: usize, has: impl Fn(Presence) -> bool) -> Vec<usize> {
+    /// Returns the waiters whose connection state `include` accepts, in queue order.
+    pub fn waiters_where(&self, resource: usize, include: impl Fn(Presence) -> bool) -> Vec<usize> {
         let mut queue: Vec<usize> = (0..self.leases.len())
             .filter(|id| {
-                self.leases[*id].is_in(resource) && self.leases[*id].life == LeaseStage::Waiting
+                self.leases[*id].is_in(resource) && self.leases[*id].stage == LeaseStage::Waiting
             })
-            .filter(|id| has(self.leases[*id].presence))
+            .filter(|id| include(self.leases[*id].presence))
             .collect();
         queue.sort_by_key(|id| (self.leases[*id].acquire.priority, *id));
         queue
@@ -319,7 +326,7 @@ impl Model {
     pub fn held_cost(&self, resource: usize, name: &str) -> u64 {
         let spec = &self.resources[resource].limits[name].spec;
         let held = self.leases.iter().filter(|lease| {
-            lease.resource == resource && lease.life == LeaseStage::Held && !lease.forgotten
+            lease.resource == resource && lease.stage == LeaseStage::Held && !lease.is_evicted
         });
         held.map(|lease| cost(spec, &lease.acquire.load)).sum()
     }
@@ -347,33 +354,33 @@ impl Model {
     }
 
     /// Returns the rejection for a load that no lane can ever be granted.
-    fn impossible(&self, id: usize, load: &Load) -> Option<Answer> {
+    fn permanent_rejection(&self, id: usize, load: &Load) -> Option<Response> {
         let limits = &self.resources[id].limits;
         let dimension =
             limits.iter().find(|(_, limit)| !matches!(limit.spec.cost, Cost::One | Cost::Load));
         if let (Load::Scalar(_), Some((name, _))) = (load, dimension) {
-            return Some(Answer::DimensionNeeded((*name).to_owned()));
+            return Some(Response::DimensionNeeded((*name).to_owned()));
         }
         let exceeded =
             limits.iter().find(|(_, limit)| cost(&limit.spec, load) > max_cost(&limit.spec));
-        exceeded.map(|(name, _)| Answer::LoadExceeds((*name).to_owned()))
+        exceeded.map(|(name, _)| Response::LoadExceeds((*name).to_owned()))
     }
 
-    fn end_lease(&mut self, lease: usize, life: LeaseStage, why: Option<Answer>) {
+    fn end_lease(&mut self, lease: usize, stage: LeaseStage, reason: Option<Response>) {
         self.leave_pool(lease, self.leases[lease].resource);
         let now = self.now;
         let ended = &mut self.leases[lease];
-        ended.life = life;
+        ended.stage = stage;
         ended.progress.deferral = None;
-        ended.why = why;
+        ended.reason = reason;
         ended.ended_at = now;
-        self.events.push((ended.resource, lease, Happens::Ends(life)));
+        self.events.push((ended.resource, lease, LeaseEvent::Ended(stage)));
     }
 
     fn grant(&mut self, lease: usize, was_queued: bool) {
         self.charge_lane(lease, was_queued);
         let granted = &mut self.leases[lease];
-        granted.life = LeaseStage::Held;
+        granted.stage = LeaseStage::Held;
         let resource = granted.resource;
         if self.level > 3 && granted.permit.is_none() {
             granted.ttl_ms = granted.ttl_ms.min(self.resources[resource].spec.max_ttl_ms);
@@ -397,7 +404,7 @@ impl Model {
             };
             granted.charges.insert(name, charge);
         }
-        self.events.push((resource, lease, Happens::Granted));
+        self.events.push((resource, lease, LeaseEvent::Granted));
         let acquire = self.leases[lease].acquire.clone();
         match self.leases[lease].permit {
             None => self.charge_budgets(lease, resource, &acquire),
@@ -405,31 +412,32 @@ impl Model {
         }
     }
 
-    pub fn decide(&mut self, command: &Command) -> Answer {
-        let answer = self.answer(command);
+    /// Applies one command of the current entry, and returns the expected response.
+    pub fn apply_command(&mut self, command: &Command) -> Response {
+        let response = self.execute(command);
         // If the command itself caused the grant, its response delivers the lease, so the client
         // need not claim it.
         if self.level > 5
-            && let Answer::Held(lease) | Answer::Attended(lease, LeaseStage::Held) = answer
+            && let Response::Held(lease) | Response::Attended(lease, LeaseStage::Held) = response
         {
             let lease = &mut self.leases[lease];
             lease.claim_until.take_if(|at| *at == lease.deadline);
         }
         self.settle_touched();
-        answer
+        response
     }
 
-    fn answer(&mut self, command: &Command) -> Answer {
+    fn execute(&mut self, command: &Command) -> Response {
         match command {
             Command::Acquire(acquire, call) => {
-                let answer = self.acquire(acquire, *call);
-                self.recall_after(acquire, &answer);
-                answer
+                let response = self.acquire(acquire, *call);
+                self.recall_after(acquire, &response);
+                response
             }
             Command::Reattach { request, call } => {
-                let Some(lease) = self.target(*request) else { return Answer::NoLease };
-                self.call_for(lease, *call);
-                Answer::Attended(lease, self.leases[lease].shown())
+                let Some(lease) = self.target(*request) else { return Response::NoLease };
+                self.attach(lease, *call);
+                Response::Attended(lease, self.leases[lease].visible_stage())
             }
             Command::Detach { calls, for_good } => {
                 for (request, call) in calls {
@@ -441,20 +449,20 @@ impl Model {
                     } else if is_last {
                         self.detach(lease);
                     }
-                    self.turns(id);
+                    self.grant_waiters(id);
                 }
-                Answer::Noted
+                Response::Noted
             }
             Command::Release { request, report } => self.release(*request, report),
             Command::Extend { request, ttl_ms, report } => self.extend(*request, *ttl_ms, report),
             Command::Recharge { request } => {
-                let Some(lease) = self.target(*request) else { return Answer::NoLease };
+                let Some(lease) = self.target(*request) else { return Response::NoLease };
                 self.defer_if_late(lease);
-                Answer::Attended(lease, self.leases[lease].shown())
+                Response::Attended(lease, self.leases[lease].visible_stage())
             }
             Command::BeginPeriod { period_ms, zone, number, remaining_ms } => {
                 self.begin_period((*period_ms, *zone), *number, *remaining_ms);
-                Answer::Noted
+                Response::Noted
             }
             Command::Sync(sync) => self.sync(sync),
             Command::Adopt { request, resource, block, skip, is_forged } => {
@@ -466,9 +474,9 @@ impl Model {
                 for request in requests {
                     self.keep_alive(self.target(*request));
                 }
-                Answer::Noted
+                Response::Noted
             }
-            Command::Tick => Answer::Noted,
+            Command::Tick => Response::Noted,
             Command::Put { request, .. }
             | Command::Patch { request, .. }
             | Command::Pause { request, .. }
@@ -477,11 +485,11 @@ impl Model {
         }
     }
 
-    fn cancel(&mut self, requests: &[u64]) -> Answer {
+    fn cancel(&mut self, requests: &[u64]) -> Response {
         let order = |id: usize| {
             let lease = &self.leases[id];
             (
-                (lease.life == LeaseStage::Waiting).then_some(lease.acquire.priority),
+                (lease.stage == LeaseStage::Waiting).then_some(lease.acquire.priority),
                 lease.number,
                 id,
             )
@@ -496,29 +504,31 @@ impl Model {
             if waited.is_some() || lease.claim_until.is_some() || undelivered {
                 self.abandon(lease.acquire.request);
             }
-            self.turns(resource);
+            self.grant_waiters(resource);
         }
-        Answer::Noted
+        Response::Noted
     }
 
     /// Ends a lease that no client has received.
     fn abandon(&mut self, request: u64) {
         let lease = self.targets[&request];
-        if self.level > 3 && self.leases[lease].life == LeaseStage::Held {
+        if self.level > 3 && self.leases[lease].stage == LeaseStage::Held {
             self.leases[lease].claim_until = Some(self.now);
             self.lapse(lease);
-            self.turns(self.leases[lease].resource);
-        } else if matches!(self.leases[lease].life, LeaseStage::Waiting | LeaseStage::Held) {
+            self.grant_waiters(self.leases[lease].resource);
+        } else if matches!(self.leases[lease].stage, LeaseStage::Waiting | LeaseStage::Held) {
             self.release(request, &Report::default());
         }
     }
 
+    /// Returns the lease that a request had at the start of the entry, unless it is evicted.
     fn target(&self, request: u64) -> Option<usize> {
-        self.targets.get(&request).copied().filter(|lease| !self.leases[*lease].forgotten)
+        self.targets.get(&request).copied().filter(|lease| !self.leases[*lease].is_evicted)
     }
 
     fn keep_alive(&mut self, lease: Option<usize>) {
-        if let Some(lease) = lease.filter(|lease| self.leases[*lease].life == LeaseStage::Waiting) {
+        if let Some(lease) = lease.filter(|lease| self.leases[*lease].stage == LeaseStage::Waiting)
+        {
             let Lease { until, alive_until, .. } = self.leases[lease];
             self.leases[lease].alive_until = self.now + 15_000_000;
             if until.min(alive_until) != until.min(self.now + 15_000_000) {

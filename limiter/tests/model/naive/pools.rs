@@ -1,11 +1,11 @@
 //! Pools: one lease that waits in several queues.
 
-use super::{Answer, Happens, Lease, LeaseStage, Model};
+use super::{Lease, LeaseEvent, LeaseStage, Model, Response};
 use crate::steps::Acquire;
 
 impl Lease {
     /// Returns the resources that the lease belongs to. Only a waiting lease of a pool has several.
-    pub fn places(&self) -> Vec<usize> {
+    pub fn resource_ids(&self) -> Vec<usize> {
         std::iter::once(self.resource).chain(self.pool.iter().flatten().copied()).collect()
     }
 
@@ -15,74 +15,76 @@ impl Lease {
 }
 
 /// Returns true for a rejection that is not retryable.
-pub(super) fn is_final(refusal: &Answer) -> bool {
-    match refusal {
-        Answer::Budget(_, fault) => is_final(fault),
-        Answer::LimitExceeded(_) | Answer::QueueFull(_) | Answer::LaneFull(_) | Answer::Paused => {
-            false
-        }
+pub(super) fn is_final(rejection: &Response) -> bool {
+    match rejection {
+        Response::Budget(_, fault) => is_final(fault),
+        Response::LimitExceeded(_)
+        | Response::QueueFull(_)
+        | Response::LaneFull(_)
+        | Response::Paused => false,
         _ => true,
     }
 }
 
 impl Model {
-    pub(super) fn acquire_any(&mut self, acquire: &Acquire, call: u64) -> Answer {
+    pub(super) fn acquire_any(&mut self, acquire: &Acquire, call: u64) -> Response {
         let mut ids = Vec::new();
         for name in std::iter::once(&acquire.resource).chain(&acquire.alternatives) {
             let Some(id) = self.find_or_instantiate(name) else {
-                return Answer::NoMember((*name).to_owned());
+                return Response::NoMember((*name).to_owned());
             };
             ids.push(id);
         }
         self.touched.extend(&ids);
 
-        let (mut places, mut refusals) = (Vec::new(), Vec::new());
+        let (mut queues, mut rejections) = (Vec::new(), Vec::new());
         let mut wait_ms = 0;
         for id in &ids {
             match self.admission(*id, acquire) {
                 Ok(true) => {
-                    self.seen.extend((*id != ids[0]).then_some("granted by an alternative"));
-                    return Answer::Held(self.accept(acquire, call, &[*id], true));
+                    self.covered_cases
+                        .extend((*id != ids[0]).then_some("granted by an alternative"));
+                    return Response::Held(self.accept(acquire, call, &[*id], true));
                 }
-                Ok(false) => places.push(*id),
-                Err(refusal) => {
+                Ok(false) => queues.push(*id),
+                Err(rejection) => {
                     // The `max_wait_ms` of a member that rejects the request early still counts
                     // toward the pool's maximum wait.
-                    if matches!(refusal, Answer::LimitExceeded(_) | Answer::Paused) {
+                    if matches!(rejection, Response::LimitExceeded(_) | Response::Paused) {
                         wait_ms =
                             wait_ms.max(acquire.wait_ms.min(self.resources[*id].spec.max_wait_ms));
                     }
-                    self.seen.extend(
-                        matches!(refusal, Answer::Budget(..))
+                    self.covered_cases.extend(
+                        matches!(rejection, Response::Budget(..))
                             .then_some("member skipped for its budget"),
                     );
-                    refusals.push(refusal);
+                    rejections.push(rejection);
                 }
             }
         }
-        if !places.is_empty() {
-            let lease = self.accept(acquire, call, &places, false);
+        if !queues.is_empty() {
+            let lease = self.accept(acquire, call, &queues, false);
             self.leases[lease].until = self.leases[lease].until.max(self.now + wait_ms * 1000);
             self.settle_touched();
             return self.acquired(lease);
         }
 
         // Prefer a retryable rejection, which is more useful to the client.
-        if refusals.iter().all(is_final) {
-            refusals.truncate(1);
+        if rejections.iter().all(is_final) {
+            rejections.truncate(1);
         } else {
-            refusals.retain(|refusal| !is_final(refusal));
+            rejections.retain(|rejection| !is_final(rejection));
         }
-        Answer::OneOf(refusals)
+        Response::OneOf(rejections)
     }
 
     /// Rejects a waiter on one resource. A pool's lease keeps waiting in its other queues.
-    pub(super) fn reject(&mut self, lease: usize, id: usize, why: Answer) {
-        if self.leases[lease].places().len() > 1 {
-            self.seen.push("rejected in one place");
+    pub(super) fn reject(&mut self, lease: usize, id: usize, reason: Response) {
+        if self.leases[lease].resource_ids().len() > 1 {
+            self.covered_cases.push("rejected in one place");
             self.withdraw(lease, id);
         } else {
-            self.end_lease(lease, LeaseStage::Rejected, Some(why));
+            self.end_lease(lease, LeaseStage::Rejected, Some(reason));
         }
     }
 
@@ -91,7 +93,7 @@ impl Model {
         if self.leases[lease].pool.is_none() {
             return;
         }
-        for id in self.leases[lease].places().into_iter().filter(|id| *id != kept) {
+        for id in self.leases[lease].resource_ids().into_iter().filter(|id| *id != kept) {
             self.withdraw(lease, id);
         }
         self.touched.push_back(kept);
@@ -101,23 +103,23 @@ impl Model {
     }
 
     fn withdraw(&mut self, lease: usize, id: usize) {
-        let mut others = self.leases[lease].places();
+        let mut others = self.leases[lease].resource_ids();
         others.retain(|other| *other != id);
         self.leases[lease].resource = others.remove(0);
         self.leases[lease].pool = Some(others);
-        self.events.push((id, lease, Happens::Withdrawn));
+        self.events.push((id, lease, LeaseEvent::Withdrawn));
         self.touched.push_back(id);
     }
 
     /// Marks every resource of a pool's lease as needing to be settled.
     pub(super) fn touch_pool(&mut self, lease: usize) {
         if self.leases[lease].pool.is_some() {
-            self.touched.extend(self.leases[lease].places());
+            self.touched.extend(self.leases[lease].resource_ids());
         }
     }
 
     /// Settles a resource, and then every other resource that is affected as a result.
-    pub(super) fn visit(&mut self, id: usize) {
+    pub(super) fn settle_with_dependents(&mut self, id: usize) {
         self.touched.push_back(id);
         self.settle_touched();
     }

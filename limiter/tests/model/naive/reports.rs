@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::limit::cost;
 use super::shares::Correction;
-use super::{Happens, Lease, LeaseStage, Model};
+use super::{Lease, LeaseEvent, LeaseStage, Model};
 use crate::steps::{Cost, Kind, Load, Report, TrueUp, Used};
 
 type Amounts = Vec<(String, u64)>;
@@ -43,8 +43,8 @@ impl Pause {
 
 impl Lease {
     /// Returns the stage that the client sees. A deferred lease appears to be waiting.
-    pub fn shown(&self) -> LeaseStage {
-        if self.progress.deferral.is_some() { LeaseStage::Waiting } else { self.life }
+    pub fn visible_stage(&self) -> LeaseStage {
+        if self.progress.deferral.is_some() { LeaseStage::Waiting } else { self.stage }
     }
 
     fn actual(&self, cost: Cost) -> Option<u64> {
@@ -72,10 +72,10 @@ pub(super) fn actual(load: &Load, reports: &[Used], cost: Cost) -> Option<u64> {
         | (Cost::Load, Used::Map([None, None])) => None,
         (Cost::Load, Used::Scalar(_)) => Some(scalar.max(highest[0] + highest[1])),
         (Cost::Load, Used::Map(units)) => {
-            let of = |i: usize| {
+            let units_of = |i: usize| {
                 if units[i].is_some() { highest[i] } else { highest[i].max(charged[i]) }
             };
-            Some(scalar.max(of(0) + of(1)))
+            Some(scalar.max(units_of(0) + units_of(1)))
         }
     }
 }
@@ -138,7 +138,7 @@ impl Model {
         let pause = &mut self.resources[lease.resource].pause;
         if self.level > 4 && is_ok && report.throttled.is_none() && pause.backoff_ms > 0 {
             pause.backoff_ms = 0;
-            self.seen.push("doubling ended");
+            self.covered_cases.push("doubling ended");
         }
     }
 
@@ -167,7 +167,7 @@ impl Model {
                 _ if limit.spec.kind == Kind::Concurrency || limit.spec.true_up == TrueUp::None => {
                     continue;
                 }
-                _ if lease.life == LeaseStage::Expired => cost(&limit.spec, &lease.acquire.load),
+                _ if lease.stage == LeaseStage::Expired => cost(&limit.spec, &lease.acquire.load),
                 Some(charge) => charge.units,
                 None => continue,
             };
@@ -219,9 +219,10 @@ impl Model {
         lease.progress.throttled = Some((pause.throttled_until, retry_after_ms));
     }
 
+    /// Refunds and defers a grant that is delivered late, at most twice for each lease.
     pub(super) fn defer_if_late(&mut self, id: usize) {
         let (now, lease) = (self.now, &mut self.leases[id]);
-        if lease.shown() != LeaseStage::Held
+        if lease.visible_stage() != LeaseStage::Held
             || lease.progress.is_delivered
             || lease.progress.recharges == 2
         {
@@ -243,15 +244,15 @@ impl Model {
             if let Some(limit) = resource.limits.get_mut(name) {
                 refunded.insert(limit.uid, limit.refund(charge, charge.units, now));
             }
-            charge.era = u64::MAX;
+            charge.history_id = u64::MAX;
         }
         lease.progress.deferral = Some((lease.deadline - now, refunded));
         lease.deadline = lease.deadline.max(now + resource.spec.max_wait_ms * 1000);
         let resource = lease.resource;
         self.correct_lane(id, |_| Some(Correction::Undelivered));
         self.leases[id].lane_charges.clear();
-        self.events.push((resource, id, Happens::Deferred));
-        self.turns(resource);
+        self.events.push((resource, id, LeaseEvent::Deferred));
+        self.grant_waiters(resource);
     }
 
     pub fn first_deferred(&self, resource: usize) -> Option<usize> {
@@ -267,14 +268,15 @@ impl Model {
         while let Some(id) = self.first_deferred(resource) {
             let acquire = self.leases[id].acquire.clone();
             let load = acquire.load.clone();
-            if self.impossible_for(resource, &acquire).is_some() {
+            if self.permanent_rejection_in_lane(resource, &acquire).is_some() {
                 self.abort_deferral(id);
                 continue;
             }
             let ceilings = self.full_ceilings(resource, &acquire);
             let is_blocked = self.resources[resource].limits.iter().any(|(name, limit)| {
                 limit.spec.kind != Kind::Concurrency
-                    && (ceilings.contains(name) || !self.fits_beside(resource, name, &acquire))
+                    && (ceilings.contains(name)
+                        || !self.fits_with_other_reserves(resource, name, &acquire))
             });
             if self.is_paused(resource) || is_blocked {
                 return false;
@@ -295,11 +297,12 @@ impl Model {
                 }
             }
             self.recharge_parts(id, id + 1_000_000 * self.leases[id].progress.recharges);
-            self.events.push((resource, id, Happens::Recharged));
+            self.events.push((resource, id, LeaseEvent::Recharged));
         }
         true
     }
 
+    /// Ends a lease's deferral without waiting for capacity, and debits the refunded units again.
     pub(super) fn abort_deferral(&mut self, id: usize) {
         for (uid, units) in self.end_deferral(id) {
             let limits = self.resources[self.leases[id].resource].limits.values_mut();

@@ -1,7 +1,7 @@
 //! The ceilings and reserves of lanes, and the loads that they allow.
 
-use super::limit::{Tracked, capacity, cost, max_cost};
-use super::{Answer, LeaseStage, Model};
+use super::limit::{TrackedLimit, capacity, cost, max_cost};
+use super::{LeaseStage, Model, Response};
 use crate::steps::{Acquire, Kind, LANES, Limit};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,8 +14,8 @@ pub enum Part {
 #[derive(Debug)]
 pub struct Counter {
     /// The uid of the resource's limit that this ceiling or reserve is a part of.
-    whole: u64,
-    pub tracked: Tracked,
+    parent: u64,
+    pub tracked: TrackedLimit,
 }
 
 /// A correction of a lease's charge under one limit.
@@ -27,14 +27,14 @@ pub enum Correction {
 }
 
 /// The capacity that corresponds to a part of the quota, rounded down.
-fn scaled(whole: &Limit, quota: u64) -> u64 {
-    capacity(whole) * quota / whole.quota
+fn scaled(parent: &Limit, quota: u64) -> u64 {
+    capacity(parent) * quota / parent.quota
 }
 
-fn part_of(whole: &Limit, quota: u64) -> Limit {
-    let quota = quota.min(whole.quota);
-    let burst = (whole.kind == Kind::Bucket).then(|| scaled(whole, quota).max(1));
-    Limit { quota, burst, ..whole.clone() }
+fn part_of(parent: &Limit, quota: u64) -> Limit {
+    let quota = quota.min(parent.quota);
+    let burst = (parent.kind == Kind::Bucket).then(|| scaled(parent, quota).max(1));
+    Limit { quota, burst, ..parent.clone() }
 }
 
 impl Model {
@@ -50,20 +50,20 @@ impl Model {
                 [(Part::Ceiling, &settings.max), (Part::Reserve, &settings.reserve)]
             {
                 for (name, quota) in amounts {
-                    let (key, whole) = ((lane, part, *name), &resource.limits[name]);
-                    let spec = part_of(&whole.spec, *quota);
-                    let tracked = match known.remove(&key).filter(|old| old.whole == whole.uid) {
+                    let (key, parent) = ((lane, part, *name), &resource.limits[name]);
+                    let spec = part_of(&parent.spec, *quota);
+                    let tracked = match known.remove(&key).filter(|old| old.parent == parent.uid) {
                         Some(Counter { mut tracked, .. }) => {
                             tracked.respec(spec, self.now);
                             tracked.cap_backlog(self.now);
                             tracked
                         }
                         None => {
-                            self.limits_made += 1;
-                            Tracked::new(spec, self.limits_made, self.now)
+                            self.limits_created += 1;
+                            TrackedLimit::new(spec, self.limits_created, self.now)
                         }
                     };
-                    resource.lanes.parts.insert(key, Counter { whole: whole.uid, tracked });
+                    resource.lanes.parts.insert(key, Counter { parent: parent.uid, tracked });
                 }
             }
         }
@@ -74,12 +74,12 @@ impl Model {
         let held = self
             .leases
             .iter()
-            .filter(move |lease| lease.resource == id && lease.life == LeaseStage::Held);
+            .filter(move |lease| lease.resource == id && lease.stage == LeaseStage::Held);
         held.map(|lease| &lease.acquire).filter(move |acquire| acquire.lane == lane)
     }
 
     /// Returns a lane's ceilings or reserves as (limit name, counter, cost of the held leases).
-    fn parts(&self, id: usize, lane: &str, part: Part) -> Vec<(&'static str, &Tracked, u64)> {
+    fn parts(&self, id: usize, lane: &str, part: Part) -> Vec<(&'static str, &TrackedLimit, u64)> {
         let parts = self.resources[id].lanes.parts.iter();
         let own = parts.filter(|(key, _)| (key.0, key.1) == (lane, part));
         own.map(|(key, Counter { tracked, .. })| {
@@ -90,7 +90,7 @@ impl Model {
     }
 
     /// Returns the other lanes' reserves of a limit as (counter, cost of the held leases).
-    fn reserves_beside(&self, id: usize, lane: &str, limit: &str) -> Vec<(&Tracked, u64)> {
+    fn other_reserves(&self, id: usize, lane: &str, limit: &str) -> Vec<(&TrackedLimit, u64)> {
         let others = LANES.iter().filter(|other| **other != lane);
         let reserves = others.flat_map(|other| self.parts(id, other, Part::Reserve));
         reserves
@@ -100,42 +100,52 @@ impl Model {
     }
 
     /// Returns the rejection for a load that its lane can never be granted.
-    pub(super) fn impossible_for(&self, id: usize, acquire: &Acquire) -> Option<Answer> {
+    pub(super) fn permanent_rejection_in_lane(
+        &self,
+        id: usize,
+        acquire: &Acquire,
+    ) -> Option<Response> {
         let spec = &self.resources[id].spec;
         let exceeds = |(name, limit): &(&&str, &Limit)| {
-            let reserves = self.reserves_beside(id, acquire.lane, name);
+            let reserves = self.other_reserves(id, acquire.lane, name);
             let quotas = reserves.iter().map(|(reserve, _)| reserve.spec.quota);
-            let mut most =
+            let mut max_load =
                 capacity(limit) - quotas.clone().map(|quota| scaled(limit, quota)).sum::<u64>();
-            if limit.overdraft && most > 0 {
-                most = most.max(limit.quota - quotas.sum::<u64>());
+            if limit.overdraft && max_load > 0 {
+                max_load = max_load.max(limit.quota - quotas.sum::<u64>());
             }
             let ceiling = spec.lane(acquire.lane).max.get(*name);
             let ceiling = ceiling.map_or(u64::MAX, |max| max_cost(&part_of(limit, *max)));
-            self.needed(limit, &acquire.load) > most.min(ceiling)
+            self.needed(limit, &acquire.load) > max_load.min(ceiling)
         };
-        self.impossible(id, &acquire.load).or_else(|| {
+        self.permanent_rejection(id, &acquire.load).or_else(|| {
             spec.limits
                 .iter()
                 .find(exceeds)
-                .map(|(name, _)| Answer::LoadExceeds((*name).to_owned()))
+                .map(|(name, _)| Response::LoadExceeds((*name).to_owned()))
         })
     }
 
     /// Returns true if a load fits one limit without taking the unused reserves of other lanes.
-    pub(super) fn fits_beside(&self, id: usize, name: &str, acquire: &Acquire) -> bool {
+    pub(super) fn fits_with_other_reserves(
+        &self,
+        id: usize,
+        name: &str,
+        acquire: &Acquire,
+    ) -> bool {
         let (limit, held) = (&self.resources[id].limits[name], self.held_cost(id, name));
         let mut needed = self.needed(&limit.spec, &acquire.load);
-        let reserves = self.reserves_beside(id, acquire.lane, name);
+        let reserves = self.other_reserves(id, acquire.lane, name);
         if reserves.is_empty() {
             return self.fits(id, name, needed);
         }
 
-        let (mut taken, scale) = limit.exact(held, self.now);
+        let (mut taken, scale) = limit.exact_usage(held, self.now);
         let mut open = capacity(&limit.spec);
         for (reserve, held) in reserves {
             let withheld = scaled(&limit.spec, reserve.spec.quota);
-            taken += (u128::from(withheld) * scale).saturating_sub(reserve.exact(held, self.now).0);
+            taken += (u128::from(withheld) * scale)
+                .saturating_sub(reserve.exact_usage(held, self.now).0);
             open -= withheld;
         }
         if limit.spec.overdraft {
@@ -147,20 +157,20 @@ impl Model {
 
     pub(super) fn fits_in_turn(&self, id: usize, acquire: &Acquire) -> bool {
         let mut names = self.resources[id].limits.keys();
-        !self.is_paused(id) && names.all(|name| self.fits_beside(id, name, acquire))
+        !self.is_paused(id) && names.all(|name| self.fits_with_other_reserves(id, name, acquire))
     }
 
     /// Returns true if the reserves of a request's lane allow a grant even when it is not the
     /// lane's turn.
     pub(super) fn fits_reserve(&self, id: usize, acquire: &Acquire) -> bool {
         let reserves = self.parts(id, acquire.lane, Part::Reserve);
-        let fits = |(name, limit): (&&str, &Tracked)| {
+        let fits = |(name, limit): (&&str, &TrackedLimit)| {
             let Some((_, reserve, held)) = reserves.iter().find(|(own, ..)| own == name) else {
-                return self.fits_beside(id, name, acquire);
+                return self.fits_with_other_reserves(id, name, acquire);
             };
             let needed = self.needed(&limit.spec, &acquire.load);
             // The overdraft of another lane does not delay a reserve.
-            let (used, scale) = limit.exact(self.held_cost(id, name), self.now);
+            let (used, scale) = limit.exact_usage(self.held_cost(id, name), self.now);
             let taken = u128::from(needed + self.reserved(id, name));
             used + taken * scale <= u128::from(max_cost(&limit.spec)) * scale
                 && needed <= max_cost(&reserve.spec)
@@ -182,8 +192,9 @@ impl Model {
     pub(super) fn violated(&self, id: usize, acquire: &Acquire) -> Vec<String> {
         let blocking = self.blocking(id, &acquire.load);
         let limits = self.resources[id].limits.keys().map(|name| (*name).to_owned());
-        let limits =
-            limits.filter(|name| blocking.contains(name) || !self.fits_beside(id, name, acquire));
+        let limits = limits.filter(|name| {
+            blocking.contains(name) || !self.fits_with_other_reserves(id, name, acquire)
+        });
         let ceilings = self.full_ceilings(id, acquire).into_iter();
         let violated: Vec<_> = limits.chain(ceilings.map(|name| format!("lane:{name}"))).collect();
         if violated.is_empty() { vec!["queue".to_owned()] } else { violated }
@@ -233,13 +244,17 @@ impl Model {
     }
 
     /// Applies the corrections of a lease, by limit, to the counters of its lane.
-    pub(super) fn correct_lane(&mut self, id: usize, of: impl Fn(&str) -> Option<Correction>) {
+    pub(super) fn correct_lane(
+        &mut self,
+        id: usize,
+        correction_for: impl Fn(&str) -> Option<Correction>,
+    ) {
         let (now, lease) = (self.now, &self.leases[id]);
         for ((lane, _, name), Counter { tracked, .. }) in
             &mut self.resources[lease.resource].lanes.parts
         {
             let charge = lease.lane_charges.iter().find(|charge| charge.uid == tracked.uid);
-            match (of(name).filter(|_| *lane == lease.acquire.lane), charge) {
+            match (correction_for(name).filter(|_| *lane == lease.acquire.lane), charge) {
                 (Some(Correction::Debit(units)), _) => _ = tracked.debit(units, now),
                 (Some(Correction::Unused(units)), Some(charge)) => {
                     tracked.refund_unused(charge, units.min(charge.units), now);

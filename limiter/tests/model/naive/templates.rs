@@ -13,7 +13,7 @@ impl Model {
 
     /// Returns the broader template that takes over the instances when `template` is deleted. There
     /// is none before level 5.
-    pub(super) fn heir_of(&self, template: &str) -> Option<usize> {
+    pub(super) fn fallback_template(&self, template: &str) -> Option<usize> {
         let (_, inner) = TEMPLATES.iter().find(|(name, _)| *name == template && self.level > 4)?;
         let outer = TEMPLATES.iter().rev().filter(|(_, it)| it != inner && inner.starts_with(it));
         outer.filter_map(|(name, _)| self.find(name)).next()
@@ -27,8 +27,8 @@ impl Model {
 
     pub fn has_leases(&self, id: usize) -> bool {
         self.leases.iter().any(|lease| {
-            let is_live = matches!(lease.life, LeaseStage::Waiting | LeaseStage::Held);
-            is_live && !lease.forgotten && lease.is_in(id)
+            let is_live = matches!(lease.stage, LeaseStage::Waiting | LeaseStage::Held);
+            is_live && !lease.is_evicted && lease.is_in(id)
         })
     }
 
@@ -40,18 +40,18 @@ impl Model {
         let template = self.template_for(name)?;
         let id = self.create(name, &self.resources[template].spec.clone());
         if found.is_some() {
-            self.seen.push("used after its eviction");
+            self.covered_cases.push("used after its eviction");
             self.resources[id].version = self.resources[template].version;
             self.resources[id].changed_in = self.resources[template].changed_in;
         } else {
-            self.follow(id, template);
+            self.adopt_template(id, template);
             self.resources[id].is_changed = false;
         }
         Some(id)
     }
 
     /// Makes a resource an instance with the present spec of a template.
-    pub(super) fn follow(&mut self, id: usize, template: usize) {
+    pub(super) fn adopt_template(&mut self, id: usize, template: usize) {
         self.respec(id, self.resources[template].spec.clone());
         self.resources[id].version = self.resources[template].version;
         self.resources[id].changed_in = self.resources[template].changed_in;
@@ -59,15 +59,19 @@ impl Model {
     }
 
     /// Applies a template to all instances that it now matches best.
-    pub(super) fn publish(&mut self, template: usize) {
+    pub(super) fn apply_template(&mut self, template: usize) {
         for name in ALL_NAMES {
             let Some(id) = self.find(name) else { continue };
             let Some(before) = self.resources[id].template else { continue };
             if self.template_for(name) == Some(template) {
-                self.seen.push(if before == template { "converted" } else { "taken over" });
-                self.follow(id, template);
+                self.covered_cases.push(if before == template {
+                    "converted"
+                } else {
+                    "taken over"
+                });
+                self.adopt_template(id, template);
             }
         }
-        self.instances(template).into_iter().for_each(|id| self.visit(id));
+        self.instances(template).into_iter().for_each(|id| self.settle_with_dependents(id));
     }
 }

@@ -1,16 +1,16 @@
 //! The effects of timeouts and client disconnects on a queue's leases, and the grants that follow.
 
 use super::shares::Correction;
-use super::{Answer, Lease, LeaseStage, Model, Presence};
+use super::{Lease, LeaseStage, Model, Presence, Response};
 
 impl Model {
     /// Ends a resource's overdue leases, and then grants the waiters that fit.
     pub(super) fn settle(&mut self, id: usize) {
         if self.resources[id].deleted {
-            return self.drain(id);
+            return self.clear_deleted(id);
         }
         let now = self.now;
-        let timer = |lease: &Lease| match lease.life {
+        let timer = |lease: &Lease| match lease.stage {
             LeaseStage::Waiting => lease.until.min(lease.alive_until),
             LeaseStage::Held => lease.deadline.min(lease.claim_until.unwrap_or(u64::MAX)),
             LeaseStage::Released
@@ -24,13 +24,13 @@ impl Model {
         let mut due: Vec<usize> = (0..self.leases.len())
             .filter(|lease| {
                 let lease = &self.leases[*lease];
-                lease.is_in(id) && !lease.forgotten && timer(lease) <= now
+                lease.is_in(id) && !lease.is_evicted && timer(lease) <= now
             })
             .collect();
 
         due.sort_by_key(|lease| (timer(&self.leases[*lease]), self.leases[*lease].number));
         for lease in due {
-            match self.leases[lease].life {
+            match self.leases[lease].stage {
                 LeaseStage::Held
                     if self.leases[lease]
                         .claim_until
@@ -46,7 +46,7 @@ impl Model {
                     self.expire_bill(lease);
                 }
                 _ if self.leases[lease].until <= self.leases[lease].alive_until => {
-                    self.end_lease(lease, LeaseStage::TimedOut, Some(Answer::WaitTimeout));
+                    self.end_lease(lease, LeaseStage::TimedOut, Some(Response::WaitTimeout));
                 }
                 _ => self.end_lease(lease, LeaseStage::Cancelled, None),
             }
@@ -55,23 +55,23 @@ impl Model {
         if std::mem::take(&mut self.resources[id].is_changed) {
             self.queue(id).into_iter().for_each(|lease| self.reject_if_impossible(lease, id));
         }
-        self.turns(id);
+        self.grant_waiters(id);
     }
 
     /// Rejects the waiters of a deleted resource, and drops its held leases.
-    fn drain(&mut self, id: usize) {
-        let aside = self.places(id, |presence| presence == Presence::PassedOver);
-        for lease in self.queue(id).into_iter().chain(aside) {
-            self.reject(lease, id, Answer::ResourceDeleted);
+    fn clear_deleted(&mut self, id: usize) {
+        let passed_over = self.waiters_where(id, |presence| presence == Presence::PassedOver);
+        for lease in self.queue(id).into_iter().chain(passed_over) {
+            self.reject(lease, id, Response::ResourceDeleted);
         }
         for lease in &mut self.leases {
-            lease.forgotten |= lease.resource == id && lease.life == LeaseStage::Held;
+            lease.is_evicted |= lease.resource == id && lease.stage == LeaseStage::Held;
         }
     }
 
     fn reject_if_impossible(&mut self, lease: usize, id: usize) {
-        if let Some(why) = self.impossible_for(id, &self.leases[lease].acquire) {
-            self.reject(lease, id, why);
+        if let Some(reason) = self.permanent_rejection_in_lane(id, &self.leases[lease].acquire) {
+            self.reject(lease, id, reason);
         }
     }
 
@@ -94,42 +94,42 @@ impl Model {
             }
         }
         self.leases[lease].released =
-            Some(Answer::Released { life: LeaseStage::Lapsed, refunded, debited: Vec::new() });
+            Some(Response::Released { stage: LeaseStage::Lapsed, refunded, debited: Vec::new() });
         self.correct_lane(lease, |_| Some(Correction::Undelivered));
         self.lapse_bill(lease);
         self.end_lease(lease, LeaseStage::Lapsed, None);
     }
 
     /// Attaches another request to a lease.
-    pub(super) fn call_for(&mut self, lease: usize, call: u64) {
+    pub(super) fn attach(&mut self, lease: usize, call: u64) {
         self.keep_alive(Some(lease));
-        if !matches!(self.leases[lease].life, LeaseStage::Waiting | LeaseStage::Held) {
+        if !matches!(self.leases[lease].stage, LeaseStage::Waiting | LeaseStage::Held) {
             return;
         }
 
         let id = self.leases[lease].resource;
         let undelivered =
             self.leases[lease].progress.deferral.is_some() && self.leases[lease].call != 0;
-        let held = matches!(self.leases[lease].life, LeaseStage::Held) && !undelivered;
+        let held = matches!(self.leases[lease].stage, LeaseStage::Held) && !undelivered;
         let claimed = self.leases[lease].claim_until.take().is_none();
-        let was = std::mem::replace(&mut self.leases[lease].presence, Presence::Attached);
+        let old_presence = std::mem::replace(&mut self.leases[lease].presence, Presence::Attached);
 
         // A lease that is held and claimed may belong to another client. If this request
         // disconnects, that must not affect the other client.
         if held && claimed && self.leases[lease].call != call {
             self.leases[lease].call = 0;
-        } else if call != 0 || was != Presence::Attached || !claimed {
+        } else if call != 0 || old_presence != Presence::Attached || !claimed {
             self.leases[lease].call = call;
         }
 
-        if was == Presence::PassedOver {
-            let places = self.leases[lease].places();
-            places.iter().for_each(|id| self.activate_lane(*id, lease));
+        if old_presence == Presence::PassedOver {
+            let queues = self.leases[lease].resource_ids();
+            queues.iter().for_each(|id| self.activate_lane(*id, lease));
             self.touch_pool(lease);
-            places.into_iter().for_each(|id| self.reject_if_impossible(lease, id));
+            queues.into_iter().for_each(|id| self.reject_if_impossible(lease, id));
         }
 
-        self.turns(id);
+        self.grant_waiters(id);
     }
 
     /// Detaches a request that ended without a response.
@@ -138,7 +138,7 @@ impl Model {
         let claim_ms = self.resources[id].spec.claim_ms;
         let detached = &mut self.leases[lease];
 
-        match detached.life {
+        match detached.stage {
             LeaseStage::Waiting if detached.presence == Presence::Attached => {
                 detached.presence = Presence::Detached;
                 self.keep_alive(Some(lease));
@@ -161,10 +161,11 @@ impl Model {
             _ => {}
         }
 
-        self.turns(id);
+        self.grant_waiters(id);
     }
 
-    pub(super) fn turns(&mut self, id: usize) {
+    /// Recharges a resource's deferred leases, and then grants its waiters in turn while they fit.
+    pub(super) fn grant_waiters(&mut self, id: usize) {
         if self.resources[id].deleted {
             return;
         }
@@ -178,12 +179,14 @@ impl Model {
                 self.pass_over(lease);
             } else if !fits {
                 return;
-            } else if let Some(why) = self.billing_fault(id, &self.leases[lease].acquire.clone()) {
-                self.seen.push(match self.leases[lease].places().len() {
+            } else if let Some(reason) =
+                self.billing_rejection(id, &self.leases[lease].acquire.clone())
+            {
+                self.covered_cases.push(match self.leases[lease].resource_ids().len() {
                     1 => "rejected by a budget after waiting",
                     _ => "queue left for a budget",
                 });
-                self.reject(lease, id, why);
+                self.reject(lease, id, reason);
             } else {
                 self.leave_pool(lease, id);
                 self.grant(lease, true);

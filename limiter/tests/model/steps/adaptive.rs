@@ -117,11 +117,13 @@ impl Dice {
                 let (request, condition) = (self.request(), Condition::Any);
                 Command::Patch { request, resource, limit: "l1", change, condition }
             }
-            1..6 => Command::Recharge { request: self.known() },
-            6..12 => {
-                Command::Extend { request: self.known(), ttl_ms: None, report: self.response() }
-            }
-            12..30 => Command::Release { request: self.known(), report: self.response() },
+            1..6 => Command::Recharge { request: self.earlier_request() },
+            6..12 => Command::Extend {
+                request: self.earlier_request(),
+                ttl_ms: None,
+                report: self.response(),
+            },
+            12..30 => Command::Release { request: self.earlier_request(), report: self.response() },
             _ => {
                 let mut command = self.acquire(resource);
                 if let (Command::Acquire(acquire, _), true) = (&mut command, self.one_in(5)) {
@@ -142,7 +144,7 @@ impl Dice {
             report.throttled = Some(self.pick(&delays));
         }
         if self.one_in(5) {
-            report.observed = Some((self.known_limit(), self.number(0..20)));
+            report.observed = Some((self.likely_limit(), self.number(0..20)));
             report.limit = self.one_in(2).then(|| self.number(1..30));
             report.reset_ms = self.pick(&[None, Some(0), Some(900), Some(caps::DURATION_MS_MAX)]);
         }

@@ -71,10 +71,10 @@ impl Dice {
     }
 
     fn entries(&mut self, counts: &[usize]) -> Vec<&'static str> {
-        let odd: &[_] = if self.features.lanes { &["missing"] } else { &["missing", "x", "y"] };
+        let unusual: &[_] = if self.features.lanes { &["missing"] } else { &["missing", "x", "y"] };
         let mut entries = Vec::new();
         for _ in 0..self.pick(counts) {
-            let entry = if self.one_in(20) { self.pick(odd) } else { self.pick(&ENTRIES) };
+            let entry = if self.one_in(20) { self.pick(unusual) } else { self.pick(&ENTRIES) };
             entries.extend((!entries.contains(&entry)).then_some(entry));
         }
         entries
@@ -122,8 +122,8 @@ impl Dice {
     /// Adds the metadata that selects a budget, and prefers loads with dimensions.
     pub fn with_user(&mut self, mut acquire: Acquire) -> Acquire {
         if self.features.billing {
-            let is_odd = self.one_in(10);
-            let user = self.pick(if is_odd { &USERS } else { &USERS[..2] });
+            let is_unusual = self.one_in(10);
+            let user = self.pick(if is_unusual { &USERS } else { &USERS[..2] });
             acquire.user = (!self.one_in(4)).then_some(user);
             if self.one_in(2) {
                 let [a, b] = [(); 2].map(|()| self.rng.random_range(0..3));
@@ -159,10 +159,14 @@ impl Dice {
             1 => self.patch_billing(if resource.starts_with("u:") { "*all" } else { resource }),
             2..7 => self.budget_command(),
             7..11 => self.acquire(resource),
-            11..15 => Command::Extend { request: self.known(), ttl_ms: None, report: self.usage() },
+            11..15 => Command::Extend {
+                request: self.earlier_request(),
+                ttl_ms: None,
+                report: self.usage(),
+            },
             _ => {
                 let billed = self.one_in(2).then(|| self.pick(&BILLS));
-                let (usage, request) = (self.usage(), self.known());
+                let (usage, request) = (self.usage(), self.earlier_request());
                 let counted = (request % 3 == 0).then_some(match usage.used {
                     Some(Used::Scalar(n)) => Used::Scalar(n / 2),
                     Some(Used::Map([a, b])) => Used::Map([b, a]),
@@ -198,19 +202,21 @@ impl Dice {
         Some(if self.features.calendars && self.one_in(2) {
             self.reset_during_a_lease()
         } else {
-            self.rush()
+            self.compete_for_budgets()
         })
     }
 
     /// Queues requests on paused resources, and then resumes the resources. The requests pass the
     /// budget check on arrival, and compete for the budgets when they are granted.
-    fn rush(&mut self) -> Vec<Command> {
+    fn compete_for_budgets(&mut self) -> Vec<Command> {
         let mut commands = Vec::new();
         for resource in ["x", "y"] {
             commands.push(Command::Pause { request: self.request(), resource, for_ms: None });
         }
-        let rival = if self.features.lanes { "y" } else { self.pick(&["y", "team", "t:a"]) };
-        commands.extend(["x", "x", "x", rival, rival, rival].map(|name| self.acquire(name)));
+        let competitor = if self.features.lanes { "y" } else { self.pick(&["y", "team", "t:a"]) };
+        commands.extend(
+            ["x", "x", "x", competitor, competitor, competitor].map(|name| self.acquire(name)),
+        );
         for resource in ["x", "y"] {
             commands.push(Command::Resume { request: self.request(), resource });
         }

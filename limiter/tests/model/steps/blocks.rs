@@ -42,7 +42,7 @@ impl Dice {
     /// Generates the acquire that a permit was granted for. Some reuse an earlier idempotency key.
     fn granted_acquire(&mut self, resource: &'static str) -> Acquire {
         let acquire = Acquire {
-            request: if self.one_in(8) { self.known() } else { self.request() },
+            request: if self.one_in(8) { self.earlier_request() } else { self.request() },
             resource,
             load: self.load(3),
             priority: self.pick(&[5, 5, 5, 4, 6]),
@@ -60,7 +60,7 @@ impl Dice {
         Open {
             holder: self.rng.random_range(1..3),
             salt: self.rng.random_range(0..8),
-            units: [4, 9, 5].map(|most| self.rng.random_range(0..=most).max(self.pick(&[0, 2, 2]))),
+            units: [4, 9, 5].map(|max| self.rng.random_range(0..=max).max(self.pick(&[0, 2, 2]))),
             ttl_ms: self.pick(&[1, 300, 5_000, 40_000]),
         }
     }

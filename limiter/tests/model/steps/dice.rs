@@ -15,6 +15,7 @@ use super::{
 const RESOURCES: [&str; 2] = ["x", "y"];
 pub(super) const LIMITS: [&str; 4] = ["l1", "l2", "l3", "l4"];
 
+/// The generator of random steps, with what it has generated so far.
 pub(super) struct Dice {
     pub rng: StdRng,
     pub features: Features,
@@ -22,8 +23,9 @@ pub(super) struct Dice {
     pub acquires: Vec<Acquire>,
     /// If set, all limits are rate limits with large quotas and long windows, so that charges last
     /// long enough to be refunded.
-    roomy: bool,
+    has_large_limits: bool,
     pub level: u32,
+    /// The spec of the latest put of each resource.
     pub puts: BTreeMap<&'static str, Spec>,
     /// The day on the leader's clock.
     pub day: i64,
@@ -59,7 +61,7 @@ pub(super) fn steps_with(features: Features, level: u32, seed: u64, commands: us
         features,
         requests: 0,
         acquires: Vec::new(),
-        roomy: seed.is_multiple_of(3),
+        has_large_limits: seed.is_multiple_of(3),
         level,
         puts: BTreeMap::new(),
         day: 20_000,
@@ -79,18 +81,18 @@ pub(super) fn steps_with(features: Features, level: u32, seed: u64, commands: us
         })
         .collect();
 
-    let mut made = 0;
-    while made < commands {
+    let mut generated = 0;
+    while generated < commands {
         let count = if dice.one_in(8) { dice.rng.random_range(2..6) } else { 1 };
         if let Some(commands) = dice.billing_episode() {
-            made += commands.len();
+            generated += commands.len();
             let step =
                 |command| Step { advance: Advance::By(0), reload: false, commands: vec![command] };
             steps.extend(commands.into_iter().map(step));
         }
         let commands = (0..count).map(|_| dice.command()).collect();
         steps.push(Step { advance: dice.advance(), reload: dice.one_in(12), commands });
-        made += count;
+        generated += count;
     }
 
     steps
@@ -105,6 +107,7 @@ impl Dice {
         from[self.rng.random_range(0..from.len())]
     }
 
+    /// Returns a new request id.
     pub fn request(&mut self) -> u64 {
         self.requests += 1;
         self.requests
@@ -112,7 +115,7 @@ impl Dice {
 
     /// Picks the request id of an earlier acquire, usually a recent one. Occasionally picks the id
     /// of any earlier request, or an id that was never used.
-    pub fn known(&mut self) -> u64 {
+    pub fn earlier_request(&mut self) -> u64 {
         if self.acquires.is_empty() || self.one_in(20) {
             return self.rng.random_range(0..=self.requests);
         }
@@ -152,6 +155,7 @@ impl Dice {
         if let Some(command) = self.block_command(resource) {
             return command;
         }
+        // Each feature level extends the range, so that the draws of earlier levels do not change.
         let kinds = match self.level {
             1 => 200,
             2 | 3 => 232,
@@ -159,41 +163,42 @@ impl Dice {
             _ => 330,
         };
         match self.rng.random_range(0..kinds) {
-            232..262 => Command::Recharge { request: self.known() },
+            232..262 => Command::Recharge { request: self.earlier_request() },
             262..266 => {
                 let for_ms = self.pick(&[None, Some(1), Some(300), Some(2_000)]);
                 Command::Pause { request: self.request(), resource, for_ms }
             }
             266..272 => Command::Resume { request: self.request(), resource },
-            272..276 => Command::Cancel { requests: (0..3).map(|_| self.known()).collect() },
-            276..288 | 300..315 => {
-                Command::Extend { request: self.known(), ttl_ms: None, report: self.report() }
+            272..276 => {
+                Command::Cancel { requests: (0..3).map(|_| self.earlier_request()).collect() }
             }
-            288.. => Command::Release { request: self.known(), report: self.report() },
-            200..206 => Command::Reattach { request: self.known(), call: self.call() },
+            276..288 | 300..315 => Command::Extend {
+                request: self.earlier_request(),
+                ttl_ms: None,
+                report: self.report(),
+            },
+            288.. => Command::Release { request: self.earlier_request(), report: self.report() },
+            200..206 => Command::Reattach { request: self.earlier_request(), call: self.call() },
             206..232 => {
-                let calls =
-                    (0..self.rng.random_range(1..3)).map(|_| (self.known(), self.call())).collect();
+                let calls = (0..self.rng.random_range(1..3))
+                    .map(|_| (self.earlier_request(), self.call()))
+                    .collect();
                 Command::Detach { calls, for_good: self.one_in(3) }
             }
             0..100 => self.acquire(resource),
-            100..138 => {
-                let used = if self.one_in(3) { None } else { Some(self.load(4)) };
-                let used = used.map(|used| match used {
-                    Load::Scalar(n) => Used::Scalar(n),
-                    Load::Map { a, b } => Used::Map([Some(a), Some(b)]),
-                });
-                Command::Release {
-                    request: self.known(),
-                    report: Report { used, ..Report::default() },
-                }
-            }
+            100..138 => self.release_with_usage(),
             138..148 => {
                 let ttl_ms =
                     if self.one_in(3) { None } else { Some(self.rng.random_range(1..9_000)) };
-                Command::Extend { request: self.known(), ttl_ms, report: Report::default() }
+                Command::Extend {
+                    request: self.earlier_request(),
+                    ttl_ms,
+                    report: Report::default(),
+                }
             }
-            148..158 => Command::Keepalive { requests: (0..3).map(|_| self.known()).collect() },
+            148..158 => {
+                Command::Keepalive { requests: (0..3).map(|_| self.earlier_request()).collect() }
+            }
             158..168 => Command::Tick,
             168..186 => self.patch(resource),
             186..197 => {
@@ -201,6 +206,18 @@ impl Dice {
                 self.put(resource, condition)
             }
             _ => Command::Delete { request: self.request(), resource, force: false },
+        }
+    }
+
+    fn release_with_usage(&mut self) -> Command {
+        let used = if self.one_in(3) { None } else { Some(self.load(4)) };
+        let used = used.map(|used| match used {
+            Load::Scalar(n) => Used::Scalar(n),
+            Load::Map { a, b } => Used::Map([Some(a), Some(b)]),
+        });
+        Command::Release {
+            request: self.earlier_request(),
+            report: Report { used, ..Report::default() },
         }
     }
 
@@ -223,7 +240,7 @@ impl Dice {
             report.is_ok = self.pick(&[None, None, Some(true), Some(false)]);
         }
         if self.one_in(3) {
-            report.observed = Some((self.known_limit(), self.rng.random_range(0..6)));
+            report.observed = Some((self.likely_limit(), self.rng.random_range(0..6)));
         }
         if report.observed.is_some() {
             report.limit = self.one_in(3).then(|| self.rng.random_range(1..30));
@@ -233,7 +250,7 @@ impl Dice {
     }
 
     /// Picks the name of a limit that the resource of the latest acquire probably has.
-    pub fn known_limit(&mut self) -> &'static str {
+    pub fn likely_limit(&mut self) -> &'static str {
         let resource = self.acquires.last().map_or("x", |acquire| acquire.resource);
         let spec = self.puts.get(resource).or(self.puts.get("*all")).unwrap_or(&self.puts["x"]);
         let names: Vec<_> = spec.limits.keys().copied().collect();
@@ -250,8 +267,8 @@ impl Dice {
 
     pub fn acquire(&mut self, resource: &'static str) -> Command {
         if self.one_in(7) && !self.acquires.is_empty() {
-            let again = self.rng.random_range(0..self.acquires.len());
-            let mut acquire = self.acquires[again].clone();
+            let retried = self.rng.random_range(0..self.acquires.len());
+            let mut acquire = self.acquires[retried].clone();
             if self.one_in(6) {
                 acquire.priority = 9;
             }
@@ -282,14 +299,14 @@ impl Dice {
         if self.level == 1 { 0 } else { self.pick(&[1, 1, 1, 2, 2, 0]) }
     }
 
-    pub fn load(&mut self, most: u64) -> Load {
+    pub fn load(&mut self, max: u64) -> Load {
         if self.one_in(4) {
             Load::Map {
-                a: self.rng.random_range(0..=most / 2),
-                b: self.rng.random_range(0..=most / 2),
+                a: self.rng.random_range(0..=max / 2),
+                b: self.rng.random_range(0..=max / 2),
             }
         } else {
-            Load::Scalar(self.rng.random_range(0..=most))
+            Load::Scalar(self.rng.random_range(0..=max))
         }
     }
 
@@ -299,7 +316,7 @@ impl Dice {
     }
 
     fn limit_without_calendar(&mut self) -> Limit {
-        if self.roomy {
+        if self.has_large_limits {
             let kind = self.pick(&[Kind::Bucket, Kind::Bucket, Kind::Window]);
             let (quota, window_ms) =
                 (self.rng.random_range(8..24), self.pick(&[6_400, 60_000, 600_000]));
@@ -404,7 +421,7 @@ impl Dice {
             _ => Change::Add(self.limit()),
         };
 
-        let request = if self.one_in(10) { self.known() } else { self.request() };
+        let request = if self.one_in(10) { self.earlier_request() } else { self.request() };
         Command::Patch {
             request,
             resource,

@@ -24,7 +24,7 @@ pub const DIMENSIONS: Dimensions = ["a", "output_tokens"];
 type Dimensions = [&'static str; 2];
 
 /// An id that no lease has.
-const NOBODY: LeaseId = LeaseId { seq: 1 << 40, tag: 7 };
+const UNKNOWN_LEASE: LeaseId = LeaseId { seq: 1 << 40, tag: 7 };
 
 fn limit_name(name: &str) -> LimitName {
     LimitName::new(name).unwrap()
@@ -223,9 +223,9 @@ fn sync(sync: &Sync, target: Option<BlockTarget>, names: Dimensions) -> core::Sy
     let mut report = core::SyncBlocks::new(core::HolderId { node, process: 1 });
     if let Some((block, settled, salt)) = target {
         let numbers = (block + settled).saturating_add_signed(sync.skip)..;
-        report.settles.extend(numbers.zip(&sync.settles).map(|(seq, (asked, call))| {
-            let (lease, ttl_ms) = (permit_id(salt, seq), asked.ttl_ms.unwrap());
-            core::Settle { lease, acquire: acquire(asked, names), ttl_ms, call: *call }
+        report.settles.extend(numbers.zip(&sync.settles).map(|(seq, (source, call))| {
+            let (lease, ttl_ms) = (permit_id(salt, seq), source.ttl_ms.unwrap());
+            core::Settle { lease, acquire: acquire(source, names), ttl_ms, call: *call }
         }));
         let close = |more| core::CloseBlock { block, granted: settled + more };
         report.closes.extend(sync.close.map(close));
@@ -324,23 +324,23 @@ pub fn command(
     block_of: impl Fn(&str, usize) -> Option<BlockTarget>,
 ) -> core::Command {
     let names = if level < core::LEVEL_BUDGETS { ["a", "b"] } else { DIMENSIONS };
-    let lease_of = |request: u64| lease_of(request).unwrap_or(NOBODY);
+    let lease_of = |request: u64| lease_of(request).unwrap_or(UNKNOWN_LEASE);
     match command {
-        Command::Put { request: id, resource, spec: next, condition: when } => {
+        Command::Put { request: id, resource, spec: next, condition: precondition } => {
             core::Command::PutResource(core::PutResource {
                 request: request(*id),
                 resource: resource_name(resource),
                 spec: spec(next),
-                condition: condition(*when),
+                condition: condition(*precondition),
                 pattern: pattern(resource),
             })
         }
-        Command::Patch { request: id, resource, limit, change: next, condition: when } => {
+        Command::Patch { request: id, resource, limit, change: next, condition: precondition } => {
             core::Command::PatchResource(core::PatchResource {
                 request: request(*id),
                 resource: resource_name(resource),
                 patch: patch(limit, next),
-                condition: condition(*when),
+                condition: condition(*precondition),
                 scope: None,
             })
         }
@@ -353,9 +353,9 @@ pub fn command(
                 scope: None,
             })
         }
-        Command::Acquire(asked, 0) => core::Command::Acquire(acquire(asked, names)),
-        Command::Acquire(asked, call) => {
-            core::Command::Call(core::Call::new(acquire(asked, names), *call))
+        Command::Acquire(source, 0) => core::Command::Acquire(acquire(source, names)),
+        Command::Acquire(source, call) => {
+            core::Command::Call(core::Call::new(acquire(source, names), *call))
         }
         Command::Reattach { request, call } => {
             core::Command::Reattach(core::Reattach { lease: lease_of(*request), call: *call })
@@ -407,31 +407,32 @@ pub fn command(
             let calendar = calendar(period_ms, zone);
             core::Command::BeginPeriod(core::BeginPeriod { calendar, number, remaining_ms })
         }
-        Command::Sync(asked) => {
-            core::Command::SyncBlocks(sync(asked, block_of(asked.resource, asked.block), names))
+        Command::Sync(source) => {
+            core::Command::SyncBlocks(sync(source, block_of(source.resource, source.block), names))
         }
         Command::Adopt { resource, block, skip, is_forged, .. } => {
-            let lease = block_of(resource, *block).map_or(NOBODY, |(first, settled, salt)| {
-                permit_id(salt, (first + settled).saturating_add_signed(*skip))
-            });
+            let lease =
+                block_of(resource, *block).map_or(UNKNOWN_LEASE, |(first, settled, salt)| {
+                    permit_id(salt, (first + settled).saturating_add_signed(*skip))
+                });
             core::Command::Adopt(core::Adopt { lease, owner: is_forged.then_some(core::KeyId(1)) })
         }
         Command::Tick => core::Command::Tick,
     }
 }
 
-fn acquire(asked: &Acquire, names: Dimensions) -> core::Acquire {
-    let user = asked.user.map(|user| ("user".to_owned(), user.to_owned()));
+fn acquire(source: &Acquire, names: Dimensions) -> core::Acquire {
+    let user = source.user.map(|user| ("user".to_owned(), user.to_owned()));
     core::Acquire {
-        request: request(asked.request),
-        resource: resource_name(asked.resource),
-        load: load(&asked.load, names),
-        priority: core::Priority::new(asked.priority.into()).unwrap(),
-        wait_ms: core::WaitMs::new(asked.wait_ms).unwrap(),
-        ttl_ms: asked.ttl_ms.map(ttl),
+        request: request(source.request),
+        resource: resource_name(source.resource),
+        load: load(&source.load, names),
+        priority: core::Priority::new(source.priority.into()).unwrap(),
+        wait_ms: core::WaitMs::new(source.wait_ms).unwrap(),
+        ttl_ms: source.ttl_ms.map(ttl),
         metadata: core::Metadata::new(user.into_iter().collect()).unwrap(),
-        lane: (asked.lane != "default").then(|| core::LaneName::new(asked.lane).unwrap()),
-        alternatives: asked.alternatives.iter().map(|name| resource_name(name)).collect(),
+        lane: (source.lane != "default").then(|| core::LaneName::new(source.lane).unwrap()),
+        alternatives: source.alternatives.iter().map(|name| resource_name(name)).collect(),
     }
 }
 

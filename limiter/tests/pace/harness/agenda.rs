@@ -21,18 +21,20 @@ pub enum Next<Step, Job> {
     Grants(Vec<Grant<Job>>),
 }
 
+/// An event loop around a state machine. It also sends the keepalives of the waiting leases.
 pub struct Agenda<Step, Job> {
     pub group: Group,
+    /// The job of each lease that is in the queue.
     pub waiting: BTreeMap<LeaseId, Job>,
     /// Ordered by time in microseconds, and then by order of scheduling. `None` is a keepalive.
     steps: BTreeMap<(u64, u64), Option<Step>>,
-    scheduled: u64,
+    steps_scheduled: u64,
 }
 
 impl<Step, Job> Agenda<Step, Job> {
     pub fn new(group: Group) -> Self {
         let steps = [((0, 0), None)].into();
-        Self { group, waiting: BTreeMap::new(), steps, scheduled: 0 }
+        Self { group, waiting: BTreeMap::new(), steps, steps_scheduled: 0 }
     }
 
     pub fn seconds(&self) -> f64 {
@@ -44,8 +46,8 @@ impl<Step, Job> Agenda<Step, Job> {
     }
 
     fn insert(&mut self, at: u64, step: Option<Step>) {
-        self.scheduled += 1;
-        self.steps.insert((at, self.scheduled), step);
+        self.steps_scheduled += 1;
+        self.steps.insert((at, self.steps_scheduled), step);
     }
 
     /// Advances the time to the next step, tick or keepalive.
@@ -70,16 +72,16 @@ impl<Step, Job> Agenda<Step, Job> {
         commands.flat_map(|command| self.apply(command, None)).collect()
     }
 
-    /// Applies a command, and returns the grants that follow. `new` is the job of an acquire.
-    pub fn apply(&mut self, command: Command, mut new: Option<Job>) -> Vec<Grant<Job>> {
+    /// Applies a command, and returns the grants that follow. `new_job` is the job of an acquire.
+    pub fn apply(&mut self, command: Command, mut new_job: Option<Job>) -> Vec<Grant<Job>> {
         let applied = self.group.apply(command);
         assert!(applied.outcomes[0].is_ok(), "{:?}", applied.outcomes);
         let mut grants = Vec::new();
         for event in applied.events {
             if let EventKind::Queued { lease, .. } = event.kind {
-                self.waiting.insert(lease, new.take().unwrap());
+                self.waiting.insert(lease, new_job.take().unwrap());
             } else if let EventKind::Granted { lease, waited_us, .. } = event.kind {
-                let job = self.waiting.remove(&lease).or_else(|| new.take()).unwrap();
+                let job = self.waiting.remove(&lease).or_else(|| new_job.take()).unwrap();
                 grants.push(Grant { lease, job, waited: waited_us as f64 / 1e6 });
             }
         }

@@ -6,20 +6,23 @@ use ratequeue_limiter::{
     RequestId, ResourceName, ResourceSpec, State, WaitMs, caps,
 };
 
-use super::seeds::setting;
+use super::seeds::env_number;
 
 pub const LIMITS: [&str; 2] = ["rpm", "tpm"];
 
+/// A state machine and its clock, standing in for a Raft group.
 pub struct Group {
     pub state: State,
     pub now: LogTime,
+    /// The index of the last log entry.
     index: u64,
 }
 
 impl Group {
+    /// Creates a state at a feature level, with one resource of this definition.
     pub fn with(spec: &ResourceSpec, level: u32) -> Self {
         let mut group = Self { state: State::at_level(level), now: LogTime(0), index: 0 };
-        let (request, spec, condition) = (group.request(), spec.clone(), Condition::Any);
+        let (request, spec, condition) = (group.request_id(), spec.clone(), Condition::Any);
         let put = PutResource { request, resource: resource(), spec, condition, pattern: None };
         group.apply(Command::PutResource(put)).outcomes.remove(0).unwrap();
         group
@@ -34,18 +37,20 @@ impl Group {
         self.now.0 as f64 / 1e6
     }
 
+    /// Asserts the invariants of the state.
     pub fn check(&self) {
         self.state.check().unwrap();
     }
 
-    fn request(&self) -> RequestId {
+    /// A request id that is unique to the next log entry.
+    fn request_id(&self) -> RequestId {
         RequestId::new(&format!("r{}", self.index)).unwrap()
     }
 
     /// Builds an acquire with the maximum wait. An empty `lane` selects the default lane.
-    pub fn wait(&self, lane: &str, priority: Priority, load: Load) -> Command {
+    pub fn waiting_acquire(&self, lane: &str, priority: Priority, load: Load) -> Command {
         Command::Acquire(Acquire {
-            request: self.request(),
+            request: self.request_id(),
             resource: resource(),
             load,
             priority,
@@ -60,14 +65,14 @@ impl Group {
 
 /// The feature level under test.
 pub fn level() -> u32 {
-    setting("RATEQUEUE_PACE_LEVEL").unwrap_or(LEVEL_MAX)
+    env_number("RATEQUEUE_PACE_LEVEL").unwrap_or(LEVEL_MAX)
 }
 
 fn resource() -> ResourceName {
     ResourceName::new("api").unwrap()
 }
 
-pub fn name(limit: &str) -> LimitName {
+pub fn limit_name(limit: &str) -> LimitName {
     LimitName::new(limit).unwrap()
 }
 
@@ -86,7 +91,7 @@ pub fn preset(quotas: [f64; 2]) -> ResourceSpec {
                 cost: Some(cost),
                 ..LimitDraft::default()
             };
-            (name(limit), draft)
+            (limit_name(limit), draft)
         });
     let queue = QueueSpec {
         max_wait_ms: caps::DURATION_MS_MAX,

@@ -23,19 +23,20 @@ pub enum Target {
     None,
 }
 
+/// A measurement of a trial: its name, its value and its target.
 pub type Figure = (&'static str, f64, Target);
 pub type Figures = Vec<Figure>;
 
 /// The number in an environment variable, if it is set.
 #[allow(clippy::disallowed_methods, reason = "the test, not the core, reads the environment")]
-pub fn setting(variable: &str) -> Option<u32> {
+pub fn env_number(variable: &str) -> Option<u32> {
     std::env::var(variable).ok().map(|value| value.parse().unwrap())
 }
 
-pub fn quantile(values: impl IntoIterator<Item = f64>, at: f64) -> f64 {
+pub fn quantile(values: impl IntoIterator<Item = f64>, fraction: f64) -> f64 {
     let mut values: Vec<_> = values.into_iter().collect();
     values.sort_by(f64::total_cmp);
-    values[((values.len() - 1) as f64 * at).round() as usize]
+    values[((values.len() - 1) as f64 * fraction).round() as usize]
 }
 
 /// Runs `count` seeds, unless the environment sets another number. A trial returns its scenario and
@@ -45,35 +46,40 @@ pub fn check_seeds<Scenario: Display>(
     count: u32,
     trial: impl Fn(&mut Dice) -> Option<(Scenario, Figures)>,
 ) {
-    let first = setting("RATEQUEUE_PACE_SEED").unwrap_or(0);
-    let count = setting("RATEQUEUE_PACE_SEEDS").unwrap_or(count);
-    let (mut missed, mut starved, mut all) = (0, 0, BTreeMap::<_, Vec<_>>::new());
+    let first = env_number("RATEQUEUE_PACE_SEED").unwrap_or(0);
+    let count = env_number("RATEQUEUE_PACE_SEEDS").unwrap_or(count);
+    let (mut seeds_missed, mut severe_misses, mut values_by_figure) =
+        (0, 0, BTreeMap::<_, Vec<_>>::new());
     for seed in first..first + count {
         let mut dice = Dice::new(seed.into());
         let (scenario, figures) = (0..).find_map(|_| trial(&mut dice)).unwrap();
         let mut misses = Vec::new();
         for (name, value, target) in figures {
-            all.entry(name).or_default().push(value);
+            values_by_figure.entry(name).or_default().push(value);
             let is_met = match target {
-                Target::Jobs(least) | Target::AtLeast(least) => value >= least,
-                Target::AtMost(most) => value <= most,
+                Target::Jobs(min) | Target::AtLeast(min) => value >= min,
+                Target::AtMost(max) => value <= max,
                 Target::Level6 | Target::None => true,
             };
             if matches!(target, Target::Level6) && value < 90.0 {
                 println!("seed {seed} has {value:.1} % of the jobs of level 6; {scenario}");
             }
-            starved += u32::from(matches!(target, Target::Jobs(least) if value < least / 2.0));
+            severe_misses += u32::from(matches!(target, Target::Jobs(min) if value < min / 2.0));
             misses.extend((!is_met).then(|| format!("{name}: {value:.1}")));
         }
         if !misses.is_empty() {
-            missed += 1;
+            seeds_missed += 1;
             println!("seed {seed}: {}; {scenario}", misses.join(", "));
         }
     }
-    println!("{title}: {} of {count} seeds met the targets", count - missed);
-    for (name, values) in all {
-        let quantiles = [0.0, 0.05, 0.5, 0.95, 1.0].map(|at| quantile(values.iter().copied(), at));
+    println!("{title}: {} of {count} seeds met the targets", count - seeds_missed);
+    for (name, values) in values_by_figure {
+        let quantiles =
+            [0.0, 0.05, 0.5, 0.95, 1.0].map(|fraction| quantile(values.iter().copied(), fraction));
         println!("  {name} (least, p5, p50, p95, most): {quantiles:.1?}");
     }
-    assert!(missed * 20 <= count && starved == 0, "{missed} seeds missed, {starved} by over half");
+    assert!(
+        seeds_missed * 20 <= count && severe_misses == 0,
+        "{seeds_missed} seeds missed, {severe_misses} by over half"
+    );
 }

@@ -19,14 +19,14 @@ use super::run::{Arrival, History};
 use super::scenario::Shape::{Batch, Bursts, Steady, Workers};
 use super::scenario::{MINUTES, Scenario, TOKENS};
 
-const ALL: Range<u32> = 0..MINUTES;
+const ALL_MINUTES: Range<u32> = 0..MINUTES;
 /// The headroom of a preset.
 const HEADROOM: f64 = 0.05;
 /// The time by which a request that is sent at the start of a run has received its response.
-const WARM: f64 = 20.0;
+const WARM_UP: f64 = 20.0;
 
-/// Runs one trial for each seed. A trial completes a random scenario, and returns `None` if that does
-/// not meet its preconditions.
+/// Runs one trial for each seed. A trial completes a random scenario, and returns `None` if that
+/// does not meet its preconditions.
 fn sweep(title: &str, trial: impl Fn(&mut Scenario, &mut Dice) -> Option<Figures>) {
     check_seeds(title, 20, |dice| {
         let mut scenario = Scenario::draw(dice);
@@ -36,21 +36,23 @@ fn sweep(title: &str, trial: impl Fn(&mut Scenario, &mut Dice) -> Option<Figures
 }
 
 fn percent_of_jobs(run: &History, control: &History, minutes: &Range<u32>) -> f64 {
-    100.0 * run.jobs(minutes) / control.jobs(minutes)
+    100.0 * run.completed_jobs(minutes) / control.completed_jobs(minutes)
 }
 
-fn beside_level_6(run: &History, scenario: &Scenario) -> Figure {
-    let before = scenario.at_level(LEVEL_NOISE, MINUTES);
-    ("% of the jobs of level 6", percent_of_jobs(run, &before, &ALL), Target::Level6)
+/// Compares the completed jobs of a run with those of the same scenario at feature level 6.
+fn jobs_versus_level_6(run: &History, scenario: &Scenario) -> Figure {
+    let level_6_run = scenario.at_level(LEVEL_NOISE, MINUTES);
+    ("% of the jobs of level 6", percent_of_jobs(run, &level_6_run, &ALL_MINUTES), Target::Level6)
 }
 
 /// The failed jobs in excess of the control run's, as a percentage of its completed jobs.
 fn added_failures(run: &History, control: &History) -> f64 {
-    100.0 * (run.failed_jobs() as f64 - control.failed_jobs() as f64) / control.jobs(&ALL)
+    100.0 * (run.failed_jobs() as f64 - control.failed_jobs() as f64)
+        / control.completed_jobs(&ALL_MINUTES)
 }
 
 fn added_wait(run: &History, control: &History, quantile: f64) -> f64 {
-    run.wait(quantile, |_| true) - control.wait(quantile, |_| true)
+    run.wait_quantile(quantile, |_| true) - control.wait_quantile(quantile, |_| true)
 }
 
 #[test]
@@ -58,25 +60,26 @@ fn noise_below_the_quota_costs_few_jobs() {
     sweep("noise below the quota", |scenario, dice| {
         let shares = [dice.within(0.0..0.3), dice.magnitude(0.002..0.3)];
         scenario.add_noise(dice.pick(&shares), dice);
-        let ends = dice.pick(&[None, None, Some(3), Some(5)]);
-        scenario.provider.random_during = dice.pick(&[0.0, MINUTE])
-            ..ends.map_or(f64::INFINITY, |minute| f64::from(minute) * MINUTE);
+        let end_minute = dice.pick(&[None, None, Some(3), Some(5)]);
+        scenario.provider.noise_during = dice.pick(&[0.0, MINUTE])
+            ..end_minute.map_or(f64::INFINITY, |minute| f64::from(minute) * MINUTE);
         // Workers are drawn most often, because only they lose jobs to every delay. Jobs that
         // arrive independently can catch up later.
         let shape = dice.pick(&[Workers, Workers, Workers, Steady, Bursts, Batch]);
         scenario.add_work(shape, dice.within(0.03..0.9), 0.0, dice);
-        let free = Some(scenario.unlimited(MINUTES)).filter(|run| run.busiest_minute() < 0.9)?;
+        let unlimited =
+            Some(scenario.unlimited(MINUTES)).filter(|run| run.busiest_minute() < 0.9)?;
 
         let run = scenario.limited(MINUTES);
         let mut figures = vec![
-            ("% of the jobs", percent_of_jobs(&run, &free, &ALL), Target::Jobs(85.0)),
-            ("% more failed", added_failures(&run, &free), Target::None),
-            beside_level_6(&run, scenario),
-            ("added median wait", added_wait(&run, &free, 0.5), Target::None),
-            ("added p99 wait", added_wait(&run, &free, 0.99), Target::None),
+            ("% of the jobs", percent_of_jobs(&run, &unlimited, &ALL_MINUTES), Target::Jobs(85.0)),
+            ("% more failed", added_failures(&run, &unlimited), Target::None),
+            jobs_versus_level_6(&run, scenario),
+            ("added median wait", added_wait(&run, &unlimited, 0.5), Target::None),
+            ("added p99 wait", added_wait(&run, &unlimited, 0.99), Target::None),
         ];
-        if let Some(ends) = ends.filter(|_| shape != Batch) {
-            let jobs = percent_of_jobs(&run, &free, &(ends + 1..MINUTES));
+        if let Some(end_minute) = end_minute.filter(|_| shape != Batch) {
+            let jobs = percent_of_jobs(&run, &unlimited, &(end_minute + 1..MINUTES));
             figures.push(("% of the jobs afterwards", jobs, Target::Jobs(95.0)));
         }
         Some(figures)
@@ -85,22 +88,26 @@ fn noise_below_the_quota_costs_few_jobs() {
 
 /// Adds more work than the provider accepts.
 fn saturate(scenario: &mut Scenario, dice: &mut Dice) {
-    let (shape, most) =
+    let (shape, max_demand) =
         dice.pick(&[(Workers, 20.0), (Workers, 20.0), (Steady, 1.5), (Bursts, 2.0)]);
-    scenario.add_work(shape, dice.magnitude(1.2..most), 0.0, dice);
+    scenario.add_work(shape, dice.magnitude(1.2..max_demand), 0.0, dice);
 }
 
 #[test]
 fn a_quota_is_found_despite_noise() {
     sweep("saturated, with noise", |scenario, dice| {
         saturate(scenario, dice);
-        let calm = scenario.limited(MINUTES);
+        let without_noise = scenario.limited(MINUTES);
         scenario.add_noise(0.1, dice);
         let run = scenario.limited(MINUTES);
         Some(vec![
-            ("% of the jobs", percent_of_jobs(&run, &calm, &ALL), Target::Jobs(85.0)),
-            ("% rejected", run.rejected(&ALL), Target::AtMost(16.0)),
-            beside_level_6(&run, scenario),
+            (
+                "% of the jobs",
+                percent_of_jobs(&run, &without_noise, &ALL_MINUTES),
+                Target::Jobs(85.0),
+            ),
+            ("% rejected", run.rejected_percent(&ALL_MINUTES), Target::AtMost(16.0)),
+            jobs_versus_level_6(&run, scenario),
         ])
     });
 }
@@ -109,26 +116,30 @@ fn a_quota_is_found_despite_noise() {
 fn a_quota_is_not_mistaken_for_noise() {
     sweep("saturated, without noise", |scenario, dice| {
         saturate(scenario, dice);
-        let (free, run) = (scenario.unlimited(MINUTES), scenario.limited(MINUTES));
+        let (unlimited, run) = (scenario.unlimited(MINUTES), scenario.limited(MINUTES));
         Some(vec![
             // Without a limiter, small jobs crowd out large ones, so compare the used quota instead
             // of the number of jobs.
-            ("% of the usage", 100.0 * run.share(&ALL) / free.share(&ALL), Target::Jobs(80.0)),
+            (
+                "% of the usage",
+                100.0 * run.used_percent(&ALL_MINUTES) / unlimited.used_percent(&ALL_MINUTES),
+                Target::Jobs(80.0),
+            ),
             // With wrongly configured quotas, the first burst alone can exceed this target, so the
             // first minute is excluded.
-            ("% rejected after a minute", run.rejected(&(1..MINUTES)), Target::AtMost(6.0)),
-            ("% rejected", run.rejected(&ALL), Target::None),
-            ("% more failed", added_failures(&run, &free), Target::AtMost(0.0)),
-            beside_level_6(&run, scenario),
+            ("% rejected after a minute", run.rejected_percent(&(1..MINUTES)), Target::AtMost(6.0)),
+            ("% rejected", run.rejected_percent(&ALL_MINUTES), Target::None),
+            ("% more failed", added_failures(&run, &unlimited), Target::AtMost(0.0)),
+            jobs_versus_level_6(&run, scenario),
         ])
     });
 }
 
 /// Returns true if the requests of a run never take the last 5 % of the provider's buckets.
 fn leaves_the_headroom(run: &History, quotas: [f64; 2]) -> bool {
-    let (mut used, mut then) = ([0.0_f64; 2], 0.0);
+    let (mut used, mut previous_at) = ([0.0_f64; 2], 0.0);
     run.sent.iter().all(|sent| {
-        let refilled = (sent.at - std::mem::replace(&mut then, sent.at)) / MINUTE;
+        let refilled = (sent.at - std::mem::replace(&mut previous_at, sent.at)) / MINUTE;
         let costs = [1.0, sent.job.tokens];
         used = [0, 1].map(|nth| (used[nth] - refilled).max(0.0) + costs[nth] / quotas[nth]);
         used.iter().all(|used| *used <= 1.0 - HEADROOM)
@@ -137,28 +148,28 @@ fn leaves_the_headroom(run: &History, quotas: [f64; 2]) -> bool {
 
 #[test]
 fn a_bucket_that_refills_is_followed() {
-    sweep("a bucket with headers, no numbers", |scenario, dice| {
+    sweep("a bucket with headers, open quotas", |scenario, dice| {
         let provider = &mut scenario.provider;
         (provider.algorithm, provider.has_headers) = (Bucket(MINUTE), true);
         provider.reset = dice.pick(&[Reset::Full, Reset::FullSeconds]);
-        (scenario.numbers, scenario.workload.jobs) = (f64::INFINITY, vec![0.0]);
+        (scenario.quota_factor, scenario.workload.jobs) = (f64::INFINITY, vec![0.0]);
         if dice.flip() {
-            scenario.add_work(Batch, dice.within(0.2..0.95), dice.within(WARM..300.0), dice);
+            scenario.add_work(Batch, dice.within(0.2..0.95), dice.within(WARM_UP..300.0), dice);
         }
         scenario.add_work(
             dice.pick(&[Workers, Steady, Bursts]),
             dice.within(0.3..0.95),
-            WARM,
+            WARM_UP,
             dice,
         );
-        let free = Some(scenario.unlimited(MINUTES))
+        let unlimited = Some(scenario.unlimited(MINUTES))
             .filter(|run| leaves_the_headroom(run, scenario.provider.quotas))?;
 
         let run = scenario.limited(MINUTES);
         Some(vec![
-            ("added p99 wait", added_wait(&run, &free, 0.99), Target::AtMost(2.0)),
-            ("% of the jobs", percent_of_jobs(&run, &free, &ALL), Target::Jobs(95.0)),
-            ("% rejected", run.rejected(&ALL), Target::AtMost(0.0)),
+            ("added p99 wait", added_wait(&run, &unlimited, 0.99), Target::AtMost(2.0)),
+            ("% of the jobs", percent_of_jobs(&run, &unlimited, &ALL_MINUTES), Target::Jobs(95.0)),
+            ("% rejected", run.rejected_percent(&ALL_MINUTES), Target::AtMost(0.0)),
         ])
     });
 }
@@ -170,28 +181,28 @@ fn add_batch(scenario: &mut Scenario, at: f64, dice: &mut Dice) -> Option<()> {
     scenario.workload.jobs.push(0.0);
     let (shape, demand) = dice.pick(&[(Batch, 1.0), (Batch, 3.0), (Workers, 10.0)]);
     scenario.add_work(shape, demand, at, dice);
-    (scenario.numbers == 1.0 || scenario.provider.has_headers).then_some(())
+    (scenario.quota_factor == 1.0 || scenario.provider.has_headers).then_some(())
 }
 
 #[test]
 fn priority_and_new_lanes_overtake_a_batch() {
     sweep("priority 0 or a new lane after a batch", |scenario, dice| {
-        add_batch(scenario, WARM, dice)?;
-        let urgent = (scenario.workload.lanes[0], Priority::new(0).unwrap());
-        let (lane, priority) = dice.pick(&[urgent, ("new", Priority::DEFAULT)]);
+        add_batch(scenario, WARM_UP, dice)?;
+        let high_priority = (scenario.workload.lanes[0], Priority::new(0).unwrap());
+        let (lane, priority) = dice.pick(&[high_priority, ("new", Priority::DEFAULT)]);
         // The last job of the batch's burst may use up to two mean jobs' worth of the headroom.
         let count = (scenario.capacity() * HEADROOM - 2.0).min(dice.within(1.0..10.0)) as usize;
-        let from = WARM + dice.within(0.1..100.0);
-        scenario.workload.guests.extend((0..count).map(|_| {
+        let from = WARM_UP + dice.within(0.1..100.0);
+        scenario.workload.extra_jobs.extend((0..count).map(|_| {
             let (at, tokens) = (from + dice.within(0.0..10.0), dice.within(1.0..TOKENS).ceil());
             Arrival { at, tokens, lane, priority }
         }));
 
         let run = scenario.limited(4);
-        let wait = run.wait(1.0, |job| (job.lane, job.priority) == (lane, priority));
+        let wait = run.wait_quantile(1.0, |job| (job.lane, job.priority) == (lane, priority));
         Some(vec![
             ("longest wait", wait, Target::AtMost(2.0)),
-            ("% rejected", run.rejected(&ALL), Target::AtMost(1.0)),
+            ("% rejected", run.rejected_percent(&ALL_MINUTES), Target::AtMost(1.0)),
         ])
     });
 }
@@ -202,20 +213,22 @@ fn a_steady_lane_is_not_stalled_by_a_batch() {
         add_batch(scenario, dice.within(70.0..120.0), dice)?;
         let share = (1.0 - HEADROOM) / (scenario.workload.lanes.len() + 1) as f64;
         let every = MINUTE / (scenario.capacity() * share * dice.within(0.1..0.9));
-        scenario.workload.guests.extend((0..(5.0 * MINUTE / every) as u32).map(|nth| Arrival {
-            at: every * (f64::from(nth) + dice.within(0.0..1.0)),
-            tokens: (TOKENS * dice.within(0.5..1.5)).ceil(),
-            lane: "steady",
-            priority: Priority::DEFAULT,
+        scenario.workload.extra_jobs.extend((0..(5.0 * MINUTE / every) as u32).map(|nth| {
+            Arrival {
+                at: every * (f64::from(nth) + dice.within(0.0..1.0)),
+                tokens: (TOKENS * dice.within(0.5..1.5)).ceil(),
+                lane: "steady",
+                priority: Priority::DEFAULT,
+            }
         }));
 
         // At a small quota, even three rounds of grants to all lanes take several seconds.
-        let turns = 3.0 * MINUTE / (scenario.capacity() * share);
+        let three_rounds = 3.0 * MINUTE / (scenario.capacity() * share);
         let run = scenario.limited(5);
-        let wait = run.wait(1.0, |job| job.lane == "steady" && job.at > MINUTE);
+        let wait = run.wait_quantile(1.0, |job| job.lane == "steady" && job.at > MINUTE);
         Some(vec![
-            ("longest wait", wait, Target::AtMost(turns.max(5.0))),
-            ("% rejected", run.rejected(&ALL), Target::AtMost(1.0)),
+            ("longest wait", wait, Target::AtMost(three_rounds.max(5.0))),
+            ("% rejected", run.rejected_percent(&ALL_MINUTES), Target::AtMost(1.0)),
         ])
     });
 }

@@ -14,9 +14,11 @@ use ratequeue_limiter::{
 
 use super::{Group, rate, resource, slots, spec};
 
+/// The quota of each tenant's budget in one period.
 const CAP: u64 = 100;
 const REGIONS: usize = 3;
 
+/// The global group, which owns the budgets, and the regions that charge them.
 struct World {
     global: Group,
     /// The entries of the global group, for its replicas.
@@ -33,18 +35,19 @@ struct Region {
     replicas: [Group; 2],
 }
 
-fn budget(cap: u64, period: CalendarPeriod) -> ResourceSpec {
+fn budget_spec(cap: u64, period: CalendarPeriod) -> ResourceSpec {
     let limit = LimitDraft { period: Some(period), ..rate(Algorithm::FixedWindow, cap, 0) };
     ResourceSpec { regional_copies: true, ..spec(limit, &[]) }
 }
 
+/// The name of the budget to which the requests of a lane are charged.
 fn tenant(lane: &str) -> ResourceName {
     resource(&format!("tenant:{lane}"))
 }
 
 /// Predicts a later period, and returns its number and remaining milliseconds. In these tests,
 /// periods have their nominal length, and are numbered by their start in seconds.
-fn later(calendar: &Calendar, number: i64, overdue_ms: u64) -> Option<(i64, u64)> {
+fn predict_period(calendar: &Calendar, number: i64, overdue_ms: u64) -> Option<(i64, u64)> {
     let length_ms = calendar.period.length_ms();
     let skipped_s = (1 + overdue_ms / length_ms) * length_ms / 1000;
     Some((number + i64::try_from(skipped_s).ok()?, length_ms - overdue_ms % length_ms))
@@ -55,7 +58,10 @@ impl Region {
         let budgets = vec![BudgetEntry::new("tenant:{lane}").unwrap()];
         Self {
             name: Placement::new(&format!("region-{nth}")).unwrap(),
-            group: Group::with(&ResourceSpec { budgets, ..spec(slots(1 << 20, Cost::One), &[]) }),
+            group: Group::with_resource(&ResourceSpec {
+                budgets,
+                ..spec(slots(1 << 20, Cost::One), &[])
+            }),
             replicas: [Group::new(), Group::new()],
         }
     }
@@ -66,15 +72,15 @@ impl World {
         let regions = (0..REGIONS).map(Region::new).collect();
         let mut world =
             Self { global: Group::new(), log: Vec::new(), regions, period, now: LogTime(0) };
-        let put = world.global.put("tenant:*", &budget(CAP, period));
+        let put = world.global.put("tenant:*", &budget_spec(CAP, period));
         world.commit(put).unwrap();
-        world.begin_period(world.number());
+        world.begin_period(world.period_number());
         world.catch_up_all();
         world
     }
 
     /// The number of the current period.
-    fn number(&self) -> i64 {
+    fn period_number(&self) -> i64 {
         let length_ms = self.period.length_ms();
         (self.now.0 / 1000 / length_ms * length_ms / 1000).try_into().unwrap()
     }
@@ -86,11 +92,12 @@ impl World {
         self.commit(Command::BeginPeriod(BeginPeriod { calendar, number, remaining_ms })).unwrap();
     }
 
-    fn pass(&mut self, ms: u64) {
-        let before = self.number();
+    /// Advances the time, and begins a new period if the current one has ended.
+    fn advance_ms(&mut self, ms: u64) {
+        let before = self.period_number();
         self.now = self.now.after_ms(ms);
-        if self.number() != before {
-            self.begin_period(self.number());
+        if self.period_number() != before {
+            self.begin_period(self.period_number());
         }
     }
 
@@ -98,16 +105,16 @@ impl World {
     fn commit(&mut self, command: Command) -> Outcome {
         self.log.push((self.now, command.clone()));
         self.global.now = self.now;
-        let outcome = self.global.decide(command);
+        let outcome = self.global.apply_one(command);
         self.global.state.check().unwrap();
         outcome
     }
 
     /// Applies a command in a region.
-    fn decide(&mut self, region: usize, command: Command) -> Outcome {
+    fn apply_in_region(&mut self, region: usize, command: Command) -> Outcome {
         let group = &mut self.regions[region].group;
         group.now = self.now;
-        let outcome = group.decide(command);
+        let outcome = group.apply_one(command);
         group.state.check().unwrap();
         assert_eq!(group.state.defects(), 0);
         outcome
@@ -126,6 +133,7 @@ impl World {
         (0..2 * REGIONS).for_each(|nth| self.catch_up((nth / 2, nth % 2), usize::MAX));
     }
 
+    /// Reads these budgets from a node's replica, and keeps the views that its region needs.
     fn views(
         &self,
         (region, node): (usize, usize),
@@ -134,12 +142,13 @@ impl World {
     ) -> Vec<BudgetView> {
         let Region { group, replicas, .. } = &self.regions[region];
         let Group { state, index, .. } = &replicas[node];
-        let views = names.iter().map(|name| state.budget_view(name, *index, self.now, later));
+        let views =
+            names.iter().map(|name| state.budget_view(name, *index, self.now, predict_period));
         views.filter(|view| group.state.needs_view(view, is_confirmed, self.now)).collect()
     }
 
     /// Builds an acquire as a node does.
-    fn call(&mut self, at: (usize, usize), lane: &str, load: u64) -> Call {
+    fn build_call(&mut self, at: (usize, usize), lane: &str, load: u64) -> Call {
         let group = &mut self.regions[at.0].group;
         let (lane, ttl_ms) = (LaneName::new(lane).ok(), TtlMs::new(900_000).ok());
         let acquire = Acquire { lane, ttl_ms, ..group.acquire("api", load) };
@@ -148,23 +157,25 @@ impl World {
     }
 
     fn submit(&mut self, region: usize, call: Call) -> Result<LeaseId, Refusal> {
-        let Reply::Acquired(lease) = self.decide(region, Command::Call(call))? else { panic!() };
+        let Reply::Acquired(lease) = self.apply_in_region(region, Command::Call(call))? else {
+            panic!()
+        };
         Ok(lease.id)
     }
 
     fn acquire(&mut self, at: (usize, usize), lane: &str, load: u64) -> Result<LeaseId, Refusal> {
-        let call = self.call(at, lane, load);
+        let call = self.build_call(at, lane, load);
         self.submit(at.0, call)
     }
 
     fn release(&mut self, region: usize, lease: LeaseId, used: u64) {
         let release = Release::new(lease, Some(Load::Scalar(used)));
-        self.decide(region, Command::Release(release)).unwrap();
+        self.apply_in_region(region, Command::Release(release)).unwrap();
     }
 
     /// Builds the command with which a region's leader confirms its previous usage report and opens
     /// the next one.
-    fn sync(&self, at: (usize, usize)) -> SyncBudgets {
+    fn build_sync(&self, at: (usize, usize)) -> SyncBudgets {
         let Region { name, group, replicas } = &self.regions[at.0];
         let Group { state, index, .. } = &replicas[at.1];
         let receipt = Receipt { number: state.last_report_of(name.as_str()), index: *index };
@@ -172,26 +183,29 @@ impl World {
         SyncBudgets { receipt: Some(receipt), views }
     }
 
+    /// A region's open usage report, as a command for the global group.
     fn report(&self, region: usize) -> Option<ChargeBudgets> {
         self.regions[region].group.state.report(&self.regions[region].name)
     }
 
     /// Exchanges reports until no region has anything left to report. Returns the number of rounds.
-    fn settle(&mut self) -> usize {
-        for reports in 0..100 {
+    fn exchange_reports(&mut self) -> usize {
+        for round in 0..100 {
             self.catch_up_all();
             for region in 0..REGIONS {
-                self.decide(region, Command::SyncBudgets(self.sync((region, 0)))).unwrap();
+                self.apply_in_region(region, Command::SyncBudgets(self.build_sync((region, 0))))
+                    .unwrap();
             }
-            let open: Vec<_> = (0..REGIONS).filter_map(|region| self.report(region)).collect();
-            if open.is_empty() {
-                return reports;
+            let reports: Vec<_> = (0..REGIONS).filter_map(|region| self.report(region)).collect();
+            if reports.is_empty() {
+                return round;
             }
-            open.into_iter().for_each(|it| _ = self.commit(Command::ChargeBudgets(it)).unwrap());
+            reports.into_iter().for_each(|it| _ = self.commit(Command::ChargeBudgets(it)).unwrap());
         }
         panic!("the regions keep reporting");
     }
 
+    /// The usage of a tenant's budget, as the global group knows it.
     fn used(&self, lane: &str) -> u64 {
         self.global.state.usage(&tenant(lane), self.now).map_or(0, |usage| usage.limits[0].used)
     }

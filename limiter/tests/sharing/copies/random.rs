@@ -43,33 +43,34 @@ struct Run {
     periods: BTreeMap<(usize, String), i64>,
     /// For each region, the node (0 or 1) that is partitioned from the global group. 2 means both
     /// nodes, and 3 means neither.
-    cut_off: [usize; REGIONS],
-    seen: BTreeMap<&'static str, u32>,
+    partitioned: [usize; REGIONS],
+    /// How often each notable case occurred, so that the test can check its own coverage.
+    cases_seen: BTreeMap<&'static str, u32>,
 }
 
 impl Run {
     fn step(&mut self) {
         let at @ (region, node) = (self.rng.random_range(0..REGIONS), self.rng.random_range(0..2));
-        let is_connected = ![node, 2].contains(&self.cut_off[region]);
+        let is_connected = ![node, 2].contains(&self.partitioned[region]);
         match self.rng.random_range(0..100) {
             0..20 => {
                 let lane = TENANTS[[region, region, 3, 4][self.rng.random_range(0..4)]];
-                let call = self.world.call(at, lane, self.rng.random_range(1..25));
+                let call = self.world.build_call(at, lane, self.rng.random_range(1..25));
                 self.in_flight.push(Message::Call(region, lane, call));
             }
             20..30 if !self.held.is_empty() => self.release(),
-            30..42 => self.in_flight.push(Message::Sync(region, self.world.sync(at))),
+            30..42 => self.in_flight.push(Message::Sync(region, self.world.build_sync(at))),
             42..52 if is_connected => {
                 let report = self.world.report(region).map(Command::ChargeBudgets);
                 self.in_flight.extend(report.map(Message::Report));
             }
             52..72 if is_connected => self.world.catch_up(at, self.rng.random_range(1..12)),
-            72..75 => self.world.pass(self.rng.random_range(0..8_000)),
-            75 => self.cut_off[region] = self.rng.random_range(0..6).min(3),
+            72..75 => self.world.advance_ms(self.rng.random_range(0..8_000)),
+            75 => self.partitioned[region] = self.rng.random_range(0..6).min(3),
             76 => self.world.restart(region),
             77 if self.rng.random_ratio(1, 2) => {
                 (0..self.held.len()).for_each(|_| self.release());
-                self.world.pass(61_000);
+                self.world.advance_ms(61_000);
             }
             _ => {}
         }
@@ -85,30 +86,31 @@ impl Run {
             Message::Call(region, lane, call) => self.acquire(region, lane, call),
             Message::Sync(region, sync) => {
                 let copies = self.world.regions[region].group.state.copies().len();
-                self.show(region, &sync.views);
-                self.world.decide(region, Command::SyncBudgets(sync)).unwrap();
+                self.record_periods(region, &sync.views);
+                self.world.apply_in_region(region, Command::SyncBudgets(sync)).unwrap();
                 if self.world.regions[region].group.state.copies().len() < copies {
-                    self.note("eviction");
+                    self.count_case("eviction");
                 }
             }
+            // One report in five is lost.
             Message::Report(_) if self.rng.random_ratio(1, 5) => {}
             Message::Report(report) => drop(self.world.commit(report).unwrap()),
         }
     }
 
-    fn note(&mut self, what: &'static str) {
-        *self.seen.entry(what).or_default() += 1;
+    fn count_case(&mut self, case: &'static str) {
+        *self.cases_seen.entry(case).or_default() += 1;
     }
 
     /// Records the periods in views that a region is about to load.
-    fn show(&mut self, region: usize, views: &[BudgetView]) {
+    fn record_periods(&mut self, region: usize, views: &[BudgetView]) {
         for view in views {
             let is_new = self.world.regions[region].group.state.copy_of(&view.name).is_none();
-            let shown = view.limits[0].period.unwrap();
-            let period = self.periods.entry((region, view.name.to_string())).or_insert(shown);
-            *period = if is_new { shown } else { shown.max(*period) };
+            let view_period = view.limits[0].period.unwrap();
+            let period = self.periods.entry((region, view.name.to_string())).or_insert(view_period);
+            *period = if is_new { view_period } else { view_period.max(*period) };
             if view.limits[0].is_predicted {
-                self.note("predicted period");
+                self.count_case("predicted period");
             }
         }
     }
@@ -119,25 +121,32 @@ impl Run {
 
     fn acquire(&mut self, region: usize, lane: &'static str, call: Call) {
         let load = call.acquire.load.total();
-        self.show(region, &call.views);
+        self.record_periods(region, &call.views);
         let result = self.world.submit(region, call);
         let period = self.period_of(region, lane);
         let spend = *self.ledger.entry((lane, period)).or_default();
-        let (own, _) = spend[region];
-        let others_most: u64 = (0..REGIONS).filter(|it| *it != region).map(|it| spend[it].1).sum();
+        let (own_spend, _) = spend[region];
+        let others_peak: u64 = (0..REGIONS).filter(|it| *it != region).map(|it| spend[it].1).sum();
         match result {
             Ok(id) => {
-                assert!(own + load <= CAP, "{lane} got {load} on top of {own} in one region");
-                self.count(region, lane, period, load.try_into().unwrap());
+                assert!(
+                    own_spend + load <= CAP,
+                    "{lane} got {load} on top of {own_spend} in one region"
+                );
+                self.add_to_ledger(region, lane, period, load.try_into().unwrap());
                 self.held.push(Held { region, lane, id, load, period });
             }
             Err(Refusal::Budget(refusal)) if refusal.fault == BudgetFault::NotFound => {
                 assert!(self.world.regions[region].group.state.copy_of(&tenant(lane)).is_none());
-                self.note("replica below the floor");
+                self.count_case("replica below the floor");
             }
             Err(refusal) => {
-                assert!(own + others_most + load > CAP, "{lane} at {spend:?}: {refusal}");
-                self.note(if others_most == 0 { "exact rejection" } else { "shared rejection" });
+                assert!(own_spend + others_peak + load > CAP, "{lane} at {spend:?}: {refusal}");
+                self.count_case(if others_peak == 0 {
+                    "exact rejection"
+                } else {
+                    "shared rejection"
+                });
             }
         }
     }
@@ -152,14 +161,14 @@ impl Run {
         let current = self.period_of(region, lane);
         if used > load || current == period {
             let [used, load] = [used, load].map(|units| i64::try_from(units).unwrap());
-            self.count(region, lane, current, used - load);
+            self.add_to_ledger(region, lane, current, used - load);
         }
     }
 
-    fn count(&mut self, region: usize, lane: &'static str, period: i64, units: i64) {
-        let (now, most) = &mut self.ledger.entry((lane, period)).or_default()[region];
-        *now = now.checked_add_signed(units).unwrap();
-        *most = (*most).max(*now);
+    fn add_to_ledger(&mut self, region: usize, lane: &'static str, period: i64, units: i64) {
+        let (current, peak) = &mut self.ledger.entry((lane, period)).or_default()[region];
+        *current = current.checked_add_signed(units).unwrap();
+        *peak = (*peak).max(*current);
     }
 
     /// Reconnects all regions. Asserts that the global usage and every region's copy then equal the
@@ -167,16 +176,17 @@ impl Run {
     fn finish(&mut self) {
         for region in (0..4 * REGIONS).map(|nth| nth % REGIONS) {
             self.world.catch_up_all();
-            self.deliver(Message::Sync(region, self.world.sync((region, 0))));
+            self.deliver(Message::Sync(region, self.world.build_sync((region, 0))));
             if let Some(report) = self.world.report(region) {
                 self.world.commit(Command::ChargeBudgets(report)).unwrap();
             }
         }
         std::mem::take(&mut self.in_flight).into_iter().for_each(|message| self.deliver(message));
-        self.world.settle();
+        self.world.exchange_reports();
         for lane in TENANTS {
-            let spend = self.ledger.get(&(lane, self.world.number())).copied().unwrap_or_default();
-            let billed: u64 = spend.iter().map(|(now, _)| now).sum();
+            let spend =
+                self.ledger.get(&(lane, self.world.period_number())).copied().unwrap_or_default();
+            let billed: u64 = spend.iter().map(|(current, _)| current).sum();
             assert_eq!(self.world.used(lane), billed, "the usage of {lane}");
             for region in 0..REGIONS {
                 assert!(self.world.acquire((region, 1), lane, CAP + 1).is_err());
@@ -189,7 +199,7 @@ impl Run {
 
 #[test]
 fn no_charge_is_lost_or_counted_twice_and_one_region_is_exact() {
-    let mut seen = BTreeMap::new();
+    let mut cases_seen = BTreeMap::new();
     for seed in 0..SEEDS {
         println!("seed {seed}");
         let period = if seed % 2 == 0 { CalendarPeriod::Minute } else { CalendarPeriod::Hour };
@@ -200,12 +210,15 @@ fn no_charge_is_lost_or_counted_twice_and_one_region_is_exact() {
             held: Vec::new(),
             ledger: BTreeMap::new(),
             periods: BTreeMap::new(),
-            cut_off: [3; REGIONS],
-            seen,
+            partitioned: [3; REGIONS],
+            cases_seen,
         };
         (0..STEPS).for_each(|_| run.step());
         run.finish();
-        seen = run.seen;
+        cases_seen = run.cases_seen;
     }
-    assert!(seen.len() == 5 && seen.values().all(|count| *count >= 10), "{seen:?}");
+    assert!(
+        cases_seen.len() == 5 && cases_seen.values().all(|count| *count >= 10),
+        "{cases_seen:?}"
+    );
 }

@@ -10,10 +10,10 @@ use crate::stored::hex;
 #[test]
 fn copies_reports_and_deletions_keep_their_bytes() {
     let mut world = World::new(CalendarPeriod::Hour);
-    let call = world.call((0, 0), "a", 7);
+    let call = world.build_call((0, 0), "a", 7);
     world.submit(0, call.clone()).unwrap();
-    let sync = Command::SyncBudgets(world.sync((0, 0)));
-    world.decide(0, sync.clone()).unwrap();
+    let sync = Command::SyncBudgets(world.build_sync((0, 0)));
+    world.apply_in_region(0, sync.clone()).unwrap();
     let report = Command::ChargeBudgets(world.report(0).unwrap());
     world.commit(report.clone()).unwrap();
     let lane = LaneName::new("a").ok();

@@ -1,5 +1,5 @@
-//! Seeded workloads with `max_tokens`, run in simulated time through the estimates and the limiter's
-//! state machine. The provider either counts only the prompt, or reserves the maximum too.
+//! Seeded workloads with `max_tokens`, run in simulated time through the estimates and the
+//! limiter's state machine. The provider counts only the prompt, or reserves `max_tokens` too.
 #![expect(clippy::cast_possible_truncation, reason = "the simulation rounds small numbers")]
 
 #[path = "../../../../limiter/tests/pace/harness/mod.rs"]
@@ -11,37 +11,37 @@ mod run;
 
 use harness::dice::Dice;
 use harness::seeds::{Target, check_seeds, quantile};
-use provider::{Counts, MINUTE, Provider};
+use provider::{Accounting, MINUTE, Provider};
 use run::{END, Scenario, Shape};
 
 const SEEDS: u32 = 100;
 /// The time by which the first request of each process has its response.
-const WARM: f64 = 20.0;
+const WARM_UP: f64 = 20.0;
 
 /// Draws a scenario whose workload asks for `demand` times the quota of tokens.
-fn draw(dice: &mut Dice, reserves: bool, demand: f64) -> Scenario {
+fn draw(dice: &mut Dice, reserves_max_tokens: bool, demand: f64) -> Scenario {
     let is_azure = dice.flip();
-    let counts = match (reserves, is_azure) {
-        (false, _) => Counts::Prompt,
-        (true, false) => Counts::Larger,
-        (true, true) => Counts::Sum,
+    let accounting = match (reserves_max_tokens, is_azure) {
+        (false, _) => Accounting::Prompt,
+        (true, false) => Accounting::Larger,
+        (true, true) => Accounting::Sum,
     };
-    let (prompt, maximum) =
+    let (prompt, max_tokens) =
         (dice.magnitude(100.0..4_000.0), dice.pick(&[256.0, 1_024.0, 4_096.0, 16_000.0]));
     let jobs_per_minute = dice.magnitude(30.0..300.0);
-    let tpm = (jobs_per_minute * counts.charge(prompt, maximum)).round();
+    let tpm = (jobs_per_minute * accounting.charge(prompt, max_tokens)).round();
     let every = dice.within(10.0..MINUTE);
     Scenario {
-        provider: Provider::new(is_azure, counts, dice.flip(), tpm),
+        provider: Provider::new(is_azure, accounting, dice.flip(), tpm),
         has_quotas: dice.flip(),
         processes: dice.pick(&[1, 1, 4]),
         prompt,
         spread: dice.pick(&[0.02, 0.5]),
-        maximum,
+        max_tokens,
         latency: dice.magnitude(0.5..10.0),
         shape: dice.pick(&[Shape::Workers, Shape::Steady, Shape::Bursts(every)]),
         jobs_per_minute: demand * jobs_per_minute,
-        from: WARM,
+        from: WARM_UP,
         seed: dice.seed(),
     }
 }
@@ -51,17 +51,18 @@ fn slow_a_provider_that_counts_only_the_prompt_causes_no_wait() {
     check_seeds("a provider that counts only the prompt", SEEDS, |dice| {
         let demand = dice.within(0.1..0.95);
         let scenario = draw(dice, false, demand);
-        let free = run::unlimited(&scenario);
+        let unlimited = run::unlimited(&scenario);
         // A preset keeps the last 5 % of a quota free.
-        (free.busiest_minute() <= 0.95 * scenario.provider.tpm).then_some(())?;
+        (unlimited.busiest_minute() <= 0.95 * scenario.provider.tpm).then_some(())?;
 
-        let runs = [run::limited(&scenario), free];
-        let [wait, free_wait] = runs.each_ref().map(|run| quantile(run.waits(WARM), 0.99));
+        let runs = [run::limited(&scenario), unlimited];
+        let [wait, unlimited_wait] = runs.each_ref().map(|run| quantile(run.waits(WARM_UP), 0.99));
         // A worker that waits starts no further jobs, so a stall shows only in their number.
-        let [jobs, free_jobs] = runs.map(|run| run.sent.iter().filter(|sent| sent.is_ok).count());
+        let [jobs, unlimited_jobs] =
+            runs.map(|run| run.sent.iter().filter(|sent| sent.is_ok).count());
         let figures = vec![
-            ("added p99 wait", wait - free_wait, Target::AtMost(2.0)),
-            ("% of the jobs", 100.0 * jobs as f64 / free_jobs as f64, Target::AtLeast(95.0)),
+            ("added p99 wait", wait - unlimited_wait, Target::AtMost(2.0)),
+            ("% of the jobs", 100.0 * jobs as f64 / unlimited_jobs as f64, Target::AtLeast(95.0)),
         ];
         Some((scenario, figures))
     });
@@ -74,11 +75,12 @@ fn slow_a_provider_that_reserves_the_maximum_is_used_without_rejections() {
         let scenario = Scenario { from: 0.0, ..draw(dice, true, demand) };
 
         let run = run::limited(&scenario);
-        let late = || run.sent.iter().filter(|sent| sent.at >= 2.0 * MINUTE);
-        let charged: f64 = late().filter(|sent| sent.is_ok).map(|sent| sent.charge).sum();
+        let after_two_minutes = || run.sent.iter().filter(|sent| sent.at >= 2.0 * MINUTE);
+        let charged: f64 =
+            after_two_minutes().filter(|sent| sent.is_ok).map(|sent| sent.charge).sum();
         let used = 100.0 * charged / (scenario.provider.tpm * (END / MINUTE - 2.0));
-        let rejected = late().filter(|sent| !sent.is_ok).count() as f64;
-        let rejected = 100.0 * rejected / late().count().max(1) as f64;
+        let rejected = after_two_minutes().filter(|sent| !sent.is_ok).count() as f64;
+        let rejected = 100.0 * rejected / after_two_minutes().count().max(1) as f64;
         let figures = vec![
             ("% of the quota", used, Target::AtLeast(90.0)),
             ("% rejected", rejected, Target::AtMost(1.0)),

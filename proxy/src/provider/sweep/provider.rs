@@ -12,7 +12,7 @@ pub const RPM: f64 = 10_000.0;
 
 /// The tokens that a request takes from the quota when it arrives.
 #[derive(Debug, Clone, Copy)]
-pub enum Counts {
+pub enum Accounting {
     Prompt,
     /// The larger of the prompt and the maximum, as OpenAI's guide states.
     Larger,
@@ -20,12 +20,12 @@ pub enum Counts {
     Sum,
 }
 
-impl Counts {
-    pub fn charge(self, prompt: f64, maximum: f64) -> f64 {
+impl Accounting {
+    pub fn charge(self, prompt: f64, max_tokens: f64) -> f64 {
         match self {
             Self::Prompt => prompt,
-            Self::Larger => prompt.max(maximum),
-            Self::Sum => prompt + maximum,
+            Self::Larger => prompt.max(max_tokens),
+            Self::Sum => prompt + max_tokens,
         }
     }
 }
@@ -34,7 +34,7 @@ impl Counts {
 pub struct Provider {
     pub is_azure: bool,
     pub tpm: f64,
-    counts: Counts,
+    accounting: Accounting,
     /// False for a sliding window.
     is_bucket: bool,
     /// The time and the unreturned tokens of each accepted request, oldest first.
@@ -50,13 +50,13 @@ pub struct Response {
 }
 
 impl Provider {
-    pub fn new(is_azure: bool, counts: Counts, is_bucket: bool, tpm: f64) -> Self {
-        Self { is_azure, tpm, counts, is_bucket, charges: VecDeque::new(), advanced_at: 0.0 }
+    pub fn new(is_azure: bool, accounting: Accounting, is_bucket: bool, tpm: f64) -> Self {
+        Self { is_azure, tpm, accounting, is_bucket, charges: VecDeque::new(), advanced_at: 0.0 }
     }
 
-    pub fn request(&mut self, prompt: f64, maximum: f64, now: f64) -> Response {
+    pub fn request(&mut self, prompt: f64, max_tokens: f64, now: f64) -> Response {
         self.advance(now);
-        let charge = self.counts.charge(prompt, maximum);
+        let charge = self.accounting.charge(prompt, max_tokens);
         let excess = self.used() + charge - self.tpm;
         let retry_after = (excess > 0.0).then(|| self.until_free(excess, now).ceil());
         if retry_after.is_none() {
@@ -113,6 +113,6 @@ impl fmt::Debug for Provider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = if self.is_azure { "Azure" } else { "OpenAI" };
         let algorithm = if self.is_bucket { "bucket" } else { "window" };
-        write!(f, "{name}, a {algorithm} of {} that counts {:?}", self.tpm, self.counts)
+        write!(f, "{name}, a {algorithm} of {} that counts {:?}", self.tpm, self.accounting)
     }
 }

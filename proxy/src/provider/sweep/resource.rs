@@ -6,11 +6,11 @@ use ratequeue_api::lease;
 use ratequeue_limiter::{Command, LeaseId, Load, ProviderQuota, Release, caps};
 use serde_json::{from_value, json};
 
-use super::harness::group::name;
+use super::harness::group::limit_name;
 use crate::provider::attempt::Feedback;
 use crate::provider::limits::Definition;
 
-/// Takes the quotas of requests and tokens. Infinity means an open quota.
+/// Builds a definition with these quotas of requests and tokens. Infinity means an open quota.
 pub fn definition(quotas: [f64; 2]) -> Definition {
     let [rpm, tpm] = quotas.map(|quota| (quota as u64).min(caps::OPEN_QUOTA));
     let limit = |cost: &str, quota| {
@@ -21,21 +21,22 @@ pub fn definition(quotas: [f64; 2]) -> Definition {
     from_value(json!({"limits": limits, "feedback": {"adaptive": true}, "usage_days": 35})).unwrap()
 }
 
+/// Builds the release that reports the proxy's feedback to the limiter.
 pub fn release(lease: LeaseId, feedback: &Feedback, definition: &Definition) -> Command {
     let report = feedback.report(&definition.limits);
-    let mut release = Release::new(lease, report.used.map(convert));
-    release.counted = report.counted.map(convert);
+    let mut release = Release::new(lease, report.used.map(to_core_load));
+    release.counted = report.counted.map(to_core_load);
     release.feedback.outcome = report.outcome.map(Into::into);
     release.feedback.retry_after_ms = report.retry_after_ms;
-    for (limit, each) in feedback.observations(&definition.limits) {
-        let quota = ProviderQuota { limit: each.limit, reset_ms: each.reset_ms };
-        release.feedback.observed.insert(name(limit), each.remaining);
-        release.feedback.quotas.insert(name(limit), quota);
+    for (limit, observation) in feedback.observations(&definition.limits) {
+        let quota = ProviderQuota { limit: observation.limit, reset_ms: observation.reset_ms };
+        release.feedback.observed.insert(limit_name(limit), observation.remaining);
+        release.feedback.quotas.insert(limit_name(limit), quota);
     }
     Command::Release(release)
 }
 
-pub fn convert(load: lease::Load) -> Load {
+pub fn to_core_load(load: lease::Load) -> Load {
     let lease::Load::Map(dimensions) = load else { panic!("a prompt has dimensions") };
-    Load::Map(Arc::new(dimensions.iter().map(|(key, units)| (name(key), *units)).collect()))
+    Load::Map(Arc::new(dimensions.iter().map(|(key, units)| (limit_name(key), *units)).collect()))
 }

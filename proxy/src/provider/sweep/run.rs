@@ -11,12 +11,13 @@ use super::harness::agenda::{Agenda, Grant, Next};
 use super::harness::dice::Dice;
 use super::harness::group::{Group, level, preset};
 use super::provider::{MINUTE, Provider, RPM, Response};
-use super::resource::{convert, definition, release};
+use super::resource::{definition, release, to_core_load};
 use crate::provider::attempt::{Attempt, End};
 use crate::provider::estimate::Estimates;
 use crate::provider::limits::Definition;
 use crate::provider::request::Request;
 
+/// The length of a run.
 pub const END: f64 = 7.0 * MINUTE;
 /// The retries of the providers' SDKs.
 const RETRIES: u32 = 2;
@@ -41,7 +42,7 @@ pub struct Scenario {
     /// The mean tokens of a prompt, and the share by which each may differ from that.
     pub prompt: f64,
     pub spread: f64,
-    pub maximum: f64,
+    pub max_tokens: f64,
     /// The mean time of a successful request.
     pub latency: f64,
     pub shape: Shape,
@@ -58,15 +59,15 @@ impl fmt::Display for Scenario {
 }
 
 /// One request to the provider.
-pub struct Sent {
+pub struct SentRequest {
     pub at: f64,
     pub is_ok: bool,
     pub charge: f64,
-    job_at: f64,
+    job_started_at: f64,
 }
 
 pub struct History {
-    pub sent: Vec<Sent>,
+    pub sent: Vec<SentRequest>,
     /// The start of each job that used up its retries, or was still in the queue at the end.
     unfinished: Vec<f64>,
 }
@@ -81,12 +82,13 @@ impl History {
         minutes.fold(0.0, f64::max)
     }
 
-    /// The time until the provider accepted each job that began at `from` or later, or the run ended.
+    /// The time until the provider accepted each job that began at `from` or later, or the run
+    /// ended.
     pub fn waits(&self, from: f64) -> impl Iterator<Item = f64> {
         let accepted =
-            self.sent.iter().filter(|sent| sent.is_ok).map(|sent| (sent.job_at, sent.at));
+            self.sent.iter().filter(|sent| sent.is_ok).map(|sent| (sent.job_started_at, sent.at));
         let jobs = accepted.chain(self.unfinished.iter().map(|at| (*at, END)));
-        jobs.filter(move |(began, _)| *began >= from).map(|(began, ended)| ended - began)
+        jobs.filter(move |(start, _)| *start >= from).map(|(start, end)| end - start)
     }
 }
 
@@ -96,7 +98,7 @@ struct Job {
     prompt: f64,
     process: usize,
     retries: u32,
-    is_of_worker: bool,
+    is_from_worker: bool,
 }
 
 /// A request with a lease.
@@ -116,7 +118,7 @@ struct Run<'a> {
     estimates: Vec<Estimates>,
     dice: Dice,
     agenda: Agenda<Step, (Job, Attempt)>,
-    started: usize,
+    jobs_started: usize,
     history: History,
 }
 
@@ -135,7 +137,7 @@ fn request(scenario: &Scenario) -> Request {
     } else {
         ("openai", "https://api.openai.com/v1/chat/completions")
     };
-    let body = json!({"model": "m", "messages": [], "max_tokens": scenario.maximum as u64});
+    let body = json!({"model": "m", "messages": [], "max_tokens": scenario.max_tokens as u64});
     let (profile, url) = (crate::provider::Provider::named(profile), Url::parse(url).unwrap());
     Request::inspect(profile, true, &url, body.to_string().as_bytes())
 }
@@ -151,10 +153,10 @@ fn run(scenario: &Scenario, is_limited: bool) -> History {
         estimates: (0..scenario.processes).map(|_| Estimates::default()).collect(),
         dice: Dice::new(scenario.seed),
         agenda: Agenda::new(Group::with(&preset(quotas), level())),
-        started: 0,
+        jobs_started: 0,
         history: History { sent: Vec::new(), unfinished: Vec::new() },
     };
-    run.plan();
+    run.schedule_jobs();
     while run.agenda.seconds() < END {
         run.step();
     }
@@ -164,7 +166,7 @@ fn run(scenario: &Scenario, is_limited: bool) -> History {
 }
 
 impl Run<'_> {
-    fn plan(&mut self) {
+    fn schedule_jobs(&mut self) {
         let Scenario { processes, from, jobs_per_minute, latency, shape, .. } = *self.scenario;
         (0..processes).for_each(|_| self.start_job(0.0, false));
         let jobs_in = |seconds: f64| (jobs_per_minute * seconds / MINUTE).ceil() as usize;
@@ -179,13 +181,13 @@ impl Run<'_> {
         starts.into_iter().for_each(|at| self.start_job(at, matches!(shape, Shape::Workers)));
     }
 
-    fn start_job(&mut self, at: f64, is_of_worker: bool) {
+    fn start_job(&mut self, at: f64, is_from_worker: bool) {
         let Scenario { prompt, spread, processes, .. } = *self.scenario;
         let prompt = (prompt * (1.0 + self.dice.within(-spread..spread))).ceil();
-        let process = self.started % processes;
-        self.started += 1;
+        let process = self.jobs_started % processes;
+        self.jobs_started += 1;
         self.agenda
-            .schedule(at, Step::Acquire(Job { at, prompt, process, retries: 0, is_of_worker }));
+            .schedule(at, Step::Acquire(Job { at, prompt, process, retries: 0, is_from_worker }));
     }
 
     fn step(&mut self) {
@@ -201,7 +203,11 @@ impl Run<'_> {
         let mut request = self.request.clone();
         request.prompt.as_mut().unwrap().measured = job.prompt as u64;
         let load = self.estimates[job.process].estimate(&request, definition, Instant::now());
-        let acquire = self.agenda.group.wait("", Priority::DEFAULT, convert(request.load(load)));
+        let acquire = self.agenda.group.waiting_acquire(
+            "",
+            Priority::DEFAULT,
+            to_core_load(request.load(load)),
+        );
         let grants = self.agenda.apply(acquire, Some((job, Attempt::new(request, load))));
         self.send_granted(grants);
     }
@@ -214,9 +220,14 @@ impl Run<'_> {
 
     fn send(&mut self, job: Job, leased: Option<Leased>) {
         let at = self.agenda.seconds();
-        let response = self.provider.request(job.prompt, self.scenario.maximum, at);
+        let response = self.provider.request(job.prompt, self.scenario.max_tokens, at);
         let is_ok = response.retry_after.is_none();
-        self.history.sent.push(Sent { at, is_ok, charge: response.charge, job_at: job.at });
+        self.history.sent.push(SentRequest {
+            at,
+            is_ok,
+            charge: response.charge,
+            job_started_at: job.at,
+        });
         let latency = if is_ok { self.scenario.latency } else { 0.05 };
         let latency = latency * self.dice.within(0.5..1.5);
         self.agenda.schedule(at + latency, Step::Finish(job, Box::new((leased, response))));
@@ -232,7 +243,7 @@ impl Run<'_> {
                 self.agenda
                     .schedule(now + delay, Step::Acquire(Job { retries: job.retries + 1, ..job }));
             }
-            None if job.is_of_worker => self.start_job(now, true),
+            None if job.is_from_worker => self.start_job(now, true),
             None => {}
         }
         let (Some((lease, mut attempt)), Some(definition)) = (leased, &self.definition) else {

@@ -21,9 +21,9 @@ use crate::error::Outdated;
 const SEQUENCES: u64 = 2_000;
 const STEPS: usize = 16;
 /// The number of sequences that share one store.
-const SEQUENCES_A_STORE: u64 = 40;
+const SEQUENCES_PER_STORE: u64 = 40;
 
-fn run(disk: &Disk, seed: u64, total: &mut BTreeMap<&'static str, u64>) {
+fn run_sequence(disk: &Disk, seed: u64, coverage: &mut BTreeMap<&'static str, u64>) {
     let mut random = StdRng::seed_from_u64(seed);
     let mut node = Node::new(disk, seed);
     for _ in 0..STEPS {
@@ -62,60 +62,64 @@ fn run(disk: &Disk, seed: u64, total: &mut BTreeMap<&'static str, u64>) {
     node.restart();
     node.check("the end");
     node.log.close().unwrap();
-    for (what, n) in node.counts {
-        *total.entry(what).or_default() += n;
+    for (case, n) in node.counts {
+        *coverage.entry(case).or_default() += n;
     }
 }
 
 /// Runs every second sequence, so that two tests share the work.
-fn sequences(from: u64) {
+fn run_sequences(first_seed: u64) {
     let setting = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let (only, count) = (
+    let (only_seed, count) = (
         setting("RATEQUEUE_SLOTS_SEED"),
         setting("RATEQUEUE_SLOTS_SEQUENCES").unwrap_or(SEQUENCES),
     );
 
-    let mut total = BTreeMap::new();
+    let mut coverage = BTreeMap::new();
     let mut disk = Disk::new();
-    for seed in (from..count).step_by(2).filter(|seed| only.is_none_or(|only| only == *seed)) {
-        if seed % SEQUENCES_A_STORE < 2 {
+    for seed in (first_seed..count)
+        .step_by(2)
+        .filter(|seed| only_seed.is_none_or(|only_seed| only_seed == *seed))
+    {
+        if seed % SEQUENCES_PER_STORE < 2 {
             disk = Disk::new();
         }
-        let outcome =
-            std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(&disk, seed, &mut total)));
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            run_sequence(&disk, seed, &mut coverage)
+        }));
         assert!(
             outcome.is_ok(),
             "to reproduce: RATEQUEUE_SLOTS_SEED={seed} cargo test -p ratequeue-raft slots"
         );
     }
 
-    println!("{total:?}");
+    println!("{coverage:?}");
     // Check the coverage: the run proves little unless each case occurred often.
-    for what in [
+    for case in [
         "applied",
         "checkpoints",
-        "deferred for want of room",
+        "deferred by a full disk",
         "killed",
-        "broken off",
+        "aborted",
         "incomplete",
         "installed",
     ] {
-        let seen = total.get(what).copied().unwrap_or_default();
+        let seen = coverage.get(case).copied().unwrap_or_default();
         assert!(
-            only.is_some() || seen * 4 >= count,
-            "only {seen} times in {count} sequences: {what}"
+            only_seed.is_some() || seen * 4 >= count,
+            "only {seen} times in {count} sequences: {case}"
         );
     }
 }
 
 #[test]
 fn slow_one_slot_stays_intact_with_odd_seeds() {
-    sequences(1);
+    run_sequences(1);
 }
 
 #[test]
 fn slow_one_slot_stays_intact_with_even_seeds() {
-    sequences(0);
+    run_sequences(0);
 }
 
 /// A snapshot with a feature level that this node does not support must not become a checkpoint.
@@ -140,7 +144,7 @@ fn a_snapshot_of_a_higher_feature_level_is_rejected() {
         incoming.record(kind, id, &record::encode(record).unwrap()).unwrap();
     }
 
-    let promised = Header {
+    let header = Header {
         applied: None,
         membership: Vec::new(),
         records: records.len() as u64,
@@ -149,10 +153,10 @@ fn a_snapshot_of_a_higher_feature_level_is_rejected() {
         received: true,
     };
 
-    let refused = incoming.finish(&promised);
+    let result = incoming.finish(&header);
     assert!(
-        matches!(refused, Err(CheckpointError::Outdated(Outdated { level: 3, level_max: 2 }))),
-        "{refused:?}"
+        matches!(result, Err(CheckpointError::Outdated(Outdated { level: 3, level_max: 2 }))),
+        "{result:?}"
     );
     assert!(slots.newest().is_none());
 }

@@ -46,7 +46,8 @@ fn frames() -> Vec<(&'static str, Bytes)> {
     let page_request = PageRequest { sequence: 1, reach: 9, after: Some((2, 4)) };
     let page = Page { sequence: 1, header: Bytes::from_static(b"head"), records: records.clone() };
     let conflict = AppendError::Conflict { log_id: id(6), hint: None };
-    let answered = VoteResponse { vote: vote(true), vote_granted: true, last_log_id: Some(id(1)) };
+    let vote_response =
+        VoteResponse { vote: vote(true), vote_granted: true, last_log_id: Some(id(1)) };
 
     vec![
         ("vote", Request::Vote(VoteRequest::new(vote(false), Some(id(9)))).encode().unwrap()),
@@ -59,7 +60,7 @@ fn frames() -> Vec<(&'static str, Bytes)> {
         ),
         ("snapshot goes on", SnapshotFrame::Chunk { number: 1, records }.encode()),
         ("snapshot ends", SnapshotFrame::End { chunks: 2 }.encode()),
-        ("vote answered", Response::Vote(answered).encode()),
+        ("vote answered", Response::Vote(vote_response).encode()),
         ("append done", Response::Append(Ok(Some(id(9)))).encode()),
         ("append conflicts", Response::Append(Err(conflict)).encode()),
         ("higher vote", Response::Append(Err(AppendError::HigherVote(vote(false)))).encode()),
@@ -72,7 +73,7 @@ fn frames() -> Vec<(&'static str, Bytes)> {
 }
 
 /// Decodes a frame with the decoder for its kind, and returns its debug representation.
-fn read(frame: &Bytes) -> Result<String, WireError> {
+fn decode_to_debug(frame: &Bytes) -> Result<String, WireError> {
     match frame[2] {
         1..=4 | 8 => Request::decode(frame.clone()).map(|request| format!("{request:?}")),
         5..=7 => SnapshotFrame::decode(frame.clone()).map(|piece| format!("{piece:?}")),
@@ -97,20 +98,19 @@ fn frames_have_their_golden_bytes() {
 
 #[test]
 fn frames_read_back() {
-    let said: BTreeMap<&str, String> =
-        frames().iter().map(|(name, frame)| (*name, read(frame).unwrap())).collect();
-    assert!(said["append"].contains("membership"), "{}", said["append"]);
-    assert!(said["refused"].contains("why"));
+    let decoded: BTreeMap<&str, String> =
+        frames().iter().map(|(name, frame)| (*name, decode_to_debug(frame).unwrap())).collect();
+    assert!(decoded["append"].contains("membership"), "{}", decoded["append"]);
+    assert!(decoded["refused"].contains("why"));
     let Request::Append(append) = Request::decode(frames()[2].1.clone()).unwrap() else {
         panic!("not an append")
     };
 
-    let again: Vec<Entry> =
+    let received: Vec<Entry> =
         append.entries.iter().map(|entry| entry::to_stored(entry).unwrap()).collect();
-    let before: Vec<Entry> =
-        entries().iter().map(|entry| entry::to_stored(entry).unwrap()).collect();
+    let sent: Vec<Entry> = entries().iter().map(|entry| entry::to_stored(entry).unwrap()).collect();
 
-    assert_eq!(again, before);
+    assert_eq!(received, sent);
     // An entry received from a peer is never marked as timestamped by this process.
     assert!(
         append
@@ -136,10 +136,10 @@ fn every_flipped_bit_and_truncation_is_detected() {
         for bit in 0..frame.len() * 8 {
             let mut bytes = frame.to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(read(&Bytes::from(bytes)).is_err(), "{name}, bit {bit}");
+            assert!(decode_to_debug(&Bytes::from(bytes)).is_err(), "{name}, bit {bit}");
         }
         for len in 3..frame.len() {
-            assert!(read(&frame.slice(..len)).is_err(), "{name}, {len} bytes");
+            assert!(decode_to_debug(&frame.slice(..len)).is_err(), "{name}, {len} bytes");
         }
     }
 }

@@ -8,8 +8,10 @@ use crate::verify_log::tests::pace::assert_frequent;
 
 const MODELS: [&str; 2] = ["gpt", "model:a"];
 const BUDGETS: [&str; 4] = ["tenant:a", "tenant:default", "user:a%7C1", "team"];
-const DEFINED: [&str; 6] = ["gpt", "model:*", "tenant:*", "user:*", "team", "tenant:a"];
+/// The names that puts define: two models first, then the budgets.
+const DEFINITIONS: [&str; 6] = ["gpt", "model:*", "tenant:*", "user:*", "team", "tenant:a"];
 
+/// A generator of random commands, and the group that applies them.
 struct History {
     group: Group,
     random: StdRng,
@@ -21,7 +23,7 @@ impl History {
         choices.choose(&mut self.random).unwrap().clone()
     }
 
-    fn limit(&mut self, costs: &[&str]) -> LimitSpec {
+    fn random_limit(&mut self, costs: &[&str]) -> LimitSpec {
         let (cost, quota) = match self.pick(costs) {
             "one" => (Cost::One, self.random.random_range(3..20)),
             "load" => (Cost::Load, self.random.random_range(20..200)),
@@ -35,16 +37,20 @@ impl History {
         LimitSpec { cost, true_up, ..limit(rule) }
     }
 
+    /// Returns a put with a random specification for a model or a budget.
     fn define(&mut self, target: &str) -> Command {
         let mut spec = ResourceSpec::default();
         (spec.feedback.max_pause_ms, spec.feedback.adaptive) = (100, self.random.random_bool(0.1));
         (spec.fail_fast, spec.usage_days) = (self.random.random_bool(0.6), self.pick(&[0, 1, 1]));
-        if DEFINED[..2].contains(&target) {
-            spec.limits.insert(name("cap"), self.limit(&["load", "load", "input", "input_tokens"]));
+        if DEFINITIONS[..2].contains(&target) {
+            spec.limits
+                .insert(name("cap"), self.random_limit(&["load", "load", "input", "input_tokens"]));
             spec.limits.insert(name("slots"), limit(Rule::Concurrency { quota: 40 }));
             let [tenant, user] = ["tenant:{lane}", "user:{metadata.user}"];
-            spec.budgets = entries(self.pick(&[&[tenant, "team"][..], &[tenant], &[user], &[]]));
-            spec.shadow_budgets = entries(self.pick(&[&[user, "tenant:a"][..], &[user], &[]]));
+            spec.budgets =
+                budget_entries(self.pick(&[&[tenant, "team"][..], &[tenant], &[user], &[]]));
+            spec.shadow_budgets =
+                budget_entries(self.pick(&[&[user, "tenant:a"][..], &[user], &[]]));
             let keys = ["input", "output_tokens", "load", "one", "cache_read"];
             let all = keys.map(|key| (key, self.pick(&[0, 300_000, 1_250_000])));
             spec.prices = prices(&all[..self.pick(&[0, 2, 3, 5, 5])]);
@@ -54,21 +60,22 @@ impl History {
             }
         } else {
             for limit in &["cap", "second"][..self.pick(&[1, 2])] {
-                spec.limits.insert(name(limit), self.limit(&["spend", "one", "load", "input"]));
+                spec.limits
+                    .insert(name(limit), self.random_limit(&["spend", "one", "load", "input"]));
             }
         }
         self.group.define(target, spec)
     }
 
-    fn load(&mut self, most: u64) -> Load {
-        let [a, b] = [(); 2].map(|()| self.random.random_range(0..most));
+    fn random_load(&mut self, max_units: u64) -> Load {
+        let [a, b] = [(); 2].map(|()| self.random.random_range(0..max_units));
         match self.random.random_range(0..14) {
             0 => Load::Scalar(a),
-            1 => map(&[]),
-            2 | 3 => map(&[("input", a)]),
-            4 => map(&[("input_tokens", a), ("cache_read", b)]),
-            5 => map(&[("output", a), ("images", b % 2)]),
-            6 => map(&[("cache_write_1h", a)]),
+            1 => dimension_load(&[]),
+            2 | 3 => dimension_load(&[("input", a)]),
+            4 => dimension_load(&[("input_tokens", a), ("cache_read", b)]),
+            5 => dimension_load(&[("output", a), ("images", b % 2)]),
+            6 => dimension_load(&[("cache_write_1h", a)]),
             _ => tokens(a, b),
         }
     }
@@ -76,7 +83,7 @@ impl History {
     fn acquire(&mut self) -> Command {
         let Command::Acquire(mut acquire) = self.group.acquire(0) else { panic!() };
         let targets = if self.random.random_bool(0.04) { &BUDGETS[..] } else { &MODELS };
-        (acquire.resource, acquire.load) = (resource(self.pick(targets)), self.load(10));
+        (acquire.resource, acquire.load) = (resource(self.pick(targets)), self.random_load(10));
         if acquire.resource.as_str() == "gpt" && self.random.random_bool(0.2) {
             acquire.alternatives.push(resource("model:a"));
         }
@@ -87,16 +94,17 @@ impl History {
         Command::Call(Call::new(acquire, 1))
     }
 
-    fn report(&mut self) -> Command {
+    /// Returns a detach, recharge, extend or release of a recent lease.
+    fn random_lease_command(&mut self) -> Command {
         let recent = self.group.leases.iter().rev().nth(self.random.random_range(0..5));
         let Some(&lease) = recent else { return Command::Tick };
-        let most = self.pick(&[5, 15, 15, 300]);
-        let used = self.random.random_bool(0.8).then(|| self.load(most));
-        let billed = self.random.random_bool(0.3).then(|| self.load(most));
+        let max_units = self.pick(&[5, 15, 15, 300]);
+        let used = self.random.random_bool(0.8).then(|| self.random_load(max_units));
+        let billed = self.random.random_bool(0.3).then(|| self.random_load(max_units));
         let outcome = self.pick(&[WorkOutcome::Ok, WorkOutcome::Throttled, WorkOutcome::Failed]);
         let outcome = self.random.random_bool(0.4).then_some(outcome);
         let mut feedback = Feedback { outcome, ..Feedback::default() };
-        feedback.observed.extend(self.random.random_bool(0.03).then(|| (name("cap"), most)));
+        feedback.observed.extend(self.random.random_bool(0.03).then(|| (name("cap"), max_units)));
         match self.random.random_range(0..12) {
             0 => Command::Detach(Detach { calls: vec![(lease, 1)], for_good: true }),
             1 => Command::Recharge(Recharge { lease }),
@@ -113,7 +121,7 @@ impl History {
                 if basis.is_unused() {
                     return Command::Release(Release { basis, ..Release::new(lease, None) });
                 }
-                let counted = (n < 9).then(|| self.load(most));
+                let counted = (n < 9).then(|| self.random_load(max_units));
                 let counted_window_ms = (n == 8).then_some(1);
                 Command::Release(Release {
                     lease,
@@ -128,8 +136,9 @@ impl History {
         }
     }
 
-    fn change(&mut self) -> Command {
-        let (request, defined) = (self.group.request(), self.pick(&DEFINED));
+    /// Returns a delete, a change of usage, a pause, the start of a day, or a put.
+    fn random_admin_command(&mut self) -> Command {
+        let (request, defined) = (self.group.next_request_id(), self.pick(&DEFINITIONS));
         let target = self.pick(&[&BUDGETS[..], &MODELS].concat());
         match self.random.random_range(0..12) {
             0 => {
@@ -159,24 +168,25 @@ impl History {
             }
             3..6 => {
                 self.day += self.pick(&[0, 1]);
-                day(self.day)
+                begin_day(self.day)
             }
             _ => self.define(defined),
         }
     }
 }
 
+/// Runs one random history, asserts that it has no breach, and returns its decisions.
 fn run(seed: u64) -> Vec<Decision> {
     let mut history = History { group: Group::new(), random: StdRng::seed_from_u64(seed), day: 0 };
-    let puts = DEFINED[..5].iter().map(|name| history.define(name)).collect();
+    let puts = DEFINITIONS[..5].iter().map(|name| history.define(name)).collect();
     let mut decisions = history.group.apply(0, puts);
-    let changes = history.pick(&[0.02, 0.05, 0.2]);
+    let admin_share = history.pick(&[0.02, 0.05, 0.2]);
     for _ in 0..300 {
         let commands =
             (0..history.pick(&[1, 2, 5])).map(|_| match history.random.random::<f64>() {
-                draw if draw < changes => history.change(),
+                draw if draw < admin_share => history.random_admin_command(),
                 draw if draw < 0.6 => history.acquire(),
-                _ => history.report(),
+                _ => history.random_lease_command(),
             });
         let commands: Vec<_> = commands.collect();
         let History { group, random, .. } = &mut history;

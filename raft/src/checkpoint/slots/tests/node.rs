@@ -33,13 +33,14 @@ use crate::replica::{Machine, Replica};
 use crate::sync::AtomicBool;
 
 /// Creates a temporary directory, in memory if possible, because these tests do not test the disk.
-fn folder() -> TempDir {
+fn temp_data_dir() -> TempDir {
     let memory = PathBuf::from("/dev/shm");
     tempfile::Builder::new()
         .tempdir_in(if memory.is_dir() { memory } else { std::env::temp_dir() })
         .unwrap()
 }
 
+/// A checkpoint store on a disk whose free space the test controls.
 pub(super) struct Disk {
     dir: TempDir,
     pub(super) free: Arc<AtomicU64>,
@@ -48,7 +49,7 @@ pub(super) struct Disk {
 
 impl Disk {
     pub(super) fn new() -> Self {
-        let (dir, free) = (folder(), Arc::new(AtomicU64::new(u64::MAX)));
+        let (dir, free) = (temp_data_dir(), Arc::new(AtomicU64::new(u64::MAX)));
         let store = Self::open(&dir, &free);
         Self { dir, free, store }
     }
@@ -69,12 +70,12 @@ pub(super) struct Node<'a> {
     pub(super) replica: Arc<Replica>,
     pub(super) slots: Arc<Slots>,
     /// The expected state: the result of all entries, including those received in a snapshot.
-    truth: State,
+    expected: State,
     index: u64,
     pub(super) counts: BTreeMap<&'static str, u64>,
 }
 
-fn commands(index: u64, random: &mut StdRng) -> Vec<Command> {
+fn random_commands(index: u64, random: &mut StdRng) -> Vec<Command> {
     // Some sequences raise the feature level, which migrates their slots to separate databases.
     if index > 8 && random.random_ratio(1, 40) {
         return vec![Command::RaiseLevel(LEVEL_MAX)];
@@ -134,7 +135,7 @@ impl<'a> Node<'a> {
             log,
             replica,
             slots,
-            truth: State::new(),
+            expected: State::new(),
             index: 0,
             counts: BTreeMap::new(),
         };
@@ -159,21 +160,23 @@ impl<'a> Node<'a> {
         (log, Arc::new(replica), slots)
     }
 
-    fn count(&mut self, what: &'static str) {
-        *self.counts.entry(what).or_default() += 1;
+    fn count(&mut self, case: &'static str) {
+        *self.counts.entry(case).or_default() += 1;
     }
 
     fn id(index: u64) -> LogId {
         LogId { term: 1, node: 1, index }
     }
 
+    /// Appends and applies one to five random entries.
     pub(super) fn apply(&mut self, random: &mut StdRng) {
         for _ in 0..random.random_range(1..6) {
             self.index += 1;
-            let (stamp, commands) = (LogTime(self.index * 700_000), commands(self.index, random));
+            let (stamp, commands) =
+                (LogTime(self.index * 700_000), random_commands(self.index, random));
             let payload = batch::encode(stamp, &commands).unwrap();
             self.append(payload);
-            self.truth.apply(self.index, stamp, commands.clone());
+            self.expected.apply(self.index, stamp, commands.clone());
             self.replica.apply(Self::id(self.index), EntryBatch { stamp, commands });
         }
         self.count("applied");
@@ -187,9 +190,9 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn checkpoint(&mut self) {
-        let made = self.slots.checkpoint(&self.replica, &self.log, 3, &AtomicBool::new(false));
-        self.count(if made.is_ok() { "checkpoints" } else { "deferred for want of room" });
-        match made {
+        let result = self.slots.checkpoint(&self.replica, &self.log, 3, &AtomicBool::new(false));
+        self.count(if result.is_ok() { "checkpoints" } else { "deferred by a full disk" });
+        match result {
             Ok(_) => self.purge(),
             // The writer detects an inconsistent checkpoint and returns an error. That must never
             // happen, so only a full disk is an acceptable error here.
@@ -235,6 +238,7 @@ impl<'a> Node<'a> {
         self.restart();
     }
 
+    /// Reloads the replica from disk, replays its log, and asserts that it has the expected state.
     pub(super) fn restart(&mut self) {
         self.log.close().unwrap();
         let (log, replica, slots) = Self::start(self.disk, &self.group);
@@ -246,7 +250,7 @@ impl<'a> Node<'a> {
         }
         assert_eq!(
             self.replica.machine.write().state.digest(),
-            self.truth.digest(),
+            self.expected.digest(),
             "after a restart"
         );
     }
@@ -258,23 +262,23 @@ impl<'a> Node<'a> {
             return;
         };
         let ahead = random.random_range(0..4);
-        let mut leader = State::from_records(self.truth.to_records()).unwrap();
+        let mut leader = State::from_records(self.expected.to_records()).unwrap();
         let mut entries = Vec::new();
         for index in self.index + 1..=self.index + ahead {
-            let (stamp, commands) = (LogTime(index * 700_000), commands(index, random));
+            let (stamp, commands) = (LogTime(index * 700_000), random_commands(index, random));
             leader.apply(index, stamp, commands.clone());
             entries.push((stamp, commands));
         }
 
         let records: Vec<_> = leader.to_records().collect();
-        let whole = random.random_ratio(1, 2);
-        let sent = if whole { records.len() } else { random.random_range(0..=records.len()) };
+        let is_complete = random.random_ratio(1, 2);
+        let sent = if is_complete { records.len() } else { random.random_range(0..=records.len()) };
         // Some transfers omit a record, but still run to their end.
-        let comes_to_end = !whole && random.random_ratio(2, 3);
-        let lacks = comes_to_end.then(|| random.random_range(0..records.len()));
-        let sent = if lacks.is_some() { records.len() } else { sent };
+        let omits_record = !is_complete && random.random_ratio(2, 3);
+        let omitted = omits_record.then(|| random.random_range(0..records.len()));
+        let sent = if omitted.is_some() { records.len() } else { sent };
         for (nth, (key, record)) in records[..sent].iter().enumerate() {
-            if lacks == Some(nth) {
+            if omitted == Some(nth) {
                 continue;
             }
             let (kind, id) = record::stored_key(*key);
@@ -287,25 +291,26 @@ impl<'a> Node<'a> {
             membership::encode_stored(&self.replica.machine.read().membership).unwrap();
         let applied = Some(Self::id(self.index + ahead));
         let (records, digest) = (records.len() as u64, leader.digest());
-        let promised = Header { applied, membership, records, digest, sequence: 0, received: true };
+        let sent_header =
+            Header { applied, membership, records, digest, sequence: 0, received: true };
 
-        if lacks.is_some() {
+        if omitted.is_some() {
             self.count("incomplete");
-            let error = incoming.finish(&promised).expect_err("the snapshot lacks a record");
+            let error = incoming.finish(&sent_header).expect_err("the snapshot lacks a record");
             assert!(matches!(error, CheckpointError::Slot(SlotError::Mismatch { .. })), "{error}");
             return;
         }
-        if !whole || random.random_ratio(1, 3) {
-            self.count("broken off");
-            if whole {
+        if !is_complete || random.random_ratio(1, 3) {
+            self.count("aborted");
+            if is_complete {
                 // The snapshot has arrived intact, but openraft discards it.
-                drop(incoming.finish(&promised).map(drop));
+                drop(incoming.finish(&sent_header).map(drop));
             } else {
-                self.break_off(incoming);
+                self.abort_transfer(incoming);
             }
             return;
         }
-        let Ok(received) = incoming.finish(&promised) else {
+        let Ok(received) = incoming.finish(&sent_header) else {
             panic!("a complete snapshot was rejected")
         };
         match received.commit() {
@@ -316,7 +321,7 @@ impl<'a> Node<'a> {
                 drop(guard);
                 self.index += ahead;
                 for (index, (stamp, commands)) in (self.index + 1 - ahead..).zip(entries) {
-                    self.truth.apply(index, stamp, commands);
+                    self.expected.apply(index, stamp, commands);
                 }
                 self.log.purge(Self::id(self.index)).unwrap();
             }
@@ -325,11 +330,11 @@ impl<'a> Node<'a> {
     }
 
     /// Aborts a snapshot transfer while another thread is trying to begin a checkpoint.
-    fn break_off(&self, incoming: Incoming) {
-        let (slots, begun) = (Arc::clone(&self.slots), Arc::new(AtomicBool::new(false)));
-        let about = Arc::clone(&begun);
-        let next = std::thread::spawn(move || {
-            about.store(true, Ordering::SeqCst);
+    fn abort_transfer(&self, incoming: Incoming) {
+        let (slots, has_started) = (Arc::clone(&self.slots), Arc::new(AtomicBool::new(false)));
+        let started_flag = Arc::clone(&has_started);
+        let checkpointer = std::thread::spawn(move || {
+            started_flag.store(true, Ordering::SeqCst);
             loop {
                 match slots.open(Some(super::super::Size::default())) {
                     Err(CheckpointError::Busy) => std::hint::spin_loop(),
@@ -338,25 +343,25 @@ impl<'a> Node<'a> {
             }
         });
 
-        while !begun.load(Ordering::SeqCst) {
+        while !has_started.load(Ordering::SeqCst) {
             std::hint::spin_loop();
         }
 
         drop(incoming);
-        let opened = next.join().unwrap();
-        let refused = opened.as_ref().is_err_and(CheckpointError::is_disk_full);
-        assert!(opened.is_ok() || (refused && self.is_full()), "{opened:?}");
+        let opened = checkpointer.join().unwrap();
+        let is_disk_full = opened.as_ref().is_err_and(CheckpointError::is_disk_full);
+        assert!(opened.is_ok() || (is_disk_full && self.is_full()), "{opened:?}");
     }
 
     /// Asserts that the log has all entries after some slot that verifies, or has never been
     /// purged.
     pub(super) fn check(&self, step: &str) {
         let first = self.log.state().first_index();
-        let mut reached = first == 0;
+        let mut is_continuous = first == 0;
         for slot in Slot::ALL {
             match self.disk.store.read_slot(&self.group, slot, &mut StateSink::default()) {
                 Ok(header) => {
-                    reached |= first <= header.applied.map_or(0, |applied| applied.index) + 1
+                    is_continuous |= first <= header.applied.map_or(0, |applied| applied.index) + 1
                 }
                 Err(SlotError::Empty) => {}
                 Err(error) => {
@@ -365,7 +370,7 @@ impl<'a> Node<'a> {
             }
         }
 
-        assert!(reached, "after {step}: the log does not continue from any intact slot");
+        assert!(is_continuous, "after {step}: the log does not continue from any intact slot");
         if let Some(newest) = self.slots.newest() {
             let header = self.disk.store.header(&self.group, newest.slot);
             assert_eq!(

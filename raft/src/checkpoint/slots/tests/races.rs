@@ -8,8 +8,8 @@ use crate::sync::modelled::{in_every_order, spawn};
 
 const PREEMPTIONS_MAX: usize = 2;
 
-/// Runs `beside` concurrently with a third checkpoint, which overwrites the first. Then restarts.
-fn beside_a_checkpoint(beside: fn(&Arc<Slots>)) {
+/// Runs `action` concurrently with a third checkpoint, which overwrites the first. Then restarts.
+fn race_with_checkpoint(action: fn(&Arc<Slots>)) {
     let (disk, groups) = (Disk::new(), AtomicU64::new(0));
     in_every_order(PREEMPTIONS_MAX, move || {
         let mut node = Node::new(&disk, groups.fetch_add(1, Ordering::Relaxed));
@@ -20,10 +20,10 @@ fn beside_a_checkpoint(beside: fn(&Arc<Slots>)) {
         }
 
         let slots = Arc::clone(&node.slots);
-        let other = spawn(move || beside(&slots));
-        let made =
+        let other = spawn(move || action(&slots));
+        let result =
             node.slots.checkpoint(&node.replica, &node.log, usize::MAX, &AtomicBool::new(false));
-        assert!(matches!(made, Ok(_) | Err(CheckpointError::Busy)), "{made:?}");
+        assert!(matches!(result, Ok(_) | Err(CheckpointError::Busy)), "{result:?}");
         other.join().unwrap();
 
         node.checkpoint();
@@ -35,7 +35,7 @@ fn beside_a_checkpoint(beside: fn(&Arc<Slots>)) {
 
 #[test]
 fn a_pinned_slot_holds_the_requested_checkpoint() {
-    beside_a_checkpoint(|slots| {
+    race_with_checkpoint(|slots| {
         let Some(pin) = slots.pin_sequence(1) else { return };
         // A preemption point between the pin and the read.
         drop(slots.table());
@@ -47,7 +47,7 @@ fn a_pinned_slot_holds_the_requested_checkpoint() {
 
 #[test]
 fn an_aborted_snapshot_and_a_checkpoint_never_write_concurrently() {
-    beside_a_checkpoint(|slots| {
+    race_with_checkpoint(|slots| {
         let incoming = slots.receive();
         // A preemption point while the slot is open.
         drop(slots.table());

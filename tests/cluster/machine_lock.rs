@@ -7,9 +7,9 @@ use std::path::Path;
 
 /// A guard that releases the lock when it is dropped.
 #[derive(Debug)]
-pub struct Turn(#[allow(dead_code)] File);
+pub struct MachineLock(#[allow(dead_code)] File);
 
-impl Turn {
+impl MachineLock {
     /// Takes the lock exclusively, so that no other cluster test runs at the same time.
     pub fn alone() -> Self {
         // cargo-nextest runs tests of other binaries concurrently, unless this test is in its
@@ -22,7 +22,7 @@ impl Turn {
         Self(file)
     }
 
-    /// Takes the lock in shared mode, which excludes only the tests that call [`Turn::alone`].
+    /// Takes the lock in shared mode, which excludes only callers of [`MachineLock::alone`].
     pub fn shared() -> Self {
         let file = file();
         file.lock_shared().unwrap();
