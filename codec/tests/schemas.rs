@@ -1,4 +1,8 @@
 //! The encoding of every schema, and the detection of corrupt values.
+//!
+//! A *schema* is one kind of encoded value, and its *ordinal* is the number that identifies it.
+//! Each value starts with an *envelope* of 12 bytes: the magic number (bytes 0 and 1), the codec
+//! (2), the ordinal (3), the payload's length (4 to 7) and a checksum (8 to 11).
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -46,7 +50,9 @@ fn sample() -> Sample {
     }
 }
 
-/// Mirrors the storage crate's slot header. A test in that crate expects the same bytes.
+/// Mirrors the storage crate's checkpoint header. A test in that crate expects the same bytes. The
+/// fields are the applied log id (term, node, index), the membership, the record count, the digest,
+/// the sequence number and the `received` flag.
 fn header() -> impl Serialize {
     (
         Some((3_u64, 2_u64, 1_000_u64)),
@@ -72,8 +78,8 @@ fn every_schema_has_its_golden_bytes() {
         let bytes = match schema {
             schema::CHECKPOINT => encode(schema, &header()).unwrap(),
             schema::LOG_MARK => {
-                // Mirrors the storage crate's log mark. A test in that crate expects the same
-                // bytes.
+                // Mirrors the storage crate's log mark: a term, and the committed log id. A test in
+                // that crate expects the same bytes.
                 let mark = (3_u64, Some((3_u64, 2_u64, 1_000_u64)));
                 encode(schema, &mark).unwrap()
             }
@@ -102,11 +108,11 @@ fn detects_every_flipped_bit_and_truncation() {
         for bit in 0..8 {
             let mut corrupted = bytes.clone();
             corrupted[offset] ^= 1 << bit;
-            assert!(verify(&corrupted).is_err(), "bit {bit} of byte {offset}");
+            assert!(verify(&corrupted).is_err(), "undetected flip: bit {bit} of byte {offset}");
         }
         assert!(
             matches!(verify(&bytes[..offset]), Err(CodecError::Cut { .. })),
-            "truncated at {offset}"
+            "a truncation at {offset} was not reported as one"
         );
     }
     assert_eq!(verify(&[bytes.clone(), vec![0]].concat()), Err(CodecError::Trailing(1)));
@@ -137,7 +143,8 @@ fn each_kind_of_invalid_envelope_has_its_own_error() {
     );
     let wrong_schema = CodecError::OtherSchema { expected: "lease", found: "meta" };
     assert_eq!(error(&bytes, schema::LEASE), wrong_schema);
-    // Set the boolean field to a value that is neither true nor false.
+    // Set the boolean field to a value that is neither true nor false. It follows `small` (1 byte),
+    // `big` (9 bytes) and `signed` (1 byte).
     let flag_offset = ENVELOPE_BYTES + 11;
     let payload_error = error(&with_byte(bytes, flag_offset, 2), schema::META);
     assert!(matches!(payload_error, CodecError::Payload { .. }), "{payload_error}");

@@ -1,4 +1,8 @@
 //! Bounds that only a very large number of leases can reach.
+//!
+//! The state retains ended leases, and the responses to *changes* (commands such as a put), so that
+//! a retried request gets its original response. It evicts them after a minute, or *early* if there
+//! are too many. At feature level 1, leases and changes share one bound.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +15,7 @@ use ratequeue_limiter::{
 /// The number of acquires in one log entry.
 const BATCH: u64 = 1_000;
 
+/// The state of one Raft group, with its last log index and the log time of its next entry.
 struct Group {
     state: State,
     index: u64,
@@ -18,6 +23,7 @@ struct Group {
 }
 
 impl Group {
+    /// Creates a group at feature level 1 that has the resource `api`.
     fn new() -> Self {
         let mut group = Self { state: State::new(), index: 0, now: LogTime(0) };
         group.apply(vec![Self::put("put", Cost::One)]);
@@ -48,6 +54,7 @@ impl Group {
         self.state.apply(self.index, self.now, commands)
     }
 
+    /// Builds an acquire with the request id `r<n>`. It does not wait, and has a TTL of one second.
     fn acquire(n: u64) -> Command {
         Command::Acquire(Acquire {
             request: RequestId::new(&format!("r{n}")).unwrap(),
@@ -100,7 +107,8 @@ fn at_most_a_million_ended_leases_are_retained() {
     }
 
     assert_eq!(group.retained(), max_retained);
-    // The oldest record was the change that created the resource.
+    // The loop ended one batch more than the bound. That batch's worth of the oldest leases was
+    // evicted, and so was the change that created the resource.
     assert_eq!(group.state.forgotten_early(), BATCH + 1);
     assert_eq!(
         group.acquire_all(BATCH..BATCH + 1),
@@ -108,8 +116,10 @@ fn at_most_a_million_ended_leases_are_retained() {
         "a retry of a retained lease's request was granted again"
     );
 
+    // Requests whose leases were evicted count as new, and are granted again.
     let granted_again = group.acquire_all(0..BATCH);
     assert_eq!(granted_again.len() as u64, BATCH, "the oldest leases were not evicted");
+    // Acquire two more batches with unused request ids, and let all three batches expire.
     let held = group.acquire_all(max_retained * 2..max_retained * 2 + 2 * BATCH);
     assert_eq!(held.len() as u64, 2 * BATCH);
     group.now = LogTime(2_000_000);
@@ -125,6 +135,7 @@ fn at_most_a_million_ended_leases_are_retained() {
     }
 
     assert_eq!(group.state.leases_live(), 0);
+    // Each of the `3 * BATCH` expired leases evicted one more record.
     assert_eq!(group.state.forgotten_early(), 4 * BATCH + 1);
     group.state.check().unwrap();
 }
@@ -139,6 +150,7 @@ fn ended_leases_do_not_evict_changes() {
         group.release(leases);
     }
     assert_eq!(group.state.forgotten_early(), BATCH);
+    // `created: true` is the retained response. A put that ran again would replace the resource.
     let retry = group.apply(vec![Group::put("put", Cost::One)]).outcomes.remove(0);
     assert!(matches!(retry, Ok(Reply::Put { created: true, .. })), "{retry:?}");
 }
@@ -151,10 +163,12 @@ fn the_cost_of_held_leases_may_exceed_64_bits() {
         let Command::Acquire(acquire) = Group::acquire(n) else { unreachable!("an acquire") };
         Command::Acquire(Acquire { load: Load::Scalar(caps::LOAD_MAX), ..acquire })
     };
-    // 2,304 loads of about 2^53 add up to more than 2^64.
+    // Each lease costs 1 when it is granted. The put then makes it cost its load of 2^53, so the
+    // 2,304 leases cost more than 2^64 = 2,048 * 2^53 in total.
     group.apply((0..2_304).map(heavy).collect());
     group.apply(vec![Group::put("count-load", Cost::Load)]);
 
+    // Release 2,048 leases. The other 256 still exceed the quota of 2^53, so nothing is granted.
     let held = group.state.held(&ResourceName::new("api").unwrap(), None, 2_048, group.now);
     group.release(held.unwrap().iter().map(|view| view.id).collect());
     assert_eq!(group.state.leases_live(), 256);
@@ -175,6 +189,7 @@ fn the_oldest_large_leases_lose_their_metadata() {
         Command::Acquire(acquire)
     };
 
+    // Each lease has four metadata values of 250 bytes. End 20 batches more than fit in the bound.
     let bytes = 4 * 250;
     let batches = caps::REMEMBERED_BYTES_MAX / bytes / BATCH + 20;
     let mut ended = Vec::new();
@@ -190,10 +205,11 @@ fn the_oldest_large_leases_lose_their_metadata() {
         group.release(leases);
     }
 
-    let metadata = |lease: LeaseId| group.state.lease(lease, group.now).unwrap().metadata.len();
-    assert_eq!((metadata(ended[0]), metadata(ended[ended.len() - 1])), (0, 4));
-    let kept = ended.iter().filter(|lease| metadata(**lease) > 0).count() as u64;
+    let metadata_len = |lease: LeaseId| group.state.lease(lease, group.now).unwrap().metadata.len();
+    assert_eq!((metadata_len(ended[0]), metadata_len(ended[ended.len() - 1])), (0, 4));
+    let kept = ended.iter().filter(|lease| metadata_len(**lease) > 0).count() as u64;
     assert!(kept * bytes <= caps::REMEMBERED_BYTES_MAX, "{kept} leases have kept their metadata");
+    // A loose lower bound: a little under half of the leases whose metadata alone would fit.
     assert!(kept > (batches - 40) * BATCH / 2, "only {kept} leases have kept their metadata");
     assert_eq!(group.state.forgotten_early(), 0);
     group.state.check().unwrap();
@@ -215,6 +231,7 @@ fn records_load_in_any_order() {
     rebuilt.check().unwrap();
     records.push(records[0].clone());
     assert!(State::from_records(records.clone()).is_err(), "a duplicate record was accepted");
+    // The records are reversed, so this drops those of the group and the resource, which are last.
     records.truncate(100);
 
     assert!(
@@ -244,6 +261,8 @@ fn a_checkpoint_omits_leases_created_and_evicted_since_the_last() {
         group.apply(vec![Command::Tick]);
     }
 
+    // Only two records of the first checkpoint are deleted: the retained response to the put, and
+    // the lease `kept`. The other 999 leases must not appear.
     let (_, records) = checkpoint(&mut group, Extent::Since(before));
     let deleted = records.iter().filter(|(_, record)| record.is_none()).map(|(key, _)| *key);
     assert_eq!(deleted.collect::<Vec<_>>(), [RecordKey::RememberedRequest(1), RecordKey::Lease(1)]);

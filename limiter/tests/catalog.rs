@@ -3,6 +3,11 @@
 //! Each operation takes several steps, because a name is claimed in the global group and the
 //! resource is created in its own group. However the steps are interleaved, retried or interrupted,
 //! a name never exists in two groups, and can always be created again.
+//!
+//! To create a resource, a node *claims* (reserves) its name in the global group, which numbers the
+//! claim. The node then creates the resource under that number. To delete it, the node deletes the
+//! resource, *fences* the claim so that the resource's group rejects any late creation under that
+//! number, and finally *unclaims* the name.
 
 use std::collections::BTreeMap;
 
@@ -36,10 +41,15 @@ impl Group {
 /// An agent's next step: one message to one group. Anything may happen between two steps.
 #[derive(Debug, Clone)]
 enum Step {
+    /// Claims the name. An existing claim with a number up to `after` gets a new number.
     Claim { after: u64 },
+    /// Creates the resource under the claim number `claim`. Its fencing tokens start above `token`.
     Create { placement: &'static str, claim: u64, token: u64 },
+    /// Deletes the resource from its group.
     Delete { placement: &'static str },
+    /// Invalidates the claims up to the number `claim` in a group, unless the resource exists.
     Fence { placement: &'static str, claim: u64 },
+    /// Releases the name, and records the last fencing token that its group issued.
     Unclaim { claim: u64, token: u64 },
 }
 
@@ -55,12 +65,15 @@ fn known_placement(text: &str) -> &'static str {
     PLACEMENTS.into_iter().find(|placement| *placement == text).unwrap()
 }
 
+/// The groups of one simulated cluster, by placement.
 struct World {
     groups: BTreeMap<&'static str, Group>,
     rng: StdRng,
+    /// A counter for unique request ids.
     requests: u64,
     /// The highest fencing token that was ever issued under each name.
     tokens: BTreeMap<&'static str, u64>,
+    /// The number of resources that were created.
     created: u64,
     /// The number of claims that were rejected with `NamePast`: the name was released recently, so
     /// the sender must check its earlier groups first.
@@ -215,7 +228,7 @@ impl World {
         let before = self.tokens.insert(name, grant.fencing_token).unwrap_or_default();
         assert!(
             grant.fencing_token > before,
-            "{name}: token {} after {before}",
+            "{name}: the fencing token {} is not above the earlier {before}",
             grant.fencing_token
         );
     }
@@ -236,14 +249,14 @@ impl World {
                 .collect();
             assert!(
                 hosts.len() <= 1,
-                "{name} is in {:?}",
+                "{name} exists in several groups: {:?}",
                 hosts.iter().map(|(placement, _)| placement).collect::<Vec<_>>()
             );
             let claim = self.groups["global"].state.claim(&name);
             let claimed = claim.as_ref().map(|claim| claim.placement.as_str());
             assert!(
                 hosts.iter().all(|(placement, _)| claimed == Some(**placement)),
-                "{name} is claimed for {claimed:?}"
+                "{name} exists outside the group of its claim, {claimed:?}"
             );
         }
 
@@ -251,6 +264,7 @@ impl World {
     }
 }
 
+/// Builds a put of a resource whose concurrency limit is too high to reject any acquire.
 fn put(resource: ResourceName, request: RequestId) -> PutResource {
     let draft = LimitDraft {
         kind: Some(Kind::Concurrency),
@@ -285,6 +299,7 @@ fn a_name_never_exists_in_two_groups() {
         name_past_rejections += world.name_past_rejections;
     }
 
+    // Check that the random schedules exercised both creation and the reuse of a name.
     assert!(created > SEEDS * 10, "only {created} resources were created");
     assert!(
         name_past_rejections > SEEDS,

@@ -25,17 +25,20 @@ const REPORTS_MAX: usize = 5;
 /// The expected number of scripts, so that a missing script fails the test.
 const SCRIPTS: usize = 355;
 
+/// The runner of one script.
 struct Script {
+    /// The limiter's state, in three copies that are compared after each entry.
     twins: Twins,
     /// The log time of the next entry. The script command `at` sets it.
     stamp: LogTime,
     labels: print::Labels,
     /// The lease of each request key.
     keys: BTreeMap<String, LeaseId>,
-    /// The commands of the entry that is being built.
+    /// The commands between `begin` and `commit`, each with its label in the output.
     batch: Option<Vec<(String, Command)>>,
     /// A counter for the request ids that a script leaves out.
     serial: u64,
+    /// The block holders, which make fast grants.
     holders: Holders,
     /// The reports that holders have built, by label.
     reports: BTreeMap<String, SyncBlocks>,
@@ -55,7 +58,8 @@ impl Script {
         }
     }
 
-    /// Applies a command as one entry, or adds it to the entry that is being built.
+    /// Applies a command as one entry, or adds it to the entry that is being built. `subject` is
+    /// the command's label in the output.
     fn submit(&mut self, subject: String, command: Command) -> Result<String> {
         if let Some(batch) = &mut self.batch {
             batch.push((subject, command));
@@ -64,6 +68,7 @@ impl Script {
         self.apply(vec![(subject, command)])
     }
 
+    /// Applies labelled commands as one log entry, and returns the formatted result.
     fn apply(&mut self, entry: Vec<(String, Command)>) -> Result<String> {
         let (subjects, commands): (Vec<_>, Vec<_>) = entry.into_iter().unzip();
         let applied = self.twins.apply(self.stamp, commands)?;
@@ -76,7 +81,7 @@ impl Script {
         Ok(self.format_entry(&subjects, &applied))
     }
 
-    /// Formats an entry's outcomes and events. A subject is the label of a command in the output.
+    /// Formats an entry's outcomes and events.
     fn format_entry(&self, subjects: &[String], applied: &Applied) -> String {
         let mut lines = Vec::new();
         if applied.outcomes.len() <= OUTCOMES_LISTED_MAX {
@@ -95,15 +100,17 @@ impl Script {
     }
 
     fn lease(&self, key: &str) -> Result<LeaseId> {
-        Ok(*self.keys.get(key).ok_or_else(|| format!("no lease of key {key}"))?)
+        Ok(*self.keys.get(key).ok_or_else(|| format!("no lease has the key {key}"))?)
     }
 
+    /// Consumes the remaining positional arguments as request keys, and returns their leases.
     fn leases(&self, args: &mut ArgumentConsumer<'_>) -> Result<Vec<LeaseId>> {
         args.rest_pos().iter().map(|arg| self.lease(&arg.value)).collect()
     }
 
+    /// Consumes the next positional argument as a request key, and returns it with its lease.
     fn next_lease(&self, args: &mut ArgumentConsumer<'_>) -> Result<(String, LeaseId)> {
-        let key = args.next_pos().ok_or("which lease?")?.value.clone();
+        let key = args.next_pos().ok_or("missing lease key")?.value.clone();
         Ok((key.clone(), self.lease(&key)?))
     }
 
@@ -142,7 +149,7 @@ impl Script {
             "open" => (name.to_owned(), Command::SyncBlocks(self.holders.open(self.stamp, args)?)),
             "close" => (name.to_owned(), Command::SyncBlocks(fast::close(args)?)),
             "deliver" => {
-                let label = &args.next_pos().ok_or("which report?")?.value;
+                let label = &args.next_pos().ok_or("missing report label")?.value;
                 let sync = self.reports.get(label).ok_or("no such report")?.clone();
                 (format!("deliver {label}"), Command::SyncBlocks(sync))
             }
@@ -205,6 +212,7 @@ impl Script {
             }
             "adopt" => {
                 let (key, mut lease) = self.next_lease(args)?;
+                // `forged=true` flips a bit of the tag, so that the id matches no real permit.
                 lease.tag ^= u32::from(args.lookup_parse("forged")?.unwrap_or(false));
                 (format!("adopt {key}"), Command::Adopt(Adopt { lease, owner: fast::owner(args)? }))
             }
@@ -225,7 +233,7 @@ impl Script {
     fn crowd(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         let is_spread = args.lookup_parse("spread")?.unwrap_or(false);
         let mut first = language::acquire(args, 0)?;
-        let count: u64 = args.next_pos().ok_or("how many?")?.parse()?;
+        let count: u64 = args.next_pos().ok_or("missing count")?.parse()?;
         let (key, name) = (first.request.to_string(), first.resource.clone());
         let mut entry = Vec::new();
         for n in 1..=count {
@@ -267,20 +275,20 @@ impl Script {
             }
             lines.push(self.apply(vec![(fast::summary(&sync), Command::SyncBlocks(sync))])?);
         }
-        Err(format!("endless reports:\n{}", lines.join("\n")).into())
+        Err(format!("the holder never stops reporting:\n{}", lines.join("\n")).into())
     }
 
     /// Builds the next report of a holder, for `deliver`.
     fn build_report(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         let sync = self.holders.report((&self.twins.state, self.stamp), &ReportArgs::parse(args)?);
-        let label = args.next_pos().ok_or("which label?")?.value.clone();
+        let label = args.next_pos().ok_or("missing report label")?.value.clone();
         let line = format!("{label}: {}", fast::summary(&sync));
         self.reports.insert(label, sync);
         Ok(line)
     }
 
     /// Runs the script commands that only read the state.
-    #[expect(clippy::too_many_lines, reason = "one arm for each word")]
+    #[expect(clippy::too_many_lines, reason = "one arm for each script command")]
     fn query(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         let state = &mut self.twins.state;
         let mut resource = || language::resource(args);
@@ -318,11 +326,12 @@ impl Script {
             }
             "parts" => {
                 let (name, lane) = (resource()?, language::sharing::lane(args)?);
-                let limits = state.lane_limits(&name, &lane.ok_or("which lane?")?, self.stamp);
+                let limits =
+                    state.lane_limits(&name, &lane.ok_or("missing argument: lane")?, self.stamp);
                 limits.map_or("none".to_owned(), |limits| print::lane_limits(&limits))
             }
             "blockers" => {
-                let (name, key) = (resource()?, &args.next_pos().ok_or("which lease?")?.value);
+                let (name, key) = (resource()?, &args.next_pos().ok_or("missing lease key")?.value);
                 let lease = *self.keys.get(key).ok_or("no such lease")?;
                 let blocked = match state.lease(lease, self.stamp).map(|view| view.phase) {
                     Some(Phase::Ended(End {
@@ -358,7 +367,7 @@ impl Script {
                 )
             }
             "lease" => {
-                let key = args.next_pos().ok_or("which lease?")?.value.clone();
+                let key = args.next_pos().ok_or("missing lease key")?.value.clone();
                 let view = state.lease(*self.keys.get(&key).ok_or("no such lease")?, self.stamp);
                 let text = view.map_or("none".to_owned(), |v| {
                     format!("{}; {}", print::lease(&v), print::request_summary(&v))
@@ -366,14 +375,14 @@ impl Script {
                 format!("{key}: {text}")
             }
             "age" => {
-                let key = &args.next_pos().ok_or("which lease?")?.value;
+                let key = &args.next_pos().ok_or("missing lease key")?.value;
                 let view = state.lease(*self.keys.get(key).ok_or("no such lease")?, self.stamp);
                 format!("{key}: {}", print::age(&view.ok_or("the lease is gone")?))
             }
             "awaits" => {
                 let (name, index) = (resource()?, language::next_number(args)?);
-                let is_held = state.awaits_holders(&name, index, self.stamp);
-                format!("@{index}: {}", if is_held { "held" } else { "answered" })
+                let is_pending = state.awaits_holders(&name, index, self.stamp);
+                format!("@{index}: {}", if is_pending { "held" } else { "answered" })
             }
             "due" => state
                 .next_due()
@@ -388,7 +397,7 @@ impl Script {
                     state.leases_live()
                 )
             }
-            _ => return Err(format!("no such word: {name}").into()),
+            _ => return Err(format!("unknown script command: {name}").into()),
         })
     }
 }
@@ -443,6 +452,7 @@ fn resource_command(
     }))
 }
 
+/// Returns the category under which an outcome is counted when there are too many to list.
 fn outcome_kind(outcome: &Outcome) -> &'static str {
     match outcome {
         Ok(Reply::Acquired(view)) => view.state().as_str(),
@@ -456,7 +466,7 @@ impl goldenscript::Runner for Script {
         let mut args = command.consume_args();
         let output = match command.name.as_str() {
             "at" => {
-                self.stamp = language::log_time(&args.next_pos().ok_or("when?")?.value)?;
+                self.stamp = language::log_time(&args.next_pos().ok_or("missing time")?.value)?;
                 String::new()
             }
             "begin" => {
@@ -464,7 +474,7 @@ impl goldenscript::Runner for Script {
                 String::new()
             }
             "commit" => {
-                let batch = self.batch.take().ok_or("nothing was begun")?;
+                let batch = self.batch.take().ok_or("commit without begin")?;
                 self.apply(batch)?
             }
             "level" => {

@@ -1,5 +1,9 @@
 //! The state's memory use per object, including its name. With a million resources, each additional
 //! byte costs a megabyte.
+//!
+//! The bounds are regression thresholds just above the measured sizes. The state retains an ended
+//! lease, or the response to a put, for 60 s. Tests evict them with ticks at later log times, often
+//! in steps of 61 s.
 
 #![allow(
     clippy::unwrap_used,
@@ -21,6 +25,7 @@ use ratequeue_limiter::{
 /// The number of objects of each kind that a test creates.
 const OBJECTS: u64 = 10_000;
 
+/// The limits of a typical resource: a rate of requests, and a token bucket.
 fn limits() -> BTreeMap<LimitName, LimitDraft> {
     let requests = LimitDraft {
         kind: Some(Kind::Rate),
@@ -49,6 +54,7 @@ fn put(name: &str, limits: BTreeMap<LimitName, LimitDraft>) -> Command {
     })
 }
 
+/// A single concurrency limit.
 fn slots(quota: u64) -> BTreeMap<LimitName, LimitDraft> {
     let slots =
         LimitDraft { kind: Some(Kind::Concurrency), quota: Some(quota), ..LimitDraft::default() };
@@ -69,8 +75,9 @@ fn acquire(resource: &str, nth: u64) -> Command {
     })
 }
 
-/// Returns the state's growth in bytes per object. Each command creates one object in its own
-/// entry, and all entries have the same log time.
+/// Applies `OBJECTS` commands, one per entry and all at the log time `at`, and returns the state's
+/// growth in bytes per object. A command usually creates one object. Ticks expire and evict objects
+/// instead, so their result can be negative.
 fn bytes_per_object(state: &mut State, at: LogTime, command: impl Fn(u64) -> Command) -> i64 {
     let allocations = allocation_counter::measure(|| {
         for nth in 0..OBJECTS {
@@ -134,7 +141,7 @@ fn a_loaded_resource_stays_within_its_memory_bound() {
 }
 
 #[test]
-fn an_idle_instance_takes_at_most_200_bytes_and_its_name() {
+fn an_idle_instance_takes_at_most_200_bytes_plus_its_name() {
     let Command::PutResource(mut template) = put("users", limits()) else { panic!("not a put") };
     template.resource = template.resource.of_template();
     template.pattern = NamePattern::new("user:*").ok();
@@ -146,6 +153,7 @@ fn an_idle_instance_takes_at_most_200_bytes_and_its_name() {
     let start = LogTime(1 << 44);
     state.apply(1, start, vec![Command::PutResource(template)]);
 
+    // Each acquire creates an instance. The ticks then expire its lease, and evict it.
     let name = |nth| format!("user:{nth:08}");
     let mut bytes = bytes_per_object(&mut state, start, |nth| acquire(&name(nth), nth));
     for minutes in 1..=2 {
@@ -175,26 +183,32 @@ fn a_name_reservation_stays_within_its_memory_bound() {
 
 #[test]
 fn a_lease_stays_within_its_memory_bound_in_every_stage() {
+    // One lease is acquired before the measurement. With a quota of 1, all others wait behind it.
     for (quota, what, bound) in [(OBJECTS + 1, "a held lease", 430), (1, "a waiting lease", 458)] {
         let mut state = State::new();
         state.apply(1, LogTime(0), vec![put("api", slots(quota)), acquire("api", OBJECTS)]);
         let live = bytes_per_object(&mut state, LogTime(0), |nth| acquire("api", nth));
         assert_size(what, live, bound);
 
+        // After 60 s, the held leases have expired and the waiting ones have timed out.
         let change_in_bytes = bytes_per_object(&mut state, LogTime(60_000_000), |_| Command::Tick);
         assert_size("an ended lease", live + change_in_bytes, 358);
     }
 }
 
-/// The worst case for the table of leases: one permit of each block is used, so each lease has a
-/// page to itself.
+/// The table of leases allocates pages of 64 consecutive lease numbers, and a block reserves one
+/// number per permit. In the worst case only one permit of each block is used, so each lease has a
+/// page to itself. Evicting the lease must free that page.
 #[test]
-fn unused_permits_take_one_page_until_their_neighbor_is_evicted() {
+fn a_lease_among_unused_permits_takes_one_page_until_it_is_evicted() {
     let Command::PutResource(mut put) = put("api", slots(1 << 20)) else { panic!("not a put") };
     put.spec = put.spec.with_grants(Grants::Fast).unwrap();
     let mut state = State::at_level(LEVEL_MAX);
     state.apply(0, LogTime(0), vec![Command::PutResource(put)]);
 
+    // Each report settles the first permit of the previous block, closes that block, and opens the
+    // next. A block's id is the lease number of its first permit. The first report settles nothing,
+    // so there are `OBJECTS - 1` leases.
     let sync = |nth: u64| {
         let Command::Acquire(acquire) = acquire("api", nth) else { panic!("not an acquire") };
         let mut sync = SyncBlocks::new(HolderId { node: 1, process: 1 });
@@ -225,7 +239,7 @@ fn unused_permits_take_one_page_until_their_neighbor_is_evicted() {
 }
 
 #[test]
-fn a_usage_row_takes_at_most_300_bytes_and_its_names() {
+fn a_usage_row_takes_at_most_300_bytes_plus_its_names() {
     for (dimensions, bound) in [(2, 210), (16, 300)] {
         let Command::PutResource(mut put) = put("api", slots(OBJECTS)) else { panic!("not a put") };
         put.spec.usage_days = 35;
@@ -235,13 +249,14 @@ fn a_usage_row_takes_at_most_300_bytes_and_its_names() {
 
         let units = |n| (LimitName::new(&format!("d{n:02}")).unwrap(), 10_000_000_000);
         let load = Load::Map((0..dimensions).map(units).collect::<BTreeMap<_, _>>().into());
+        // Each acquire has its own lane, and so creates its own row of daily usage.
         let mut bytes = bytes_per_object(&mut state, LogTime(0), |nth| {
             let Command::Acquire(acquire) = acquire("api", nth) else { panic!("not an acquire") };
             let lane = LaneName::new(&format!("{nth:08}")).ok();
             Command::Acquire(Acquire { lane, load: load.clone(), ..acquire })
         });
-        // The leases expire, and are then retained for a while in case their usage is reported
-        // late.
+        // The leases expire within a minute, and are then retained for ten minutes in case their
+        // usage is reported late.
         for minutes in [1, 11] {
             bytes += bytes_per_object(&mut state, LogTime(0).after_ms(minutes * 61_000), |_| {
                 Command::Tick

@@ -1,6 +1,11 @@
 //! The stored and hashed form of commands and records must not change when they gain a field.
 //! Replicas of different versions must have the same digest at the same entry, and a request that
 //! is retried with the same key after an upgrade must not be a conflict.
+//!
+//! A group's *feature level* decides which commands it accepts. `Command::level` returns the lowest
+//! level that can read a command. Values are encoded with postcard. Fields that were added after
+//! level 1 are written only if they are set, as a marker, then pairs of field number and value,
+//! then 0.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +19,8 @@ use ratequeue_limiter::{
     ResourceSpec, State, TtlMs, WaitMs, WorkOutcome, ZoneName,
 };
 
-/// Digests of a state at level 1 after each entry of [`apply_level_1_commands`], as commit 66656ad
-/// computes them.
+/// Digests of a state at level 1 after each entry of [`apply_level_1_commands`]. They were recorded
+/// with commit 66656ad, and every later version must compute the same ones.
 const LEVEL_1_DIGESTS: [u64; 11] = [
     12_601_613_584_367_557_791,
     4_991_062_422_078_383_756,
@@ -79,6 +84,7 @@ fn acquire(key: &str, load: Load) -> Command {
 fn apply_level_1_commands(state: &mut State) -> Vec<u64> {
     let mut digests = Vec::new();
     let mut leases: Vec<LeaseId> = Vec::new();
+    // Applies one entry per second of log time, and returns the ids of all leases so far.
     let mut apply = |state: &mut State, command: Command| {
         let index = digests.len() as u64 + 1;
         let applied = state.apply(index, LogTime(index * 1_000_000), vec![command]);
@@ -129,7 +135,7 @@ fn apply_level_1_commands(state: &mut State) -> Vec<u64> {
         }),
     );
 
-    // Retry with the same key, and advance the time so that leases expire.
+    // Retry the acquire `b` with the same key.
     apply(
         state,
         acquire("b", Load::Map(BTreeMap::from([(LimitName::new("input").unwrap(), 7)]).into())),
@@ -150,6 +156,8 @@ fn level_4_fields_have_fixed_numbers_and_set_the_level() {
     let lease = LeaseId { seq: 7, tag: 8 };
     let level_and_bytes =
         |command: Command| (command.level(), postcard::to_stdvec(&command).unwrap());
+    // The bytes are the command (4 is a release, 5 an extend), the lease's `seq` and `tag`, and
+    // `None` for `used` or `ttl_ms`.
     assert_eq!(level_and_bytes(Command::Release(Release::new(lease, None))), (1, vec![4, 7, 8, 0]));
     assert_eq!(level_and_bytes(Command::Extend(Extend::new(lease, None))), (1, vec![5, 7, 8, 0]));
 
@@ -163,9 +171,12 @@ fn level_4_fields_have_fixed_numbers_and_set_the_level() {
         used: None,
         feedback: feedback.clone(),
     };
+    // Field 1 is the feedback: `Some(Throttled)` as `1, 2`, no retry delay, and no observed limits.
+    // Then 0 ends the numbered fields, and the last 0 is `None` for `used`.
     let bytes = [&[4, 7, 8][..], &MARKER, &[1, 1, 2, 0, 0], &[0, 0]].concat();
     assert_eq!(level_and_bytes(Command::Release(release)), (4, bytes));
     let extend = Extend { lease, ttl_ms: None, used: Some(Load::Scalar(9)), feedback };
+    // Field 1 is `used`: `Some(Scalar(9))` as `1, 0, 9`. Field 2 is the same feedback.
     let bytes = [&[5, 7, 8][..], &MARKER, &[1, 1, 0, 9], &[2, 1, 2, 0, 0], &[0, 0]].concat();
     assert_eq!(level_and_bytes(Command::Extend(extend)), (4, bytes));
 }
@@ -231,8 +242,8 @@ fn the_commands_of_the_pace_keep_their_bytes() {
     assert_eq!(lines, PACE, "\nthe format changed:\n{lines}");
 }
 
-/// Creates a resource with a pace, and releases one lease of this load with each report. Commands
-/// are `every_us` apart.
+/// Creates an adaptive resource. For each report, acquires a lease of `load` and releases it with
+/// that report. Commands are `every_us` apart.
 fn state_after_reports(level: u32, every_us: u64, load: u64, reports: Vec<Feedback>) -> State {
     let (mut state, mut index) = (State::at_level(level), 0);
     let mut apply = |command| {
@@ -248,26 +259,31 @@ fn state_after_reports(level: u32, every_us: u64, load: u64, reports: Vec<Feedba
     state
 }
 
+/// Returns the key and the record of the only resource, in hexadecimal.
 fn resource_hex(state: &State) -> String {
     hex(&state.to_records().find(|(key, _)| matches!(key, RecordKey::Resource(_))).unwrap())
 }
 
+/// Builds the feedback for a 429 with this retry delay.
 fn throttled_for(retry_after_ms: u64) -> Feedback {
     let (outcome, retry_after_ms) = (Some(WorkOutcome::Throttled), Some(retry_after_ms));
     Feedback { outcome, retry_after_ms, ..Feedback::default() }
 }
 
 #[test]
-fn a_resource_with_a_cut_pace_keeps_its_bytes() {
+fn a_resource_with_a_reduced_pace_keeps_its_bytes() {
     let tpm = LimitName::new("tpm").unwrap();
     let observed = Feedback { observed: [(tpm, 500)].into(), ..Feedback::default() };
     let state = state_after_reports(LEVEL_PACE, 1_000, 200, vec![observed, throttled_for(60_000)]);
 
     let usage = state.usage(&ResourceName::new("api").unwrap(), state.now()).unwrap();
+    // Limits are in name order, so the second is `tpm`. The 429 must have reduced its pace.
     assert!(usage.limits[1].pace.is_some(), "{usage:?}");
     assert_eq!(resource_hex(&state), include_str!("stored/paced_resource.hex").trim_end());
 }
 
+/// A *rest* is a short pause after a 429 from a provider whose headers show free quota. The number
+/// of requests that succeed between rests tells a hidden limit from a busy provider.
 #[test]
 fn a_resource_between_two_rests_keeps_its_bytes() {
     let tpm = LimitName::new("tpm").unwrap();
@@ -283,8 +299,7 @@ fn a_resource_between_two_rests_keeps_its_bytes() {
         unthrottled,
         throttled_for(500),
     ];
-    // A rest is a short pause with which the pace probes for a provider limit. One command is
-    // applied every 0.6 s, so that each rest has ended before the next request.
+    // One command is applied every 0.6 s, so that each rest has ended before the next request.
     let state = state_after_reports(LEVEL_RESTS, 600_000, 1, reports);
 
     assert_eq!(resource_hex(&state), include_str!("stored/rests.hex").trim_end());
@@ -297,6 +312,7 @@ fn a_nested_field_sets_the_level_of_its_command() {
         change(&mut put.spec);
         Command::PutResource(put).level()
     };
+    // `claim_ms` was added at level 2. The feedback settings and `overdraft` were added at level 4.
     assert_eq!(level_of_put(|_| {}), 1);
     assert_eq!(level_of_put(|spec| spec.queue.claim_ms = 0), 2);
     assert_eq!(level_of_put(|spec| spec.feedback.headroom_percent = 1), 4);
@@ -366,6 +382,7 @@ fn sharing_commands() -> Vec<Command> {
     let (limits, lanes) = ([(rpd, Some(limit))].into(), Patch::Set([(key, Some(lane))].into()));
     let patch = ResourcePatch { limits, lanes, ..ResourcePatch::default() };
 
+    // An acquire in the lane `a`, on a pool of two instances of the template.
     let pooled = |key| {
         let Command::Acquire(acquire) = acquire(key, Load::Scalar(3)) else { unreachable!() };
         let (lane, alternatives) = (LaneName::new("a").ok(), vec![name("u:2")]);
@@ -434,6 +451,7 @@ fn the_commands_and_records_of_sharing_keep_their_bytes() {
             ..acquire
         })
     });
+    // Put the template again, in the entry that creates its 3,000 instances.
     let Command::PutResource(put) = sharing_commands().remove(1) else { unreachable!() };
     let put = Command::PutResource(PutResource { request: request_id("again"), ..put });
     state.apply(9, LogTime(9_000), acquires.chain([put]).collect());
@@ -488,12 +506,16 @@ fn the_commands_and_records_of_fast_grants_keep_their_bytes() {
         holder.report(state, 500, salt, &mut report);
         Command::SyncBlocks(report.sync)
     };
+    // With a salt, a report may request a new block. Without one, it closes the holder's blocks.
     let salt = Some(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
+    // The first request finds no block, so the next report opens one. The holder learns of the open
+    // block when it builds the report after that.
     grant(&mut holder, &state, "a").unwrap_err();
     let open = report(&mut holder, &state, salt);
     apply(&mut state, open);
     report(&mut holder, &state, salt);
 
+    // One permit reaches the log through the holder's report, and another through `Adopt`.
     let settled = grant(&mut holder, &state, "b").unwrap();
     let settle = report(&mut holder, &state, salt);
     apply(&mut state, settle);
@@ -508,7 +530,7 @@ fn the_commands_and_records_of_fast_grants_keep_their_bytes() {
 }
 
 #[test]
-fn setting_the_usage_and_the_causes_of_a_rejection_keep_their_bytes() {
+fn the_set_usage_command_and_rejection_causes_keep_their_bytes() {
     use ratequeue_limiter::{Blocked, LEVEL_FAIRNESS, LaneName, PauseCause, SetUsage};
 
     let set = Command::SetUsage(SetUsage {
@@ -517,12 +539,15 @@ fn setting_the_usage_and_the_causes_of_a_rejection_keep_their_bytes() {
         lane: Some(LaneName::new("a").unwrap()),
         used: [(LimitName::new("t").unwrap(), 7)].into(),
     });
+    // The bytes: command 0x18, "k", "r", `Some("a")`, and a map of "t" to 7.
     assert_eq!((set.level(), hex(&set).as_str()), (LEVEL_FAIRNESS, "18016b017201016101017407"));
 
     let (violated, ceilings, pause) = (vec![None], Vec::new(), Some(PauseCause::Manual));
     let (is_behind_deferred, is_reserved) = (true, true);
     let blocked =
         Blocked { violated, ceilings, pause, is_behind_deferred, is_reserved, retry_after_ms: 5 };
+    // The bytes: `violated` (0100), the marker (ff..01), `pause` (02 0100), `is_behind_deferred`
+    // (03 01), `is_reserved` (04 01), the end of the numbered fields (00), and the delay (05).
     assert_eq!(hex(&blocked), "0100ffffffffffffffffff01020100030104010005");
 }
 
@@ -573,6 +598,8 @@ fn budgets_prices_and_daily_usage_keep_their_bytes() {
     lines += &format!("counted: {}\n", hex(&counted));
     assert_eq!(lines, include_str!("stored/budgets.hex"), "\nthe format changed:\n{lines}");
 
+    // `counted_window_ms` needs a later level. After the marker (ff..01), it is field 04 with
+    // `Some(60)` as 013c.
     let window =
         Command::Release(Release { counted_window_ms: Some(60), ..Release::new(id, None) });
     assert_eq!(window.level(), ratequeue_limiter::LEVEL_COUNTED_WINDOW);
@@ -580,7 +607,7 @@ fn budgets_prices_and_daily_usage_keep_their_bytes() {
 }
 
 #[test]
-fn endings_months_and_clock_jumps_keep_their_bytes() {
+fn release_bases_monthly_usage_and_clock_jumps_keep_their_bytes() {
     use ratequeue_limiter::{Basis, LEVEL_ENDINGS, PriceKey};
 
     let Command::PutResource(mut priced) = put("api") else { panic!("not a put") };
@@ -590,11 +617,13 @@ fn endings_months_and_clock_jumps_keep_their_bytes() {
         Command::BeginPeriod(BeginPeriod { calendar, number, remaining_ms: 80_000_000 })
     };
     let mut state = State::at_level(LEVEL_ENDINGS);
+    // The leader's wall clock jumps from day 1 to day 300, and is then corrected.
     state.apply(1, LogTime(0), vec![Command::PutResource(priced), day(1), day(300), day(1)]);
     let outcomes = state.apply(2, LogTime(1), vec![acquire("a", Load::Scalar(4))]).outcomes;
     let Ok(Reply::Acquired(lease)) = &outcomes[0] else { panic!("{outcomes:?}") };
     state.apply(3, LogTime(2), vec![Command::Extend(Extend::new(lease.id, None))]);
-    // The lease expires, and then outlives the usual retention.
+    // By 100 s the lease has expired. At 200 s it is past the usual retention of 60 s, but is kept
+    // for a late usage report.
     state.apply(4, LogTime(100_000_000), vec![Command::Tick]);
     state.apply(5, LogTime(200_000_000), vec![Command::Tick]);
 

@@ -1,4 +1,7 @@
 //! Runs the audit on the real limiter's decisions, and on forged decisions that break each bound.
+//!
+//! The audit is the [`Verifier`]. It replays a log, recounts the usage of each limit independently
+//! of the limiter, and reports each violation as a *breach*.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
 use rand::rngs::StdRng;
@@ -21,11 +24,14 @@ mod usage;
 
 const QUOTA: u64 = 20;
 
-/// A group whose log is audited as it grows.
+/// The limiter state of one Raft group, whose log is audited as it grows.
 struct Group {
     state: State,
+    /// Its `breaches()` returns the number of breaches, and a list of the first ones.
     audit: Verifier,
+    /// The index of the last log entry.
     index: u64,
+    /// The log time, in microseconds.
     now: u64,
     requests: u64,
     /// The lease ids that acquires have returned, in order. They may be held or waiting.
@@ -93,6 +99,7 @@ impl Group {
         })
     }
 
+    /// Returns an acquire on `api` that waits for up to 2 s.
     fn acquire(&mut self, load: u64) -> Command {
         Command::Acquire(Acquire {
             request: self.next_request_id(),
@@ -133,7 +140,7 @@ impl Group {
 
     /// Passes the verifier a forged log entry, with one event of any kind that the limiter did not
     /// emit.
-    fn granted(&mut self, kind: EventKind) {
+    fn forge_event(&mut self, kind: EventKind) {
         self.index += 1;
         let events = vec![Event {
             resource: api(),
@@ -146,7 +153,8 @@ impl Group {
         self.observe(Vec::new(), ratequeue_limiter::Applied { events, ..Default::default() });
     }
 
-    /// Returns the verifier's report on one limit.
+    /// Returns the verifier's report on one limit. Its field `most` is the peak usage, and `bound`
+    /// is the usage that the limit allows.
     fn report(&self, limit: &str) -> Report {
         self.audit.reports().into_iter().find(|report| report.limit == limit).unwrap()
     }
@@ -267,6 +275,8 @@ fn slow_the_limiters_decisions_satisfy_every_bound() {
     assert_bounds_are_reached_and_hold(LEVEL_MAX, 400);
 }
 
+/// Runs random histories, none of which may have a breach. Each limit must reach 90 % of its bound
+/// in more than 150 of them.
 fn assert_bounds_are_reached_and_hold(level: u32, histories: u64) {
     let (mut reached, mut decisions) = ([0; 3], 0);
     for seed in 0..histories {
@@ -289,7 +299,8 @@ fn an_excess_grant_is_a_breach_of_every_limit_that_it_exceeds() {
     group.apply(1_000, vec![held, queued]);
     assert_eq!(group.audit.breaches().0, 0);
 
-    group.granted(EventKind::Granted {
+    // Forge the grant of the queued lease, although the held one has used the whole quota.
+    group.forge_event(EventKind::Granted {
         lease: group.leases[1],
         load: QUOTA,
         priority: 5,
@@ -314,7 +325,7 @@ fn a_grant_during_a_pause_is_a_breach() {
     let acquire = group.acquire(1);
     group.apply(0, vec![Command::Pause(pause), acquire]);
     let (lease, load, priority, path) = (group.leases[0], 1, 5, GrantPath::Committed);
-    group.granted(EventKind::Granted {
+    group.forge_event(EventKind::Granted {
         lease,
         load,
         priority,
@@ -330,7 +341,8 @@ fn a_recharge_that_does_not_fit_breaches_only_the_rate_limits() {
     let mut group = Group::new();
     let acquire = group.acquire(QUOTA);
     group.apply(0, vec![acquire]);
-    group.granted(EventKind::Recharged { lease: group.leases[0] });
+    // A recharge charges the lease's load again, but the lease keeps the slots that it has.
+    group.forge_event(EventKind::Recharged { lease: group.leases[0] });
     assert_eq!(["slots", "window", "bucket"].map(|limit| group.report(limit).breaches), [0, 1, 1]);
 }
 
@@ -341,7 +353,8 @@ fn a_fencing_token_that_does_not_increase_is_a_breach() {
     group.apply(0, vec![acquire]);
     let lease = group.leases[0];
     let (load, priority, path) = (1, 5, GrantPath::Committed);
-    group.granted(EventKind::Granted {
+    // The real grant already had the fencing token 1.
+    group.forge_event(EventKind::Granted {
         lease,
         load,
         priority,
@@ -353,6 +366,10 @@ fn a_fencing_token_that_does_not_increase_is_a_breach() {
     assert_eq!(first[0].detail, "the fencing token 1 follows 1");
 }
 
+/// `Count` is the verifier's recount of one limit, here a token bucket. The arguments of `charge`
+/// are the allowed overdraft, the lease, the units, the log index, the time, and whether to check
+/// the bound. Those of `refund` are the lease, the time of its grant, the units and the current
+/// time.
 #[test]
 fn refunding_drained_units_is_a_breach() {
     let mut count = Count::new(&limit(rules(QUOTA, 1_000)[2]));
@@ -373,12 +390,16 @@ fn refunding_drained_units_is_a_breach() {
 }
 
 #[test]
-fn a_window_counts_to_the_microsecond() {
+fn a_charge_leaves_a_sliding_window_at_the_exact_microsecond() {
     let mut count = Count::new(&limit(rules(QUOTA, 1_000)[1]));
     let [first, second] = [1, 2].map(|seq| LeaseId { seq, tag: 0 });
     assert_eq!(count.charge(0, first, QUOTA, 1, LogTime(5), true), Check::Ok);
+    // The first charge fills the window of 1 s until 1,000,005 µs. One microsecond earlier, not
+    // even one unit fits.
     let early = count.charge(0, second, 1, 2, LogTime(1_000_004), true);
     assert!(matches!(early, Check::Breach(_)), "{early:?}");
+
+    // At 1,000,005 µs, the whole quota fits again.
     let mut count = Count::new(&limit(rules(QUOTA, 1_000)[1]));
     assert_eq!(count.charge(0, first, QUOTA, 1, LogTime(5), true), Check::Ok);
     assert_eq!(count.charge(0, second, QUOTA, 2, LogTime(1_000_005), true), Check::Ok);

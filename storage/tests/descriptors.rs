@@ -27,7 +27,8 @@ use sink::{Sink, fill, group};
 /// Set only in the child process. It names the directory that the test uses.
 const CHILD_DIR_ENV: &str = "RATEQUEUE_TEST_DIR";
 
-/// Runs a test in a child process, with a temporary directory.
+/// Calls `run` with a temporary directory, in a child process. `test` must be the name of the
+/// calling test, which the child runs again.
 fn in_child(test: &str, run: impl FnOnce(&Path)) {
     if let Some(dir) = std::env::var_os(CHILD_DIR_ENV) {
         return run(Path::new(&dir));
@@ -50,7 +51,7 @@ fn highest_descriptor() -> i32 {
 }
 
 /// Fills the gaps between the open descriptors, and lowers the limit so that only `spare` further
-/// files can be opened.
+/// files can be opened. Returns the files that fill the gaps.
 fn limit_descriptors(spare: i32) -> Vec<File> {
     let (highest, mut fillers) = (highest_descriptor(), Vec::new());
     while fillers.last().is_none_or(|file: &File| file.as_raw_fd() < highest) {
@@ -67,6 +68,7 @@ fn set_limit(current: Option<u64>) {
     setrlimit(Resource::Nofile, Rlimit { current: current.or(limit.maximum), ..limit }).unwrap();
 }
 
+/// Counts the chunk files, in which the log stores its entries.
 fn chunk_count(log: &Path) -> usize {
     fs::read_dir(log.join("wal"))
         .unwrap()
@@ -76,6 +78,8 @@ fn chunk_count(log: &Path) -> usize {
         .count()
 }
 
+/// Without descriptors, the log appends to its current chunk file beyond that file's size limit. It
+/// defers new chunks and purges until descriptors are available again.
 #[test]
 fn the_log_goes_on_in_the_file_that_it_has() {
     in_child("the_log_goes_on_in_the_file_that_it_has", |dir| {
@@ -94,6 +98,9 @@ fn the_log_goes_on_in_the_file_that_it_has() {
             log.save_vote(vote(2, 1, true)).unwrap();
             log.save_committed(id(1, 399)).unwrap();
             log.truncate_after(Some(399)).unwrap();
+            // The mark is a separate file that records the log's term and commit index. Writing it
+            // may succeed with one spare descriptor, and must otherwise fail with a plain I/O
+            // error.
             let mark_result = log.write_mark();
             assert!(
                 spare == 1 && mark_result.is_ok()
@@ -101,13 +108,13 @@ fn the_log_goes_on_in_the_file_that_it_has() {
                 "{mark_result:?}"
             );
             log.purge(id(1, 90)).unwrap();
-            assert_eq!(log.state().purged, None, "the purge must be deferred");
+            assert_eq!(log.state().purged, None, "the purge was not deferred");
             set_limit(None);
-            assert_eq!(chunk_count(&path), before, "no chunk file may be created");
+            assert_eq!(chunk_count(&path), before, "a chunk file was created or removed");
 
             drop(fillers);
             append(&log, entries(3, 400..500));
-            assert!(chunk_count(&path) > before, "the log must create chunk files again");
+            assert!(chunk_count(&path) > before, "the log did not resume creating chunks");
             log.purge(id(1, 90)).unwrap();
             let stored = indexes(&log.read(..).unwrap());
             assert_eq!(stored, (91..500).collect::<Vec<_>>());
@@ -120,6 +127,8 @@ fn the_log_goes_on_in_the_file_that_it_has() {
     });
 }
 
+/// A commit without descriptors fails with an error that allows a retry. The earlier checkpoint
+/// stays intact, and the slot can be written later.
 #[test]
 fn a_checkpoint_is_deferred() {
     in_child("a_checkpoint_is_deferred", |dir| {

@@ -9,6 +9,8 @@ use ratequeue_storage::{DataDir, OpenError};
 
 #[test]
 fn another_process_holds_the_lock() {
+    // The test starts itself as a child process with this variable set. The child locks the
+    // directory, prints `held`, and blocks until it is killed.
     if let Some(dir) = std::env::var_os("RATEQUEUE_TEST_HOLD") {
         let _data = DataDir::open(dir).unwrap();
         println!("\nheld");

@@ -3,6 +3,8 @@
 //!
 //! The faults are injected at the system level, in a child process: by a file size limit, and by a
 //! preloaded library that fails chosen fsyncs. Building that library requires a C compiler.
+//!
+//! Each test runs itself again as that child, which takes the branch under `CHILD_DIR_ENV`.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -83,7 +85,8 @@ fn number_after(text: &str, name: &str) -> u64 {
     line.unwrap_or_else(|| panic!("no '{name}' in:\n{text}")).trim().parse().unwrap()
 }
 
-/// Appends until a write fails, and checks that every later operation fails too.
+/// Appends until a write fails, and checks that every later operation fails too. Prints the number
+/// of acknowledged entries for the parent process.
 fn append_until_it_fails(dir: &Path) {
     let (log, _) = LogStore::open(dir, LogOptions::default()).unwrap();
     let (tx, rx) = channel();
@@ -126,11 +129,12 @@ fn append_until_it_fails(dir: &Path) {
 fn assert_acked_survived(dir: &Path, acked: u64) {
     let (log, state) = LogStore::open(dir, LogOptions::default()).unwrap();
     let stored = indexes(&log.read(..).unwrap());
-    assert!(stored.len() as u64 >= acked, "{} of {acked}", stored.len());
+    assert!(stored.len() as u64 >= acked, "only {} of {acked} entries survived", stored.len());
     assert_eq!(stored, (0..stored.len() as u64).collect::<Vec<_>>());
     assert_eq!(state.vote, None);
 }
 
+/// After a failed write, the log rejects every operation, and keeps the acknowledged entries.
 #[test]
 fn a_failed_write_is_the_end() {
     if let Some(dir) = std::env::var_os(CHILD_DIR_ENV) {
@@ -151,10 +155,11 @@ fn a_failed_write_is_the_end() {
 
     let output = shell.env(CHILD_DIR_ENV, &log).output().unwrap();
     let acked = number_after(&stdout_of_success(output), "acked ");
-    assert!(acked > 50, "{acked}");
+    assert!(acked > 50, "the log failed after only {acked} entries");
     assert_acked_survived(&log, acked);
 }
 
+/// A single failed fsync also fails the log permanently, although later fsyncs would succeed.
 #[test]
 fn a_failed_fsync_is_the_end_even_if_the_next_would_not_fail() {
     if let Some(dir) = std::env::var_os(CHILD_DIR_ENV) {
@@ -171,7 +176,8 @@ fn a_failed_fsync_is_the_end_even_if_the_next_would_not_fail() {
             .env("FAIL_FROM", failing_call)
             .env("FAIL_TO", failing_call);
         let acked = number_after(&stdout_of_success(command.output().unwrap()), "acked ");
-        // Opening the log takes one fsync, and so does each of these appends.
+        // Opening the log takes the first fsync, and each append takes one more. So every call
+        // between the first and the failing one acknowledged an entry.
         assert_eq!(acked, failing_call.parse::<u64>().unwrap() - 2);
         assert_acked_survived(&log, acked);
     }
@@ -235,6 +241,7 @@ fn a_checkpoint_that_cannot_be_synced_does_not_count_and_is_not_tried_again() {
     );
 
     let (store, _) = sink::open(dir.path());
+    // The checkpoint from before the failure is intact.
     let mut sink = sink::Sink::default();
     store.read_slot(&group(), Slot::Zero, &mut sink).unwrap();
     assert_eq!(sink, written);
@@ -250,7 +257,7 @@ fn sled_calls_flushed_what_was_never_synced() {
         std::fs::write(&trigger_file, "").unwrap();
         assert!(
             std::fs::File::open(dir.join("db")).unwrap().sync_all().is_err(),
-            "the injected fault must be active"
+            "the injected fault is not active"
         );
         for id in 0_u64..100 {
             db.insert(id.to_be_bytes(), b"value").unwrap();

@@ -18,13 +18,15 @@ use super::rules::{Fake, run_acquire};
 const ROWS: u64 = 80;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(4);
 
+// The replies in a script: a status with a lease state or an error code, or a connection fault.
 const HELD: &str = "200 held";
 const WAITING: &str = "202 waiting";
 const RELEASED: &str = "200 released";
 const HANG: &str = "hang";
 /// Transient failures that guarantee that the request had no effect.
 const NO_EFFECT: [&str; 3] = ["503 no-quorum", "429 too-many-requests", "507 storage-full"];
-/// Failures that leave the request's effect unknown.
+/// Failures that leave the request's effect unknown. `cut` closes the connection without a
+/// response, and `cut-body` in the middle of the body. `made-up` is an unknown error code.
 const UNKNOWN_EFFECT: [&str; 7] =
     [HANG, "cut", "reset", "cut-body", "502 html", "503 made-up", "503 unknown-outcome"];
 
@@ -59,7 +61,8 @@ fn random_row(seed: u64) -> Value {
     row
 }
 
-/// Runs the row of this seed, checks the invariants, and returns its outcome.
+/// Runs the row of this seed, checks the invariants, and returns its outcome: `held`,
+/// `unavailable` or `wait-over`.
 async fn check_acquire(seed: u64) -> String {
     let row = random_row(seed);
     let (fake, urls) = Fake::start(&row);
@@ -70,7 +73,7 @@ async fn check_acquire(seed: u64) -> String {
 
     assert!(
         ["held", "unavailable", "wait-over"].contains(&outcome),
-        "no reply was a permanent error: {context}"
+        "unexpected outcome, although all failures were transient: {context}"
     );
     assert!(outcome != "held" || count(HELD) > 0, "held without a grant: {context}");
 
@@ -112,7 +115,7 @@ async fn check_release(seed: u64) -> bool {
 
     match result {
         Ok(_) => {
-            assert_eq!(replies.last().unwrap(), RELEASED, "no node confirmed it: {context}");
+            assert_eq!(replies.last().unwrap(), RELEASED, "Ok, but not released: {context}");
             false
         }
         Err(ClientError::Unavailable(error)) => {
@@ -122,7 +125,7 @@ async fn check_release(seed: u64) -> bool {
             );
             !error.no_effect
         }
-        Err(_) => panic!("no reply was a permanent error: {context}"),
+        Err(_) => panic!("a permanent error after only transient failures: {context}"),
     }
 }
 

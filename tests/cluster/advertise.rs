@@ -133,6 +133,7 @@ async fn a_cluster_over_ipv6_survives_the_loss_of_its_leader() {
 #[tokio::test]
 async fn regions_reach_each_other_by_name() {
     let _machine = MachineLock::shared();
+    // The IPv6 test uses the first three of the six port offsets.
     let (ip, first) = (IpAddr::from(Ipv4Addr::LOCALHOST), first_port_offset() + 3);
     let node = |id, region: &str| (id, region.to_owned(), Addresses::of(first + id, ip), None);
     let mut cluster = Cluster::of("test", ip, vec![node(1, "eu"), node(2, "us")]);

@@ -137,6 +137,7 @@ async fn bootstrap_from_backup(cluster: &mut Cluster, key: &str, file: &str) {
     cluster.start().await;
     let rejected = cli(cluster, key, &["cluster", "init"]).await;
     let output = String::from_utf8_lossy(&rejected.stderr);
+    // Node 4, the last node, has not been restored yet.
     assert!(!rejected.status.success() && output.contains("[4] were not"), "{output}");
     cluster.node_mut(*last).kill().await;
     assert_success(&restore(cluster, *last, file).await);
@@ -151,6 +152,7 @@ async fn verify_and_restart(cluster: &mut Cluster) {
         member.kill().await;
         let data = member.data.to_str().unwrap();
         let output = assert_success(&run(&["verify", "--data", data], &[]).await);
+        // Two groups with four parts each: two checkpoints, the log and the state.
         assert_eq!(output.matches("  ok  ").count(), 8, "{output}");
     }
     cluster.start().await;
@@ -168,6 +170,7 @@ async fn a_destroyed_cluster_is_restored_from_its_backup() {
     let key = cluster.start_with_keys().await;
     let admin = cluster.at(1).with_key(&key);
     for (name, placement) in RESOURCES {
+        // Give each resource a different quota.
         let limits = concurrency(100 + u64::try_from(name.len()).unwrap());
         let resource = json!({"placement": placement, "limits": limits});
         admin.put(&format!("/v1/resources/{name}"), resource).await.is(201);
@@ -226,7 +229,7 @@ async fn a_restored_node_cannot_rejoin_a_running_cluster() {
 
     cluster.node_mut(2).kill().await;
     let rejected = restore(&cluster, 2, file).await;
-    assert_eq!(rejected.status.code(), Some(78), "the data directory is not empty");
+    assert_eq!(rejected.status.code(), Some(78), "restore must reject a non-empty directory");
     fs::remove_dir_all(&cluster.node(2).data).unwrap();
     assert_success(&restore(&cluster, 2, file).await);
     cluster.node_mut(2).start().await;
@@ -235,7 +238,9 @@ async fn a_restored_node_cannot_rejoin_a_running_cluster() {
     assert!(!rejected.status.success() && output.contains("replace-node"), "{output}");
     assert!(cluster.at(2).get("/v1/cluster").await.is(200).body["cluster_id"].is_null());
 
+    // `verify` accepts the intact backup. With one bit flipped, `verify` and `restore` reject it.
     let output = assert_success(&run(&["verify", "--backup", file], &[]).await);
+    // One row for each of the two groups, and one for the checksum.
     assert_eq!(output.matches("  ok  ").count(), 3, "{output}");
     let mut bytes = fs::read(file).unwrap();
     let middle = bytes.len() / 2;
@@ -244,5 +249,5 @@ async fn a_restored_node_cannot_rejoin_a_running_cluster() {
     assert_eq!(run(&["verify", "--backup", file], &[]).await.status.code(), Some(1));
     cluster.node_mut(2).kill().await;
     fs::remove_dir_all(&cluster.node(2).data).unwrap();
-    assert_eq!(restore(&cluster, 2, file).await.status.code(), Some(78), "the backup is corrupt");
+    assert_eq!(restore(&cluster, 2, file).await.status.code(), Some(78), "corruption not detected");
 }

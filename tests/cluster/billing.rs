@@ -40,6 +40,8 @@ async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let (nodes, delivered) =
         ([1, 2, 3].map(|id| cluster.at(id).clone()), RefCell::new(BTreeSet::new()));
+    // Each worker acquires and releases until the budget of 100 grants rejects it. The leader is
+    // killed after the 40th grant.
     let work = async |worker: usize| {
         let (mut nodes, path) = (nodes.clone(), format!("/v1/resources/m{}/acquire", worker % 2));
         nodes.rotate_left(worker % 3);
@@ -76,6 +78,7 @@ async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover
     );
 }
 
+/// Repeats the release of `first` after each event. It must be counted only once.
 #[tokio::test]
 async fn usage_and_budget_charges_survive_a_retried_release_a_failover_and_a_restore() {
     let _machine = MachineLock::shared();
@@ -130,6 +133,8 @@ async fn budgets_are_regional_and_usage_spans_all_regions() {
     let _machine = MachineLock::shared();
     let (_, mut cluster) = (stable_day().await, local_regions(&[(EU, 3), (US, 1)]).await);
     let node = cluster.at(1).clone();
+    // Recreate `r` in each placement. Each time, the lane `all` and a lane that is named after the
+    // placement each use 5 units.
     for placement in [EU, GLOBAL, US] {
         node.delete("/v1/resources/r").await;
         node.define(
@@ -149,6 +154,7 @@ async fn budgets_are_regional_and_usage_spans_all_regions() {
         assert_eq!(rows, json!([["all", 15], [EU, 5], [GLOBAL, 5], [US, 5]]));
     }
 
+    // `r` is now in the US, so it cannot find a budget that is placed in the EU.
     node.define("b:eu", json!({"limits": cap(9, "spend"), "placement": EU})).await;
     let billed =
         json!({"budgets": ["b:{lane}"], "prices": {"one": 5_000_000, "load": 0, "input": 1}});
@@ -161,6 +167,8 @@ async fn budgets_are_regional_and_usage_spans_all_regions() {
     let item =
         json!({"id": node.granted("r", json!({"lane": "us"})).await.id(), "billed": {"input": 1}});
     let batch = node.post("/v1/release:batch", json!({"items": [item]})).await;
+    // In millionths: 5 for the request, and the price of one input token, rounded up to 1. A second
+    // request then exceeds the budget of 9.
     assert_eq!(batch.body["items"][0]["spend"], 6, "{}", batch.text);
     let batch =
         node.post("/v1/acquire:batch", json!({"items": [{"resource": "r", "lane": "us"}]})).await;
@@ -170,6 +178,7 @@ async fn budgets_are_regional_and_usage_spans_all_regions() {
     })
     .await;
 
+    // Without the only US node, usage reads return the other rows and report the gap.
     cluster.node_mut(4).kill().await;
     let page = node.get("/v1/usage?lane=eu-west-1").await;
     assert!(page.is(200).body["unreachable"].as_array().unwrap().contains(&json!(US)));
@@ -187,6 +196,7 @@ async fn billing_settings_need_level_5_but_releases_and_usage_reads_do_not() {
     let mut cluster = Cluster::configured_in(&[(EU, 1), (US, 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
+    // Node 2 simulates an older version, which keeps the cluster at feature level 4.
     cluster.node_mut(2).level_max = Some(4);
     let key = cluster.start_with_keys().await;
     let node = cluster.at(1).with_key(&key);
@@ -205,6 +215,7 @@ async fn billing_settings_need_level_5_but_releases_and_usage_reads_do_not() {
         node.put("/v1/resources/r", body.clone()).await.problem(503, "feature-not-enabled");
         node.patch("/v1/resources/r", body.clone()).await.problem(503, "feature-not-enabled");
     }
+    // A release with `billed` still succeeds, and its 429 report pauses the resource.
     let report = json!({"billed": {"input": 1}, "outcome": "throttled", "retry_after_ms": 60_000});
     node.release_with(&node.granted("r", json!({})).await, report).await.warns(&[]);
     node.acquire("r", json!({})).await.problem(429, "paused");
@@ -217,6 +228,7 @@ async fn billing_settings_need_level_5_but_releases_and_usage_reads_do_not() {
     for body in settings {
         node.put("/v1/resources/r", body).await.is(200);
     }
+    // The team's key does not cover the budget `b`, which is also checked in the other region.
     let relayed = eventually("the other region responds", || async {
         Some(team.patch("/v1/resources/far", json!({"budgets": ["b"]})).await)
             .filter(|it| it.status != 503)

@@ -124,6 +124,7 @@ fn cluster_file_with_peers(
     peers: &[(SocketAddr, SocketAddr)],
 ) -> PathBuf {
     let mut text = fs::read_to_string(&cluster.file).unwrap();
+    // Replace in two passes, through placeholders, so that two addresses can be swapped.
     for (nth, (old, _)) in peers.iter().enumerate() {
         text = text.replace(&format!("peer = \"{old}\""), &format!("peer = \"<{nth}>\""));
     }
@@ -231,7 +232,7 @@ async fn init_rejects_a_node_of_another_cluster() {
     assert_eq!(
         cluster_ids(&cluster).await,
         [Value::Null, other_id, Value::Null],
-        "no node was bootstrapped"
+        "the failed init changed a cluster id"
     );
 }
 
@@ -260,7 +261,7 @@ async fn a_node_that_lost_its_data_cannot_rejoin_with_its_old_id() {
     let start = std::time::Instant::now();
     while start.elapsed() < Duration::from_secs(3) {
         let response = cluster.at(survivor).acquire("any", json!({})).await;
-        assert_eq!(response.status, 503, "one voter of three has no quorum: {}", response.text);
+        assert_eq!(response.status, 503, "served without a quorum: {}", response.text);
         assert_ne!(cluster.at(survivor).group().await["role"], "leader");
     }
     cluster.node_mut(leader).start().await;
@@ -282,6 +283,8 @@ async fn a_directory_of_another_node_or_cluster_is_rejected() {
     let file = cluster.file.to_str().unwrap().to_owned();
     let data = |id: u64| cluster.node(id).data.to_str().unwrap().to_owned();
     let (data_1, data_2) = (data(1), data(2));
+    // Start node 1 with node 2's directory, then under another cluster name, then with an unknown
+    // id. Exit code 78 means an unusable data directory, and 2 an invalid configuration.
     let output = run(&["node", "--cluster", &file, "--id", "1", "--data", &data_2], &[]).await;
     assert_failure(&output, 78, &[&data_2, "belongs to another node", "'2'", "'1'"]);
     let renamed = cluster
@@ -348,7 +351,7 @@ async fn all_nodes_can_change_their_addresses_at_once() {
     }
 
     // The nodes find each other through the cluster file, and each records its new address in the
-    // address book.
+    // cluster's membership data.
     let leader = cluster.leader().await;
     eventually("responses name the leader's new address", || async {
         let response = cluster.at(3).lease(&lease).await;

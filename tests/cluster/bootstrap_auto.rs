@@ -52,7 +52,7 @@ async fn nodes_bootstrap_automatically_once_all_are_running() {
     }
     let admin = cluster.at(3).with_key(key.trim());
     assert_eq!(admin.get("/v1/cluster").await.is(200).body["cluster_id"], before);
-    assert_eq!(fs::read_to_string(&file).unwrap(), key, "the admin key is unchanged");
+    assert_eq!(fs::read_to_string(&file).unwrap(), key, "the admin key was replaced");
 }
 
 #[tokio::test]

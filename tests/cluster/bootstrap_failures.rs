@@ -37,6 +37,7 @@ async fn init_rejects_a_node_in_the_wrong_region() {
     let (addresses, dir) = (cluster.node(3).addresses, cluster.test_dir().path().to_owned());
     let text = fs::read_to_string(&cluster.file).unwrap();
     let line = text.lines().find(|line| line.contains("id = 3")).unwrap().to_owned();
+    // Node 3 gets a cluster file that moves it from region `eu` to `us`.
     let other = text.replace(&line, "") + &format!("[regions.us]\nnodes = [\n{line}\n]\n");
 
     let other = cluster.test_dir().file("other.toml", &other);
@@ -166,6 +167,7 @@ async fn a_node_that_loses_its_directory_before_the_global_group_exists_bootstra
         cluster.node_mut(3).kill().await;
         init.start_kill().unwrap();
         init.wait().await.unwrap();
+        // Node 3 was killed too late, so try again with a new cluster.
         if is_formed(&cluster, 1, GLOBAL).await {
             continue;
         }

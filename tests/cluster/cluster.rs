@@ -221,6 +221,7 @@ impl Cluster {
             let verdicts =
                 assert_success(&run(&["verify-log", "--data", data, "--json"], &[]).await);
             let verdicts: Value = serde_json::from_str(&verdicts).unwrap();
+            // Earlier entries are in a checkpoint, so their grants cannot be checked.
             let first_index = verdicts[0]["first_index"].as_u64().unwrap();
             let dump = ["log", "dump", "--data", data, "--resource", resource, "--json"];
             let granted = parse_grants(&assert_success(&run(&dump, &[]).await));

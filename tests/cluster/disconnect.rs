@@ -76,7 +76,7 @@ async fn a_disconnect_at_a_follower_delays_the_next_waiter_only_briefly() {
         let freed = Instant::now();
         let granted = next.await.unwrap().unwrap();
         let delay = freed.elapsed();
-        println!("hung up, key {key:?}: it cost the next one {delay:.0?}");
+        println!("disconnect with key {key:?}: the next waiter was delayed by {delay:.0?}");
         assert!(delay < limit, "key {key:?}: the next waiter was delayed by {delay:?}");
         let id = granted.is(200).id();
         at_leader
@@ -115,7 +115,8 @@ async fn a_client_that_dies_before_its_batch_response_holds_nothing() {
     wait_for_held(1, EU, 1).await;
     // The test cannot observe the requests to the suspended nodes, so allow time to send them.
     sleep_until(Instant::now() + Duration::from_millis(200)).await;
-    // The client disconnects while the other region's response is in flight.
+    // The client disconnects while the US node's response is in flight. The AP node stays
+    // suspended, so the batch cannot complete.
     cluster.node(1).suspend();
     cluster.node(2).signal(Signal::CONT);
     wait_for_held(2, US, 1).await;

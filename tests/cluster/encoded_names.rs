@@ -20,6 +20,7 @@ fn definition_with(field: &str, value: Value) -> Value {
 async fn encoded_names_need_level_5_wherever_they_appear() {
     let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
+    // Node 3 simulates an older version, which keeps the cluster at level 4.
     cluster.node_mut(3).level_max = Some(4);
     cluster.start().await;
     cluster.init().await;
@@ -67,6 +68,7 @@ async fn encoded_names_need_level_5_wherever_they_appear() {
         assert_eq!([&items[0]["status"], &items[1]["status"]], [400, 200], "{items}");
     }
 
+    // Once node 3 is upgraded, the same requests succeed.
     cluster.node_mut(3).stop().await;
     cluster.node_mut(3).level_max = None;
     cluster.node_mut(3).start().await;
@@ -93,6 +95,7 @@ async fn encoded_names_need_level_5_wherever_they_appear() {
 async fn the_command_line_and_the_rust_client_encode_a_lane_once() {
     let _machine = MachineLock::shared();
     let cluster = Cluster::formed(1).await;
+    // Each lane may acquire once, so a rejection shows that a lane has been used.
     let limit = json!({"kind": "rate", "quota": 10, "window_ms": 3_600_000, "cost": "one"});
     let body = json!({"limits": {"n": limit}, "lanes": {"*": {"max": {"n": 1}}}});
     cluster.at(1).put("/v1/resources/r", body).await.is(201);
@@ -101,6 +104,9 @@ async fn the_command_line_and_the_rust_client_encode_a_lane_once() {
     assert_success(
         &run(&["acquire", "r", "--url", &url, "--lane", "a|b", "--", "true"], &[]).await,
     );
+    // The CLI has used the lane `NAME`, and the Rust client encodes `a|b` to the same name. Given
+    // `NAME` as an id, it encodes that too, which gives a second lane. The HTTP API takes both
+    // names as they are.
     let client = cluster.client();
     assert!(client.request("r").lane("a|b").acquire().await.is_err());
     client.request("r").lane(NAME).acquire().await.unwrap();

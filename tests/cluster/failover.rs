@@ -20,9 +20,10 @@ const WAITERS: usize = 8;
 /// A TTL that outlasts the test.
 const LONG_TTL_MS: u64 = 600_000;
 
-/// The design target is 600 ms, and the test prints the measured median. This bound allows for a
-/// busy machine.
+/// The bound on the median gap between grants during a failover. The design target is 600 ms, and
+/// the test prints the measured median. This bound allows for a busy machine.
 const MEDIAN_MAX: Duration = Duration::from_millis(900);
+/// The bound on the gap during any one failover.
 const GAP_MAX: Duration = Duration::from_millis(2_500);
 
 /// The times at which the leader was killed, grants resumed, and the restarted node had caught up.
@@ -74,7 +75,7 @@ async fn timed_leader_crashes_lose_no_lease_and_exceed_no_limit() {
         history.held_max
     );
     println!("failover: gaps {gaps:.0?}, median {:.0?}", median(&gaps));
-    println!("failover: gaps while the node came back {rejoin_gaps:.0?}");
+    println!("failover: gaps while the node rejoined {rejoin_gaps:.0?}");
     assert!(gaps.iter().all(|gap| *gap <= GAP_MAX), "a gap is over {GAP_MAX:?}: {gaps:?}");
     assert!(median(&gaps) <= MEDIAN_MAX, "the median gap is over {MEDIAN_MAX:?}: {gaps:?}");
     cluster.verify("work", &history).await;
@@ -111,7 +112,7 @@ async fn assert_leases_survive(cluster: &Cluster, queue: &[String], kept: &[Stri
     let survivor = cluster.at(cluster.follower().await);
     for lease in kept {
         let response = survivor.lease(lease).await;
-        assert_eq!(response.is(200).str("state"), "held", "an acknowledged lease is still held");
+        assert_eq!(response.is(200).str("state"), "held", "an acknowledged lease was lost");
     }
 
     survivor.release(&kept[0]).await.is(200);
@@ -119,12 +120,12 @@ async fn assert_leases_survive(cluster: &Cluster, queue: &[String], kept: &[Stri
         assert_eq!(
             survivor.lease(lease).await.is(200).str("state"),
             "waiting",
-            "a waiter is still queued"
+            "a waiter has left the queue"
         );
     }
 
     let waiting = survivor.leases("queue", "waiting").await;
-    assert_eq!(ids(&waiting), queue, "the queue keeps its order");
+    assert_eq!(ids(&waiting), queue, "the order of the queue has changed");
 }
 
 /// Asserts that the waiters are granted in the order that they had before the failovers.
@@ -133,7 +134,7 @@ async fn assert_granted_in_order(cluster: &Cluster, holder: String, queue: &[Str
     for next in queue {
         cluster.at(3).release(&current).await.is(200);
         let held = cluster.at(1).get(&format!("/v1/leases/{next}?wait_ms=10000")).await;
-        assert_eq!(held.is(200).str("state"), "held", "the next waiter is granted");
+        assert_eq!(held.is(200).str("state"), "held", "the next waiter was not granted");
         current.clone_from(next);
     }
     cluster.at(2).release(&current).await.is(200);

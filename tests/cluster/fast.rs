@@ -45,7 +45,7 @@ async fn timed_a_lease_outlives_a_holder_that_could_not_settle_it() {
 }
 
 #[tokio::test]
-async fn timed_a_change_returns_only_once_a_stalled_holder_cannot_grant() {
+async fn timed_a_pause_returns_only_after_a_stalled_holder_can_no_longer_grant() {
     let _machine = MachineLock::alone();
     let (cluster, leader, holder) = fast_cluster().await;
     cluster.at(holder).granted_fast("r", json!({})).await;
@@ -62,6 +62,8 @@ async fn timed_a_retried_change_also_waits_for_a_stalled_holder() {
     cluster.node(holder).suspend();
 
     let (api, smaller) = (cluster.at(leader), json!({"limits": concurrency(1), "grants": "fast"}));
+    // Retry the PUT as soon as the first one has changed the version. Whichever of the two returns
+    // first, the holder must have stopped granting by then.
     let repeat = async {
         while api.get("/v1/resources/r").await.body["version"] == 1 {}
         api.put("/v1/resources/r", smaller.clone()).await
@@ -114,6 +116,7 @@ async fn a_fast_global_resource_keeps_its_clients_in_their_region() {
             let lease = client.granted_fast("r", json!({})).await;
             assert!(lease.id().starts_with(GLOBAL));
             let released = client.release(&lease.id()).await;
+            // Clients follow this header, so it must not name the leader of the global group.
             let named = [&lease, released.is(200)].map(|it| it.header("ratequeue-leader"));
             (named == [Some(leader.as_str()); 2]).then_some(())
         })

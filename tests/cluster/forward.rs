@@ -101,6 +101,7 @@ async fn every_node_serves_every_request() {
     let cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     for serving in 1..=3 {
+        // `next` and `last` are the other two nodes. Each must see a change at once.
         let (node, next, last) =
             (cluster.at(serving), cluster.at(serving % 3 + 1), cluster.at((serving + 1) % 3 + 1));
         let name = format!("made-at-{serving}");
@@ -193,7 +194,7 @@ async fn a_waiter_at_a_follower_keeps_its_position_while_it_is_connected() {
     assert_eq!(
         node.lease(&abandoned).await.is(200).str("state"),
         "cancelled",
-        "a waiter that no client polls is cancelled"
+        "a waiter that no client polls must be cancelled"
     );
 
     let waiting: Vec<Value> =
@@ -217,8 +218,8 @@ async fn a_waiter_whose_node_dies_keeps_its_position_by_retrying_at_another() {
     let third = wait_at(cluster.at(followers[0]), "third").await;
 
     cluster.node_mut(followers[0]).kill().await;
-    assert!(first.task.await.unwrap().is_err(), "the long poll fails when its node dies");
-    assert!(third.task.await.unwrap().is_err(), "the long poll fails when its node dies");
+    assert!(first.task.await.unwrap().is_err(), "the long poll must fail when its node dies");
+    assert!(third.task.await.unwrap().is_err(), "the long poll must fail when its node dies");
     let node = cluster.at(followers[1]);
 
     for (key, id, position) in [("third", &third.id, 3), ("first", &first.id, 1)] {

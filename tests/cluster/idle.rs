@@ -37,6 +37,7 @@ async fn an_idle_cluster_writes_nothing() {
         (field_of_all_views(&cluster, "term").await == terms).then_some((before, after))
     })
     .await;
+    // Three nodes report two groups each.
     assert!(before.len() == 6 && before.iter().all(Value::is_u64), "{before:?}");
     assert_eq!(after, before);
 }

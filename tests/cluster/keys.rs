@@ -37,6 +37,7 @@ async fn timed_a_revoked_key_stays_valid_only_on_a_partitioned_node() {
     let again = cluster.cli(&["init"]).await;
     assert!(!again.status.success(), "repeating init without an API key must fail");
 
+    // A key that is created at any node is valid at all nodes at once.
     let mut last = None;
     for id in 1..=3 {
         let created = create_reader_key(&admin(id)).await;
@@ -49,6 +50,7 @@ async fn timed_a_revoked_key_stays_valid_only_on_a_partitioned_node() {
 
     let created = last.unwrap();
     let reader = |id| cluster.at(id).with_key(created.str("key"));
+    // Revoke the last key while node 3 is partitioned.
     network.cut(3, Cut::Link);
     eventually("the key is revoked", || async {
         // If a response was lost, the retry gets 404 because the key is already revoked.
@@ -89,6 +91,7 @@ async fn invalid_keys_get_401_without_a_quorum() {
     }
     let status_for =
         async |key: &str| cluster.at(1).with_key(key).get("/v1/keys/self").await.status;
+    // A key that the node does not know might be new, so checking it needs a quorum.
     let unknown = format!("rq_{}_{}", "0".repeat(16), "0".repeat(64));
     eventually("the quorum is lost", async || (status_for(&unknown).await == 503).then_some(()))
         .await;

@@ -58,6 +58,7 @@ async fn the_level_rises_once_the_last_member_supports_it() {
         .problem(503, "feature-not-enabled")
         .assert_detail(&["Node 3"]);
 
+    // A name with a slash also needs level 2.
     let definition = json!({"limits": concurrency(1)});
     for id in [1, 2, OLD_NODE] {
         let response =
@@ -87,7 +88,7 @@ async fn the_level_rises_once_the_last_member_supports_it() {
         .await;
     }
     put_level_2_resource(&cluster, OLD_NODE).await.is(201);
-    // The global group, which holds the catalog, may raise its level a moment later.
+    // The global group, which holds the resource names, may raise its level a moment later.
     eventually("a name that needs level 2 is accepted", || async {
         let response =
             cluster.at(OLD_NODE).put("/v1/resources/azure%2Fgpt-4.1", definition.clone()).await;
@@ -113,7 +114,7 @@ async fn the_level_rises_once_the_last_member_supports_it() {
     cluster.assert_converged(&[1, 2, OLD_NODE]).await;
 }
 
-/// An older version that joins learns the level from the log, or from a snapshot.
+/// Node 4 tries to join with an older version, and then a member is rolled back to that version.
 #[tokio::test]
 async fn a_node_that_does_not_support_the_level_cannot_join_or_restart() {
     let _machine = MachineLock::shared();
@@ -153,7 +154,7 @@ async fn levels_at(cluster: &Cluster, id: u64) -> [u64; 2] {
 }
 
 #[tokio::test]
-async fn a_new_cluster_has_its_level_when_it_is_ready() {
+async fn a_node_of_a_new_cluster_is_ready_only_once_the_level_is_raised() {
     let _machine = MachineLock::shared();
     // Node 4 is a learner of the global group, and joins it last.
     for level_max in [None, Some(2)] {
@@ -184,6 +185,8 @@ async fn an_upgraded_region_can_be_rolled_back_while_another_is_not_upgraded() {
         cluster.node(id).ready().await;
     };
 
+    // Upgrade only the EU node, and allow time for a raise. Its region must stay at level 2, so
+    // that the node can be rolled back.
     restart(&mut cluster, 1, None).await;
     sleep_until(Instant::now() + Duration::from_millis(1_500)).await;
     assert_eq!(levels_at(&cluster, 1).await, [2, 2]);

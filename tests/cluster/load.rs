@@ -175,7 +175,7 @@ async fn run_worker(
         let lease = match client.acquire(&resource, &request, &Client::new_key(), |_| {}).await {
             Ok(lease) if lease.state == LeaseState::Held => lease,
             Ok(lease) => {
-                recorder.record_failure(format!("acquire came to {lease:?}"));
+                recorder.record_failure(format!("acquire returned {lease:?}"));
                 continue;
             }
             Err(error) => {

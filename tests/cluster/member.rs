@@ -233,7 +233,7 @@ impl Member {
         assert_eq!(
             self.wait_for_exit().await.code(),
             Some(0),
-            "node {} exits cleanly on SIGTERM",
+            "node {} did not exit cleanly on SIGTERM",
             self.id
         );
     }

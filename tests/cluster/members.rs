@@ -73,7 +73,7 @@ async fn a_fourth_node_joins_and_another_leaves() {
     assert!(loaded.add(4).await.contains("node 4 votes in group eu now"));
     wait_for_voters(&loaded.cluster, &[1, 2, 3, 4], &[1, 2, 3, 4]).await;
     let again = assert_success(&loaded.cluster.cli(&["add-node", "--id", "4"]).await);
-    assert!(again.contains("node 4 votes"), "add-node is idempotent: {again}");
+    assert!(again.contains("node 4 votes"), "add-node must be idempotent: {again}");
     wait_for_voters(&loaded.cluster, &[1, 2, 3, 4], &[1, 2, 3, 4]).await;
     loaded.cluster.at(4).get("/readyz").await.is(200);
     loaded.cluster.at(4).create("by-the-new-one", concurrency(1)).await;
@@ -90,7 +90,7 @@ async fn a_fourth_node_joins_and_another_leaves() {
     loaded.cluster.node_mut(leader).stop().await;
     let output =
         assert_success(&loaded.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
-    assert!(output.contains("is not a member"), "remove-node is idempotent: {output}");
+    assert!(output.contains("is not a member"), "remove-node must be idempotent: {output}");
     loaded.stop_and_check(&rest).await;
 }
 
@@ -113,6 +113,7 @@ async fn a_lost_node_is_replaced_by_one_with_a_new_id() {
     let rest: Vec<u64> = (1..=4).filter(|id| *id != lost).collect();
 
     wait_for_voters(&loaded.cluster, &rest, &rest).await;
+    // The replacement must be a new node, or the group would shrink.
     let third = rest.iter().find(|id| **id != 4).unwrap().to_string();
     let shrink = loaded.cluster.cli(&["replace-node", "--id", "4", "--with", &third]).await;
     assert_failure(
@@ -170,6 +171,7 @@ async fn a_change_that_would_cost_the_majority_is_rejected() {
     let mut cluster = Cluster::formed(3).await;
     let followers = cluster.followers().await;
     cluster.node_mut(followers[0]).kill().await;
+    // With one follower dead, neither of the two live nodes can be removed.
     let output = cluster.cli(&["remove-node", "--id", &followers[1].to_string()]).await;
     assert_failure(&output, 1, &["only 1 of the 2 voters", "not a majority"]);
     let leader = cluster.leader().await;
@@ -193,11 +195,11 @@ async fn a_change_that_would_cost_the_majority_is_rejected() {
 }
 
 #[tokio::test]
-async fn add_node_rejects_an_id_that_is_taken() {
+async fn an_unreachable_or_wiped_node_cannot_be_added() {
     let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
 
-    // Try a node that is not running, and then one with another cluster's data.
+    // Try a node that is not running. With the data of another node, it does not even start.
     let other = Cluster::formed(1).await;
     cluster.configure_node(4);
 
@@ -251,7 +253,7 @@ async fn transfer_leader_and_drain_move_the_leadership() {
     let leader = loaded.cluster.leader().await;
     assert_ne!(leader, 1);
     let output = assert_success(&loaded.cluster.cli(&["drain", "--id", "1"]).await);
-    assert!(output.contains("node 1 leads no group"), "drain is idempotent: {output}");
+    assert!(output.contains("node 1 leads no group"), "drain must be idempotent: {output}");
 
     assert_failure(
         &loaded.cluster.cli(&["transfer-leader", "--to", "9"]).await,
@@ -337,7 +339,7 @@ async fn slow_a_node_that_is_far_behind_catches_up() {
     );
     assert!(
         !cluster.node(4).log().contains("snapshot installed"),
-        "node 4 catches up from the log"
+        "node 4 must catch up from the log"
     );
     drop(writers);
 
@@ -354,7 +356,7 @@ async fn slow_a_node_that_is_far_behind_catches_up() {
     println!("members: a node that needed a snapshot votes after {:.1?}", start.elapsed());
     assert!(
         cluster.node(5).log().contains("snapshot installed"),
-        "node 5 catches up from a snapshot"
+        "node 5 must catch up from a snapshot"
     );
 
     cluster.assert_converged(&[1, 2, 3, 4, 5]).await;

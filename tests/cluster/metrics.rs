@@ -71,7 +71,8 @@ fn lint(text: &str) {
     );
 }
 
-/// Runs three groups: `eu`, `us` and `global`.
+/// Some metrics appear only once their feature is used, so the test uses each feature: TLS,
+/// checkpoints, lanes, templates, fast grants, the adaptive pace, budgets and a second region.
 #[tokio::test]
 async fn busy_nodes_export_exactly_the_documented_metrics() {
     let _machine = MachineLock::shared();
@@ -130,7 +131,7 @@ async fn busy_nodes_export_exactly_the_documented_metrics() {
         assert!(unknown.is_empty(), "not documented: {unknown:?}");
         let missing: Vec<_> = documented.difference(&exported).collect();
         if !missing.is_empty() {
-            eprintln!("not told yet: {missing:?}");
+            eprintln!("not exported yet: {missing:?}");
         }
         missing.is_empty().then_some(())
     })

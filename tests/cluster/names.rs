@@ -37,7 +37,8 @@ fn url(id: u64) -> String {
 struct NamedCluster {
     cluster: Cluster,
     network: Network,
-    /// The host number of each node whose name resolves.
+    /// The host number of each node whose name resolves. It selects the node's IP addresses, and
+    /// equals the node's id until the node moves.
     hosts: BTreeMap<u64, u8>,
     /// The files that replace `/etc/hosts` and `/etc/resolv.conf` on every node.
     dns_files: [PathBuf; 2],
@@ -45,15 +46,15 @@ struct NamedCluster {
 }
 
 impl NamedCluster {
-    /// Sets up three stopped nodes. The name of node `unresolved` does not resolve yet.
-    /// Returns `None` if the test must be skipped.
+    /// Sets up three stopped nodes. The name of node `unresolved` does not resolve yet; with 0,
+    /// all names resolve. Returns `None` if the test must be skipped.
     fn configured(unresolved: u64) -> Option<Self> {
         let network = match Network::create(3) {
             Ok(network) => network,
             Err(error)
                 if std::env::var("RATEQUEUE_TEST_NO_NETNS").is_ok_and(|value| value == "1") =>
             {
-                println!("names: left out: {error}");
+                println!("names: skipped: {error}");
                 return None;
             }
             Err(error) => panic!(
@@ -66,6 +67,7 @@ impl NamedCluster {
             (u64::from(id), REGION.to_owned(), network.addresses(id), Some(network.namespace(id)))
         });
         let mut cluster = Cluster::of("test", network.addresses(1).http.ip(), nodes.collect());
+        // Rewrite the cluster file with host names. `[7..]` strips `http://`.
         let node = |id| {
             format!(
                 "{{ id = {id}, http = '{}', peer = 'node-{id}-peer.ratequeue:7700' }}",
@@ -239,7 +241,7 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
     .await;
     let file = named.cluster.file.to_str().unwrap().to_owned();
     let early = named.run(&["cluster", "init", "--cluster", &file]).await;
-    assert_eq!(early.status.code(), Some(1), "init fails while node 3 is unreachable");
+    assert_eq!(early.status.code(), Some(1), "init must fail while node 3 is unreachable");
     named.set_host(3, 3);
     named.cluster.node(3).wait_serving().await;
 
@@ -253,7 +255,8 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
     assert_eq!(named.leader(1).await, url(leader));
 
     // Move a follower, then the leader, then the next leader. Each time, the worker runs in the
-    // namespace of a node that does not move.
+    // namespace of a node that does not move. `None` stands for the current leader, and hosts 4
+    // to 6 are unused addresses.
     let follower = named.cluster.follower().await;
     for (nth, moving) in (0..).zip([Some(follower), None, None]) {
         let leader = named.cluster.leader().await;
@@ -276,7 +279,7 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
         assert_eq!(
             named.cluster.at(id).lease(&kept).await.is(200).str("state"),
             "held",
-            "no lease is lost"
+            "the lease was lost"
         );
     }
 

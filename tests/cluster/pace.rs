@@ -9,6 +9,7 @@ use crate::machine_lock::MachineLock;
 
 const DAY_MS: u64 = 86_400_000;
 
+/// Returns an adaptive resource with two limits of 1,000: `tpm` per minute and `tpd` per day.
 fn adaptive() -> Value {
     let limit = |window_ms| json!({"kind": "rate", "quota": 1_000, "window_ms": window_ms});
     json!({"limits": {"tpm": limit(60_000), "tpd": limit(DAY_MS)}, "feedback": {"adaptive": true}})
@@ -49,6 +50,8 @@ async fn the_pace_and_a_debit_survive_a_failover_and_a_restart() {
     for path in ["/v1/resources/r", "/v1/resources/brief"] {
         client.send_with_retry(Method::PUT, path, &[], Some(adaptive())).await.is(201);
     }
+    // The provider's headers for each resource. `limit` sets the pace, and `remaining` debits the
+    // difference until `reset_ms` has passed.
     let reports = [
         (
             "r",
@@ -86,6 +89,7 @@ async fn the_pace_and_a_debit_survive_a_failover_and_a_restart() {
     cluster.assert_converged(&[1, 2, 3]).await;
     assert_feedback_holds(&client).await;
 
+    // A resume clears the pace and the debit, so the whole quota is available.
     post(&client, "/v1/resources/r/resume", json!({})).await.is(200);
     client.granted("r", json!({"load": 1_000})).await;
 }
@@ -125,6 +129,7 @@ async fn level_4_rejects_adaptive_and_applies_only_the_remaining_field() {
     assert_rejects_bad_observations(client).await;
     cluster.assert_converged(&[1, 2, 3]).await;
 
+    // After the upgrade, the last debit of level 4 still applies.
     cluster.node_mut(3).stop().await;
     cluster.node_mut(3).level_max = None;
     cluster.node_mut(3).start().await;
@@ -137,6 +142,7 @@ async fn level_4_rejects_adaptive_and_applies_only_the_remaining_field() {
     assert_rejects_bad_observations(client).await;
 }
 
+/// Asserts that every route rejects an out-of-range or mistyped `limit` or `reset_ms`.
 async fn assert_rejects_bad_observations(client: &Client) {
     let id = client.granted("r", json!({"load": 0})).await.id();
     for (field, value) in [

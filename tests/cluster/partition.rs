@@ -33,7 +33,7 @@ pub fn network() -> Option<Network> {
     match Network::create(3) {
         Ok(network) => Some(network),
         Err(error) if std::env::var("RATEQUEUE_TEST_NO_NETNS").is_ok_and(|value| value == "1") => {
-            println!("partition: left out: {error}");
+            println!("partition: skipped: {error}");
             None
         }
         Err(error) => panic!(
@@ -103,7 +103,7 @@ async fn timed_a_node_returning_from_a_partition_does_not_depose_the_leader() {
     }
 
     println!(
-        "partition: no-quorum {detection_times:.0?} after the cut, then within {latencies:.0?}"
+        "partition: no-quorum {detection_times:.0?} after the partition, latency {latencies:.0?}"
     );
     let history = load.stop().await;
     println!("partition: {} grants, (leader, term) {leaders:?}", history.grants.len());

@@ -68,7 +68,7 @@ async fn timed_a_paused_leader_makes_no_stale_grants() {
     let history = load.stop().await;
     let gap = history.longest_gap(paused, grants_resumed);
     println!(
-        "pause: {} grants, gap {gap:.0?}, {failover_grants} to who left",
+        "pause: {} grants, gap {gap:.0?}, {failover_grants} grants to workers that failed over",
         history.grants.len()
     );
     assert!(gap <= GAP_MAX, "no lease was granted for {gap:.0?}");
@@ -76,6 +76,7 @@ async fn timed_a_paused_leader_makes_no_stale_grants() {
     let history = history.merge(failover_history);
     history.assert_no_failures();
     history.assert_within_limits(LIMITS);
+    // The current leader must know every lease that a client received.
     let at_leader = cluster.at(cluster.leader().await);
     let reads = history
         .grants

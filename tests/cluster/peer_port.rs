@@ -55,7 +55,7 @@ async fn garbage_at_the_peer_port_changes_nothing() {
         {
             assert!(
                 send_until_closed(&cluster, id, bytes).await < 2_048,
-                "an unknown client gets at most a short rejection"
+                "an unknown client got more than a short rejection"
             );
         }
     }
@@ -110,7 +110,7 @@ async fn a_node_of_another_cluster_cannot_connect() {
     })
     .await;
     let listed = ours.at(our_node).get("/v1/resources").await;
-    assert_eq!(listed.is(200).body["items"], json!([]), "no foreign resource was replicated");
+    assert_eq!(listed.is(200).body["items"], json!([]), "a foreign resource was replicated");
 
     ours.node_mut(our_node).kill().await;
     ours.node_mut(our_node).args.clear();

@@ -52,6 +52,7 @@ async fn create(client: &Client, name: &str, placement: &str, slots: u64) {
     client.put(&format!("/v1/resources/{name}"), resource).await.is(201);
 }
 
+/// Acquires a lease that outlasts the test.
 async fn hold(client: &Client, name: &str) -> ApiResponse {
     client.granted(name, json!({"ttl_ms": TTL_MS})).await
 }
@@ -72,7 +73,7 @@ async fn assert_held(client: &Client, leases: &[ApiResponse]) {
 }
 
 #[tokio::test]
-async fn one_surviving_directory_brings_back_every_resource_and_lease() {
+async fn a_cluster_is_restored_from_the_data_directory_of_its_last_node() {
     let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     let (client, backup) = (cluster.at(1).clone(), temp_path(&cluster, "last.rqb"));
@@ -90,7 +91,7 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
         cluster.assert_converged_in(group, &[1, 2, 3]).await;
     }
 
-    // The survivor misses the last grants.
+    // Node 3, whose directory will be the only one left, misses the last two grants.
     cluster.node_mut(3).kill().await;
     let retrying = cluster.client();
     let mut missed_grants = Vec::new();
@@ -101,12 +102,14 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
     for id in [1, 2] {
         cluster.node_mut(id).kill().await;
     }
+    // In any order of the directories, the backup takes the newest log. Its regional group has 302
+    // leases: 300 of `pool`, the lease of `one`, and the grant of `pool` that node 3 missed.
     for ids in [[3, 1, 2], [2, 1, 3]] {
         assert_success(&back_up_offline(&cluster, &ids, &backup, &[]).await);
         let contents = assert_success(&run(&["verify", "--backup", &backup], &[]).await);
         assert!(
             contents.contains("2 resources, 302 leases"),
-            "the backup uses the newest log: {contents}"
+            "the backup must use the newest log: {contents}"
         );
     }
     for id in [1, 2] {
@@ -114,6 +117,8 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
     }
 
     cluster.node_mut(3).start().await;
+    // Without a quorum, `doctor` and `backup` point to an offline backup, which needs a stopped
+    // node.
     let diagnosis = stdout(&cli(&cluster, &["doctor"]).await);
     assert!(diagnosis.contains("ratequeue backup --data DIR"), "{diagnosis}");
     assert!(!diagnosis.contains("replace-node"), "{diagnosis}");
@@ -133,7 +138,7 @@ async fn one_surviving_directory_brings_back_every_resource_and_lease() {
     assert!(assert_success(&output).contains("groups eu global"), "{output:?}");
     assert!(stderr(&output).contains("newest entries may be missing"), "{output:?}");
     let restored = restore(&mut cluster, &backup).await;
-    assert!(stdout(&restored).contains("operator"), "restore lists the API keys: {restored:?}");
+    assert!(stdout(&restored).contains("operator"), "restore must list API keys: {restored:?}");
 
     assert_eq!(resources(&client).await, before);
     assert_held(&client, &held).await;
@@ -184,11 +189,13 @@ async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
     for id in [1, 2] {
         cluster.node_mut(id).kill().await;
     }
+    // An offline backup follows the same rule.
     let offline = temp_path(&cluster, "offline.rqb");
     let output = back_up_offline(&cluster, &[1, 2], &offline, &[]).await;
     assert_failure(&output, 1, &["group ap", "--allow-partial"]);
     let output = back_up_offline(&cluster, &[1, 2], &offline, &["--allow-partial"]).await;
     assert!(assert_success(&output).contains("groups eu us global (without ap)"), "{output:?}");
+    // With node 3's directory, the backup is complete. A directory may be listed twice.
     let output = back_up_offline(&cluster, &[1, 2, 3, 1], &offline, &[]).await;
     assert!(assert_success(&output).contains("groups ap eu us global,"), "{output:?}");
 

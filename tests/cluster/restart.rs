@@ -27,6 +27,7 @@ async fn the_last_key_change_survives_a_crash_without_a_global_quorum() {
             reader.get("/v1/keys/self").await.is(401);
         }
 
+        // Without node 2, the global group has no quorum, so node 1 must rely on its own disk.
         cluster.node_mut(2).kill().await;
         cluster.node_mut(1).kill().await;
         cluster.node_mut(1).start().await;
@@ -54,5 +55,6 @@ async fn only_the_owner_can_read_the_data_directory() {
     let mut node = start.data(&data).run().await;
     node.client.create("r", concurrency(1)).await;
     node.stop().await;
+    // The lower bound only ensures that the check has seen the files of a running node.
     assert!(count_private_files(&data) >= 7);
 }

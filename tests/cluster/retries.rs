@@ -16,6 +16,7 @@ async fn a_rejected_replacement_can_be_retried_and_allows_no_unauthenticated_acc
         cluster.cli(&["replace-node", "--id", id, "--with", "4", "--api-key", &key]).await
     };
 
+    // These commands are rejected for lack of a key, and the replacement because no node 33 exists.
     for command in [&["add-node", "--id", "4"][..], &["rebalance"]] {
         assert_failure(&cluster.cli(command).await, 1, &["requires an API key"]);
     }
@@ -35,6 +36,7 @@ async fn a_rejected_replacement_can_be_retried_and_allows_no_unauthenticated_acc
             assert_eq!(client.get(path).await.status, 503, "{path}");
         }
     }
+    // Node 4 has no keys yet, but must not let a client create the first one.
     let first_key = json!({"name": "k", "scopes": [{"action": "cluster"}]});
     for client in [anonymous, &unknown_key_client] {
         assert!(client.post("/v1/keys", first_key.clone()).await.status >= 400);

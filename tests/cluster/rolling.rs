@@ -12,7 +12,8 @@ use crate::machine_lock::MachineLock;
 const LIMITS: Limits = Limits { slots: 10, rate: 50, window: Duration::from_millis(50) };
 const WORKERS: usize = 16;
 
-/// The design target is 200 ms. This bound allows for a busy machine.
+/// The longest allowed gap between grants. The design target is 200 ms, and this bound allows for a
+/// busy machine.
 const GAP_MAX: Duration = Duration::from_secs(1);
 
 /// Stops and restarts a node. Returns the times at which the stop began and the node had caught up.
@@ -27,7 +28,7 @@ async fn restart(cluster: &mut Cluster, id: u64) -> (Instant, Instant) {
     if leader == id {
         assert!(
             shutdown_log.contains("leading=false"),
-            "the leader transfers leadership before it exits: {shutdown_log}"
+            "the leader exited without transferring leadership: {shutdown_log}"
         );
         assert_ne!(cluster.leader().await, id);
     }

@@ -30,6 +30,7 @@ async fn acquire_from_pool(client: &Client, key: &str, body: Value) -> ApiRespon
 }
 
 /// Creates a resource with one slot, which is held, and three lanes with waiters of unequal loads.
+/// Each lane has six waiters, and `metadata.n` is a waiter's arrival number, from 0 to 17.
 async fn fill_lanes(client: &Client, resource: &str) {
     let body = json!({
         "limits": concurrency(1),
@@ -74,6 +75,7 @@ async fn lanes_keep_their_order_when_the_leader_is_killed() {
     // The resource `calm` gives the reference order, without a failover.
     fill_lanes(&client, "calm").await;
     let expected = next_holders(&client, "calm", 18).await;
+    // The lanes take turns, so the order must differ from the arrival order.
     assert!(!expected.is_sorted(), "{expected:?}");
 
     fill_lanes(&client, "r").await;
@@ -118,6 +120,7 @@ async fn templates_and_pools_work_from_every_region() {
         assert_eq!([&templates[0]["placement"], &templates[1]["placement"]], [EU, US]);
         assert_eq!(templates[1], client.get("/v1/templates/users").await.body);
         let instances = client.get("/v1/resources?template=users&prefix=user:").await.body;
+        // The instances are `user:1` to `user:4`. `user:own` has its own definition.
         assert_eq!(instances["items"].as_array().unwrap().len(), 4, "{instances}");
         assert_eq!(instances["items"][0]["template"], "users");
     }

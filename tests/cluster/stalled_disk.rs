@@ -18,7 +18,8 @@ use crate::machine_lock::MachineLock;
 /// Syncs block while a file of this name exists in the test's directory.
 const STALL_FILE: &str = "stalled";
 
-/// Builds the disk fault shim, and returns the environment variables that load it into a node.
+/// Builds a library that intercepts a node's syncs, to block or delay them. Returns the environment
+/// variables that load it into the node.
 fn disk_fault_env(test_dir: &TestDir) -> Vec<(&'static str, String)> {
     let dir = test_dir.path().to_str().unwrap().to_owned();
     let library = format!("{dir}/shim.so");
@@ -71,6 +72,7 @@ async fn a_full_command_queue_rejects_with_too_many_requests() {
     node.test_dir().file(STALL_FILE, "");
     let body = json!({"items": vec![json!({"resource": "r"}); BATCH_ITEMS_MAX]});
     let mut batches = JoinSet::new();
+    // Send twice as many commands as the queue holds. Only rejected batches can return.
     for _ in 0..2 * COMMANDS_WAITING_MAX / BATCH_ITEMS_MAX {
         let (client, body) = (node.client.clone(), body.clone());
         batches.spawn(async move { client.post("/v1/acquire:batch", body).await });

@@ -19,6 +19,8 @@ fn stable_columns(rows: &[Vec<&str>]) -> Vec<String> {
 /// Asserts that the output lists both groups, with all three nodes in each.
 async fn assert_groups_and_nodes(cluster: &Cluster, table: &str) {
     let rows = rows_of(table);
+    // Rows 1 and 2 describe the groups: GROUP, LEADER, TERM, VOTERS and more. From row 5, each
+    // group has one row per node: NODE, REGION, HTTP, GROUP, HEALTH, ROLE, LEADER and more.
     // `first` is the row of the group's first node.
     for (nth, (group, first)) in [(REGION, 5), (GLOBAL, 8)].into_iter().enumerate() {
         let leader = cluster.leader_of(group).await;
@@ -46,6 +48,8 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
     let leader = cluster.leader().await;
     let table = assert_success(&cluster.cli(&["status"]).await);
     let rows = rows_of(&table);
+    // The cells per line: a header and two groups, a blank line, then a header and three nodes in
+    // each of the two groups.
     assert_eq!(
         rows.iter().map(Vec::len).collect::<Vec<_>>(),
         [6, 6, 6, 0, 12, 12, 12, 12, 12, 12, 12],

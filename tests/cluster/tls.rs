@@ -48,7 +48,7 @@ async fn a_tls_cluster_bootstraps_and_survives_the_loss_of_its_leader() {
 }
 
 #[tokio::test]
-async fn three_nodes_share_one_certificate_with_the_file_names_of_a_tls_secret() {
+async fn three_nodes_share_one_certificate_in_the_layout_of_a_kubernetes_secret() {
     let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     let certs = cluster.create_certificates().await;
@@ -136,6 +136,8 @@ async fn assert_invalid_peers_are_rejected(cluster: &Cluster, certs: &Path) {
     // The connecting side trusts both CAs, but the node trusts only its own.
     let ca_bundle = read("ca.crt") + &other.certificate;
 
+    // Each case has a certificate, the error that the connecting side gets, and node 1's log line.
+    // The third certificate is valid for 0 days.
     for (identity, expected, logged) in [
         (
             ours.node(3, &[], VALIDITY_DAYS),
@@ -235,7 +237,7 @@ impl Worker {
 
     async fn stop(self) -> usize {
         self.stop_flag.store(true, Ordering::Relaxed);
-        self.task.await.expect("no request fails");
+        self.task.await.expect("a request of the worker failed");
         self.grants.load(Ordering::Relaxed)
     }
 }

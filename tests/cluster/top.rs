@@ -17,6 +17,7 @@ async fn top_fails_over_when_its_only_configured_node_dies() {
     command.arg("top").env("RATEQUEUE_URL", cluster.node(3).url());
     let mut terminal = Terminal::run(command, 80, 24);
     terminal.shows("3 nodes via node 3").await;
+    // The selected row: the resource, its waiters and its held leases.
     terminal.shows(">r 0 1").await;
 
     cluster.node_mut(3).kill().await;

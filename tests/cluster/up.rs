@@ -99,7 +99,7 @@ async fn up_names_the_port_that_is_taken_and_starts_nothing() {
             "ratequeue cluster status",
         ],
     );
-    assert!(!Path::new(data).exists(), "nothing was started");
+    assert!(!Path::new(data).exists(), "the data directory was created");
 }
 
 /// Returns true if a process is running. An exited process stays in the process table as a zombie

@@ -43,6 +43,7 @@ async fn rebalance_adds_global_voters_and_new_regions_take_over_their_votes() {
     cluster.start().await;
     cluster.init().await;
 
+    // Without the setting, five nodes should have five voters, but only a rebalance adds them.
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
     for id in cluster.ids_in(REGION) {
@@ -55,6 +56,7 @@ async fn rebalance_adds_global_voters_and_new_regions_take_over_their_votes() {
     assert_eq!(voters(&cluster).await, json!([1, 2, 3, 4, 5]));
     assert!(!advises_rebalance(&cluster).await);
 
+    // With two more regions of one node each, every region has one voter.
     for (region, id) in [("us", 6), ("ap", 7)] {
         cluster.configure_node_in(region, id).start().await;
         assert_success(&cluster.cli(&["add-node", "--id", &id.to_string()]).await);

@@ -20,7 +20,8 @@ const PARTIAL_HANDSHAKE: [u8; 3] = [0x16, 3, 1];
 /// The number of clients that stall after those bytes, which exceeds the node's connection limit.
 const STALLED_CLIENTS: usize = 400;
 
-/// Creates a CA and a certificate for `ratequeue dev`, and returns their directory.
+/// Creates a CA and a certificate for `ratequeue dev`, and returns their directory. With `force`,
+/// it overwrites existing files.
 async fn create_certificates(dir: &TestDir, force: bool) -> PathBuf {
     let certs = dir.path().join("certs");
     for subcommand in [["ca", "--name", "dev"], ["node", "--id", "1"]] {
@@ -48,6 +49,7 @@ async fn reloaded_certificates_apply_to_new_connections() {
     let connected_client = node.client.clone();
     connected_client.create("r", concurrency(1)).await;
 
+    // The node keeps its current certificate if the new file is invalid.
     dir.file("certs/node-1.crt", "broken");
     let is_logged = || async { node.stderr().contains("cannot be used").then_some(()) };
     eventually("the node logs the invalid certificate", is_logged).await;
@@ -65,6 +67,7 @@ async fn reloaded_certificates_apply_to_new_connections() {
         old_ca_client.try_request(Method::GET, "/healthz", &[], None).await.is_err(),
         "the old certificate must no longer be served"
     );
+    // A connection from before the reload keeps working.
     connected_client.granted("r", json!({})).await;
 }
 
@@ -118,7 +121,7 @@ async fn stalled_handshakes_do_not_lock_out_other_clients() {
             .expect("the node must close a stalled connection");
     });
     join_all(closed).await;
-    println!("{STALLED_CLIENTS} handshakes that stopped were over after {:.1?}", start.elapsed());
+    println!("the node closed {STALLED_CLIENTS} stalled handshakes in {:.1?}", start.elapsed());
 }
 
 #[tokio::test]
@@ -129,6 +132,7 @@ async fn an_expired_certificate_is_reported_to_clients_and_in_the_log() {
     let authority = Authority::read(&read("ca.crt"), &read("ca.key")).unwrap();
     let node = start_tls_node(&certs).await;
 
+    // A running node keeps its valid certificate if the new one, valid for 0 days, has expired.
     let expired = authority.node(1, &[Place::Ip([127, 0, 0, 1].into())], 0).unwrap();
     dir.file("certs/node-1.key", &expired.key);
     dir.file("certs/node-1.crt", &expired.certificate);
@@ -163,12 +167,14 @@ async fn plain_http_on_a_tls_port_gets_an_error_that_suggests_https() {
     response.is(400);
     assert!(response.text.contains("takes TLS only: ask https://127.0.0.1"), "{}", response.text);
 
+    // This temporary directory is deleted at once, which gives the path of a missing CA file.
     let other = create_certificates(&TestDir::new(), false).await;
     let (ca, url) = (certs.join("ca.crt"), node.url());
     let list = ["resource", "list", "--url", &url];
     let output = run(&[&list[..], &["--ca", ca.to_str().unwrap()]].concat(), &[]).await;
     assert!(output.status.success(), "{output:?}");
     let missing = other.join("ca.crt");
+    // The CLI explains each mistake: no CA, a wrong address, plain HTTP, and a missing CA file.
     for (url, ca, expected) in [
         (url.clone(), None, "pass the cluster's ca.crt with --ca or RATEQUEUE_CA"),
         (url.replace("127.0.0.1", "127.0.0.2"), Some(&ca), "Connection refused"),
@@ -213,6 +219,8 @@ async fn errors_never_quote_a_private_key() {
     let truncated = path(dir.file("truncated", &key[..150]));
     let data = path(dir.path().join("data"));
 
+    // Each case has a certificate file, a key file and the expected error. The last passes the key
+    // itself instead of its path.
     for (cert, key_file, cause) in [
         (&cert, &one_line, "no private key found: the file has no line breaks"),
         (&one_line, &valid_key, "no certificate found: the file has no line breaks"),
@@ -223,6 +231,7 @@ async fn errors_never_quote_a_private_key() {
         let output = run(&["dev", "--http", "127.0.0.1:0", "--data", &data], &env).await;
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(error.contains(cause), "{error}");
+        // The key must appear neither as text nor as a list of bytes.
         assert!(!error.contains(&key[30..50]) && !error.contains('['), "{error}");
     }
 }

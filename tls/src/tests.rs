@@ -1,4 +1,7 @@
 //! TLS handshakes, and the issuing, loading and reloading of certificates.
+//!
+//! A *subject* is the identity in a certificate, such as `ratequeue://demo/node/1`. The *peer port*
+//! connects the nodes of a cluster, and requires mutual TLS.
 
 use std::fs;
 use std::io::{self, Write};
@@ -15,6 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::issue::{Authority, Issued, Place, authority};
 use crate::{Certificates, Clients, Files, Role, Subject, accept, connect, reason};
 
+/// The validity period of the certificates. Tests use 0 days for an expired certificate.
 const DAYS: u32 = 10;
 
 /// A directory with a certificate authority and the certificates that it issues.
@@ -37,11 +41,13 @@ impl Directory {
         self.authority.node(id, &hosts, days).unwrap()
     }
 
+    /// Installs `issued` as the certificate and key files, replacing the previous ones.
     fn write(&self, issued: &Issued) {
         fs::write(self.dir.path().join("crt"), &issued.certificate).unwrap();
         fs::write(self.dir.path().join("key"), &issued.key).unwrap();
     }
 
+    /// Returns the file paths. `clients` selects whether a client must present a certificate.
     fn files(&self, clients: fn(std::path::PathBuf) -> Clients) -> Files {
         let path_of = |name| self.dir.path().join(name);
         Files { cert: path_of("crt"), key: path_of("key"), clients: clients(path_of("ca.crt")) }
@@ -71,6 +77,7 @@ async fn handshake(
         let mut stream = accept(server, server_socket).await?;
         stream.write_all(b"x").await?;
         stream.flush().await?;
+        // `ends` is the expiry of the peer's certificate.
         assert!(stream.ends().is_some_and(|ends| ends > SystemTime::now()));
         Ok(stream.subjects().pop())
     };
@@ -117,6 +124,8 @@ async fn both_sides_report_why_a_handshake_failed() {
 
     let failure_reason =
         |result: io::Result<Option<Subject>>| reason(&result.unwrap_err()).unwrap();
+    // Each case has the certificates of the server and the client, and the reason that each side
+    // must report. In the last case, the server presents a client certificate.
     for (server, client, by_server, by_client) in [
         (&node1, &expired, "its certificate has expired", "our certificate has expired"),
         (&expired, &node1, "our certificate has expired", "its certificate has expired"),
@@ -146,12 +155,14 @@ fn rejects_a_missing_mismatched_or_foreign_certificate() {
     let read = |owner| Certificates::read(directory.files(Clients::Required), owner).map(drop);
     let read_error = |owner| read(owner).unwrap_err().to_string();
 
+    // The files are missing at first. Once written, they are valid for node 1, but not for node 2.
     assert!(read_error(None).contains("crt: No such file"), "{}", read_error(None));
     directory.write(&node);
     read(Some(Subject::node("demo", 1))).unwrap();
     let other = read_error(Some(Subject::node("demo", 2)));
     assert!(other.contains("ratequeue://demo/node/1, not of ratequeue://demo/node/2"), "{other}");
 
+    // In order: the key of another certificate, an unparsable certificate, and one from another CA.
     directory.write(&Issued { key: directory.node(1, DAYS).key, ..node.clone() });
     assert!(read_error(None).contains("does not match the certificate"), "{}", read_error(None));
     directory.write(&Issued { certificate: "x".to_owned(), ..node });
@@ -177,6 +188,7 @@ fn an_error_names_the_faulty_file_and_the_cause() {
     let legacy = key.replacen("KEY-----\n", "KEY-----\nProc-Type: 4,ENCRYPTED\n\n", 1);
     let request = certificate.replace("CERTIFICATE", "CERTIFICATE REQUEST");
 
+    // Each case has the file to overwrite, its faulty content, and a part of the expected error.
     for (name, content, cause) in [
         ("key", key.replace("PRIVATE", "ENCRYPTED PRIVATE").into(), "encrypted with a password"),
         ("key", legacy.into(), "encrypted with a password"),
@@ -230,6 +242,7 @@ fn a_node_certificate_needs_the_key_usages_of_its_port() {
         let read = Certificates::read(directory.files(clients), Some(node.clone()));
         read.map(drop).map_err(|error| error.to_string())
     };
+    // Every port needs `serverAuth`. A port with mutual TLS also needs `clientAuth`.
     read(ExtendedKeyUsagePurpose::ServerAuth, Clients::Optional).unwrap();
     let error = read(ExtendedKeyUsagePurpose::ServerAuth, Clients::Required).unwrap_err();
     assert!(error.contains("crt lacks the extended key usage clientAuth"), "{error}");
@@ -240,10 +253,12 @@ fn a_node_certificate_needs_the_key_usages_of_its_port() {
 #[test]
 fn the_expiry_is_that_of_the_signing_ca_in_a_bundle() {
     let directory = Directory::new("demo");
+    // The certificate (`chain_ms`) expires after 2 days, and its CA (`ca_ms`) after 10.
     let single_ca = directory.peer(1, 2).expiry();
     assert!(single_ca.ca_ms > Some(single_ca.chain_ms));
 
     let path = directory.dir.path().join("ca.crt");
+    // Add two unrelated CAs to the bundle. One expires earlier, and the other later.
     let others = [0, 2 * DAYS].map(|days| authority("demo", days).unwrap().certificate);
     fs::write(&path, others.concat() + &fs::read_to_string(&path).unwrap()).unwrap();
     assert_eq!(directory.peer(1, 2).expiry().ca_ms, single_ca.ca_ms);
@@ -266,7 +281,7 @@ async fn reloads_changed_files_unless_they_are_invalid() {
     certificates.poll(&mut seen).await;
     assert!(
         Arc::ptr_eq(&first, &certificates.server()),
-        "files may be incomplete at the first poll"
+        "changed files must not be loaded at the first poll"
     );
     certificates.poll(&mut seen).await;
     let renewed = certificates.server();
@@ -291,11 +306,12 @@ async fn a_valid_certificate_is_replaced_only_by_a_valid_one() {
     for_servers.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let for_servers = directory.authority.sign(for_servers).unwrap();
     let for_clients = directory.authority.client("ci", DAYS).unwrap();
+    // In order: an expired certificate, one for servers only, and one for clients only.
     for invalid in [directory.node(1, 0), for_servers, for_clients] {
         directory.write(&invalid);
         certificates.poll(&mut seen).await;
         certificates.poll(&mut seen).await;
-        assert!(Arc::ptr_eq(&first, &certificates.server()), "peers would reject this certificate");
+        assert!(Arc::ptr_eq(&first, &certificates.server()), "an invalid certificate was loaded");
     }
 
     // If the current certificate has already expired, replacing it cannot make things worse.
@@ -316,6 +332,8 @@ fn all_generated_keys_are_p256() {
     }
 }
 
+/// Data that has already arrived must be readable without more input on the socket, whatever the
+/// sizes of the writes and the reads.
 #[tokio::test]
 async fn buffered_records_are_read_without_further_input() {
     let node = Directory::new("demo").peer(1, DAYS);
@@ -351,6 +369,7 @@ async fn a_forged_record_after_a_valid_one_fails_the_read_immediately() {
     let node = Directory::new("demo").peer(1, DAYS);
     let (server_socket, client_socket) = socket_pair().await;
     client_socket.set_nodelay(true).unwrap();
+    // A second handle to the client's socket, which bypasses TLS.
     let mut forger = client_socket.into_std().unwrap();
     let client_socket = TcpStream::from_std(forger.try_clone().unwrap()).unwrap();
     let (mut server, mut client) =
@@ -358,7 +377,8 @@ async fn a_forged_record_after_a_valid_one_fails_the_read_immediately() {
 
     client.write_all(b"good").await.unwrap();
     client.flush().await.unwrap();
-    // Application data of 5,120 bytes: more than the library reads together with the good record.
+    // A record header (23 for application data, version 3.3, length 20 * 256), then 5,120 bytes.
+    // That is more than the library reads together with the good record.
     forger.write_all(&[&[23, 3, 3, 20, 0][..], &[0; 5_120]].concat()).unwrap();
 
     let mut received = Vec::new();

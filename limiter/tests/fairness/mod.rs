@@ -4,6 +4,11 @@
 //!
 //! The expected shares are computed by water-filling, independently of the scheduler.
 //! `RATEQUEUE_FAIRNESS_SEEDS` sets the number of random scenarios (default 60).
+//!
+//! Limits are given by index: 0 is requests per minute (`rpm`), 1 is tokens (`itpm`), and 2 is
+//! output tokens (`otpm`). `Scenario::fixed` takes the kind of limits, the quotas of limits 0 and
+//! 1, the index of the binding limit, and a `(weight, tokens per request)` for each tenant. A
+//! ceiling or a reserve is `(limit, amount)`.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, missing_docs)]
 #![allow(clippy::wildcard_enum_match_arm, clippy::float_arithmetic)]
@@ -19,6 +24,7 @@ use scenario::{Scenario, Shape};
 
 /// The largest allowed relative error of a lane's share.
 const TOLERANCE: f64 = 0.1;
+/// The kinds of limits in random scenarios. `Preset` is listed twice to make it more likely.
 const SHAPES: [Shape; 6] = [
     Shape::Preset,
     Shape::Preset,
@@ -39,6 +45,7 @@ fn share_error(scenario: &Scenario, level: u32) -> (f64, String) {
     let used: Vec<_> = usage(scenario, level).iter().map(|used| used[scenario.binding]).collect();
     let quota = scenario.quotas[scenario.binding] as f64;
     let quota = if scenario.is_adaptive() { 0.95 * quota } else { quota };
+    // A reserve in another limit may or may not raise a share, so each share has two bounds.
     let bounds = [false, true].map(|is_generous| scenario.shares(quota, is_generous));
     let errors = used.iter().enumerate().map(|(nth, used)| {
         let (low, high) = (bounds[0][nth].min(bounds[1][nth]), bounds[0][nth].max(bounds[1][nth]));
@@ -91,7 +98,7 @@ fn lanes_get_their_shares_on_even_seeds() {
 
 /// Level 4 has the rules of release 0.2.0.
 #[test]
-fn the_random_scenarios_find_the_faults_of_level_4() {
+fn the_random_scenarios_detect_the_unfairness_of_level_4() {
     let shapes = [Shape::PacedPreset, Shape::Buckets, Shape::Windows];
     let errors =
         (1..=12).map(|seed| share_error(&Scenario::random(seed, &shapes), LEVEL_SHARING).0);
@@ -127,12 +134,14 @@ fn lanes_share_the_request_limit_when_it_is_binding() {
 /// One lane sends small requests and the other large ones. An equal number of requests for each
 /// lane would exhaust the token limit, and an equal number of tokens the request limit.
 #[test]
-fn two_limits_that_bind_are_both_used() {
+fn two_binding_limits_are_both_mostly_used() {
     for shape in [Shape::Preset, Shape::PacedPreset, Shape::Buckets, Shape::Windows] {
         let scenario = Scenario::fixed(shape, [500, 100_000], 0, &[(1, 20.0), (1, 1_000.0)]);
         let used = usage(&scenario, LEVEL_MAX);
         let (requests, tokens) = (used[0][0] + used[1][0], used[0][1] + used[1][1]);
         assert!(requests > 0.8 * 500.0 && tokens > 0.8 * 100_000.0, "{shape:?}: {used:?}");
+        // The lane with small requests gets over half of the requests, and the other lane over half
+        // of the tokens.
         assert!(used[0][0] > 250.0 && used[1][1] > 50_000.0, "{shape:?}: {used:?}");
     }
 }
@@ -165,6 +174,8 @@ fn a_lane_gets_its_whole_ceiling_despite_refunds_and_rivals() {
 /// the other lane takes the capacity that the sliding window frees.
 #[test]
 fn large_estimates_cost_a_lane_part_of_its_ceiling_in_a_window() {
+    // Each case has the load as a multiple of the usage, and the fraction of its ceiling that the
+    // lane must still get.
     for (estimate, min_fraction) in [(1.0, 0.95), (2.0, 0.85), (5.0, 0.65)] {
         let mut scenario = Scenario::fixed(Shape::Windows, [5_000, 60_000], 1, &[(1, 500.0); 2]);
         (scenario.tenants[0].estimate, scenario.tenants[0].ceiling) = (estimate, Some((1, 15_000)));
@@ -192,6 +203,8 @@ fn a_reserve_in_one_limit_takes_only_its_proportion_of_another() {
         let mut scenario = Scenario::fixed(shape, [500, 90_000], 1, &[(1, 1_000.0); 2]);
         (scenario.tenants[0].priority, scenario.tenants[1].reserve) = (0, Some((0, 100)));
         let tokens = usage(&scenario, LEVEL_MAX)[1][1];
+        // The second tenant has the lower priority, so it gets only its reserve. That is 100 of 500
+        // requests, which entitles it to a fifth of the 90,000 tokens.
         assert!((16_000.0..19_000.0).contains(&tokens), "{shape:?}: {tokens} of 18,000");
     }
 }

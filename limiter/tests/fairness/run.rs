@@ -46,6 +46,7 @@ struct Run<'a> {
     held: BTreeMap<LeaseId, usize>,
     /// The number of acquires that each tenant must still submit to refill its backlog.
     missing: Vec<usize>,
+    /// Each tenant's total usage of each limit since the warm-up.
     used: Vec<[f64; 3]>,
 }
 
@@ -116,6 +117,8 @@ impl Run<'_> {
         self.steps.insert((self.now.0 + (in_s * 1e6) as u64, self.scheduled), step);
     }
 
+    /// Applies the next tick or scheduled step, together with the acquires that refill the
+    /// backlogs.
     fn step(&mut self) {
         let next = LogTime(self.steps.first_key_value().unwrap().0.0);
         let tick = self.state.next_tick().filter(|tick| *tick < next);
@@ -210,6 +213,8 @@ impl Run<'_> {
         })
     }
 
+    /// Builds the release of a lease with its usage and the provider's feedback, and counts that
+    /// usage.
     fn release(&mut self, lease: LeaseId) -> Command {
         let (scenario, tenant) = (self.scenario, self.held.remove(&lease).unwrap());
         let mut usage = scenario.tenants[tenant].usage;

@@ -13,6 +13,7 @@ use ratequeue_limiter::{
 pub const LIMITS: [&str; 3] = ["rpm", "itpm", "otpm"];
 pub const WINDOW_S: f64 = 60.0;
 
+/// The kind of rate limits that the resource has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
     /// The current preset: adaptive buckets whose burst is the whole quota.
@@ -21,7 +22,9 @@ pub enum Shape {
     OpenPreset,
     /// The preset of 0.2.0: buckets with small bursts.
     PacedPreset,
+    /// Plain token buckets, without a preset.
     Buckets,
+    /// Plain sliding windows, without a preset.
     Windows,
 }
 
@@ -34,6 +37,7 @@ pub struct Tenant {
     pub usage: [f64; 3],
     /// The estimated tokens of a request, as a multiple of the mean usage.
     pub estimate: f64,
+    /// The mean time from a grant to its release.
     pub latency_s: f64,
     /// The lane's ceiling, as an index into [`LIMITS`] and an amount. `reserve` has the same form.
     pub ceiling: Option<(usize, u64)>,
@@ -68,8 +72,8 @@ pub fn pick<T: Copy>(dice: &mut SmallRng, options: &[T]) -> T {
 }
 
 impl Scenario {
-    /// A fixed scenario. Each tenant is given as its weight and its tokens per request, and has no
-    /// ceiling or reserve.
+    /// A fixed scenario, with `quotas` for `rpm` and `itpm`. Each tenant is given as its weight and
+    /// its tokens per request, and has no ceiling or reserve.
     pub fn fixed(shape: Shape, quotas: [u64; 2], binding: usize, tenants: &[(u64, f64)]) -> Self {
         let tenant = |(nth, (weight, tokens)): (usize, &(u64, f64))| Tenant {
             name: format!("t{nth}"),
@@ -153,6 +157,7 @@ impl Scenario {
     /// and 20 by estimate. Sometimes gives the first tenant a higher priority.
     fn add_ceilings_and_reserves(&mut self, dice: &mut SmallRng) {
         let (binding, limits) = (self.binding, self.limit_count());
+        // All reserves together take at most 45 % of the quota.
         let (quota, mut reservable) = (self.quotas[binding] as f64, 0.45);
         for tenant in self.tenants.iter_mut().skip(1) {
             let min_fraction = (20.0 * tenant.estimate).max(25.0) * tenant.usage[binding] / quota;
@@ -219,6 +224,7 @@ impl Scenario {
         };
         let shares =
             |water_level| self.tenants.iter().map(move |tenant| share(tenant, water_level));
+        // Bisect for the highest water level at which the shares fit in `total`.
         let (mut low, mut high) = (0.0, total);
         for _ in 0..50 {
             let water_level = f64::midpoint(low, high);
@@ -267,6 +273,7 @@ impl Scenario {
         };
         let is_window = self.shape == Shape::Windows;
         let is_preset = !is_window && self.shape != Shape::Buckets;
+        // The bursts of `PacedPreset`: one second's requests, and 4 % of a token quota.
         let burst = (quota / if limit == 0 { 60 } else { 25 }).max(1);
         LimitDraft {
             kind: Some(Kind::Rate),

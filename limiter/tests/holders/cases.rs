@@ -1,4 +1,7 @@
 //! Edge cases of block holders that neither the golden scripts nor the random runs reach.
+//!
+//! A *report* is the command with which a holder opens and closes blocks and settles permits. To
+//! *adopt* a permit is to turn it into a lease before it is settled.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +26,7 @@ fn resource_name() -> ResourceName {
     ResourceName::new("api").unwrap()
 }
 
+/// Builds an acquire whose idempotency key is `key`, prefixed with its owner.
 fn acquire(key: impl std::fmt::Display) -> Acquire {
     Acquire {
         request: RequestId::new(&format!("{OWNER}:{key}")).unwrap(),
@@ -62,6 +66,8 @@ impl Fixture {
             pattern: None,
         }));
 
+        // A failed request makes the holder ask for a block, which the test enlarges. The holder
+        // finds the block in the state when it builds its second report.
         assert_eq!(fixture.grant(&acquire("first")), Err(Miss::NoBlock));
         let mut sync = fixture.report(Some(1));
         sync.opens[0].units = vec![(Cost::One, caps::BLOCK_PERMITS_MAX)];
@@ -84,6 +90,8 @@ impl Fixture {
         self.holder.grant(&self.state, request, (0, LogTime(0))).map(|view| view.id)
     }
 
+    /// Builds the holder's next report. With a `salt`, the random seed for a block's lease ids, the
+    /// holder may ask for a block. With `None`, it stops granting and closes its blocks.
     fn report(&mut self, salt: Option<u128>) -> SyncBlocks {
         let mut report = Report::new(ID);
         self.holder.report(&self.state, 0, salt, &mut report);
@@ -96,7 +104,7 @@ impl Fixture {
 }
 
 #[test]
-fn reports_stay_within_the_size_limit_and_close_a_block_last() {
+fn reports_fit_the_size_limit_and_close_a_block_only_once_it_is_settled() {
     let padded = |prefix: usize, len: usize| format!("{prefix:a<len$}");
     let dimension = |nth| (LimitName::new(&format!("d{}", padded(nth, 31))).unwrap(), 1 << 48);
     let large = Acquire {
@@ -113,6 +121,7 @@ fn reports_stay_within_the_size_limit_and_close_a_block_last() {
         }
         assert_eq!(fixture.grant(&acquire("more")), Err(Miss::NoBlock));
 
+        // Enough reports to settle all permits, if each holds a little over 100 of them.
         for _ in 0..caps::BLOCK_PERMITS_MAX / 100 {
             let sync = fixture.report(None);
             assert!(postcard::to_stdvec(&sync).unwrap().len() <= caps::SYNC_BYTES_MAX);
@@ -124,6 +133,7 @@ fn reports_stay_within_the_size_limit_and_close_a_block_last() {
             (fixture.state.leases_live() as u64, fixture.blocks()),
             (caps::BLOCK_PERMITS_MAX, 0)
         );
+        // Even without blocks, the holder is kept until `BLOCK_DEMAND_US` after its last request.
         assert!(!fixture.holder.is_finished(caps::BLOCK_DEMAND_US - 1));
         assert!(fixture.holder.is_finished(caps::BLOCK_DEMAND_US));
     }
@@ -139,13 +149,17 @@ fn a_holder_does_not_reuse_a_block_that_it_has_closed() {
     fixture.report(None);
     assert!(!fixture.holder.has_blocks());
 
+    // The replica falls back to a state in which the block is still open.
     fixture.state = earlier;
     fixture.report(Some(3));
     assert_eq!(fixture.grant(&acquire("b")), Err(Miss::NoBlock));
 }
 
+/// A permit becomes a lease without its idempotency key if a committed acquire has taken that key
+/// (`duplicate`), or if it is adopted (`adopted`). It then gets an internal request id, which must
+/// still name its owner, and must be one that no client can send.
 #[test]
-fn a_lease_without_its_key_keeps_its_owner() {
+fn a_lease_without_its_idempotency_key_keeps_its_owner() {
     let mut fixture = Fixture::new();
     let (duplicate, adopted) =
         (fixture.grant(&acquire("a")).unwrap(), fixture.grant(&acquire("b")).unwrap());
@@ -162,8 +176,11 @@ fn a_lease_without_its_key_keeps_its_owner() {
     }
 }
 
+/// The group is restored from a backup that has the block, but neither of its two permits. A
+/// restore begins a new *epoch*, in which lease numbers continue after `first`. Only the permit
+/// `kept` is adopted afterwards.
 #[test]
-fn a_restored_group_ends_its_blocks_by_their_timers() {
+fn blocks_expire_after_a_restore_from_a_backup() {
     let mut fixture = Fixture::new();
     let backup = restored_copy(&fixture.state);
     let (kept, lost) =
@@ -175,11 +192,14 @@ fn a_restored_group_ends_its_blocks_by_their_timers() {
     fixture.apply(Command::Adopt(Adopt { lease: kept, owner: Some(OWNER) }));
     fixture.apply(Command::Acquire(acquire("c")));
     let held = fixture.state.held(&resource_name(), None, 9, LogTime(0)).unwrap();
+    // The adopted lease keeps its number, and the new lease is the first of the new epoch.
     assert_eq!(held.iter().map(|view| view.id.seq).collect::<Vec<_>>(), [kept.seq, first + 1]);
     while let Some(due) = fixture.state.next_due() {
         fixture.apply_at(due, Command::Tick);
         fixture.state.check().unwrap();
     }
+    // The block is removed after 67 s: 2 s of validity, a grace period of 5 s, and the default TTL
+    // of 60 s for any permits that it granted.
     assert_eq!((fixture.blocks(), fixture.state.now()), (0, LogTime(67_000_000)));
     assert!(
         !fixture.state.is_unsettled(lost, Some(OWNER)) && fixture.state.is_of_earlier_epoch(lost)
@@ -187,8 +207,9 @@ fn a_restored_group_ends_its_blocks_by_their_timers() {
 }
 
 #[test]
-fn block_timers_are_spread_over_entries() {
+fn the_expiry_of_many_blocks_is_spread_over_several_log_entries() {
     let (mut fixture, blocks) = (Fixture::new(), 3 * caps::WORK_PER_ENTRY_MAX as u64 / 4);
+    // Obtain a report that opens a block, and replay it under many holder ids.
     let mut other_holder = Holder::new(ID, resource_name());
     let request = FastRequest { acquire: &acquire("a"), owner: None, call: 1, is_keyed: false };
     other_holder.grant(&fixture.state, request, (0, LogTime(0))).unwrap_err();

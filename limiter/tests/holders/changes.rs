@@ -35,6 +35,7 @@ impl Change {
 /// One version of the resource.
 #[derive(Debug, Clone, Copy)]
 pub struct Version {
+    /// The index of the log entry that created it.
     index: u64,
     /// The true time of its commit.
     pub at: u64,
@@ -118,6 +119,8 @@ impl World {
         }
 
         let (index, grants_before) = (self.log.len() as u64 + 1, self.grants.len());
+        // Only a delete, or a put that alters the definition, creates a version. A change may
+        // be rejected only while the resource does not exist.
         let is_new = match self.commit(commands).pop().unwrap() {
             Ok(Reply::Put { resource, .. }) => resource.effective_index == index,
             Ok(reply) => reply == Reply::Deleted,
@@ -143,13 +146,14 @@ impl World {
         self.undo_later(change);
     }
 
+    /// The latest version, or a placeholder with a `percent` of 0 before the first put.
     fn newest(&self) -> Version {
         let none = Version { index: 0, at: 0, percent: 0, deletes: 0 };
         self.changes.versions.last().copied().unwrap_or(none)
     }
 
-    /// Schedules the change that makes the resource usable again. After a put, reports the current
-    /// calendar period instead.
+    /// Schedules the change that makes the resource usable again. A put needs no undoing, but may
+    /// have created a calendar limit, so the current period is announced again.
     fn undo_later(&mut self, change: Change) {
         let later = self.now + pick(&mut self.rng, &[100 * MS, 2_500 * MS, 3 * SECOND]);
         match change {

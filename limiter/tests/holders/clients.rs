@@ -1,4 +1,7 @@
 //! Acquires, releases and extends, and the guarantees that a single client can observe.
+//!
+//! A *miss* is a request that a holder cannot grant from its block. To *adopt* a permit is to turn
+//! it into a lease before its holder has settled it.
 
 use rand::RngExt;
 use ratequeue_limiter::{
@@ -33,6 +36,7 @@ pub struct Grant {
 }
 
 impl World {
+    /// Builds an acquire with a new idempotency key, without sending it.
     pub fn acquire(&mut self, load: u64, ttl_ms: u64, wait_ms: u64) -> Acquire {
         Acquire {
             request: self.next_request_id(),
@@ -77,6 +81,7 @@ impl World {
         }
     }
 
+    /// Asks the holder of node `nth` for a fast grant, and checks and records it.
     fn acquire_from_holder(&mut self, nth: usize, acquire: &Acquire) -> Result<(), Miss> {
         let (owner, is_retried) = (pick(&mut self.rng, &OWNERS), self.rng.random_ratio(1, 8));
         let request = FastRequest { acquire, owner, call: 1, is_keyed: true };
@@ -85,6 +90,7 @@ impl World {
         let now = (node.clock(self.now), node.replica.now());
         let view = node.holder.grant(&node.replica, request, now)?;
         let is_partitioned = node.is_partitioned(self.now);
+        // A retry with the same idempotency key must not get a second permit.
         if is_retried {
             assert_eq!(node.holder.grant(&node.replica, request, now), Err(Miss::Unsettled));
             self.count_situation("repeated key");
@@ -92,6 +98,7 @@ impl World {
         if is_partitioned {
             self.count_situation("grant without the leader");
         }
+        // A fast grant may overtake a waiter only for as long as a block stays valid.
         if let Some(since) = self.waiters.values().min() {
             let waited_us = self.now - since;
             assert!(waited_us <= caps::BLOCK_VALID_US, "overtakes a waiter after {waited_us} us");
@@ -149,6 +156,8 @@ impl World {
             version,
             versions,
         });
+        // The client uses the lease again never, at once, at a random time, or in its last
+        // microsecond. Committed grants matter less here, so `at % 2` skips some of them.
         let during_us = self.rng.random_range(0..ttl_us);
         let times = [None, None, Some(0), Some(during_us), Some(ttl_us - 1)];
         if let Some(after_us) = pick(&mut self.rng, &times).filter(|_| view.is_fast || at % 2 == 0)
@@ -173,6 +182,7 @@ impl World {
         assert!(self.true_time(held.deadline) >= until, "{view:?} ends before {until}");
 
         match self.rng.random_range(0..4) {
+            // The client only reads the lease.
             0 => {}
             1 => {
                 let extend = Extend::new(lease, Some(TtlMs::new(1_000).unwrap()));
@@ -199,6 +209,7 @@ impl World {
         let releases = [lease, forged].map(|lease| Command::Release(Release::new(lease, None)));
         let outcomes =
             self.commit(others.map(Command::Adopt).into_iter().chain(releases).collect());
+        // The outcomes of the two releases show that neither adoption created a lease.
         assert_eq!(outcomes[2..], [Err(Refusal::LeaseNotFound), Err(Refusal::LeaseNotFound)]);
         self.commit(vec![Command::Adopt(Adopt { lease, owner }); 2]);
     }

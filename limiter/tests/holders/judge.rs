@@ -10,22 +10,27 @@ use super::clients::{Grant, LONG_TTL_MS};
 use super::setup::{Limit, MS, Rule, SECOND};
 use super::world::World;
 
-/// No lease is used for longer than this.
+/// The longest time for which a lease is used: the longest TTL, plus one extension by a second.
 const USE_US_MAX: u64 = LONG_TTL_MS * MS + SECOND;
 
 impl World {
     pub fn check_all_grants(&mut self) {
         check_ids_and_tokens(&self.grants);
         let (versions, mut filling_grants) = (&self.changes.versions, 0);
+        // A delete resets the usage, so each *incarnation* of the resource, from its creation to
+        // its delete, is checked separately.
         for deletes in 0..=versions.last().unwrap().deletes {
             let is_same_incarnation = |grant: &&Grant| versions[grant.version].deletes == deletes;
             let grants: Vec<_> = self.grants.iter().filter(is_same_incarnation).collect();
             for limit in &self.setup.limits {
                 filling_grants += check_limit(limit, &grants, versions, deletes);
-                if let Some(window_us) = limit.metered_us().filter(|_| self.setup.is_adaptive) {
-                    let mut meter = *limit;
-                    meter.rule = Rule::Window(window_us);
-                    check_limit(&meter, &grants, versions, deletes);
+                // On an adaptive resource, every rate limit must also hold as a sliding window.
+                if let Some(window_us) =
+                    limit.adaptive_window_us().filter(|_| self.setup.is_adaptive)
+                {
+                    let mut as_window = *limit;
+                    as_window.rule = Rule::Window(window_us);
+                    check_limit(&as_window, &grants, versions, deletes);
                 }
             }
         }
@@ -84,7 +89,8 @@ fn check_limit(limit: &Limit, grants: &[&Grant], versions: &[Version], deletes: 
                 while let Some(change) = changes.next_if(|change| change.at <= grant.at) {
                     bucket.drain(change.at);
                     bucket.quota = limit.quota(change.percent);
-                    // A change forgives any debt beyond one quota.
+                    // A change forgives any debt beyond one quota, so the level is at most a full
+                    // bucket plus that debt.
                     bucket.level = bucket.level.min(2 * bucket.quota * window_us);
                 }
                 bucket.drain(grant.at);
@@ -98,7 +104,8 @@ fn check_limit(limit: &Limit, grants: &[&Grant], versions: &[Version], deletes: 
     filling_grants
 }
 
-/// A leaky bucket whose level is scaled by its window.
+/// A leaky bucket. `level` is the used units times the window in microseconds, so that it drains by
+/// exactly `quota` per microsecond.
 #[derive(Default)]
 struct Bucket {
     level: u64,

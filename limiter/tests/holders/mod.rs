@@ -1,8 +1,9 @@
 //! Simulates fast grants: real block holders run on replicas of the state, under random faults. All
 //! grants are checked against the limits in *true time*, the simulation's own exact clock.
 //!
+//! A holder sends *reports* to the leader, which open and close its blocks and settle its permits.
 //! Reports are delayed, duplicated and lost. Nodes are partitioned and restarted, their clocks
-//! drift by up to 500 ppm, and log time stops while there is no leader.
+//! drift by up to 500 ppm, and log time (the leader's clock) stops while there is no leader.
 //!
 //! Random faults rarely coincide with the expiry of a block, so the test also targets that moment.
 //! It partitions a holder that has just received a block, and then changes, pauses or saturates the
@@ -49,6 +50,11 @@ use std::collections::BTreeMap;
 use world::World;
 
 /// The situations that a default run must cover, each at least once per 20 seeds on average.
+///
+/// - A *held response* is the response to a change, delayed until no holder can use old settings.
+/// - An *adoption* turns a permit that is not settled yet into a lease, because its client uses it.
+/// - A *write-off* charges the rest of a block whose holder has stopped reporting.
+/// - A *cut* is a reduction of the pace.
 const SITUATIONS: [&str; 18] = [
     "fast grant",
     "committed grant",
@@ -92,6 +98,6 @@ fn holders_stay_within_the_limits_in_true_time() {
     println!("{total:?}");
     for situation in SITUATIONS.iter().filter(|_| runs >= 150) {
         let seen = total.get(situation).copied().unwrap_or(0);
-        assert!(seen * 20 >= runs, "only {seen} times in {runs} runs: {situation}");
+        assert!(seen * 20 >= runs, "covered only {seen} times in {runs} runs: {situation}");
     }
 }

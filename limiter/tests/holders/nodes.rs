@@ -1,4 +1,7 @@
 //! Replicas, holders and their faults.
+//!
+//! A *report* is the command with which a holder opens and closes blocks and settles permits. *True
+//! time* is the simulation's exact clock, from which the clock of a node may drift.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -32,6 +35,7 @@ struct PendingReport {
 
 pub struct Node {
     pub replica: State,
+    /// The number of log entries that the replica has applied.
     pub applied: usize,
     /// The time that an entry takes to reach the replica.
     delay_us: u64,
@@ -55,6 +59,7 @@ impl Node {
             applied: 0,
             delay_us: pick(rng, &[0, 300, 10 * MS, 150 * MS]),
             partitioned: 0..0,
+            // The clock runs 500 ppm slow (most often), exactly, or 500 ppm fast.
             clock: (1_000 * SECOND, MILLION + pick(rng, &[0, 0, 0, 500, 1_000]) - 500),
             id,
             holder: Holder::new(id, setup.resource.clone()),
@@ -100,6 +105,8 @@ impl World {
     pub fn report(&mut self, nth: usize) {
         let (node, now) = (&mut self.nodes[nth], self.now);
         node.catch_up(&self.log, now);
+        // If the previous report asked for a block: the node's clock when it asked, and the log
+        // time of the commit.
         let mut opened = None;
         match &node.pending {
             None => {}
@@ -114,6 +121,7 @@ impl World {
         }
 
         let mut report = Report::new(node.id);
+        // The salt seeds the lease ids of a new block. A report without one stops all blocks.
         let salt = Some(self.rng.random()).filter(|_| !self.rng.random_ratio(1, 300));
         let reading = node.clock(now);
         node.holder.report(&node.replica, reading, salt, &mut report);
@@ -201,6 +209,7 @@ impl World {
                 {
                     self.schedule_at(at, Action::Saturate);
                 }
+                // The holder also grants a burst, and restarts a millisecond later.
                 if kind == 4 {
                     self.schedule_at(soon, Action::Burst(nth, BurstTiming::Other));
                     self.schedule_at(soon + MS, Action::Restart(nth));
@@ -209,7 +218,8 @@ impl World {
         }
     }
 
-    /// Replaces the holder, and sometimes reboots the machine, which resets its clock.
+    /// Replaces the holder with an empty one. In two of three cases the whole process restarts, and
+    /// its clock may jump back, as after a reboot.
     pub fn restart(&mut self, nth: usize) {
         self.count_situation("restart");
         let node = &mut self.nodes[nth];

@@ -20,6 +20,7 @@ impl World {
         };
         let nth =
             self.setup.limits.iter().position(|limit| limit.rule != Rule::Concurrency).unwrap();
+        // The provider reports this percentage of the limit's base quota.
         let quota = self.setup.limits[nth].quota(pick(&mut self.rng, &[30, 45, 70, 200]));
         let name = LimitName::new(&format!("l{nth}")).unwrap();
         let feedback = Feedback {
@@ -51,12 +52,14 @@ impl World {
             if self.nodes[node].holder.has_blocks() {
                 self.count_situation("block recalled by a cut");
             }
+            // One burst just after each of the delays with which a replica may apply the cut.
             for delay_us in [0, MS, 11 * MS, 151 * MS] {
                 self.schedule_at(self.now + delay_us, Action::Burst(node, BurstTiming::Other));
             }
         }
     }
 
+    /// The current pace of the limit `nth`, or its quota if it has no pace.
     fn pace(&self, nth: usize) -> u64 {
         let usage = self.leader.usage(&self.setup.resource, self.log_time()).unwrap();
         usage.limits[nth].pace.unwrap_or(usage.limits[nth].quota)

@@ -7,6 +7,7 @@ use ratequeue_limiter::{
     QueueSpec, ResourceName, ResourceSpec,
 };
 
+/// A millisecond in microseconds, the unit of all times without an `_ms` suffix.
 pub const MS: u64 = 1_000;
 pub const SECOND: u64 = 1_000 * MS;
 /// The time between two resets of a calendar window.
@@ -32,6 +33,7 @@ pub struct Limit {
     pub rule: Rule,
     /// The quota at 100 percent. Changes scale it.
     quota: u64,
+    /// True if a request costs its load, false if it costs 1.
     counts_load: bool,
 }
 
@@ -44,6 +46,7 @@ impl Limit {
         let counts_load = rule != Rule::Concurrency && rng.random_ratio(2, 3);
         Self {
             rule,
+            // The mean load is 3, so either kind of limit allows 64 to 99 average requests.
             quota: rng.random_range(64..100) * if counts_load { 3 } else { 1 },
             counts_load,
         }
@@ -53,8 +56,9 @@ impl Limit {
         self.quota * percent / 100
     }
 
-    /// The window within which an adaptive resource admits at most this limit's quota.
-    pub fn metered_us(&self) -> Option<u64> {
+    /// The sliding window within which an adaptive resource admits at most this limit's quota,
+    /// whatever the limit's own algorithm.
+    pub fn adaptive_window_us(&self) -> Option<u64> {
         match self.rule {
             Rule::Window(us) | Rule::Bucket(us) => Some(us),
             Rule::Calendar => Some(60 * SECOND),
@@ -116,12 +120,14 @@ impl Setup {
             if rng.random_ratio(1, 4) { resource.of_template() } else { resource.clone() };
         let ttl_ms = pick(rng, &[300, 1_500, 9_000]);
         let full_us = limits.iter().map(|limit| limit.gap_us(ttl_ms)).max().unwrap();
+        // The traffic aims at all, a third or a sixth of the binding limit.
         let gap_us = (full_us * pick(rng, &[1, 3, 6])).clamp(20 * MS, 400 * MS);
         let has_rate = limits.iter().any(|limit| limit.rule != Rule::Concurrency);
         let is_adaptive = has_rate && rng.random_ratio(1, 3);
         Self { limits, resource, change_target, ttl_ms, gap_us, is_adaptive }
     }
 
+    /// The definition of the resource, with its quotas scaled to `percent`.
     pub fn spec(&self, percent: u64, grants: Grants) -> ResourceSpec {
         let named = |(nth, limit): (usize, &Limit)| {
             (LimitName::new(&format!("l{nth}")).unwrap(), limit.draft(percent))

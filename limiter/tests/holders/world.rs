@@ -1,4 +1,7 @@
 //! The simulation's event loop: true time, the log and the schedule of actions.
+//!
+//! *True time* is the simulation's exact clock, and *log time* is the leader's clock. A *report* is
+//! the command with which a holder opens and closes blocks and settles permits.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +21,12 @@ const NODES: usize = 3;
 /// Clients and faults stop at this time.
 const END_US: u64 = 40 * SECOND;
 
+/// A scheduled event. A `usize` is the index of a node, or for `UseLease` of a grant.
 #[derive(Debug)]
 pub enum Action {
     /// A client sends an acquire to a random node.
     Acquire,
-    /// Clients send acquires to one node until its holder misses.
+    /// Clients send acquires to one node until its holder can grant no more.
     Burst(usize, BurstTiming),
     /// Clients acquire through the leader until a limit is exhausted.
     Saturate,
@@ -34,7 +38,7 @@ pub enum Action {
     Claim(LeaseId),
     /// A node catches up with the log, and sends its holder's report.
     Report(usize),
-    /// A report reaches the leader.
+    /// A node's report, with its serial number, reaches the leader.
     DeliverReport(usize, u64, SyncBlocks),
     Change(Change),
     /// The provider reports a different quota.
@@ -44,9 +48,11 @@ pub enum Action {
     BeginPeriod,
 }
 
+/// A committed log entry.
 pub struct Entry {
     /// The true time of its commit.
     pub at: u64,
+    /// The log time of its commit.
     pub stamp: LogTime,
     pub commands: Vec<Command>,
 }
@@ -74,6 +80,7 @@ pub struct World {
     pub waiters: BTreeMap<LeaseId, u64>,
     /// The number of the calendar period.
     pub period: i64,
+    /// The number of times that each situation occurred, for the coverage check.
     tally: BTreeMap<&'static str, u64>,
 }
 
@@ -141,6 +148,7 @@ impl World {
                 self.repeat(gap_us, Action::Report(node));
             }
             Action::Restart(node) => self.restart(node),
+            // The remaining actions need a leader, so they are postponed while there is none.
             _ if self.now < self.leaderless_until => {
                 self.schedule_at(self.leaderless_until, action)
             }
@@ -173,6 +181,7 @@ impl World {
         match self.rng.random_range(0..12) {
             0 => self.nodes[node].partition(self.now, length_us),
             1 => self.restart(node),
+            // The group loses its leader for `length_us`.
             2 => {
                 (self.leaderless_until, self.lag_us) =
                     (self.now + length_us, self.lag_us + length_us)
@@ -187,6 +196,7 @@ impl World {
         }
     }
 
+    /// Announces the current calendar period to the state machine.
     pub fn begin_period(&mut self) {
         let (number, remaining_ms) = (self.period, PERIOD_US / MS);
         let calendars = self.leader.periods().keys().cloned();

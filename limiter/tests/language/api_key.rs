@@ -1,4 +1,5 @@
-//! The script commands for API keys.
+//! The script commands for API keys: `api_key create`, `rotate` and `revoke`. `mod.rs` has their
+//! syntax.
 
 use std::sync::Arc;
 
@@ -11,9 +12,10 @@ use super::{Result, next_number, number, request_id, take};
 
 /// Parses a change to an API key, and returns it with its label.
 pub fn change(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<(String, ChangeKey)> {
-    let verb = args.next_pos().ok_or("what is done to the key?")?.value.clone();
+    let verb = args.next_pos().ok_or("missing create, rotate or revoke")?.value.clone();
     let id = KeyId(next_number(args)?);
     let request = request_id(args, serial)?;
+    // A script gives a secret as one byte, which is repeated to fill the digest.
     let secret = SecretDigest([take(args, "secret").map(number).transpose()?.unwrap_or(0); 32]);
 
     let change = match verb.as_str() {
@@ -21,7 +23,7 @@ pub fn change(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<(String, C
             let scopes: Vec<_> = take(args, "scope").map(scope).transpose()?.into_iter().collect();
             let key = ApiKey {
                 id,
-                name: KeyName::new(&args.next_pos().ok_or("what is its name?")?.value)?,
+                name: KeyName::new(&args.next_pos().ok_or("missing key name")?.value)?,
                 scopes: scopes.into(),
                 requests_per_s: None,
                 secret,
@@ -33,7 +35,7 @@ pub fn change(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<(String, C
             KeyChange::Create { key: Arc::new(key), is_first }
         }
         "rotate" => {
-            let previous_until_ms = number(take(args, "until").ok_or("until when?")?)?;
+            let previous_until_ms = number(take(args, "until").ok_or("missing argument: until")?)?;
             let now_ms = take(args, "now").map(number).transpose()?.unwrap_or(0);
             KeyChange::Rotate { id, secret, now_ms, previous_until_ms }
         }
@@ -41,11 +43,12 @@ pub fn change(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<(String, C
             Some(now_ms) => KeyChange::RevokeAt { id, now_ms },
             None => KeyChange::Revoke(id),
         },
-        _ => return Err(format!("nothing that is done to a key: {verb}").into()),
+        _ => return Err(format!("unknown api_key command: {verb}").into()),
     };
     Ok((format!("{verb} key {}", id.0), ChangeKey { request, change }))
 }
 
+/// Parses a scope of the form `ACTION/PATTERN`.
 fn scope(text: &str) -> Result<Scope> {
     let (action, pattern) = text.split_once('/').ok_or("a scope is ACTION/PATTERN")?;
     let action = match action {
@@ -53,7 +56,7 @@ fn scope(text: &str) -> Result<Scope> {
         "read" => Action::Read,
         "resources" => Action::Resources,
         "cluster" => Action::Cluster,
-        _ => return Err(format!("no action: {action}").into()),
+        _ => return Err(format!("unknown action: {action}").into()),
     };
     Ok(Scope { action, resources: vec![NamePattern::new(pattern)?] })
 }

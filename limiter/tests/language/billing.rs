@@ -1,12 +1,14 @@
 //! The script commands for budgets, prices, daily usage and early rejection.
 //!
 //! ```text
-//! put and patch: [budgets='ENTRY ENTRY'] [shadow='ENTRY ENTRY'] [prices=KEY.N/KEY.null] [usage_days=N] [fail_fast=true]
-//! claimed put, patch and delete: [scope='PATTERN PATTERN']
+//! put and patch: [budgets='ENTRY ENTRY'] [shadow='ENTRY ENTRY'] [prices=KEY.N/KEY.null]
+//!     [usage_days=N] [fail_fast=true]
+//! put with claim=N, patch and delete: [scope='PATTERN PATTERN']
 //! release KEY [billed=DIM.N/DIM.N] [counted=LOAD] [counted_window_ms=N] [basis=estimated|unused]
 //! usage [prefix=TEXT] [lane=LANE] [from=DAY] [to=DAY]: the rows of daily usage
 //! usage period=month [...]: the monthly rows, their estimated spend and their gaps
 //! ```
+//! An `ENTRY` names a budget, as in `t:{lane}`.
 
 use goldenscript::{Argument, ArgumentConsumer};
 use ratequeue_limiter::{
@@ -36,20 +38,23 @@ pub fn add_setting(arg: &Argument, patch: &mut ResourcePatch) -> Result<bool> {
     Ok(true)
 }
 
+/// Parses `scope`, the patterns of the budgets that a change may add or remove.
 pub fn scope(args: &mut ArgumentConsumer<'_>) -> Result<BudgetScope> {
     let patterns = |text: &str| text.split(' ').map(|it| Ok(NamePattern::new(it)?)).collect();
     take(args, "scope").map(patterns).transpose()
 }
 
+/// Parses `counted`, the units that the provider counted against its quota.
 pub fn counted(args: &mut ArgumentConsumer<'_>) -> Result<Option<Load>> {
     take(args, "counted").map(load).transpose()
 }
 
+/// Parses `billed`, the usage from which the spend is computed.
 pub fn billed(args: &mut ArgumentConsumer<'_>) -> Result<Option<Load>> {
     take(args, "billed").map(load).transpose()
 }
 
-/// Lists the rows, in pages of two.
+/// Runs the `usage` query. Daily rows are read in pages of two, to exercise paging.
 pub fn usage(state: &State, args: &mut ArgumentConsumer<'_>) -> Result<String> {
     let filter = UsageFilter {
         prefix: take(args, "prefix").unwrap_or_default().to_owned(),
@@ -60,6 +65,7 @@ pub fn usage(state: &State, args: &mut ArgumentConsumer<'_>) -> Result<String> {
     if take(args, "period") == Some("month") {
         return Ok(format_months(state, &filter));
     }
+    // A page is its rows and a cursor, which is `None` on the last page.
     let next =
         |(_, after): &(_, Option<_>)| Some(state.daily_usage(&filter, Some(after.as_ref()?), 2));
     let pages = std::iter::successors(Some(state.daily_usage(&filter, None, 2)), next);
@@ -89,6 +95,7 @@ fn format_row(
     )
 }
 
+/// Parses `basis`, which states how the client knows the usage that it reports.
 pub fn basis(args: &mut ArgumentConsumer<'_>) -> Result<ratequeue_limiter::Basis> {
     use ratequeue_limiter::Basis;
     match args.lookup("basis").map(|arg| arg.value.as_str()) {

@@ -1,34 +1,82 @@
 //! The language of the golden scripts, and its parser, which produces log commands.
 //!
+//! `T` is a duration such as `90s`, and `N` a number. `KEY` is the request key of a lease.
+//!
+//! # Resources
 //! ```text
-//! put NAME LIMIT=RULE... [max_waiting=N max_wait=T ttl=T max_ttl=T] [if=absent|present|VERSION] [id=REQUEST]
-//!     [claim=N [token=N]]: only under this claim      [claim_within=T]: the `claim_ms` of its queue
-//! patch NAME [LIMIT=CHANGE|null ...] [queue=null lease=null max_waiting=N|null ...] [if=...] [id=REQUEST]
+//! put NAME LIMIT=RULE... [SETTING...] [if=absent|present|VERSION] [id=REQUEST]
+//!     [claim=N [token=N]]     creates it only under this reservation of its name
+//! patch NAME [LIMIT=CHANGE|null ...] [SETTING...] [queue=null] [lease=null] [if=...] [id=REQUEST]
 //! delete NAME [if=...] [id=REQUEST]
-//! acquire NAME [load=N|DIM.N/DIM.N] [wait=T] [prio=N] [ttl=T] [key=REQUEST] [meta.NAME=VALUE]
-//! call NAME [call=N] [as acquire]: an acquire with a call number
-//! attend KEY N      detach KEY N      raise LEVEL
-//! release KEY [used=LOAD]      extend KEY [ttl=T]      keepalive KEY...      tick
-//!     release and extend: [used=LOAD|{}] [outcome=ok|failed|throttled] [retry=T] [observed=LIMIT.N/LIMIT.N]
-//!     for each observed limit: [limit=N] [reset=T]
-//! pause NAME [for=T] [reason=TEXT] [id=REQUEST]      resume NAME [id=REQUEST]      recharge KEY      cancel KEY...
-//!     put and patch: [max_pause=T] [headroom=PERCENT] [adaptive=true]
-//! api_key create ID NAME [secret=N] [scope=ACTION/PATTERN] [first=yes] [expires=N] [id=REQUEST]
-//! api_key rotate ID secret=N until=N [id=REQUEST]      api_key revoke ID [now=N] [id=REQUEST]
-//! claim NAME PLACEMENT [after=N]      unclaim NAME NUMBER [token=N]      fence NAME NUMBER
-//! put and patch: [lane.LANE=SETTINGS|null]      acquire: [lane=LANE] [or=NAME/NAME]
-//! put '*TEMPLATE' and claim '*TEMPLATE': match=PATTERN      delete '*TEMPLATE' [force=true]
-//! set_usage NAME used=LIMIT.N/LIMIT.N [lane=LANE] [id=REQUEST]      parts NAME lane=LANE: its ceilings and reserves
-//! blockers NAME KEY: the reasons why a lease waits, or timed out
-//! period PERIOD NUMBER left=T [zone=ZONE]: the leader reports the period of a calendar
+//! pause NAME [for=T] [reason=TEXT] [id=REQUEST]
+//! resume NAME [id=REQUEST]
+//! set_usage NAME used=LIMIT.N/LIMIT.N [lane=LANE] [id=REQUEST]
+//! claim NAME PLACEMENT [after=N]    reserves a name for a group
+//! unclaim NAME NUMBER [token=N]     releases that reservation
+//! fence NAME NUMBER                 invalidates the reservations up to NUMBER
 //! ```
-//! `SETTINGS` has the form `weight.3/max.tpm.10/reserve.tpm.5/max_waiting.2`. `fast.rs` describes
-//! the commands for fast grants, and `billing.rs` those for budgets.
+//! A `SETTING` is `max_waiting=N`, `max_wait=T`, `claim_within=T` (the queue's `claim_ms`),
+//! `ttl=T`, `max_ttl=T`, `max_pause=T`, `headroom=PERCENT`, `adaptive=true`, or a lane such as
+//! `lane.LANE=weight.3/max.tpm.10/reserve.tpm.5/max_waiting.2`. In a patch, `null` resets it.
 //!
 //! `RULE` is `window/10/60s`, `bucket/10/60s`, `concurrency/2` or `rate/10/60s`, followed by
 //! optional fields: `/burst.5`, `/cost.input`, `/true_up.none`, `/overdraft.true`. A calendar
 //! window is `fixed/10/period.day/zone.CET`. `CHANGE` consists only of fields, as in
-//! `quota.20/burst.null`. A script refers to a lease by the key of its request.
+//! `quota.20/burst.null`.
+//!
+//! The name of a template is `'*NAME'`. Its `put` and `claim` take `match=PATTERN`, and its
+//! `delete` takes `force=true`.
+//!
+//! # Leases
+//! ```text
+//! acquire NAME [load=N|DIM.N/DIM.N] [wait=T] [prio=N] [ttl=T] [key=KEY] [meta.NAME=VALUE]
+//!     [lane=LANE] [or=NAME/NAME]
+//! crowd NAME N [as acquire]         N acquires in one entry
+//! call NAME [call=N] [as acquire]   an acquire with a call number, which identifies one attempt
+//! attend KEY N                      attaches the attempt N to the lease
+//! detach KEY N                      reports that the client of the attempt N has disconnected
+//! forsake KEY N                     the same, for a client that cannot return
+//! release KEY [REPORT...]
+//! extend KEY [ttl=T] [REPORT...]
+//! recharge KEY
+//! keepalive KEY...
+//! cancel KEY...
+//! ```
+//! A `REPORT` is `used=LOAD|{}`, `outcome=ok|failed|throttled`, `retry=T`,
+//! `observed=LIMIT.N/LIMIT.N`, `limit=N` or `reset=T`. The last two apply to every observed limit.
+//!
+//! # The log
+//! ```text
+//! at T              sets the log time of the following entries
+//! tick              applies an entry that only runs the work that is due
+//! begin, commit     the commands between them form one entry
+//! level LEVEL       starts over with an empty state at this feature level
+//! raise LEVEL       raises the feature level
+//! reload            rebuilds the state from its records, as a restart does
+//! period PERIOD NUMBER left=T [zone=ZONE]    the leader reports the period of a calendar
+//! ```
+//!
+//! # Queries
+//! ```text
+//! get NAME, show NAME       the definition of a resource, and its usage
+//! queue NAME, held NAME     its waiting leases, and its held leases
+//! lanes NAME                its lanes
+//! parts NAME lane=LANE      the ceilings and reserves of a lane
+//! lease KEY, age KEY        a lease, and the age of its grant
+//! blockers NAME KEY         the reasons why a lease waits, or timed out
+//! route NAME                the reservation of the template that matches a name
+//! now, due, size            the log time, the time of the next due work, and the record counts
+//! list, templates, claims, api_keys
+//! ```
+//!
+//! # API keys
+//! ```text
+//! api_key create ID NAME [secret=N] [scope=ACTION/PATTERN] [first=yes] [expires=N] [id=REQUEST]
+//! api_key rotate ID secret=N until=N [id=REQUEST]
+//! api_key revoke ID [now=N] [id=REQUEST]
+//! ```
+//!
+//! `fast.rs` describes the commands for fast grants, and `billing.rs` those for budgets.
 
 pub mod api_key;
 pub mod billing;
@@ -64,7 +112,7 @@ pub fn time_us(text: &str) -> Result<u64> {
         "s" => 1_000_000,
         "m" => 60_000_000,
         "d" => 86_400_000_000,
-        _ => return Err(format!("no unit of time: {unit}").into()),
+        _ => return Err(format!("unknown unit of time: {unit}").into()),
     };
 
     let (integer, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -95,7 +143,8 @@ fn load(text: &str) -> Result<Load> {
     }
     let mut map = BTreeMap::new();
     for part in text.split('/').filter(|part| *part != "{}") {
-        let (dimension, number) = part.split_once('.').ok_or_else(|| format!("no load: {text}"))?;
+        let (dimension, number) =
+            part.split_once('.').ok_or_else(|| format!("invalid load: {text}"))?;
         map.insert(LimitName::new(dimension)?, number.parse()?);
     }
     Ok(Load::Map(map.into()))
@@ -108,7 +157,7 @@ fn kind(text: &str) -> Result<(Kind, Option<Algorithm>)> {
         "fixed" => (Kind::Rate, Some(Algorithm::FixedWindow)),
         "rate" => (Kind::Rate, None),
         "concurrency" => (Kind::Concurrency, None),
-        _ => return Err(format!("no kind of limit: {text}").into()),
+        _ => return Err(format!("unknown kind of limit: {text}").into()),
     })
 }
 
@@ -125,7 +174,7 @@ fn true_up(text: &str) -> Result<TrueUp> {
         "both" => TrueUp::Both,
         "debit_only" => TrueUp::DebitOnly,
         "none" => TrueUp::None,
-        _ => return Err(format!("no true_up: {text}").into()),
+        _ => return Err(format!("unknown true_up: {text}").into()),
     })
 }
 
@@ -143,7 +192,8 @@ fn number<T: std::str::FromStr<Err: Error + 'static>>(text: &str) -> Result<T> {
 fn limit_patch(text: &str) -> Result<LimitPatch> {
     let mut patch = LimitPatch::default();
     for part in text.split('/') {
-        let (field, value) = part.split_once('.').ok_or_else(|| format!("no field: {part}"))?;
+        let (field, value) =
+            part.split_once('.').ok_or_else(|| format!("not FIELD.VALUE: {part}"))?;
         match field {
             "kind" => {
                 let (kind, algorithm) = kind(value)?;
@@ -162,7 +212,7 @@ fn limit_patch(text: &str) -> Result<LimitPatch> {
             "period" => patch.period = parse_patch(value, sharing::period)?,
             "zone" => patch.time_zone = parse_patch(value, sharing::zone)?,
             "true_up" => patch.true_up = parse_patch(value, true_up)?,
-            _ => return Err(format!("no field of a limit: {field}").into()),
+            _ => return Err(format!("unknown field of a limit: {field}").into()),
         }
     }
 
@@ -178,7 +228,8 @@ fn limit_draft(text: &str) -> Result<LimitDraft> {
     draft.window_ms = parts.next_if(|part| !part.contains('.')).map(time_ms).transpose()?;
 
     for part in parts {
-        let (field, value) = part.split_once('.').ok_or_else(|| format!("no field: {part}"))?;
+        let (field, value) =
+            part.split_once('.').ok_or_else(|| format!("not FIELD.VALUE: {part}"))?;
         match field {
             "window" => draft.window_ms = Some(time_ms(value)?),
             "burst" => draft.burst = Some(number(value)?),
@@ -188,13 +239,14 @@ fn limit_draft(text: &str) -> Result<LimitDraft> {
             "period" => draft.period = Some(sharing::period(value)?),
             "zone" => draft.time_zone = Some(sharing::zone(value)?),
             "algorithm" => draft.algorithm = self::kind(value)?.1,
-            _ => return Err(format!("no field of a limit: {field}").into()),
+            _ => return Err(format!("unknown field of a limit: {field}").into()),
         }
     }
 
     Ok(draft)
 }
 
+/// Parses the `if` argument, the precondition of a change.
 fn condition(args: &mut ArgumentConsumer<'_>) -> Result<Condition> {
     Ok(match args.lookup("if").map(|arg| arg.value.as_str()) {
         None => Condition::Any,
@@ -211,14 +263,15 @@ fn take<'a>(args: &mut ArgumentConsumer<'a>, key: &str) -> Option<&'a str> {
 
 /// Parses the name of a resource, or `*NAME` for a template.
 pub fn resource(args: &mut ArgumentConsumer<'_>) -> Result<ResourceName> {
-    let name = &args.next_pos().ok_or("which resource?")?.value;
+    let name = &args.next_pos().ok_or("missing resource name")?.value;
     Ok(match name.strip_prefix('*') {
         Some(template) => ResourceName::new(template)?.of_template(),
         None => ResourceName::new(name)?,
     })
 }
 
-/// Returns the request id of a change: the `id` argument, or a generated id.
+/// Returns the request id of a change: the `id` argument, or an id generated from `serial`, a
+/// number that is unique within the script.
 fn request_id(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<RequestId> {
     Ok(RequestId::new(&take(args, "id").map_or_else(|| format!("change-{serial}"), str::to_owned))?)
 }
@@ -247,16 +300,18 @@ pub fn put(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PutResource> 
     queue.max_waiting =
         take(args, "max_waiting").map(number).transpose()?.unwrap_or(queue.max_waiting);
     let pattern = sharing::pattern(args)?;
-    let (mut limits, mut rest) = (BTreeMap::new(), ResourcePatch::default());
-    rest.grants =
+    let (mut limits, mut settings) = (BTreeMap::new(), ResourcePatch::default());
+    settings.grants =
         take(args, "grants").map_or(Ok(Patch::Keep), |text| parse_patch(text, fast::grants))?;
+    // Each remaining argument is a lane, a billing setting, or else a limit.
     for arg in args.rest_key() {
-        if !sharing::add_lane(arg, &mut rest)? && !billing::add_setting(arg, &mut rest)? {
+        if !sharing::add_lane(arg, &mut settings)? && !billing::add_setting(arg, &mut settings)? {
             limits.insert(limit_name(arg)?, limit_draft(&arg.value)?);
         }
     }
 
-    let spec = ResourceSpec::new(limits, queue, lease)?.with_feedback(feedback)?.patched(&rest)?;
+    let spec =
+        ResourceSpec::new(limits, queue, lease)?.with_feedback(feedback)?.patched(&settings)?;
     Ok(PutResource { request, resource, spec, condition, pattern })
 }
 
@@ -278,13 +333,13 @@ pub fn put_command(claim: Option<(u64, u64)>, put: PutResource, scope: BudgetSco
 
 /// Consumes the next positional argument, which must be a number.
 pub fn next_number(args: &mut ArgumentConsumer<'_>) -> Result<u64> {
-    number(&args.next_pos().ok_or("which number?")?.value)
+    number(&args.next_pos().ok_or("missing number")?.value)
 }
 
 /// Parses the arguments of `claim`.
 pub fn claim(args: &mut ArgumentConsumer<'_>) -> Result<ClaimName> {
     let resource = resource(args)?;
-    let placement = Placement::new(&args.next_pos().ok_or("for which group?")?.value)?;
+    let placement = Placement::new(&args.next_pos().ok_or("missing placement")?.value)?;
     Ok(ClaimName {
         resource,
         placement,
@@ -390,7 +445,7 @@ pub fn acquire(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Acquire> 
             .key
             .as_deref()
             .and_then(|key| key.strip_prefix("meta."))
-            .ok_or("what is this argument?")?;
+            .ok_or("unknown argument of an acquire")?;
         metadata.insert(name.to_owned(), arg.value.clone());
     }
 
@@ -421,7 +476,7 @@ pub fn feedback(args: &mut ArgumentConsumer<'_>) -> Result<Feedback> {
         outcomes.into_iter().find(|known| known.as_str() == text).ok_or("no such outcome")
     });
     let Load::Map(observed) = load(take(args, "observed").unwrap_or("{}"))? else {
-        return Err("observed is LIMIT.N".into());
+        return Err("observed must be LIMIT.N".into());
     };
     // `limit` and `reset` apply to every observed limit.
     let quota = ProviderQuota {
@@ -454,7 +509,7 @@ pub fn resume(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Resume> {
 
 /// Parses the arguments of `set_usage`.
 pub fn set_usage(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<SetUsage> {
-    let Some(Load::Map(units)) = used(args)? else { return Err("used names limits".into()) };
+    let Some(Load::Map(units)) = used(args)? else { return Err("used must be LIMIT.N".into()) };
     Ok(SetUsage {
         resource: resource(args)?,
         request: request_id(args, serial)?,

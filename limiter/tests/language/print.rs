@@ -1,5 +1,7 @@
 //! Formats outcomes, events and views for the golden scripts. Each takes one short line, in which
 //! leases are labelled with their request keys.
+//!
+//! In the output, `@N` is a log index, and a line that starts with `  . ` is an event.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -18,6 +20,7 @@ const EVENTS_LISTED_MAX: usize = 12;
 #[derive(Default)]
 pub struct Labels(BTreeMap<LeaseId, String>);
 
+/// Formats microseconds in the largest of `s`, `ms` and `us` that is exact.
 pub fn time(us: u64) -> String {
     match us {
         us if us.is_multiple_of(1_000_000) => format!("{}s", us / 1_000_000),
@@ -31,6 +34,7 @@ fn prefixed(label: &str, value: Option<impl Display>) -> String {
     value.map_or(String::new(), |value| format!("{label}{value}"))
 }
 
+/// Formats milliseconds like [`time`].
 fn ms(ms: u64) -> String {
     time(ms * 1000)
 }
@@ -55,6 +59,7 @@ fn cost(cost: &Cost) -> &str {
     }
 }
 
+/// Formats the units of a block, such as `one=10 load=100`.
 pub fn units(units: &Units) -> String {
     let units: Vec<_> = units.iter().map(|(unit, n)| format!("{}={n}", cost(unit))).collect();
     units.join(" ")
@@ -71,7 +76,8 @@ fn blocked(blocked: &Blocked) -> String {
     format!("{}, retry after {}", names.join(" "), ms(blocked.retry_after_ms))
 }
 
-/// Formats all the reasons why a request is blocked.
+/// Formats all the reasons why a request is blocked, including a pause and a deferred lease.
+/// Returns `its turn` if there is none.
 pub fn blockers(blocked: &Blocked) -> String {
     let pause = blocked.pause.map(|cause| format!("pause:{}", cause.as_str()));
     let limits = blocked.violated.iter().flatten().map(ToString::to_string);
@@ -90,6 +96,7 @@ pub fn lane_limits(LaneLimits { ceilings, reserves }: &LaneLimits) -> String {
     parts.collect::<Vec<_>>().join("; ")
 }
 
+/// Formats the reason why a command was rejected.
 pub fn refusal(refusal: &Refusal) -> String {
     match refusal {
         Refusal::LimitExceeded(cause) => format!("limit-exceeded: {}", blocked(cause)),
@@ -149,6 +156,7 @@ pub fn refusal(refusal: &Refusal) -> String {
     }
 }
 
+/// Formats a grant's spend, budget charges and warnings, each with a leading comma.
 fn bill(BillView { spend, budgets, over_budget, unpriced }: &BillView) -> String {
     let charges = budgets.iter().map(|(name, charged)| format!(", {name} {}", amounts(charged)));
     let over = over_budget.iter().map(|name| format!(", over {name}"));
@@ -246,13 +254,13 @@ pub fn claim(view: &ClaimView) -> String {
 
 /// Formats a resource, with one line for each limit and lane.
 pub fn resource(view: &ResourceView) -> String {
-    let claim = match view.spec.queue.claim_ms {
+    let claim_within = match view.spec.queue.claim_ms {
         caps::CLAIM_MS_DEFAULT => String::new(),
         claim_ms => format!(", claim within {}", ms(claim_ms)),
     };
 
     let mut lines = vec![format!(
-        "{} version {} @{}, max_waiting {}, max_wait {}, ttl {}, max_ttl {}{claim}",
+        "{} version {} @{}, max_waiting {}, max_wait {}, ttl {}, max_ttl {}{claim_within}",
         view.name,
         view.version,
         view.effective_index,
@@ -346,6 +354,7 @@ pub fn usage(usage: &ResourceUsage) -> String {
     line
 }
 
+/// Formats the response to a command.
 pub fn outcome(outcome: &Outcome) -> String {
     match outcome {
         Err(reason) => format!("refused, {}", refusal(reason)),
@@ -392,6 +401,7 @@ impl Labels {
         self.0.insert(id, label);
     }
 
+    /// Returns the label of a lease, or `?` if it has none.
     pub fn of(&self, id: LeaseId) -> &str {
         self.0.get(&id).map_or("?", String::as_str)
     }

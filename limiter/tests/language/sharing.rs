@@ -20,15 +20,17 @@ pub fn zone(text: &str) -> Result<ZoneName> {
     Ok(ZoneName::new(text)?)
 }
 
+/// Parses the arguments of `period PERIOD NUMBER left=T [zone=ZONE]`.
 pub fn begin_period(args: &mut ArgumentConsumer<'_>) -> Result<BeginPeriod> {
-    let period = period(&args.next_pos().ok_or("which period?")?.value)?;
+    let period = period(&args.next_pos().ok_or("missing period")?.value)?;
     Ok(BeginPeriod {
         calendar: Calendar { period, zone: zone(take(args, "zone").unwrap_or("UTC"))? },
-        number: args.next_pos().ok_or("which number?")?.parse()?,
-        remaining_ms: time_ms(take(args, "left").ok_or("how much of it is left?")?)?,
+        number: args.next_pos().ok_or("missing period number")?.parse()?,
+        remaining_ms: time_ms(take(args, "left").ok_or("missing argument: left")?)?,
     })
 }
 
+/// Parses `match=PATTERN`, the names that a template covers.
 pub fn pattern(args: &mut ArgumentConsumer<'_>) -> Result<Option<NamePattern>> {
     Ok(take(args, "match").map(NamePattern::new).transpose()?)
 }
@@ -37,6 +39,7 @@ pub fn lane(args: &mut ArgumentConsumer<'_>) -> Result<Option<LaneName>> {
     Ok(take(args, "lane").map(LaneName::new).transpose()?)
 }
 
+/// Parses `or=NAME/NAME`, the other resources of a pool.
 pub fn alternatives(args: &mut ArgumentConsumer<'_>) -> Result<Vec<ResourceName>> {
     let names = take(args, "or").into_iter().flat_map(|names| names.split('/'));
     names.map(|name| Ok(ResourceName::new(name)?)).collect()
@@ -52,6 +55,7 @@ pub fn add_lane(arg: &Argument, patch: &mut ResourcePatch) -> Result<bool> {
     Ok(true)
 }
 
+/// Parses the settings of a lane, such as `weight.3/max.tpm.10/reserve.tpm.null`.
 fn lane_patch(text: &str) -> Result<LanePatch> {
     let mut patch = LanePatch::default();
     let units = |text: &str| (text != "null").then(|| number(text)).transpose();
@@ -63,12 +67,13 @@ fn lane_patch(text: &str) -> Result<LanePatch> {
             ["reserve", limit, value] => {
                 insert(&mut patch.reserve, LimitName::new(limit)?, units(value)?)
             }
-            _ => return Err(format!("no setting of a lane: {part}").into()),
+            _ => return Err(format!("unknown lane setting: {part}").into()),
         }
     }
     Ok(patch)
 }
 
+/// Adds an entry to the map that a patch sets, and creates that map if necessary.
 fn insert<K: Ord, V>(patch: &mut Patch<BTreeMap<K, V>>, key: K, value: V) {
     match patch {
         Patch::Set(map) => _ = map.insert(key, value),

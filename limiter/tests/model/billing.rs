@@ -54,18 +54,22 @@ pub fn check_rates(model: &Model, id: usize, state: &State) -> Result<(), String
     })
 }
 
+/// Returns the units of the model's dimensions `a` and `b`, in that order.
 fn dimensions(units: &BTreeMap<String, u64>) -> [u64; 2] {
     DIMENSIONS.map(|name| units.get(name).copied().unwrap_or(0))
 }
 
-/// Compares all rows of daily and monthly usage with the model.
-pub fn check_rows(model: &Model, state: &State) -> Result<(), String> {
+/// Compares all rows of daily and monthly usage with the model. Reads pages of only three rows, so
+/// that paging is tested too.
+pub fn check_usage_rows(model: &Model, state: &State) -> Result<(), String> {
     check_table(model, &model.rows, state.usage_rows(), |all, at| state.daily_usage(all, at, 3))?;
     check_table(model, &model.months, state.monthly_rows(), |all, at| {
         state.monthly_usage(all, at, 3)
     })
 }
 
+/// Reads all pages of one usage table, and compares them with the model's rows. `len` is the core's
+/// row count, which includes the rows that have no date yet and that no page shows.
 fn check_table(
     model: &Model,
     expected: &Rows,
@@ -89,6 +93,7 @@ fn check_table(
     let expected_rows =
         expected.iter().filter(|((_, _, day), _)| day.is_some()).map(|(key, (row, _))| {
             let Row { leases, estimated, estimated_spend, usage } = *row;
+            // The estimated part of the spend is recorded from feature level 6 on.
             let is_known = usage.spend.is_some() && model.level > 5;
             (*key, leases, estimated, usage, is_known.then_some(estimated_spend))
         });

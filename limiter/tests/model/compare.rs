@@ -18,12 +18,13 @@ impl Run {
             ensure(!self.ids.contains(&id), || format!("{id} was issued twice"))?;
             self.ids.push(id);
         }
-        let is_numbered = self.model.leases[lease].number == id.seq;
-        ensure(self.ids.get(lease) == Some(&id) && is_numbered, || {
+        let is_same_number = self.model.leases[lease].number == id.seq;
+        ensure(self.ids.get(lease) == Some(&id) && is_same_number, || {
             format!("lease {lease} is {:?}, not {id}", self.ids.get(lease))
         })
     }
 
+    /// Checks that the core's outcome of a command matches the model's response.
     pub fn compare(&mut self, response: &Response, outcome: &Outcome) -> Result<(), String> {
         let is_match = match (response, outcome) {
             (Response::Waiting(lease), Ok(Reply::Acquired(view))) => {
@@ -127,6 +128,8 @@ pub fn to_stage(state: LeaseState) -> LeaseStage {
     }
 }
 
+/// Lists the causes of a rejection in the model's notation: the name of each exhausted limit, or
+/// `queue` if only the queue or a pause blocks, followed by `lane:<limit>` for each ceiling.
 fn violated(blocked: &Blocked) -> Result<Vec<String>, String> {
     ensure(blocked.retry_after_ms >= 1, || "retry_after_ms must be at least 1".to_owned())?;
     Ok(blocked

@@ -1,4 +1,7 @@
 //! Counts the kinds of outcomes and events, because a run that covers few of them proves little.
+//!
+//! Each case has a label. `kind_of` labels responses, and `kind_of_event` labels lease events
+//! ("is ..."). The model and `run.rs` count the other labels where their cases occur.
 
 use std::collections::BTreeMap;
 

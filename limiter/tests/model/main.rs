@@ -95,7 +95,8 @@ fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-/// Returns true for the tenth of the seeds that also run with twins, which are slow.
+/// Returns true for the tenth of the seeds that also run with twins: copies of the state that are
+/// continually rebuilt and checkpointed, and must stay equal to it. They are slow.
 fn with_twins(seed: u64) -> bool {
     seed % 20 < 2
 }
@@ -114,7 +115,8 @@ fn report_failure(error: &str, steps: Vec<Step>, check: Check<'_>, seed: u64, co
     );
 }
 
-/// Runs the sequence of each seed. A run of at least 500 sequences must also cover each of `kinds`.
+/// Runs the sequence of each seed. A run of at least 500 sequences must also cover each of `kinds`,
+/// on average once per 500 sequences.
 fn check_sequences(
     seeds: impl Iterator<Item = u64>,
     steps_of: impl Fn(u64, usize) -> Vec<Step>,
@@ -153,7 +155,8 @@ fn seeds(divisor: u64) -> Range<u64> {
     first..first + env_number("RATEQUEUE_MODEL_SEQUENCES", 10_000).div_ceil(divisor)
 }
 
-/// Runs every second sequence, so that two tests share the work.
+/// Runs every second sequence, starting with the first (`from` is 0) or the second (1), so that two
+/// tests share the work.
 fn check_against_the_model(from: usize) {
     let check = |steps: &[Step], seed| {
         run(steps, steps::level(seed), with_twins(seed)).map(|(tally, _)| tally)
@@ -193,7 +196,7 @@ fn early_rejection_agrees_with_the_outcome_of_waiting() {
 
 /// Regression seeds for rare cases with lane reserves, which only longer runs have reached.
 #[test]
-fn rare_reserves_agree_with_the_model() {
+fn regression_seeds_with_lane_reserves_pass() {
     adaptive::run(&steps::tenant_steps(7369, 80), false).unwrap();
     adaptive::run(&steps::fail_fast_steps(5318, 80), false).unwrap();
 }
@@ -217,9 +220,10 @@ fn lanes_in_use_survive_an_upgrade_from_level_4() {
     check_sequences(seeds(20), steps::upgrade_steps, check, &["deferred", "withdrawn"]);
 }
 
+/// Runs sequences that start at `level` and upgrade to the highest feature level halfway.
 fn check_upgrade_from(level: u32) {
     let check = |steps: &[Step], seed| adaptive::run_from(level, steps, with_twins(seed));
-    let steps = |seed, commands| steps::released_steps(level, seed, commands);
+    let steps = |seed, commands| steps::pinned_steps(level, seed, commands);
     check_sequences(seeds(20), steps, check, &["deferred", "withdrawn"]);
 }
 
@@ -252,9 +256,10 @@ fn earlier_levels_replay_as_they_did_in_the_last_release() {
     );
 }
 
+/// Replays 640 fixed sequences at a feature level, and sums their state digests.
 fn sum_of_digests(level: u32) -> u64 {
     let digests = (1..=640)
-        .map(|seed| adaptive::digests(level, &steps::released_steps(level, seed, 80)).unwrap());
+        .map(|seed| adaptive::digests(level, &steps::pinned_steps(level, seed, 80)).unwrap());
     digests.fold(0, u64::wrapping_add)
 }
 

@@ -21,9 +21,9 @@ pub struct Run {
     index: u64,
     /// The id in the core of each lease, indexed like the model's leases.
     pub ids: Vec<LeaseId>,
-    /// The cost that a concurrency limit may hold beyond its quota because the quota was lowered,
-    /// by resource and limit.
-    pub excess: BTreeMap<(usize, &'static str), u64>,
+    /// The held and reserved cost of each concurrency limit after the previous entry, by resource
+    /// and limit. It can be above a quota that was lowered.
+    pub last_taken: BTreeMap<(usize, &'static str), u64>,
     tally: Tally,
     /// The sum of the digests after every entry.
     digests: u64,
@@ -42,6 +42,8 @@ pub fn rebuilt(state: &State) -> Result<State, String> {
     State::from_records(state.to_records()).map_err(|bad| bad.to_string())
 }
 
+/// Runs steps at a feature level. Returns how often each case occurred, and the sum of the state
+/// digests.
 pub fn run(steps: &[Step], level: u32, twins: bool) -> Result<(Tally, u64), String> {
     let mut run = Run {
         state: State::at_level(level),
@@ -50,7 +52,7 @@ pub fn run(steps: &[Step], level: u32, twins: bool) -> Result<(Tally, u64), Stri
         history: History::default(),
         index: 0,
         ids: Vec::new(),
-        excess: BTreeMap::new(),
+        last_taken: BTreeMap::new(),
         tally: Tally::new(),
         digests: 0,
     };
@@ -111,11 +113,11 @@ impl Run {
         // of an expired lease ends, because the lease can then no longer report usage.
         let (now, interval) = (self.state.now().0, caps::INSTANCE_EVICTION_US);
         let has_instances = self.model.resources.iter().any(|resource| resource.template.is_some());
-        let is_outlived = self.model.leases.iter().any(|lease| {
+        let retention_ends = self.model.leases.iter().any(|lease| {
             lease.stage == LeaseStage::Expired
                 && (now + 1..=stamp.0).contains(&(lease.ended_at + caps::REMEMBERED_US_MIN))
         });
-        (has_instances && (stamp.0 / interval > now / interval || is_outlived)).then_some(stamp)
+        (has_instances && (stamp.0 / interval > now / interval || retention_ends)).then_some(stamp)
     }
 
     /// Applies one log entry to the core and to the model, and runs every check.
@@ -131,8 +133,8 @@ impl Run {
         let translate = |command| translate::command(command, self.model.level, lease_of, block_of);
         let commands: Vec<_> = step.commands.iter().map(translate).collect();
 
-        let is_readable = commands.iter().all(|command| command.level() <= self.model.level);
-        ensure(is_readable, || "a command needs a higher level".to_owned())?;
+        let is_supported = commands.iter().all(|command| command.level() <= self.model.level);
+        ensure(is_supported, || "a command needs a higher level".to_owned())?;
         let applied = self.state.apply(self.index, stamp, commands.clone());
         // Computing the digest packs idle instances as a side effect. The twins compute it after
         // every entry. This state does so less often, so that unpacked instances are tested too.
@@ -151,6 +153,7 @@ impl Run {
         self.model.begin(stamp.0);
         let responses: Vec<_> =
             step.commands.iter().map(|command| self.model.apply_command(command)).collect();
+        // The core evicts at most this many old records per entry, plus one per event.
         let eviction_budget = if self.model.level > 1 { 1_000 } else { 64 };
         self.model.end(eviction_budget + applied.events.len());
         ensure(self.state.now() == now.max(stamp), || {
@@ -187,10 +190,12 @@ impl Run {
         self.state.check().map_err(|broken| broken.to_string())?;
         let now = self.state.now();
 
+        // No work may be overdue, except for giving usage rows their date in the next entry.
         let next = self.state.next_due();
         ensure(next.is_none_or(|at| at > now) || self.model.has_rows_to_date(), || {
             format!("work is left over: due {next:?}, now {now}")
         })?;
+        // The leader may delay the tick for due work, but by at most `TICK_PATIENCE_US`.
         let tick = self.state.next_tick();
         let latest = next.map(|at| at.after_us(caps::TICK_PATIENCE_US));
         ensure(next <= tick && tick <= latest, || format!("due {next:?}, but a tick at {tick:?}"))
@@ -239,6 +244,8 @@ impl Run {
 /// Checks that the state becomes idle without clients: the ticks eventually stop, and every lane
 /// and every unpaused instance is evicted.
 pub fn check_becomes_idle(state: &mut State, index: u64) -> Result<(), String> {
+    // Each entry also reports a new period of every calendar, numbered from 100. The first report
+    // for a calendar resets nothing, so apply at least two entries (100 and 101).
     for (index, number) in (index + 1..).zip(100..).take(TICKS_MAX) {
         let begin = |calendar: &core::Calendar| {
             let calendar = calendar.clone();

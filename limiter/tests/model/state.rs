@@ -1,8 +1,9 @@
-//! Checks the state's invariants and views after every step.
+//! Checks the invariants of the core's state after every step, and compares its views (the results
+//! of its read methods) with the naive model.
 
 use ratequeue_limiter::{Applied, Cost, LeaseId, LogTime, Phase};
 
-use crate::billing::{check_held, check_rates, check_rows};
+use crate::billing::{check_held, check_rates, check_usage_rows};
 use crate::compare::to_stage;
 use crate::history::KnownLease;
 use crate::naive::LeaseStage;
@@ -12,6 +13,8 @@ use crate::steps::translate::resource_name;
 use crate::steps::{Command, Kind, LANES, Step, is_budget, is_template};
 
 impl Run {
+    /// Adds an entry's events to the history, which checks their order and the lease transitions.
+    /// The model supplies the facts about each lease that the events do not carry.
     pub fn check_history(&mut self, applied: &Applied) -> Result<(), String> {
         let known = |id: LeaseId| {
             let lease = &self.model.leases[self.ids.iter().position(|other| *other == id).unwrap()];
@@ -29,10 +32,10 @@ impl Run {
     }
 
     /// Checks that the held and reserved cost of each concurrency limit is within its quota. A
-    /// change of the limit may leave the cost above the quota, but the excess must not grow
-    /// afterwards.
+    /// change of the limit may leave the cost above the quota, but the cost must then not grow.
     pub fn check_concurrency(&mut self, step: &Step) -> Result<(), String> {
-        let settles = step.commands.iter().any(|command| matches!(command, Command::Sync(_)));
+        let has_block_report =
+            step.commands.iter().any(|command| matches!(command, Command::Sync(_)));
         for id in 0..self.model.resources.len() {
             let changed = step.commands.iter().any(|command| {
                 matches!(command, Command::Put { resource, .. } | Command::Patch { resource, .. }
@@ -49,16 +52,16 @@ impl Run {
                     .limits
                     .get_key_value(limit.name.as_str())
                     .ok_or("no limit")?;
-                let excess = self.excess.entry((id, key)).or_insert(0);
+                let last_taken = self.last_taken.entry((id, key)).or_insert(0);
                 // A permit reserves one slot. If the limit has since been changed to count loads,
                 // settling the permit can take more than that.
-                let may_grow = changed || (settles && limit.cost != Cost::One);
-                let allowed = limit.quota.max(if may_grow { u64::MAX } else { *excess });
+                let may_grow = changed || (has_block_report && limit.cost != Cost::One);
+                let allowed = limit.quota.max(if may_grow { u64::MAX } else { *last_taken });
                 let taken = limit.used + limit.reserved;
                 ensure(taken <= allowed, || {
-                    format!("{} holds {taken} of {}", limit.name, limit.quota)
+                    format!("{} holds {taken}, above its quota of {}", limit.name, limit.quota)
                 })?;
-                *excess = taken;
+                *last_taken = taken;
             }
         }
 
@@ -75,14 +78,14 @@ impl Run {
             if !exists || self.state.has_resource(&resource_name(resource.name)) {
                 continue;
             }
-            let is_fresh = resource.template.is_some()
+            let is_idle = resource.template.is_some()
                 && !self.model.has_leases(id)
                 && self.model.blocks_of(id).next().is_none()
                 && self.model.open_charges(id).next().is_none()
                 && !resource.lanes.is_on
                 && resource.pause.until() <= now
                 && resource.limits.values().all(|limit| limit.used(0, now) == 0);
-            ensure(is_fresh, || format!("{resource:?} was evicted while in use"))?;
+            ensure(is_idle, || format!("{resource:?} was evicted while in use"))?;
             self.model.resources[id].is_evicted = true;
             self.model.resources[id].limits.values_mut().for_each(TrackedLimit::forget_feedback);
             self.model.covered_cases.push(if is_budget(self.model.resources[id].name) {
@@ -94,6 +97,8 @@ impl Run {
         Ok(())
     }
 
+    /// Compares every lease, the rows of daily and monthly usage, and every resource with the
+    /// model.
     pub fn check_views(&self) -> Result<(), String> {
         let now = self.state.now();
         for (nth, (lease, id)) in self.model.leases.iter().zip(&self.ids).enumerate() {
@@ -108,6 +113,8 @@ impl Run {
                 format!("{id} is {:?}, but should be {:?}", view.state(), lease.stage)
             })?;
             let are_timers_correct = match &view.phase {
+                // A deferred lease appears to wait, but is held in the model, so it waits until its
+                // expiry.
                 Phase::Waiting(waiter) => {
                     let until =
                         if lease.stage == LeaseStage::Held { lease.deadline } else { lease.until };
@@ -124,17 +131,18 @@ impl Run {
             })?;
 
             let name = |id: usize| self.model.resources[id].name;
+            // The members of the lease's pool, or nothing without a pool.
             let any_of = lease.pool.iter().flat_map(|_| lease.resource_ids()).map(name);
-            let is_placed = view.resource.as_str() == name(lease.resource)
+            let has_same_details = view.resource.as_str() == name(lease.resource)
                 && view.is_fast == lease.permit.is_some()
                 && view.any_of.iter().map(|name| name.as_str()).eq(any_of)
                 && view.lane.as_ref().map_or("default", |lane| lane.as_str()) == lease.acquire.lane;
-            ensure(is_placed, || {
-                format!("{view:?} differs in resource, lane or path from {lease:?}")
+            ensure(has_same_details, || {
+                format!("{view:?} differs in resource, fast grant, pool or lane from {lease:?}")
             })?;
         }
 
-        check_rows(&self.model, &self.state)?;
+        check_usage_rows(&self.model, &self.state)?;
         (0..self.model.resources.len()).try_for_each(|id| self.check_resource(id))
     }
 
@@ -165,6 +173,7 @@ impl Run {
         Ok(())
     }
 
+    /// Compares a resource's limits, blocks, pause and queue with the model.
     fn check_resource(&self, id: usize) -> Result<(), String> {
         let (now, resource) = (self.state.now(), &self.model.resources[id]);
         let name = resource_name(resource.name);
@@ -187,6 +196,7 @@ impl Run {
             ensure(limit.used == used, || {
                 format!("{} uses {}, should be {used}", limit.name, limit.used)
             })?;
+            // The model has no adaptive resources, so no limit has a pace.
             let feedback = (None, tracked.provider_limit, tracked.observed_units(now.0));
             ensure((limit.pace, limit.provider_limit, limit.debited) == feedback, || {
                 format!("{limit:?} should have the pace, provider limit and debits {feedback:?}")
@@ -197,6 +207,7 @@ impl Run {
         let blocks = self.model.blocks_of(id).count() as u64;
         ensure(usage.blocks == blocks, || format!("{name} should have {blocks} blocks"))?;
 
+        // `u64::MAX` stands for a pause without an end, which has no remaining time.
         let until = resource.pause.until();
         let left = (until != u64::MAX).then(|| until.saturating_sub(now.0).div_ceil(1000));
         let paused = usage.paused.map(|pause| pause.remaining_ms);
@@ -214,8 +225,11 @@ impl Run {
         ensure(views.iter().map(|view| view.id).eq(queue.iter().copied()), || {
             format!("the queue is not {queue:?}")
         })?;
+        // The queue skips the waiters whose clients have disconnected.
         let skipped = (queue.len() - self.model.queue(id).len()) as u64;
-        ensure(usage.skipped == skipped, || format!("{skipped} should be skipped"))?;
+        ensure(usage.skipped == skipped, || {
+            format!("the count of skipped waiters differs from the model's {skipped}")
+        })?;
 
         // Check the queue positions where they are exact. With lanes they are estimates, and a
         // pool's lease shows its position in its best queue.

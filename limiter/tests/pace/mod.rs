@@ -3,9 +3,10 @@
 //! traffic that stays below the real quota.
 //!
 //! *Noise* means rejections that do not depend on the request rate, as from a busy provider. A
-//! *cut* is a reduction of the pace.
+//! *cut* is a reduction of the pace. Quotas are `[requests, tokens]` per minute, and times are in
+//! seconds. The last two arguments of `run` are the length of the run in minutes and the seed.
 //!
-//! Run with `--nocapture` to see the figures.
+//! Run with `--nocapture` to see the metrics.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation)]
 #![allow(clippy::float_arithmetic, clippy::disallowed_types, missing_docs)]
@@ -34,7 +35,8 @@ fn scaled_preset(provider: &Provider, factor: f64) -> ResourceSpec {
     preset(provider.quotas.map(|quota| quota * factor))
 }
 
-/// Enough workers to saturate the provider, with fast or slow responses.
+/// Enough workers to saturate the provider with jobs of 500 tokens. Responses take 0.3 s for an
+/// even `seed`, and 3 s for an odd one.
 fn saturating(provider: &Provider, seed: u64) -> Workload {
     let per_minute = provider.quotas[0].min(provider.quotas[1] / 500.0);
     Workload::saturating((per_minute as u32 / 4).clamp(20, 500), [0.3, 3.0][seed as usize % 2])
@@ -130,7 +132,7 @@ fn large_loads_use_the_quota_too() {
 }
 
 #[test]
-fn limit_headers_are_followed_up_and_down() {
+fn the_pace_follows_the_quota_in_the_headers_up_and_down() {
     let mut misses = Misses::default();
     for (seed, provider) in (0..).zip(providers().filter(|it| it.algorithm != Bucket(2.0))) {
         for factor in [2.0, 0.5] {
@@ -152,9 +154,13 @@ fn limit_headers_are_followed_up_and_down() {
     misses.assert_none();
 }
 
+/// Asserts that the pace converges on the provider's quota from rejections alone, when the
+/// configured quotas are `factor` times too high.
 fn assert_rejections_find_the_quota(factor: f64) {
     let mut misses = Misses::default();
     for (seed, provider) in (0..).zip(providers()) {
+        // Each kind of provider has four quotas. Adding `seed / 4` makes each quota meet both fast
+        // and slow responses.
         let (spec, workload) =
             (scaled_preset(&provider, factor), saturating(&provider, seed + seed / 4));
         let minutes = if provider.quotas[0] == 2_400.0 { 15 } else { 60 };
@@ -184,7 +190,8 @@ fn rejections_find_a_quota_that_is_not_configured() {
 /// Without configured quotas or headers, the limiter cannot see whether the provider limits
 /// requests or tokens.
 #[test]
-fn a_small_quota_of_either_kind_is_found_when_each_rejection_costs_a_minute() {
+fn a_small_request_or_token_quota_is_found_despite_a_retry_after_of_a_minute() {
+    // Both allow 48 jobs a minute: the first by its tokens, and the second by its requests.
     for quotas in [[500.0, 24_000.0], [48.0, 1e10]] {
         for minutes in [8, 30] {
             let shares = (0..40).map(|seed| {
@@ -199,7 +206,7 @@ fn a_small_quota_of_either_kind_is_found_when_each_rejection_costs_a_minute() {
             shares.sort_unstable();
             println!("{quotas:?}, {minutes} minutes: {shares:?}");
             // One extra rejection pauses a short run for a sixth of its measured time, so two of
-            // the 40 runs may miss the target.
+            // the 40 runs may use less than 75 % of the quota. `shares[2]` is the third lowest.
             assert!(shares[2] >= 75, "{quotas:?}, {minutes} minutes: {shares:?}");
         }
     }
@@ -215,11 +222,12 @@ fn a_small_window_of_tokens_is_found_with_few_rejections() {
     });
     let mut rejected: Vec<_> = rejected.collect();
     rejected.sort_by(f64::total_cmp);
-    assert!(rejected[54] <= 4.0, "over a tenth of the runs exceed 4 %: {rejected:.1?}");
+    // Only the five worst of the 60 runs may exceed 4 %.
+    assert!(rejected[54] <= 4.0, "over five runs exceed 4 % rejections: {rejected:.1?}");
 }
 
 #[test]
-fn a_provider_without_any_burst_is_followed() {
+fn the_pace_adapts_to_a_provider_that_allows_no_burst() {
     let mut misses = Misses::default();
     for (seed, rpm) in [(0, 120), (1, 600)] {
         for factor in [1.0, 2.0, OPEN_QUOTA] {
@@ -251,6 +259,7 @@ fn random_rejections_do_not_throttle() {
             let provider = provider.clone().with(|it| it.noise_share = 0.02);
             let (spec, workload) = (scaled_preset(&provider, factor), saturating(&provider, seed));
             let history = run(&spec, provider.clone(), workload, 15, seed);
+            // The limit of 6 % rejections is the usual 4 % plus the 2 % of noise.
             misses.check_targets(&label(&provider, factor), &history, 2..15, 85.0, 6.0);
         }
     }
@@ -266,6 +275,7 @@ fn the_pace_survives_an_outage() {
             let (spec, workload) = (scaled_preset(&provider, factor), saturating(&provider, seed));
             let history = run(&spec, provider.clone(), workload, 12, seed);
             misses.check_targets(&label(&provider, factor), &history, 8..12, 85.0, 4.0);
+            // By the second minute of the outage, the limiter must have almost stopped sending.
             let requests_in_second_minute = history.within(&(5..6)).count();
             assert!(
                 requests_in_second_minute <= 12,
@@ -287,11 +297,13 @@ fn noise_does_not_mask_an_outage_and_costs_little_at_a_high_rate() {
         let (spec, workload) = (scaled_preset(&provider, 1.0), Workload::saturating(100, 2.0));
         let unlimited = run_with(None, provider.clone(), workload.clone(), 5, seed);
         let history = run(&spec, provider, workload, 7, seed);
+        // Before the outage, the limiter completes at least 90 % as many jobs as a run without it.
         assert!(
             history.completed_jobs(&(0..5)) >= 0.9 * unlimited.completed_jobs(&(0..5)),
             "{:?}",
             history.accepted_per_minute()
         );
+        // By the second minute of the outage, the limiter must have almost stopped sending.
         let requests_in_second_minute = history.within(&(6..7)).count();
         assert!(
             requests_in_second_minute <= 30,
@@ -300,6 +312,8 @@ fn noise_does_not_mask_an_outage_and_costs_little_at_a_high_rate() {
     }
 }
 
+/// At 300 s the quota drops to a tenth, so real rejections with a `Retry-After` of a minute appear
+/// among the noise. The resource must begin a pause of that length within 30 s.
 #[test]
 fn noise_does_not_mask_a_long_retry_after() {
     let provider = Provider::new(Fixed(0.0), 600).with(|it| {
@@ -318,6 +332,7 @@ fn noise_does_not_mask_a_long_retry_after() {
 #[test]
 fn the_pace_recovers_from_an_outage_after_a_burst() {
     let mut misses = Misses::default();
+    // The workers send their first burst at time 0. The outage lasts from `from` until 180 s.
     for from in [20.0, 60.0, 75.0] {
         let provider = Provider::new(Sliding, 0)
             .with(|it| (it.quotas, it.outage) = ([500.0, 40_000.0], from..180.0));
@@ -328,8 +343,10 @@ fn the_pace_recovers_from_an_outage_after_a_burst() {
     misses.assert_none();
 }
 
+/// The tokens of a rejected request are refunded. If they admitted the next request at once, the
+/// provider would reject that too, and jobs would run out of retries.
 #[test]
-fn rejected_tokens_do_not_let_the_next_request_through() {
+fn the_refund_for_a_rejected_request_does_not_admit_the_next_one() {
     for algorithm in [Bucket(MINUTE), Sliding] {
         let provider = Provider::new(algorithm, 0).with(|it| it.quotas = [5_000.0, 40_000.0]);
         let history =
@@ -338,6 +355,8 @@ fn rejected_tokens_do_not_let_the_next_request_through() {
     }
 }
 
+/// The headers report a quota of 60 for one minute, and then stop. A minute later, the real quota
+/// rises to 600.
 #[test]
 fn a_limit_that_is_no_longer_reported_does_not_hold_the_pace_down() {
     let provider = Provider::new(Sliding, 60).with(|it| {
@@ -363,6 +382,7 @@ fn a_quota_that_changes_without_headers_is_found_again() {
                 60,
                 0,
             );
+            // The quota changes in minute 30. The pace has 12 minutes to rise, or 2 to fall.
             let from = if factor > 1.0 { 42 } else { 32 };
             misses.check_targets(
                 &format!("{algorithm:?} then x{factor}"),
@@ -376,13 +396,14 @@ fn a_quota_that_changes_without_headers_is_found_again() {
     misses.assert_none();
 }
 
-/// The arrival times of eight bursts, 70 seconds apart. Each is 88 % of a quota of 600.
+/// The arrival times of eight bursts, 70 seconds apart. Each has 528 jobs, 88 % of a quota of 600.
 fn bursts(from: f64) -> Vec<f64> {
     (0..8).flat_map(|nth| (0..528).map(move |_| from + 70.0 * f64::from(nth))).collect()
 }
 
 #[test]
 fn a_workload_below_the_quota_never_waits() {
+    // 528 evenly spaced jobs a minute, for ten minutes.
     let steady: Vec<f64> = (0..5_280).map(|nth| f64::from(nth) * MINUTE / 528.0).collect();
     for algorithm in [Bucket(MINUTE), Sliding] {
         for (jobs, has_headers) in
@@ -405,7 +426,8 @@ fn a_workload_below_the_quota_never_waits() {
 fn bursts_start_at_once_when_the_quota_is_learned() {
     for has_headers in [true, false] {
         let provider = Provider::new(Sliding, 600).with(|it| it.has_headers = has_headers);
-        // Without headers, only a backlog reveals the quota.
+        // The first jobs teach the limiter the quota. With headers, one response is enough. Without
+        // them, it takes a backlog that causes rejections.
         let mut jobs = vec![0.0; if has_headers { 1 } else { 2_000 }];
         jobs.extend(bursts(10.0 * MINUTE));
         let history =
@@ -424,6 +446,8 @@ fn a_cold_start_ramps_up_gradually() {
         run(&scaled_preset(&provider, OPEN_QUOTA), provider, Workload::of_jobs(jobs), 6, 0);
     let sent_by =
         |seconds| history.sent.iter().filter(|sent| sent.at < 5.0 * MINUTE + seconds).count();
+    // With open quotas, a new resource admits four requests at once and then one a second. Each
+    // success raises that rate.
     assert_eq!(sent_by(0.9), 4);
     assert_eq!(sent_by(15.0), 1_000);
 }
@@ -431,6 +455,7 @@ fn a_cold_start_ramps_up_gradually() {
 #[test]
 fn a_rejection_in_a_quiet_hour_does_not_throttle_the_next_busy_one() {
     let mut misses = Misses::default();
+    // One job arrives every 10 s until the minute `busy_from`, when 200 workers start.
     for (factor, busy_from) in [(1.0, 31), (1.0, 60), (OPEN_QUOTA, 60)] {
         let outage = 30.0 * MINUTE..30.5 * MINUTE;
         let provider = Provider::new(Bucket(MINUTE), 1_200).with(|it| it.outage = outage);
@@ -440,18 +465,22 @@ fn a_rejection_in_a_quiet_hour_does_not_throttle_the_next_busy_one() {
             ..Workload::saturating(0, 1.0)
         };
         let history = run(&scaled_preset(&provider, factor), provider, workload, busy_from + 1, 0);
+        // Check that the outage did cause rejections.
         assert!(history.rejected_percent(&(30..31)) > 25.0);
         misses.check_targets(&format!("x{factor}"), &history, busy_from..busy_from + 1, 85.0, 4.0);
     }
     misses.assert_none();
 }
 
+/// After 20 minutes the size of the jobs changes, so that the other quota becomes binding: the
+/// token quota for jobs of 5,000 tokens, and the request quota for jobs of 100.
 #[test]
-fn a_changed_mix_of_loads_does_not_leave_the_wrong_limit_cut() {
+fn the_pace_recovers_when_the_other_limit_becomes_binding() {
     let smaller: fn(f64) -> f64 = |at| if at < 20.0 * MINUTE { 5_000.0 } else { 100.0 };
     let larger: fn(f64) -> f64 = |at| if at < 20.0 * MINUTE { 100.0 } else { 5_000.0 };
     let mut misses = Misses::default();
     for (tokens, mix) in [(smaller, "smaller"), (larger, "larger")] {
+        // The configured quotas are open, or 2 and 10 times too high, or 10 and 2 times.
         for quotas in [[OPEN_QUOTA; 2], [1_200.0, 5e6], [6_000.0, 1e6]] {
             let provider = Provider::new(Sliding, 0).with(|it| it.quotas = [600.0, 500_000.0]);
             let workload = Workload { tokens, ..Workload::saturating(50, 1.0) };
@@ -487,6 +516,8 @@ fn a_saturated_resource_grants_evenly_after_its_first_burst() {
     assert!(longest_gap < 2.0, "{longest_gap} s without a grant");
 }
 
+/// The first requests reach the provider 0.4 s late, because their clients have to connect. The
+/// provider's bucket therefore starts to refill later than the limiter's.
 #[test]
 fn a_small_bucket_tolerates_requests_that_arrive_late() {
     let mut misses = Misses::default();

@@ -10,6 +10,7 @@ pub const MINUTE: f64 = 60.0;
 pub enum Algorithm {
     /// A token bucket that holds this many seconds of its quota, and at least one request.
     Bucket(f64),
+    /// A sliding window of one minute.
     Sliding,
     /// A fixed window of one minute, whose boundaries are shifted by this many seconds.
     Fixed(f64),
@@ -21,6 +22,7 @@ pub enum RetryAfter {
     None,
     /// The time until the request would be accepted, rounded up to whole seconds.
     Exact,
+    /// Always 60 seconds.
     Minute,
 }
 
@@ -148,6 +150,7 @@ impl Provider {
         if is_noise && !self.noise_is_429 {
             return Response { is_ok: false, retry_after: self.noise_retry_after, headers: None };
         }
+        // In these arrays, index 0 is for requests and index 1 for tokens.
         let (quotas, costs, algorithm) = (self.quotas_at(now), [1.0, tokens], self.algorithm);
         let capacities = [0, 1].map(|nth| match algorithm {
             Algorithm::Bucket(seconds) => (quotas[nth] * seconds / MINUTE).max(costs[nth]),
@@ -168,6 +171,7 @@ impl Provider {
         let hidden_limit = self.hidden_limit.as_mut().filter(|_| wait == 0.0 && !is_noise);
         // `Some` if the hidden limit rejects the request. It holds the optional `Retry-After`.
         let hidden_rejection = hidden_limit.and_then(|(limit, window)| {
+            // A `sample` of 1.0 never causes a random rejection.
             let response = limit.request(tokens, now * MINUTE / *window, 1.0);
             let delay = response.retry_after.map(|delay| (delay * *window / MINUTE).ceil());
             (!response.is_ok).then_some(delay)

@@ -42,6 +42,7 @@ pub struct Arrival {
 }
 
 impl Workload {
+    /// Workers that all start at time 0, and run jobs of 500 tokens on average back to back.
     pub fn saturating(workers: u32, latency: f64) -> Self {
         let workers = vec![0.0; workers as usize];
         Self {
@@ -54,6 +55,7 @@ impl Workload {
         }
     }
 
+    /// Jobs that arrive at these times, and take 2 s on average.
     pub fn of_jobs(jobs: Vec<f64>) -> Self {
         Self { jobs, ..Self::saturating(0, 2.0) }
     }
@@ -71,6 +73,7 @@ pub struct SentRequest {
     pub is_last_attempt: bool,
 }
 
+/// The record of a finished run. All times are in seconds.
 pub struct History {
     pub sent: Vec<SentRequest>,
     /// The jobs that were still in the queue at the end.
@@ -141,6 +144,7 @@ impl History {
         peak
     }
 
+    /// The number of jobs that were still rejected on their last retry.
     pub fn failed_jobs(&self) -> usize {
         self.sent.iter().filter(|sent| !sent.is_ok && sent.is_last_attempt).count()
     }
@@ -160,6 +164,7 @@ struct Job {
 
 enum Step {
     Acquire(Job),
+    /// The response arrives. There is no lease to release in a run without a limiter.
     Release(Option<LeaseId>, Job, Response),
 }
 
@@ -168,8 +173,8 @@ enum Step {
 pub enum Limiter<'a> {
     /// No limiter. The SDK still retries.
     None,
-    /// A client that pauses all its requests for each `Retry-After`.
-    Obedient,
+    /// No limiter, but a client that pauses all its requests for each `Retry-After`.
+    RetryAfterOnly,
     /// A resource at a feature level.
     Resource(&'a ResourceSpec, u32),
 }
@@ -177,7 +182,7 @@ pub enum Limiter<'a> {
 struct Run {
     agenda: Agenda<Step, Job>,
     is_limited: bool,
-    is_obedient: bool,
+    obeys_pauses: bool,
     pauses: Vec<Range<f64>>,
     provider: Provider,
     workload: Workload,
@@ -219,10 +224,12 @@ pub fn run_through(
     let mut run = Run {
         agenda: Agenda::new(match limiter {
             Limiter::Resource(spec, level) => Group::with(spec, level),
-            Limiter::None | Limiter::Obedient => Group::with(&preset([f64::INFINITY; 2]), level()),
+            Limiter::None | Limiter::RetryAfterOnly => {
+                Group::with(&preset([f64::INFINITY; 2]), level())
+            }
         }),
         is_limited: matches!(limiter, Limiter::Resource(..)),
-        is_obedient: matches!(limiter, Limiter::Obedient),
+        obeys_pauses: matches!(limiter, Limiter::RetryAfterOnly),
         pauses: Vec::new(),
         provider,
         workload: workload.clone(),
@@ -277,8 +284,10 @@ impl Run {
         }
     }
 
+    /// Sends a job at once, or after the current pause if the client obeys `Retry-After`.
     fn send_without_lease(&mut self, job: Job) {
-        let pause = self.pauses.last().filter(|_| self.is_obedient);
+        let pause = self.pauses.last().filter(|_| self.obeys_pauses);
+        // The margin of 10 microseconds covers the rounding of scheduled times.
         match pause.map(|it| it.end + 1e-5).filter(|end| self.agenda.seconds() + 1e-5 < *end) {
             Some(end) => self.agenda.schedule(end, Step::Acquire(job)),
             None => self.send(None, job, 0.0),
@@ -296,6 +305,7 @@ impl Run {
             is_ok,
             is_last_attempt: job.retries == RETRIES,
         });
+        // A rejection takes about 50 ms.
         let latency = if is_ok { self.workload.latency } else { 0.05 };
         let latency = latency * self.dice.random_range(0.5..1.5);
         self.agenda.schedule(at + latency, Step::Release(lease, job, response));
@@ -334,6 +344,7 @@ fn release(lease: LeaseId, response: Response) -> Command {
         feedback.observed.insert(limit_name(limit), headers.remaining as u64);
         feedback.quotas.insert(limit_name(limit), quota);
     }
+    // A rejected request used no tokens, so its load is refunded.
     let used = (!response.is_ok).then_some(Load::Scalar(0));
     Command::Release(Release { feedback, ..Release::new(lease, used) })
 }

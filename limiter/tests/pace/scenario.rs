@@ -11,16 +11,19 @@ use super::run::{History, Limiter, Workload, run_through};
 
 /// The length of a run in minutes.
 pub const MINUTES: u32 = 10;
+/// The length of a run in seconds.
 pub const END: f64 = MINUTES as f64 * MINUTE;
 /// The mean tokens of a job.
 pub const TOKENS: f64 = 500.0;
 
+/// The pattern in which jobs arrive.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Shape {
     /// Workers that run one job after another.
     Workers,
     /// Independent arrivals.
     Steady,
+    /// Groups of simultaneous jobs, at a fixed interval.
     Bursts,
     /// A single batch.
     Batch,
@@ -41,12 +44,14 @@ pub struct Scenario {
 impl Scenario {
     /// Draws a provider without noise and a preset. The workload is still empty.
     pub fn draw(dice: &mut Dice) -> Self {
-        let offset = dice.within(0.0..MINUTE).round();
+        let offset = dice.uniform(0.0..MINUTE).round();
         let algorithm = dice.pick(&[Bucket(MINUTE), Sliding, Fixed(offset)]);
         let jobs_per_minute = dice
-            .magnitude(60.0..env_number("RATEQUEUE_PACE_QUOTA").map_or(1_500.0, f64::from))
+            .log_uniform(60.0..env_number("RATEQUEUE_PACE_QUOTA").map_or(1_500.0, f64::from))
             .round();
         let provider = Provider::new(algorithm, 0).with(|it| {
+            // Either the request quota or the token quota is binding. The other is ten times as
+            // large as needed.
             it.quotas = dice.pick(&[
                 [jobs_per_minute, 10.0 * jobs_per_minute * TOKENS],
                 [10.0 * jobs_per_minute, jobs_per_minute * TOKENS],
@@ -59,7 +64,7 @@ impl Scenario {
         let wrong_factor = dice.pick(&[2.0, 10.0]);
         let quota_factor = dice.pick(&[1.0, wrong_factor, f64::INFINITY]);
         let lanes = dice.pick(&[&[""][..], &["a", "b", "c"]]);
-        let workload = Workload { lanes, ..Workload::saturating(0, dice.magnitude(0.3..10.0)) };
+        let workload = Workload { lanes, ..Workload::saturating(0, dice.log_uniform(0.3..10.0)) };
         Self {
             provider,
             quota_factor,
@@ -75,7 +80,7 @@ impl Scenario {
         self.provider.quotas[0].min(self.provider.quotas[1] / TOKENS)
     }
 
-    /// Adds rejections that do not depend on the rate.
+    /// Makes the provider reject this share of all requests, regardless of their rate (*noise*).
     pub fn add_noise(&mut self, share: f64, dice: &mut Dice) {
         self.provider.noise_share = share;
         self.provider.noise_is_429 = dice.flip();
@@ -92,7 +97,7 @@ impl Scenario {
             }
             Shape::Steady => work.jobs.extend(dice.arrivals(per_minute, from..END)),
             Shape::Bursts => {
-                let every = dice.within(10.0..90.0);
+                let every = dice.uniform(10.0..90.0);
                 let size = (per_minute * (every / MINUTE).min(1.0)).ceil() as usize;
                 let starts = (0..).map(|nth| from + every * f64::from(nth));
                 // Leave time for the retries of the last burst.
@@ -114,6 +119,7 @@ impl Scenario {
         self.at_level(level(), minutes)
     }
 
+    /// Runs the scenario through the limiter, under the rules of a given feature level.
     pub fn at_level(&self, level: u32, minutes: u32) -> History {
         let spec = preset(self.provider.quotas.map(|quota| quota * self.quota_factor));
         self.run_with_limiter(Limiter::Resource(&spec, level), minutes)

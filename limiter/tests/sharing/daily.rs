@@ -60,6 +60,8 @@ fn usage_beyond_a_million_rows_overflows_and_rows_expire_in_bounded_steps() {
     });
     group.state = State::from_records(group.state.to_records().chain(copies)).unwrap();
 
+    // The table has space for one more row, which `a` takes. The leases of `b` and `c` overflow
+    // into the row `(other)`.
     for (lane, load) in [("a", 1), ("b", 10), ("c", 100), ("a", 1_000)] {
         acquire_and_release(&mut group, lane, Load::Scalar(load));
     }
@@ -70,6 +72,7 @@ fn usage_beyond_a_million_rows_overflows_and_rows_expire_in_bounded_steps() {
 
     group.now = group.now.after_ms(2 * DAY_MS);
     group.apply_one(Command::Tick).unwrap();
+    // Before the tick, the table held its maximum plus the overflow row.
     let expired = caps::USAGE_ROWS_MAX + 1 - group.state.usage_rows();
     assert!((1..=caps::WORK_PER_ENTRY_MAX).contains(&expired), "{expired}");
     assert!(group.state.next_due().is_some_and(|due| due <= group.now));

@@ -51,7 +51,10 @@ fn a_month_is_deleted_only_if_the_dates_cover_all_of_it() {
     }
     let lane_a_filter = |from, to| UsageFilter { lane: LaneName::new("a").ok(), ..days(from, to) };
     let other_resources = UsageFilter { prefix: "apis".to_owned(), ..days(0, i32::MAX) };
+    // Each result is [daily rows, monthly rows, spend, steps]. A deletion takes at least two steps,
+    // one for the months and one for the days.
     assert_eq!(group.delete(&other_resources), [0, 0, 0, 2]);
+    // These dates cover neither month in full, so only the row of December 31 is deleted.
     assert_eq!(group.delete(&lane_a_filter(DECEMBER + 1, JANUARY)), [1, 0, 3, 2]);
     // The current month counts as fully covered if the dates extend to today.
     assert_eq!(group.delete(&lane_a_filter(JANUARY, JANUARY + 1)), [1, 1, 3, 2]);
@@ -74,12 +77,17 @@ fn many_rows_are_deleted_in_bounded_steps() {
     let (mut group, lanes) = (priced_group(LEVEL_MAX, 35), caps::DELETE_ROWS_MAX as u64 + 1);
     group.begin_day(JANUARY);
     (0..lanes).for_each(|nth| group.spend(&format!("t{nth}"), Some(2)));
+    // Each lane has one daily row, one monthly row and a spend of 2. Each of the two tables has one
+    // row more than a step can delete, which makes 4 steps.
     assert_eq!(group.delete(&days(0, JANUARY)), [lanes, lanes, 2 * lanes, 4]);
     assert_eq!((group.state.usage_rows(), group.state.monthly_rows()), (0, 0));
 }
 
+/// A lease expires before the group has been told the date. Its load of 10 is counted in an undated
+/// row, which then moves to the first known day. On the next day, the lease's late report of 4 must
+/// replace the 10 in that row.
 #[test]
-fn a_late_report_amends_the_day_to_which_its_undated_usage_has_moved() {
+fn a_late_report_corrects_usage_that_was_counted_before_the_date_was_known() {
     let mut group = priced_group(LEVEL_MAX, 35);
     let acquire = Acquire { ttl_ms: TtlMs::new(1).ok(), ..group.waiting_acquire("a", 10) };
     let Ok(Reply::Acquired(lease)) = group.apply_one(Command::Acquire(acquire)) else { panic!() };

@@ -71,8 +71,9 @@ fn a_new_lane_overtakes_a_backlog_within_two_grants() {
 /// The first case has exact estimates. In the other two, one lane declares a tenth of its real
 /// usage, and the other lane declares twice its real usage.
 #[test]
-fn weights_divide_the_corrected_load() {
+fn lanes_share_the_reported_usage_by_weight() {
     for percents in [[100, 100], [1_000, 50], [50, 1_000]] {
+        // Each lane's real usage, as a percentage of its declared load.
         let percent = BTreeMap::from([("gold", percents[0]), ("free", percents[1])]);
         let (mut api, mut rng) = (SingleSlot::new(&[("gold", 3)]), StdRng::seed_from_u64(1));
         let mut load =
@@ -91,6 +92,7 @@ fn weights_divide_the_corrected_load() {
         }
         let permille = totals["gold"] * 1_000 / totals["free"];
         println!("{percents:?}: {totals:?}, {permille} to 1000");
+        // The weights are 3 to 1, and the tolerance is 2 %.
         assert!((2_940..=3_060).contains(&permille), "{percents:?}: {totals:?}");
     }
 }
@@ -105,6 +107,7 @@ fn the_fairness_bound_holds_for_random_loads() {
         let mut rng = StdRng::seed_from_u64(seed);
         let weights = NAMES.map(|name| (name, [1, 2, 5, 100][rng.random_range(0..4_usize)]));
         let largest = NAMES.map(|_| [1, 10, 100][rng.random_range(0..3_usize)]);
+        // The load per weight, times 100 so that the division is exact for every weight.
         let weighted_load =
             |lane: usize, load: u64| i64::try_from(load * 100 / weights[lane].1).unwrap();
         let (mut api, mut queues) = (SingleSlot::new(&weights), NAMES.map(|_| Vec::new()));
@@ -115,10 +118,12 @@ fn the_fairness_bound_holds_for_random_loads() {
         for _ in 0..1_000 {
             let lane: usize = rng.random_range(0..4);
             match rng.random_range(0..20) {
+                // A burst of requests arrives.
                 0 => (0..rng.random_range(1..30)).for_each(|_| {
                     let load = if rng.random_bool(0.3) { largest[lane] } else { 1 };
                     queues[lane].push(api.enqueue(NAMES[lane], rng.random_range(1..=load)));
                 }),
+                // The lane's first waiter cancels.
                 1 if !queues[lane].is_empty() => {
                     let cancel = Release::new(queues[lane].remove(0), None);
                     api.group.apply_one(Command::Release(cancel)).unwrap();
@@ -140,6 +145,7 @@ fn the_fairness_bound_holds_for_random_loads() {
                     }
                 }
             }
+            // The bound applies only while both lanes have waiters, so an idle lane starts over.
             for idle in (0..4).filter(|lane| queues[*lane].is_empty()) {
                 leads[idle] = [0; 4];
                 leads.iter_mut().for_each(|lead| lead[idle] = 0);
@@ -150,10 +156,11 @@ fn the_fairness_bound_holds_for_random_loads() {
 
 /// Ten requests of load 1 always wait, each in a lane that has never been used.
 #[test]
-fn a_stream_of_new_lanes_starves_no_one() {
+fn a_stream_of_new_lanes_does_not_starve_a_large_request() {
     let mut api = SingleSlot::new(&[]);
     let large = api.enqueue("old", 100);
     (0..9).for_each(|n| _ = api.enqueue(&format!("early{n}"), 1));
+    // Each of the ten competing lanes may get a load of 100 before the large request is granted.
     let grants = (1..=1_001).find(|n| {
         api.enqueue(&format!("new{n}"), 1);
         api.next_grant(None).lease == large
@@ -198,7 +205,10 @@ fn a_reserve_is_granted_at_once_while_the_rest_is_saturated() {
             let outcome = group.apply_one(Command::Acquire(acquire));
             assert!(outcome.is_ok(), "{limit:?}, request {nth}: {outcome:?}");
         }
+        // The configured lane `chat` is listed first, and `urgent` second.
         let urgent = &group.state.lane_usage(&resource("api"), 1)[1];
+        // `urgent` must get the unreserved 80 units: once in the first two cases, whose limits free
+        // nothing during the test, and otherwise every second for 10 s, less a tolerance of 10 %.
         let min_urgent_load = if interval_ms == 100 { 80 } else { 720 };
         assert!(
             urgent.queue_depth > 0 && urgent.held * rival_load >= min_urgent_load,
@@ -218,6 +228,7 @@ fn the_number_of_lanes_is_bounded() {
         panic!("the last lane was rejected")
     };
 
+    // Returns `Ok(true)` if the request is queued.
     let acquire = |group: &mut Group, lane| {
         let acquire = Command::Acquire(group.waiting_acquire(lane, 1));
         group.apply_one(acquire).map(
@@ -229,6 +240,8 @@ fn the_number_of_lanes_is_bounded() {
     assert!(rejection.to_string().contains("at most 200000 per resource"), "{rejection}");
 
     group.apply_one(Command::Release(Release::new(last.id, None))).unwrap();
+    // `new` takes the place of the cancelled lane, so the bound is reached again. It does not apply
+    // to a lane in use, to a configured lane, or to the default lane.
     for lane in ["new", "l7", "known", "default"] {
         assert_eq!(acquire(&mut group, lane), Ok(true), "{lane}");
     }

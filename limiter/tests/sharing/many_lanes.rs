@@ -1,5 +1,6 @@
-//! Changes, period resets and the upgrade to level 5 on a resource with thousands of lanes. A sweep
-//! updates the lanes in bounded steps, but the change must be enforced on every lane at once.
+//! Changes, period resets and the upgrade from feature level 4 on a resource with thousands of
+//! lanes. A *sweep* updates a bounded number of lanes in each log entry, but the change must be
+//! enforced on every lane at once.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +21,7 @@ fn spec_with_lane_ceiling(max: u64) -> ResourceSpec {
 }
 
 impl Group {
+    /// Builds the command that begins a calendar minute. A higher `number` resets the usage.
     fn begin_period(&self, number: i64) -> Command {
         let calendar = self.state.periods().keys().next().unwrap().clone();
         Command::BeginPeriod(BeginPeriod { calendar, number, remaining_ms: 60_000 })
@@ -40,6 +42,7 @@ impl Group {
     /// the lane of each grant, and the number of lanes that the entry changed.
     fn apply_and_compare(&mut self, commands: Vec<Command>) -> (Vec<LaneName>, usize) {
         let mut copy = State::from_records(self.state.to_records()).unwrap();
+        // Start a checkpoint and abandon it, so that the next one has only this entry's changes.
         let generation = self.state.freeze(Extent::Full).unwrap().generation;
         self.state.abandon();
         let applied = self.apply(commands.clone());
@@ -99,17 +102,20 @@ fn a_change_applies_to_a_lane_before_the_sweep_reaches_it() {
     let mut group = Group::with_many_lanes(LEVEL_MAX);
     let put = group.put("api", &spec_with_lane_ceiling(7));
     group.apply_and_compare(vec![put]);
+    // The lane has used 6, and has 1 left under the new ceiling of 7.
     assert_eq!(group.last_lane_usage(), (6, 1));
     let acquire = group.acquire_in_last_lane(2);
     assert!(matches!(group.apply_one(acquire), Err(Refusal::LimitExceeded(_))));
 
+    // A ceiling of 12 fits each lane's second load of 6.
     let put = group.put("api", &spec_with_lane_ceiling(12));
     assert_one_grant_per_lane(&group.apply_until_idle(vec![put]));
     assert_eq!(group.last_lane_usage(), (12, 0));
 }
 
+/// Each lane's waiter would fit under the ceiling of 12, but not under the final ceiling of 11.
 #[test]
-fn a_lower_ceiling_stops_the_waiters_that_a_higher_one_had_admitted() {
+fn raising_and_lowering_a_ceiling_during_a_pause_grants_no_waiter() {
     let mut group = Group::with_many_lanes(LEVEL_MAX);
     let pause = ratequeue_limiter::Pause {
         request: group.next_request_id(),
@@ -146,8 +152,9 @@ fn lanes_keep_their_usage_through_the_upgrade() {
     assert_one_grant_per_lane(&group.apply_until_idle(vec![group.begin_period(2)]));
 }
 
+/// An idle lane still counts toward the maximum while its ceiling has usage in the current minute.
 #[test]
-fn a_lane_beyond_the_limit_is_rejected_until_the_reset() {
+fn a_lane_beyond_the_maximum_number_is_rejected_until_the_reset() {
     let mut group = Group::with_resource(&spec_with_lane_ceiling(10));
     group.apply(vec![group.begin_period(1)]);
     for nth in 0..caps::LANES_PER_RESOURCE_MAX {
@@ -159,6 +166,7 @@ fn a_lane_beyond_the_limit_is_rejected_until_the_reset() {
     let acquire = Command::Acquire(group.waiting_acquire("new", 1));
     assert_eq!(
         group.apply_one(acquire.clone()),
+        // 45 s of the minute remain.
         Err(Refusal::NoLaneSpace { retry_after_ms: 45_000 })
     );
     group.apply(vec![group.begin_period(2)]);

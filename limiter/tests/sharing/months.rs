@@ -46,12 +46,13 @@ impl Group {
         self.state.monthly_usage(&days(JANUARY, JANUARY), None, 5_000).0
     }
 
+    /// The reasons why a query for January by `period` may lack some usage.
     fn gaps_of_january(&self, period: UsagePeriod) -> Vec<GapCause> {
         let gaps = self.state.usage_gaps(period, &days(JANUARY, JANUARY + 30));
         gaps.iter().map(|gap| gap.cause).collect()
     }
 
-    /// Fills a table with copies of one of its rows, for earlier days.
+    /// Fills the daily or the monthly table with copies of one of its rows, for earlier days.
     fn fill_table(&mut self, row_id: u64, copies: usize) {
         let mut records = self.state.to_records();
         let (_, row) = records.find(|(key, _)| *key == RecordKey::Usage(row_id)).unwrap();
@@ -68,14 +69,20 @@ impl Group {
 }
 
 #[test]
-fn january_reads_the_same_for_13_months() {
+fn the_monthly_row_of_january_is_unchanged_until_it_expires_after_13_months() {
+    // Each case has the initial feature level and the days for which daily rows are kept. The rest
+    // is expected of January: the days that it counts, its estimated spend, and its gaps.
     for (level, usage_days, days_counted, estimate, gaps) in [
         (LEVEL_MAX, 35, 31, Some(310), &[][..]),
         (LEVEL_MAX, 0, 31, Some(310), &[]),
+        // Level 5 has no monthly rows and records no estimated spend. The upgrade on January 15
+        // builds the month from the daily rows that still exist: all, those from January 10 on, or
+        // none.
         (LEVEL_BUDGETS, 35, 31, None, &[]),
         (LEVEL_BUDGETS, 5, 22, None, &[GapCause::BeforeMonths]),
         (LEVEL_BUDGETS, 0, 16, Some(160), &[GapCause::BeforeMonths]),
     ] {
+        // A monthly row is kept for 397 days after the end of its month.
         let (mut group, expiry) = (priced_group(level, usage_days), JANUARY + 31 + 397);
         for day in DECEMBER..expiry {
             group.begin_day(day);
@@ -105,11 +112,13 @@ fn january_reads_the_same_for_13_months() {
 }
 
 #[test]
-fn an_upgrade_rolls_rows_up_in_bounded_steps_while_leases_end() {
+fn an_upgrade_adds_daily_rows_to_months_in_bounded_steps_while_leases_end() {
     let mut group = priced_group(LEVEL_BUDGETS, 35);
     group.begin_day(JANUARY);
     (0..4_500).for_each(|nth| group.spend(&format!("t{nth}"), Some(1)));
     group.apply_one(Command::RaiseLevel(LEVEL_MAX)).unwrap();
+    // Every lane spends 1 again: the last lane while the upgrade is still pending, and the others
+    // after a reload. Each monthly row must count both leases exactly once.
     group.spend("t4499", Some(1));
     assert_eq!(group.gaps_of_january(UsagePeriod::Month), [GapCause::MonthsPending]);
 
@@ -123,6 +132,9 @@ fn an_upgrade_rolls_rows_up_in_bounded_steps_while_leases_end() {
 fn a_full_usage_table_reports_a_gap_and_does_not_affect_the_other_table() {
     use UsagePeriod::{Auto, Day, Month};
     let (days_full, months_full) = (&[GapCause::DaysFull][..], &[GapCause::MonthsFull][..]);
+    // Row 1 is the first daily row, and row 2 the first monthly row. Each case fills that row's
+    // table, and expects the lane of January's monthly row and the gaps by `[Day, Month, Auto]`.
+    // Usage that does not fit in a full table goes to a row named `(other)`.
     for (row_id, max, lane, gaps) in [
         (1, caps::USAGE_ROWS_MAX, "acme", [days_full, &[], &[]]),
         (2, caps::MONTHLY_ROWS_MAX, "(other)", [&[], months_full, months_full]),
@@ -147,6 +159,7 @@ fn a_filter_skips_other_lanes_and_days_but_no_row_that_it_matches() {
         (0..40).filter(|n| (n + day) % 7 > 0).for_each(|n| group.spend(&format!("t{n}"), None));
     }
     let (all, _) = group.state.daily_usage(&days(i32::MIN, i32::MAX), None, 2_000);
+    // The lanes `a`, `t25x` and `z` have no rows. They sort before, among and after the others.
     for lane in [None, Some("a"), Some("t0"), Some("t2"), Some("t25x"), Some("t9"), Some("z")] {
         for (from, length) in (JANUARY - 1..JANUARY + 31).flat_map(|day| [(day, 0), (day, 11)]) {
             let (to, name) = (from + length, lane.map(|lane| LaneName::new(lane).unwrap()));

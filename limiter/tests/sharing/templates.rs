@@ -26,6 +26,7 @@ impl Group {
     }
 }
 
+/// A random rate limit, of which the lane `a` may use about half.
 fn random_spec(rng: &mut StdRng) -> ResourceSpec {
     let algorithms = [Algorithm::SlidingWindow, Algorithm::TokenBucket, Algorithm::FixedWindow];
     let (quota, window_ms) = (rng.random_range(3..30_u64), rng.random_range(500..9_000));
@@ -37,7 +38,7 @@ fn random_spec(rng: &mut StdRng) -> ResourceSpec {
 /// direct put. Thousands of other instances use up each entry's work budget, so the sweep that
 /// updates instances lags behind by many changes and period resets.
 #[test]
-fn a_lazy_instance_decides_like_a_resource_that_is_changed_at_once() {
+fn a_lazily_updated_instance_behaves_like_a_directly_updated_resource() {
     const PREFIXES: [&str; 2] = ["user:z", "twin:z"];
     let (mut pending_changes_seen, mut granted) = (0, 0);
     for seed in 0..2 {
@@ -112,10 +113,12 @@ fn pending_template_changes_are_bounded() {
     group.create_idle_instances(caps::WORK_PER_ENTRY_MAX + 1);
 
     let max_changes = caps::TEMPLATE_CHANGES_MAX as u64;
+    // One change too many. All are in one entry, so none of them can reach every instance.
     let changes = (0..=max_changes).map(|n| put(&mut group, n + 2)).collect();
     let mut outcomes = group.apply(changes).outcomes;
     assert_eq!(outcomes.pop(), Some(Err(Refusal::TemplatesBusy)));
     assert!(outcomes.iter().all(Result::is_ok));
+    // An instance already shows every accepted change, on top of version 1 from the first put.
     assert_eq!(group.state.resource(&resource("user:a999")).unwrap().version, max_changes + 1);
 
     // The first tick completes the oldest change.
@@ -156,6 +159,8 @@ fn lists_include_the_names_that_sort_before_templates() {
         let put = group.put(name, &spec(slots(1, Cost::One), &[]));
         group.apply_one(put).unwrap();
     }
+    // A template is stored under a name that starts with `*`, which sorts between `%` and `+`.
+    // Listing in pages of one must skip the template, and no other name.
     let next = |from: Bound<&_>| group.state.resources(from, 1).pop().map(|view| view.name);
     let pages = std::iter::successors(next(Bound::Unbounded), |name| next(Bound::Excluded(name)));
     assert_eq!(Vec::from_iter(pages), names.map(resource));

@@ -1,6 +1,10 @@
 //! Applies one log to three states that must never differ. The first is never rebuilt. The second
 //! is rebuilt from its records before every entry. The third is checkpointed in small pieces, which
 //! are then reassembled.
+//!
+//! A checkpoint begins with a *cut*, which freezes a view of the records. The records of that view
+//! are then *drained* a few at a time, while later entries are applied. They go to one of two
+//! *slots*, which stand for the two checkpoints that a node keeps on disk.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +19,7 @@ const RECORDS_PER_STEP: usize = 2;
 
 /// The three states, and the log index they are at.
 pub struct Twins {
+    /// The state that is not rebuilt between entries. Tests read this one.
     pub state: State,
     pub index: u64,
     rebuilt: State,
@@ -32,8 +37,8 @@ impl Twins {
         }
     }
 
-    /// Applies one entry to all three states. An error describes their difference or the broken
-    /// invariant.
+    /// Applies one entry at the log time `stamp` to all three states. An error describes their
+    /// difference or the broken invariant.
     pub fn apply(&mut self, stamp: LogTime, commands: Vec<Command>) -> Result<Applied, String> {
         self.index += 1;
         self.rebuilt = rebuild(self.rebuilt.to_records())?;
@@ -92,7 +97,9 @@ struct Checkpointed {
     current_slot: usize,
     /// The checkpoint in progress: the generation, record count and digest that it must have.
     cut: Option<Cut>,
+    /// The number of checkpoints that were completed.
     completed: u64,
+    /// The number of checkpoints that were begun, including aborted ones.
     started: u64,
 }
 
@@ -128,7 +135,7 @@ impl Checkpointed {
             self.begin()?;
         }
 
-        let Some(cut) = self.cut else { return Err("a checkpoint cannot be cut".to_owned()) };
+        let Some(cut) = self.cut else { return Err("no checkpoint is in progress".to_owned()) };
         let mut drained = Vec::new();
         let has_more = self.state.drain(RECORDS_PER_STEP, &mut drained);
         let slot = &mut self.slots[self.current_slot];
@@ -140,7 +147,8 @@ impl Checkpointed {
             };
         }
 
-        // Occasionally abort a checkpoint halfway, which invalidates its slot.
+        // Abort every fifth checkpoint if its slot has more than three records. That invalidates
+        // the slot, so its next checkpoint must be a full one.
         if self.started % 5 == 3 && slot.records.len() > 3 {
             self.state.abandon();
             self.cut = None;

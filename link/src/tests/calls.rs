@@ -25,6 +25,7 @@ async fn each_channel_carries_requests_in_both_directions() {
     let channels = Channel::ALL.len();
     assert_eq!((node1.connections(), node2.connections()), (channels, channels));
     let status = node1.peers();
+    // `met` describes the peer as of its last handshake. `options` sets feature level 3.
     assert_eq!(status[0].met.unwrap().feature_level, 3);
     assert!(
         status[0]
@@ -141,6 +142,7 @@ async fn concurrent_handlers_are_bounded_per_channel() {
         }))
         .await;
 
+        // Send more requests than can run at once, but no more than the client may have open.
         let count = (limit + limit / 2).min(channel.caps().calls_max);
         let calls: Vec<_> =
             (0..count).map(|_| node1.call(2, channel, GROUP, "x".into(), DEADLINE)).collect();
@@ -156,7 +158,7 @@ async fn concurrent_handlers_are_bounded_per_channel() {
 }
 
 #[tokio::test]
-async fn a_dropped_call_is_dropped_at_the_peer() {
+async fn dropping_a_call_cancels_its_handler_at_the_peer() {
     let (silent, mut arrivals, mut cancellations) = silent();
     let (node1, _node2) = start_pair(silent).await;
     let mut dropped = node1.call(2, Channel::Forward, GROUP, "dropped".into(), DEADLINE).boxed();
@@ -180,6 +182,7 @@ async fn a_request_can_be_cancelled_before_its_handler_starts() {
     let (silent, mut arrivals, mut cancellations) = silent();
     let (node1, _node2) = start_pair(silent).await;
     let limit = Channel::Bulk.caps().concurrency;
+    // These requests occupy every handler, so the next two must wait at the peer.
     let first: Vec<_> =
         (0..limit).map(|_| node1.call(2, Channel::Bulk, GROUP, "first".into(), DEADLINE)).collect();
 
@@ -189,6 +192,7 @@ async fn a_request_can_be_cancelled_before_its_handler_starts() {
         assert_eq!(within_deadline(arrivals.recv()).await.unwrap(), "first");
     }
 
+    // "waiting" is cancelled before a handler is free, so the service never sees it.
     drop(waiting);
     drop(first);
     assert_eq!(within_deadline(arrivals.recv()).await.unwrap(), "last");
@@ -197,7 +201,7 @@ async fn a_request_can_be_cancelled_before_its_handler_starts() {
 }
 
 #[tokio::test]
-async fn a_timed_out_request_is_lost_and_cancelled() {
+async fn a_timed_out_request_is_reported_as_lost_and_cancelled_at_the_peer() {
     let (silent, mut arrivals, mut cancellations) = silent();
     let (node1, _node2) = start_pair(silent).await;
     let request = node1.call(2, Channel::Forward, GROUP, "x".into(), Duration::from_millis(50));
@@ -213,6 +217,7 @@ async fn large_requests_and_responses_arrive_intact() {
         // The largest payload: a frame minus its 29-byte header, the length byte of the group name,
         // and the name itself.
         let max = channel.caps().frame_bytes_max - 29 - 1 - GROUP.len();
+        // Payloads of up to 4 KiB are copied next to their header, and larger ones are not.
         for bytes in [4 * 1024, 4 * 1024 + 1, max] {
             let request: Bytes = (0..bytes).map(|at| u8::try_from(at % 251).unwrap()).collect();
             let responses =

@@ -1,4 +1,6 @@
 //! Corrupt, replayed and invalid frames. Each closes only the connection that carried it.
+//!
+//! Node 2 is the server, node 1 is a well-behaved client, and the misbehaving raw peer is node 7.
 
 use tokio::io::AsyncWriteExt;
 
@@ -33,6 +35,8 @@ async fn assert_client_unaffected(node1: &Link, node2: &Link) {
 #[tokio::test]
 async fn garbage_closes_the_connection_and_nothing_else() {
     let (node1, node2, mut arrivals) = start_server_and_client().await;
+    // In order: an HTTP request, zeros, ones, a frame of one byte, and a frame that contains only
+    // the magic bytes of the handshake.
     let pieces: [&[u8]; 5] = [
         b"GET / HTTP/1.1\r\nhost: x\r\n\r\n",
         &[0; 64],
@@ -41,6 +45,7 @@ async fn garbage_closes_the_connection_and_nothing_else() {
         b"\x04\0\0\0RQPL",
     ];
 
+    // Send each piece both before and after the handshake.
     for garbage in pieces {
         let mut raw = Raw::open(&node2).await;
         raw.send(garbage).await;
@@ -62,6 +67,7 @@ async fn an_oversized_length_prefix_closes_the_connection_at_once() {
         raw.send(&length.to_le_bytes()).await;
         raw.closed().await;
     }
+    // The same applies before the handshake.
     let mut raw = Raw::open(&node2).await;
     raw.send(&u32::MAX.to_le_bytes()).await;
     raw.closed().await;
@@ -103,6 +109,7 @@ async fn replayed_frames_are_rejected() {
 async fn missing_or_swapped_frames_are_detected() {
     let (node1, node2, mut arrivals) = start_server_and_client().await;
     let len = requests(0, &["whole"]).len();
+    // Send only the second frame, or the second frame before the first.
     for swapped in [false, true] {
         let mut raw = Raw::established(&node2, 7, Channel::Log).await;
         let frames = requests(raw.session, &["whole", "later"]);
@@ -189,6 +196,7 @@ async fn a_client_rejects_corrupt_responses() {
         });
         let mut raw = Raw::accept(&listener).await;
         let request = raw.read_frame().await;
+        // The call number follows the checksum (4 bytes), kind (1), session (8) and sequence (8).
         let number = u64::from_le_bytes(request[21..29].try_into().unwrap());
         let mut batch = Batch::new(if corruption == 0 { 1 } else { raw.session });
         let kind = if corruption == 1 { Kind::Request } else { Kind::Answer };
@@ -209,6 +217,8 @@ async fn a_client_rejects_corrupt_responses() {
     }
 }
 
+/// A connection completes its handshake only after a newer one from the same node has done so. It
+/// must be closed, even if the newer connection is gone by then.
 #[tokio::test]
 async fn a_delayed_connection_never_replaces_a_newer_one() {
     let (node1, node2, mut arrivals) = start_server_and_client().await;
@@ -251,5 +261,6 @@ async fn a_panic_in_the_service_closes_only_one_connection() {
     assert!(matches!(call(&node1, Channel::Forward, "boom").await, Err(CallError::Lost(_))));
     assert_eq!(channel_state(&node1, Channel::Log), ChannelState::Connected);
     call_until_ok(&node1, Channel::Forward).await;
+    // The original log connection, and a new forward connection.
     assert_eq!(node2.connections(), 2);
 }

@@ -6,6 +6,7 @@ use super::raw::{Raw, listener};
 use super::*;
 use crate::Lost;
 
+/// Asserts that a request was lost, so that its outcome is unknown, and returns the reason.
 fn lost_reason(result: Result<Bytes, CallError>) -> Lost {
     match result {
         Err(CallError::Lost(reason)) => reason,
@@ -41,6 +42,7 @@ async fn requests_to_a_dead_peer_fail_fast_with_a_known_outcome() {
     })
     .await;
     let started = Instant::now();
+    // `is_certain` means that the request certainly had no effect on the peer.
     let results = join_all((0..100).map(|_| call(&node1, Channel::Forward, "y"))).await;
     assert!(
         results.iter().all(|result| result.as_ref().is_err_and(CallError::is_certain)),
@@ -170,13 +172,14 @@ async fn dropping_the_last_handle_ends_the_link() {
     drop(clone);
     wait_until("the peer detects the disconnect", || node2.connections() == 0).await;
     let started = Instant::now();
+    // The listener must close too.
     while tokio::net::TcpStream::connect(address).await.is_ok() {
         assert!(started.elapsed() < DEADLINE);
     }
 }
 
 #[tokio::test]
-async fn a_link_works_after_many_failed_attempts() {
+async fn a_link_connects_to_a_peer_that_starts_after_many_failed_requests() {
     let node1 = start(1, echo()).await;
     let closed_listener = listener().await;
     let listen = closed_listener.local_addr().unwrap();

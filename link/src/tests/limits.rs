@@ -31,6 +31,7 @@ async fn an_oversized_response_becomes_a_rejection() {
     let Err(CallError::Refused { reason }) = call(&node1, Channel::Forward, "x").await else {
         panic!("expected a rejection")
     };
+    // The response is 300 KiB. The limit is a frame of 256 KiB minus its 29-byte header.
     assert_eq!(reason, "the response has 307200 bytes, 262115 are allowed");
     assert_eq!(channel_state(&node1, Channel::Forward), ChannelState::Connected);
 }
@@ -73,6 +74,7 @@ async fn a_request_is_not_sent_if_the_queue_is_full() {
 async fn bytes_in_flight_are_bounded() {
     let (silent, mut arrivals, _cancellations) = silent();
     let (node1, _node2) = start_pair(silent).await;
+    // The bulk channel allows 8 MiB of open requests, and the peer handles four at a time.
     let large = Bytes::from(vec![0; 1024 * 1024]);
     let open: Vec<_> =
         (0..8).map(|_| node1.call(2, Channel::Bulk, GROUP, large.clone(), DEADLINE)).collect();
@@ -82,6 +84,7 @@ async fn bytes_in_flight_are_bounded() {
     }
 
     assert_eq!(not_sent_reason(call(&node1, Channel::Bulk, "x").await), NotSent::QueueFull);
+    // Cancelling the requests frees the whole 8 MiB again.
     drop(open);
     let _again: Vec<_> =
         (0..8).map(|_| node1.call(2, Channel::Bulk, GROUP, large.clone(), DEADLINE)).collect();
@@ -111,6 +114,7 @@ async fn responses_to_a_peer_that_does_not_read_are_bounded() {
 
     let mut raw = Raw::established(&node2, 1, Channel::Forward).await;
     raw.send(&requests(raw.session, &["x"; 8_000])).await;
+    // The server buffers up to 16 MiB of unwritten responses, which is about 64 of this size.
     wait_until("over 60 requests are handled", || {
         handled.load(std::sync::atomic::Ordering::SeqCst) > 60
     })
@@ -118,8 +122,8 @@ async fn responses_to_a_peer_that_does_not_read_are_bounded() {
     tokio::time::sleep(Duration::from_millis(200)).await;
     let produced = handled.load(std::sync::atomic::Ordering::SeqCst);
 
-    // The server produces only the responses that fit in its outbox, one batch and the two socket
-    // buffers, not all 8,000.
+    // The server starts no more handlers once that buffer and the socket buffers are full. It may
+    // already have started up to 4,096, the concurrency of this channel, but not all 8,000.
     assert!(produced < 4_500, "the server produced {produced} responses");
 }
 
@@ -144,6 +148,7 @@ async fn connections_are_bounded_in_number() {
     };
 
     assert_eq!(refusal.code, RefusalCode::Busy);
+    // Closing connections makes space for new ones.
     open.truncate(1);
     wait_until("the dropped connections are closed", || node2.connections() == 1).await;
     Raw::established(&node2, 1, Channel::Control).await;
@@ -180,6 +185,7 @@ async fn a_connection_without_a_handshake_is_evicted_or_times_out() {
         "the oldest connections must be evicted before they time out"
     );
 
+    // The remaining ones time out.
     for raw in &mut idle_connections {
         raw.closed().await;
     }
@@ -194,6 +200,7 @@ async fn a_trickled_handshake_times_out() {
     let hello = super::super::hello::encode(&Message::Hello(hello_from(1, 2, Channel::Log)));
     let mut raw = Raw::open(&node2).await;
     let started = Instant::now();
+    // Send one byte every 100 ms, until the server closes the connection.
     for byte in hello.iter().cycle() {
         let slow = timeout(Duration::from_millis(100), raw.closed()).await;
         if slow.is_ok()

@@ -1,5 +1,18 @@
 //! Tests between two links, and between a link and a raw peer that misbehaves. They use real
 //! loopback sockets.
+//!
+//! A `Link` is one node's endpoint for requests to other nodes. It has a separate connection for
+//! each peer and `Channel` (a class of traffic). A request fails as `NotSent` if it never left the
+//! node, and as `Lost` if the peer may have handled it.
+//!
+//! - `calls`: ordering, concurrency, cancellation and size of requests.
+//! - `damage`: corrupt, replayed and invalid frames.
+//! - `ends`: peers that restart, fail, move or are removed, and shutdown.
+//! - `limits`: bounds on frames, queues, connections and handshake time.
+//! - `names`: host names, IPv6, and peers with several addresses.
+//! - `raw`: a helper, the peer that writes and reads frames by hand.
+//! - `refusals`: rejected handshakes.
+//! - `secured`: mutual TLS.
 
 mod calls;
 mod damage;
@@ -29,6 +42,7 @@ pub(super) use super::Channel;
 
 /// The timeout of every wait in these tests.
 pub(super) const DEADLINE: Duration = Duration::from_secs(10);
+/// The name of the Raft group that every request addresses.
 pub(super) const GROUP: &str = "eu-west-1";
 
 pub(super) struct ReceivedCall {
@@ -48,6 +62,7 @@ impl<F: Fn(ReceivedCall) -> Reply + Send + Sync + 'static> Service for FnService
     }
 }
 
+/// Wraps a closure as the service that handles incoming requests.
 pub(super) fn service(
     handle: impl Fn(ReceivedCall) -> Reply + Send + Sync + 'static,
 ) -> Arc<dyn Service> {
@@ -145,6 +160,7 @@ pub(super) async fn call_until_ok(link: &Link, channel: Channel) {
     }
 }
 
+/// Returns the state of a channel to the first peer of `link`.
 pub(super) fn channel_state(link: &Link, channel: Channel) -> ChannelState {
     link.peers()[0].channels.iter().find(|status| status.channel == channel).unwrap().state
 }

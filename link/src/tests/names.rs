@@ -45,16 +45,17 @@ async fn a_peer_is_found_even_if_one_of_its_addresses_is_wrong() {
     }
     assert!(
         node1.probe(2, &node3.address().to_string()).await.is_err(),
-        "the address belongs to node 3"
+        "a probe for node 2 must fail at the address of node 3"
     );
 }
 
 #[tokio::test]
-async fn a_name_that_does_not_resolve_is_a_peer_that_is_down() {
+async fn a_peer_whose_name_does_not_resolve_is_reported_as_down() {
     let node1 = start(1, echo()).await;
     node1.set_peer(2, "node-2.invalid:7700");
     let reason = down_reason(&node1, Channel::Control).await;
     assert!(reason.contains("the name node-2.invalid does not resolve"), "{reason}");
+    // An address without a port is reported in the same way.
     node1.set_peer(2, "no place");
     let reason = down_reason(&node1, Channel::Control).await;
     assert!(reason.contains("host:port"), "{reason}");

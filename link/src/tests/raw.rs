@@ -1,4 +1,7 @@
 //! A raw peer that speaks the wire protocol directly, so that tests can also violate it.
+//!
+//! The handshake has three messages: the client's hello, the server's welcome, and the client's
+//! confirmation. Each side chooses a session id, which the other side echoes.
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -32,6 +35,7 @@ pub(super) fn hello_from(from: u64, to: u64, channel: Channel) -> Hello {
 }
 
 impl Raw {
+    /// Connects to `link` without starting the handshake.
     pub(super) async fn open(link: &Link) -> Self {
         Self { stream: TcpStream::connect(link.address()).await.unwrap(), session: 0 }
     }
@@ -57,6 +61,7 @@ impl Raw {
         welcome.channel = hello.channel;
         welcome.echo = hello.session;
         raw.send(&encode(&Message::Welcome(welcome))).await;
+        // 77 is the session id that `hello_from` put in the welcome.
         assert_eq!(raw.message().await, Message::Confirm { echo: 77 });
         raw
     }
@@ -67,6 +72,7 @@ impl Raw {
         self.message().await
     }
 
+    /// Reads one handshake message.
     pub(super) async fn message(&mut self) -> Message {
         decode(self.read_frame().await).unwrap()
     }

@@ -1,4 +1,7 @@
 //! Handshakes that are rejected because of the cluster, node, incarnation or wire version.
+//!
+//! An *incarnation* numbers the data directories that one node id has had. A node that replaces
+//! another has a higher incarnation.
 
 use super::super::hello::{Message, Refusal, RefusalCode, encode};
 use super::raw::{Raw, hello_from, listener};
@@ -71,6 +74,7 @@ async fn a_node_that_connects_to_itself_is_rejected() {
 #[tokio::test]
 async fn lower_incarnations_are_rejected_and_disconnected() {
     let node2 = start(2, echo()).await;
+    // Raw peers have incarnation 1.
     let mut control = Raw::established(&node2, 1, Channel::Control).await;
     let mut log = Raw::established(&node2, 1, Channel::Log).await;
     wait_until("both connections are admitted", || node2.connections() == 2).await;
@@ -95,11 +99,13 @@ async fn an_unconfirmed_hello_does_not_record_its_incarnation() {
     hello.incarnation = u64::MAX;
     let mut replayed = Raw::open(&node2).await;
     assert!(matches!(replayed.exchange(hello).await, Message::Welcome(_)));
+    // A replayed handshake cannot echo the new session id in the welcome.
     replayed.send(&encode(&Message::Confirm { echo: 4_711 })).await;
     let Message::Refusal(refusal) = replayed.message().await else {
         panic!("expected a rejection")
     };
     assert_eq!(refusal.code, RefusalCode::Malformed);
+    // Incarnation 1 would be rejected if `u64::MAX` had been recorded.
     Raw::established(&node2, 1, Channel::Log).await;
 }
 
@@ -126,6 +132,7 @@ async fn unknown_versions_channels_and_magic_are_rejected() {
     assert_eq!(rejection_of(&node2, |hello| hello.channel = 9).await.code, RefusalCode::Malformed);
 
     let hello = encode(&Message::Hello(hello_from(1, 2, Channel::Log)));
+    // Flip a bit in the magic bytes (offset 4), the checksum (8), and the sender's id (20).
     for (offset, code) in
         [(4, RefusalCode::Magic), (8, RefusalCode::Malformed), (20, RefusalCode::Malformed)]
     {
@@ -147,6 +154,7 @@ async fn unknown_versions_channels_and_magic_are_rejected() {
 
 #[tokio::test]
 async fn cluster_ids_are_bounded() {
+    // An id has 1 to 64 bytes.
     for cluster_id in [String::new(), "x".repeat(65)] {
         assert!(Link::start(LinkOptions { cluster_id, ..options(1) }, echo()).await.is_err());
     }

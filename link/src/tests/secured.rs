@@ -14,6 +14,7 @@ use super::super::registry::PeerRegistry;
 use super::super::stream;
 use super::*;
 
+/// The validity period of the certificates.
 const DAYS: u32 = 10;
 
 /// A certificate authority, and a directory for the certificates that it issues.
@@ -47,6 +48,7 @@ impl Cluster {
         }
     }
 
+    /// Returns TLS settings with a valid certificate for node `id`.
     fn node(&self, id: NodeId) -> PortTls {
         self.port(&self.authority.node(id, &[], DAYS).unwrap(), self.dir.path())
     }
@@ -89,6 +91,8 @@ async fn a_wrong_certificate_is_rejected_on_both_sides() {
     let client = cluster.authority.client("ci", DAYS).unwrap();
     let other = Cluster::new("other");
 
+    // Node 1 presents, in order: another node's certificate, a client certificate, one from another
+    // authority, and one that is valid for 0 days.
     for (tls, expected) in [
         (cluster.node(3), "the certificate belongs to node 3, not node 1"),
         (cluster.port(&client, ca), "ratequeue://demo/client/ci, but only nodes may use"),
@@ -129,6 +133,8 @@ async fn plain_text_and_tls_interoperate_only_where_both_are_allowed() {
     let rejection = connect_failure(Some(cluster.node(1)), &plain).await;
     assert!(rejection.contains("started without certificates?"), "{rejection}");
 
+    // A node that is being migrated to TLS accepts both. Each case pairs the TLS settings of node 1
+    // with the node that it must reach.
     let switching = start_with_tls(2, Some(tls_or_plain(2)), echo()).await;
     for (node1, node2) in [
         (None, &switching),
@@ -146,7 +152,7 @@ async fn plain_text_and_tls_interoperate_only_where_both_are_allowed() {
 /// A client that connects and closes at once, such as a health check, counts as a closed connection
 /// rather than a failed handshake.
 #[tokio::test]
-async fn a_port_check_causes_no_warning() {
+async fn a_health_check_of_the_port_is_not_a_failed_handshake() {
     let cluster = Cluster::new("demo");
     let (node1, node2) = (cluster.node(1), cluster.node(2));
     let me = LocalNode { cluster: "demo".to_owned(), node: 2, incarnation: 1, feature_level: 0 };
@@ -177,6 +183,7 @@ async fn a_port_check_causes_no_warning() {
 async fn a_stalled_tls_handshake_times_out() {
     let node2 = Cluster::new("demo").start(2, echo()).await;
     let mut raw = raw::Raw::open(&node2).await;
+    // The first three bytes of a TLS handshake record: its type and version.
     raw.send(&[0x16, 3, 1]).await;
     raw.closed().await;
 }

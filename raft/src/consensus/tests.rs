@@ -1,4 +1,8 @@
 //! Tests of one node against messages that arrive late.
+//!
+//! A *lease* here is Raft's leader lease: after a follower hears from its leader, it rejects vote
+//! requests for a while. A leadership transfer overrides that lease. The leader relies on the same
+//! promise to serve reads locally, which is its *read lease*.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::collections::BTreeMap;
@@ -78,6 +82,7 @@ async fn send(group: &Group, request: &Request) -> Response {
     Response::decode(group.receive(request.encode().unwrap()).await).unwrap()
 }
 
+/// Returns an empty append from `leader` that follows entry 1.
 fn heartbeat(leader: LeaderId, leader_commit: Option<RaftLogId>) -> Request {
     Request::Append(AppendEntriesRequest {
         vote: RaftVote { leader_id: leader, committed: true },
@@ -87,7 +92,8 @@ fn heartbeat(leader: LeaderId, leader_commit: Option<RaftLogId>) -> Request {
     })
 }
 
-/// Requests a vote for node 3, to which [`FIRST`] has transferred leadership.
+/// Requests a vote for node 3, to which [`FIRST`] has transferred leadership. Returns true if the
+/// vote is granted.
 async fn grants_transfer(group: &Group) -> bool {
     let mut request = VoteRequest::new(RaftVote::new(2, 3), Some(RaftLogId::new(FIRST, 1)));
     request.leadership_transfer_from = Some(RaftVote { leader_id: FIRST, committed: true });
@@ -102,6 +108,7 @@ async fn a_transfer_overrides_the_lease_of_the_leader_that_started_it() {
 
 #[tokio::test]
 async fn a_late_transfer_does_not_override_the_lease_of_another_leader() {
+    // Leaders are ordered by term and then by node id, so both of these supersede `FIRST`.
     for later in [LeaderId { term: 1, node_id: 5 }, LeaderId { term: 2, node_id: 2 }] {
         let (_dir, group) = follower().await;
         assert!(matches!(send(&group, &heartbeat(later, None)).await, Response::Append(Ok(_))));
@@ -118,12 +125,15 @@ async fn a_commit_index_of_a_later_term_commits_nothing() {
         let committed = group.raft().with_raft_state(|state| state.local_committed().copied());
         committed.await.unwrap()
     };
+    // The leader of term 1 claims that an entry of term 3 is committed. Send that heartbeat both as
+    // a single request and on a stream.
     let stale = heartbeat(FIRST, Some(RaftLogId::new(LeaderId { term: 3, node_id: 4 }, 2)));
     send(&group, &stale).await;
     let frames = futures::stream::iter([stale.encode().unwrap()]).boxed();
     group.receive_stream(Channel::Log, frames).next().await.unwrap();
     assert_eq!(committed().await, None);
 
+    // A commit index of the leader's own term is accepted.
     let same_term = Some(RaftLogId::new(FIRST, 1));
     send(&group, &heartbeat(FIRST, same_term)).await;
     assert_eq!(committed().await, same_term);
@@ -177,6 +187,7 @@ async fn a_redundant_snapshot_is_acknowledged_only_after_the_log_is_synced() {
     };
     tokio::time::timeout(Duration::from_secs(30), is_committed).await.unwrap();
 
+    // The snapshot ends at entry 2, which the follower has committed but not yet synced.
     let mut responses = group.receive_stream(Channel::Bulk, empty_snapshot(vote, last));
     let early = tokio::time::timeout(Duration::from_secs(1), responses.next()).await;
     drop(resume);
@@ -191,6 +202,7 @@ async fn a_redundant_snapshot_is_acknowledged_only_after_the_log_is_synced() {
 #[derive(Debug, Default)]
 struct FailingFollowers(Arc<AtomicBool>);
 
+/// Returns the response of a follower that grants every vote and accepts every append.
 fn accept(request: Request) -> Bytes {
     let response = match request {
         Request::Vote(vote) | Request::PreVote(vote) => {

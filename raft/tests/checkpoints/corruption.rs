@@ -1,5 +1,8 @@
 //! Corrupt or missing checkpoints and logs. A node either recovers its state from the remaining
 //! data, or fails to open.
+//!
+//! A group keeps its two newest checkpoints in two *slots*, and overwrites them in turn.
+//! Checkpoints have sequence numbers from 1. `digest().await.1` is a hash of the state.
 
 use std::path::Path;
 
@@ -38,6 +41,7 @@ async fn a_corrupt_newest_slot_is_skipped_and_rewritten() {
         let dir = dir.path().to_path_buf();
         move || {
             let stored_slots = slots(&dir);
+            // `slots` returns (slot, header) pairs, newest first.
             corrupt_slot(&dir, stored_slots[0].0);
             stored_slots
         }
@@ -48,6 +52,7 @@ async fn a_corrupt_newest_slot_is_skipped_and_rewritten() {
 
     let group = reopen_and_assert_digest(dir.path(), digest).await;
     assert_eq!(group.status().checkpoint_read_errors, 1);
+    // The node has loaded checkpoint 2, so the rewritten checkpoint is number 3 again.
     let is_rewritten = || group.status().checkpoint.filter(|checkpoint| checkpoint.sequence == 3);
     eventually("the corrupt slot is rewritten", is_rewritten).await;
     run_workload(&group, 4).await;
@@ -122,6 +127,7 @@ async fn without_an_intact_slot_the_state_is_fetched_from_a_peer() {
     cluster.open(victim).await;
     cluster.wait_for_convergence().await;
     assert_eq!(cluster.group(victim).status().term, term);
+    // One error for each slot.
     assert_eq!(cluster.group(victim).status().checkpoint_read_errors, 2);
 
     // The node has kept its log and its vote, so it still counts towards a majority.
@@ -139,8 +145,8 @@ async fn without_an_intact_slot_the_state_is_fetched_from_a_peer() {
 async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
     const POSITIONS: usize = 5;
     let mut cluster = Cluster::start(3, NodeSetup::default()).await;
-    // Write more than one sled segment (half a MiB). With several segments, sled notices a
-    // truncation only when it reads the missing data.
+    // Write more than one segment (half a MiB) of sled, the database that stores checkpoints. With
+    // several segments, sled notices a truncation only when it reads the missing data.
     for n in 0..4_000 {
         cluster.submit(put(&format!("first-{n}-{}", "x".repeat(90)), 2)).await.outcome.unwrap();
     }
@@ -244,6 +250,7 @@ async fn a_fetched_state_replaces_an_unreplicated_log_tail() {
     tokio::task::spawn_blocking(move || {
         slots(&victim_dir).iter().for_each(|(slot, _)| corrupt_slot(&victim_dir, *slot));
         let (log, state) = LogStore::open(victim_dir.join("log"), LogOptions::default()).unwrap();
+        // Append 100 copies of the last entry, which no other node has.
         let last = state.last.unwrap();
         let tail = (1..=100).map(|n| LogId { index: last.index + n, ..last });
         let payload = log.read(last.index..).unwrap().remove(0).payload;
@@ -262,6 +269,7 @@ async fn a_fetched_state_replaces_an_unreplicated_log_tail() {
         cluster.group(node).checkpoint().await.unwrap();
     }
 
+    // The first start fetches the state. The second must recover from what the first left on disk.
     for _ in 0..2 {
         cluster.open(victim).await;
         cluster.submit(put("later", 1)).await.outcome.unwrap();
@@ -307,6 +315,7 @@ async fn a_log_that_ends_before_its_checkpoint_fails_to_open() {
         .find(|path| path.file_name().is_some_and(|name| name.to_string_lossy().contains("log")));
     std::fs::remove_dir_all(log.unwrap()).unwrap();
 
+    // The first failed attempt must not make the directory look valid to the second.
     for _ in 0..2 {
         let result = try_open(dir.path(), &NodeSetup::default()).await;
         assert!(

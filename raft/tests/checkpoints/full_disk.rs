@@ -1,4 +1,8 @@
 //! Checkpoints on a disk that is full, or nearly so.
+//!
+//! A node rejects new work below its *disk reserve*: about 64 MiB plus twice the data that its next
+//! checkpoints must write. Checkpoints alternate between two *slots*, and the log is purged only up
+//! to the older one, so a purge can take two checkpoints.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +46,7 @@ async fn fill_log(group: &Group, bytes: u64) {
 }
 
 #[tokio::test]
-async fn a_log_that_keeps_the_disk_full_is_purged() {
+async fn a_full_disk_triggers_checkpoints_until_the_log_is_purged() {
     let dir = tempfile::tempdir().unwrap();
     let (setup, free) = simulated_disk();
     let group = open_alone_with(dir.path(), &setup).await;
@@ -76,6 +80,8 @@ async fn the_disk_reserve_covers_the_state_in_both_slots() {
     let group = open_alone_with(dir.path(), &setup).await;
     fill_log(&group, FILE_BYTES / 2).await;
 
+    // The state has roughly 8 MiB, so 85 MiB would cover one slot (64 + 16), but not both (64 +
+    // 32). The sleep outlasts the 200 ms for which the node caches the free space.
     free.store(85 * 1024 * 1024, Ordering::SeqCst);
     tokio::time::sleep(Duration::from_millis(300)).await;
     let rejected = group.submit_local(acquire("r", "early")).await;
@@ -95,6 +101,7 @@ async fn shutdown_succeeds_without_space_for_a_checkpoint() {
     let group = open_alone_with(dir.path(), &setup).await;
     run_workload(&group, 0).await;
     let digest = group.digest().await.1;
+    // No checkpoint is written below 12 MiB.
     free.store(6 * 1024 * 1024, Ordering::SeqCst);
     group.shutdown().await.unwrap();
     drop(group);
@@ -111,6 +118,7 @@ async fn a_waiter_can_retry_its_acquire_below_the_reserve() {
     let held = acquired(&group, acquire("r", "holder")).await;
     let waiting = acquired(&group, acquire("r", "waiter")).await;
 
+    // Below the reserve, but above the 8 MiB below which leases can only end.
     free.store(30 * 1024 * 1024, Ordering::SeqCst);
     eventually("low disk space", || group.disk().filter(|disk| disk.room == DiskPressure::Low))
         .await;

@@ -1,4 +1,7 @@
 //! Migration from the shared database to one database per slot.
+//!
+//! A group keeps its checkpoints in two *slots*. Below feature level 5 they share the database
+//! `db`. From level 5 on, each is copied to its own database as soon as the disk has space.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +19,7 @@ use crate::common::*;
 async fn slots_stay_shared_below_level_5_and_without_space_for_a_copy() {
     let dir = tempfile::tempdir().unwrap();
     let exists = |file: &str| dir.path().join("state").join(file).exists();
+    // Reports which databases exist: the shared one, that of slot 0, and that of slot 1.
     let layout = || ["db", "slots/test.0", "slots/test.1"].map(exists);
     let free = Arc::new(AtomicU64::new(u64::MAX));
     let probed = Arc::clone(&free);
@@ -32,6 +36,7 @@ async fn slots_stay_shared_below_level_5_and_without_space_for_a_copy() {
     }
     assert_eq!(layout(), [true, false, false]);
 
+    // The level now allows the migration, but the free space does not.
     free.store(60 * 1024 * 1024, Ordering::SeqCst);
     ceiling.send_replace(Some(LEVEL_MAX));
     eventually("the level is raised", || (group.level() == LEVEL_MAX).then_some(())).await;

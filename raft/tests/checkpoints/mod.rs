@@ -1,4 +1,8 @@
 //! Checkpoints, log purging and recovery from corruption. Every restart must give the same state.
+//!
+//! A group keeps its two newest checkpoints in two *slots*, and overwrites them in turn. The log is
+//! purged only up to the older checkpoint. Tests compare states by their *digest*, a hash:
+//! `Group::digest` returns the applied index and that hash.
 
 mod corruption;
 mod full_disk;
@@ -13,6 +17,7 @@ use ratequeue_raft::Group;
 use ratequeue_storage::{GroupName, Header, Slot, StateStore};
 
 /// Submits a workload that touches every kind of record. Only its names depend on `round`.
+/// Returns the last lease of the resource `shared`.
 async fn run_workload(group: &Group, round: usize) -> LeaseId {
     group.submit_local(put(&format!("r{round}"), 2)).await.unwrap().outcome.unwrap();
     group.submit_local(put("shared", 3)).await.unwrap().outcome.unwrap();
@@ -28,6 +33,7 @@ async fn run_workload(group: &Group, round: usize) -> LeaseId {
     last.unwrap()
 }
 
+/// Restarts a single node from `dir`, and asserts that its state has this digest.
 async fn reopen_and_assert_digest(dir: &Path, digest: u64) -> Group {
     let group = open_alone(dir).await;
     group.read_barrier_local().await.unwrap();

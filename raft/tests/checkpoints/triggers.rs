@@ -1,5 +1,8 @@
 //! Checkpoints triggered on request, by log growth and by time, and the log purges that follow
 //! them.
+//!
+//! A group keeps its two newest checkpoints in two *slots*, and overwrites them in turn.
+//! Checkpoints have sequence numbers from 1. `digest().await.1` is a hash of the state.
 
 use std::path::Path;
 use std::time::Duration;
@@ -93,6 +96,7 @@ async fn an_interrupted_snapshot_leaves_the_checkpoints_intact() {
         cluster.group(follower).checkpoint().await.unwrap();
     }
 
+    // The leader purges entries that the follower has not received, so it must send a snapshot.
     cluster.network.block_entries(follower);
     for round in ["d", "e", "f"] {
         put_all(&cluster, &[round]).await;

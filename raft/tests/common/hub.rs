@@ -93,10 +93,12 @@ impl Network {
         self.faults.lock().bytes_per_s.insert(to, bytes_per_s);
     }
 
+    /// Makes `permille` of every thousand frames break their connection.
     pub fn set_broken_permille(&self, permille: u64) {
         self.faults.lock().broken_permille = permille;
     }
 
+    /// Makes every snapshot transfer fail after its first frame.
     pub fn break_snapshots(&self) {
         self.faults.lock().breaks_snapshots = true;
     }
@@ -122,7 +124,8 @@ impl Network {
         let n = self.frames.fetch_add(1, Ordering::SeqCst);
         let (cut, delay, broken) = {
             let faults = self.faults.lock();
-            // A deterministic pseudo-random sequence: the multiples of the golden ratio.
+            // A deterministic pseudo-random sequence: the multiples of the golden ratio. The top
+            // ten bits give a number below 1024.
             let dice = n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54;
             (
                 faults.cut.contains(&(from, to)),
@@ -188,7 +191,7 @@ impl Transport for Link {
             };
             assert!(
                 response.len() < channel.caps().frame_bytes_max,
-                "the link would reject this reply"
+                "the response exceeds the frame limit of the real transport"
             );
             drop(group);
             network.apply_faults(to, from).await?;

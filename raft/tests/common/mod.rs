@@ -96,7 +96,7 @@ pub fn release(lease: LeaseId) -> Command {
     Command::Release(Release::new(lease, None))
 }
 
-/// Submits an acquire, asserts that it is accepted, and returns its lease.
+/// Submits an acquire, asserts that it is accepted, and returns its lease, held or waiting.
 pub async fn acquired(group: &Group, command: Command) -> LeaseView {
     match group.submit_local(command).await.unwrap().outcome {
         Ok(Reply::Acquired(view)) => view,
@@ -143,6 +143,7 @@ pub async fn within_deadline<T>(what: &str, future: impl Future<Output = T>) -> 
 
 /// Starts waiting on an attachment at once, rather than when the returned future is first polled.
 /// The test then exercises the wake-up of a blocked request, and not only the initial check.
+/// An attachment represents a client's open request for a waiting lease.
 pub fn spawn_waiter(mut attachment: Attachment) -> impl Future<Output = Woken> {
     let woken = tokio::spawn(async move { attachment.ended_waiting().await });
     async { woken.await.unwrap() }
@@ -155,8 +156,11 @@ pub struct NodeSetup {
     pub timing: Timing,
     pub checkpoint: CheckpointPolicy,
     pub transport: Arc<dyn Transport>,
+    /// The other nodes of the group, and their addresses.
     pub others: Vec<(u64, Address)>,
+    /// The source of the free disk space, which a test can simulate.
     pub space: SpaceProbe,
+    /// The highest feature level to which the leader may raise the group.
     pub level_ceiling: LevelCeiling,
     /// The log directory. The default is `log` in the data directory.
     pub log_dir: Option<PathBuf>,
@@ -194,6 +198,7 @@ pub fn copy(from: &Path, to: &Path) {
     }
 }
 
+/// Opens the checkpoint store in the data directory `dir`.
 pub fn open_store(dir: &Path) -> StateStore {
     open_store_in(dir, SpaceProbe::default())
 }

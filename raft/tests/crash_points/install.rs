@@ -1,4 +1,8 @@
 //! Crashes of a follower while it receives and installs a snapshot from the leader.
+//!
+//! The test runs in two roles. In the child process, where `child_dir` returns a directory, it
+//! performs the steps between `begin` and `end`, and reports its progress. In the parent, it kills
+//! one child at each crash point, and checks the files that the child leaves behind.
 
 use std::path::Path;
 
@@ -73,6 +77,7 @@ impl LaggingFollower {
         .unwrap();
         let before = recovered_state(prepared.path(), follower).await;
 
+        // Let the follower catch up once, to record the frames of a real snapshot.
         cluster.open(follower).await;
         cluster.wait_for_convergence().await;
         let frames = cluster.network.snapshot_frames();
@@ -88,9 +93,11 @@ impl LaggingFollower {
         let id = self.follower;
         let alone = NodeSetup { node: id, ..NodeSetup::default() };
         let group = try_open(dir.path(), &alone).await.unwrap();
-        let recovered = settled_state(&group).await;
+        let recovered = state_when_idle(&group).await;
         let acked = child.reported("acked").next().is_some();
         let after = *self.after.get_or_insert(recovered);
+        // Compare the applied indexes. The old state may remain only if the child did not
+        // acknowledge the snapshot.
         assert!(after.0 > self.before.0, "the snapshot is not newer: {after:?}");
         assert!(recovered == after || (recovered == self.before && !acked), "{recovered:?}");
         drop(group);
@@ -119,11 +126,11 @@ async fn recovered_state(dir: &Path, node: u64) -> (u64, u64) {
     tokio::task::spawn_blocking(move || copy(&from, &to)).await.unwrap();
     let alone = NodeSetup { node, ..NodeSetup::default() };
     let group = try_open(copied.path(), &alone).await.unwrap();
-    settled_state(&group).await
+    state_when_idle(&group).await
 }
 
 /// Waits until a group without peers stops applying entries, and returns its index and digest.
-async fn settled_state(group: &ratequeue_raft::Group) -> (u64, u64) {
+async fn state_when_idle(group: &ratequeue_raft::Group) -> (u64, u64) {
     const QUIET_PERIOD: std::time::Duration = std::time::Duration::from_millis(150);
     let mut state = group.digest().await;
     loop {
@@ -136,6 +143,7 @@ async fn settled_state(group: &ratequeue_raft::Group) -> (u64, u64) {
     }
 }
 
+/// Writes each frame after its length, a little-endian `u32`.
 fn write_frames(path: &Path, frames: &[Bytes]) {
     let mut bytes = Vec::new();
     for frame in frames {
@@ -155,6 +163,7 @@ fn read_frames(path: &Path) -> Vec<Bytes> {
     frames
 }
 
+/// After a crash, the follower has its old state or the snapshot, and can rejoin the cluster.
 #[test]
 fn a_snapshot_from_the_leader() {
     if let Some(dir) = child_dir() {

@@ -1,4 +1,8 @@
 //! Crashes while a node writes its identity and bootstrap files, and during its first start.
+//!
+//! Each test runs in two roles. In the child process, where `child_dir` returns a directory, it
+//! performs the steps between `begin` and `end`, and reports its progress. In the parent, it kills
+//! one child at each crash point, and checks the files that the child leaves behind.
 
 use std::path::Path;
 
@@ -11,6 +15,7 @@ use crate::points::Procedure;
 use crate::shim::{ChildRun, begin, child_dir, end, report};
 use crate::single_node::{run, run_workload};
 
+/// The contents of the bootstrap file, before and after it is replaced.
 const OLD: &str = "[1, 2, 3]";
 const NEW: &str = "[1, 2, 3, 4, 5]";
 
@@ -25,6 +30,7 @@ fn identity() -> Identity {
     }
 }
 
+/// After a crash, the identity file is complete, or it is absent and was never acknowledged.
 #[test]
 fn the_identity() {
     if let Some(dir) = child_dir() {
@@ -51,7 +57,8 @@ fn the_identity() {
     });
 }
 
-/// The node's bootstrap configuration is replaced, and then removed.
+/// The node's bootstrap configuration, which `DataDir` calls its *founding*, is replaced and then
+/// removed.
 #[test]
 fn the_founding() {
     if let Some(dir) = child_dir() {
@@ -76,6 +83,7 @@ fn the_founding() {
         let data_dir = DataDir::open(dir.path()).unwrap();
         assert_eq!(data_dir.identity(), Some(identity()));
         let found = data_dir.founding().unwrap();
+        // The file reflects either the last acknowledged write or the one after it.
         let allowed = match child.reported("acked").last() {
             None => [Some(OLD), Some(NEW)],
             Some("new") => [Some(NEW), None],
@@ -103,6 +111,7 @@ async fn start(dir: &Path) -> ratequeue_raft::Group {
     open_alone_with(dir, &setup).await
 }
 
+/// A node crashes while it creates its data directory and commits its first command.
 #[test]
 fn the_first_start() {
     if let Some(dir) = child_dir() {

@@ -1,4 +1,4 @@
-//! Crashes a procedure at each of its steps in turn.
+//! Crashes a procedure at each of its steps in turn. A step is a system call that changes a file.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -39,6 +39,7 @@ impl Procedure<'_> {
             );
         }
 
+        // This variable selects a single crash point, to reproduce a failure.
         let only = std::env::var("RATEQUEUE_CRASH_POINT").ok();
         let only = only.map(|text| text.parse::<Point>().unwrap());
         let points = only.map_or_else(|| points(&baseline.calls), |only| vec![only]);
@@ -52,11 +53,12 @@ impl Procedure<'_> {
             points.iter().filter(|point| matches!(point, Point::Within(_))).count(),
         );
         println!(
-            "{}: {steps} steps; {killed} ends, {within} of them within a write; {:.1} s",
+            "{}: {steps} steps; {killed} crashes, {within} of them within a write; {:.1} s",
             self.test,
             started.elapsed().as_secs_f64()
         );
         // Thread scheduling varies, so a run may have a few steps fewer than the first run.
+        // At least 90% of the crash points must be reached.
         assert!(
             killed * 10 >= points.len() * 9,
             "only {killed} of {} crash points were reached",
@@ -64,6 +66,7 @@ impl Procedure<'_> {
         );
     }
 
+    /// Runs one child on a copy of the prepared directory, and checks the result.
     fn run(
         &self,
         shim: &Shim,
@@ -96,6 +99,7 @@ fn points(calls: &[String]) -> Vec<Point> {
     before.chain(sample((1..=writes).collect()).into_iter().map(Point::Within)).collect()
 }
 
+/// Keeps the first `FIRST_STEPS` step numbers, and a random `SAMPLE` of the rest.
 fn sample(mut calls: Vec<usize>) -> Vec<usize> {
     let mut random = StdRng::seed_from_u64(SEED);
     while calls.len() > FIRST_STEPS + SAMPLE {

@@ -1,4 +1,7 @@
 //! Runs a child process that is killed at a chosen system call.
+//!
+//! The *shim* is `shim.c`, a library that is preloaded into the child. It intercepts the system
+//! calls that change files, and is configured by environment variables.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -15,6 +18,7 @@ const DIR: &str = "CRASH_DIR";
 /// of its procedure.
 const BEGIN: &str = "CRASH_BEGIN";
 const END: &str = "CRASH_END";
+/// The variable that names the file in which the shim lists the system calls.
 const TRACE: &str = "CRASH_TRACE";
 /// The exit code of a child that was killed at its crash point.
 const KILLED: i32 = 137;
@@ -45,7 +49,7 @@ impl FromStr for Point {
         match text.split_once('/') {
             Some(("before", number)) => Ok(Self::Before(call(number)?)),
             Some(("within", number)) => Ok(Self::Within(call(number)?)),
-            _ => Err(format!("{text}: it is before/N or within/N")),
+            _ => Err(format!("invalid crash point {text}: expected before/N or within/N")),
         }
     }
 }
@@ -75,6 +79,7 @@ pub struct Shim {
 }
 
 impl Shim {
+    /// Compiles the library, and creates the marker files.
     pub fn build() -> Self {
         let dir = temp_data_dir();
         let library = dir.path().join("shim.so");

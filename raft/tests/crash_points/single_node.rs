@@ -1,5 +1,9 @@
-//! Crashes of a single node: during a checkpoint under load, including the log mark and the purge
-//! that follow it; during the migration of the slots; and during a purge alone.
+//! Crashes of a single node: during a checkpoint under load, including the updates of the log that
+//! follow it; during the migration of the two checkpoint slots; and during a log purge alone.
+//!
+//! Each test runs in two roles. In the child process, where `child_dir` returns a directory, it
+//! performs the steps between `begin` and `end`, and reports its progress. In the parent, it kills
+//! one child at each crash point, and checks the files that the child leaves behind.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -69,6 +73,7 @@ fn check_recovery(before: &Path, dir: TempDir, child: &ChildRun) {
         .collect();
     let acked_upto = acked.iter().map(|numbers| numbers[0]).max().unwrap_or_default();
     assert!(last >= acked_upto, "the log ends at {last}, and {acked_upto} was acknowledged");
+    // A child that was not killed must have reported the end of its procedure.
     let has_completed =
         ["purged", "migrated"].iter().any(|word| child.reported(word).next().is_some());
     assert!(child.killed || acked.len() == CONCURRENT_ACQUIRES || has_completed);
@@ -113,6 +118,7 @@ pub async fn wait_for_file_removal(dir: &Path, before: usize) {
     }
 }
 
+/// A node crashes while it writes a checkpoint, grants leases, and purges its log.
 #[test]
 fn a_checkpoint() {
     if let Some(dir) = child_dir() {
@@ -131,6 +137,7 @@ fn a_checkpoint() {
             let (result, ()) = tokio::join!(group.checkpoint(), acquires);
             result.unwrap();
             eventually("purged", || (group.status().purged > older).then_some(())).await;
+            // The log is purged up to the checkpoint that was the newest before this one.
             assert_eq!(group.status().purged, newest.applied);
             wait_for_file_removal(&dir, files).await;
             end()
@@ -158,6 +165,7 @@ fn share_slots(dir: &Path) {
     store.close();
 }
 
+/// A node crashes while it moves each slot from the shared database to a database of its own.
 #[test]
 fn a_migration() {
     if let Some(dir) = child_dir() {
@@ -178,6 +186,7 @@ fn a_migration() {
             for _ in 0..3 {
                 group.checkpoint().await.unwrap();
             }
+            // The shared database is gone, and only the directory `slots` remains.
             assert_eq!(std::fs::read_dir(dir.join("state")).unwrap().count(), 1);
             report("migrated both");
             end()
@@ -199,6 +208,7 @@ fn newest_checkpoint_id(store: &StateStore) -> ratequeue_storage::LogId {
     headers.filter_map(|header| header.applied).max().unwrap()
 }
 
+/// A node crashes while it purges its log up to the newest checkpoint.
 #[test]
 fn a_purge() {
     if let Some(dir) = child_dir() {

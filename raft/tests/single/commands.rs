@@ -1,5 +1,10 @@
 //! A group of one node, end to end: commands, waits, ticks and restarts over a real log and real
 //! checkpoints.
+//!
+//! `put(name, n)` creates a resource with `n` concurrency slots. `acquired` returns the lease,
+//! whether it is held or waiting. `attach(lease, 0)` represents a client's open request for a
+//! waiting lease, and wakes when the lease stops waiting. `digest` returns the applied index and a
+//! hash of the state. *Log time* is the group's replicated clock, in microseconds.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +13,7 @@ use ratequeue_limiter::{EventKind, LeaseState, LogTime, Refusal, Reply};
 use ratequeue_raft::{FormError, Health, NodeRole, SubmitError, Woken};
 
 #[tokio::test]
-async fn acquires_waits_releases_and_grants() {
+async fn a_release_grants_the_lease_to_the_next_waiter() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     assert!(matches!(
@@ -118,6 +123,7 @@ async fn a_kill_loses_nothing_that_was_acknowledged() {
         drop(group);
     }
 
+    // Three runs made four acquires each, for five slots.
     assert_eq!((held.len(), waiting.len()), (5, 7));
 }
 
@@ -144,6 +150,8 @@ async fn a_lease_expires_automatically_and_never_early() {
     let group = open_alone(dir.path()).await;
     group.submit_local(put("api", 1)).await.unwrap().outcome.unwrap();
     let started = Instant::now();
+    // The numbers are the maximum wait and the TTL, in milliseconds. "a" expires after 200 ms, "b"
+    // waits for its slot, and "c" gives up after 100 ms.
     let first = acquired(&group, acquire_for("api", "a", 0, 200)).await;
     let second = acquired(&group, acquire_for("api", "b", 60_000, 60_000)).await;
 
@@ -261,7 +269,7 @@ async fn a_single_node_is_ready_soon_after_its_start() {
 }
 
 #[tokio::test]
-async fn slow_time_is_recorded_while_a_lease_is_held() {
+async fn slow_ticks_advance_log_time_while_a_lease_is_held() {
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     group.submit_local(put("api", 1)).await.unwrap().outcome.unwrap();
@@ -273,6 +281,7 @@ async fn slow_time_is_recorded_while_a_lease_is_held() {
 #[tokio::test]
 async fn a_new_group_rejects_requests_until_it_has_a_feature_level() {
     let dir = tempfile::tempdir().unwrap();
+    // The ceiling is the highest feature level that the group may use. It is not known yet.
     let (ceiling, level_ceiling) = tokio::sync::watch::channel(None);
     let setup = NodeSetup { level_ceiling, ..NodeSetup::default() };
     let group = try_open(dir.path(), &setup).await.unwrap();

@@ -1,4 +1,7 @@
 //! A waiting lease is cancelled after 15 s unless a request is attached to it.
+//!
+//! An *attached* request is a client's open request for the lease. While one exists, the node logs
+//! keepalives for the lease.
 
 use std::time::{Duration, Instant};
 
@@ -6,6 +9,8 @@ use crate::common::*;
 use ratequeue_limiter::{Call, Command, Detach, EventKind, LeaseState};
 use ratequeue_raft::caps;
 
+/// Three leases wait. `early` never has a request attached, `abandoned` loses its request, and
+/// `attached` keeps it. Only `attached` survives.
 #[tokio::test]
 async fn slow_only_leases_with_an_attached_request_are_kept_alive() {
     let dir = tempfile::tempdir().unwrap();
@@ -21,6 +26,7 @@ async fn slow_only_leases_with_an_attached_request_are_kept_alive() {
     let started = Instant::now();
     let attached = acquired(&group, acquire("api", "kept")).await;
     let Command::Acquire(acquire) = acquire("api", "left") else { unreachable!() };
+    // A `Call` is an acquire with an id for the attempt, here 7, by which `Detach` refers to it.
     let abandoned = acquired(&group, Command::Call(Call::new(acquire, 7))).await;
     let mut events = group.events(None);
     let attachment = group.attach(attached.id, 0);
@@ -44,6 +50,7 @@ async fn slow_only_leases_with_an_attached_request_are_kept_alive() {
         }
     };
 
+    // `early` ends 15 s after the last renewal, and `abandoned` 15 s after it was queued.
     assert_eq!(within_deadline("cancelled", next_ended()).await, (early.id, LeaseState::Cancelled));
     let took = opened.elapsed();
     assert!(took >= last_renewal + Duration::from_secs(15), "{took:?}");

@@ -20,6 +20,7 @@ async fn a_follower_catches_up_from_the_log() {
     }
     cluster.open(lagging).await;
     cluster.wait_for_convergence().await;
+    // Bulk frames carry snapshots, and none was needed.
     assert_eq!(cluster.network.bulk_frames(), 0);
 }
 
@@ -77,6 +78,8 @@ async fn cluster_with_lagging_follower() -> (Cluster, NodeId) {
     (cluster, lagging)
 }
 
+/// A follower writes a snapshot into one of its two checkpoint slots. If the transfer stalls, it
+/// must abort it, so that it can write checkpoints again.
 #[tokio::test]
 async fn slow_a_stalled_snapshot_transfer_releases_its_slot() {
     let (mut cluster, lagging) = cluster_with_lagging_follower().await;
@@ -137,6 +140,7 @@ async fn slow_a_follower_catches_up_over_a_narrow_link() {
     let results = cluster.group(leader).submit_all((0..1_000).map(large_acquire).collect()).await;
     let last_index = results.into_iter().map(|result| result.unwrap().index).max();
 
+    // The metadata alone is about 900 kB, which takes several seconds at 250 kB/s.
     cluster.network.set_bandwidth(lagging, 250_000);
     cluster.open(lagging).await;
     // A busy machine may elect another leader meanwhile.

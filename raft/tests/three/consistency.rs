@@ -1,4 +1,8 @@
 //! Reads, lease states and remaining lease times are current on whichever node serves them.
+//!
+//! A *read lease* is unrelated to a client's lease. It is the period in which the leader serves
+//! reads locally, because a majority has promised not to elect another leader. The numbers in
+//! `acquire_for` are the maximum wait and the TTL, in milliseconds.
 
 use std::time::{Duration, Instant};
 
@@ -44,7 +48,7 @@ fn time_left_ms(group: &Group, id: LeaseId) -> u64 {
 /// A leader serves reads under its read lease while a voter that acknowledged the read lease
 /// restarts. That voter must not help to elect another leader before the read lease expires.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_a_lease_read_after_a_voter_restarts_is_not_stale() {
+async fn slow_a_read_on_the_old_leader_after_a_voter_restarts_is_not_stale() {
     let (mut stale, mut attempts_with_write, mut reads) = (0, 0, 0);
     for attempt in 0..15u64 {
         let mut cluster = Cluster::start(3, NodeSetup::default()).await;
@@ -53,6 +57,7 @@ async fn slow_a_lease_read_after_a_voter_restarts_is_not_stale() {
         cluster.wait_for_convergence().await;
         let (restarted, partitioned) = (cluster.followers(leader)[0], cluster.followers(leader)[1]);
         cluster.network.isolate(leader, [partitioned]);
+        // Vary the delay, so that each attempt meets the timers at a different moment.
         tokio::time::sleep(Duration::from_millis(500 + attempt * 13)).await;
         if !cluster.group(leader).is_leader() {
             continue;
@@ -63,6 +68,8 @@ async fn slow_a_lease_read_after_a_voter_restarts_is_not_stale() {
         let started = Instant::now();
         cluster.network.isolate(leader, [restarted, partitioned]);
         cluster.open(restarted).await;
+        // Try to write on a new leader. A read on the old leader is stale if it succeeds after that
+        // write, but does not see it.
         let mut written = false;
         while started.elapsed() < Duration::from_millis(900) && !written {
             for node in [partitioned, restarted] {
@@ -81,7 +88,7 @@ async fn slow_a_lease_read_after_a_voter_restarts_is_not_stale() {
         attempts_with_write += u32::from(written);
     }
 
-    println!("{attempts_with_write} wrote, {reads} reads were answered, {stale} of them stale");
+    println!("{attempts_with_write} attempts wrote, {reads} reads succeeded, {stale} were stale");
     assert!(
         attempts_with_write >= 5 && reads >= 5,
         "too little coverage: {attempts_with_write} attempts with a write, {reads} reads"
@@ -210,6 +217,7 @@ async fn a_grant_to_a_disconnected_client_is_unclaimed_until_it_reattaches() {
     let (leader_group, follower_group) =
         (cluster.group(leader), cluster.group(cluster.followers(leader)[0]));
     let holder = acquired(leader_group, acquire("api", "a")).await;
+    // Each attempt of a client has a call id: 7 for the first request, and 8 for the retry.
     let Command::Acquire(request) = acquire("api", "b") else { panic!("expected an acquire") };
     let waiter = lease_view(
         follower_group.submit(Command::Call(Call::new(request, 7))).await.unwrap().outcome,

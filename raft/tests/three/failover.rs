@@ -1,4 +1,6 @@
 //! Leader crashes, partitions and restarts. No acknowledged command may be lost.
+//!
+//! `put(name, n)` creates a resource with `n` concurrency slots.
 
 use std::time::{Duration, Instant};
 
@@ -9,8 +11,8 @@ use super::{acquire_on_leader, start_three_nodes};
 use crate::common::hub::Cluster;
 use crate::common::*;
 
-/// The waiter gets no keepalive for 17 s. It must survive, because its client could not have
-/// reached a leader during the failover.
+/// The waiter gets no keepalive for 17 s, and would normally be cancelled after 15 s. It must
+/// survive, because its client could not have reached a leader during the failover.
 #[tokio::test]
 async fn slow_a_new_leader_gives_waiters_time_to_reconnect() {
     let mut cluster = start_three_nodes().await;
@@ -48,8 +50,9 @@ async fn a_dead_leader_is_replaced_and_no_lease_is_lost() {
         let killed = Instant::now();
         cluster.kill(leader);
         cluster.leader().await;
+        // Retry an earlier acquire, which must not create another lease.
         acquire_on_leader(&cluster, &format!("{round}-0")).await;
-        println!("decides again {:?} after the leader's death", killed.elapsed());
+        println!("the failover took {:?}", killed.elapsed());
         cluster.open(leader).await;
         cluster.wait_for_convergence().await;
         for node in cluster.nodes() {
@@ -61,6 +64,7 @@ async fn a_dead_leader_is_replaced_and_no_lease_is_lost() {
     let new_leader = cluster.leader().await;
     let counts =
         cluster.group(new_leader).read_now(|state, now| state.usage(&name("api"), now).unwrap());
+    // Three rounds made four acquires each, for three slots.
     assert_eq!((counts.held, counts.queue_depth), (3, 9));
 }
 
@@ -91,6 +95,8 @@ async fn timed_an_isolated_leader_fails_requests_promptly_and_keeps_its_waiters(
 
     cluster.network.isolate(old_leader, cluster.followers(old_leader));
     let started = Instant::now();
+    // The first request enters the log before the leader notices the partition, so its outcome is
+    // unknown. Later requests are rejected outright.
     let in_flight = group.submit_local(acquire("api", "c")).await;
     assert_eq!(in_flight, Err(SubmitError::UnknownOutcome));
     assert!(started.elapsed() < Duration::from_millis(1500), "{:?}", started.elapsed());

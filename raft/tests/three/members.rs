@@ -134,6 +134,7 @@ async fn a_removal_that_costs_fault_tolerance_or_the_majority_is_rejected() {
     let others = cluster.followers(leader);
     let group = cluster.group(leader).clone();
     let without = |node| VoterChange { remove: [node].into(), ..VoterChange::default() };
+    // Three voters tolerate the loss of one, and two voters tolerate none.
     let rejected = group.change_voters(without(others[0])).await;
     assert!(
         matches!(rejected, Err(ChangeError::FewerLosses { before: 1, after: 0, .. })),
@@ -142,6 +143,8 @@ async fn a_removal_that_costs_fault_tolerance_or_the_majority_is_rejected() {
 
     cluster.kill(others[1]);
     tokio::time::sleep(Duration::from_millis(600)).await;
+    // `shrink` accepts the lower fault tolerance. Removing the live follower is still rejected,
+    // because only one of the two remaining voters would be reachable.
     let shrink = |node| VoterChange { shrink: true, ..without(node) };
     let rejected = group.change_voters(shrink(others[0])).await;
     assert!(
@@ -149,6 +152,7 @@ async fn a_removal_that_costs_fault_tolerance_or_the_majority_is_rejected() {
         "{rejected:?}"
     );
     assert_eq!(group.status().voters.len(), 3);
+    // Removing the dead follower is allowed.
     group.change_voters(shrink(others[1])).await.unwrap();
     cluster.submit(put("api", 1)).await.outcome.unwrap();
 }
@@ -207,6 +211,7 @@ async fn a_fourth_node_joins_by_snapshot_votes_and_leads() {
 
 #[tokio::test]
 async fn a_leader_with_a_full_disk_transfers_leadership_to_a_voter_with_space() {
+    // The data directories on a full disk. They report 20 MiB free, which is below the reserve.
     let full: Arc<Mutex<Vec<PathBuf>>> = Arc::default();
     let probed = Arc::clone(&full);
     let space = SpaceProbe::new(move |path| {

@@ -1,4 +1,12 @@
 //! Three replicas over a network that can be partitioned. No acknowledged command may be lost.
+//!
+//! - `catching_up`: followers that were down, and need log entries or a snapshot.
+//! - `consistency`: reads are never stale, on any node.
+//! - `failover`: leader crashes, partitions and restarts.
+//! - `members`: leadership transfers and membership changes.
+//! - `requests`: commands and waiting requests, on the leader and on followers.
+//! - `time`: the replicated clock across failovers.
+//! - `watching`: the event journal.
 
 mod catching_up;
 mod consistency;

@@ -1,4 +1,8 @@
 //! Commands and waiting requests on the leader and on followers. Each gets exactly one response.
+//!
+//! `put(name, n)` creates a resource with `n` concurrency slots. `submit_local` works only on the
+//! leader, while `submit` and `submit_all` forward to it. `attach` represents a client's open
+//! request for a waiting lease.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +13,7 @@ use super::{acquire_on_leader, start_three_nodes};
 use crate::common::*;
 
 #[tokio::test]
-async fn commands_reach_all_nodes_and_only_the_leader_accepts_them() {
+async fn commands_reach_all_nodes_and_only_the_leader_accepts_them_locally() {
     let cluster = start_three_nodes().await;
     let leader = cluster.leader().await;
     let group = cluster.group(leader);
@@ -54,6 +58,7 @@ async fn batched_commands_are_decided_in_order() {
     assert!(cluster.group(other).submit_all(Vec::new()).await.is_empty());
 
     let first = acquire_batch(cluster.group(leader), &ids).await;
+    // The first three acquires take the three slots, and the fourth waits.
     assert_eq!(first.iter().map(|(_, held)| *held).collect::<Vec<_>>(), [true, true, true, false]);
     let retried = acquire_batch(cluster.group(other), &ids).await;
     assert_eq!(first, retried, "a retry on another node must return the same leases");
@@ -129,6 +134,7 @@ async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let leader = cluster.leader().await;
     let group = cluster.group(leader);
+    // More commands than the 16,384 that fit in the leader's queue.
     let commands: Vec<_> = (0..25_000).map(|n| acquire("api", &format!("r{n}"))).collect();
     cluster.network.isolate(leader, cluster.followers(leader));
     let started = Instant::now();
@@ -149,7 +155,7 @@ async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
     // for lack of a quorum, and those that did not fit in the queue are rejected as overload.
     assert!(
         unknown > 0 && no_quorum > 10_000 && overloaded > 1_000,
-        "{unknown} {no_quorum} {overloaded}"
+        "unknown: {unknown}, no quorum: {no_quorum}, overloaded: {overloaded}"
     );
     assert!(started.elapsed() < Duration::from_secs(5));
 }

@@ -1,4 +1,8 @@
 //! Log time across failovers.
+//!
+//! *Log time* is the group's replicated clock, in microseconds. The leader stamps each entry with
+//! it. `state.now()` is the stamp of the last applied entry, and `read_now` also passes the node's
+//! estimate of the current log time.
 
 use std::time::{Duration, Instant};
 
@@ -91,6 +95,7 @@ async fn leases_expire_after_a_failover_without_any_request() {
     let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let started = Instant::now();
+    // "a" holds the only slot with a TTL of 1.5 s, and "b" waits for it.
     cluster.submit(acquire_for("api", "a", 0, 1_500)).await.outcome.unwrap();
     let waiting = acquire_on_leader(&cluster, "b").await;
     cluster.kill(cluster.leader().await);

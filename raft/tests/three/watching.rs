@@ -6,7 +6,8 @@ use ratequeue_raft::{EntrySource, EventsError, Group, JournalEntry, NodeId};
 use super::{acquire_on_leader, start_three_nodes};
 use crate::common::*;
 
-/// Returns the entire contents of a node's journal.
+/// Returns the entire contents of a node's journal. Each item has the log index, the entry, and the
+/// role in which this node applied it.
 fn read_journal(group: &Group) -> Vec<(u64, JournalEntry, EntrySource)> {
     let mut events = group.events(Some(0));
     let mut journal = Vec::new();
@@ -46,6 +47,7 @@ async fn every_node_reports_the_same_events_even_after_a_restart() {
     let expected: Vec<_> =
         journal_of(second).into_iter().map(|(index, entry, _)| (index, entry)).collect();
     let events = expected.iter().filter(|(_, entry)| matches!(entry, JournalEntry::Events(_)));
+    // One entry for the put, and one for each of the six acquires.
     assert_eq!(events.count(), 7, "{expected:?}");
     for node in cluster.nodes() {
         let journal: Vec<_> =
@@ -66,6 +68,7 @@ async fn every_node_reports_the_same_events_even_after_a_restart() {
         journal_of(node).iter().filter(|record| record.2 == EntrySource::Leader).count()
     };
     assert!(applied_as_leader(second) > 0);
+    // The first leader has restarted since, and rebuilt its journal by replay.
     assert_eq!(applied_as_leader(first), 0);
 
     // A reader waits for the next event, and gets an error when the group stops.

@@ -1,3 +1,4 @@
+//! Tests of the findings that `ratequeue doctor` derives from the status and metrics of nodes.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use super::findings::{DAY_MS, Finding, NoReport, NodeProbe, RENEW_MS, Verdict, f
 use super::voters;
 use crate::cli::cluster::PollError;
 
+/// Returns the report of a node without problems, whose clock shows 1,000,000 ms.
 fn healthy_report() -> NodeReport {
     let disk = DiskView { free_bytes: 9 << 30, reserve_bytes: 1 << 26, room: RoomView::Enough };
     NodeReport {
@@ -28,7 +30,8 @@ fn healthy_report() -> NodeReport {
     }
 }
 
-/// Returns the probes of three healthy nodes, with node 1 as the leader.
+/// Returns the probes of three healthy nodes, with node 1 as the leader. In each probe, `view` is
+/// the node's view of the cluster, and `seen` has the reports that it collected from all nodes.
 fn healthy_probes() -> Vec<NodeProbe> {
     let group = json!({
         "role": "follower", "leader": 1, "term": 4, "settled": true, "followers": {}, "voters": [1, 2, 3],
@@ -80,6 +83,7 @@ fn own_report(probe: &mut NodeProbe) -> &mut NodeReport {
 fn a_healthy_cluster_passes_every_check() {
     let found = findings(&healthy_probes());
     assert!(found.iter().all(|found| found.verdict == Verdict::Ok), "{found:?}");
+    // The nodes, the group `eu`, links, versions, disks, open files, clocks and certificates.
     assert_eq!(found.len(), 8);
     assert!(found[1].found.contains("leader 1, 3 voters, tolerates 1 down"));
 }
@@ -102,9 +106,11 @@ fn reports_each_problem_with_its_fix() {
     );
 
     type Fault = fn(&mut NodeReport);
+    // Each case changes the report of node 1, and has a part of the expected text.
     let faults: [(Fault, &str); 7] = [
         (|report| report.version = "1.1.0".to_owned(), "1.0.0 on [2, 3], 1.1.0 on [1]"),
         (|report| report.disk.as_mut().unwrap().room = RoomView::Low, "BAD     disks"),
+        // The free space has fallen to the disk reserve.
         (|report| report.disk.as_mut().unwrap().free_bytes = 1 << 26, "warning disks"),
         (|report| report.files.as_mut().unwrap().open = 801, "801 of 1000 files open"),
         (|report| report.now_ms = Some(1_009_000), "node 1 is 9 s ahead of node 2"),
@@ -132,6 +138,7 @@ fn reports_a_leaderless_group_and_an_unformed_cluster() {
     assert!(leaderless.contains("eu has no leader: 1 of 3 voters are reachable"), "{leaderless}");
     assert!(leaderless.contains("backup --data") && !leaderless.contains("replace-node"));
 
+    // Nodes 2 and 3 respond, but have lost their data, so they do not count as voters.
     let wiped = problems_after(|nodes| {
         edit_view(&mut nodes[0], |view| {
             view.groups.values_mut().for_each(|group| group.leader = None)
@@ -152,6 +159,7 @@ fn reports_a_leaderless_group_and_an_unformed_cluster() {
 #[test]
 fn a_lost_region_is_removed_rather_than_replaced() {
     let lost = problems_after(|nodes| {
+        // Node 3 is the only node of its region, and is down.
         nodes[2].node.region = "us".to_owned();
         nodes[2].view = Err(PollError::TimedOut);
     });
@@ -161,6 +169,7 @@ fn a_lost_region_is_removed_rather_than_replaced() {
 #[test]
 fn a_node_without_reports_counts_as_an_earlier_version_and_not_as_a_broken_link() {
     let mixed = problems_after(|nodes| {
+        // Node 3 is too old to give reports, so node 1 lists it as unreachable.
         nodes[2].seen = Err(NoReport::Unsupported);
         nodes[0].seen.as_mut().unwrap().items[2].reachable = false;
     });
@@ -169,10 +178,11 @@ fn a_node_without_reports_counts_as_an_earlier_version_and_not_as_a_broken_link(
 }
 
 #[test]
-fn a_fault_is_reported_from_its_threshold() {
+fn a_metric_gets_a_warning_once_it_reaches_its_threshold() {
     for (metric, healthy, faulty) in
         [("checkpoint_read_errors_total", "0", "1"), ("fast_settle_failing_seconds", "4.9", "5")]
     {
+        // `fault` takes a node id and one line of that node's metrics.
         let fault_at = |value| fault(2, &format!("ratequeue_{metric}{{group=\"eu\"}} {value}"));
         assert_eq!(fault_at(healthy), None);
         assert!(fault_at(faulty).unwrap().found.starts_with("eu: node 2 "), "{metric}");
@@ -181,6 +191,7 @@ fn a_fault_is_reported_from_its_threshold() {
 
 #[test]
 fn a_usage_table_gets_a_warning_when_80_percent_full() {
+    // The daily table holds 1,000,000 rows, and the monthly table 1,500,000.
     for (metric, rows) in [("usage_rows", 800_000), ("usage_monthly_rows", 1_200_000)] {
         let fault_at = |rows| fault(1, &format!("ratequeue_{metric}{{group=\"eu\"}} {rows}"));
         assert_eq!(fault_at(rows - 1), None);
@@ -193,6 +204,7 @@ fn a_wiped_member_is_reported_once_and_not_as_a_broken_link() {
     let wiped = problems_after(|nodes| {
         let view = nodes[1].view.as_mut().unwrap();
         (view.cluster_id, view.groups) = (None, BTreeMap::new());
+        // Node 2 has lost its cluster id, so it and the other nodes cannot reach each other.
         for probe in nodes {
             let own_id = probe.node.id;
             let others = probe.seen.as_mut().unwrap().items.iter_mut();
@@ -207,6 +219,7 @@ fn a_wiped_member_is_reported_once_and_not_as_a_broken_link() {
 fn the_global_voters_get_a_warning_only_if_another_set_would_tolerate_more_failures() {
     let all: Vec<u64> = (1..=9).collect();
     // Each letter of `regions` is the region of one node, in the order of the ids from 1.
+    // `voting` has the ids of the global voters, and `expected` is a part of the warning, if any.
     for (regions, voting, expected) in [
         ("aaa", &[1, 2, 3][..], None),
         ("aaaaa", &[1, 2, 3], Some("two failures")),
@@ -237,6 +250,8 @@ fn the_global_voters_get_a_warning_only_if_another_set_would_tolerate_more_failu
 
 #[test]
 fn a_resource_gets_a_warning_if_most_of_its_grants_are_relayed() {
+    // The resource is placed in eu, and has `total` grants. Nodes in us and in ap have each
+    // forwarded `relayed` of them to their own clients.
     let finding_for = |total: u64, relayed: u64| {
         let mut grants = Grants::default();
         let granted_metric = r#"ratequeue_acquires_total{resource="ai/*",outcome="granted"}"#;
@@ -251,5 +266,7 @@ fn a_resource_gets_a_warning_if_most_of_its_grants_are_relayed() {
         finding_for(100, 30).unwrap(),
         "ai/* lives in eu, but 60 % of its grants went to ap and us"
     );
+    // No warning for exactly half of the grants, for fewer than 10 relayed grants, or for a
+    // resource without a total, such as a deleted one.
     assert_eq!([finding_for(100, 25), finding_for(8, 4), finding_for(0, 30)], [None, None, None]);
 }

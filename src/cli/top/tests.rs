@@ -16,7 +16,7 @@ use super::poll::{Detail, Inventory, Overview, Update};
 use super::state::{Action, State};
 
 /// Returns a minute of statistics for a resource whose queue has grown by one waiter per second, up
-/// to `depth`.
+/// to `depth`. The held leases, the grants per second and the utilization (`used`) are constant.
 fn series(depth: u32, held: u32, granted: u32, used: f64) -> Value {
     let depths: Vec<Option<u32>> = (0..60).map(|second| (depth + second).checked_sub(59)).collect();
     let constant = |n: u32| vec![Some(n); 60];
@@ -67,7 +67,8 @@ fn render(state: &State, color: bool, columns: u16, lines: u16) -> Buffer {
     terminal.backend().buffer().clone()
 }
 
-/// Renders the state, and returns the text of each line.
+/// Renders the state at 80 by 24, and returns the text of each line. In the overview, line 2 has
+/// the totals, line 3 is the status line, and the resources start at line 5.
 fn lines(state: &State) -> Vec<String> {
     let buffer = render(state, true, 80, 24);
     let text: Vec<&str> = buffer.content.iter().map(|cell| cell.symbol()).collect();
@@ -134,15 +135,17 @@ fn rows_are_resorted_after_a_delay_and_the_selection_follows_its_resource() {
             "new": series(9, 0, 0, 1.0)
         }))))
     };
+    // Rows keep their order for 5 s. Until then, a new resource is added at the end.
     state.now = Duration::from_secs(4);
     state.apply(later());
     assert_eq!(names(&state), ["openai", "pdf-re", "new"]);
     state.now = Duration::from_secs(5);
     state.apply(later());
     assert_eq!(names(&state), ["new", "pdf-re", "openai"]);
+    // `pdf-render` is still selected.
     assert_eq!(state.selected(), 1);
 
-    // A sort order that the user selects applies at once.
+    // A sort order that the user selects applies at once. Left sorts by name, and `r` reverses it.
     press(&mut state, &[KeyCode::Left]);
     assert_eq!(names(&state), ["new", "openai", "pdf-re"]);
     press(&mut state, &[KeyCode::Char('r')]);
@@ -170,6 +173,7 @@ fn a_filter_can_be_typed_applied_and_cleared() {
     assert!(lines(&state)[3].ends_with("1 of 3"), "{}", lines(&state)[3]);
     press(&mut state, &[KeyCode::Enter]);
     assert_eq!(names(&state), ["pdf-re"]);
+    // The first Esc clears the filter, and the second one quits.
     assert_eq!(press(&mut state, &[KeyCode::Esc]), Action::None);
     assert_eq!(names(&state).len(), 3);
     assert_eq!(press(&mut state, &[KeyCode::Esc]), Action::Quit);
@@ -183,7 +187,7 @@ async fn shows_a_lost_connection_until_a_node_responds() {
     let mut state = busy_overview();
     state.apply(Update::Overview(Err(error)));
     state.now = Duration::from_secs(3);
-    assert_eq!(lines(&state)[3], OMITTED, "a short outage must not be shown");
+    assert_eq!(lines(&state)[3], OMITTED, "an outage of only 3 s was shown");
     state.now = Duration::from_secs(75);
     let status_line = lines(&state)[3].clone();
     assert!(
@@ -197,6 +201,7 @@ async fn shows_a_lost_connection_until_a_node_responds() {
 
 /// Returns a state in which the detail view of `openai/gpt-5` is open.
 fn detail_view() -> State {
+    // Position 0 gives a held lease, and any other position a waiter.
     let lease = |position: u64| {
         json!({"id": format!("eu.0000000000000{position}zemyqa"), "resource": "openai/gpt-5",
             "state": if position > 0 { "waiting" } else { "held" }, "position": position,
@@ -235,6 +240,7 @@ fn detail_view() -> State {
 
     let mut state = busy_overview();
     press(&mut state, &[KeyCode::Enter]);
+    // An update for another resource must be ignored. `Ok(None)` would mean that it was deleted.
     state.apply(Update::Detail("another".to_owned(), Ok(None)));
     state.apply(Update::Detail("openai/gpt-5".to_owned(), Ok(Some(detail))));
     state
@@ -262,6 +268,7 @@ fn the_detail_view_shows_blockers_waiters_and_holders() {
             "2     …002zemyqa 2,000  5    job=42",
         ]
     );
+    // The queue has 112 waiters, of which 9 are listed.
     assert_eq!(screen[20], "and 103 more");
 
     press(&mut state, &[KeyCode::PageDown]);
@@ -301,7 +308,7 @@ fn the_text_is_the_same_without_color() {
 }
 
 #[test]
-fn unused_resources_are_listed_in_their_own_region() {
+fn an_unused_resource_is_listed_only_in_its_own_region() {
     let mut state = busy_overview();
     let listed = [("idle", "eu"), ("elsewhere", "us")];
     let resources = Vec::from(listed.map(|(name, group)| {
@@ -311,6 +318,7 @@ fn unused_resources_are_listed_in_their_own_region() {
     }));
     state.apply(Update::Inventory(Ok(Inventory { nodes: Vec::new(), resources })));
     assert_eq!(names(&state), ["openai", "pdf-re", "a-reso", "idle"]);
+    // `idle` has no statistics, so its row shows dashes.
     assert!(lines(&state)[8].starts_with(" idle                           -       -"));
 }
 
@@ -325,6 +333,7 @@ fn shows_a_pause_its_cause_and_provider_429s() {
     assert!(screen[2].contains("3.0/s 429s"), "{}", screen[2]);
     assert!(screen[5].starts_with(">[paused:429] r "), "{}", screen[5]);
 
+    // The detail view shows the same pause.
     let mut state = detail_view();
     let stats = &mut state.open.as_mut().unwrap().detail.as_mut().unwrap().stats;
     stats.paused = serde_json::from_value(paused["paused"].take()).unwrap();
@@ -347,6 +356,7 @@ fn the_detail_view_shows_lanes_and_the_cause_of_each_wait() {
     detail.stats.lane_limits = serde_json::from_value(limits).unwrap();
     detail.stats.head.as_mut().unwrap().violated = vec!["lane:tpm".to_owned()];
     detail.stats.head_lane = Some("trial".to_owned());
+    // The lane of each waiter, and its cause: the lane's ceiling, the limit, or earlier waiters.
     let waiters = [("trial", "lane:tpm"), ("chat", "tpm"), ("chat", "queue")];
     for (lease, (lane, cause)) in detail.waiting.items.iter_mut().zip(waiters) {
         (lease.lane, lease.blocked_by) = (Some(lane.to_owned()), vec![cause.to_owned()]);
@@ -370,6 +380,7 @@ fn the_detail_view_shows_lanes_and_the_cause_of_each_wait() {
             "chat …003zemyqa 2,000 5 its turn",
         ]
     );
+    // Rendering the lanes must not panic at other terminal sizes.
     for (columns, lines) in [(1, 1), (30, 12), (64, 14), (140, 60)] {
         render(&state, true, columns, lines);
     }
@@ -377,6 +388,7 @@ fn the_detail_view_shows_lanes_and_the_cause_of_each_wait() {
 
 #[test]
 fn both_views_show_quota_utilization_instead_of_bucket_utilization() {
+    // The bucket has refilled, so its utilization is 0, but 40 % of its quota was used.
     let mut bucket = series(0, 0, 3, 0.0);
     bucket["quota_utilization"] = json!({"tpm": vec![0.4; 60]});
     let row = lines(&State::new(overview(json!({"r": bucket}))))[5].clone();

@@ -1,3 +1,8 @@
+//! Tests of where a group's leader should be, in a simulated network of three regions.
+//!
+//! A [`Survey`] is the leader's knowledge of its group. `Survey::advice(is_pinned)` returns the
+//! node that should take over and the reason, or `None` if the leader should stay. A leader is
+//! *pinned* if an operator chose it.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use std::time::Duration;
@@ -23,6 +28,7 @@ struct World {
     /// True for each link that is down, in the same order as `opposite_ms`.
     link_down: [bool; 3],
     voters: Vec<NodeId>,
+    /// The nodes that should not lead, for example because they are stopping.
     ineligible: Vec<NodeId>,
 }
 
@@ -68,7 +74,8 @@ impl World {
         links.clone().sum::<u64>() + 3 * links.filter(|ms| *ms > 0).min().unwrap()
     }
 
-    /// Returns the report of a node about its eligibility and its links.
+    /// Returns the report of a node about its eligibility and its links. `is_steady` means that no
+    /// link has failed recently, and `silent` lists the nodes that do not respond to it.
     fn standing(&self, node: NodeId) -> Standing {
         let link = |region| self.link_ms(region_of(node), region);
         let others = (0..3).filter(|region| *region != region_of(node));
@@ -105,11 +112,13 @@ impl World {
 #[test]
 fn a_leader_moves_only_for_a_clear_gain() {
     let world = World::new();
-    // The argument of `advice` is true if the leader is pinned.
+    // The mean acquire latency is 147 ms with a leader in eu, 157 ms in us, and 210 ms in ap. A
+    // move must save at least a fifth of it, so only the leader in ap moves.
     assert_eq!(world.survey(8).advice(false), Some((1, Reason::Latency)));
     assert_eq!(world.survey(4).advice(false), None);
     assert_eq!(world.survey(2).advice(false), None);
 
+    // A move must also save at least 10 ms.
     let low_latency = World { opposite_ms: [9, 1, 1], ..World::new() };
     assert_eq!(low_latency.survey(8).advice(false), None);
 }
@@ -120,6 +129,7 @@ fn a_pinned_leader_moves_only_if_a_region_cannot_reach_it_or_it_is_ineligible() 
     assert_eq!(world.survey(8).advice(true), None);
     world.ineligible = vec![8];
     assert_eq!(world.survey(8).advice(true), Some((1, Reason::Ineligible)));
+    // The link eu–ap is down, so only us reaches both other regions.
     (world.ineligible, world.link_down[US]) = (Vec::new(), true);
     assert_eq!(world.survey(8).advice(true), Some((4, Reason::Unreachable)));
 }
@@ -127,6 +137,7 @@ fn a_pinned_leader_moves_only_if_a_region_cannot_reach_it_or_it_is_ineligible() 
 #[test]
 fn a_leader_stays_when_a_whole_region_is_lost() {
     let mut world = World::new();
+    // Both links to ap are down.
     (world.link_down[EU], world.link_down[US]) = (true, true);
     assert_eq!(world.survey(1).advice(false), None);
     assert_eq!(world.survey(5).advice(false), None);
@@ -135,6 +146,7 @@ fn a_leader_stays_when_a_whole_region_is_lost() {
 #[test]
 fn a_leader_moves_if_only_the_connections_to_it_are_blocked() {
     let mut survey = World::new().survey(1);
+    // The nodes in us get no response from those in eu, although eu reaches them.
     (4..=6).for_each(|node| survey.standings.get_mut(&node).unwrap().silent.extend(1..=3));
     let (to, reason) = survey.advice(false).unwrap();
     assert_eq!((region_of(to) == EU, reason), (false, Reason::Unreachable));
@@ -150,6 +162,7 @@ fn leadership_does_not_move_to_a_node_whose_link_failed_recently() {
 #[test]
 fn a_busy_leader_does_not_move_within_its_region() {
     let mut survey = World::new().survey(1);
+    // The leader is busy, and so measures longer round trips than the other nodes in eu.
     survey.standings.get_mut(&1).unwrap().round_trips.values_mut().for_each(|time| *time *= 5);
     assert_eq!(survey.advice(false), None);
 }
@@ -158,10 +171,13 @@ fn a_busy_leader_does_not_move_within_its_region() {
 fn the_successor_is_the_most_up_to_date_eligible_voter_of_the_best_region() {
     let mut survey = World { ineligible: vec![2], ..World::new() }.survey(1);
     assert_eq!(survey.successor(), Some(3));
+    // A voter without an entry in `lags` is too far behind. That leaves no candidate in eu, and in
+    // us node 4 lags by one entry.
     survey.lags.remove(&3);
     survey.lags.insert(4, 1);
     assert_eq!(survey.successor(), Some(5));
 
+    // The link eu–us is down, so only ap reaches both other regions.
     let world = World { link_down: [false, false, true], ..World::new() };
     assert_eq!(world.survey(1).successor().map(region_of), Some(AP));
 }
@@ -180,6 +196,7 @@ fn in_any_network_leadership_reaches_a_near_optimal_node_in_at_most_one_move() {
         if eligible().any(|node| world.reaches_all(*node)) {
             assert!(world.reaches_all(last) && !world.ineligible.contains(&last), "{case}");
         }
+        // With all links up, the latency is within 25 % of the best, or within 10 ms per region.
         if let Some(best_ms) = eligible().map(|node| world.total_latency_ms(*node)).min()
             && world.link_down == [false; 3]
         {

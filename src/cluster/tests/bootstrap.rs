@@ -138,6 +138,8 @@ impl World {
     /// down or rejects the request. Without `founding`, the node is adopted to join a cluster.
     fn adopt(&mut self, id: NodeId, cluster_id: u64, founding: Option<&Founding>) -> Option<u64> {
         let node = self.nodes.get_mut(&id).filter(|node| node.is_alive)?;
+        // A node that is in no group yet may still replace its stored configuration. Once it is in
+        // a group, the configuration can no longer change.
         if node.region_voters.is_empty() && node.global_voters.is_empty() {
             let is_adopted = node.cluster_id.is_some();
             check(is_adopted, node.stored_config.as_ref(), &node.startup_file, founding).ok()?;
@@ -160,6 +162,8 @@ impl World {
         let mut cluster_id = existing_id.unwrap_or(self.last_cluster_id);
         for (nth, node) in file.nodes.iter().enumerate().take(node_limit) {
             match self.adopt(node.id, cluster_id, Some(file)) {
+                // If no node had a cluster id, the first node's response decides it. Every other
+                // node must return the same id.
                 Some(adopted_id) if nth == 0 && existing_id.is_none() => cluster_id = adopted_id,
                 Some(adopted_id) if adopted_id == cluster_id => {}
                 _ => return false,
@@ -196,6 +200,7 @@ impl World {
             });
             (member.clone(), peer.map(|peer| self.view(peer.info.id)).ok_or(PeerError::Failed))
         });
+        // The node continues only if the members' responses agree with its configuration.
         let Ok(views) = agreement(&founding, responses.collect()) else { return };
 
         let (region, known_voters) = (node.info.region.clone(), node.region_voters.clone());
@@ -209,6 +214,7 @@ impl World {
                 self.nodes.get_mut(voter).unwrap().region_voters = voters.clone();
             }
         }
+        // One node forms the global group, once every regional group has a leader.
         if forms_global(&founding, id, &views) && views.iter().all(has_leader) {
             self.global_groups.push(node_ids(&founding.nodes));
             self.bootstrapped_ids.extend(cluster_id);
@@ -229,9 +235,11 @@ impl World {
         }
     }
 
-    /// Asserts that no cluster has two global groups, and that nodes that were to join a cluster
-    /// have not bootstrapped it. No node is in two clusters, and each regional voter belongs to its
-    /// region.
+    /// Asserts that:
+    /// - no cluster has two global groups
+    /// - nodes that were adopted to join a cluster have not bootstrapped it
+    /// - no node is in two global groups, or in two regional groups
+    /// - each regional voter belongs to the region of its group
     fn assert_invariants(&self) {
         let unique_ids: BTreeSet<_> = self.bootstrapped_ids.iter().collect();
         assert_eq!(
@@ -271,6 +279,7 @@ impl World {
 
 #[test]
 fn bootstrap_forms_one_cluster_even_from_conflicting_files() {
+    // Besides the invariants, the test checks that each of these cases occurs often enough.
     let required_cases =
         ["formed", "formed by the final init", "init interrupted", "init rejected", "joining"];
     run_sequences("bootstrap_forms_one_cluster", &required_cases, |random, coverage| {

@@ -1,6 +1,9 @@
 //! Simulates how the global leader admits membership requests, and how the leaders carry them out.
 //! It makes the same decisions in the same order as `admit.rs`, `region.rs` and `global.rs`, but
 //! without their RPCs and waits.
+//!
+//! A request with `shrink` may reduce fault tolerance. A step with `may_die` may kill the leader
+//! during joint consensus.
 
 use std::collections::BTreeSet;
 
@@ -67,6 +70,7 @@ impl Cluster {
         let is_allowed = self.accepts_change(new_node.id)
             && self.alive.contains(&new_node.id)
             && old != new_node.id;
+        // `check_replacement` returns true if the replacement is already complete.
         if !is_allowed
             || !checks::check_replacement(&book, &report, old, new_node.id).is_ok_and(|done| !done)
         {
@@ -92,6 +96,7 @@ impl Cluster {
         let region = &entry.node.region;
         let (report, owns_resources) =
             (self.report(region), self.regions_with_resources.contains(region));
+        // `gone` is true if the region is lost or abandoned, so that its group needs no change.
         let Ok(gone) = checks::leaves_region(&book, entry, &report, owns_resources, shrink) else {
             return false;
         };
@@ -99,8 +104,8 @@ impl Cluster {
         let current = self.global.all_voters();
         if current.contains(&id) {
             let wanted = global_voters(book.without(id).nodes(), self.per_region);
-            let is_settled = self.global.before.is_none();
-            if checks::leaves_global(id, &current, is_settled, &wanted, &self.alive, shrink)
+            let is_not_joint = self.global.before.is_none();
+            if checks::leaves_global(id, &current, is_not_joint, &wanted, &self.alive, shrink)
                 .is_err()
             {
                 return false;
@@ -117,7 +122,8 @@ impl Cluster {
         true
     }
 
-    /// Changes a group's voters. With `may_die`, the leader may die during joint consensus.
+    /// Changes a group's voters. Returns false if the change is rejected, or if the leader dies
+    /// during joint consensus.
     fn change_voters(&mut self, name: &str, change: &VoterChange, may_die: bool) -> bool {
         let (alive, dies) = (self.alive.clone(), may_die && self.random.random_ratio(1, 4));
         let group = self.group(name);
@@ -266,7 +272,8 @@ impl Cluster {
             .is_some_and(|group| group.leader.is_some() && group.before.is_none() && is_done(group))
     }
 
-    /// Updates the voters of the global group. Returns true once they need no further change.
+    /// Updates the voters of the global group for the members in `book`. `without` is a node that
+    /// must lose its vote. Returns true once the voters need no further change.
     fn update_voters(
         &mut self,
         book: &AddressBook,
@@ -278,6 +285,7 @@ impl Cluster {
         let Some(wanted) = next_voters(&current, book.nodes(), self.per_region, without) else {
             return true;
         };
+        // A leader that will lose its vote first transfers leadership to a voter that stays.
         if self.global.leader.is_some_and(|leader| !wanted.contains(&leader)) {
             let mut candidates = wanted.intersection(&current).peekable();
             if candidates.peek().is_some() {
@@ -286,6 +294,8 @@ impl Cluster {
                 return false;
             }
         }
+        // If one region has all five votes when a second region joins, it gives up two of them. The
+        // group may then tolerate only one failure.
         let spreads = must_spread(&current, book.nodes());
         if spreads {
             self.global.floor = self.global.floor.min(1);

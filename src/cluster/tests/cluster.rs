@@ -56,6 +56,7 @@ impl Group {
             role: if self.leader == Some(id) { Role::Leader } else { Role::Follower },
             leader: self.leader,
             voters: self.all_voters().into_iter().collect(),
+            // In a group's status, `settled` means that it is not in joint consensus.
             settled: self.before.is_none(),
             learners: self.learners.iter().copied().collect(),
             ..empty_group()
@@ -90,6 +91,7 @@ impl Group {
             self.name,
             self.floor
         );
+        // `shrink` allows the fault tolerance to fall. `keep` retains removed voters as learners.
         self.floor = if change.shrink { tolerated } else { self.floor.max(tolerated) };
         if change.keep {
             self.learners.extend(current.difference(&wanted));
@@ -99,6 +101,7 @@ impl Group {
         Ok(())
     }
 
+    /// Leaves joint consensus, so that only the new voters vote.
     pub fn finish(&mut self) {
         self.before = None;
         // A leader without a vote steps down.
@@ -174,6 +177,7 @@ impl Cluster {
         node
     }
 
+    /// Returns the address book: the members and their pending changes.
     pub fn book(&self) -> AddressBook {
         AddressBook::of(&self.members)
     }
@@ -202,7 +206,7 @@ impl Cluster {
         empty_view(id, groups.map(|group| (group.name.clone(), group.view(id))).collect())
     }
 
-    /// Polls the members of a region, and returns their status reports. A node that is down fails.
+    /// Returns the status report of each member of a region, or an error if the member is down.
     pub fn report(&self, region: &str) -> RegionReport {
         let book = self.book();
         let responses = book.nodes().filter(|node| node.region == region).map(|node| {

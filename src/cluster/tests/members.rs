@@ -45,6 +45,7 @@ fn survives_each_region(voters: &BTreeSet<NodeId>, regions: &BTreeMap<&str, usiz
 /// Returns the action's name for the coverage counts, or `None` if it had no effect.
 fn step(cluster: &mut Cluster, random: &mut StdRng) -> Option<&'static str> {
     let members = || cluster.members.keys().copied();
+    // A cluster starts with at most five regions, so this may be a new one.
     let region = format!("r{}", random.random_range(0..6));
 
     let action = match random.random_range(0..20) {
@@ -88,6 +89,7 @@ fn step(cluster: &mut Cluster, random: &mut StdRng) -> Option<&'static str> {
             cluster.alive.insert(id).then_some("restarted")
         }
         12..=15 => {
+            // A region's leader may die only if the global group has to tolerate a failure.
             let may_die = cluster.global.floor > 0;
             cluster.step_region(&region, may_die).then_some("step of a region")
         }
@@ -234,14 +236,15 @@ fn the_choice_of_global_voters_depends_on_the_members_alone() {
                 node.peer = format!("elsewhere:{}", node.id);
             }
             assert_eq!(global_voters(&renamed, per_region), voters);
+            // `next_voters` returns `None` if the voters need no change.
             assert_eq!(next_voters(&voters, &renamed, per_region, None), None);
 
             if members.len() >= 3 && per_region.is_none() {
                 assert!(tolerated_losses(voters.len()) > 0, "{voters:?} of {members:?}");
             }
 
-            // Every region has a voter. With three or more regions, a majority survives the loss of any
-            // one.
+            // Every region has a voter. With three or more regions, a majority survives the loss
+            // of any one.
             assert!(regions.values().all(|count| *count > 0), "{regions:?}");
             if regions.len() >= 3 {
                 *coverage.entry("three regions").or_default() += 1;

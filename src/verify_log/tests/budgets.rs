@@ -51,6 +51,7 @@ fn budget_entries(entries: &[&str]) -> Vec<BudgetEntry> {
     entries.iter().map(|entry| BudgetEntry::new(entry).unwrap()).collect()
 }
 
+/// Returns a quota per calendar day.
 fn daily(quota: u64) -> Rule {
     Rule::FixedWindow { quota, period: CalendarPeriod::Day }
 }
@@ -61,8 +62,8 @@ fn capped_resource(rule: Rule, cost: Cost) -> ResourceSpec {
     ResourceSpec { limits, ..ResourceSpec::default() }
 }
 
-/// Returns a priced resource that charges a tenant budget and a shadow budget per user. Prices are
-/// per million tokens, so an output token costs 10.
+/// Returns a priced resource that charges a tenant budget and a shadow budget per user, and allows
+/// 10,000 tokens a day. Prices are per million tokens, so an output token costs 10.
 fn model_resource(input_price: u64) -> ResourceSpec {
     ResourceSpec {
         budgets: budget_entries(&["tenant:{lane}"]),
@@ -75,8 +76,9 @@ fn model_resource(input_price: u64) -> ResourceSpec {
 }
 
 impl Group {
-    /// Creates a group with the priced resource `gpt`. The tenant `acme` holds two leases with a
-    /// spend of 7,500 each, and the default user has exceeded its shadow budget.
+    /// Creates a group with the priced resource `gpt`. The tenant `acme` holds two leases, each of
+    /// 1,000 input tokens at 2.5 and 500 output tokens at 10: a spend of 7,500. That leaves 5,000
+    /// of its cap. The default user has exceeded its shadow budget of one request.
     fn with_budgets() -> Self {
         let mut group = Self::new();
         let commands = vec![
@@ -146,6 +148,7 @@ impl Group {
         });
     }
 
+    /// Asserts that the message of some breach contains `text`.
     #[track_caller]
     fn assert_breach(&self, text: &str) {
         assert!(
@@ -168,6 +171,7 @@ fn tenant_charge(applied: &mut Applied) -> (&mut u64, &mut bool) {
     (&mut charged[0].1, is_over)
 }
 
+/// Returns the refunds and debits of the tenant's budget, each a list of `(limit, units)`.
 fn tenant_corrections(applied: &mut Applied) -> &mut Corrections {
     let kind = &mut tenant_event(applied).kind;
     let EventKind::Budget(BudgetEvent::Corrected { corrections, .. }) = kind else { panic!() };
@@ -191,6 +195,8 @@ type Edit = fn(&mut Applied);
 
 #[test]
 fn a_grant_is_charged_to_exactly_its_budgets() {
+    // Each case has an edit and the breach that it causes. The acquire of one input and one output
+    // token costs 2.5 + 10, which is rounded up to 13.
     let cases: [(Edit, &str); 7] = [
         (|entry| omit_events(entry, "tenant:acme"), "not charged to its budget tenant:{lane}"),
         (
@@ -201,6 +207,7 @@ fn a_grant_is_charged_to_exactly_its_budgets() {
             |entry| tenant_event(entry).resource = resource("tenant:b"),
             "which its grant does not name",
         ),
+        // The last event is the charge to the user's shadow budget.
         (|entry| entry.events.push(entry.events.last().unwrap().clone()), "to user:default twice"),
         (|entry| *tenant_charge(entry).0 -= 1, "charged 12 to cap of tenant:acme, but costs 13"),
         (|entry| *tenant_charge(entry).0 += 1, "charged 14 to cap of tenant:acme, but costs 13"),
@@ -218,6 +225,8 @@ fn a_grant_is_charged_to_exactly_its_budgets() {
 fn an_overrun_is_a_breach_even_if_most_of_the_usage_precedes_the_checkpoint() {
     let mut group = Group::with_budgets();
     group.audit = Verifier::new("eu", &group.state);
+    // Move another tenant's charge of 501 * 10 = 5,010 to `acme`, which had spent 15,000 before the
+    // checkpoint.
     let acquire = group.acquire_tokens("other", 0, 501);
     group.apply_tampered(acquire, |_, applied| {
         tenant_event(applied).resource = resource("tenant:acme")
@@ -228,6 +237,9 @@ fn an_overrun_is_a_breach_even_if_most_of_the_usage_precedes_the_checkpoint() {
 
 #[test]
 fn a_release_is_corrected_and_priced_by_its_reported_usage() {
+    // Each case has the output tokens that the release reports, an edit, and the breach. The lease
+    // was charged 7,500. With 100 output tokens it costs 3,500, so 4,000 are refunded. With 600 it
+    // costs 8,500, so 1,000 are debited.
     let cases: [(u64, Edit, &str); 7] = [
         (
             100,
@@ -263,6 +275,8 @@ fn a_release_is_corrected_and_priced_by_its_reported_usage() {
     ];
     for (output, edit, breach) in cases {
         let mut group = Group::with_budgets();
+        // The lease must keep the prices of its grant. At the new price, 100 output tokens would
+        // give a spend of 2,000.
         let cheaper = group.define("gpt", model_resource(1_000_000));
         group.apply(0, vec![cheaper]);
         group.apply_tampered(group.release_first(output), |_, applied| edit(applied));
@@ -274,6 +288,7 @@ fn a_release_is_corrected_and_priced_by_its_reported_usage() {
 fn a_lease_from_the_checkpoint_refunds_at_most_its_charge() {
     let mut group = Group::with_budgets();
     group.audit = Verifier::new("eu", &group.state);
+    // The lease was charged 7,500.
     group.apply_tampered(group.release_first(0), |_, applied| {
         tenant_corrections(applied).refunded[0].1 = 7_501
     });
@@ -282,6 +297,8 @@ fn a_lease_from_the_checkpoint_refunds_at_most_its_charge() {
 
 #[test]
 fn daily_usage_counts_each_ended_lease_once() {
+    // The edits omit the end of the lease, repeat it, and swap its input and output tokens. Each
+    // message has the limiter's count first, and then the verifier's.
     let cases: [(Edit, &str); 3] = [
         (|entry| omit_events(entry, "gpt"), "lane acme has leases 1 instead of 0"),
         (|entry| entry.events.push(entry.events.last().unwrap().clone()), "leases 1 instead of 2"),
@@ -302,7 +319,10 @@ fn daily_usage_counts_each_ended_lease_once() {
 #[test]
 fn the_release_of_an_expired_lease_adds_only_its_excess() {
     let mut group = Group::with_budgets();
+    // Both leases expire, and count with their load of 1,500 tokens each.
     group.apply(1_000_000, vec![Command::Tick]);
+    // The limiter applies a release of 700 output tokens, but the verifier sees one of 600. The
+    // excess over the load's 500 is 200 tokens for the limiter, and 100 for the verifier.
     let logged_release = group.release_first(600);
     group.apply_tampered(group.release_first(700), |command, _| *command = logged_release);
     group.assert_breach("used 3200 instead of 3100");
@@ -314,23 +334,31 @@ fn an_override_does_not_inherit_usage_that_its_template_has_dropped() {
     let mut group = Group::with_budgets();
     let window = |cost| capped_resource(rules(10, DAY_MS)[1], cost);
     let commands = [
+        // The tenant fills a window of 10 tokens.
         group.define("tenant:*", window(Cost::Load)),
         group.acquire_tokens("acme", 10, 0),
+        // A change of the template's cost drops that usage.
         group.define("tenant:*", window(Cost::One)),
+        // The override counts tokens again, and starts with an empty window.
         group.define("tenant:acme", window(Cost::Load)),
         group.acquire_tokens("acme", 10, 0),
     ];
     commands.into_iter().for_each(|command| drop(group.apply(0, vec![command])));
+    // Both acquires got a lease, in addition to the two of the setup.
     assert_eq!((group.leases.len(), group.breach_messages()), (4, vec![]));
 }
 
 #[test]
-fn a_rejection_by_a_budget_needs_a_cause() {
+fn an_unjustified_rejection_by_a_budget_is_a_breach() {
     for (lane, output, budget, breaches) in [
+        // `acme` has 5,000 left, which pays for 500 output tokens but not for 501.
         ("acme", 501, "tenant:acme", 0),
         ("acme", 500, "tenant:acme", 1),
+        // A new tenant has its whole cap left.
         ("new", 501, "tenant:new", 1),
+        // This budget belongs to another tenant.
         ("new", 501, "tenant:acme", 1),
+        // A shadow budget never rejects.
         ("acme", 1, "user:default", 1),
     ] {
         let mut group = Group::with_budgets();
@@ -340,8 +368,12 @@ fn a_rejection_by_a_budget_needs_a_cause() {
     }
 }
 
+/// With `fail_fast`, an acquire is rejected at once only if it cannot fit before its wait ends.
 #[test]
 fn an_early_rejection_must_allow_for_refunds_and_resets() {
+    // Of the 10,000 tokens a day, the released lease has used 1,500. The held lease may still be
+    // refunded, so 8,500 could fit but 8,501 could not. With 3 s of the day left, 8,501 could also
+    // fit after the reset: the acquire waits for 2 s, and the time of a reset is uncertain by 1 s.
     let almost_a_day_us = (DAY_MS - 3_000) * 1_000;
     for (input, after_us, breaches) in [(8_501, 0, 0), (8_500, 0, 1), (8_501, almost_a_day_us, 1)] {
         let mut group = Group::with_budgets();

@@ -1,5 +1,11 @@
 //! The audit of fast grants. The decisions of real block holders must pass it, and forged events
 //! must be reported as breaches.
+//!
+//! A block is valid for 2 s and then has a grace period of 5 s. If it is still open after those
+//! 7 s, it is *written off*: the rate limits are charged all the units that it still reserves.
+//!
+//! A block's id is the lease number of its first permit, so its permits are `block`, `block + 1`
+//! and so on. The first block of a new group has the id 1. Forged blocks use the unused id 500.
 
 use ratequeue_limiter::{
     Adopt, BlockEvent, CloseBlock, DeleteResource, FastRequest, Holder, HolderId, LEVEL_FAST,
@@ -9,9 +15,11 @@ use serde_json::{Value, json};
 
 use super::*;
 
+/// The quota of each of the three limits: `slots`, `window` and `bucket`.
 const CAPACITY: u64 = 100;
 const HOUR_MS: u64 = 3_600_000;
 const NODE: HolderId = HolderId { node: 7, process: 1 };
+/// The secret from which the lease ids of a block's permits are derived.
 const SALT: u128 = 987_654_321_987_654_321;
 
 impl Group {
@@ -47,7 +55,8 @@ impl Group {
         (self.state.blocks_of(&api()).last().unwrap().id, decisions)
     }
 
-    /// Settles a permit. The limiter charges its load even if the block has too few units left.
+    /// Settles the permit with the lease number `seq`. The limiter charges its load even if the
+    /// block has too few units left.
     fn settle(&mut self, seq: u64, load: u64) -> Vec<Decision> {
         let (lease, acquire) = (LeaseId { seq, tag: 0 }, self.acquire_request(load));
         let settle = Settle { lease, acquire, ttl_ms: 1_000, call: 0 };
@@ -58,11 +67,18 @@ impl Group {
     /// Passes the verifier a forged grant of `lease`.
     pub(super) fn forge_grant(&mut self, lease: LeaseId, fencing_token: u64, path: GrantPath) {
         let (load, priority, waited_us) = (1, 5, 0);
-        self.granted(EventKind::Granted { lease, load, priority, fencing_token, waited_us, path });
+        self.forge_event(EventKind::Granted {
+            lease,
+            load,
+            priority,
+            fencing_token,
+            waited_us,
+            path,
+        });
     }
 
     /// Queues a load that does not fit, and forges its grant.
-    fn forge_committed(&mut self, load: u64) {
+    fn forge_excess_grant(&mut self, load: u64) {
         let acquire = self.acquire(load);
         let decisions = self.apply(0, vec![acquire]);
         assert!(matches!(decisions[0].kind, DecisionKind::Queued { .. }), "{decisions:?}");
@@ -101,6 +117,8 @@ impl Node {
             let now = (group.now, group.state.now());
             let Ok(view) = self.holder.grant(&group.state, request, now) else { continue };
             group.leases.push(view.id);
+            // Sometimes the permit reaches the log before its settle: the client uses its lease id,
+            // which adopts the permit as a lease, or it retries the acquire.
             match random.random_range(0..10) {
                 0 => commands.push(Command::Adopt(Adopt { lease: view.id, owner: None })),
                 1 => commands.push(Command::Acquire(acquire)),
@@ -118,6 +136,8 @@ impl Node {
     }
 }
 
+/// Runs two block holders among random commands, asserts that the verifier finds no breach, and
+/// returns the decisions.
 fn random_history(seed: u64, is_adaptive: bool) -> Vec<Decision> {
     let (mut random, mut group) = (StdRng::seed_from_u64(seed), Group::fast(1_000));
     group.apply(0, vec![Command::RaiseLevel(LEVEL_MAX), budgets::begin_day(0)]);
@@ -166,6 +186,8 @@ fn real_block_holders_stay_within_the_pace() {
 
 #[test]
 fn a_block_beyond_the_pace_is_a_breach() {
+    // The real block reserves 40 units of a pace of 60, which leaves 20 for the forged block. One
+    // unit more breaches both rate limits.
     for (load, breaches) in [(20, 0), (21, 2)] {
         let mut group = Group::new();
         group.is_adaptive = true;
@@ -174,7 +196,7 @@ fn a_block_beyond_the_pace_is_a_breach() {
         group.open_block();
         group.forge_pace(60, PaceCause::ProviderLimit);
         let units = vec![(Cost::One, 1), (Cost::Load, load)];
-        group.granted(EventKind::Block(BlockEvent::Opened { block: 500, units }));
+        group.forge_event(EventKind::Block(BlockEvent::Opened { block: 500, units }));
         assert_eq!(group.breach_messages().len(), breaches, "{:?}", group.breach_messages());
     }
 }
@@ -184,6 +206,7 @@ fn real_block_holders_stay_within_every_bound() {
     let decisions = (0..30).flat_map(|seed| random_history(seed, false));
     let dump: String =
         decisions.map(|decision| serde_json::to_string(&decision).unwrap()).collect();
+    // Check the coverage: the histories must contain each kind of decision.
     let kinds = ["block_opened", "block_written_off", "block_ended", "settled_late", "queued"];
     for kind in kinds.into_iter().chain(["fast", "fast_duplicate", "adopted"]) {
         assert!(
@@ -194,10 +217,12 @@ fn real_block_holders_stay_within_every_bound() {
 }
 
 #[test]
-fn a_dump_describes_a_block_without_its_salt() {
+fn serialized_decisions_describe_a_block_without_its_salt() {
     let mut group = Group::fast(HOUR_MS);
     let (block, mut decisions) = group.open_block();
     decisions.extend(group.settle(block, 15));
+    // The write-off after 7 s charges the remaining 40 - 15 = 25 units. The block ends when its TTL
+    // of 1 s has also passed.
     decisions.extend(group.apply(7_000_000, vec![Command::Tick]));
     decisions.extend(group.apply(1_000_000, vec![Command::Tick]));
     assert!(!serde_json::to_string(&decisions).unwrap().contains(&SALT.to_string()));
@@ -211,51 +236,64 @@ fn a_dump_describes_a_block_without_its_salt() {
     assert_eq!([&kinds[1]["decision"], &kinds[1]["path"]], ["granted", "fast"]);
     assert!(kinds.contains(&written_off), "{kinds:?}");
     assert_eq!(kinds.last(), Some(&json!({"decision": "block_ended", "block": block})));
+    // The peak usage is the 40 units of the block, and the settled permit is the only grant.
     assert_eq!((group.report("window").most, group.report("window").grants), (40, 1));
 }
 
 #[test]
 fn a_committed_grant_of_reserved_or_charged_units_is_a_breach() {
+    // The block's 40 units must count in each of these situations.
     let steps: [fn(&mut Group, u64); 4] = [
+        // The block still reserves them.
         |_, _| {},
+        // The verifier knows the block only from a checkpoint.
         |group, _| group.audit = Verifier::new("eu", &group.state),
+        // A settled permit has used them.
         |group, block| drop(group.settle(block, 40)),
+        // The write-off after 7 s has charged them.
         |group, _| drop(group.apply(7_000_000, vec![Command::Tick])),
     ];
     for step in steps {
         let mut group = Group::fast(HOUR_MS);
         let (block, _) = group.open_block();
         step(&mut group, block);
-        group.forge_committed(61);
+        group.forge_excess_grant(61);
+        // 40 + 61 units breach both rate limits.
         assert_eq!(group.breach_messages(), ["101 of 100 units after the grant of 61"; 2]);
     }
 }
 
 #[test]
 fn a_block_that_does_not_fit_or_omits_a_cost_is_a_breach() {
+    // The real block and its settled permit take 10 slots and 40 units of load, which leaves 90 and
+    // 60. Each case has the units of a forged block, and the breaches of `slots`, `window` and
+    // `bucket`.
     for (units, breaches) in [
         (vec![(Cost::One, 90), (Cost::Load, 60)], [0, 0, 0]),
         (vec![(Cost::One, 91), (Cost::Load, 60)], [1, 0, 0]),
         (vec![(Cost::One, 90), (Cost::Load, 61)], [0, 1, 1]),
+        // This block reserves no load, which both rate limits count.
         (vec![(Cost::One, 1)], [0, 1, 1]),
     ] {
         let mut group = Group::fast(HOUR_MS);
         let (block, _) = group.open_block();
         group.settle(block, 5);
-        group.granted(EventKind::Block(BlockEvent::Opened { block: 500, units }));
+        group.forge_event(EventKind::Block(BlockEvent::Opened { block: 500, units }));
         assert_eq!(["slots", "window", "bucket"].map(|name| group.report(name).breaches), breaches);
     }
 }
 
 #[test]
 fn closing_a_block_late_refunds_at_most_its_write_off() {
+    // The write-off after 7 s charges 40 units, so a forged refund of 41 is a breach.
     let mut group = Group::fast(HOUR_MS);
     let (block, _) = group.open_block();
     group.apply(7_000_000, vec![Command::Tick]);
     let refunded = vec![(LimitName::new("window").unwrap(), 41)];
-    group.granted(EventKind::Block(BlockEvent::Ended { block, refunded }));
+    group.forge_event(EventKind::Block(BlockEvent::Ended { block, refunded }));
     assert_eq!(group.breach_messages(), ["41 units were refunded of a charge of 40"]);
 
+    // A real late close is no breach. Refunding a write-off needs a higher feature level.
     let mut group = Group::fast(HOUR_MS);
     let (block, _) = group.open_block();
     group.apply(0, vec![Command::RaiseLevel(LEVEL_MAX)]);
@@ -265,6 +303,7 @@ fn closing_a_block_late_refunds_at_most_its_write_off() {
     let acquire = group.acquire(94);
     let sync = Command::SyncBlocks(SyncBlocks { closes, ..SyncBlocks::new(NODE) });
     group.apply(0, vec![sync, acquire]);
+    // The close refunded all 40 units, so the peak usage is the permit's 5 plus the acquire's 94.
     assert_eq!((group.breach_messages(), group.report("window").most), (vec![], 99));
 }
 
@@ -272,19 +311,23 @@ fn closing_a_block_late_refunds_at_most_its_write_off() {
 fn a_write_off_frees_no_slots() {
     let mut group = Group::fast(HOUR_MS);
     group.open_block();
+    // The block is written off after 7 s, but keeps its 10 slots. Another 91 do not fit.
     group.apply(7_000_000, vec![Command::Tick]);
     let units = vec![(Cost::One, 91), (Cost::Load, 1)];
-    group.granted(EventKind::Block(BlockEvent::Opened { block: 500, units }));
+    group.forge_event(EventKind::Block(BlockEvent::Opened { block: 500, units }));
     assert_eq!(group.breach_messages(), ["101 of 100 units after a block reserved 91"]);
 }
 
 #[test]
 fn settling_more_than_a_block_reserved_is_a_breach_even_after_a_write_off() {
+    // After 7 s, the block has been written off.
     for wait_us in [0, 7_000_000] {
         let mut group = Group::fast(HOUR_MS);
         let (block, _) = group.open_block();
         group.settle(block, 30);
         group.apply(wait_us, vec![Command::Tick]);
+        // The second permit uses the last 10 of the block's 40 units, so none is left for the
+        // third.
         group.settle(block + 1, 10);
         assert_eq!(group.breach_messages(), [""; 0]);
         group.settle(block + 2, 1);
@@ -301,11 +344,14 @@ fn a_permit_that_is_forged_or_repeated_is_a_breach() {
     group.apply(0, vec![acquire]);
     let (permit, committed) = (LeaseId { seq: block, tag: 0 }, group.leases[0]);
 
+    // The block has the permits 1 to 10, so the committed lease has the number 11. Each of the four
+    // forged events causes one of the expected messages, in order.
     group.forge_grant(permit, 1, GrantPath::Fast);
     group.forge_grant(permit, 1, GrantPath::Adopted);
     group.forge_grant(committed, 11, GrantPath::Fast);
+    // `SettledLate` is valid only for a permit that is already a lease, and permit 2 is not.
     let lease = LeaseId { seq: block + 1, tag: 0 };
-    group.granted(EventKind::Block(BlockEvent::SettledLate {
+    group.forge_event(EventKind::Block(BlockEvent::SettledLate {
         lease,
         load: Load::Scalar(1),
         credited: Vec::new(),
@@ -325,6 +371,7 @@ fn a_committed_grant_that_reuses_a_fencing_token_of_a_block_is_a_breach() {
     let acquire = group.acquire(1);
     group.apply(0, vec![acquire]);
     group.open_block();
+    // The first grant has the fencing token 1, and the block's ten permits have 2 to 11.
     group.forge_grant(group.leases[0], 11, GrantPath::Committed);
     assert_eq!(group.breach_messages(), ["the fencing token 11 follows 11"]);
 }
@@ -336,9 +383,10 @@ fn a_pause_forbids_opening_a_block_but_allows_settling_a_permit() {
     let pause =
         Pause { request: group.next_request_id(), resource: api(), for_ms: None, reason: None };
     group.apply(0, vec![Command::Pause(pause)]);
+    // The settle yields one decision, its grant. Only the forged block below is a breach.
     assert_eq!(group.settle(block, 1).len(), 1);
     let units = vec![(Cost::One, 1), (Cost::Load, 1)];
-    group.granted(EventKind::Block(BlockEvent::Opened { block: 500, units }));
+    group.forge_event(EventKind::Block(BlockEvent::Opened { block: 500, units }));
     assert_eq!(group.breach_messages(), ["granted during a pause"]);
 }
 
@@ -346,23 +394,28 @@ fn a_pause_forbids_opening_a_block_but_allows_settling_a_permit() {
 fn the_blocks_of_a_deleted_instance_do_not_count_for_its_successor() {
     let mut group = Group::at_level(LEVEL_FAST);
     let template = ResourceName::new("all").unwrap().of_template();
-    let mut deleted = api();
-    for is_last in [false, true] {
-        let (request, resource, condition) = (group.next_request_id(), deleted, Condition::Any);
-        let delete = DeleteResource { request, resource, condition, force: is_last, scope: None };
+    let mut to_delete = api();
+    // The first round replaces the resource `api` with a template, creates `api` as its instance,
+    // and opens a block there. The second round deletes the template with that instance, and
+    // creates both again. The new instance grants its whole quota, which would be a breach if the
+    // old block still counted.
+    for is_second in [false, true] {
+        let (request, resource, condition) = (group.next_request_id(), to_delete, Condition::Any);
+        let delete = DeleteResource { request, resource, condition, force: is_second, scope: None };
         let put = PutResource {
             resource: template.clone(),
             pattern: Some(NamePattern::new("a*").unwrap()),
             ..group.put_fast(CAPACITY, HOUR_MS)
         };
         group.apply(0, vec![Command::DeleteResource(delete), Command::PutResource(put)]);
-        let acquire = group.acquire(if is_last { CAPACITY } else { 1 });
+        let acquire = group.acquire(if is_second { CAPACITY } else { 1 });
         group.apply(0, vec![acquire]);
-        if !is_last {
+        if !is_second {
+            // Let the lease expire, so that the instance has only a block when it is deleted.
             group.apply(1_000_000, vec![Command::Tick]);
             group.open_block();
         }
-        deleted = template.clone();
+        to_delete = template.clone();
     }
     assert_eq!((group.breach_messages(), group.report("window").most), (vec![], CAPACITY));
 }

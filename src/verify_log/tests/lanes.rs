@@ -5,6 +5,8 @@ use ratequeue_limiter::{Applied, LaneKey, LaneName, LaneSpec};
 
 use super::*;
 
+// The limiter's fairness simulation: `scenario` generates a resource with saturated lanes, and
+// `run` passes each log entry of its traffic to a callback.
 #[path = "../../../limiter/tests/fairness/run.rs"]
 #[allow(clippy::wildcard_enum_match_arm, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 mod run;
@@ -19,6 +21,7 @@ const SHAPES: [Shape; 5] =
 
 #[test]
 fn slow_saturated_lanes_cause_no_breach() {
+    // The highest usage under each kind of bound, as a percentage of that bound.
     let mut peak_percent: BTreeMap<&str, u64> = BTreeMap::new();
     let seeds = std::env::var("RATEQUEUE_FAIRNESS_SEEDS").map_or(30, |text| text.parse().unwrap());
     for seed in 1..=seeds {
@@ -73,6 +76,7 @@ impl Group {
 #[test]
 fn a_grant_beyond_a_ceiling_or_into_a_reserve_is_a_breach() {
     for rule in rules(QUOTA, 1_000) {
+        // `capped` may use its ceiling of 5. `other` may use the quota of 20 less the reserve of 8.
         for (lane, allowed, detail) in
             [("capped", 5, "its ceiling"), ("other", 12, "reserves of other lanes")]
         {
@@ -83,6 +87,7 @@ fn a_grant_beyond_a_ceiling_or_into_a_reserve_is_a_breach() {
             group.state.apply(group.index, LogTime(group.now), vec![put]);
 
             let acquire = group.acquire_in(lane, allowed);
+            // The verifier starts by assuming that a bucket's reserve is used up, so let it refill.
             group.apply(5_000_000, vec![acquire]);
             assert_eq!(group.audit.breaches().0, 0, "{rule:?}");
             let acquire = group.acquire_in(lane, 1);
@@ -99,13 +104,16 @@ fn using_a_reserve_while_another_lane_overdraws_is_not_a_breach() {
     let put =
         group.put_lanes(Rule::TokenBucket { quota: QUOTA, window_ms: 1_000, burst: Some(5) }, true);
     group.apply(0, vec![put]);
+    // The load of 10 overdraws the burst of 5. `chat` still gets its reserved share of the burst, 5
+    // * 8 / 20 = 2 units, so the peak usage is 12.
     let acquires = vec![group.acquire_in("other", 10), group.acquire_in("chat", 2)];
     group.apply(0, acquires);
     assert_eq!((group.report("units").most, group.audit.breaches().0), (12, 0));
 }
 
-/// The first release refunds more units than the bucket's backlog. It also frees the slot for the
-/// next waiter, and the surplus of the refund is applied after that grant.
+/// The first release has 11 unused units, but the bucket has already refilled and cannot take them.
+/// The release also frees the only slot for the second lease, and this surplus is refunded after
+/// that grant.
 #[test]
 fn a_refund_that_is_applied_after_the_next_grant_is_not_a_breach() {
     let mut group = Group::new();
@@ -129,6 +137,7 @@ fn a_refund_that_is_applied_after_the_next_grant_is_not_a_breach() {
     let decisions = group.apply(700_000, vec![Command::Release(release)]);
     let is_surplus = |decision: &Decision| matches!(decision.kind, DecisionKind::Refunded(_));
     assert!(decisions.iter().any(is_surplus), "{decisions:?}");
+    // The surplus has offset the second lease's charge, so the third is granted without a wait.
     let decisions = group.apply(0, vec![Command::Release(Release::new(second, None))]);
     let is_grant = |decision: &Decision| matches!(decision.kind, DecisionKind::Granted { .. });
     assert!(decisions.iter().any(is_grant), "{decisions:?}");

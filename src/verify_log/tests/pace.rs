@@ -1,5 +1,9 @@
-//! The audit of metered limits, which are adaptive limits with a window of at most a minute. The
-//! real limiter's decisions must pass it, and forged grants must be reported as breaches.
+//! The audit of adaptive limits with a window of at most a minute. The real limiter's decisions
+//! must pass it, and forged grants must be reported as breaches.
+//!
+//! Besides the limit's own rule, the verifier checks two sums over the last window, with a
+//! [`Meter`]. The *admitted* units are those of all grants, and must fit the quota. The *accepted*
+//! units omit the requests that the provider rejected, and must fit the pace.
 
 use ratequeue_limiter::{
     DeleteResource, NamePattern, PaceCause, ProviderQuota, Resume, caps::OPEN_QUOTA,
@@ -47,7 +51,7 @@ impl Group {
     /// Passes the verifier a forged change of the pace of both rate limits.
     pub(super) fn forge_pace(&mut self, pace: u64, cause: PaceCause) {
         for limit in [name("window"), name("bucket")] {
-            self.granted(EventKind::Paced { limit, pace: Some(pace), cause: Some(cause) });
+            self.forge_event(EventKind::Paced { limit, pace: Some(pace), cause: Some(cause) });
         }
     }
 
@@ -85,8 +89,9 @@ fn a_refund_above_the_charge_is_a_breach() {
     for (units, details) in [(30, &[][..]), (31, &["31 units were refunded of a charge of 30"])] {
         let mut group = Group::adaptive(100, 1_000);
         let lease = group.grant(30);
+        // With this grant, the bucket as a whole has enough usage for a refund of 31.
         group.grant(50);
-        group.granted(EventKind::Deferred { lease, refunded: vec![(name("bucket"), units)] });
+        group.forge_event(EventKind::Deferred { lease, refunded: vec![(name("bucket"), units)] });
         assert_eq!(group.breach_messages(), details);
     }
 }
@@ -108,15 +113,17 @@ fn a_refilled_bucket_admits_only_its_quota_in_a_window() {
         ["21 units were admitted after 80 in a window of 100"]
     );
 
+    // After another 0.1 s, the grant of 80 has left the window.
     let mut group = refilled_group();
     group.apply(100_000, vec![Command::Tick]);
     assert_eq!(group.breaches_after_grant(100), [""; 0]);
 }
 
 #[test]
-fn only_an_adaptive_limit_of_at_most_a_minute_is_metered() {
+fn only_an_adaptive_limit_of_at_most_a_minute_gets_the_window_check() {
     let rules =
         |group: Group| group.audit.reports().iter().map(|report| report.rule).collect::<Vec<_>>();
+    // The check has its own report, whose rule is `adaptive_window`.
     assert_eq!(rules(Group::adaptive(100, 60_000)), ["token_bucket", "adaptive_window"]);
     assert_eq!(rules(Group::adaptive(100, 60_001)), ["token_bucket"]);
     assert_eq!(rules(Group::new()), ["token_bucket", "concurrency", "sliding_window"]);
@@ -124,6 +131,7 @@ fn only_an_adaptive_limit_of_at_most_a_minute_is_metered() {
 
 #[test]
 fn unused_units_leave_the_window_although_the_bucket_refunds_none() {
+    // Only 30 of the 80 granted units were used, which leaves 70 of the quota.
     assert_admits(70, || {
         let mut group = refilled_group();
         group.release(group.leases[0], Some(30), Feedback::default());
@@ -134,6 +142,8 @@ fn unused_units_leave_the_window_although_the_bucket_refunds_none() {
 #[test]
 fn the_usage_of_a_dimension_is_trued_up_under_its_name_or_its_alias() {
     let load = |key, units| Load::Map(Arc::new([(name(key), units), (name("output"), 7)].into()));
+    // A charge of 80 `input_tokens` is trued up with a usage of 30 under `key`, and `kept` units
+    // remain. `input` is an alias of `input_tokens`, and `cached` is an unrelated dimension.
     for (key, kept) in [("input_tokens", 30), ("input", 30), ("cached", 80)] {
         let mut limit = limit(rules(100, 1_000)[2]);
         limit.cost = Cost::Dimension(name("input_tokens"));
@@ -142,6 +152,7 @@ fn the_usage_of_a_dimension_is_trued_up_under_its_name_or_its_alias() {
         let (lease, at) = (LeaseId { seq: 1, tag: 0 }, LogTime(1));
         meter.charge(lease, &load("input_tokens", 80), 1, at);
         meter.true_up(lease, at, &load(key, 30));
+        // Exactly the rest of the quota of 100 still fits.
         assert_eq!(meter.check(100 - kept, 0, LEVEL_MAX, at), Check::Ok, "{key}");
         assert_ne!(meter.check(101 - kept, 0, LEVEL_MAX, at), Check::Ok, "{key}");
     }
@@ -149,6 +160,7 @@ fn the_usage_of_a_dimension_is_trued_up_under_its_name_or_its_alias() {
 
 #[test]
 fn the_window_carries_over_a_change_of_the_quota() {
+    // The new quota of 120, less the 80 units that are still in the window.
     assert_admits(40, || {
         let mut group = refilled_group();
         let put = group.put_bucket(120, 1_000);
@@ -158,7 +170,8 @@ fn the_window_carries_over_a_change_of_the_quota() {
 }
 
 #[test]
-fn the_limit_of_a_provider_is_exact_until_a_resume() {
+fn a_limit_that_the_provider_reports_is_the_exact_pace_until_a_resume() {
+    // The provider reports a limit of 500. After `change`, 100 units are granted, which leaves 400.
     let paced = |change: fn(&mut Group)| {
         let mut group = Group::adaptive(1_000, 1_000);
         let lease = group.grant(1);
@@ -178,6 +191,7 @@ fn the_limit_of_a_provider_is_exact_until_a_resume() {
             group.apply(0, vec![Command::PutResource(put)]);
         })
     });
+    // A resume resets the pace to the quota of 1,000, of which two grants have taken 200.
     assert_admits(800, || {
         let mut group = paced(|group| {
             let resume = Resume { request: group.next_request_id(), resource: api() };
@@ -190,7 +204,9 @@ fn the_limit_of_a_provider_is_exact_until_a_resume() {
 }
 
 #[test]
-fn only_a_lower_limit_restarts_the_accepted_count() {
+fn only_a_lower_provider_limit_resets_the_accepted_units() {
+    // 30 units are granted at a pace of 50, and 1 unit at the new pace. A lower pace drops the 30
+    // from the count, which leaves 40 - 1. A higher pace keeps them, which leaves 60 - 30 - 1.
     for (new_pace, max_load) in [(40, 39), (60, 29)] {
         assert_admits(max_load, || {
             let mut group = Group::adaptive(100, 1_000);
@@ -207,6 +223,7 @@ fn only_a_lower_limit_restarts_the_accepted_count() {
 
 #[test]
 fn an_estimated_pace_may_slightly_exceed_the_last_paced_event() {
+    // An estimated pace can rise by up to 7 % without a new event, which leaves 535 - 100.
     assert_admits(435, || {
         let mut group = Group::adaptive(1_000, 1_000);
         group.grant(100);
@@ -217,6 +234,8 @@ fn an_estimated_pace_may_slightly_exceed_the_last_paced_event() {
 
 #[test]
 fn only_a_limit_with_an_open_quota_may_admit_twice_a_reported_pace() {
+    // The provider reports a limit of 300. With a configured quota, that leaves 300 - 250. With an
+    // open quota, the limit may follow the provider's token bucket, which leaves 2 * 300 - 350.
     for (quota, max_load) in [(1_000, 50), (OPEN_QUOTA, 250)] {
         assert_admits(max_load, || {
             let mut group = Group::adaptive(quota, 1_000);
@@ -230,23 +249,27 @@ fn only_a_limit_with_an_open_quota_may_admit_twice_a_reported_pace() {
 
 #[test]
 fn a_rejected_request_counts_against_the_quota_but_not_the_pace() {
+    // The window has 12 units that the provider rejected, and 5 that it accepted.
     let rejected = |pace| {
         let mut group = Group::adaptive(100, 1_000);
         group.forge_pace(pace, PaceCause::ProviderLimit);
         group.apply(SECOND_US, vec![Command::Tick]);
         let (lease, outcome) = (group.grant(12), WorkOutcome::Throttled);
-        group.granted(EventKind::Reported { lease, outcome, retry_after_ms: None });
+        group.forge_event(EventKind::Reported { lease, outcome, retry_after_ms: None });
         group.apply(900_000, vec![Command::Tick]);
         group.grant(5);
         group
     };
+    // The pace binds: 12 - 5.
     assert_admits(7, || rejected(12));
+    // The quota binds: 100 - 12 - 5.
     assert_admits(83, || rejected(99));
 }
 
 #[test]
 fn an_evicted_instance_starts_again_at_its_quota() {
     let mut group = Group::adaptive(100, 1_000);
+    // Replace the resource `api` with a template, so that `api` becomes an instance.
     let (request, resource, condition) = (group.next_request_id(), api(), Condition::Any);
     let delete = DeleteResource { request, resource, condition, force: false, scope: None };
     let put = PutResource {
@@ -257,10 +280,12 @@ fn an_evicted_instance_starts_again_at_its_quota() {
     group.apply(0, vec![Command::DeleteResource(delete), Command::PutResource(put)]);
     let lease = group.grant(1);
     group.release(lease, None, provider_limit(10));
+    // The instance has learned a pace of 10. Leave it idle until it is evicted.
     for _ in 0..3 {
         group.apply(core_caps::PACE_KEPT_US, vec![Command::Tick]);
     }
 
+    // The new instance grants 60 units at once, which leaves 40 of the quota in this window.
     let acquires = vec![group.acquire(30), group.acquire(30)];
     let decisions = group.apply(0, acquires);
     assert!(decisions.iter().all(|decision| matches!(decision.kind, DecisionKind::Granted { .. })));
@@ -270,7 +295,7 @@ fn an_evicted_instance_starts_again_at_its_quota() {
 }
 
 #[test]
-fn a_dump_shows_the_pace() {
+fn a_serialized_decision_shows_the_pace() {
     let mut group = Group::adaptive(100, 1_000);
     let lease = group.grant(1);
     let decisions = group.release(lease, None, provider_limit(40));
@@ -308,6 +333,7 @@ pub(super) fn random_feedback(random: &mut StdRng, lease: LeaseId, limit_max: u6
     }
 }
 
+/// Returns a scalar load or an input and an output, with fewer than `max_units` in total.
 fn random_load(random: &mut StdRng, max_units: u64) -> Load {
     if random.random_bool(0.5) {
         return Load::Scalar(random.random_range(0..max_units));
@@ -341,7 +367,8 @@ fn random_put(group: &mut Group, random: &mut StdRng) -> Command {
     Command::PutResource(put)
 }
 
-/// Returns the decisions of a random history, and whether a window was nearly filled.
+/// Runs a random history, and asserts that it has no breach. Returns its decisions, and whether the
+/// admitted units of a window reached 80 % of the quota.
 fn random_history(seed: u64) -> (Vec<Decision>, bool) {
     let (mut random, mut group) = (StdRng::seed_from_u64(seed), Group::new());
     let (put, mut decisions) = (random_put(&mut group, &mut random), Vec::new());

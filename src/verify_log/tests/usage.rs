@@ -8,6 +8,7 @@ fn name(limit: &str) -> LimitName {
     LimitName::new(limit).unwrap()
 }
 
+/// Returns a command that sets the usage of `limits` to `used`, for one lane or the whole resource.
 fn set_usage(group: &mut Group, lane: Option<&str>, limits: &[&str], used: u64) -> Command {
     Command::SetUsage(SetUsage {
         request: group.next_request_id(),
@@ -18,7 +19,9 @@ fn set_usage(group: &mut Group, lane: Option<&str>, limits: &[&str], used: u64) 
 }
 
 #[test]
-fn a_count_restarts_from_the_usage_that_was_set() {
+fn the_recount_restarts_from_the_usage_that_was_set() {
+    // The whole quota is used, and the usage is then set to `used`. A forged grant of the whole
+    // quota fits after a usage of 0, and breaches each rate limit after a usage of 1.
     for (used, breaches) in [(0, 0), (1, 1)] {
         let mut group = Group::new();
         let acquire = group.acquire(QUOTA);
@@ -28,7 +31,7 @@ fn a_count_restarts_from_the_usage_that_was_set() {
         group.apply(0, vec![Command::Release(Release::new(lease, None)), set]);
 
         let (load, priority, path) = (QUOTA, 5, GrantPath::Committed);
-        group.granted(EventKind::Granted {
+        group.forge_event(EventKind::Granted {
             lease,
             load,
             priority,
@@ -49,6 +52,7 @@ fn random_histories_that_set_the_usage_have_no_breach() {
         group.is_adaptive = seed % 3 == 0;
         let Command::PutResource(mut put) = group.put(rules(QUOTA, 1_000)) else { panic!() };
         let amounts = |units| [(name("window"), units), (name("bucket"), units)].into();
+        // `*` has the settings of every lane other than `a`.
         for (lane, max, reserve) in [("*", 8, None), ("a", 16, Some(8))] {
             let (max, reserve) = (amounts(max), reserve.map(amounts).unwrap_or_default());
             put.spec.lanes.insert(
@@ -92,5 +96,5 @@ fn random_histories_that_set_the_usage_have_no_breach() {
             "seed {seed}"
         );
     }
-    assert!(usage_changes > 500, "{usage_changes}");
+    assert!(usage_changes > 500, "the usage was set only {usage_changes} times");
 }

@@ -1,4 +1,7 @@
 //! A data directory belongs to one node forever, and is open in one process at a time.
+//!
+//! A directory is *foreign* if it has no identity and contains files that are not RateQueue's. An
+//! error *needs an operator* if a restart cannot fix it.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -37,6 +40,7 @@ fn the_identity_is_written_once_and_survives_a_restart() {
     assert!(matches!(data.check(&identity()), Err(OpenError::Damaged { .. })));
     data.write_identity(&identity()).unwrap();
 
+    // Writing the same identity again succeeds.
     data.write_identity(&identity()).unwrap();
     drop(data);
     let data = DataDir::open(&path).unwrap();
@@ -111,7 +115,7 @@ fn a_fresh_volume_is_not_foreign() {
 }
 
 #[test]
-fn a_file_is_not_a_directory() {
+fn opening_a_file_as_the_data_directory_is_an_io_error() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     fs::write(&path, "x").unwrap();
@@ -141,10 +145,11 @@ fn every_corruption_of_the_identity_file_is_detected() {
             }
         }
         fs::write(&path, &text[..offset]).unwrap();
+        // The last byte is a newline, so the file is still valid without it.
         let truncated = DataDir::open(dir.path());
         assert!(
             matches!(truncated, Err(OpenError::Damaged { .. })) || offset == text.len() - 1,
-            "truncated at {offset}"
+            "a truncation at {offset} was not detected"
         );
     }
 }
@@ -175,6 +180,7 @@ fn a_raised_format_persists_and_keeps_the_identity() {
     let data = DataDir::open(dir.path()).unwrap();
     let before = data.identity().unwrap();
     data.raise_format(FORMAT_MAX).unwrap();
+    // Neither a lower format nor rewriting the old identity may lower the format again.
     data.raise_format(FORMAT).unwrap();
     drop(data);
 
@@ -195,6 +201,7 @@ fn an_open_directory_is_locked() {
     DataDir::open(dir.path()).unwrap();
 }
 
+/// The bootstrap file, `founding.json`, lists the nodes that start a new cluster.
 #[test]
 fn the_bootstrap_file_is_stored_replaced_checksummed_and_removed() {
     let dir = tempfile::tempdir().unwrap();
@@ -208,6 +215,7 @@ fn the_bootstrap_file_is_stored_replaced_checksummed_and_removed() {
         assert_eq!((data.identity(), data.founding().unwrap().as_deref()), (None, Some(text)));
     }
 
+    // A change to the file's contents fails its checksum.
     let path = dir.path().join("founding.json");
     let changed = fs::read_to_string(&path).unwrap().replace("1,2", "1,3");
     fs::write(&path, changed).unwrap();
@@ -216,6 +224,7 @@ fn the_bootstrap_file_is_stored_replaced_checksummed_and_removed() {
         matches!(&error, OpenError::Damaged { detail, .. } if detail.contains("checksum")),
         "{error}"
     );
+    // Writing `None` removes the file, and succeeds if it is already gone.
     open().write_founding(None).unwrap();
     open().write_founding(None).unwrap();
     assert_eq!(open().founding().unwrap(), None);

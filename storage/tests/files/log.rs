@@ -1,4 +1,7 @@
 //! The log retains its writes, in order, across any number of restarts.
+//!
+//! *Truncating* removes the newest entries, and *purging* removes the oldest. The helpers take the
+//! term first: `id(term, index)`, `entries(term, indexes)` and `vote(term, node, committed)`.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -85,6 +88,7 @@ fn callbacks_run_in_order_and_exactly_once() {
         let tx = tx.clone();
         let callback =
             Box::new(move |result: std::io::Result<()>| tx.send((index, result.is_ok())).unwrap());
+        // Some of the callbacks belong to votes, which share the order of the appends.
         if index % 50 == 7 {
             log.save_vote_with(vote(index, 1, true), callback).unwrap();
             append(&log, entries(1, index..index + 1));
@@ -108,6 +112,7 @@ fn an_invalid_write_is_rejected_and_changes_nothing() {
     log.purge(id(2, 2)).unwrap();
 
     let before = log.state();
+    // The log now has the entries 3 to 9, and is committed up to 5. A payload may have 16 MiB.
     let too_large = Entry { id: id(2, 10), payload: Bytes::from(vec![0; (16 << 20) + 1]) };
     // In order: a gap, an overlap, a lower term, a gap within the batch, and an oversized entry.
     let appends = [
@@ -126,7 +131,9 @@ fn an_invalid_write_is_rejected_and_changes_nothing() {
     }
 
     drop(tx);
-    assert_eq!(rx.iter().collect::<Vec<_>>(), [true; 5], "a rejected append's callback must fail");
+    assert_eq!(rx.iter().collect::<Vec<_>>(), [true; 5], "not every callback reported an error");
+    // In order: a vote of an older term, three truncations of committed entries, and a purge beyond
+    // the last entry with an older term.
     for result in [
         log.save_vote(vote(1, 1, true)),
         log.truncate_after(Some(4)),
@@ -137,7 +144,8 @@ fn an_invalid_write_is_rejected_and_changes_nothing() {
         assert!(matches!(result, Err(LogError::Refused(_))), "{result:?}");
     }
 
-    // These writes are accepted, but have no effect.
+    // These writes are accepted, but have no effect. In order: an older commit, a commit beyond the
+    // last entry, two truncations that remove nothing, and a purge of purged entries.
     log.save_committed(id(2, 3)).unwrap();
     log.save_committed(id(2, 30)).unwrap();
     log.truncate_after(Some(9)).unwrap();
@@ -157,6 +165,8 @@ fn a_snapshot_of_a_later_term_discards_a_divergent_log() {
     let dir = tempfile::tempdir().unwrap();
     let (log, _) = LogStore::open(dir.path(), small_chunks()).unwrap();
     append(&log, entries(1, 0..100));
+    // Installing a snapshot purges up to its id. The entries 51 to 99 are of an older term than the
+    // snapshot, so they are discarded too.
     log.purge(id(2, 50)).unwrap();
     assert_eq!((log.state().purged, log.state().last), (Some(id(2, 50)), Some(id(2, 50))));
     assert_eq!(log.read(..).unwrap(), []);
@@ -171,9 +181,11 @@ fn a_snapshot_of_a_later_term_discards_a_divergent_log() {
 #[test]
 fn reads_are_bounded() {
     let dir = tempfile::tempdir().unwrap();
+    // Only the last five entries, 395 to 399, stay in memory.
     let options = LogOptions { tail_entries_max: 5, ..small_chunks() };
     let (log, _) = LogStore::open(dir.path(), options).unwrap();
     append(&log, entries(1, 0..400));
+    // Returns the indexes that a read yields with these limits on its entries and its bytes.
     let read = |range: std::ops::Range<u64>, entries_max, bytes_max| {
         indexes(&log.read_bounded(range, ReadLimit { entries_max, bytes_max }).unwrap())
     };
@@ -182,13 +194,13 @@ fn reads_are_bounded() {
     assert_eq!(read(100..400, 3, usize::MAX), [100, 101, 102]);
     assert_eq!(read(100..102, 3, usize::MAX), [100, 101]);
     assert_eq!(read(100..400, 9, 2 * bytes), [100, 101]);
-    assert_eq!(read(100..400, 9, 0), [100], "the first entry ignores the byte limit");
-    assert_eq!(read(397..500, 9, 2 * bytes), [397, 398], "the limit also applies in memory");
+    assert_eq!(read(100..400, 9, 0), [100], "the byte limit excluded the first entry");
+    assert_eq!(read(397..500, 9, 2 * bytes), [397, 398], "wrong byte limit for entries in memory");
 
     assert_eq!(
         read(390..500, 99, usize::MAX),
         (390..400).collect::<Vec<_>>(),
-        "from disk and memory"
+        "wrong result of a read that spans disk and memory"
     );
     assert_eq!(read(100..400, 0, 9), [] as [u64; 0]);
     assert_eq!(read(400..500, 9, 9), [] as [u64; 0]);
@@ -206,7 +218,7 @@ fn purging_frees_disk_space() {
     append(&log, entries(1, 0..1_000));
     let files = || fs::read_dir(dir.path().join("wal")).unwrap().count();
     let (before, bytes) = (files(), log.disk_bytes());
-    assert!(before > 10, "{before}");
+    assert!(before > 10, "the log has only {before} files");
     log.purge(id(1, 990)).unwrap();
     // Closing syncs the purge, and waits for the removal of the files, which follows the sync.
     log.close().unwrap();
@@ -248,6 +260,8 @@ fn readers_see_a_consistent_log_during_appends_truncations_and_purges() {
         })
         .collect();
 
+    // Each term appends 20 entries. Every third term truncates the last 7, and every fifth purges
+    // all but the last 39.
     let mut next = 0;
     for term in 1..150 {
         append(&log, entries(term, next..next + 20));

@@ -1,4 +1,7 @@
 //! A corrupt log fails to open. A log with a torn last write opens.
+//!
+//! The log is stored in *chunk* files. A write is *torn* if a crash left only a part of it on disk.
+//! The helpers take the term first: `id(term, index)` and `entries(term, indexes)`.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -57,6 +60,8 @@ fn a_truncated_last_record_is_discarded_as_a_torn_write() {
     let extended = fs::read(&chunk).unwrap();
 
     assert!(extended.starts_with(&original) && extended.len() > original.len());
+    // Truncate the last record at every length. Where none of it is left, also append zeros in its
+    // place: as many as the record had bytes, or a whole page.
     for len in original.len()..extended.len() {
         for zeros in [0, extended.len() - original.len(), 4096] {
             if zeros > 0 && len > original.len() {
@@ -76,6 +81,7 @@ fn a_truncated_last_record_is_discarded_as_a_torn_write() {
             let (log, _) = open(dir.path()).unwrap();
             assert_eq!(log.read(4..).unwrap(), [entry(3, 4), entry(4, 5)]);
             drop(log);
+            // Remove any later chunks, so that the next case starts from the first chunk alone.
             chunks(dir.path())[1..].iter().for_each(|path| fs::remove_file(path).unwrap());
         }
     }
@@ -92,6 +98,7 @@ fn a_torn_record_followed_by_zeros_is_discarded() {
 
     let extended = fs::read(&chunk).unwrap();
     let mut cases = 0;
+    // Tear the large record at boundaries of 512-byte disk blocks.
     for len in (original.len() + 1..extended.len() - 1_000).filter(|len| len % 512 == 0) {
         // After a power failure, a file can have its new length but lack some of its blocks.
         let mut bytes = extended.clone();
@@ -106,8 +113,8 @@ fn a_torn_record_followed_by_zeros_is_discarded() {
     assert!(cases > 2);
     // Zeros that are followed by more data are corruption, not a torn write.
     let mut corrupted = extended.clone();
-    let last = extended.len() - 60;
-    corrupted[1024..last].fill(0);
+    let zeros_end = extended.len() - 60;
+    corrupted[1024..zeros_end].fill(0);
     fs::write(&chunk, &corrupted).unwrap();
     assert_damaged(dir.path(), "zeros in the middle");
 }
@@ -122,7 +129,7 @@ fn assert_every_bit_flip_is_detected(dir: &Path, chunk: &Path) {
             corrupted[offset] ^= 1 << bit;
             fs::write(chunk, &corrupted).unwrap();
             assert_damaged(dir, &format!("bit {bit} of byte {offset} of {}", original.len()));
-            assert_eq!(fs::read(chunk).unwrap(), corrupted, "a corrupt log must not be modified");
+            assert_eq!(fs::read(chunk).unwrap(), corrupted, "opening modified a corrupt log");
         }
     }
     fs::write(chunk, &original).unwrap();
@@ -139,6 +146,7 @@ fn every_flipped_bit_is_detected() {
 fn every_flipped_bit_is_detected_in_every_kind_of_record() {
     let (dir, chunk) = log_with_one_chunk(2);
     let (log, _) = open(dir.path()).unwrap();
+    // Add records of the other kinds: truncations, a commit and a purge.
     log.truncate_after(None).unwrap();
     append(&log, entries(4, 0..3));
     log.truncate_after(Some(1)).unwrap();
@@ -182,8 +190,9 @@ fn a_missing_or_truncated_chunk_is_detected() {
     for (index, chunk) in chunks.iter().enumerate() {
         let moved = dir.path().join("aside");
         fs::rename(chunk, &moved).unwrap();
-        assert_damaged(dir.path(), &format!("chunk {index} of {}", chunks.len()));
+        assert_damaged(dir.path(), &format!("missing chunk {index} of {}", chunks.len()));
         fs::rename(&moved, chunk).unwrap();
+        // Skip the last chunk, where a truncation can be a torn write.
         if index + 1 < chunks.len() {
             let original = fs::read(chunk).unwrap();
             fs::write(chunk, &original[..original.len() - 1]).unwrap();
@@ -224,6 +233,8 @@ fn the_mark_detects_a_log_that_lost_its_end() {
     let original = fs::read(&chunk).unwrap();
     drop(open(dir.path()).unwrap());
 
+    // The chunk as it was earlier is valid in itself, but lacks the term and the commit in the
+    // mark.
     fs::write(&chunk, &earlier).unwrap();
     assert_damaged(dir.path(), "the chunk is truncated");
     fs::remove_file(&chunk).unwrap();
@@ -232,6 +243,7 @@ fn the_mark_detects_a_log_that_lost_its_end() {
     fs::write(&chunk, &original).unwrap();
     drop(open(dir.path()).unwrap());
 
+    // A corrupt mark is detected too.
     let mark = dir.path().join("mark");
     let bytes = fs::read(&mark).unwrap();
     fs::write(&mark, &bytes[..bytes.len() - 1]).unwrap();

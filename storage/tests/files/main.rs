@@ -1,5 +1,5 @@
-//! The files of a node. Tests that start processes have their own binaries, because a child briefly
-//! inherits the file locks of other tests.
+//! Tests of a node's files: its identity, its log and its checkpoints. Tests that start processes
+//! have their own binaries, because a child briefly inherits the file locks of other tests.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,12 @@
 //! The checkpoint store. A checkpoint is either committed completely or ignored.
+//!
+//! Each group has two *slots*, to which its checkpoints are written in turn. `begin` starts an
+//! incremental write on a slot's records, and `begin_empty` a full write. The slots are sled
+//! databases: one for each slot in `Layout::Separate`, or one for all in the older
+//! `Layout::Shared`. A corrupt database is *moved aside*: renamed, and kept for inspection.
+//!
+//! `fill(store, slot, sequence, count)` commits checkpoint number `sequence` with `count` records,
+//! and returns them in a `Sink`. `value(id, len)` builds a record with `len` bytes of padding.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -23,10 +31,12 @@ fn slots_alternate_and_survive_restarts() {
     let mut slot = Slot::Zero;
     for sequence in 1..=6 {
         let (store, opened) = open(dir.path());
+        // Every open but the first finds an existing database, and none finds corruption.
         assert_eq!((opened.recovered, opened.moved_aside), (sequence > 1, None));
         let found = store.slots(&group()).map(|header| header.map_or(0, |header| header.sequence));
         let mut sequences = found;
         sequences.sort_unstable();
+        // The slots hold the two previous checkpoints. An empty slot counts as 0.
         assert_eq!(sequences, [sequence.max(2) - 2, sequence - 1]);
         fill(&store, slot, sequence, 700);
         let mut sink = Sink::default();
@@ -46,6 +56,7 @@ fn an_unchanged_record_need_not_be_rewritten() {
 
     let mut writer = store.begin(&group(), Slot::Zero).unwrap();
     writer.delete(KIND_LEASE, 3).unwrap();
+    // Deleting a record that does not exist has no effect.
     writer.delete(KIND_LEASE, 999_999).unwrap();
     writer.put(KIND_LEASE, 7, &value(1_234_567, 40)).unwrap();
     sink.records.remove(&(KIND_LEASE, 3)).unwrap();
@@ -82,6 +93,7 @@ fn repeated_puts_and_deletes_are_counted_once() {
     for _ in 0..3 {
         writer.delete(KIND_LEASE, 3).unwrap();
         writer.put(KIND_LEASE, 5_000, &value(5_000, 100)).unwrap();
+        // Fill the writer's batch of 256 changes, so that each repetition is in a different batch.
         (0..300).for_each(|id| writer.delete(KIND_LEASE, 10_000 + id).unwrap());
     }
     sink.records.remove(&(KIND_LEASE, 3)).unwrap();
@@ -117,6 +129,7 @@ fn a_write_aborts_before_the_disk_is_full_and_succeeds_once_there_is_space() {
     let (store, _) = StateStore::open(dir.path().join("state"), options).unwrap();
     fill(&store, Slot::One, 1, 300);
     let mut writer = store.begin_empty(&group(), Slot::Zero, Layout::Separate).unwrap();
+    // The writer checks the free space after each batch of 256 records, and needs at least 12 MiB.
     free.store(1_000_000, Ordering::SeqCst);
     let error = (0..300).find_map(|id| writer.put(KIND_LEASE, id, &value(id, 10)).err()).unwrap();
     assert!(error.is_storage_full() && !error.is_final(), "{error}");
@@ -145,10 +158,12 @@ fn a_slot_reuses_the_unused_space_of_its_file() {
     let unused = || store.space(&group(), Slot::Zero, Layout::Shared).unused;
     assert_eq!(unused(), 0);
     let mut writer = store.begin_empty(&group(), Slot::Zero, Layout::Shared).unwrap();
+    // Write about 40 MB, and abort.
     (0..40_000).for_each(|id| writer.put(KIND_LEASE, id, &value(id, 1_000)).unwrap());
     drop(writer);
     assert!(unused() > 20 * MIB, "{}", unused());
 
+    // A write needs 24 MiB of free space if it grows the file, and 12 MiB if it does not.
     free.store(20 * MIB, Ordering::SeqCst);
     fill_in(&store, Layout::Shared, Slot::Zero, 1, 600);
     store.read_slot(&group(), Slot::Zero, &mut Sink::default()).unwrap();
@@ -158,6 +173,8 @@ fn a_slot_reuses_the_unused_space_of_its_file() {
 
 #[test]
 fn an_unfinished_slot_reads_as_empty() {
+    // The writer is dropped after 400 puts ("dropped"), also with a restart of the store
+    // ("restarted"), or directly after `begin` ("one step only").
     for interruption in ["dropped", "restarted", "one step only"] {
         let dir = tempfile::tempdir().unwrap();
         let (store, _) = open(dir.path());
@@ -221,7 +238,7 @@ fn a_header_that_does_not_match_its_records_is_detected() {
 }
 
 #[test]
-fn groups_and_slots_do_not_mix() {
+fn clearing_a_slot_affects_no_other_slot_or_group() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path());
     fill(&store, Slot::Zero, 1, 10);
@@ -233,9 +250,11 @@ fn groups_and_slots_do_not_mix() {
     store.begin_empty(&other, Slot::One, Layout::Separate).unwrap();
     store.begin_empty(&group(), Slot::Zero, Layout::Separate).unwrap();
     let slots = store.slots(&group()).map(|header| header.map(|header| header.records));
+    // Slot 0 was cleared. Slot 1 keeps its 20 records, although another group cleared its slot 1.
     assert_eq!(slots, [None, Some(20)]);
     let mut writer = store.begin(&group(), Slot::Zero).unwrap();
 
+    // The cleared slot has none of its old records, so a header for one record matches.
     writer.put(KIND_META, 1, &value(1, 1)).unwrap();
     let records = [((KIND_META, 1), value(1, 1))].into();
     writer.commit(&Sink { records }.header(3)).unwrap();
@@ -243,7 +262,7 @@ fn groups_and_slots_do_not_mix() {
 }
 
 #[test]
-fn pages_have_all_records_in_order() {
+fn paging_returns_all_records_in_order() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path());
     let written = fill(&store, Slot::One, 1, 95);
@@ -269,6 +288,8 @@ fn an_invalid_record_or_header_is_rejected() {
     let (store, _) = open(dir.path());
     let mut writer = store.begin(&group(), Slot::Zero).unwrap();
 
+    // In order: an unknown kind, the kind that is reserved for the header, a value that is not
+    // encoded, and a value above 128 KiB.
     let results = [
         writer.put(99, 1, &value(1, 1)),
         writer.put(0, 0, &value(1, 1)),
@@ -280,8 +301,10 @@ fn an_invalid_record_or_header_is_rejected() {
         assert!(matches!(result, Err(StateError::Refused { .. })), "{result:?}");
     }
 
+    // A slot has one writer at a time.
     let busy = store.begin(&group(), Slot::Zero).unwrap_err();
     assert!(matches!(busy, StateError::Busy(_)), "{busy}");
+    // The membership in a header may have at most 32 KiB.
     let membership = vec![0; 33_000];
     let result = writer.commit(&Header { membership, ..Sink::default().header(1) });
     assert!(matches!(result, Err(StateError::Refused { .. })), "{result:?}");
@@ -325,6 +348,7 @@ fn a_state_that_is_moved_aside_is_kept_and_its_writers_fail() {
         assert_eq!(store.slots(&group()), [None, None]);
     }
 
+    // The new store is usable, and survives a restart.
     fill(&store, Slot::One, 1, 300);
     drop(store);
     let (store, opened) = open(dir.path());
@@ -332,6 +356,7 @@ fn a_state_that_is_moved_aside_is_kept_and_its_writers_fail() {
     store.read_slot(&group(), Slot::One, &mut Sink::default()).unwrap();
     store.close();
 
+    // A closed store rejects reads and writes.
     let closed = store.read_slot(&group(), Slot::One, &mut Sink::default());
     assert!(matches!(closed, Err(SlotError::Sled(_))));
     assert!(matches!(store.begin(&group(), Slot::One), Err(StateError::Gone)));
@@ -344,6 +369,7 @@ fn a_state_that_does_not_open_is_moved_aside() {
     fill(&store, Slot::Zero, 1, 300);
     let other = fill(&store, Slot::One, 2, 300).header(2);
     drop(store);
+    // Corrupt sled's configuration file for slot 0. Slot 1 has its own database, and must survive.
     let conf = dir.path().join("state/slots/eu-west-1.0/conf");
     fs::write(&conf, "segment_size: 42\nuse_compression: maybe\nversion: 0.0\n????").unwrap();
     let (store, opened) = open(dir.path());
@@ -386,13 +412,15 @@ fn the_shared_database_is_deleted_once_every_slot_of_every_group_has_moved() {
     let first = fill_in(&store, Layout::Shared, Slot::Zero, 1, 600).header(1);
     let second = fill_in(&store, Layout::Shared, Slot::One, 2, 600).header(2);
 
-    // An interrupted move leaves the shared copy in use.
+    // A slot moves to its own database by being written there in full. An interrupted move leaves
+    // the shared copy in use.
     let mut writer = store.begin_empty(&group(), Slot::Zero, Layout::Separate).unwrap();
     (0..400).for_each(|id| writer.put(KIND_LEASE, id, &value(id, 10)).unwrap());
     drop((writer, store));
     let (store, _) = open(dir.path());
     assert_eq!(store.slots(&group()), [Some(first), Some(second)]);
 
+    // Move both slots of one group. The other group still reads from the shared database.
     let moved = [(Slot::Zero, 3), (Slot::One, 4)]
         .map(|(slot, sequence)| Some(fill(&store, slot, sequence, 600).header(sequence)));
     drop(store);
@@ -400,6 +428,7 @@ fn the_shared_database_is_deleted_once_every_slot_of_every_group_has_moved() {
     assert_eq!(store.slots(&group()), moved);
     assert_eq!(store.header(&other, Slot::Zero), Ok(empty.header(1)));
 
+    // Moving the last slot deletes the shared database, which leaves only the directory `slots`.
     let writer = store.begin_empty(&other, Slot::Zero, Layout::Separate).unwrap();
     writer.commit(&empty.header(2)).unwrap();
     let remaining = fs::read_dir(dir.path().join("state")).unwrap();

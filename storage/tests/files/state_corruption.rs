@@ -1,4 +1,7 @@
 //! Corruption of sled's files is always detected: a checkpoint that verifies is intact.
+//!
+//! Checkpoints are written to two *slots* in turn. In `Layout::Shared` both slots are in one sled
+//! database, and in `Layout::Separate` each has its own. The tests corrupt the database of slot 0.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -21,6 +24,7 @@ struct Fixture {
     history: BTreeMap<u64, Sink>,
 }
 
+/// Writes the checkpoints 1 to 4, with a restart before each.
 fn fixture(layout: Layout) -> Fixture {
     let dir = tempfile::tempdir().unwrap();
     let mut history = BTreeMap::new();
@@ -79,6 +83,7 @@ impl Fixture {
         let (store, opened) = open(dir.path());
         outcomes.moved_aside += u32::from(opened.moved_aside.is_some());
         for slot in Slot::ALL {
+            // A slot with its own database must survive the corruption of the other.
             let is_independent = self.layout == Layout::Separate && slot == Slot::One;
             let mut sink = Sink::default();
             let Ok(header) = store.read_slot(&group(), slot, &mut sink) else {
@@ -128,7 +133,8 @@ impl Fixture {
     }
 }
 
-/// Returns `count` deterministic offsets, spread over a file of `len` bytes.
+/// Returns `count` deterministic offsets, spread over a file of `len` bytes. Each is shifted by up
+/// to 999 bytes, so that they do not all have the same alignment.
 fn offsets(len: usize, count: usize) -> impl Iterator<Item = usize> {
     (0..count).map(move |n| (n * len / count + n * 7_919 % 1_000) % len)
 }
@@ -143,9 +149,12 @@ fn corruption_of_a_separate_slot_leaves_the_other_intact() {
     corrupt_every_file(Layout::Separate);
 }
 
+/// Corrupts each file of the database at several offsets, in three ways: a flipped bit, a
+/// truncation, and 4 KiB of zeros.
 fn corrupt_every_file(layout: Layout) {
     let fixture = fixture(layout);
     let mut outcomes = Outcomes::default();
+    // Without corruption, both slots have their latest checkpoint.
     fixture.check(Path::new("db"), "no damage", &mut outcomes, |_| {});
     assert_eq!((outcomes.latest, outcomes.detected), (2, 0), "{outcomes:?}");
 

@@ -1,4 +1,8 @@
 //! Shared helpers for the checkpoint store's tests.
+//!
+//! Each group has two *slots*, to which its checkpoints are written in turn. A checkpoint consists
+//! of records and a header, which has their count, their digest and a sequence number. Reading a
+//! slot passes its records to a *sink*.
 #![allow(dead_code, clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -62,7 +66,7 @@ pub fn group() -> GroupName {
     GroupName::new("eu-west-1").unwrap()
 }
 
-/// Builds a record value that contains its id.
+/// Builds an encoded record value that contains `id` and `len` bytes of padding.
 pub fn value(id: u64, len: usize) -> Vec<u8> {
     encode(schema::LEASE, &(id, "v".repeat(len))).unwrap()
 }
@@ -73,7 +77,8 @@ pub fn open(dir: &Path) -> (StateStore, Opened) {
     StateStore::open(dir.join("state"), options).unwrap()
 }
 
-/// Overwrites a slot with `count` records of three kinds.
+/// Overwrites a slot with checkpoint number `sequence`, and returns its `count` records: one meta
+/// record, up to nine resources, and then leases with ids from 0.
 pub fn fill(store: &StateStore, slot: Slot, sequence: u64, count: u64) -> Sink {
     fill_in(store, Layout::Separate, slot, sequence, count)
 }
@@ -89,6 +94,7 @@ pub fn fill_in(store: &StateStore, layout: Layout, slot: Slot, sequence: u64, co
             _ => KIND_LEASE,
         };
         let id = if kind == KIND_LEASE { id - 10 } else { id };
+        // Values vary in length, and differ from one checkpoint to the next.
         let value = value(id * sequence, 20 + usize::try_from(id % 50).unwrap());
         writer.put(kind, id, &value).unwrap();
         sink.records.insert((kind, id), value);

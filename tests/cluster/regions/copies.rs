@@ -97,6 +97,7 @@ async fn a_tenant_has_one_cap_and_one_view_in_all_regions() {
         eventually("the rejections of all regions are shown", has_all).await;
     }
 
+    // Raising the cap by 1.00 allows exactly one more request.
     assert_success(&cli(&cluster, 1, "resource set tenant:acme --spend 11/month").await);
     await_spend(cluster.at(3), 10).await;
     request(cluster.at(3), "ap").await.is(200);
@@ -104,7 +105,7 @@ async fn a_tenant_has_one_cap_and_one_view_in_all_regions() {
 }
 
 #[tokio::test]
-async fn a_region_without_the_global_group_grants_what_remains_and_reports_it_later() {
+async fn an_isolated_region_grants_the_rest_of_the_budget_and_reports_it_later() {
     let _machine = MachineLock::shared();
     let mut cluster = with_tenants().await;
     request(cluster.at(1), "eu").await.is(200);
@@ -113,6 +114,7 @@ async fn a_region_without_the_global_group_grants_what_remains_and_reports_it_la
         cluster.node_mut(node).kill().await;
     }
 
+    // The AP region grants the remaining 9.00, and keeps its count across a crash halfway.
     for nth in 0..9 {
         request(cluster.at(3), "ap").await.is(200);
         if nth == 4 {
@@ -165,6 +167,7 @@ async fn a_budget_that_is_added_charges_the_requests_that_are_waiting() {
     let _machine = MachineLock::shared();
     let cluster = with_tenants().await;
     let client = cluster.at(2);
+    // The API takes prices in millionths per million requests, so this is 1.00 per request.
     let plain = json!({"limits": concurrency(1), "prices": {"one": 1_000_000_000_000_u64}});
     client.put("/v1/resources/queue", plain).await.is(201);
     client.granted("queue", json!({})).await;
@@ -184,6 +187,7 @@ async fn the_usage_of_a_tenant_is_deleted_in_every_region_that_responds() {
         request(cluster.at(node), model).await.is(200);
     }
     await_spend(cluster.at(1), 3).await;
+    // Each of the three regions has one daily and one monthly row.
     let planned = assert_success(&cli(&cluster, 1, "usage delete --lane acme --dry-run").await);
     for line in ["would delete 6 rows", "still has the name: tenant:acme, an instance of tenants"] {
         assert!(planned.contains(line), "{planned}");
@@ -193,5 +197,6 @@ async fn the_usage_of_a_tenant_is_deleted_in_every_region_that_responds() {
     let partial = cli(&cluster, 1, "usage delete --lane acme").await;
     assert_failure(&partial, 1, &[&format!("rows may remain in {AP}")]);
     assert!(crate::cluster::stdout(&partial).contains("deleted 4 rows"), "{partial:?}");
+    // Deleting usage does not change the budget.
     await_spend(cluster.at(1), 3).await;
 }

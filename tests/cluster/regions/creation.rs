@@ -1,4 +1,7 @@
 //! Concurrent and interrupted resource creations.
+//!
+//! A creation has two steps. It reserves the name in the catalog, which is the global group's map
+//! of names to placements, and then creates the resource in the group of its placement.
 
 use std::time::{Duration, Instant};
 
@@ -46,7 +49,7 @@ async fn one_of_many_racing_creations_wins() {
         let unexpected =
             responses.iter().find(|response| ![201, 409, 412].contains(&response.status));
         println!(
-            "creation: race {race}: {won} created, {} say 412, {} say 409",
+            "creation: race {race}: {won} created, {} got 412, {} got 409",
             count(412),
             count(409)
         );
@@ -167,6 +170,7 @@ async fn creations_survive_the_loss_of_the_global_leader() {
     let lost = cluster.region_of(leader).to_owned();
     let survivors: Vec<u64> = (1..=9).filter(|id| cluster.region_of(*id) != lost).collect();
 
+    // Each surviving node creates eight resources, 30 ms apart, alternately regional and global.
     let creating =
         survivors.iter().flat_map(|id| (0..8).map(move |nth| (*id, nth))).map(|(id, nth)| {
             let client = ratequeue_api::client::Client::new(
@@ -243,7 +247,7 @@ async fn a_retried_put_does_not_recreate_a_deleted_resource() {
             assert_eq!(
                 repeated.is(201).str("placement"),
                 region,
-                "a retry gets the first response"
+                "a retry must get the first response"
             );
             cluster.at(1).get(&path).await.problem(404, "resource-not-found");
             cluster.at(2).get(&path).await.problem(404, "resource-not-found");
@@ -253,6 +257,7 @@ async fn a_retried_put_does_not_recreate_a_deleted_resource() {
             .problem(422, "idempotency-conflict");
 
         // The old creation does not block a new resource of the same name in another region.
+        // `3 - created_at` is the other of the nodes 1 and 2.
         let elsewhere = cluster.region_of(3 - created_at).to_owned();
         let definition = json!({"limits": concurrency(1), "placement": elsewhere});
         let new = cluster.at(created_at).put(&path, definition).await;
@@ -263,12 +268,12 @@ async fn a_retried_put_does_not_recreate_a_deleted_resource() {
             assert_eq!(
                 repeated.is(201).str("placement"),
                 region,
-                "a retry gets the first response"
+                "a retry must get the first response"
             );
             assert_eq!(
                 cluster.at(node).get(&path).await.is(200).u64("version"),
                 1,
-                "the new resource is unchanged"
+                "the retry changed the new resource"
             );
         }
     }
@@ -398,10 +403,11 @@ async fn a_creation_completes_after_its_client_disconnects() {
             (!is_in_progress).then_some(response)
         })
         .await;
+        // A conflict means that the creation in the US was completed.
         created += usize::from(response.status == 409);
     }
 
-    println!("creation: {created} of {CLIENTS} created, all known after {:?}", start.elapsed());
+    println!("creation: {created} of {CLIENTS} created, all resolved after {:?}", start.elapsed());
     assert!(created > 0, "no creation started before its client disconnected");
     assert!(start.elapsed() < Duration::from_secs(8), "{:?}", start.elapsed());
 }

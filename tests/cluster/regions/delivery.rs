@@ -30,6 +30,7 @@ async fn feedback_and_pauses_are_relayed_to_the_owning_region() {
     assert_eq!(client.stats("far").await["limits"]["tpm"]["remaining"], 7);
 
     client.post("/v1/resources/far/resume", json!({})).await.is(200);
+    // The resume clears the provider's report, which leaves the quota minus the load of 10.
     assert_eq!(client.stats("far").await["limits"]["tpm"]["remaining"], 990);
     client.granted("far", json!({})).await;
 }
@@ -51,6 +52,7 @@ async fn a_batch_does_not_return_a_lease_that_expired_while_another_region_stall
     };
     let batch = cluster.at(1).post("/v1/acquire:batch", json!({"items": items}));
     let (batch, ()) = tokio::join!(batch, resume);
+    // The leases of `near` and `far` expired after 500 ms, while the batch waited for `stalled`.
     for n in 0..2 {
         let item = &batch.body["items"][n];
         assert_eq!(
@@ -63,7 +65,7 @@ async fn a_batch_does_not_return_a_lease_that_expired_while_another_region_stall
 }
 
 #[tokio::test]
-async fn grants_made_while_a_follower_is_stopped_are_not_delivered_together() {
+async fn grants_delayed_by_a_suspended_follower_are_not_delivered_in_a_burst() {
     let _machine = MachineLock::shared();
     let cluster = Cluster::formed(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
@@ -114,6 +116,8 @@ async fn below_level_4_a_lease_is_still_renewed_and_released() {
         ids.push(client.granted("r", json!({"load": 10})).await.id());
     }
 
+    // Pauses, usage in an extend and 429 reports need level 4. A request that also renews or
+    // releases a lease succeeds with a warning.
     client.post("/v1/resources/r/pause", json!({})).await.problem(503, "feature-not-enabled");
     client.extend(&ids[0], json!({"used": 20})).await.problem(503, "feature-not-enabled");
     let renewed = client.extend(&ids[0], json!({"used": 20, "ttl_ms": 9000})).await;

@@ -16,6 +16,7 @@ async fn no_request_moves_a_client_to_the_global_leader() {
     let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let leader = cluster.leader_of("global").await;
+    // The client's region is that of the other node, which does not lead the global group.
     let local = 3 - leader;
     let body = json!({"placement": "global", "limits": concurrency(1_000)});
     cluster.at(local).create_fast("r", body).await;

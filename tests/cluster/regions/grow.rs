@@ -54,6 +54,7 @@ async fn a_region_is_added_to_a_running_cluster() {
     load.wait_for_grants(20).await;
 
     // A distant region needs longer election timeouts, which every node must restart to adopt.
+    // The default `round_trip_ms` is 0 for one region, and 150 for several.
     cluster.configure_node_in(US, 4).start().await;
     assert_failure(
         &cluster.cli(&["add-node", "--id", "4"]).await,
@@ -182,8 +183,9 @@ async fn assert_no_second_group(cluster: &mut Cluster) {
     wait_for_global_members(cluster, 1, &[1, 2, 3], &[]).await;
 }
 
-/// Asserts that a removed region's name can be reused only once the catalog no longer assigns any
-/// resource to that region.
+/// Asserts that a removed region's name can be reused only once every resource name that was
+/// placed in it, here `a` and `b`, has been recreated elsewhere. `token` is a fencing token of `a`
+/// from the removed region.
 async fn assert_region_is_reusable_once_names_are_free(cluster: &mut Cluster, token: u64) {
     cluster.remove_from_file(3);
     cluster.configure_node_in(AP, 5).start().await;
@@ -235,6 +237,7 @@ async fn removing_a_lost_region_frees_its_resource_names() {
     let undecided = cluster.at(1).post("/v1/acquire:batch", batch).await;
     assert_eq!(undecided.is(200).body["items"][1]["code"], "no-quorum");
     assert_eq!(undecided.header("ratequeue-leader"), None);
+    // A keyed deletion of an unknown name must not depend on the lost region.
     let keyed = cluster
         .at(1)
         .request(Method::DELETE, "/v1/resources/never", &[("idempotency-key", "k")], None)
@@ -339,6 +342,8 @@ async fn drain_moves_the_global_leader_and_status_shows_a_lost_region() {
     let table = stdout(&status);
     let row = table.lines().find(|line| line.starts_with(AP)).unwrap();
     let cells: Vec<&str> = row.split_whitespace().collect();
+    // The columns are the region, its health, its nodes, the nodes that are up, its leader, and the
+    // regions that cannot reach it.
     assert_eq!(cells, [AP, "lost", "3", "0", "-", "eu-west-1,", "us-east-1"], "{table}");
 }
 

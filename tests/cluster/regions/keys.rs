@@ -8,6 +8,8 @@ use crate::harness::{concurrency, eventually};
 use crate::keys::catch_up;
 use crate::machine_lock::MachineLock;
 
+/// A partitioned region does not learn of a revocation, so the key still works for the resources of
+/// that region until the partition heals.
 #[tokio::test]
 async fn timed_a_revoked_key_acquires_only_the_resources_of_a_partitioned_region() {
     let _machine = MachineLock::alone();

@@ -8,6 +8,7 @@ use crate::cluster::{Cluster, GLOBAL, assert_success};
 use crate::harness::{eventually, rate};
 use crate::machine_lock::MachineLock;
 
+/// Transfers the leadership of the global group.
 async fn transfer(cluster: &Cluster, to: u64) {
     let args = ["transfer-leader", "--group", GLOBAL, "--to", &to.to_string()];
     assert_success(&cluster.cli(&args).await);
@@ -44,10 +45,12 @@ async fn a_drained_node_is_not_chosen_until_it_restarts_or_an_operator_names_it(
     let has_moved = async || (cluster.leader_of(GLOBAL).await == 3).then_some(());
     eventually("leadership moves to the restarted node", has_moved).await;
 
+    // A transfer to node 2 ends its drain, so it is chosen over node 1, which is still drained.
     transfer(&cluster, 2).await;
     transfer(&cluster, 3).await;
     drain_global(&cluster, 3).await;
     assert_eq!(cluster.leader_of(GLOBAL).await, 2);
+    // A drain request must be sent to the node that it names.
     cluster.at(1).post("/v1/cluster/drain", json!({"node": 2})).await.problem(400, "bad-request");
 }
 
@@ -89,5 +92,6 @@ async fn global_resources_are_served_everywhere_while_one_link_is_cut() {
     let ends = |link: &Value| json!([link["from"], link["to"]]);
     let broken: Vec<Value> =
         links.iter().filter(|link| link["reachable"] == false).map(ends).collect();
+    // Three regions have six directed links, and the cut breaks two of them.
     assert_eq!((links.len(), json!(broken)), (6, json!([[EU, US], [US, EU]])));
 }

@@ -29,6 +29,7 @@ async fn timed_the_cluster_survives_the_loss_of_a_region() {
     let leader = cluster.leader_of(GLOBAL).await;
     let lost = cluster.region_of(leader).to_owned();
     let surviving: Vec<&str> = REGIONS.into_iter().filter(|region| *region != lost).collect();
+    // The workers of both surviving regions share the global resource `everybodys`.
     let body = json!({"placement": GLOBAL, "limits": LIMITS.json()});
     cluster.at(1).put("/v1/resources/everybodys", body).await.is(201);
     cluster
@@ -74,7 +75,7 @@ async fn timed_the_cluster_survives_the_loss_of_a_region() {
     history.assert_within_limits(LIMITS);
     let gap = history.longest_gap(killed_at, resumed);
     println!(
-        "loss: {lost} with the global leader: global gap {gap:.2?} at {} ms",
+        "loss: lost {lost}, the global leader's region: global gap {gap:.2?}, round trip {} ms",
         wan::ROUND_TRIP_MS
     );
     assert!(gap <= GLOBAL_GAP_MAX, "the global resource granted nothing for {gap:.0?}");

@@ -19,13 +19,14 @@ mod watching;
 
 use crate::cluster::Cluster;
 
-/// The regions of these tests, three nodes each: ids 1 to 3, 4 to 6, 7 to 9.
+/// The regions of these tests. In a cluster of nine nodes, they have the ids 1 to 3, 4 to 6 and 7
+/// to 9.
 pub const EU: &str = "eu-west-1";
 pub const US: &str = "us-east-1";
 pub const AP: &str = "ap-south-1";
 pub const REGIONS: [&str; 3] = [EU, US, AP];
 
-/// The first node of each region.
+/// The first node of each region, in a cluster of nine nodes.
 pub const ENTRY_NODES: [u64; 3] = [1, 4, 7];
 
 /// Starts a ready cluster of three regions with three nodes each, without added latency.

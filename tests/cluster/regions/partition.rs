@@ -1,5 +1,8 @@
 //! Partitions between regions. Each region keeps serving its own resources, and a global resource
 //! is granted only with a majority of the global voters.
+//!
+//! Each region has one resource that is named after it. The only global resource is `everybodys`
+//! ("everybody's"), which the workers of all regions share.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +23,7 @@ const LOCAL_WORKERS: usize = 6;
 const LOCAL_LIMITS: Limits =
     Limits { slots: 1_000, rate: 1_000_000, window: Duration::from_millis(50) };
 const GLOBAL_WORKERS: usize = 4;
-/// The limits of the global resource `everybodys`, which the workers of all regions share.
+/// The limits of the global resource `everybodys`.
 const GLOBAL_LIMITS: Limits = Limits { slots: 5, rate: 20, window: Duration::from_millis(500) };
 
 /// The time for which a grant committed before the partition may still be in flight to its client.
@@ -70,8 +73,10 @@ async fn assert_no_quorum(request: impl Future<Output = ApiResponse>) -> Duratio
     latency
 }
 
-/// Asserts that every node of a region rejects the requests that need another region.
-async fn assert_cut_off(cluster: &Cluster, region: &str) {
+/// Asserts that every node of a region rejects the requests that need another region: an acquire
+/// of the global resource, of another region's resource or of an unknown name, and a creation. The
+/// node must stay ready, and report the other region as unreachable.
+async fn assert_isolated(cluster: &Cluster, region: &str) {
     let other = REGIONS.into_iter().find(|other| *other != region).unwrap();
     let mut latencies = Vec::new();
     for id in cluster.ids_in(region) {
@@ -96,7 +101,7 @@ async fn assert_cut_off(cluster: &Cluster, region: &str) {
 
     latencies.sort_unstable();
     println!(
-        "cut: {region} says no-quorum within {:.0?} (median), {:.0?} (longest)",
+        "partition: {region}: latency of no-quorum responses: median {:.0?}, maximum {:.0?}",
         median(&latencies),
         latencies[latencies.len() - 1]
     );
@@ -144,7 +149,7 @@ async fn timed_fully_partitioned_regions_serve_their_own_resources() {
     let cut = Instant::now();
     tokio::time::sleep(DETECTION_TIME).await;
     for region in REGIONS {
-        assert_cut_off(&cluster, region).await;
+        assert_isolated(&cluster, region).await;
     }
     for load in &locals {
         load.wait_for_grants_since(cut, LOCAL_GRANTS).await;
@@ -153,14 +158,14 @@ async fn timed_fully_partitioned_regions_serve_their_own_resources() {
     wan.heal();
     global.wait_for_grants(20).await;
     println!(
-        "cut: {LOCAL_GRANTS} grants in each region while all links were cut, for {:.0?}",
+        "partition: {LOCAL_GRANTS} grants in each region while all links were cut, for {:.0?}",
         healed - cut
     );
 
     for (load, region) in locals.into_iter().zip(REGIONS) {
         let history = load.stop().await;
         let gap = history.longest_gap(cut, healed);
-        println!("cut: {region}: {} grants, longest gap {gap:.0?}", history.grants.len());
+        println!("partition: {region}: {} grants, longest gap {gap:.0?}", history.grants.len());
         history.assert_no_failures();
         history.assert_tokens_rise();
     }
@@ -171,7 +176,7 @@ async fn timed_fully_partitioned_regions_serve_their_own_resources() {
         .filter(|grant| grant.received > cut + IN_FLIGHT_MAX && grant.received < healed)
         .count();
     println!(
-        "cut: global: {} grants, {during_partition} of them while all links were cut",
+        "partition: global: {} grants, {during_partition} of them while all links were cut",
         history.grants.len()
     );
     assert_eq!(during_partition, 0, "a global lease was granted without a majority");
@@ -199,7 +204,7 @@ async fn timed_global_resources_stay_available_on_the_majority_side() {
     majority_load.wait_for_grants(10).await;
     let gap = cut.elapsed();
     tokio::time::sleep(DETECTION_TIME.saturating_sub(cut.elapsed())).await;
-    assert_cut_off(&cluster, &lost).await;
+    assert_isolated(&cluster, &lost).await;
     for node in ENTRY_NODES.into_iter().filter(|node| cluster.region_of(*node) != lost) {
         cluster
             .at(node)
@@ -211,18 +216,19 @@ async fn timed_global_resources_stay_available_on_the_majority_side() {
     let healed = Instant::now();
     wan.heal();
     println!(
-        "cut: {lost} with the global leader; ten global grants elsewhere after {gap:.0?} at {ROUND_TRIP_MS} ms"
+        "partition: isolated {lost}, the global leader's region; the majority side made ten \
+         global grants within {gap:.0?} (round trip {ROUND_TRIP_MS} ms)"
     );
 
     let majority_history = majority_load.stop().await;
     majority_history.assert_no_failures();
     println!(
-        "cut: the longest gap of global grants elsewhere {:.1?}",
+        "partition: longest gap between global grants on the majority side: {:.1?}",
         majority_history.longest_gap(cut, healed)
     );
     for (load, region) in locals.into_iter().zip(REGIONS) {
         let history = load.stop().await;
-        println!("cut: {region}: longest gap {:.0?}", history.longest_gap(cut, healed));
+        println!("partition: {region}: longest gap {:.0?}", history.longest_gap(cut, healed));
         history.assert_no_failures();
         history.assert_tokens_rise();
     }

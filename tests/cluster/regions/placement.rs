@@ -24,6 +24,7 @@ async fn a_resource_is_acquired_through_any_node_right_after_it_was_created() {
     let cluster = nine_nodes().await;
     for (nth, placement) in [EU, US, AP, GLOBAL].into_iter().enumerate() {
         for node in ENTRY_NODES {
+            // Node 6 adds a node that is not the first of its region.
             for other in ENTRY_NODES.into_iter().chain([6]).filter(|other| *other != node) {
                 let name = format!("r{nth}-{node}-{other}");
                 create_in(&cluster, node, &name, placement).await;
@@ -72,7 +73,7 @@ async fn every_lease_operation_works_from_another_region() {
         assert_eq!(
             again.is(200).id(),
             id,
-            "an idempotency key returns the same lease through any node"
+            "an idempotency key must return the same lease through any node"
         );
         assert_eq!(at_ap.lease(&id).await.is(200).str("state"), "held");
         assert_eq!(at_ap.extend(&id, json!({"ttl_ms": 70_000})).await.is(200).str("state"), "held");
@@ -88,10 +89,11 @@ async fn every_lease_operation_works_from_another_region() {
         assert_eq!(
             at_us.release(&id).await.is(200).str("state"),
             "released",
-            "a retried release gets the same response"
+            "a retried release must get the same response"
         );
     }
 
+    // A lease id starts with its placement, and no region is named `mars`.
     cluster.at(1).get("/v1/leases/mars.00000000000000000001").await.problem(404, "lease-not-found");
 }
 
@@ -105,6 +107,7 @@ async fn responses_name_the_serving_node_and_the_leader() {
         for node in ENTRY_NODES {
             let response = cluster.at(node).granted(placement, json!({"ttl_ms": 1})).await;
             let served: u64 = response.header("ratequeue-served-by").unwrap().parse().unwrap();
+            // Every node belongs to the global group, so only a regional request is relayed.
             let expected = if placement == GLOBAL { cluster.region_of(node) } else { US };
             assert_eq!(cluster.region_of(served), expected, "{}", response.request);
             assert_eq!(
@@ -155,7 +158,7 @@ async fn a_disconnected_client_loses_its_position_in_another_region() {
     let client = cluster.at(4).clone();
     let acquire = client.acquire("r", json!({"wait_ms": 600_000}));
     let _ = tokio::time::timeout(Duration::from_secs(2), acquire).await;
-    assert_eq!(cluster.at(1).leases("r", "waiting").await.len(), 1, "the acquire was queued");
+    assert_eq!(cluster.at(1).leases("r", "waiting").await.len(), 1, "the acquire is not queued");
     eventually("the waiter has left the queue", || async {
         cluster.at(1).leases("r", "waiting").await.is_empty().then_some(())
     })
@@ -201,7 +204,7 @@ async fn a_limit_change_from_any_region_takes_effect_at_once() {
             assert_eq!(changed.is(200).u64("effective_index"), changed.log_index());
             for _ in 0..quota {
                 cluster
-                    .at(ENTRY_NODES[nth % 3])
+                    .at(ENTRY_NODES[(nth + 2) % 3])
                     .granted(placement, json!({"ttl_ms": 600_000}))
                     .await;
             }
@@ -283,7 +286,7 @@ async fn a_deleted_name_is_free_for_another_placement_at_once() {
             let lease = cluster.at(node).granted("r", json!({"ttl_ms": 600_000})).await;
             assert!(
                 lease.u64("fencing_token") > token,
-                "fencing tokens rise: {token}, then {}",
+                "fencing tokens must rise: {token}, then {}",
                 lease.text
             );
             token = lease.u64("fencing_token");
@@ -296,6 +299,7 @@ async fn a_deleted_name_is_free_for_another_placement_at_once() {
             (cluster.at(ENTRY_NODES[nth % 3]).stats("r").await["queue_depth"] == 1).then_some(())
         })
         .await;
+        // Delete the resource, and retry the deletion through another region.
         let key = format!("delete-{nth}");
         for node in [ENTRY_NODES[(nth + 2) % 3], ENTRY_NODES[nth % 3]] {
             let key = [("Idempotency-Key", key.as_str())];
@@ -317,6 +321,7 @@ async fn the_list_has_the_resources_of_all_regions_in_name_order() {
     let mut cluster = nine_nodes().await;
     let mut names = Vec::new();
     for (nth, placement) in REGIONS.into_iter().chain([GLOBAL]).cycle().take(18).enumerate() {
+        // Multiplying by 7 shuffles the names, so that name order differs from creation order.
         let name = format!("r{:02}", (nth * 7) % 18);
         create_in(&cluster, ENTRY_NODES[nth % 3], &name, placement).await;
         names.push((name, placement));
@@ -341,6 +346,7 @@ async fn the_list_has_the_resources_of_all_regions_in_name_order() {
         assert_eq!(paged, to_owned_pairs(&names));
     }
 
+    // Without one region, the list has the other resources and reports that it is incomplete.
     for id in cluster.ids_in(AP) {
         cluster.node_mut(id).kill().await;
     }

@@ -39,6 +39,7 @@ async fn the_commands_print_the_placement_that_they_chose() {
         assert!(assert_success(&apply(&cluster, 1, file, flags).await).contains(&in_eu));
     }
     assert_eq!(stderr(&apply(&cluster, 1, file, &[]).await), "");
+    // The same file warns in another region, unless it states the placement.
     let elsewhere = apply(&cluster, 2, file, &[]).await;
     assert_success(&elsewhere);
     assert!(stderr(&elsewhere).contains(&format!("partner lives in region {EU}")), "{elsewhere:?}");
@@ -62,6 +63,7 @@ async fn apply_continues_past_a_lost_region() {
     let output = apply(&cluster, 2, &file(1200), &[]).await;
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let errors = stderr(&output);
+    // The 300 resources and the template are in AP. Only `partner` can be applied.
     assert_eq!(errors.matches(&format!("Region {AP} is unreachable")).count(), 301, "{errors}");
     assert!(errors.contains("301 of 302 could not be applied"), "{errors}");
     let partner = cluster.at(2).get("/v1/resources/partner").await;
@@ -75,6 +77,8 @@ async fn doctor_finds_a_resource_that_is_mostly_used_from_another_region() {
     let template = ["template", "create", "ai", "--match", "ai/*", "--rate", "900/1m"];
     assert_success(&run_at(&cluster, 1, &template).await);
     cluster.at(1).create("mostly-local", rate(900, 60_000)).await;
+    // Both the template and `mostly-local` are placed in the EU. US clients get all grants of the
+    // template, but only half of those of `mostly-local`.
     for n in 0..12 {
         let instance = format!("ai%2Fmodel-{n}");
         for (node, name) in [(2, &*instance), (2, "mostly-local"), (1, "mostly-local")] {
@@ -94,9 +98,9 @@ async fn doctor_finds_a_resource_that_is_mostly_used_from_another_region() {
 }
 
 /// A global grant can reach its client some time after it was charged: up to 650 ms in this
-/// cluster. A PUT or PATCH warns if a limit's window is no longer than that margin.
+/// cluster. A PUT or PATCH warns if a limit's window is no longer than that delay.
 #[tokio::test]
-async fn a_put_warns_if_the_margin_of_a_global_grant_reaches_its_window() {
+async fn a_put_warns_if_a_global_limits_window_is_within_the_delivery_delay() {
     let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured_in(&[(EU, 1), (US, 1)]);
     cluster.global = "[global]\nround_trip_ms = 100\n".to_owned();

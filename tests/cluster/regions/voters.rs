@@ -16,6 +16,7 @@ async fn a_new_cluster_survives_the_loss_of_a_node_and_then_of_another_region() 
     let body = json!({"placement": GLOBAL, "limits": rate(1_000, 60_000)});
     cluster.at(1).put("/v1/resources/world", body).await.is(201);
 
+    // Losing one US node and all of AP leaves five of the nine voters.
     for id in [4].into_iter().chain(cluster.ids_in(AP)) {
         cluster.node_mut(id).kill().await;
     }
@@ -38,6 +39,7 @@ async fn a_cluster_that_was_bootstrapped_with_an_older_node_keeps_its_voters_unt
     let mut cluster = Cluster::configured_in(&REGIONS.map(|region| (region, 3)));
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
+    // Nine global voters need level 7, so with this older node each region has only one.
     cluster.node_mut(4).level_max = Some(6);
     cluster.start().await;
     cluster.init().await;

@@ -58,7 +58,7 @@ impl Wan {
             Err(error)
                 if std::env::var("RATEQUEUE_TEST_NO_NETNS").is_ok_and(|value| value == "1") =>
             {
-                println!("regions: left out: {error}");
+                println!("regions: skipped: {error}");
                 return None;
             }
             Err(error) => panic!(

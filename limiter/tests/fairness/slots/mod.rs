@@ -54,14 +54,16 @@ fn assert_fair(workloads: impl Iterator<Item = Workload>, error: impl Fn(&Worklo
     assert!(unfair.is_empty(), "{} workloads are unfair:\n{}", unfair.len(), unfair.join("\n"));
 }
 
-/// A batch tenant with weight 10, and a tenant with weight 1 that starts just after it.
+/// Two slots, for a paid tenant (index 0) with weight 10, and a free tenant (index 1) with weight 1
+/// that starts just after it. Every hold takes 0.3 s.
 fn paid_and_free() -> Workload {
     let paid = Tenant { weight: 10, workers: 5, load: Load::Scalar(1), hold_s: 0.3, start_s: 0.0 };
     let free = Tenant { weight: 1, workers: 2, start_s: 0.1, ..paid.clone() };
     Workload::two_slots(Some(6_000), [paid, free])
 }
 
-/// A batch of small loads, and one chat worker with a large load. Both hold a slot equally long.
+/// Two slots, for a batch tenant (index 0) with small loads, and one chat worker (index 1) with a
+/// large load. Both hold a slot equally long.
 fn batch_and_chat(load: fn(u64) -> Load) -> Workload {
     let batch = Tenant { weight: 1, workers: 8, load: load(40), hold_s: 4.0, start_s: 0.0 };
     let chat = Tenant { workers: 1, load: load(1_500), start_s: 1.0, ..batch.clone() };
@@ -84,6 +86,7 @@ fn lanes_get_their_shares_from_a_cold_start() {
 #[test]
 fn lanes_with_waiters_and_held_leases_get_their_shares_after_an_upgrade() {
     assert_fair(workloads().filter(|it| it.longest_hold_s() >= 2.0), |workload| {
+        // The time of the upgrade, in holds after all tenants have started.
         let holds = [0.01, 1.5, 20.0][workload.seed as usize % 3];
         let at_s = workload.start_s() + holds * workload.longest_hold_s();
         share_error(workload, Run::new(workload, LEVEL_FAIRNESS).upgraded_at(at_s), at_s + 120.0)
@@ -93,6 +96,7 @@ fn lanes_with_waiters_and_held_leases_get_their_shares_after_an_upgrade() {
 #[test]
 fn an_upgrade_serves_a_lane_that_level_5_has_starved() {
     for (workload, by_s) in [(paid_and_free(), 12.0), (batch_and_chat(tokens), 20.0)] {
+        // Returns true if the second tenant gets a slot before `by_s`.
         let served = |run: Run<'_>| run.until(by_s).slot_time(1, 0.0, by_s) > 0.0;
         assert!(!served(Run::new(&workload, LEVEL_FAIRNESS)));
         assert!(served(Run::new(&workload, LEVEL_FAIRNESS).upgraded_at(10.0)), "{workload:?}");
@@ -100,7 +104,7 @@ fn an_upgrade_serves_a_lane_that_level_5_has_starved() {
 }
 
 #[test]
-fn the_random_workloads_find_both_faults_of_level_5() {
+fn level_5_is_detected_as_unfair_with_and_without_a_rate_limit() {
     for has_rate in [false, true] {
         let mut workloads = workloads().filter(|it| it.rpm.is_some() == has_rate);
         assert!(workloads.any(|workload| cold_start_error(&workload, LEVEL_FAIRNESS) > 2.0));
@@ -117,12 +121,14 @@ fn slots_replay_at_level_5_as_they_did_in_its_release() {
 }
 
 #[test]
-fn a_low_weight_is_served_when_a_batch_starts() {
+fn a_low_weight_lane_gets_its_share_when_a_high_weight_lane_starts() {
     let mut workload = paid_and_free();
     // In the second case, the tenant with weight 1 starts first, and so has the resource's first
     // waiter.
     for (paid_start_s, free_workers) in [(0.0, 2), (0.2, 3)] {
         (workload.tenants[0].start_s, workload.tenants[1].workers) = (paid_start_s, free_workers);
+        // The free tenant's grants. In 27.6 s, two slots serve 184 holds of 0.3 s. Its share is
+        // 1/11 of those, about 17.
         let grants = |level| Run::new(&workload, level).until(28.0).slot_time(1, 0.4, 28.0) / 0.3;
         assert!(grants(LEVEL_FAIRNESS) < 1.0);
         assert!((14.0..19.0).contains(&grants(LEVEL_MAX)), "{} of 184", grants(LEVEL_MAX));
@@ -134,11 +140,12 @@ fn slow_first_leases_do_not_starve_another_lane() {
     let workload = Workload { warm_up_s: 30.0, ..paid_and_free() };
     let run = Run::new(&workload, LEVEL_MAX).until(90.0);
     let grants = run.slot_time(1, 40.0, 90.0) / 0.3;
+    // In 50 s, two slots serve 333 holds of 0.3 s. The free tenant's share is 1/11, about 30.
     assert!((25.0..35.0).contains(&grants), "{grants} of 333");
 }
 
 #[test]
-fn a_long_prompt_does_not_wait_longer_for_a_slot() {
+fn a_large_load_does_not_wait_longer_for_a_slot() {
     let workload = batch_and_chat(tokens);
     let streak = |level| longest_streak(&Run::new(&workload, level).until(300.0));
     assert!(streak(LEVEL_FAIRNESS) > 25);

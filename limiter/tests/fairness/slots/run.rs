@@ -20,6 +20,7 @@ pub struct Hold {
     pub released: f64,
 }
 
+/// A scheduled action. The `usize` is the index of a tenant.
 enum Step {
     Put,
     Acquire(usize),
@@ -142,6 +143,7 @@ impl<'a> Run<'a> {
                 EventKind::Queued { lease, .. } => self.waiting.push(lease),
                 EventKind::Granted { lease, .. } => {
                     self.waiting.retain(|other| *other != lease);
+                    // The lane of tenant N is named `tN`.
                     self.start_hold(
                         event.lane.as_ref().unwrap().as_str()[1..].parse().unwrap(),
                         lease,

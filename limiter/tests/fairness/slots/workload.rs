@@ -68,6 +68,7 @@ impl Workload {
 
     /// The mean number of slots that each tenant should hold.
     pub fn shares(&self) -> Vec<f64> {
+        // Reuse the water-filling of the rate scenarios. Only the weights matter here.
         let weights: Vec<_> = self.tenants.iter().map(|tenant| (tenant.weight, 0.0)).collect();
         Scenario::fixed(Shape::Buckets, [0; 2], 0, &weights).shares(self.slots as f64, true)
     }

@@ -1,5 +1,8 @@
 //! Tracks a lower bound ([`LowerBound`]) and an upper bound ([`UpperBound`]) on the usage of each
 //! rate limit of one resource, from the commands and events of each log entry.
+//!
+//! Where the effect of an entry is uncertain, both bounds are loosened: the lower bound *restarts*,
+//! which drops earlier charges, and the upper bound assumes that the capacity is exhausted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +28,7 @@ struct LimitBounds {
     provider_limit: Option<u64>,
 }
 
+/// The bounds of all rate limits of one resource.
 #[derive(Debug, Default)]
 pub struct UsageBounds {
     /// The definition after the last entry, which is the template's if there is no instance.
@@ -85,20 +89,23 @@ impl UsageBounds {
                 let period =
                     limit.spec.calendar().and_then(|calendar| state.periods().get(&calendar));
                 let period = period.map(|period| period.generation);
+                // A new calendar period has begun.
                 if std::mem::replace(generation, period) != period {
                     lower.restart(true);
                     upper.begin_period();
                 }
                 let reported = limit.usage.and_then(|usage| usage.provider_limit);
                 let reported_before = std::mem::replace(provider_limit, reported);
+                // The provider has reported a different limit than before.
                 if reported_before.is_some() && reported.is_some() && reported != reported_before {
                     lower.restart_accepted();
                 }
+                // The pace has changed.
                 if std::mem::replace(pace, limit.pace()) != limit.pace() {
                     lower.restart_pace(0);
                     upper.probed_at = now;
                     if old_spec.is_some() {
-                        upper.disturbed_at = upper.disturbed_at.max(now);
+                        upper.pace_exhausted_at = upper.pace_exhausted_at.max(now);
                     }
                     covered_cases.extend(
                         limit.usage.and_then(|usage| usage.pace_cause).map(PaceCause::as_str),
@@ -110,12 +117,14 @@ impl UsageBounds {
                     .and_then(|spec| Some((spec.feedback, spec.limits.get(limit.name)?)));
                 match (changed, old) {
                     (Some(Changed::Resumed), _) => lower.restart_pace(0),
+                    // An existing limit was redefined, by a change or by a deletion.
                     (Some(changed), Some((feedback, old))) => {
                         let is_compatible = (&old.cost, old.rule.window_ms(), feedback.adaptive)
                             == (&limit.spec.cost, limit.spec.rule.window_ms(), true);
                         lower.restart(is_compatible && changed == Changed::Definition);
                         upper.exhaust(limit.spec.rule, now);
-                        (upper.probed_at, upper.disturbed_at) = (now, upper.disturbed_at.max(now));
+                        (upper.probed_at, upper.pace_exhausted_at) =
+                            (now, upper.pace_exhausted_at.max(now));
                     }
                     _ => {}
                 }
@@ -126,7 +135,8 @@ impl UsageBounds {
         Ok(())
     }
 
-    /// Notes a release or an extend, whether or not it took effect.
+    /// Notes a release or an extend, whether or not it took effect. `usage_by_window` returns the
+    /// reported usage that applies to a limit with the given window, in milliseconds.
     pub fn report<'a>(
         &mut self,
         id: LeaseId,
@@ -153,14 +163,14 @@ impl UsageBounds {
             }
             if is_rejected {
                 lower.reject(id);
-                upper.disturbed_at = throttled_until;
+                upper.pace_exhausted_at = throttled_until;
             }
             if feedback.observed.contains_key(limit.name) {
                 let reset_ms = feedback.quotas.get(limit.name).and_then(|quota| quota.reset_ms);
                 let early_ms = limit.spec.calendar().map(|_| caps::EARLY_OBSERVATION_MS);
                 lower.restart_pace(now + reset_ms.max(early_ms).unwrap_or(0) * 1000);
-                upper.disturbed_at = upper.disturbed_at.max(now);
-                if !limit.is_metered() {
+                upper.pace_exhausted_at = upper.pace_exhausted_at.max(now);
+                if !limit.is_short_adaptive() {
                     upper.exhaust(limit.spec.rule, now);
                 }
             }
@@ -178,6 +188,7 @@ impl UsageBounds {
         self.for_each_rate_limit(|limit, LimitBounds { lower, upper, .. }| {
             let cost = |id: &LeaseId| leases[id].load.cost(&limit.spec.cost);
             match event {
+                // The load of an adopted permit is not known yet, so it is not charged here.
                 EventKind::Granted { path: GrantPath::Adopted, .. } => upper.probed_at = now,
                 EventKind::Granted { lease: id, .. } | EventKind::Recharged { lease: id } => {
                     // Skip the check for permits, which are charged after their grant. The tests in
@@ -190,9 +201,10 @@ impl UsageBounds {
                     lower.charge(*id, &leases[id], cost(id), now);
                     upper.charge(Some(&leases[id].lane), cost(id), now);
                     upper.probed_at = now;
+                    // A grant that had to wait may make the limiter space later grants evenly.
                     if matches!(event, EventKind::Granted { waited_us: 1.., .. }) {
                         lower.may_be_spaced = true;
-                        upper.disturbed_at = upper.disturbed_at.max(now);
+                        upper.pace_exhausted_at = upper.pace_exhausted_at.max(now);
                     }
                 }
                 EventKind::Ended { lease, state: LeaseState::Lapsed, .. } => lower.lapse(*lease),
@@ -230,8 +242,11 @@ impl UsageBounds {
             let is_paced = limit.pace() < limit.spec.rule.quota();
             if violated.contains(limit.name) {
                 upper.check_blocked(limit, lease, now)?;
-                let kind =
-                    if limit.is_metered() { "held by a pace" } else { "held by a long pace" };
+                let kind = if limit.is_short_adaptive() {
+                    "held by a pace"
+                } else {
+                    "held by a long pace"
+                };
                 covered_cases.extend(is_paced.then_some(kind));
 
                 let mut lanes = limit.resource.lanes.values();
@@ -258,15 +273,16 @@ impl UsageBounds {
 }
 
 /// Checks the pace of a limit. It must equal the lower of the quota and the provider's limit,
-/// except that a metered limit's pace may be as low as 1. A resume must clear all provider
-/// feedback, and may leave only the pace of a slow start.
+/// except that the pace of an adaptive limit with a window of at most a minute may be as low as 1.
+/// A pace that equals the quota must not be shown. A resume must clear all provider feedback, and
+/// may leave only the pace of a slow start.
 fn check_pace(limit: &Limit<'_>, changed: Option<Changed>) -> Result<(), String> {
     let Some(usage) = limit.usage else { return Ok(()) };
     let reported = usage.provider_limit.filter(|_| limit.resource.feedback.adaptive);
     let max = reported.unwrap_or(u64::MAX).min(limit.spec.rule.quota());
-    let min = if limit.is_metered() { 1 } else { max };
+    let min = if limit.is_short_adaptive() { 1 } else { max };
     ensure((min..=max).contains(&limit.pace()) && usage.pace != Some(usage.quota), || {
-        format!("the pace is not between {min} and {max}")
+        format!("the pace is not between {min} and {max}, or is shown although it is the quota")
     })?;
 
     let is_feedback_cleared = matches!(usage.pace_cause, None | Some(PaceCause::Starting))

@@ -67,7 +67,8 @@ pub fn fits(
     let free = capacity.saturating_sub(cost.into());
     match rule {
         Rule::TokenBucket { quota, .. } => {
-            // The backlog is scaled by the window, so that `quota` drains in each microsecond.
+            // The backlog is the units in use times the window in microseconds. At that scale,
+            // exactly `quota` drains in each microsecond.
             let (quota, scale) = (u128::from(quota), u128::from(window_us));
             // Debts beyond one quota may be forgiven.
             let max_backlog =

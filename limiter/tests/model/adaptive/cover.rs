@@ -1,5 +1,9 @@
 //! An upper bound on the usage of a rate limit. If a request fits on top of that usage, the limit
 //! has no reason to delay it.
+//!
+//! The pace of a limit is enforced in one of two ways. A *short adaptive* limit (one with a window
+//! of at most a minute) spaces its grants out. A limit with a longer window can block at its pace,
+//! but must still admit one request (a *probe*) per probe interval.
 
 use ratequeue_limiter::{PaceCause, Rule, caps};
 
@@ -13,11 +17,12 @@ pub struct UpperBound {
     charges: Vec<(TimedCharge, Option<String>)>,
     /// The index of the first charge of the current calendar period.
     period_from: usize,
-    /// The last time at which provider feedback or a saturated queue may have used up the capacity
-    /// that the pace allows, or 0 for never.
-    pub disturbed_at: u64,
-    /// The start of the current probe interval. A paced limit with a long window must admit at
-    /// least one request (a probe) per interval.
+    /// The latest time at which all that the pace allows may have been used up, whatever the
+    /// charges were, or 0 for never. The causes are provider feedback, a change of the pace or of
+    /// the definition, and a grant that had to wait.
+    pub pace_exhausted_at: u64,
+    /// The start of the current probe interval: the last grant, or the last change of the pace or
+    /// of the definition.
     pub probed_at: u64,
 }
 
@@ -35,6 +40,8 @@ impl UpperBound {
         self.charge(None, rule.capacity() + rule.quota(), now);
     }
 
+    /// Returns true if a cost is certain to fit under `rule`, given the charges of one lane, or of
+    /// all lanes if `lane` is `None`.
     fn fits(&self, rule: Rule, lane: Option<&str>, cost: u64, now: u64) -> bool {
         let from = if let Rule::FixedWindow { .. } = rule { self.period_from } else { 0 };
         let is_own =
@@ -43,40 +50,44 @@ impl UpperBound {
         fits(rule, charges.map(|(units, _)| *units), cost, now, Bias::Strict)
     }
 
-    /// Checks that a limit has a reason to block a request.
+    /// Checks that a limit was right to block a request. One of three reasons must apply:
+    /// fast-grant blocks have reserved some of its units, the request may exceed the pace, or it
+    /// may exceed the configured rule.
     pub fn check_blocked(&self, limit: &Limit<'_>, lease: &Lease, now: u64) -> Result<(), String> {
         let rule = limit.spec.rule;
         // If lanes reserve a part of the limit, a request is certain to fit only when nothing is in
-        // use.
+        // use. `fits` treats a cost of `u64::MAX` in just that way.
         let mut lanes = limit.resource.lanes.values();
         let has_reserves = lanes.any(|lane| lane.reserve.contains_key(limit.name));
         let cost = if has_reserves { u64::MAX } else { lease.load.cost(&limit.spec.cost).max(1) };
 
-        let is_paced_out = if limit.is_metered() {
-            !self.fits_meters(limit, cost, now)
+        let is_blocked_by_pace = if limit.is_short_adaptive() {
+            !self.surely_fits_pace(limit, cost, now)
         } else {
             limit.pace() < rule.quota() && now < self.probed_at + caps::PROBE_INTERVAL_MS * 1000
         };
         let has_reason = limit.usage.is_some_and(|usage| usage.reserved > 0)
-            || is_paced_out
+            || is_blocked_by_pace
             || !self.fits(rule, None, cost, now);
         ensure(has_reason, || {
             format!("{lease:?} is blocked without a reason at {now} after {self:?}")
         })
     }
 
-    /// Returns true if a metered limit is certain to admit a cost. Charges and feedback affect such
-    /// a limit for at most two windows. The cost must therefore fit one burst together with the
-    /// charges of the last two windows, and `disturbed_at` must be at least that long ago.
-    fn fits_meters(&self, limit: &Limit<'_>, cost: u64, now: u64) -> bool {
+    /// Returns true if the pace of a short adaptive limit is certain to admit a cost. A charge or
+    /// provider feedback can delay requests for at most two windows. The cost is therefore certain
+    /// to fit if the pace was not exhausted in the last two windows, and if the cost plus all
+    /// charges of those windows is at most one burst at the current pace.
+    fn surely_fits_pace(&self, limit: &Limit<'_>, cost: u64, now: u64) -> bool {
         let (rule, pace) = (limit.spec.rule, limit.pace());
         let burst = match limit.usage.and_then(|usage| usage.pace_cause) {
+            // During a slow start, only a single unit is certain to fit.
             Some(PaceCause::Starting) => 1,
             _ => scaled(rule, pace).capacity().min(pace - limit.headroom()),
         };
         // Dividing microseconds by 500 gives twice the window in milliseconds.
         let two_windows = Rule::SlidingWindow { quota: burst, window_ms: window_us(rule) / 500 };
-        (self.disturbed_at == 0 || now >= self.disturbed_at + window_us(two_windows))
+        (self.pace_exhausted_at == 0 || now >= self.pace_exhausted_at + window_us(two_windows))
             && self.fits(two_windows, None, cost, now)
     }
 

@@ -1,5 +1,9 @@
 //! A lower bound on the usage of a rate limit. If a grant does not fit on top of that usage, the
 //! limiter has admitted too much.
+//!
+//! A *short adaptive* limit is an adaptive limit with a window of at most a minute. Whatever its
+//! algorithm, the limiter also counts its usage in sliding windows: all requests against the quota,
+//! and the requests that the provider accepted against the pace.
 
 use ratequeue_limiter::{LeaseId, Load, Rule, caps};
 
@@ -21,21 +25,22 @@ struct Charge {
     is_deferred: bool,
     /// True if the client has used the late grant nevertheless.
     is_used: bool,
+    /// True if the provider rejected the request.
     is_rejected: bool,
 }
 
 /// The charges of one limit. Each `*_from` field is the index of the first charge that a bound
-/// counts. The index skips all existing charges when the contract no longer specifies how much they
-/// count.
+/// counts. After a change that leaves it unspecified how much the existing charges still count, the
+/// index moves past them all.
 #[derive(Debug, Default)]
 pub struct LowerBound {
     charges: Vec<Charge>,
     /// The first charge that counts against the configured rule and the ceilings.
     rule_from: usize,
-    /// The first charge that counts against the quota of a metered limit (an adaptive limit with a
-    /// window of at most a minute).
-    meter_from: usize,
-    /// The first charge that counts against a metered limit's pace, unless `meter_from` is later.
+    /// The first charge that counts against the quota of a short adaptive limit.
+    window_from: usize,
+    /// The first charge that counts against a short adaptive limit's pace, unless `window_from` is
+    /// later.
     accepted_from: usize,
     /// The first charge that counts against the pace of a limit with a longer window. The charge
     /// must also be later than the time `pace_after`.
@@ -53,11 +58,11 @@ impl LowerBound {
     }
 
     /// Stops counting earlier charges after a change of the definition or a new calendar period. If
-    /// `keeps_meters`, they still count against a metered limit's quota and pace.
-    pub fn restart(&mut self, keeps_meters: bool) {
+    /// `keeps_window`, they still count against a short adaptive limit's quota and pace.
+    pub fn restart(&mut self, keeps_window: bool) {
         (self.rule_from, self.pace_from) = (self.charges.len(), self.charges.len());
-        if !keeps_meters {
-            self.meter_from = self.charges.len();
+        if !keeps_window {
+            self.window_from = self.charges.len();
         }
     }
 
@@ -80,24 +85,28 @@ impl LowerBound {
             self.restart_accepted();
         }
         match found {
-            Some(nth) if nth >= self.meter_from => change(&mut self.charges[nth]),
-            // The charge predates `meter_from`. The limiter's meters have only an estimate of it,
-            // and may refund more than it was charged, so restart the count.
+            Some(nth) if nth >= self.window_from => change(&mut self.charges[nth]),
+            // The charge predates `window_from`. The limiter's sliding windows have only an
+            // estimate of it, and may refund more than it was charged, so restart the count.
             _ => {
                 found.into_iter().for_each(|nth| self.charges[nth].units = 0);
-                self.meter_from = self.charges.len();
+                self.window_from = self.charges.len();
             }
         }
     }
 
+    /// Lowers the charge of a lease to its reported usage. Excess usage is ignored, because this is
+    /// a lower bound.
     pub fn report_usage(&mut self, limit: &Limit<'_>, lease: LeaseId, used: &Load) {
         self.correct(lease, |charge| charge.units = charge.units.min(used.cost(&limit.spec.cost)));
         // With overdraft, unused units pay for any charge, including later ones of the entry.
+        // Suspend counting until `end_entry`.
         if limit.spec.overdraft {
             self.rule_from = usize::MAX;
         }
     }
 
+    /// Notes that the provider rejected a lease's request.
     pub fn reject(&mut self, lease: LeaseId) {
         self.may_be_spaced = true;
         self.correct(lease, |charge| charge.is_rejected = true);
@@ -142,7 +151,7 @@ impl LowerBound {
     }
 
     /// Returns the headroom that a request may borrow. Borrowing requires an earlier grant to a
-    /// lower priority, or to another lane at the same priority.
+    /// lower priority, or to another lane at the same priority. At most 5% of the pace is lent.
     fn borrowable_headroom(&self, limit: &Limit<'_>, lease: &Lease) -> u64 {
         let is_competing = |charge: &Charge| {
             charge.priority > lease.priority
@@ -154,6 +163,11 @@ impl LowerBound {
 
     /// Checks a grant against every bound. Returns true if the grant uses up a reduced pace, apart
     /// from the headroom.
+    ///
+    /// The configured rule and the lane's ceiling always apply. A short adaptive limit must also
+    /// keep each window within its quota and its pace, or within twice the pace (a full bucket plus
+    /// its refill) if it follows the provider's token bucket. A longer window must keep to its
+    /// pace, except for one request (a probe) after a probe interval without charges.
     pub fn check(&self, limit: &Limit<'_>, lease: &Lease, now: u64) -> Result<bool, String> {
         let (cost, rule) = (lease.load.cost(&limit.spec.cost), limit.spec.rule);
         let check = |bound: &str,
@@ -188,12 +202,12 @@ impl LowerBound {
             )?;
         }
 
-        if limit.is_metered() {
+        if limit.is_short_adaptive() {
             let is_sent = |charge: &Charge| is_kept(charge) || charge.is_used;
             let quota = sliding(rule, rule.quota());
-            check("quota", quota, cost, &mut self.charges_from(self.meter_from, is_sent))?;
+            check("quota", quota, cost, &mut self.charges_from(self.window_from, is_sent))?;
 
-            let from = self.meter_from.max(self.accepted_from);
+            let from = self.window_from.max(self.accepted_from);
             let accepted =
                 || self.charges_from(from, |charge| is_sent(charge) && !charge.is_rejected);
             let below_headroom = sliding(rule, limit.pace() - limit.headroom());

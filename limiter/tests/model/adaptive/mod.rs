@@ -37,7 +37,8 @@ use crate::twins::Twins;
 use books::{Changed, UsageBounds};
 use tenants::Tenants;
 
-/// The cases that a long run must cover.
+/// The cases that a long run must cover. The first three are causes of a change of pace. "Held by"
+/// means that a request was blocked, and a "long pace" is the pace of a window above a minute.
 pub const KINDS: [&str; 12] = [
     "provider_limit",
     "throttled",
@@ -85,8 +86,9 @@ struct Limit<'a> {
 }
 
 impl Limit<'_> {
-    /// Returns true for an adaptive limit with a window of at most a minute.
-    fn is_metered(&self) -> bool {
+    /// Returns true for an adaptive limit with a window of at most a minute. The core estimates the
+    /// pace of such a limit from rejections, and counts its usage in sliding windows.
+    fn is_short_adaptive(&self) -> bool {
         self.resource.feedback.adaptive && bound::window_us(self.spec.rule) <= 60_000_000
     }
 
@@ -94,12 +96,14 @@ impl Limit<'_> {
         self.usage.and_then(|usage| usage.pace).unwrap_or(self.spec.rule.quota())
     }
 
-    /// Returns true if the limit has no configured quota, so it may follow the provider's bucket.
+    /// Returns true if the limit has an open quota and takes its pace from the provider's headers.
+    /// It may then refill like the provider's token bucket, and admit twice its pace in a window.
     fn may_refill(&self) -> bool {
         let cause = self.usage.and_then(|usage| usage.pace_cause);
         self.spec.rule.quota() >= caps::OPEN_QUOTA && cause == Some(core::PaceCause::ProviderLimit)
     }
 
+    /// The units of the pace that are kept free, or 0 while the quota is unknown.
     fn headroom(&self) -> u64 {
         let is_unknown = self.pace() >= caps::OPEN_QUOTA && self.pace() == self.spec.rule.quota();
         if is_unknown { 0 } else { self.pace() * self.resource.feedback.headroom_percent / 100 }
@@ -112,20 +116,23 @@ impl Limit<'_> {
     /// The rule of a lane's ceiling, which does not depend on the pace.
     fn ceiling(&self, lease: &Lease) -> Option<Rule> {
         let rule = bound::scaled(self.spec.rule, *self.lane(lease).max.get(self.name)?);
-        Some(if self.is_metered() { bound::sliding(rule, rule.quota()) } else { rule })
+        Some(if self.is_short_adaptive() { bound::sliding(rule, rule.quota()) } else { rule })
     }
 }
 
 struct Run {
     state: State,
+    /// Copies of the state that are continually rebuilt and checkpointed, and must stay equal to
+    /// it.
     twins: Option<Twins>,
     index: u64,
     bounds: BTreeMap<&'static str, UsageBounds>,
     leases: BTreeMap<LeaseId, Lease>,
     /// The resource that granted each lease.
     resource_of_lease: BTreeMap<LeaseId, &'static str>,
+    /// The lease of each request number.
     requests: BTreeMap<u64, LeaseId>,
-    /// The salts of the blocks, by id.
+    /// The salt of each block, by block id. The ids of a block's permits derive from its salt.
     salts: BTreeMap<u64, u128>,
     /// `Some` if the steps have budgets.
     tenants: Option<Tenants>,
@@ -138,6 +145,7 @@ struct Run {
     tally: Tally,
 }
 
+/// Runs steps at the highest feature level, and returns how often each case occurred.
 pub fn run(steps: &[Step], twins: bool) -> Result<Tally, String> {
     run_from(LEVEL_MAX, steps, twins)
 }
@@ -295,6 +303,7 @@ impl Run {
                     self.resource_of_lease.extend(resource.map(|resource| (*lease, *resource)));
                     let request = match step {
                         Command::Adopt { request, .. } if view.is_fast => Some(*request),
+                        // A request id is `r` followed by the request number.
                         _ => self.state.request(*lease).unwrap().as_str()[1..].parse().ok(),
                     };
                     self.requests.extend(request.map(|request| (request, *lease)));
@@ -333,6 +342,7 @@ impl Run {
         | core::Command::Extend(core::Extend { lease, used, feedback, .. }) = command
             && self.resource_of_lease.get(lease) == Some(&name)
         {
+            // A release's `counted` replaces `used` for windows up to `counted_window_ms`.
             let counted = |window_ms| match command {
                 core::Command::Release(release)
                     if release.counted_window_ms.is_none_or(|ms| window_ms <= Some(ms)) =>
@@ -401,6 +411,7 @@ fn change_to(command: &Command, name: &str) -> Option<Changed> {
         Command::Resume { resource, .. } => (resource, Changed::Resumed),
         _ => return None,
     };
+    // A change to a template that creates no budgets may affect the instances `u:a` and `u:b`.
     (*resource == name || (is_template(resource) && !is_budget(resource) && name.starts_with("u:")))
         .then_some(changed)
 }

@@ -11,7 +11,7 @@ use ratequeue_limiter::{
     Refusal, Reply, State,
 };
 
-use crate::billing::{check_ended, check_held, check_rates, check_released, check_rows};
+use crate::billing::{check_ended, check_held, check_rates, check_released, check_usage_rows};
 use crate::compare::rejection_response;
 use crate::naive::{Model, Response};
 use crate::run::ensure;
@@ -36,6 +36,7 @@ pub const KINDS: [&str; 12] = [
     "row expired",
 ];
 
+/// The naive model of billing, which follows the grants of the core.
 pub struct Tenants {
     pub model: Model,
     /// The leases that have expired and not been released.
@@ -106,7 +107,7 @@ impl Tenants {
                 check_rates(&self.model, id, state)?;
             }
         }
-        check_rows(&self.model, state)
+        check_usage_rows(&self.model, state)
     }
 
     /// Applies a successful configuration change to the model, without the settings that the model
@@ -132,6 +133,8 @@ impl Tenants {
         self.model.apply_command(&step);
     }
 
+    /// Applies the usage report of an extend or a release to the bill, including a release that
+    /// arrives after the lease has expired.
     fn apply_report(
         &mut self,
         state: &State,
@@ -145,6 +148,7 @@ impl Tenants {
             ((Command::Release { report, .. }, _), Ok(Reply::Released(released))) => {
                 if released.state == LeaseState::Lapsed {
                     let is_unused = self.model.bills[&lease_number(released.id)].is_unused(report);
+                    // A retried release of an unused lease finds it lapsed already.
                     let is_retry = report.is_unused && !self.held.contains(&released.id);
                     return ensure(is_unused || is_retry, || {
                         format!("{released:?} lapsed although it was used")
@@ -176,6 +180,7 @@ impl Tenants {
         self.model.find_or_instantiate(name.unwrap()).unwrap()
     }
 
+    /// Returns the model's rejection of a request for a budget or a missing price, if any.
     fn expected_rejection(&mut self, event: &Event, acquire: &Acquire) -> Option<Response> {
         let id = self.resource(event);
         self.model.billing_rejection(id, acquire)
@@ -200,12 +205,16 @@ impl Tenants {
         })
     }
 
+    /// Applies a lease event to the model. A lease may be queued or granted only if the model finds
+    /// no reason in its budgets or prices to reject it.
     fn apply_event(&mut self, state: &State, event: &Event) -> Result<(), String> {
         match &event.kind {
             &EventKind::Queued { lease, .. } | &EventKind::Granted { lease, .. } => {
                 let (id, acquire) = (self.resource(event), request_of(state, lease));
                 let expected = self.expected_rejection(event, &acquire);
-                ensure(expected.is_none(), || format!("{event:?} despite {expected:?}"))?;
+                ensure(expected.is_none(), || {
+                    format!("{event:?} should be rejected: {expected:?}")
+                })?;
                 if matches!(event.kind, EventKind::Granted { .. }) {
                     self.model.charge_budgets(lease_number(lease), id, &acquire);
                     self.held.insert(lease);

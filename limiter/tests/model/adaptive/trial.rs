@@ -38,6 +38,7 @@ enum Refund {
     LateRelease,
 }
 
+/// A copy of the state in which one request waits for one resource.
 struct Trial<'a> {
     state: State,
     index: u64,
@@ -74,6 +75,7 @@ pub fn check(
     Ok(covered_cases)
 }
 
+/// Checks that a rejected request would not have been granted by waiting.
 fn check_rejected(
     state: &State,
     name: &ResourceName,
@@ -86,6 +88,7 @@ fn check_rejected(
         spec.lane(acquire.lane.as_ref().unwrap_or(&core::LaneName::DEFAULT)).max_waiting;
     let waiting = state.waiting(name, None, 1_000, state.now()).unwrap();
     let in_lane = waiting.iter().filter(|waiter| waiter.lane == acquire.lane).count();
+    // A full queue or lane explains the rejection, so it was not an early one.
     if waiting.len() >= spec.queue.max_waiting as usize
         || lane_max_waiting.is_some_and(|max| in_lane >= max as usize)
     {
@@ -94,6 +97,7 @@ fn check_rejected(
 
     let refunds = [Refund::Lapse, Refund::Release, Refund::LateRelease];
     let mut blocked = Blocked::default();
+    // Without held leases, the three ways to refund are the same, so one is enough.
     for refund in refunds.into_iter().take(if usage.held > 0 { 3 } else { 1 }) {
         blocked = match Trial::new(state, name)?.wait(acquire, wait_ms, refund) {
             Ok(None) => {
@@ -103,7 +107,7 @@ fn check_rejected(
             Err(Refusal::LoadExceedsCapacity { .. } | Refusal::DimensionNeeded { .. }) => {
                 return Ok(Vec::new());
             }
-            Err(refusal) => return Err(format!("the trial fails: {refusal}")),
+            Err(refusal) => return Err(format!("waiting in the copy failed: {refusal}")),
         };
     }
     let violated = || blocked.violated.iter().flatten().map(|limit| &spec.limits[limit]);
@@ -121,6 +125,8 @@ fn check_rejected(
     Ok(kinds.into_iter().filter_map(|(kind, is_met)| is_met.then_some(kind)).collect())
 }
 
+/// Checks that a queued request should not have been rejected early. Skips the check if a held
+/// lease or a block could still free capacity.
 fn check_queued(
     state: &State,
     name: &ResourceName,
@@ -140,6 +146,8 @@ fn check_queued(
     let spec = state.resource(name).unwrap().spec;
     let usage = trial.state.usage(name, trial.state.now()).unwrap();
     let is_rate = |limit: &LimitName| spec.limits[limit].rule.is_rate();
+    // Look for a configured rate that still blocks the request. With lane reserves or a pace, a
+    // limit can block for other reasons, so it counts only if the request exceeds its quota.
     let is_full = usage.limits.iter().filter(|limit| is_rate(&limit.name)).any(|limit| {
         let has_reserves = spec.lanes.values().any(|lane| lane.reserve.contains_key(&limit.name));
         // While the quota is unknown, `used` omits the debit.
@@ -160,6 +168,7 @@ fn check_queued(
 impl<'a> Trial<'a> {
     /// Copies the state, empties the queue, returns the blocks and turns `fail_fast` off.
     fn new(state: &State, resource: &'a ResourceName) -> Result<Self, String> {
+        // The log index starts far above any index of the original run.
         let mut trial = Self { state: rebuilt(state)?, index: 1 << 40, resource };
         let waiting = state.waiting(resource, None, 1_000, state.now()).unwrap();
         if !waiting.is_empty() {

@@ -12,7 +12,9 @@ pub struct KnownLease {
     pub lane: &'static str,
     /// True for the lease of a pool, which may join several queues.
     pub is_pooled: bool,
+    /// The time at which it expires if it is held.
     pub deadline: LogTime,
+    /// The time at which its wait times out.
     pub until: LogTime,
     /// The deadline for claiming its grant.
     pub claim_until: Option<LogTime>,
@@ -22,6 +24,7 @@ pub struct KnownLease {
 
 #[derive(Debug, Clone)]
 struct LeaseRecord {
+    /// The resources in whose queues it waits, or the one that granted it.
     resources: Vec<ResourceName>,
     priority: u8,
     state: LeaseState,
@@ -31,6 +34,7 @@ struct LeaseRecord {
 #[derive(Debug, Default)]
 pub struct History {
     now: LogTime,
+    /// The fencing tokens of all grants.
     tokens: BTreeSet<u64>,
     leases: BTreeMap<LeaseId, LeaseRecord>,
 }
@@ -72,7 +76,8 @@ impl History {
     }
 
     /// Checks an event's counts of waiting and held leases. A waiter that is passed over (skipped
-    /// because its client disconnected) does not count as waiting.
+    /// because its client disconnected) does not count as waiting. The history knows only which
+    /// waiters may be passed over, so it expects a range.
     fn check_counts(
         &self,
         event: &Event,
@@ -84,8 +89,8 @@ impl History {
             match record.state {
                 _ if !record.resources.contains(&event.resource) => {}
                 LeaseState::Waiting => {
-                    let counts = u64::from(!lookup(*lease).may_be_overtaken);
-                    waiting = waiting.start() + counts..=waiting.end() + 1;
+                    let surely_waits = u64::from(!lookup(*lease).may_be_overtaken);
+                    waiting = waiting.start() + surely_waits..=waiting.end() + 1;
                 }
                 LeaseState::Held => held += 1,
                 _ => {}
@@ -98,6 +103,7 @@ impl History {
         })
     }
 
+    /// Records that a lease is now in `state`, and only at the event's resource.
     fn begin(&mut self, event: &Event, lease: LeaseId, known: KnownLease, state: LeaseState) {
         let record = LeaseRecord {
             resources: vec![event.resource.clone()],
@@ -120,6 +126,7 @@ impl History {
         Ok(())
     }
 
+    /// Records that a pool's lease has left one queue. It must still wait in another.
     fn withdrawn(&mut self, event: &Event, lease: LeaseId) -> Result<(), String> {
         let resources =
             &mut self.leases.get_mut(&lease).ok_or("an unknown lease is withdrawn")?.resources;
@@ -151,10 +158,11 @@ impl History {
         })?;
         let order = (known.priority, lease.seq);
         let overtaken = self.leases.iter().find(|(other, record)| {
-            let before =
+            let is_ahead =
                 record.resources.contains(&event.resource) && (record.priority, other.seq) < order;
-            let counts = |other: KnownLease| other.lane == known.lane && !other.may_be_overtaken;
-            record.state == LeaseState::Waiting && before && counts(lookup(**other))
+            let must_go_first =
+                |other: KnownLease| other.lane == known.lane && !other.may_be_overtaken;
+            record.state == LeaseState::Waiting && is_ahead && must_go_first(lookup(**other))
         });
         ensure(overtaken.is_none() || path.is_fast(), || {
             format!("{lease} overtook {overtaken:?}")

@@ -1,4 +1,7 @@
 //! The bill of a granted lease: its reports, and the usage and spend that follow from them.
+//!
+//! A bill is *waived*, and costs nothing, if the provider throttled the request before any output.
+//! A *final* report is that of a release, and only it can lower the spend.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +10,16 @@ use super::limit::Charged;
 use super::reports::actual;
 use crate::steps::{Acquire, Cost, Load, Report, Used};
 
-/// The largest amount.
+/// The cap on a spend and on the sums in a usage row.
 pub const MAX: u64 = 1 << 53;
 
+/// Prices per million units, by dimension. The key `one` counts one unit per request.
 pub type Prices = BTreeMap<&'static str, u64>;
 
-/// Returns the price of one request, or `None` if one of its parts has no price.
+/// Returns the price of one request, rounded up, or `None` if one of its parts has no price.
+///
+/// The suffix `_tokens` is ignored in names. A part without its own price falls back to its name
+/// without `_1h`, and a `cache_` part then to the price of `input`.
 fn price(prices: &Prices, parts: &[(&str, u64)]) -> Option<u64> {
     let find = |name: &str| {
         let short = name.trim_end_matches("_tokens");
@@ -20,8 +27,9 @@ fn price(prices: &Prices, parts: &[(&str, u64)]) -> Option<u64> {
     };
     let mut sum = u128::from(find("one").unwrap_or(0));
     for (name, units) in parts.iter().filter(|(_, units)| *units > 0) {
-        let usual = find(name.trim_end_matches("_1h"));
-        let price = find(name).or(usual).or(find("input").filter(|_| name.starts_with("cache_")))?;
+        let without_1h = find(name.trim_end_matches("_1h"));
+        let price =
+            find(name).or(without_1h).or(find("input").filter(|_| name.starts_with("cache_")))?;
         sum += u128::from(price) * u128::from(*units);
     }
     Some(u64::try_from(sum.div_ceil(1_000_000)).unwrap())
@@ -82,6 +90,7 @@ pub struct Bill {
     /// True if the last report could not be priced.
     pub is_unpriced: bool,
     pub charges: Vec<BudgetCharge>,
+    /// The shadow budgets that would have rejected the request.
     pub over_budget: Vec<String>,
     reports: Vec<Used>,
     /// The usage according to the reports.
@@ -91,6 +100,7 @@ pub struct Bill {
     pub is_waivable: bool,
     is_throttled: bool,
     has_output: bool,
+    /// True for an adopted permit whose load and lane the usage rows still wait for.
     pub is_unsettled: bool,
     pub has_ended: bool,
     pub is_extended: bool,
@@ -130,10 +140,12 @@ impl Bill {
         }
     }
 
+    /// Takes the load and the lane from the acquire of an adopted permit, once it is settled.
     pub fn settle(&mut self, acquire: &Acquire) {
         (self.estimate, self.lane, self.is_unsettled) = (acquire.load.clone(), acquire.lane, false);
     }
 
+    /// Makes the running totals that extends have reported the usage of an expired lease.
     pub fn expire(&mut self) {
         self.reported = self.running_totals();
     }
@@ -143,10 +155,13 @@ impl Bill {
         self.is_throttled && !self.has_output
     }
 
+    /// Returns true if a release validly states that the work never started. An extend proves that
+    /// it did start, unless the releasing client sent all extends and none reported usage.
     pub fn is_unused(&self, report: &Report) -> bool {
         report.is_unused && (!self.is_extended || report.is_extended && self.reports.is_empty())
     }
 
+    /// Returns true if the usage rows count this lease as an estimate.
     pub fn is_estimated(&self, level: u32) -> bool {
         if level > 5 { !self.is_measured } else { self.reported.is_none() }
     }
@@ -193,8 +208,10 @@ impl Bill {
                 price.max(if is_final { 0 } else { before }).max(self.floor).min(MAX)
             }
         });
-        let is_reserved = |i: usize| dimensions(&self.load)[i] > self.highest()[i].unwrap_or(0);
-        let is_partial = matches!(used, Some(Used::Map(units)) if (0..2).any(|i| units[i].is_none() && is_reserved(i)));
+        // The real usage is unknown if the report omits a dimension whose load exceeds all of its
+        // reports.
+        let is_below_load = |i: usize| dimensions(&self.load)[i] > self.highest()[i].unwrap_or(0);
+        let is_partial = matches!(used, Some(Used::Map(units)) if (0..2).any(|i| units[i].is_none() && is_below_load(i)));
         let is_known = match self.spend {
             Some(_) if is_partial && report.billed.is_none() => false,
             None => self.reported.is_some(),
@@ -216,6 +233,7 @@ impl Bill {
         price
     }
 
+    /// Raises `floor` to the highest price of the totals that have been reported so far.
     fn raise_floor(&mut self) {
         let [a, b] = self.highest().map(Option::unwrap_or_default);
         let scalars = self.reports.iter().filter_map(|used| match used {
@@ -234,6 +252,7 @@ impl Bill {
         [0, 1].map(|i| self.reports.iter().filter_map(|used| units_of(used, i)).max())
     }
 
+    /// Returns the usage according to all reports so far, or `None` if there are none.
     fn running_totals(&self) -> Option<Load> {
         let total = actual(&self.load, &self.reports, Cost::Load)?;
         let [a, b] = self.highest().map(Option::unwrap_or_default);

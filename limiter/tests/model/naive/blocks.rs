@@ -1,14 +1,19 @@
 //! Fast grants: blocks, their permits and their timers.
+//!
+//! A block holder *settles* each permit that it has granted, and finally *closes* its block. A
+//! permit is *adopted* if its client uses it before it is settled. A block that is not closed in
+//! time is *written off*: its reserved units are charged as if they had been granted. While a
+//! resource's blocks are *recalled*, none opens, and the existing ones may be written off early.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::limit::{Charged, capacity, cost_of};
-use super::pools::is_final;
+use super::pools::is_permanent;
 use super::{LeaseStage, Model, Response};
 use crate::steps::{Acquire, COSTS, Cost, Kind, Load, Open, Sync};
 
 const SECOND_US: u64 = 1_000_000;
-/// The time after which a block is written off: its validity plus a grace period.
+/// The latest time after which a block is written off: 2 s of validity plus 5 s of grace.
 const WRITE_OFF_US: u64 = 7_000_000;
 
 #[derive(Debug, Clone)]
@@ -16,13 +21,16 @@ pub struct Block {
     pub resource: usize,
     /// The number of its first permit.
     pub first: u64,
+    /// The count of its permits that are settled.
     pub settled: u64,
+    /// Random bits from which the ids of its permits are derived.
     pub salt: u128,
     holder: u64,
     permits: u64,
     ttl_ms: u64,
     /// The units that are still reserved for each kind of cost, in the order of [`COSTS`].
     units: [u64; 3],
+    /// The numbers of the permits that are adopted, but not settled yet.
     adopted: BTreeSet<u64>,
     opened_at: u64,
     due: u64,
@@ -40,7 +48,9 @@ pub struct Block {
 pub enum Permit {
     /// The permit fits the block's reservation, so the bounds of the limits must hold.
     Reserved,
+    /// The permit's block is overdrawn, so the charge may exceed the limits.
     Overdrawn,
+    /// The load is unknown, so the rate limits are charged only when the permit is settled.
     Adopted,
 }
 
@@ -75,11 +85,14 @@ impl Model {
         blocks.get(nth % blocks.len().max(1)).copied()
     }
 
+    /// Returns the index of the block that contains the permit `number`.
     fn block_with(&self, number: u64) -> Option<usize> {
         let has = |block: &Block| (block.first..block.first + block.permits).contains(&number);
         self.blocks.iter().position(has)
     }
 
+    /// Applies a block holder's report: settles permits, then closes the block, and then opens a
+    /// new one. Each part is optional.
     pub(super) fn sync(&mut self, sync: &Sync) -> Response {
         let mut created = Vec::new();
         if let Some(target) = self.block_target(sync.resource, sync.block).cloned() {
@@ -92,6 +105,7 @@ impl Model {
                     self.grant_waiters(self.blocks[block].resource);
                 }
             }
+            // A close takes effect only if every permit that the holder granted is settled.
             let granted = sync.close.map(|more| target.settled + more);
             let is_closed =
                 |block: &Block| (block.first, Some(block.settled)) == (target.first, granted);
@@ -106,6 +120,7 @@ impl Model {
         Response::Permits(created)
     }
 
+    /// Refunds the write-off of a block that its holder closes late, from level 5 on.
     fn refund_write_off(&mut self, block: &Block) {
         let resource = &mut self.resources[block.resource];
         for (name, limit) in resource.limits.iter_mut().filter(|_| self.level > 4) {
@@ -117,11 +132,11 @@ impl Model {
     }
 
     /// After a rejection, recalls the blocks of each resource on which the request would have fit
-    /// if no blocks had reserved capacity.
+    /// if no blocks had reserved capacity. A recall lasts 3 s.
     pub(super) fn recall_after(&mut self, acquire: &Acquire, response: &Response) {
         let is_rejected = match response {
             Response::OneOf(rejections) => {
-                !is_final(&rejections[0]) || matches!(rejections[0], Response::Budget(..))
+                !is_permanent(&rejections[0]) || matches!(rejections[0], Response::Budget(..))
             }
             Response::LimitExceeded(_)
             | Response::QueueFull(_)
@@ -132,11 +147,11 @@ impl Model {
         let names = std::iter::once(&acquire.resource).chain(&acquire.alternatives);
         let ids: Vec<_> = names.filter_map(|name| self.find(name)).collect();
         for id in ids.into_iter().filter(|_| is_rejected && self.level > 4).collect::<Vec<_>>() {
-            let fits_alone = self.resources[id].limits.iter().all(|(name, limit)| {
+            let fits_without_blocks = self.resources[id].limits.iter().all(|(name, limit)| {
                 let needed = self.needed(&limit.spec, &acquire.load);
                 limit.fits(needed, self.held_cost(id, name), self.now)
             });
-            if fits_alone
+            if fits_without_blocks
                 && !self.blocking(id, &acquire.load).is_empty()
                 && self.permanent_rejection(id, &acquire.load).is_none()
                 && !self.has_waiters(id)
@@ -152,6 +167,7 @@ impl Model {
         self.recalled_until.get(&id).is_some_and(|until| self.now < *until)
     }
 
+    /// Returns true if any lease waits, even one that was passed over or waits to be recharged.
     pub(super) fn has_waiters(&self, id: usize) -> bool {
         !self.waiters_where(id, |_| true).is_empty() || self.first_deferred(id).is_some()
     }
@@ -201,6 +217,7 @@ impl Model {
         Some(lease)
     }
 
+    /// Creates the held lease of a permit.
     fn hold_permit(
         &mut self,
         id: usize,
@@ -237,6 +254,7 @@ impl Model {
         for (name, limit) in limits.filter(|(_, limit)| limit.spec.kind != Kind::Concurrency) {
             let cost = costs[limit.spec.cost as usize];
             let units = cost.saturating_sub(debited.get(*name).copied().unwrap_or(0));
+            // `usize::MAX` is no lease's index, so this charge is never refunded.
             limit.count(usize::MAX, units, self.now);
             if is_corrected {
                 *lease.progress.counted.entry(limit.uid).or_default() += units;
@@ -244,12 +262,15 @@ impl Model {
         }
     }
 
+    /// Charges a block's reserved units to the rate limits. The block stays until its permits have
+    /// expired.
     fn write_off(&mut self, nth: usize) {
         self.covered_cases.push("block written off");
         let block = &mut self.blocks[nth];
         block.is_written_off = true;
         block.due = block.opened_at + WRITE_OFF_US + block.ttl_ms * 1000;
         let units = std::mem::take(&mut block.units);
+        // An owner that identifies this block, and cannot be a lease's index.
         let owner = usize::MAX / 2 - usize::try_from(block.first).unwrap();
         let limits = self.resources[block.resource].limits.iter_mut();
         for (name, limit) in limits.filter(|(_, limit)| limit.spec.kind != Kind::Concurrency) {
@@ -292,17 +313,22 @@ impl Model {
         Response::Permits(vec![lease])
     }
 
+    /// Opens a block, unless the resource cannot spare one, or the holder already has two.
+    ///
+    /// All blocks together reserve at most half of a limit's free units. From level 5 on, one
+    /// holder reserves at most 10 s of a rate limit's refill or 1% of its quota, whichever is
+    /// larger.
     fn open(&mut self, name: &str, open: &Open) {
         let Some(id) = self.find(name).filter(|id| !self.resources[*id].is_evicted) else { return };
         let resource = &self.resources[id];
         let is_own = |block: &&Block| {
             self.resources[block.resource].name == name && block.holder == open.holder
         };
-        let own: Vec<_> = self.blocks.iter().filter(is_own).map(|block| block.salt).collect();
-        let has_waiters = self.has_waiters(id) || self.is_recalled(id);
+        let own_salts: Vec<_> = self.blocks.iter().filter(is_own).map(|block| block.salt).collect();
+        let is_needed = self.has_waiters(id) || self.is_recalled(id);
         let is_changing = resource.changed_in == self.entries;
         let is_fast = resource.spec.is_fast && !resource.spec.billing.is_billed();
-        if !is_fast || is_changing || has_waiters || self.is_paused(id) {
+        if !is_fast || is_changing || is_needed || self.is_paused(id) {
             return;
         }
 
@@ -323,7 +349,7 @@ impl Model {
             costs.push(limit.spec.cost);
         }
         let is_empty = costs.iter().any(|cost| units[*cost as usize] == 0);
-        if is_empty || own.len() == 2 || own.contains(&open.salt) {
+        if is_empty || own_salts.len() == 2 || own_salts.contains(&open.salt) {
             return;
         }
         self.blocks.push(Block {
@@ -346,13 +372,15 @@ impl Model {
         self.covered_cases.push("block opened");
     }
 
-    /// Writes off or removes the blocks whose timers are due, earliest first.
+    /// Writes off or removes the blocks whose timers are due, earliest first. During its grace
+    /// period, a block is checked every second, and is written off early if a request needs its
+    /// units.
     pub(super) fn run_block_timers(&mut self) {
         loop {
             let due = (0..self.blocks.len()).filter(|nth| self.blocks[*nth].due <= self.now);
             let Some(nth) = due.min_by_key(|nth| self.blocks[*nth].due) else { return };
             let id = self.blocks[nth].resource;
-            self.settle(id);
+            self.advance(id);
             let is_needed =
                 !self.resources[id].deleted && (self.has_waiters(id) || self.is_recalled(id));
             let latest = self.blocks[nth].opened_at + WRITE_OFF_US;
@@ -365,8 +393,8 @@ impl Model {
             } else {
                 self.blocks[nth].due = latest.min(self.now + SECOND_US);
             }
-            self.settle(id);
-            self.settle_touched();
+            self.advance(id);
+            self.advance_touched();
         }
     }
 }

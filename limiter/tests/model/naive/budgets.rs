@@ -54,11 +54,16 @@ impl Model {
         // Even a shadow budget is instantiated on arrival.
         self.budgets_of(id, acquire).into_iter().find_map(|(name, is_enforced)| {
             let budget = self.eligible_budget(id, name);
-            let fault = budget.and_then(|budget| self.check_budget(id, budget, &acquire.load));
-            Some(Response::Budget(name.to_owned(), Box::new(fault.err().filter(|_| is_enforced)?)))
+            let checked = budget.and_then(|budget| self.check_budget(id, budget, &acquire.load));
+            Some(Response::Budget(
+                name.to_owned(),
+                Box::new(checked.err().filter(|_| is_enforced)?),
+            ))
         })
     }
 
+    /// Finds or instantiates a budget of the resource `id`. Fails if the name has an unexpanded
+    /// placeholder, or if the named resource is missing or cannot serve as a budget.
     fn eligible_budget(&mut self, id: usize, name: &'static str) -> Result<usize, Response> {
         if name.contains('{') {
             return Err(Response::Malformed);
@@ -85,6 +90,7 @@ impl Model {
         }
     }
 
+    /// Checks that a budget can take a load of the resource `id` now.
     fn check_budget(&self, id: usize, budget: usize, load: &Load) -> Result<(), Response> {
         let is_free = self.resources[id].spec.billing.prices.values().all(|price| *price == 0);
         let mut exhausted = Vec::new();
@@ -178,7 +184,9 @@ impl Model {
         charges.filter(move |charge| charge.budget == budget).map(|charge| &charge.charged)
     }
 
-    /// Applies a report to a bill and its budgets. Returns false if the lease is waived.
+    /// Applies a report to a bill and its budgets. `is_final` is true for a report that may lower
+    /// the bill. Returns false if the bill is waived: the provider throttled the request before any
+    /// output.
     fn report_bill(&mut self, lease: usize, report: &Report, is_final: bool) -> bool {
         let bill = self.bills.get_mut(&lease).unwrap();
         let is_counted = self.resources[bill.resource].spec.billing.usage_days > 0;
@@ -215,7 +223,8 @@ impl Model {
         self.count_lease(lease);
     }
 
-    /// Applies the first release of an expired lease.
+    /// Applies the first release of an expired lease. If the bill awaits a report, the release
+    /// replaces its usage. Otherwise it can only add to the usage.
     pub fn release_bill_late(&mut self, lease: usize, report: &Report) {
         let before = self.bills[&lease].usage();
         if self.bills[&lease].awaits_report {
@@ -236,11 +245,12 @@ impl Model {
         self.refund_budgets(lease, "budget refunded by a lapse");
     }
 
-    fn refund_budgets(&mut self, lease: usize, kind: &'static str) {
+    /// Refunds a lease's charges to its budgets. `case` is the label for the coverage tally.
+    fn refund_budgets(&mut self, lease: usize, case: &'static str) {
         for BudgetCharge { budget, limit, charged, .. } in &self.bills[&lease].charges {
             let limit = self.resources[*budget].limits.get_mut(limit);
             if limit.is_some_and(|limit| limit.refund(charged, charged.units, self.now) > 0) {
-                self.covered_cases.push(kind);
+                self.covered_cases.push(case);
             }
             self.touched.push_back(*budget);
         }
@@ -262,6 +272,7 @@ impl Model {
                 self.covered_cases.push("budget gone before its correction");
                 continue;
             };
+            // A late report does not affect a calendar period that began after the charge.
             if bill.awaits_report && limit.is_reset_since(charged) == Some(true) {
                 continue;
             }
@@ -273,6 +284,7 @@ impl Model {
                 (Cost::Output, Some(Load::Map { b, .. })) if is_reported[1] => *b,
                 _ => continue,
             };
+            // A final report tries again to debit the units that the debt cap dropped earlier.
             if is_final {
                 *counted = *paid;
             }

@@ -11,6 +11,7 @@ use crate::steps::{
 };
 
 impl Model {
+    /// Applies a change, or returns the stored response if `request` is a retry.
     pub(super) fn change_once(&mut self, request: u64, command: &Command) -> Response {
         if let Some(request_record) =
             self.remembered.iter().find(|request_record| request_record.request == request)
@@ -77,6 +78,7 @@ impl Model {
 
     fn put(&mut self, name: &'static str, spec: &Spec, condition: Condition) -> Response {
         let found = self.find(name).filter(|id| !self.resources[*id].is_evicted);
+        // A put on an instance counts as a creation, because it creates an override.
         let created = found.is_none_or(|id| self.resources[id].template.is_some());
         let conflict = self.wrong_version(found, condition);
         if let Some(conflict) = conflict.filter(|_| !created || condition != Condition::Absent) {
@@ -118,6 +120,8 @@ impl Model {
         id
     }
 
+    /// Deletes a resource. An override reverts to its template instead. The instances of a deleted
+    /// template move to a broader template, or are deleted too if there is none.
     fn delete(&mut self, name: &str, force: bool) -> Response {
         let found = self.find(name).filter(|id| !self.resources[*id].is_evicted);
         let Some(id) = found else { return Response::NoResource };
@@ -144,16 +148,17 @@ impl Model {
             self.resources[instance].changed_in = self.entries;
         }
         self.forget_calendars();
-        self.settle(id);
-        instances.into_iter().for_each(|id| self.settle_with_dependents(id));
+        self.advance(id);
+        instances.into_iter().for_each(|id| self.advance_with_dependents(id));
         Response::Deleted
     }
 
+    /// Applies a new spec and version to a resource, and to its instances if it is a template.
     fn replace_spec(&mut self, id: usize, spec: Spec) {
         self.respec(id, spec);
         self.resources[id].version += 1;
         self.resources[id].changed_in = self.entries;
-        self.settle(id);
+        self.advance(id);
         self.apply_template(id);
         self.forget_calendars();
     }
@@ -169,6 +174,7 @@ impl Model {
         Response::Patched { version: self.resources[id].version }
     }
 
+    /// Returns the rejection if the resource `found` does not meet a command's version condition.
     fn wrong_version(&self, found: Option<usize>, condition: Condition) -> Option<Response> {
         let version = found.map(|id| self.resources[id].version);
         let is_match = match condition {
@@ -179,13 +185,14 @@ impl Model {
         (!is_match).then_some(Response::WrongVersion(version))
     }
 
-    /// Carries the usage over to a new spec. The caller settles the resource.
+    /// Carries the usage over to a new spec. The caller must then call `advance`.
     pub(super) fn respec(&mut self, id: usize, spec: Spec) {
         let blocks = self.blocks.iter_mut().filter(|block| block.resource == id);
         blocks.for_each(|block| block.is_overdrawn = true);
         let resource = &mut self.resources[id];
         resource.limits.retain(|name, _| spec.limits.contains_key(name));
         for (name, limit) in &spec.limits {
+            // From level 4 on, a rate limit whose cost changes starts again without usage.
             let starts_unused = |known: &TrackedLimit| {
                 self.level > 3 && known.spec.cost != limit.cost && limit.kind != Kind::Concurrency
             };
@@ -222,15 +229,18 @@ fn patch_billing(spec: &mut Spec, change: BillingChange) {
     }
 }
 
-/// Applies a patch. Returns false if the result is invalid.
+/// Applies a patch. `name` is the limit that it refers to, if any. Returns false if the result is
+/// invalid.
 fn apply_patch(spec: &mut Spec, name: &'static str, change: &Change) -> bool {
     if let Change::ClaimMs(claim_ms) = change {
+        // `None` restores the default.
         spec.claim_ms = claim_ms.unwrap_or(5_000);
         return true;
     }
 
     if let Change::Billing(change) = change {
         patch_billing(spec, change.clone());
+        // A resource may have at most four budgets, including shadow budgets.
         return spec.billing.entries() <= 4;
     }
 

@@ -1,4 +1,7 @@
 //! The rows of daily and monthly usage.
+//!
+//! Days are counted from 1970-01-01. The number of a daily period is its start in Unix seconds, so
+//! `number / 86_400` is its day.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +16,11 @@ const MINUTE_US: u64 = 60_000_000;
 pub type Rows = BTreeMap<Key, (Row, u64)>;
 pub type Key = (&'static str, &'static str, Option<i64>);
 
+/// The sums of one resource's lane for a day or a month.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Row {
     pub leases: u64,
+    /// The count of the leases whose usage is an estimate.
     pub estimated: u64,
     pub estimated_spend: u64,
     pub usage: Usage,
@@ -30,7 +35,8 @@ impl Row {
     }
 }
 
-/// The first and the last day of a day's month, from 1969 on.
+/// Returns the first and the last day of a day's month. Works from 1969-01-01 on, which is day
+/// -365.
 fn month(day: i64) -> (i64, i64) {
     let lengths = (1969..).flat_map(|year| {
         let is_leap = year % 400 == 0 || (year % 4 == 0 && year % 100 != 0);
@@ -53,6 +59,7 @@ impl Model {
         self.count(lease, row, if row.estimated > 0 { "load counted" } else { "usage counted" });
     }
 
+    /// Returns a lease's contribution to the usage rows.
     fn row_of(&self, lease: usize) -> Row {
         let bill = &self.bills[&lease];
         let (estimated, usage) = (u64::from(bill.is_estimated(self.level)), bill.usage());
@@ -67,7 +74,10 @@ impl Model {
         bill.has_ended = !is_free;
         let Some(((resource, lane, day), old, is_daily, is_monthly)) = bill.posted else { return };
         let today = self.periods.get(&DAYS).map(|today| today.number / 86_400);
+        // A row that had no date when the lease was counted may have been dated since then.
         let days = [day, day.or(self.first_date).or(today)];
+        // Replaces `old` with `new` in the first of these days that has a row. Returns the row's
+        // spend.
         let amend = |rows: &mut Rows, days: [Option<i64>; 2]| {
             let key = days
                 .map(|day| (resource, lane, day))
@@ -91,6 +101,8 @@ impl Model {
         self.covered_cases.push("row amended");
     }
 
+    /// Adds the usage beyond `before` that a late release reports, without counting the lease
+    /// again.
     pub(super) fn count_excess(&mut self, lease: usize, before: Usage) {
         let usage = self.bills[&lease].usage().zip(before, u64::saturating_sub);
         if usage.used > 0 || usage.dimensions != [0, 0] || usage.spend > Some(0) {
@@ -111,7 +123,9 @@ impl Model {
         }
     }
 
-    fn count(&mut self, lease: usize, more: Row, kind: &'static str) {
+    /// Adds `more` to the current daily and monthly rows of a lease's lane. `case` is the label for
+    /// the coverage tally.
+    fn count(&mut self, lease: usize, more: Row, case: &'static str) {
         let (bill, today) = (&self.bills[&lease], self.periods.get(&DAYS));
         let resource = &self.resources[bill.resource];
         let billing = &resource.spec.billing;
@@ -130,13 +144,16 @@ impl Model {
         for_month.into_iter().for_each(|more| self.add_to_month(key, more));
         self.bills.get_mut(&lease).unwrap().posted =
             Some((key, more, is_daily, for_month.is_some()));
-        self.covered_cases.push(kind);
+        self.covered_cases.push(case);
     }
 
+    /// Returns true if a resource keeps usage rows. From level 6 on, prices suffice for monthly
+    /// rows.
     pub(super) fn keeps_usage(&self, billing: &Billing) -> bool {
         billing.usage_days > 0 || (self.level > 5 && !billing.prices.is_empty())
     }
 
+    /// Returns the time `days` days after the end of today, rounded up to a minute.
     fn expiry(&self, days: u64) -> u64 {
         let today = self.periods.get(&DAYS);
         let day_ends = today.map_or(self.now + DAY_US, |today| today.ends.max(self.now));
@@ -155,6 +172,8 @@ impl Model {
     }
 
     fn add_to_month(&mut self, (resource, lane, day): Key, more: Row) {
+        // A row outlasts its month by 397 days, the longest 13 months. Without a date, assume that
+        // 30 days of the month remain.
         let until = self.expiry(397 + day.map_or(30, |day| month(day).1.abs_diff(day)));
         let key = (resource, lane, day.map(|day| month(day).0));
         let (row, expiry) = self.months.entry(key).or_default();

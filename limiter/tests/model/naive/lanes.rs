@@ -14,7 +14,8 @@ const UNIT: u64 = 12;
 /// Virtual times by priority.
 type Times = BTreeMap<u8, u64>;
 
-/// A waiter's priority, virtual finish time and number. The lowest goes first.
+/// A waiter's position in the fair order, as (priority, virtual finish time, lease). The lowest
+/// goes first.
 type Turn = (u8, u64, usize);
 
 /// The lanes of a resource. Their counters are never evicted.
@@ -22,6 +23,7 @@ type Turn = (u8, u64, usize);
 pub struct Lanes {
     /// True while the resource keeps virtual times.
     pub is_on: bool,
+    /// The resource's virtual times: the highest finish times of the grants that were made in turn.
     clock: Times,
     by_name: BTreeMap<&'static str, Lane>,
     /// The counters of ceilings and reserves, by lane, part and limit name.
@@ -31,6 +33,7 @@ pub struct Lanes {
 #[derive(Debug, Default)]
 struct Lane {
     times: Times,
+    /// True if a ceiling blocks the lane's first waiter.
     is_blocked: bool,
     idle_since: Option<u64>,
 }
@@ -93,6 +96,7 @@ impl Model {
         ready
     }
 
+    /// Returns true if `turn` comes before the turn of every other lane that is ready.
     fn is_next(&self, id: usize, turn: Turn, lane: &str) -> bool {
         let is_other_lane = |other: &&Turn| self.leases[other.2].acquire.lane != lane;
         self.ready(id).iter().filter(is_other_lane).all(|other| turn < *other)
@@ -105,6 +109,8 @@ impl Model {
 
     /// Returns true if a new request can be granted without queueing.
     pub(super) fn admits(&self, id: usize, acquire: &Acquire) -> bool {
+        // The request must have a higher priority than all waiters of its lane. As the newest
+        // request it loses every tie, so `usize::MAX` stands for its lease.
         let is_behind = |lease: &usize| acquire.priority < self.leases[*lease].acquire.priority;
         let is_next = || self.is_next(id, self.turn(id, usize::MAX, acquire, true), acquire.lane);
         self.first_deferred(id).is_none()
@@ -113,7 +119,8 @@ impl Model {
             && (self.fits_reserve(id, acquire) || (is_next() && self.fits_in_turn(id, acquire)))
     }
 
-    /// The waiter to grant next, and whether it fits.
+    /// Returns the waiter to grant next, and whether it fits. A waiter that fits its lane's reserve
+    /// goes first, even out of turn.
     pub(super) fn next_waiter(&self, id: usize) -> Option<(usize, bool)> {
         let ready: Vec<_> = self.ready(id).iter().map(|turn| turn.2).collect();
         let reserved =
@@ -170,7 +177,7 @@ impl Model {
     }
 
     /// Charges the lane of a permit. A permit always advances its lane's virtual time, even out of
-    /// turn. It is older than all waiters, so it wins a tie.
+    /// turn. It is older than all waiters, so it counts as lease 0 and wins a tie.
     fn charge_lane_for_permit(&mut self, id: usize, lease: usize, acquire: &Acquire) {
         let has_same_priority =
             |other: &usize| self.leases[*other].acquire.priority == acquire.priority;
@@ -185,11 +192,13 @@ impl Model {
         }
     }
 
+    /// Corrects a lane's virtual time when a report changes a lease's usage from `before` to
+    /// `after`. A grant out of turn did not advance the virtual time, so it gets no refund.
     pub(super) fn correct_virtual_time(&mut self, lease: usize, before: u64, after: u64) {
         let lease = &self.leases[lease];
         let (id, Acquire { lane, priority, .. }) = (lease.resource, lease.acquire.clone());
-        let is_free = after < before && lease.is_out_of_turn;
-        if !self.resources[id].lanes.is_on || after == before || is_free {
+        let skips_refund = after < before && lease.is_out_of_turn;
+        if !self.resources[id].lanes.is_on || after == before || skips_refund {
             return;
         }
         let [before, after] = [before, after].map(|load| self.virtual_cost(id, lane, load));
@@ -216,10 +225,13 @@ impl Model {
 
             let Lanes { clock, by_name, parts, .. } = &mut self.resources[id].lanes;
             let lane = by_name.entry(name).or_default();
+            // A lane gets no credit for the time in which a ceiling blocked it.
             if std::mem::replace(&mut lane.is_blocked, is_blocked) && !is_blocked {
                 self.covered_cases.push("lane unblocked");
                 clock.iter().for_each(|(priority, time)| raise(&mut lane.times, *priority, *time));
             }
+            // An idle lane keeps only the times that are ahead of the resource's, and only for 60
+            // s.
             match lane.idle_since {
                 _ if has_leases => lane.idle_since = None,
                 None => {

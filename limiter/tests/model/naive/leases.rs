@@ -6,6 +6,7 @@ use super::{Lease, LeaseEvent, LeaseStage, Model, Presence, Progress, Response};
 use crate::steps::{Acquire, Report};
 
 impl Model {
+    /// Handles an acquire. A retry attaches to the lease that its request already has.
     pub(super) fn acquire(&mut self, acquire: &Acquire, call: u64) -> Response {
         if let Some(lease) = self.lease_of_request(acquire.request) {
             if self.leases[lease].acquire != *acquire {
@@ -32,6 +33,7 @@ impl Model {
         lease.map_or_else(|rejection| rejection, |lease| self.acquired(lease))
     }
 
+    /// Returns the response to an acquire, according to the current stage of its lease.
     pub(super) fn acquired(&self, lease: usize) -> Response {
         match self.leases[lease].visible_stage() {
             LeaseStage::Waiting => Response::Waiting(lease),
@@ -40,7 +42,8 @@ impl Model {
         }
     }
 
-    /// Returns true if a resource grants a request at once, and false if it queues it.
+    /// Decides a new request on one resource. Returns `Ok(true)` if it can be granted at once,
+    /// `Ok(false)` if it can be queued, and otherwise the rejection.
     pub(super) fn admission(&mut self, id: usize, acquire: &Acquire) -> Result<bool, Response> {
         if let Some(response) = self.permanent_rejection_in_lane(id, acquire) {
             return Err(response);
@@ -137,6 +140,12 @@ impl Model {
         lease
     }
 
+    /// Releases a held lease, or cancels a waiter. A lease that is reported as unused lapses
+    /// instead. The first release of an expired lease returns `Expired`, but from level 4 on its
+    /// report still counts.
+    ///
+    /// On a bucket with overdraft, the unused units may exceed the backlog. The rest (`surplus`) is
+    /// then refunded as further waiters are granted, and whatever remains is dropped.
     pub(super) fn release(&mut self, request: u64, report: &Report) -> Response {
         let Some(lease) = self.target(request) else { return Response::NoLease };
         let id = self.leases[lease].resource;
@@ -211,6 +220,8 @@ impl Model {
         response
     }
 
+    /// Applies a report to a held lease and restarts its TTL, unless the extend has only a report
+    /// and no `ttl_ms`. An extend also proves that the client has received the lease.
     pub(super) fn extend(
         &mut self,
         request: u64,

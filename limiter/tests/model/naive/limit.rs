@@ -1,4 +1,11 @@
 //! A limit in the model. It stores its whole history, and recomputes the usage for every query.
+//!
+//! A token bucket is modelled as a leaky bucket: charges join a queue, the *backlog*, which drains
+//! at the rate of the quota. *Scaled* amounts are units multiplied by the window in microseconds,
+//! so that the bucket drains by exactly `quota` per microsecond.
+//!
+//! An *observation* is the remaining quota that a provider reports. With *overdraft*, a bucket
+//! without a backlog grants a cost of up to its quota, even if that exceeds its burst.
 
 use crate::steps::{Cost, Kind, Limit, Load};
 
@@ -35,6 +42,7 @@ pub struct TrackedLimit {
     /// A copy of the limit that also includes the debits from observations (the remaining quota
     /// that a provider reports), and the time at which those debits end.
     debited: Option<(Box<TrackedLimit>, Option<u64>)>,
+    /// The quota that the provider last reported.
     pub provider_limit: Option<u64>,
 }
 
@@ -63,10 +71,12 @@ pub fn cost_of(cost: Cost, load: &Load) -> u64 {
     }
 }
 
+/// Returns the most units that can be free at once: a bucket's burst, or else the quota.
 pub fn capacity(limit: &Limit) -> u64 {
     if limit.kind == Kind::Bucket { limit.burst.unwrap_or(limit.quota) } else { limit.quota }
 }
 
+/// Returns the largest cost that one request may have.
 pub fn max_cost(limit: &Limit) -> u64 {
     if limit.overdraft { capacity(limit).max(limit.quota) } else { capacity(limit) }
 }
@@ -88,6 +98,7 @@ impl TrackedLimit {
         Self {
             spec,
             uid,
+            // Each `uid` has its own range of history ids.
             history_id: uid << 32,
             surplus: 0,
             history: vec![(now, HistoryEntry::Quota { quota })],
@@ -155,7 +166,7 @@ impl TrackedLimit {
         (self.debit(u64::try_from(excess).unwrap_or(0), now), slack)
     }
 
-    /// Like [`Tracked::lower_to`], but the debit ends at the time `ends`, if that is set.
+    /// Like [`Self::lower_to`], but the debit ends at the time `ends`, if that is set.
     pub fn observe(&mut self, free: i128, ends: Option<u64>, now: u64) {
         self.debited_mut(now);
         let (mut debited, mut until) = self.debited.take().unwrap_or_else(|| {
@@ -189,6 +200,7 @@ impl TrackedLimit {
         let mut queue: Vec<(Option<usize>, u128)> = Vec::new();
         let (mut previous_at, mut quota) = (0, 0);
 
+        // The extra entry adds nothing. It only drains the bucket up to `now`.
         for (at, entry) in
             self.history.iter().chain(std::iter::once(&(now, HistoryEntry::Carry { scaled: 0 })))
         {
@@ -242,6 +254,7 @@ impl TrackedLimit {
         self.own_used(held, now).max(self.debited(now).map_or(0, |debited| debited.used(0, now)))
     }
 
+    /// Like [`Self::used`], but without the debits from observations.
     fn own_used(&self, held: u64, now: u64) -> u64 {
         match self.spec.kind {
             Kind::Concurrency => held,
@@ -323,13 +336,15 @@ impl TrackedLimit {
         }
     }
 
+    /// Charges a grant, and asserts that the grants stay within the algorithm's bound.
     pub fn charge(&mut self, lease: usize, units: u64, now: u64) -> Charged {
         self.grants.push((now, lease, units));
         self.check_bound();
         self.count(lease, units, now)
     }
 
-    /// Charges as many units as the debt cap allows. The history with observations has its own cap.
+    /// Charges as many units as the debt cap allows (see [`Self::debitable`]). The copy with the
+    /// debits from observations applies its own cap.
     pub fn overdraw(&mut self, lease: usize, units: u64, now: u64) -> Charged {
         self.debited_mut(now).map(|debited| debited.overdraw(lease, units, now));
         let units = units.min(self.debitable(now));
@@ -414,6 +429,7 @@ impl TrackedLimit {
         self.drop_drained_debits(now);
     }
 
+    /// Returns the units of a lease's charge that have not yet drained or left the window.
     fn refundable(&self, lease: usize, now: u64) -> u64 {
         match self.spec.kind {
             Kind::Window | Kind::Fixed(_) => self
@@ -506,6 +522,7 @@ impl TrackedLimit {
             }
             (Kind::Window, Kind::Window) => {
                 let segment_us = window_us(&old).div_ceil(64);
+                // A window knows only the segment of a charge, so assume its latest possible time.
                 let latest = |at: u64| ((at / segment_us) * segment_us + segment_us - 1).min(now);
                 let live_charges = before.live_charges(now).into_iter();
                 live_charges

@@ -1,8 +1,13 @@
 //! A naive reference model of the limiter. It uses plain vectors, has no indexes or timer queues,
-//! and shares no code with the core.
+//! and shares no code with the *core*, the real limiter.
 //!
 //! It predicts the outcome of each command and the events of every lease. Its work per entry is
 //! unbounded, but the sequences are too short to reach the core's bounds.
+//!
+//! A log entry is applied by `begin`, then `apply_command` for each command, and then `end`. Times
+//! are microseconds of log time, unless a name ends in `_ms`. Leases and resources are identified
+//! by their index in `Model::leases` and `Model::resources`. A *request* is a number that stands
+//! for an idempotency key, and a *call* numbers one attempt of a request.
 
 pub mod bill;
 mod blocks;
@@ -47,11 +52,14 @@ pub enum LeaseStage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Presence {
     Attached,
+    /// The client has disconnected, but its waiter can still be granted.
     Detached,
+    /// The client has disconnected, and the queue skips its waiter until the client returns.
     PassedOver,
 }
 
-/// The outcome of a command, without the values that are estimates.
+/// The outcome of a command, without the values that are estimates, such as a retry delay. A
+/// `usize` is a lease, and the strings name limits unless noted otherwise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
     Waiting(usize),
@@ -61,6 +69,7 @@ pub enum Response {
     WaitTimeout,
     LoadExceeds(String),
     DimensionNeeded(String),
+    /// The idempotency key was already used for a different command.
     Conflict,
     NoResource,
     NoLease,
@@ -74,6 +83,7 @@ pub enum Response {
         debited: Vec<(String, u64)>,
     },
     Extended(usize),
+    /// The response to a reattach or a recharge: the lease, and the stage that its client sees.
     Attended(usize, LeaseStage),
     Put {
         created: bool,
@@ -83,19 +93,23 @@ pub enum Response {
         version: u64,
     },
     Deleted,
+    /// The resource's actual version, or `None` if it does not exist.
     WrongVersion(Option<u64>),
     Invalid,
     Paused,
     Malformed,
+    /// An acknowledgement without a result.
     Noted,
     LaneFull(Vec<String>),
     IsInstance,
     TemplateInUse,
+    /// The name of a pool's resource that does not exist.
     NoMember(String),
     /// The budget that rejected the request, and its rejection.
     Budget(String, Box<Response>),
     Unpriced,
-    /// The rejections by a pool's resources. Estimates decide which one is reported.
+    /// The rejections by a pool's resources. The core may report any one of them, because its
+    /// choice depends on estimates.
     OneOf(Vec<Response>),
     /// The leases that were created for settled or adopted permits.
     Permits(Vec<usize>),
@@ -106,8 +120,10 @@ pub enum Response {
 pub enum LeaseEvent {
     Queued,
     Granted,
+    /// A grant was delivered late, so it was refunded and waits to be charged again.
     Deferred,
     Recharged,
+    /// A pool's lease left one of its queues.
     Withdrawn,
     Ended(LeaseStage),
 }
@@ -128,6 +144,7 @@ pub struct Lease {
     pub ttl_ms: u64,
     /// The time at which a held lease expires.
     pub deadline: u64,
+    /// The call whose disconnect detaches the lease, or 0 if no disconnect does.
     call: u64,
     pub presence: Presence,
     /// True if the queue has ever skipped this lease because its client had disconnected.
@@ -137,6 +154,7 @@ pub struct Lease {
     charges: BTreeMap<&'static str, Charged>,
     /// The reason why a waiting lease ended, as reported to its request.
     reason: Option<Response>,
+    /// The response to its release, which a repeated release gets too.
     released: Option<Response>,
     pub ended_at: u64,
     pub is_evicted: bool,
@@ -144,6 +162,7 @@ pub struct Lease {
     /// The other resources in whose queues a pool's lease waits, besides `resource`.
     pub pool: Option<Vec<usize>>,
     lane_charges: Vec<Charged>,
+    /// True if it was granted from its lane's reserve while it was not the lane's turn.
     is_out_of_turn: bool,
     /// `Some` if the lease was granted from a block. `salt` is then the salt of that block.
     pub permit: Option<Permit>,
@@ -166,7 +185,7 @@ pub struct Resource {
     /// True if the core has evicted this instance. The model keeps its usage, so only puts, deletes
     /// and `rank` may depend on this.
     pub is_evicted: bool,
-    /// Resources that are due at the same time are settled in the order of their creation.
+    /// The order of creation, in which resources that are due at the same time are advanced.
     rank: u64,
     /// True until the waiters have been checked against a new spec.
     is_changed: bool,
@@ -191,11 +210,13 @@ struct RememberedRequest {
     command: Command,
     response: Response,
     at: u64,
+    /// True if the retention has been restarted, which happens at most once.
     renewed: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct Model {
+    /// The feature level, which selects the version of the rules.
     pub level: u32,
     pub now: u64,
     pub leases: Vec<Lease>,
@@ -214,8 +235,10 @@ pub struct Model {
     resources_created: u64,
     /// The current periods, by period length and time zone.
     periods: BTreeMap<(u64, &'static str), Period>,
-    /// The resources that have yet to be settled because a pool's lease changed them.
+    /// The resources that have yet to be advanced, because a pool's lease or a charge to a budget
+    /// has changed them.
     touched: VecDeque<usize>,
+    /// The count of log entries so far, which is also the number of the current entry.
     entries: u64,
     /// The count of lease numbers that were issued or reserved.
     numbers: u64,
@@ -226,6 +249,7 @@ pub struct Model {
     pub block_targets: Vec<Block>,
     /// The bill of each granted lease, by lease.
     pub bills: BTreeMap<usize, Bill>,
+    /// Daily usage rows.
     pub rows: Rows,
     /// Monthly rows, by the first day of their month.
     pub months: Rows,
@@ -238,6 +262,9 @@ impl Model {
 
     /// Begins a log entry: advances the time, and runs the timers that are due.
     pub fn begin(&mut self, stamp: u64) {
+        // A gap of more than 5 s may mean that the previous entry was committed late. Restart the
+        // retention of the changes from the last 5 s before the gap, so that retries still find
+        // them.
         if self.level > 3 && stamp > self.now + 5_000_000 {
             for request_record in &mut self.remembered {
                 if !request_record.renewed && request_record.at + 5_000_000 >= self.now {
@@ -249,19 +276,21 @@ impl Model {
         self.entries += 1;
         self.events.clear();
         self.run_block_timers();
-        self.settle_all();
+        self.advance_all();
         self.sweep_rows();
     }
 
-    fn settle_all(&mut self) {
+    fn advance_all(&mut self) {
         let mut ids: Vec<_> = (0..self.resources.len()).collect();
         ids.sort_by_key(|id| self.resources[*id].rank);
-        ids.into_iter().for_each(|id| self.settle_with_dependents(id));
+        ids.into_iter().for_each(|id| self.advance_with_dependents(id));
     }
 
-    /// Evicts at most `steps` old records at the end of an entry.
-    pub fn end(&mut self, steps: usize) {
-        for _ in 0..steps {
+    /// Ends a log entry: evicts at most `max_records` ended leases and stored changes that are at
+    /// least 60 s old, oldest first. An expired lease whose bill awaits a usage report is archived
+    /// instead, and is evicted 10 minutes after it ended.
+    pub fn end(&mut self, max_records: usize) {
+        for _ in 0..max_records {
             let lease = (0..self.leases.len())
                 .filter(|id| self.is_evictable(*id))
                 .min_by_key(|id| self.leases[*id].ended_at);
@@ -346,11 +375,12 @@ impl Model {
         is_possible && limit.fits(needed + reserved, self.held_cost(id, name), self.now)
     }
 
-    /// Returns the units that must be free. A load of 0 needs one free unit, which is not charged.
+    /// Returns the units that must be free. From level 2 on, a cost of 0 needs one free unit, which
+    /// is not charged. Limits on spend are exempt.
     fn needed(&self, limit: &Limit, load: &Load) -> u64 {
         let cost = cost(limit, load);
-        let is_mentioned = limit.cost != Cost::Spend;
-        if self.level > 1 && is_mentioned { cost.max(1) } else { cost }
+        let needs_one_unit = limit.cost != Cost::Spend;
+        if self.level > 1 && needs_one_unit { cost.max(1) } else { cost }
     }
 
     /// Returns the rejection for a load that no lane can ever be granted.
@@ -377,6 +407,7 @@ impl Model {
         self.events.push((ended.resource, lease, LeaseEvent::Ended(stage)));
     }
 
+    /// Makes a lease held, and charges its lane, the resource's limits and the budgets.
     fn grant(&mut self, lease: usize, was_queued: bool) {
         self.charge_lane(lease, was_queued);
         let granted = &mut self.leases[lease];
@@ -387,6 +418,9 @@ impl Model {
         }
         granted.deadline = self.now + granted.ttl_ms * 1000;
         granted.progress.charged_at = self.now;
+        // A grant lapses unless it is claimed in time. A disconnected client has `claim_ms` for
+        // that. From level 6 on, a connected waiter has its TTL, if the charge would outlast the
+        // TTL.
         if granted.presence != Presence::Attached {
             granted.presence = Presence::Attached;
             granted.claim_until = Some(self.now + self.resources[resource].spec.claim_ms * 1000);
@@ -397,6 +431,7 @@ impl Model {
             let units = cost(&limit.spec, &granted.acquire.load);
             let charge = match granted.permit {
                 None | Some(Permit::Reserved) => limit.charge(lease, units, self.now),
+                // The load of an adopted permit is unknown, and is charged when it is settled.
                 Some(Permit::Adopted) if limit.spec.kind != Kind::Concurrency => {
                     limit.count(lease, 0, self.now)
                 }
@@ -423,7 +458,7 @@ impl Model {
             let lease = &mut self.leases[lease];
             lease.claim_until.take_if(|at| *at == lease.deadline);
         }
-        self.settle_touched();
+        self.advance_touched();
         response
     }
 
@@ -443,10 +478,10 @@ impl Model {
                 for (request, call) in calls {
                     let Some(lease) = self.target(*request) else { continue };
                     let id = self.leases[lease].resource;
-                    let is_last = *call != 0 && self.leases[lease].call == *call;
-                    if *for_good && is_last {
+                    let is_current_call = *call != 0 && self.leases[lease].call == *call;
+                    if *for_good && is_current_call {
                         self.abandon(*request);
-                    } else if is_last {
+                    } else if is_current_call {
                         self.detach(lease);
                     }
                     self.grant_waiters(id);
@@ -485,6 +520,8 @@ impl Model {
         }
     }
 
+    /// Cancels waiters, and ends the grants that no client has received. Starts at the back of the
+    /// queue, because cancelling the head first could grant one of the other waiters.
     fn cancel(&mut self, requests: &[u64]) -> Response {
         let order = |id: usize| {
             let lease = &self.leases[id];
@@ -497,11 +534,11 @@ impl Model {
         let leases = requests.iter().filter_map(|request| self.target(*request));
         let mut leases: Vec<_> = leases.map(order).collect();
         leases.sort_unstable();
-        for (waited, _, id) in leases.into_iter().rev() {
+        for (waiting_priority, _, id) in leases.into_iter().rev() {
             let lease = &self.leases[id];
             let resource = lease.resource;
             let undelivered = lease.progress.deferral.is_some() && lease.call != 0;
-            if waited.is_some() || lease.claim_until.is_some() || undelivered {
+            if waiting_priority.is_some() || lease.claim_until.is_some() || undelivered {
                 self.abandon(lease.acquire.request);
             }
             self.grant_waiters(resource);
@@ -526,6 +563,7 @@ impl Model {
         self.targets.get(&request).copied().filter(|lease| !self.leases[*lease].is_evicted)
     }
 
+    /// Gives a waiter another 15 s before it is cancelled for lack of a keepalive.
     fn keep_alive(&mut self, lease: Option<usize>) {
         if let Some(lease) = lease.filter(|lease| self.leases[*lease].stage == LeaseStage::Waiting)
         {

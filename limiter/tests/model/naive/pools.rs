@@ -1,4 +1,8 @@
 //! Pools: one lease that waits in several queues.
+//!
+//! A grant or a rejection on one resource of a pool can unblock the waiters of the others. The
+//! affected resources are therefore queued in `Model::touched`, and then *advanced*: their overdue
+//! leases end, and the waiters that fit are granted.
 
 use super::{Lease, LeaseEvent, LeaseStage, Model, Response};
 use crate::steps::Acquire;
@@ -9,15 +13,17 @@ impl Lease {
         std::iter::once(self.resource).chain(self.pool.iter().flatten().copied()).collect()
     }
 
+    /// Returns true if the lease belongs to the resource `id`.
     pub fn is_in(&self, id: usize) -> bool {
         self.resource == id || self.pool.as_ref().is_some_and(|others| others.contains(&id))
     }
 }
 
-/// Returns true for a rejection that is not retryable.
-pub(super) fn is_final(rejection: &Response) -> bool {
+/// Returns true for a rejection that is not retryable, unlike a full limit, a full queue or a
+/// pause.
+pub(super) fn is_permanent(rejection: &Response) -> bool {
     match rejection {
-        Response::Budget(_, fault) => is_final(fault),
+        Response::Budget(_, cause) => is_permanent(cause),
         Response::LimitExceeded(_)
         | Response::QueueFull(_)
         | Response::LaneFull(_)
@@ -27,6 +33,11 @@ pub(super) fn is_final(rejection: &Response) -> bool {
 }
 
 impl Model {
+    /// Acquires from a pool, whose members are `acquire.resource` and then its alternatives.
+    ///
+    /// The first member that is free grants the lease. Otherwise the lease waits in the queue of
+    /// every member that accepts it. If all members reject it, returns the rejections of which the
+    /// core must report one.
     pub(super) fn acquire_any(&mut self, acquire: &Acquire, call: u64) -> Response {
         let mut ids = Vec::new();
         for name in std::iter::once(&acquire.resource).chain(&acquire.alternatives) {
@@ -41,15 +52,17 @@ impl Model {
         let mut wait_ms = 0;
         for id in &ids {
             match self.admission(*id, acquire) {
+                // This member can grant the request at once.
                 Ok(true) => {
                     self.covered_cases
                         .extend((*id != ids[0]).then_some("granted by an alternative"));
                     return Response::Held(self.accept(acquire, call, &[*id], true));
                 }
+                // This member can queue the request, but a later one may still be free.
                 Ok(false) => queues.push(*id),
                 Err(rejection) => {
-                    // The `max_wait_ms` of a member that rejects the request early still counts
-                    // toward the pool's maximum wait.
+                    // A member that rejects the request early (`fail_fast`) still contributes its
+                    // `max_wait_ms` to the pool's maximum wait.
                     if matches!(rejection, Response::LimitExceeded(_) | Response::Paused) {
                         wait_ms =
                             wait_ms.max(acquire.wait_ms.min(self.resources[*id].spec.max_wait_ms));
@@ -65,15 +78,16 @@ impl Model {
         if !queues.is_empty() {
             let lease = self.accept(acquire, call, &queues, false);
             self.leases[lease].until = self.leases[lease].until.max(self.now + wait_ms * 1000);
-            self.settle_touched();
+            self.advance_touched();
             return self.acquired(lease);
         }
 
-        // Prefer a retryable rejection, which is more useful to the client.
-        if rejections.iter().all(is_final) {
+        // Prefer the retryable rejections, which are more useful to the client. If there are none,
+        // expect the first member's rejection.
+        if rejections.iter().all(is_permanent) {
             rejections.truncate(1);
         } else {
-            rejections.retain(|rejection| !is_final(rejection));
+            rejections.retain(|rejection| !is_permanent(rejection));
         }
         Response::OneOf(rejections)
     }
@@ -88,7 +102,7 @@ impl Model {
         }
     }
 
-    /// Makes a pool's lease an ordinary waiter of one resource.
+    /// Withdraws a pool's lease from every queue except that of `kept`, which then sets its TTL.
     pub(super) fn leave_pool(&mut self, lease: usize, kept: usize) {
         if self.leases[lease].pool.is_none() {
             return;
@@ -102,6 +116,7 @@ impl Model {
         lease.pool = None;
     }
 
+    /// Removes a pool's lease from the queue of the resource `id`.
     fn withdraw(&mut self, lease: usize, id: usize) {
         let mut others = self.leases[lease].resource_ids();
         others.retain(|other| *other != id);
@@ -111,22 +126,23 @@ impl Model {
         self.touched.push_back(id);
     }
 
-    /// Marks every resource of a pool's lease as needing to be settled.
+    /// Marks every resource of a pool's lease to be advanced. Does nothing for other leases.
     pub(super) fn touch_pool(&mut self, lease: usize) {
         if self.leases[lease].pool.is_some() {
             self.touched.extend(self.leases[lease].resource_ids());
         }
     }
 
-    /// Settles a resource, and then every other resource that is affected as a result.
-    pub(super) fn settle_with_dependents(&mut self, id: usize) {
+    /// Advances a resource, and then every other resource that is affected as a result.
+    pub(super) fn advance_with_dependents(&mut self, id: usize) {
         self.touched.push_back(id);
-        self.settle_touched();
+        self.advance_touched();
     }
 
-    pub(super) fn settle_touched(&mut self) {
+    /// Advances the marked resources, including those that are marked in the process.
+    pub(super) fn advance_touched(&mut self) {
         while let Some(id) = self.touched.pop_front() {
-            self.settle(id);
+            self.advance(id);
         }
     }
 }

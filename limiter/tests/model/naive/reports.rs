@@ -1,4 +1,7 @@
 //! Usage reports, feedback, pauses and recharges.
+//!
+//! A grant that is delivered late is *deferred*: its charges are refunded, and it waits until it
+//! can be *recharged*, that is, charged again at the current time.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +10,15 @@ use super::shares::Correction;
 use super::{Lease, LeaseEvent, LeaseStage, Model};
 use crate::steps::{Cost, Kind, Load, Report, TrueUp, Used};
 
+/// Units by limit name.
 type Amounts = Vec<(String, u64)>;
 
+/// The state of a lease after its grant: its delivery, its reports and its recharges.
 #[derive(Debug, Clone, Default)]
 pub struct Progress {
     pub charged_at: u64,
     pub is_delivered: bool,
+    /// True if the lease was released after it had expired.
     pub released_late: bool,
     /// True if the lease is retained only so that it can accept a late usage report.
     pub is_archived: bool,
@@ -23,6 +29,7 @@ pub struct Progress {
     reports: Vec<Used>,
     /// The usage that has already been charged or debited, by limit uid.
     pub counted: BTreeMap<u64, u64>,
+    /// The last `throttled` report that took effect, as (end of the pause, `retry_after_ms`).
     throttled: Option<(u64, Option<u64>)>,
     /// The scalar usage according to the last report that had one.
     total: Option<u64>,
@@ -32,6 +39,7 @@ pub struct Progress {
 pub struct Pause {
     pub manual_until: u64,
     throttled_until: u64,
+    /// The length of the last pause without `retry_after_ms`. The next such pause is twice as long.
     backoff_ms: u64,
 }
 
@@ -85,6 +93,8 @@ impl Model {
         self.now < self.resources[id].pause.until()
     }
 
+    /// Returns true if a report gives the remaining quota of a limit that is not one of the
+    /// resource's rate limits.
     pub(super) fn is_malformed(&self, id: usize, report: &Report) -> bool {
         report.observed.is_some_and(|(name, _)| {
             self.resources[id]
@@ -94,19 +104,22 @@ impl Model {
         })
     }
 
-    /// Applies a report; returns the refunds and the debits for its usage.
+    /// Applies a report, and returns the (refunds, debits) for its usage. Unused units are refunded
+    /// only if `may_refund`.
     pub(super) fn report(
         &mut self,
         lease: usize,
         report: &Report,
-        refunds: bool,
+        may_refund: bool,
     ) -> (Amounts, Amounts) {
         if let (Some((name, _)), Some(quota)) = (report.observed, report.limit) {
             let limits = &mut self.resources[self.leases[lease].resource].limits;
             limits.get_mut(name).unwrap().note_provider_limit(quota, self.now);
         }
-        let corrections =
-            report.counted.or(report.used).map(|used| self.true_up(lease, used, report, refunds));
+        let corrections = report
+            .counted
+            .or(report.used)
+            .map(|used| self.true_up(lease, used, report, may_refund));
         if let Some(retry_after_ms) = report.throttled {
             self.throttle(lease, retry_after_ms);
         }
@@ -116,6 +129,8 @@ impl Model {
         corrections.unwrap_or_default()
     }
 
+    /// Lowers a limit's free units to the `remaining` quota that the provider reports, less the
+    /// headroom. From level 5 on, that debit can end, for example after `reset_ms`.
     fn observe(&mut self, lease: usize, name: &str, remaining: u64, reset_ms: Option<u64>) {
         let latest = (self.level > 4).then(|| self.observation_holds_until(lease, name)).flatten();
         let ends = reset_ms.map(|ms| self.now + ms * 1000).into_iter().chain(latest).min();
@@ -142,15 +157,19 @@ impl Model {
         }
     }
 
+    /// Corrects the charges of the lease `id` and of its lane to the usage `used`. Returns the
+    /// (refunds, debits).
     fn true_up(
         &mut self,
         id: usize,
         used: Used,
         report: &Report,
-        refunds: bool,
+        may_refund: bool,
     ) -> (Amounts, Amounts) {
         let lease = &mut self.leases[id];
-        let mut of_lane = BTreeMap::new();
+        let mut lane_corrections = BTreeMap::new();
+        // `used` may be the report's `counted`, which applies only to windows of up to
+        // `counted_window_ms`. Longer windows count the real usage.
         let real = report.used.map(|real| [&lease.progress.reports[..], &[real]].concat());
         lease.progress.reports.push(used);
         let (mut refunded, mut debited) = (Vec::new(), Vec::new());
@@ -176,20 +195,21 @@ impl Model {
             if actual > counted {
                 let units = limit.debit(actual - counted, self.now);
                 debited.push(((*name).to_owned(), units));
-                of_lane.insert(*name, Correction::Debit(units));
+                lane_corrections.insert(*name, Correction::Debit(units));
                 lease.progress.counted.insert(limit.uid, actual);
-            } else if refunds && actual < charged && limit.spec.true_up == TrueUp::Both {
+            } else if may_refund && actual < charged && limit.spec.true_up == TrueUp::Both {
                 let units = limit.refund_unused(charge.unwrap(), charged - actual, self.now);
                 refunded.push(((*name).to_owned(), units));
-                of_lane.insert(*name, Correction::Unused(charged - actual));
+                lane_corrections.insert(*name, Correction::Unused(charged - actual));
             }
         }
 
         let (load, known) = (lease.acquire.load.total(), lease.progress.total);
         lease.progress.total = lease.actual(Cost::Load).or(known);
-        let total = lease.progress.total.map(|total| if refunds { total } else { total.max(load) });
+        let total =
+            lease.progress.total.map(|total| if may_refund { total } else { total.max(load) });
         self.open_lane(self.leases[id].resource, self.leases[id].acquire.lane);
-        self.correct_lane(id, |limit| of_lane.get(limit).copied());
+        self.correct_lane(id, |limit| lane_corrections.get(limit).copied());
         if let Some(total) = total {
             self.correct_virtual_time(id, known.unwrap_or(0).max(load), total);
         }
@@ -198,6 +218,9 @@ impl Model {
         (refunded, debited)
     }
 
+    /// Pauses a lease's resource after a `throttled` report, for `retry_after_ms` if it is set.
+    /// Otherwise the pause starts at 1 s and doubles each time, until 10 s pass without a pause. A
+    /// lease's repeated report is ignored during its pause.
     fn throttle(&mut self, lease: usize, retry_after_ms: Option<u64>) {
         let (now, lease) = (self.now, &mut self.leases[lease]);
         let resource = &mut self.resources[lease.resource];
@@ -219,7 +242,8 @@ impl Model {
         lease.progress.throttled = Some((pause.throttled_until, retry_after_ms));
     }
 
-    /// Refunds and defers a grant that is delivered late, at most twice for each lease.
+    /// Refunds and defers a grant that is delivered late, at most twice for each lease. A grant is
+    /// late once it is older than both 250 ms and 1/20 of the window of a limit that it charged.
     pub(super) fn defer_if_late(&mut self, id: usize) {
         let (now, lease) = (self.now, &mut self.leases[id]);
         if lease.visible_stage() != LeaseStage::Held
@@ -244,6 +268,7 @@ impl Model {
             if let Some(limit) = resource.limits.get_mut(name) {
                 refunded.insert(limit.uid, limit.refund(charge, charge.units, now));
             }
+            // This matches no history, so the charge cannot be refunded again.
             charge.history_id = u64::MAX;
         }
         lease.progress.deferral = Some((lease.deadline - now, refunded));
@@ -290,6 +315,7 @@ impl Model {
             }
             for (name, limit) in &mut self.resources[resource].limits {
                 if limit.spec.kind != Kind::Concurrency {
+                    // Each recharge needs an owner that differs from the lease's earlier charges.
                     let owner = id + 1_000_000 * lease.progress.recharges;
                     lease
                         .charges
@@ -316,6 +342,8 @@ impl Model {
         }
     }
 
+    /// Ends a lease's deferral, if any, and resumes its TTL. Returns the refunded units by limit
+    /// uid.
     fn end_deferral(&mut self, id: usize) -> BTreeMap<u64, u64> {
         let lease = &mut self.leases[id];
         let Some((ttl_left, refunded)) = lease.progress.deferral.take() else {

@@ -1,4 +1,7 @@
 //! The ceilings and reserves of lanes, and the loads that they allow.
+//!
+//! A *part* is one lane's ceiling or reserve on one limit. The model counts it as a smaller copy of
+//! that limit, its *parent*.
 
 use super::limit::{TrackedLimit, capacity, cost, max_cost};
 use super::{LeaseStage, Model, Response};
@@ -21,8 +24,11 @@ pub struct Counter {
 /// A correction of a lease's charge under one limit.
 #[derive(Debug, Clone, Copy)]
 pub enum Correction {
+    /// Usage beyond the charge.
     Debit(u64),
+    /// Charged units that were not used.
     Unused(u64),
+    /// The grant lapsed or was deferred, so the whole charge is refunded.
     Undelivered,
 }
 
@@ -31,6 +37,7 @@ fn scaled(parent: &Limit, quota: u64) -> u64 {
     capacity(parent) * quota / parent.quota
 }
 
+/// Returns the spec of a part: its parent with a lower quota, and a proportionally lower burst.
 fn part_of(parent: &Limit, quota: u64) -> Limit {
     let quota = quota.min(parent.quota);
     let burst = (parent.kind == Kind::Bucket).then(|| scaled(parent, quota).max(1));
@@ -140,21 +147,25 @@ impl Model {
             return self.fits(id, name, needed);
         }
 
+        // Count the unused units of the other lanes' reserves as taken. `taken` is multiplied by
+        // `scale`, so that it keeps fractions of a unit.
         let (mut taken, scale) = limit.exact_usage(held, self.now);
-        let mut open = capacity(&limit.spec);
+        let mut unreserved = capacity(&limit.spec);
         for (reserve, held) in reserves {
             let withheld = scaled(&limit.spec, reserve.spec.quota);
             taken += (u128::from(withheld) * scale)
                 .saturating_sub(reserve.exact_usage(held, self.now).0);
-            open -= withheld;
+            unreserved -= withheld;
         }
         if limit.spec.overdraft {
-            needed = needed.min(open.max(1));
+            needed = needed.min(unreserved.max(1));
         }
+        // Blocks for fast grants reserve units too.
         needed += self.reserved(id, name);
         taken + u128::from(needed) * scale <= u128::from(capacity(&limit.spec)) * scale
     }
 
+    /// Returns true if the resource can grant a request now, provided that it is the lane's turn.
     pub(super) fn fits_in_turn(&self, id: usize, acquire: &Acquire) -> bool {
         let mut names = self.resources[id].limits.keys();
         !self.is_paused(id) && names.all(|name| self.fits_with_other_reserves(id, name, acquire))
@@ -188,7 +199,8 @@ impl Model {
         full.map(|(name, ..)| name).collect()
     }
 
-    /// Returns the limits and ceilings that a rejection names.
+    /// Returns the limits and ceilings that a rejection names, or `queue` if none of them blocks
+    /// the request.
     pub(super) fn violated(&self, id: usize, acquire: &Acquire) -> Vec<String> {
         let blocking = self.blocking(id, &acquire.load);
         let limits = self.resources[id].limits.keys().map(|name| (*name).to_owned());
@@ -200,6 +212,7 @@ impl Model {
         if violated.is_empty() { vec!["queue".to_owned()] } else { violated }
     }
 
+    /// Charges the lease `id` to the ceilings and reserves of its lane.
     pub(super) fn charge_parts(&mut self, id: usize) {
         let is_reserved = self.fits_reserve(self.leases[id].resource, &self.leases[id].acquire);
         let (now, lease) = (self.now, &mut self.leases[id]);
@@ -224,7 +237,8 @@ impl Model {
         }
     }
 
-    /// Charges a deferred lease again to its lane's ceilings and reserves of rate limits.
+    /// Charges the deferred lease `id` again to its lane's ceilings and reserves of rate limits.
+    /// `owner` identifies the new charges.
     pub(super) fn recharge_parts(&mut self, id: usize, owner: usize) {
         let (now, lease) = (self.now, &mut self.leases[id]);
         for ((lane, part, _), Counter { tracked, .. }) in

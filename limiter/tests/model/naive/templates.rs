@@ -1,5 +1,5 @@
-//! Templates. The model applies a template change to all instances at once, and never evicts an
-//! instance.
+//! Templates. The model applies a template change to all instances at once. When the core evicts an
+//! instance, the model only marks it as evicted, and keeps its usage.
 
 use super::{LeaseStage, Model};
 use crate::steps::{ALL_NAMES, TEMPLATES};
@@ -25,6 +25,7 @@ impl Model {
         ids.filter(|id| self.resources[*id].template == Some(template)).collect()
     }
 
+    /// Returns true if a resource has a waiting or a held lease.
     pub fn has_leases(&self, id: usize) -> bool {
         self.leases.iter().any(|lease| {
             let is_live = matches!(lease.stage, LeaseStage::Waiting | LeaseStage::Held);
@@ -32,6 +33,7 @@ impl Model {
         })
     }
 
+    /// Returns the resource `name`. If it is missing or evicted, instantiates it from its template.
     pub fn find_or_instantiate(&mut self, name: &'static str) -> Option<usize> {
         let found = self.find(name);
         if found.is_some_and(|id| !self.resources[id].is_evicted) {
@@ -72,6 +74,6 @@ impl Model {
                 self.adopt_template(id, template);
             }
         }
-        self.instances(template).into_iter().for_each(|id| self.settle_with_dependents(id));
+        self.instances(template).into_iter().for_each(|id| self.advance_with_dependents(id));
     }
 }

@@ -4,8 +4,9 @@ use super::shares::Correction;
 use super::{Lease, LeaseStage, Model, Presence, Response};
 
 impl Model {
-    /// Ends a resource's overdue leases, and then grants the waiters that fit.
-    pub(super) fn settle(&mut self, id: usize) {
+    /// Brings a resource up to the current time: ends its overdue leases, and then grants the
+    /// waiters that fit.
+    pub(super) fn advance(&mut self, id: usize) {
         if self.resources[id].deleted {
             return self.clear_deleted(id);
         }
@@ -45,6 +46,7 @@ impl Model {
                     self.end_lease(lease, LeaseStage::Expired, None);
                     self.expire_bill(lease);
                 }
+                // A waiter times out, or is cancelled if its keepalive ran out first.
                 _ if self.leases[lease].until <= self.leases[lease].alive_until => {
                     self.end_lease(lease, LeaseStage::TimedOut, Some(Response::WaitTimeout));
                 }
@@ -69,12 +71,14 @@ impl Model {
         }
     }
 
+    /// Rejects a waiter whose load can never be granted under the resource's current spec.
     fn reject_if_impossible(&mut self, lease: usize, id: usize) {
         if let Some(reason) = self.permanent_rejection_in_lane(id, &self.leases[lease].acquire) {
             self.reject(lease, id, reason);
         }
     }
 
+    /// Makes the queue skip a disconnected waiter until its client returns.
     fn pass_over(&mut self, lease: usize) {
         self.leases[lease].presence = Presence::PassedOver;
         self.leases[lease].passed_over = true;
@@ -100,7 +104,8 @@ impl Model {
         self.end_lease(lease, LeaseStage::Lapsed, None);
     }
 
-    /// Attaches another request to a lease.
+    /// Attaches a client's retry, with the call number `call`, to a lease. This claims a grant, and
+    /// returns a waiter that was passed over to the queue.
     pub(super) fn attach(&mut self, lease: usize, call: u64) {
         self.keep_alive(Some(lease));
         if !matches!(self.leases[lease].stage, LeaseStage::Waiting | LeaseStage::Held) {
@@ -114,8 +119,8 @@ impl Model {
         let claimed = self.leases[lease].claim_until.take().is_none();
         let old_presence = std::mem::replace(&mut self.leases[lease].presence, Presence::Attached);
 
-        // A lease that is held and claimed may belong to another client. If this request
-        // disconnects, that must not affect the other client.
+        // A lease that is held and claimed may belong to another client. If this call disconnects,
+        // that must not affect the other client, so store 0, which matches no call.
         if held && claimed && self.leases[lease].call != call {
             self.leases[lease].call = 0;
         } else if call != 0 || old_presence != Presence::Attached || !claimed {
@@ -132,7 +137,9 @@ impl Model {
         self.grant_waiters(id);
     }
 
-    /// Detaches a request that ended without a response.
+    /// Handles a client that disconnected before it got its response. A waiter keeps its position,
+    /// and a held lease lapses unless it is claimed within `claim_ms`. If `claim_ms` is 0, the
+    /// waiter is passed over, and the held lease lapses at once.
     pub(super) fn detach(&mut self, lease: usize) {
         let id = self.leases[lease].resource;
         let claim_ms = self.resources[id].spec.claim_ms;

@@ -26,7 +26,7 @@ pub fn lane_steps(seed: u64, commands: usize) -> Vec<Step> {
     steps_with(Features { lanes: true, ..Features::of(LEVEL_MAX, seed) }, LEVEL_MAX, seed, commands)
 }
 
-/// Generates steps with lanes that are valid at feature level 4.
+/// Generates steps with lanes that are valid at feature level 4, to test the upgrade from it.
 pub fn upgrade_steps(seed: u64, commands: usize) -> Vec<Step> {
     let features = Features { lanes: true, ..Features::of(LEVEL_SHARING, seed) };
     steps_with(features, LEVEL_SHARING, seed, commands)
@@ -34,7 +34,7 @@ pub fn upgrade_steps(seed: u64, commands: usize) -> Vec<Step> {
 
 /// Generates steps that cover every feature of level 5 or 6. They must not change, because tests
 /// pin their state digests.
-pub fn released_steps(level: u32, seed: u64, commands: usize) -> Vec<Step> {
+pub fn pinned_steps(level: u32, seed: u64, commands: usize) -> Vec<Step> {
     let [lanes, adaptive, billing, fail_fast] = [1, 2, 4, 8].map(|bit| seed & bit != 0);
     let features = Features { lanes, adaptive, billing, fail_fast, ..Features::of(level, seed) };
     steps_with(features, level, seed, if adaptive { 3 * commands } else { commands })
@@ -70,6 +70,7 @@ impl Dice {
         spec
     }
 
+    /// Replaces the limits with those of a typical LLM preset: requests, tokens and daily requests.
     fn make_preset(&mut self, spec: &mut Spec, [requests, tokens, daily]: [u64; 3]) {
         let window_ms = self.pick(&[1_000, 60_000]);
         let kind = self.pick(&[Kind::Bucket, Kind::Window]);
@@ -99,6 +100,7 @@ impl Dice {
 
     /// Occasionally advances time far enough for the effects of provider feedback to wear off.
     pub fn adaptive_advance(&mut self) -> Option<Advance> {
+        // Just over two windows of a second, one minute, two minutes, and a day.
         let times_ms = [2_100, 2_100, 61_000, 61_000, 125_000, DAY_MS + 60_000];
         (self.features.adaptive && self.one_in(25))
             .then(|| Advance::By(self.pick(&times_ms) * 1000))
@@ -134,6 +136,7 @@ impl Dice {
         })
     }
 
+    /// Generates the report of a provider's response: its usage, a 429, or its rate limit headers.
     fn response(&mut self) -> Report {
         let mut report = Report::default();
         if self.one_in(3) {

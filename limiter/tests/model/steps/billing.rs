@@ -12,9 +12,12 @@ use super::{
     Limit, Load, Report, Spec, Step, USERS, Used, is_budget,
 };
 
-const ENTRIES: [&str; 5] = ["team", "t:{metadata.user}", "t:{metadata.user}", "t:{lane}", "t:a"];
+/// The entries for a resource's list of budgets. A repeated entry is picked more often.
+const BUDGET_ENTRIES: [&str; 5] =
+    ["team", "t:{metadata.user}", "t:{metadata.user}", "t:{lane}", "t:a"];
 const PRICE_KEYS: [&str; 6] = ["one", "load", "a", "output", "input_tokens", "cache_read"];
 const PRICES: [u64; 6] = [0, 1, 400_000, 1_000_000, 1_000_000, 2_500_000];
+/// The values for the `billed` field of a release, each a list of (price key, units).
 const BILLS: [&[(&str, u64)]; 6] = [
     &[("input", 0)],
     &[("a", 1), ("output", 1)],
@@ -53,6 +56,7 @@ impl Dice {
         if (self.features.billing || self.features.fail_fast) && !self.one_in(4) {
             (spec.max_waiting, spec.max_wait_ms) = (100, self.pick(&[5_000, 30_000]));
         }
+        // Turn `fail_fast` on for a quarter of the specs with billing, and three quarters without.
         spec.fail_fast = self.features.fail_fast && self.one_in(4) == self.features.billing;
         if is_budget(resource) {
             return self.budget(spec);
@@ -70,11 +74,14 @@ impl Dice {
         spec
     }
 
+    /// Picks a number from `counts`, and then up to that many distinct budgets. Occasionally an
+    /// entry names a missing resource or an ordinary one.
     fn entries(&mut self, counts: &[usize]) -> Vec<&'static str> {
         let unusual: &[_] = if self.features.lanes { &["missing"] } else { &["missing", "x", "y"] };
         let mut entries = Vec::new();
         for _ in 0..self.pick(counts) {
-            let entry = if self.one_in(20) { self.pick(unusual) } else { self.pick(&ENTRIES) };
+            let entry =
+                if self.one_in(20) { self.pick(unusual) } else { self.pick(&BUDGET_ENTRIES) };
             entries.extend((!entries.contains(&entry)).then_some(entry));
         }
         entries
@@ -100,6 +107,7 @@ impl Dice {
         let lanes = has_lanes.then_some(("a", Lane::UNCONFIGURED)).into_iter().collect();
         let budgets = self.one_in(60).then_some("team").into_iter().collect();
         let billing = Billing { budgets, usage_days: self.pick(&[0, 1]), ..Billing::default() };
+        // Set `is_fast` first, so that `has_valid_grants` tells whether fast grants are allowed.
         let mut spec = Spec { limits, lanes, billing, is_fast: true, is_adaptive: false, ..spec };
         spec.is_fast = spec.has_valid_grants() && self.one_in(60);
         spec
@@ -151,6 +159,7 @@ impl Dice {
         }
         Some(match self.rng.random_range(0..20) {
             0 => {
+                // The leader's clock may also go back a day, or jump far ahead.
                 self.day += self.pick(&[0, 0, 1, 1, 1, -1, 500]);
                 let ((period_ms, zone), number) = (DAYS, self.day * 86_400);
                 let remaining_ms = self.pick(&[20_000, period_ms]);
@@ -167,6 +176,7 @@ impl Dice {
             _ => {
                 let billed = self.one_in(2).then(|| self.pick(&BILLS));
                 let (usage, request) = (self.usage(), self.earlier_request());
+                // The request number selects the remaining fields, so they draw no random number.
                 let counted = (request % 3 == 0).then_some(match usage.used {
                     Some(Used::Scalar(n)) => Used::Scalar(n / 2),
                     Some(Used::Map([a, b])) => Used::Map([b, a]),
@@ -223,6 +233,8 @@ impl Dice {
         commands
     }
 
+    /// Begins a new calendar period between the acquire of a lease and its refund. A second acquire
+    /// is charged in the new period.
     fn reset_during_a_lease(&mut self) -> Vec<Command> {
         let begin = |number| Command::BeginPeriod {
             period_ms: 60_000,
@@ -242,6 +254,7 @@ impl Dice {
         ]
     }
 
+    /// Generates a usage report without the provider's rate limit headers.
     fn usage(&mut self) -> Report {
         let Report { mut used, throttled, is_ok, .. } = self.report();
         if self.features.lanes && self.one_in(30) {

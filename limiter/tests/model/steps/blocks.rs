@@ -30,6 +30,7 @@ impl Dice {
                 Command::Sync(Sync {
                     resource,
                     block,
+                    // A nonzero `skip` repeats a settled permit or leaves a gap.
                     skip: self.pick(&[0, 0, 0, 0, 0, -1, 1]),
                     settles: (0..count).map(|_| (self.granted_acquire(resource), 1)).collect(),
                     close: self.one_in(4).then(|| self.pick(&[count, count, count, 0, 1])),
@@ -60,6 +61,7 @@ impl Dice {
         Open {
             holder: self.rng.random_range(1..3),
             salt: self.rng.random_range(0..8),
+            // At most 4 units for `Cost::One`, 9 for `Cost::Load` and 5 for `Cost::DimensionA`.
             units: [4, 9, 5].map(|max| self.rng.random_range(0..=max).max(self.pick(&[0, 2, 2]))),
             ttl_ms: self.pick(&[1, 300, 5_000, 40_000]),
         }
@@ -79,6 +81,7 @@ impl Dice {
                 limit.cost = Cost::One;
             }
         }
+        // Ceilings and reserves rule out fast grants.
         for lane in spec.lanes.values_mut() {
             (lane.max, lane.reserve) = Default::default();
         }

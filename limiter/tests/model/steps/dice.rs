@@ -27,7 +27,7 @@ pub(super) struct Dice {
     pub level: u32,
     /// The spec of the latest put of each resource.
     pub puts: BTreeMap<&'static str, Spec>,
-    /// The day on the leader's clock.
+    /// The day on the leader's clock, counted from the Unix epoch.
     pub day: i64,
 }
 
@@ -67,6 +67,7 @@ pub(super) fn steps_with(features: Features, level: u32, seed: u64, commands: us
         day: 20_000,
     };
 
+    // First create the resources, templates and budgets that the other commands use.
     let mut steps: Vec<Step> = RESOURCES
         .iter()
         .chain(dice.features.templates.then_some(&"*all"))
@@ -221,6 +222,7 @@ impl Dice {
         }
     }
 
+    /// Generates a usage report with provider feedback.
     pub fn report(&mut self) -> Report {
         let units = [None, None, Some(0), Some(1), Some(2), Some(5)];
         let map = Used::Map([self.pick(&units), self.pick(&units)]);
@@ -266,6 +268,7 @@ impl Dice {
     }
 
     pub fn acquire(&mut self, resource: &'static str) -> Command {
+        // Retry an earlier acquire, occasionally with a changed body, which is a conflict.
         if self.one_in(7) && !self.acquires.is_empty() {
             let retried = self.rng.random_range(0..self.acquires.len());
             let mut acquire = self.acquires[retried].clone();
@@ -400,6 +403,7 @@ impl Dice {
         let spec = self.with_grants(spec);
         let spec = self.with_billing(resource, spec);
 
+        // A quarter of the puts repeat the previous spec.
         let spec =
             if self.one_in(4) { self.puts.get(resource).cloned().unwrap_or(spec) } else { spec };
         self.puts.insert(resource, spec.clone());

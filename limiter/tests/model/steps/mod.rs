@@ -12,7 +12,7 @@ pub mod translate;
 
 use std::collections::BTreeMap;
 
-pub use adaptive::{adaptive_steps, lane_steps, released_steps, upgrade_steps};
+pub use adaptive::{adaptive_steps, lane_steps, pinned_steps, upgrade_steps};
 pub use billing::{billing_steps, fail_fast_steps, tenant_steps};
 pub use dice::{level, steps, steps_at};
 
@@ -28,7 +28,7 @@ pub const TEMPLATES: [(&str, &str); 4] =
 pub const LANES: [&str; 3] = ["default", "a", "b"];
 /// The values of the metadata key `user`. The empty value yields no budget name.
 pub const USERS: [&str; 3] = ["a", "b|1", ""];
-/// The calendar of daily usage.
+/// The calendar of daily usage, as (period in milliseconds, time zone).
 pub const DAYS: (u64, &str) = (86_400_000, "UTC");
 
 /// Returns true for the budgets and their templates.
@@ -114,6 +114,7 @@ pub struct Billing {
 }
 
 impl Billing {
+    /// Returns the number of budgets, including shadow budgets.
     pub fn entries(&self) -> usize {
         self.budgets.len() + self.shadow_budgets.len()
     }
@@ -154,6 +155,8 @@ impl Spec {
         self.lanes.get(name).or(self.lanes.get("*")).unwrap_or(&UNCONFIGURED)
     }
 
+    /// Returns false if fast grants are on together with a setting that rules them out: a
+    /// concurrency limit that counts more than one per acquire, or a lane's ceiling or reserve.
     pub fn has_valid_grants(&self) -> bool {
         let is_weighted =
             |limit: &Limit| limit.kind == Kind::Concurrency && limit.cost != Cost::One;
@@ -162,6 +165,8 @@ impl Spec {
             || !(self.limits.values().any(is_weighted) || self.lanes.values().any(has_share))
     }
 
+    /// Returns true if lanes name only existing limits, no reserve exceeds its lane's ceiling, the
+    /// wildcard lane `*` has no reserve, and the reserves of each limit fit its quota.
     pub fn has_valid_lanes(&self) -> bool {
         let is_valid = |(name, lane): (&&str, &Lane)| {
             let is_below_max =
@@ -224,6 +229,7 @@ impl Load {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Used {
     Scalar(u64),
+    /// The units of the dimensions `a` and `b`.
     Map([Option<u64>; 2]),
 }
 
@@ -235,6 +241,7 @@ pub struct Report {
     pub throttled: Option<Option<u64>>,
     /// The outcome `ok` (true) or `failed` (false). Ignored if `throttled` is set.
     pub is_ok: Option<bool>,
+    /// The name of a limit, and the units that the provider reports as remaining.
     pub observed: Option<(&'static str, u64)>,
     /// The provider's quota for the observed limit.
     pub limit: Option<u64>,
@@ -280,6 +287,7 @@ pub struct Sync {
     pub open: Option<Open>,
 }
 
+/// A request to open a new block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Open {
     pub holder: u64,
@@ -317,7 +325,9 @@ pub enum Command {
         call: u64,
     },
     Detach {
+        /// The disconnected attempts, as (request, call number).
         calls: Vec<(u64, u64)>,
+        /// True if the clients cannot return, so that their leases end at once.
         for_good: bool,
     },
     Release {
@@ -373,10 +383,11 @@ pub enum Condition {
     Version(u64),
 }
 
-/// The advance of log time before a step.
+/// The advance of log time before a step, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Advance {
     By(u64),
+    /// Stamps the entry with an earlier time, which must not move log time back.
     Back(u64),
     /// Advances to this many microseconds before the next due time.
     Due(u64),

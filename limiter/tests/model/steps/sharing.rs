@@ -9,6 +9,7 @@ use super::{
     Change, Command, Condition, Kind, LANES, Lane, LaneChange, Limit, NAMES, Spec, TEMPLATES,
 };
 
+/// The calendars, as (period in milliseconds, time zone). A repeated entry is picked more often.
 const CALENDARS: [(u64, &str); 4] =
     [(60_000, "UTC"), (60_000, "UTC"), (60_000, "Asia/Tokyo"), (3_600_000, "UTC")];
 
@@ -31,6 +32,8 @@ impl Features {
     /// Derives the features from a seed. Every combination of lanes, templates, calendars and pools
     /// occurs, and about a third of the seeds have none of these four.
     pub fn of(level: u32, seed: u64) -> Self {
+        // Values below 16 are a bit mask of the four features. The values 0 and 16 to 22 select
+        // none, which is 8 of 23.
         let bits = seed / 14 % 23;
         let has = |bit: u64| level >= LEVEL_SHARING && bits < 16 && bits & bit != 0;
         let fast = level >= LEVEL_FAST && seed % 11 < 4;
@@ -85,6 +88,7 @@ impl Dice {
         Command::Patch { request, resource, limit, change, condition }
     }
 
+    /// In a sequence with templates, usually picks the name of an instance instead of `resource`.
     pub fn instance_or(&mut self, resource: &'static str) -> &'static str {
         if self.features.templates && !self.one_in(3) { self.pick(&NAMES[2..]) } else { resource }
     }
@@ -93,6 +97,7 @@ impl Dice {
         if self.features.lanes { self.pick(&LANES) } else { LANES[0] }
     }
 
+    /// Picks the other members of a pool that starts with `first`, or none for a plain acquire.
     pub fn alternatives(&mut self, first: &str) -> Vec<&'static str> {
         if !self.features.pools || self.one_in(2) {
             return Vec::new();
@@ -105,6 +110,7 @@ impl Dice {
         others
     }
 
+    /// In a sequence with calendars, turns half of the limits into calendar windows.
     pub fn calendar_or(&mut self, limit: Limit) -> Limit {
         if !self.features.calendars || self.one_in(2) {
             return limit;

@@ -30,6 +30,7 @@ fn limit_name(name: &str) -> LimitName {
     LimitName::new(name).unwrap()
 }
 
+/// Converts a name of the model, in which a leading `*` marks a template.
 pub fn resource_name(name: &str) -> core::ResourceName {
     match name.strip_prefix('*') {
         Some(template) => core::ResourceName::new(template).unwrap().of_template(),
@@ -218,6 +219,7 @@ pub fn permit_id(salt: u128, seq: u64) -> LeaseId {
     LeaseId { seq, tag: u32::try_from(hasher.finish() >> 32).unwrap() }
 }
 
+/// Translates a block holder's report. Without a `target` block, the report can only open one.
 fn sync(sync: &Sync, target: Option<BlockTarget>, names: Dimensions) -> core::SyncBlocks {
     let node = sync.open.as_ref().map_or(0, |open| open.holder);
     let mut report = core::SyncBlocks::new(core::HolderId { node, process: 1 });
@@ -244,6 +246,8 @@ fn set<T>(value: Option<T>) -> Patch<T> {
     value.map_or(Patch::Reset, Patch::Set)
 }
 
+/// Returns the patch of the named limit. Returns `None` to remove the limit, and for changes that
+/// concern no limit.
 fn change(change: &Change) -> Option<LimitPatch> {
     let mut patch = LimitPatch::default();
     match change {
@@ -301,6 +305,7 @@ fn patch(limit: &str, next: &Change) -> core::ResourcePatch {
     patch
 }
 
+/// Returns the name pattern of a template, or `None` for any other resource.
 fn pattern(name: &str) -> Option<core::NamePattern> {
     let (_, prefix) = TEMPLATES.iter().find(|(template, _)| *template == name)?;
     core::NamePattern::new(&format!("{prefix}*")).ok()

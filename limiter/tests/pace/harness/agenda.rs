@@ -8,14 +8,17 @@ use super::group::Group;
 
 const KEEPALIVE_EVERY_US: u64 = 10_000_000;
 
+/// A lease that was granted, and the job that asked for it.
 pub struct Grant<Job> {
     pub lease: LeaseId,
     pub job: Job,
-    /// The seconds in the queue.
+    /// The time that the job spent in the queue, in seconds.
     pub waited: f64,
 }
 
+/// The result of [`Agenda::advance`].
 pub enum Next<Step, Job> {
+    /// A scheduled step that is now due. The caller must perform it.
     Step(Step),
     /// The grants that followed from a tick of the state machine, or from a keepalive.
     Grants(Vec<Grant<Job>>),
@@ -33,10 +36,12 @@ pub struct Agenda<Step, Job> {
 
 impl<Step, Job> Agenda<Step, Job> {
     pub fn new(group: Group) -> Self {
+        // The first keepalive. Each one schedules the next, so `steps` is never empty.
         let steps = [((0, 0), None)].into();
         Self { group, waiting: BTreeMap::new(), steps, steps_scheduled: 0 }
     }
 
+    /// The current simulated time.
     pub fn seconds(&self) -> f64 {
         self.group.seconds()
     }

@@ -1,4 +1,4 @@
-//! The random draws of one seed.
+//! A seeded random number generator, with the distributions that the simulations need.
 
 use std::ops::Range;
 
@@ -25,18 +25,18 @@ impl Dice {
         self.0.random()
     }
 
-    pub fn within(&mut self, range: Range<f64>) -> f64 {
+    pub fn uniform(&mut self, range: Range<f64>) -> f64 {
         self.0.random_range(range)
     }
 
     /// Draws from a log-uniform distribution, so each order of magnitude is equally likely.
-    pub fn magnitude(&mut self, range: Range<f64>) -> f64 {
-        self.within(range.start.ln()..range.end.ln()).exp()
+    pub fn log_uniform(&mut self, range: Range<f64>) -> f64 {
+        self.uniform(range.start.ln()..range.end.ln()).exp()
     }
 
-    /// The times in seconds of independent arrivals.
+    /// Draws the times, in seconds and unsorted, of jobs that arrive independently of each other.
     pub fn arrivals(&mut self, per_minute: f64, during: Range<f64>) -> Vec<f64> {
         let count = (per_minute * (during.end - during.start) / 60.0).ceil() as usize;
-        (0..count).map(|_| self.within(during.clone())).collect()
+        (0..count).map(|_| self.uniform(during.clone())).collect()
     }
 }

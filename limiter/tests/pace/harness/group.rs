@@ -8,6 +8,7 @@ use ratequeue_limiter::{
 
 use super::seeds::env_number;
 
+/// The names of the two limits: requests per minute and tokens per minute.
 pub const LIMITS: [&str; 2] = ["rpm", "tpm"];
 
 /// A state machine and its clock, standing in for a Raft group.

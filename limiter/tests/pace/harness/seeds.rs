@@ -1,8 +1,8 @@
-//! Runs a trial for each seed, and checks its figures against their targets.
+//! Runs a trial for each seed, and checks its metrics against their targets.
 //!
-//! A trial must meet its targets in 95 % of the seeds, and no seed may complete less than half of a
-//! target for [jobs](Target::Jobs). `RATEQUEUE_PACE_SEEDS` sets the number of seeds, and
-//! `RATEQUEUE_PACE_SEED` the first one.
+//! A *trial* draws a random scenario, simulates it and returns its metrics. It must meet its
+//! targets in 95 % of the seeds, and no seed may fall below half of a [`Target::Throughput`].
+//! `RATEQUEUE_PACE_SEEDS` sets the number of seeds, and `RATEQUEUE_PACE_SEED` the first one.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -11,21 +11,22 @@ use super::dice::Dice;
 
 #[derive(Clone, Copy)]
 pub enum Target {
-    /// The minimum of completed jobs, as a percentage of the control run's.
-    Jobs(f64),
+    /// The minimum of completed jobs or used quota, as a percentage of a control run's. Unlike with
+    /// `AtLeast`, a single seed below half of this minimum fails the test.
+    Throughput(f64),
     #[allow(dead_code, reason = "only the proxy's sweep uses it")]
     AtLeast(f64),
     AtMost(f64),
     /// The completed jobs as a percentage of those at feature level 6. A seed below 90 is printed,
     /// but does not count as a miss.
-    Level6,
-    /// The figure is only reported.
-    None,
+    WarnBelow90,
+    /// The metric is printed, but not checked.
+    ReportOnly,
 }
 
 /// A measurement of a trial: its name, its value and its target.
-pub type Figure = (&'static str, f64, Target);
-pub type Figures = Vec<Figure>;
+pub type Metric = (&'static str, f64, Target);
+pub type Metrics = Vec<Metric>;
 
 /// The number in an environment variable, if it is set.
 #[allow(clippy::disallowed_methods, reason = "the test, not the core, reads the environment")]
@@ -40,31 +41,33 @@ pub fn quantile(values: impl IntoIterator<Item = f64>, fraction: f64) -> f64 {
 }
 
 /// Runs `count` seeds, unless the environment sets another number. A trial returns its scenario and
-/// figures, or `None` if the scenario does not meet its preconditions. It is then drawn again.
+/// metrics, or `None` if the scenario does not meet its preconditions. The trial is then repeated,
+/// and draws another scenario.
 pub fn check_seeds<Scenario: Display>(
     title: &str,
     count: u32,
-    trial: impl Fn(&mut Dice) -> Option<(Scenario, Figures)>,
+    trial: impl Fn(&mut Dice) -> Option<(Scenario, Metrics)>,
 ) {
     let first = env_number("RATEQUEUE_PACE_SEED").unwrap_or(0);
     let count = env_number("RATEQUEUE_PACE_SEEDS").unwrap_or(count);
-    let (mut seeds_missed, mut severe_misses, mut values_by_figure) =
+    let (mut seeds_missed, mut severe_misses, mut values_by_metric) =
         (0, 0, BTreeMap::<_, Vec<_>>::new());
     for seed in first..first + count {
         let mut dice = Dice::new(seed.into());
-        let (scenario, figures) = (0..).find_map(|_| trial(&mut dice)).unwrap();
+        let (scenario, metrics) = (0..).find_map(|_| trial(&mut dice)).unwrap();
         let mut misses = Vec::new();
-        for (name, value, target) in figures {
-            values_by_figure.entry(name).or_default().push(value);
+        for (name, value, target) in metrics {
+            values_by_metric.entry(name).or_default().push(value);
             let is_met = match target {
-                Target::Jobs(min) | Target::AtLeast(min) => value >= min,
+                Target::Throughput(min) | Target::AtLeast(min) => value >= min,
                 Target::AtMost(max) => value <= max,
-                Target::Level6 | Target::None => true,
+                Target::WarnBelow90 | Target::ReportOnly => true,
             };
-            if matches!(target, Target::Level6) && value < 90.0 {
+            if matches!(target, Target::WarnBelow90) && value < 90.0 {
                 println!("seed {seed} has {value:.1} % of the jobs of level 6; {scenario}");
             }
-            severe_misses += u32::from(matches!(target, Target::Jobs(min) if value < min / 2.0));
+            severe_misses +=
+                u32::from(matches!(target, Target::Throughput(min) if value < min / 2.0));
             misses.extend((!is_met).then(|| format!("{name}: {value:.1}")));
         }
         if !misses.is_empty() {
@@ -73,13 +76,13 @@ pub fn check_seeds<Scenario: Display>(
         }
     }
     println!("{title}: {} of {count} seeds met the targets", count - seeds_missed);
-    for (name, values) in values_by_figure {
+    for (name, values) in values_by_metric {
         let quantiles =
             [0.0, 0.05, 0.5, 0.95, 1.0].map(|fraction| quantile(values.iter().copied(), fraction));
-        println!("  {name} (least, p5, p50, p95, most): {quantiles:.1?}");
+        println!("  {name} (min, p5, p50, p95, max): {quantiles:.1?}");
     }
     assert!(
         seeds_missed * 20 <= count && severe_misses == 0,
-        "{seeds_missed} seeds missed, {severe_misses} by over half"
+        "{seeds_missed} seeds missed a target; {severe_misses} throughputs were below half of it"
     );
 }

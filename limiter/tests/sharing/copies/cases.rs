@@ -1,4 +1,7 @@
 //! Changes to a global budget that has regional copies, and the bounds on those copies.
+//!
+//! Each tenant's budget starts with a quota of `CAP`, which is 100. A region's charges reach the
+//! global group and the other regions only in `exchange_reports`.
 
 use std::ops::Bound;
 
@@ -61,6 +64,7 @@ fn any_region_can_spend_what_the_others_have_left() {
     let BudgetFault::LimitExceeded(blocked) = world.expect_rejection(EU, 1) else { panic!() };
     assert_eq!(blocked.retry_after_ms, CalendarPeriod::Month.length_ms());
 
+    // The region does not list or count its copy as a resource.
     let state = &world.regions[0].group.state;
     let listed = state.resources(Bound::Unbounded, 9).into_iter().map(|view| view.name);
     assert_eq!((Vec::from_iter(listed), state.resources_len()), (vec![resource("api")], 1));
@@ -68,8 +72,10 @@ fn any_region_can_spend_what_the_others_have_left() {
 }
 
 #[test]
-fn an_overspent_budget_stays_closed_after_refunds() {
+fn an_overspent_budget_still_rejects_after_partial_refunds() {
     let mut world = monthly_world();
+    // Each region grants the whole cap before it hears of the others. The first lease then uses
+    // five times its load, so the total is 5 + 1 + 1 caps.
     let leases = [0, 1, 2].map(|region| world.acquire((region, 0), "acme", CAP).unwrap());
     world.release(0, leases[0], 5 * CAP);
     world.exchange_reports();
@@ -91,6 +97,7 @@ fn a_new_cap_an_override_and_a_pause_reach_the_copies() {
     world.take_exactly(US, 7);
     world.redefine("tenant:acme", &budget_spec(9 * CAP, CalendarPeriod::Month));
 
+    // A pause of 4 s ends automatically. A pause without a duration lasts until the resume.
     for for_ms in [Some(4_000), None] {
         let (request, resource) = (world.global.next_request_id(), tenant("acme"));
         world.commit_and_replicate(Command::Pause(Pause {
@@ -123,7 +130,9 @@ fn unreported_amounts_apply_on_top_of_a_usage_that_was_set() {
         used,
     }));
     world.exchange_reports();
+    // The 20 that were set, plus the 10 that had not been reported.
     assert_eq!(world.used("acme"), 30);
+    // A refund of 60 cannot take the usage below 0.
     world.release(0, lease, 0);
     world.exchange_reports();
     assert_eq!(world.used("acme"), 0);
@@ -131,7 +140,7 @@ fn unreported_amounts_apply_on_top_of_a_usage_that_was_set() {
 }
 
 #[test]
-fn a_budget_without_regional_copies_is_not_found_but_gets_the_pending_charges() {
+fn disabling_copies_hides_a_budget_from_regions_but_keeps_their_charges() {
     let mut world = monthly_world();
     world.acquire(EU, "acme", 40).unwrap();
     let copied_budget = budget_spec(CAP, CalendarPeriod::Month);
@@ -145,6 +154,7 @@ fn a_budget_without_regional_copies_is_not_found_but_gets_the_pending_charges() 
     world.redefine("tenant:*", &copied_budget);
     world.take_exactly(EU, 60);
 
+    // After the template is deleted, the unreported 60 must not create the budget again.
     let (request, resource) = (world.global.next_request_id(), resource("tenant:").of_template());
     let (condition, force, scope) = (Condition::Any, true, None);
     world.commit_and_replicate(Command::DeleteResource(DeleteResource {
@@ -160,11 +170,12 @@ fn a_budget_without_regional_copies_is_not_found_but_gets_the_pending_charges() 
 }
 
 #[test]
-fn an_amount_is_dropped_if_its_limit_has_another_calendar() {
+fn unreported_charges_are_dropped_when_the_limits_period_changes() {
     let mut world = monthly_world();
     world.acquire(EU, "acme", 30).unwrap();
     world.exchange_reports();
     world.acquire(EU, "acme", 20).unwrap();
+    // The reported 30 carry over from the month to the day. The unreported 20 do not.
     world.redefine("tenant:*", &budget_spec(CAP, CalendarPeriod::Day));
     world.exchange_reports();
     assert_eq!(world.used("acme"), 30);
@@ -174,9 +185,11 @@ fn an_amount_is_dropped_if_its_limit_has_another_calendar() {
 }
 
 #[test]
-fn a_partitioned_region_ends_the_period_and_keeps_the_new_spend() {
+fn a_partitioned_region_starts_the_next_period_and_reports_its_spend_later() {
     let mut world = World::new(CalendarPeriod::Minute);
     world.take_exactly(EU, CAP);
+    // The replicas do not catch up, so the region never sees the next minute begin. It resets its
+    // copy once that minute is overdue by `PERIOD_OVERDUE_MS`.
     world.advance_ms(60_000 + caps::PERIOD_OVERDUE_MS - 1);
     assert!(matches!(world.expect_rejection(EU, 1), BudgetFault::LimitExceeded(_)));
     world.advance_ms(1);
@@ -188,6 +201,7 @@ fn a_partitioned_region_ends_the_period_and_keeps_the_new_spend() {
 #[test]
 fn a_corrected_clock_resets_no_copy() {
     let mut world = monthly_world();
+    // The global leader's clock jumps about three years ahead, and is later set back.
     world.begin_period(99_000_000);
     world.catch_up_all();
     world.acquire(EU, "acme", 40).unwrap();
@@ -205,6 +219,8 @@ fn a_new_region_with_the_name_of_a_removed_one_is_not_ignored() {
         world.acquire(EU, "acme", 10).unwrap();
         world.exchange_reports();
     }
+    // The new region numbers its reports from the start again. The global group must not take them
+    // for duplicates of the three that it has applied.
     world.regions[0] = Region::new(0);
     world.catch_up_all();
     world.take_exactly(EU, 70);
@@ -222,11 +238,15 @@ fn idle_copies_are_evicted_in_bounded_steps_unless_a_lease_can_correct_them() {
         (0..tenants).map(|nth| Command::Call(world.build_call(EU, &format!("t{nth}"), CAP + 1)));
     let calls = calls.collect();
     world.regions[0].group.apply(calls);
+    // With `acme`, there is one copy more than three reports can hold.
     assert!(world.exchange_reports() > 3);
     assert_eq!(world.global.state.resources_len(), tenants + 1);
 
     world.advance_ms(caps::COPY_KEPT_US / 1000);
     assert_eq!(world.exchange_reports(), 0, "an idle region sent a report");
+    // Each confirmed report examines `2 * SYNC_BUDGETS_MAX` expired copies. The first pass spends
+    // one of those steps on `acme`, which its held lease keeps. That leaves `SYNC_BUDGETS_MAX + 1`
+    // idle copies, `acme` and `active`. After the second pass, only the last two remain.
     for remaining in [caps::SYNC_BUDGETS_MAX + 3, 2] {
         world.acquire(EU, "active", 1).unwrap();
         world.exchange_reports();
@@ -240,6 +260,7 @@ fn idle_copies_are_evicted_in_bounded_steps_unless_a_lease_can_correct_them() {
 #[test]
 fn a_waiter_is_checked_against_the_view_that_its_leader_has_loaded() {
     let mut world = monthly_world();
+    // Reduce `api` to one slot, so that the requests of `acme` and `globex` have to wait.
     let budgets =
         world.regions[0].group.state.resource(&resource("api")).unwrap().spec.budgets.clone();
     let put = world.regions[0]
@@ -253,9 +274,11 @@ fn a_waiter_is_checked_against_the_view_that_its_leader_has_loaded() {
         world.submit(0, Call { acquire, ..call }).unwrap()
     });
     world.exchange_reports();
+    // Another region spends 50, so the waiting load of 60 no longer fits the budget of `acme`.
     world.acquire(US, "acme", 50).unwrap();
     world.exchange_reports();
 
+    // As the region's leader does, list the waiters' budgets page by page, and load their views.
     let state = &world.regions[0].group.state;
     let (names, rest) = state.waiter_budgets(state.queues_with_budgets().remove(0), 1);
     let (more, end) = state.waiter_budgets(rest.unwrap(), 1);
@@ -276,6 +299,7 @@ fn only_a_call_with_views_needs_the_level_of_copies() {
     let mut world = monthly_world();
     let call = world.build_call(EU, "acme", 1);
     let plain = Call::new(Acquire { lane: None, ..call.acquire.clone() }, 300);
+    // A call without views is stored as just its acquire and its id (300), and needs only level 2.
     let stored = postcard::to_stdvec(&(&plain.acquire, 300_u64)).unwrap();
     assert_eq!(postcard::to_stdvec(&plain).unwrap(), stored);
     assert_eq!([plain, call].map(|call| Command::Call(call).level()), [2, LEVEL_COPIES]);
@@ -289,6 +313,8 @@ fn the_excess_of_a_lease_that_spans_a_reset_counts_in_the_new_period() {
     let ended = |world: &World| world.regions[0].group.state.ended_copies(world.now);
     assert_eq!(ended(&world), []);
 
+    // The minute ends. A release carries no view, so the leader must load one for each copy whose
+    // period has ended.
     world.advance_ms(68_000);
     world.catch_up_all();
     let views = world.views(EU, ended(&world), false);
@@ -296,5 +322,6 @@ fn the_excess_of_a_lease_that_spans_a_reset_counts_in_the_new_period() {
     assert_eq!(ended(&world), []);
     world.release(0, lease, 90);
     world.exchange_reports();
+    // The new minute counts the usage of 90, less the 10 that were charged to the old one.
     assert_eq!(world.used("acme"), 80);
 }

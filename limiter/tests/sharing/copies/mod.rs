@@ -1,5 +1,10 @@
 //! A global budget with copies in three regions. Each region has two nodes, whose replicas of the
 //! global group may lag. An argument named `at` is a pair of a region and a node.
+//!
+//! A region charges its own copy of a budget, and sends those charges to the global group in
+//! numbered *reports*. A report stays *open* until the region has confirmed that it was applied.
+//! The region learns of other regions' charges from *views*: snapshots of the budget that a node
+//! reads from its replica. A `Call` is an acquire together with such views.
 
 mod cases;
 mod random;
@@ -134,6 +139,7 @@ impl World {
     }
 
     /// Reads these budgets from a node's replica, and keeps the views that its region needs.
+    /// `is_confirmed` is true if the views are sent with the confirmation of the open report.
     fn views(
         &self,
         (region, node): (usize, usize),

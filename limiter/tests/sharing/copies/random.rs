@@ -27,6 +27,7 @@ struct Held {
     period: i64,
 }
 
+/// A command in transit. The `usize` is its region, and the string is its tenant.
 enum Message {
     Call(usize, &'static str, Call),
     Sync(usize, SyncBudgets),
@@ -49,6 +50,7 @@ struct Run {
 }
 
 impl Run {
+    /// Takes one random action, and then delivers some messages in random order.
     fn step(&mut self) {
         let at @ (region, node) = (self.rng.random_range(0..REGIONS), self.rng.random_range(0..2));
         let is_connected = ![node, 2].contains(&self.partitioned[region]);
@@ -68,6 +70,7 @@ impl Run {
             72..75 => self.world.advance_ms(self.rng.random_range(0..8_000)),
             75 => self.partitioned[region] = self.rng.random_range(0..6).min(3),
             76 => self.world.restart(region),
+            // Release every lease, and wait until idle copies can be evicted.
             77 if self.rng.random_ratio(1, 2) => {
                 (0..self.held.len()).for_each(|_| self.release());
                 self.world.advance_ms(61_000);
@@ -119,6 +122,8 @@ impl Run {
         self.periods[&(region, tenant(lane).to_string())]
     }
 
+    /// Submits a request, and checks the decision against the ledger. A grant must fit the region's
+    /// own spend. A rejection must be explained by that spend plus the other regions' peak spend.
     fn acquire(&mut self, region: usize, lane: &'static str, call: Call) {
         let load = call.acquire.load.total();
         self.record_periods(region, &call.views);
@@ -138,6 +143,7 @@ impl Run {
             }
             Err(Refusal::Budget(refusal)) if refusal.fault == BudgetFault::NotFound => {
                 assert!(self.world.regions[region].group.state.copy_of(&tenant(lane)).is_none());
+                // The copy was evicted, and the replica lags too far behind to create it again.
                 self.count_case("replica below the floor");
             }
             Err(refusal) => {
@@ -189,6 +195,7 @@ impl Run {
             let billed: u64 = spend.iter().map(|(current, _)| current).sum();
             assert_eq!(self.world.used(lane), billed, "the usage of {lane}");
             for region in 0..REGIONS {
+                // This request never fits, but its view brings the region's copy up to date.
                 assert!(self.world.acquire((region, 1), lane, CAP + 1).is_err());
                 let copy = self.world.regions[region].group.state.copy_of(&tenant(lane));
                 assert_eq!(copy.unwrap().1.limits[0].used, billed, "{lane} in region {region}");
@@ -198,7 +205,7 @@ impl Run {
 }
 
 #[test]
-fn no_charge_is_lost_or_counted_twice_and_one_region_is_exact() {
+fn every_charge_counts_once_and_no_region_alone_grants_more_than_the_cap() {
     let mut cases_seen = BTreeMap::new();
     for seed in 0..SEEDS {
         println!("seed {seed}");
@@ -217,6 +224,7 @@ fn no_charge_is_lost_or_counted_twice_and_one_region_is_exact() {
         run.finish();
         cases_seen = run.cases_seen;
     }
+    // Check the coverage: each of the five cases passed to `count_case` must occur often enough.
     assert!(
         cases_seen.len() == 5 && cases_seen.values().all(|count| *count >= 10),
         "{cases_seen:?}"

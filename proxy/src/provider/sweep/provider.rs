@@ -14,9 +14,9 @@ pub const RPM: f64 = 10_000.0;
 #[derive(Debug, Clone, Copy)]
 pub enum Accounting {
     Prompt,
-    /// The larger of the prompt and the maximum, as OpenAI's guide states.
+    /// The larger of the prompt and `max_tokens`, as OpenAI's guide states.
     Larger,
-    /// The prompt plus the maximum, as Azure's guide states.
+    /// The prompt plus `max_tokens`, as Azure's guide states.
     Sum,
 }
 
@@ -35,9 +35,10 @@ pub struct Provider {
     pub is_azure: bool,
     pub tpm: f64,
     accounting: Accounting,
-    /// False for a sliding window.
+    /// True for a token bucket, false for a sliding window.
     is_bucket: bool,
-    /// The time and the unreturned tokens of each accepted request, oldest first.
+    /// The time and the tokens of each accepted request that still counts against the quota, oldest
+    /// first. For a bucket, `advance` merges them into one entry.
     charges: VecDeque<(f64, f64)>,
     advanced_at: f64,
 }
@@ -46,6 +47,7 @@ pub struct Response {
     /// The whole seconds until a rejected request fits; `None` for a success.
     pub retry_after: Option<f64>,
     pub headers: HeaderMap,
+    /// The tokens that the request took from the quota, or would have taken if it was rejected.
     pub charge: f64,
 }
 
@@ -86,6 +88,7 @@ impl Provider {
         self.charges.iter().map(|(_, tokens)| tokens).sum()
     }
 
+    /// Frees the tokens that the bucket has refilled, or that have left the window, by `now`.
     fn advance(&mut self, now: f64) {
         if self.is_bucket {
             let used = self.used() - (now - self.advanced_at) * self.tpm / MINUTE;

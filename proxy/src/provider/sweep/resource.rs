@@ -1,4 +1,5 @@
-//! The proxy's view of a resource with the `openai` preset's limits per minute, and its commands.
+//! Connects the proxy to the limiter's state machine without a server: builds the definition of an
+//! `openai` preset as the proxy sees it, and converts the proxy's reports into commands.
 
 use std::sync::Arc;
 
@@ -36,6 +37,7 @@ pub fn release(lease: LeaseId, feedback: &Feedback, definition: &Definition) -> 
     Command::Release(release)
 }
 
+/// Converts a load from the API's type to the limiter's.
 pub fn to_core_load(load: lease::Load) -> Load {
     let lease::Load::Map(dimensions) = load else { panic!("a prompt has dimensions") };
     Load::Map(Arc::new(dimensions.iter().map(|(key, units)| (limit_name(key), *units)).collect()))

@@ -17,18 +17,19 @@ use crate::provider::estimate::Estimates;
 use crate::provider::limits::Definition;
 use crate::provider::request::Request;
 
-/// The length of a run.
+/// The length of a run in seconds.
 pub const END: f64 = 7.0 * MINUTE;
-/// The retries of the providers' SDKs.
+/// The number of times that the providers' SDKs retry a request.
 const RETRIES: u32 = 2;
 
+/// The pattern in which jobs arrive.
 #[derive(Debug, Clone, Copy)]
 pub enum Shape {
     /// Workers that run one job after another.
     Workers,
     /// Independent arrivals.
     Steady,
-    /// The jobs of this many seconds arrive at once.
+    /// Groups of simultaneous jobs, this many seconds apart.
     Bursts(f64),
 }
 
@@ -37,17 +38,18 @@ pub struct Scenario {
     pub provider: Provider,
     /// False for a preset without quotas.
     pub has_quotas: bool,
-    /// Each process has its own estimates, and sends a first job at the start.
+    /// The number of proxy processes. Each has its own token estimates, and sends a job at time 0.
     pub processes: usize,
-    /// The mean tokens of a prompt, and the share by which each may differ from that.
+    /// The mean tokens of a prompt.
     pub prompt: f64,
+    /// The largest fraction by which a prompt differs from the mean.
     pub spread: f64,
     pub max_tokens: f64,
     /// The mean time of a successful request.
     pub latency: f64,
     pub shape: Shape,
     pub jobs_per_minute: f64,
-    /// The time at which those jobs begin.
+    /// The time at which the workload of `shape` and `jobs_per_minute` begins.
     pub from: f64,
     pub seed: u64,
 }
@@ -82,8 +84,8 @@ impl History {
         minutes.fold(0.0, f64::max)
     }
 
-    /// The time until the provider accepted each job that began at `from` or later, or the run
-    /// ended.
+    /// The wait of each job that began at `from` or later: the time until the provider accepted it,
+    /// or until the end of the run if the job is unfinished.
     pub fn waits(&self, from: f64) -> impl Iterator<Item = f64> {
         let accepted =
             self.sent.iter().filter(|sent| sent.is_ok).map(|sent| (sent.job_started_at, sent.at));
@@ -101,7 +103,7 @@ struct Job {
     is_from_worker: bool,
 }
 
-/// A request with a lease.
+/// The lease of a request, and the proxy's state for that attempt.
 type Leased = (LeaseId, Attempt);
 
 enum Step {
@@ -122,10 +124,12 @@ struct Run<'a> {
     history: History,
 }
 
+/// Runs the scenario through the limiter.
 pub fn limited(scenario: &Scenario) -> History {
     run(scenario, true)
 }
 
+/// Runs the scenario without a limiter, as a control.
 pub fn unlimited(scenario: &Scenario) -> History {
     run(scenario, false)
 }
@@ -183,7 +187,7 @@ impl Run<'_> {
 
     fn start_job(&mut self, at: f64, is_from_worker: bool) {
         let Scenario { prompt, spread, processes, .. } = *self.scenario;
-        let prompt = (prompt * (1.0 + self.dice.within(-spread..spread))).ceil();
+        let prompt = (prompt * (1.0 + self.dice.uniform(-spread..spread))).ceil();
         let process = self.jobs_started % processes;
         self.jobs_started += 1;
         self.agenda
@@ -228,11 +232,14 @@ impl Run<'_> {
             charge: response.charge,
             job_started_at: job.at,
         });
+        // A rejection takes about 50 ms.
         let latency = if is_ok { self.scenario.latency } else { 0.05 };
-        let latency = latency * self.dice.within(0.5..1.5);
+        let latency = latency * self.dice.uniform(0.5..1.5);
         self.agenda.schedule(at + latency, Step::Finish(job, Box::new((leased, response))));
     }
 
+    /// Handles a response: schedules a retry or the worker's next job. With a limiter, also passes
+    /// the response through the proxy's code, and releases the lease with the resulting feedback.
     fn finish(&mut self, job: Job, leased: Option<Leased>, response: &Response) {
         let now = self.agenda.seconds();
         if response.retry_after.is_some() && job.retries == RETRIES {

@@ -1,6 +1,9 @@
 //! Random sequences of every operation that writes the slots, over a real store and a real log.
 //! After every step, at least one slot must verify, and the log must have all entries after it.
 //! Every restart must recover the state that results from applying all entries.
+//!
+//! A group keeps its two newest checkpoints in two *slots*, and overwrites them in turn. A snapshot
+//! from the leader is written to a slot too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
 mod node;
@@ -23,6 +26,7 @@ const STEPS: usize = 16;
 /// The number of sequences that share one store.
 const SEQUENCES_PER_STORE: u64 = 40;
 
+/// Runs the random sequence for `seed`, and adds the cases that occurred to `coverage`.
 fn run_sequence(disk: &Disk, seed: u64, coverage: &mut BTreeMap<&'static str, u64>) {
     let mut random = StdRng::seed_from_u64(seed);
     let mut node = Node::new(disk, seed);
@@ -81,6 +85,7 @@ fn run_sequences(first_seed: u64) {
         .step_by(2)
         .filter(|seed| only_seed.is_none_or(|only_seed| only_seed == *seed))
     {
+        // This test sees only every second seed, so the remainder is 0 or 1 once per store.
         if seed % SEQUENCES_PER_STORE < 2 {
             disk = Disk::new();
         }
@@ -94,7 +99,7 @@ fn run_sequences(first_seed: u64) {
     }
 
     println!("{coverage:?}");
-    // Check the coverage: the run proves little unless each case occurred often.
+    // The run proves little unless each case occurred at least once per four sequences.
     for case in [
         "applied",
         "checkpoints",
@@ -126,6 +131,7 @@ fn slow_one_slot_stays_intact_with_even_seeds() {
 #[test]
 fn a_snapshot_of_a_higher_feature_level_is_rejected() {
     let disk = Disk::new();
+    // The node supports feature levels up to 2, and the snapshot has level 3.
     let slots = Slots::new(
         disk.store.clone(),
         GroupName::new("g".to_owned()).unwrap(),
@@ -177,6 +183,7 @@ fn a_slot_that_fails_a_read_is_reported_and_overwritten_first() {
     for _ in 0..2 {
         assert!(node.slots.pages(&lost).any(|page| page.is_err()));
     }
+    // The slot counts as one error, although two reads have failed.
     assert_eq!(node.slots.read_errors(), 1);
     assert_eq!(node.slots.older(), None, "the log must not be purged");
     assert!(node.slots.needs_rewrite(&node.replica, &node.log));

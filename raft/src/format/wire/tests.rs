@@ -74,6 +74,7 @@ fn frames() -> Vec<(&'static str, Bytes)> {
 
 /// Decodes a frame with the decoder for its kind, and returns its debug representation.
 fn decode_to_debug(frame: &Bytes) -> Result<String, WireError> {
+    // The third byte of a frame is its kind.
     match frame[2] {
         1..=4 | 8 => Request::decode(frame.clone()).map(|request| format!("{request:?}")),
         5..=7 => SnapshotFrame::decode(frame.clone()).map(|piece| format!("{piece:?}")),
@@ -81,6 +82,7 @@ fn decode_to_debug(frame: &Bytes) -> Result<String, WireError> {
     }
 }
 
+/// The expected hex encoding of each frame.
 /// Change these bytes only together with a new frame kind or version.
 const GOLDEN: &str = include_str!("golden");
 
@@ -102,6 +104,7 @@ fn frames_read_back() {
         frames().iter().map(|(name, frame)| (*name, decode_to_debug(frame).unwrap())).collect();
     assert!(decoded["append"].contains("membership"), "{}", decoded["append"]);
     assert!(decoded["refused"].contains("why"));
+    // The third example is the append.
     let Request::Append(append) = Request::decode(frames()[2].1.clone()).unwrap() else {
         panic!("not an append")
     };
@@ -138,6 +141,7 @@ fn every_flipped_bit_and_truncation_is_detected() {
             bytes[bit / 8] ^= 1 << (bit % 8);
             assert!(decode_to_debug(&Bytes::from(bytes)).is_err(), "{name}, bit {bit}");
         }
+        // `decode_to_debug` needs the first three bytes to choose a decoder.
         for len in 3..frame.len() {
             assert!(decode_to_debug(&frame.slice(..len)).is_err(), "{name}, {len} bytes");
         }
@@ -146,12 +150,14 @@ fn every_flipped_bit_and_truncation_is_detected() {
 
 #[test]
 fn an_invalid_length_and_an_unknown_kind_are_rejected() {
+    // An append (kind 3) that announces a huge number of entries, and contains none.
     let mut out = FrameWriter::new(3);
     out.vote(&vote(true));
     out.option_id(None);
     out.option_id(None);
     out.u32(usize::MAX);
     assert_eq!(Request::decode(out.finish()).unwrap_err(), WireError::Truncated);
+    // No frame has kind 99.
     let mut out = FrameWriter::new(99);
     out.u8(0);
     assert_eq!(Request::decode(out.finish()).unwrap_err(), WireError::Kind(99));

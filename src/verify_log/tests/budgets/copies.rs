@@ -53,6 +53,7 @@ impl GlobalAndRegion {
 #[test]
 fn budget_views_reports_and_new_periods_cause_no_breach_in_either_group() {
     for seed in 0..20 {
+        // `days` has the current day of the global group and of the region.
         let (mut groups, mut rng, mut days) =
             (GlobalAndRegion::new(), StdRng::seed_from_u64(seed), [1, 1]);
         for _ in 0..200 {

@@ -1,4 +1,4 @@
-//! Random histories of the real limiter, in which the recount must find no breach.
+//! Random histories of the real limiter with budgets and prices. The verifier must find no breach.
 
 use rand::seq::IndexedRandom;
 use ratequeue_limiter::{Basis, Call, DeleteResource, Detach, LaneKey, LaneSpec, SetUsage};
@@ -6,7 +6,9 @@ use ratequeue_limiter::{Basis, Call, DeleteResource, Detach, LaneKey, LaneSpec, 
 use super::*;
 use crate::verify_log::tests::pace::assert_frequent;
 
+/// The priced resources that clients acquire. `model:a` is an instance of `model:*`.
 const MODELS: [&str; 2] = ["gpt", "model:a"];
+/// Budgets that those acquires charge. `a%7C1` is the user `a|1`, percent-encoded.
 const BUDGETS: [&str; 4] = ["tenant:a", "tenant:default", "user:a%7C1", "team"];
 /// The names that puts define: two models first, then the budgets.
 const DEFINITIONS: [&str; 6] = ["gpt", "model:*", "tenant:*", "user:*", "team", "tenant:a"];
@@ -23,6 +25,7 @@ impl History {
         choices.choose(&mut self.random).unwrap().clone()
     }
 
+    /// Returns a rate limit with a random rule, whose cost is one of `costs`.
     fn random_limit(&mut self, costs: &[&str]) -> LimitSpec {
         let (cost, quota) = match self.pick(costs) {
             "one" => (Cost::One, self.random.random_range(3..20)),
@@ -31,8 +34,8 @@ impl History {
         };
         let window_ms = self.pick(&[500, 5_000]);
         let [_, window, bucket] = rules(quota, window_ms);
-        let paced = Rule::TokenBucket { quota, window_ms, burst: Some(2) };
-        let rule = self.pick(&[daily(quota * 2), daily(quota * 4), window, bucket, paced]);
+        let small_burst = Rule::TokenBucket { quota, window_ms, burst: Some(2) };
+        let rule = self.pick(&[daily(quota * 2), daily(quota * 4), window, bucket, small_burst]);
         let true_up = self.pick(&[TrueUp::Both, TrueUp::Both, TrueUp::DebitOnly, TrueUp::None]);
         LimitSpec { cost, true_up, ..limit(rule) }
     }
@@ -67,6 +70,7 @@ impl History {
         self.group.define(target, spec)
     }
 
+    /// Returns a scalar load or a map of dimensions, with fewer than `max_units` in each part.
     fn random_load(&mut self, max_units: u64) -> Load {
         let [a, b] = [(); 2].map(|()| self.random.random_range(0..max_units));
         match self.random.random_range(0..14) {
@@ -80,6 +84,8 @@ impl History {
         }
     }
 
+    /// Returns a random acquire, usually of a model and sometimes of a budget. It has the call
+    /// number 1, by which a detach refers to it.
     fn acquire(&mut self) -> Command {
         let Command::Acquire(mut acquire) = self.group.acquire(0) else { panic!() };
         let targets = if self.random.random_bool(0.04) { &BUDGETS[..] } else { &MODELS };
@@ -178,6 +184,7 @@ impl History {
 /// Runs one random history, asserts that it has no breach, and returns its decisions.
 fn run(seed: u64) -> Vec<Decision> {
     let mut history = History { group: Group::new(), random: StdRng::seed_from_u64(seed), day: 0 };
+    // Define everything except the override `tenant:a`, which a later put may create.
     let puts = DEFINITIONS[..5].iter().map(|name| history.define(name)).collect();
     let mut decisions = history.group.apply(0, puts);
     let admin_share = history.pick(&[0.02, 0.05, 0.2]);
@@ -194,6 +201,7 @@ fn run(seed: u64) -> Vec<Decision> {
         let gap_us = if random.random_bool(0.01) { 100_000_000 } else { 100_000 };
         decisions.extend(group.apply(random.random_range(0..gap_us), commands));
         assert_eq!((group.audit.breaches().1, group.state.defects()), (&[][..], 0), "seed {seed}");
+        // Occasionally restart the verifier, as if it had loaded a checkpoint.
         if random.random_bool(0.01) {
             group.audit = Verifier::new("eu", &group.state);
         }
@@ -202,8 +210,9 @@ fn run(seed: u64) -> Vec<Decision> {
 }
 
 #[test]
-fn the_limiters_accounts_match_their_recount() {
+fn random_histories_with_budgets_have_no_breach() {
     let decisions: Vec<_> = (0..24).flat_map(run).collect();
+    // Check the coverage: each of these must occur at least ten times in the decisions.
     assert_frequent(&decisions, &["budget_charged", "budget_corrected", "over_budget", "spend"]);
     assert_frequent(&decisions, &["rejected", "lapsed", "expired", "usage_set", "deleted"]);
 }

@@ -1,5 +1,7 @@
 //! One replica over a real store and a real log, and the operations and faults that tests apply to
 //! it.
+//!
+//! A group keeps its two newest checkpoints in two *slots*, and overwrites them in turn.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -71,10 +73,13 @@ pub(super) struct Node<'a> {
     pub(super) slots: Arc<Slots>,
     /// The expected state: the result of all entries, including those received in a snapshot.
     expected: State,
+    /// The index of the last log entry.
     index: u64,
+    /// The number of times that each case has occurred, for the coverage check.
     pub(super) counts: BTreeMap<&'static str, u64>,
 }
 
+/// Returns the command for the log entry at `index`: usually a put or an acquire.
 fn random_commands(index: u64, random: &mut StdRng) -> Vec<Command> {
     // Some sequences raise the feature level, which migrates their slots to separate databases.
     if index > 8 && random.random_ratio(1, 40) {
@@ -126,6 +131,7 @@ fn random_commands(index: u64, random: &mut StdRng) -> Vec<Command> {
 }
 
 impl<'a> Node<'a> {
+    /// Starts an empty replica. `number` names its group, so that many replicas can share a disk.
     pub(super) fn new(disk: &'a Disk, number: u64) -> Self {
         let group = GroupName::new(format!("g{number}")).unwrap();
         let (log, replica, slots) = Self::start(disk, &group);
@@ -189,6 +195,7 @@ impl<'a> Node<'a> {
         waiting.recv().unwrap().unwrap();
     }
 
+    /// Writes a checkpoint in steps of three records, and purges the log if that succeeds.
     pub(super) fn checkpoint(&mut self) {
         let result = self.slots.checkpoint(&self.replica, &self.log, 3, &AtomicBool::new(false));
         self.count(if result.is_ok() { "checkpoints" } else { "deferred by a full disk" });
@@ -200,6 +207,7 @@ impl<'a> Node<'a> {
         }
     }
 
+    /// Returns true while the test limits the free space.
     pub(super) fn is_full(&self) -> bool {
         self.disk.free.load(Ordering::SeqCst) < u64::MAX
     }
@@ -218,6 +226,7 @@ impl<'a> Node<'a> {
     pub(super) fn kill(&mut self, random: &mut StdRng) {
         if let Ok((mut open, extent)) = self.slots.open(Some(super::super::Size::default())) {
             let mut machine = self.replica.machine.write();
+            // Write up to two batches of records, and never commit the slot.
             machine.state.freeze(extent).unwrap();
             let mut records = Vec::new();
             for _ in 0..random.random_range(0..3) {

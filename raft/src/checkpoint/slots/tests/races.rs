@@ -1,4 +1,8 @@
 //! Interleavings of checkpoints, snapshots and readers, over a real store.
+//!
+//! A group keeps its two newest checkpoints in two *slots*, and overwrites them in turn. A reader
+//! *pins* a slot so that it is not overwritten. `in_every_order` uses loom to run every
+//! interleaving of the threads.
 
 use std::sync::atomic::AtomicU64;
 
@@ -36,6 +40,7 @@ fn race_with_checkpoint(action: fn(&Arc<Slots>)) {
 #[test]
 fn a_pinned_slot_holds_the_requested_checkpoint() {
     race_with_checkpoint(|slots| {
+        // Pin the first checkpoint, unless it has already been overwritten.
         let Some(pin) = slots.pin_sequence(1) else { return };
         // A preemption point between the pin and the read.
         drop(slots.table());
