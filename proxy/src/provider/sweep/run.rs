@@ -242,16 +242,19 @@ impl Run<'_> {
     /// the response through the proxy's code, and releases the lease with the resulting feedback.
     fn finish(&mut self, job: Job, leased: Option<Leased>, response: &Response) {
         let now = self.agenda.seconds();
-        if response.retry_after.is_some() && job.retries == RETRIES {
-            self.history.unfinished.push(job.at);
-        }
-        match response.retry_after.filter(|_| job.retries < RETRIES) {
-            Some(delay) => {
+        match response.retry_after {
+            Some(delay) if job.retries < RETRIES => {
                 self.agenda
                     .schedule(now + delay, Step::Acquire(Job { retries: job.retries + 1, ..job }));
             }
-            None if job.is_from_worker => self.start_job(now, true),
-            None => {}
+            rejection => {
+                if rejection.is_some() {
+                    self.history.unfinished.push(job.at);
+                }
+                if job.is_from_worker {
+                    self.start_job(now, true);
+                }
+            }
         }
         let (Some((lease, mut attempt)), Some(definition)) = (leased, &self.definition) else {
             return;
