@@ -1,7 +1,7 @@
-//! Random membership changes and bootstraps, run through the real decision functions. The groups
-//! are simulated: their voters, live nodes, leaders and joint configurations. No step may reduce
-//! fault tolerance more than necessary. At the end of a sequence all nodes return, and every change
-//! must complete.
+//! Random membership changes and bootstraps, run through the real decision functions. The Raft
+//! groups are simulated: their voters, live nodes, leaders and joint configurations. No step may
+//! reduce fault tolerance more than necessary. At the end of a sequence, all failed nodes recover,
+//! and every change must complete.
 //!
 //! `RATEQUEUE_MEMBERS_SEED` reruns a single sequence, and `RATEQUEUE_MEMBERS_SEQUENCES` sets the
 //! number of sequences.

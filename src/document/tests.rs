@@ -1,3 +1,5 @@
+//! Tests of parsing configuration files in JSON, TOML and YAML.
+
 use std::path::Path;
 
 use ratequeue_api::ResourceConfig;
@@ -95,11 +97,13 @@ fn nesting_aliases_and_messages_are_bounded() {
         assert!(parse_error(&text, format).contains("more than 32 levels"), "{format:?}");
     }
 
+    // Each YAML anchor refers twice to the previous one, so the last expands to 2^29 items.
     let doubling = (1..30).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1));
     let text = format!("a0: &a0 x\n{}", doubling.collect::<String>());
     let expanded = parse_error(&text, Yaml);
     assert!(expanded.contains("aliases may expand to 1000000 items"), "{expanded}");
 
+    // An error that quotes a huge value with a newline is truncated, and stays on one line.
     let long = parse_error(&format!("[limits.a]\nkind = \"\\n{}\"", "x".repeat(200_000)), Toml);
     assert!(long.len() < 600 && long.ends_with("...") && !long.contains('\n'), "{long}");
 }

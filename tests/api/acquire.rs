@@ -45,7 +45,8 @@ async fn a_grant_has_the_documented_fields_and_headers() {
     let mut remaining = list("ratelimit");
     remaining.sort_unstable();
     assert_eq!(remaining[0], "\"slots\";r=19");
-    // The bucket refills between the grant and the response.
+    // `r` is the remaining units, and `t` the seconds until the reset. The grant leaves 90,000 -
+    // 48,750 = 41,250 units, and the bucket refills a little before the response is built.
     let (units, seconds) =
         remaining[1].strip_prefix("\"tpm\";r=").unwrap().split_once(";t=").unwrap();
     let refilled = (start.elapsed().as_millis() + 1) * 90_000 / 60_000;
@@ -67,12 +68,13 @@ async fn an_acquire_with_an_empty_body_uses_the_defaults() {
     }
     assert_eq!((&lease.body["load"], lease.u64("priority")), (&json!(1), 5));
     assert_eq!(lease.body["metadata"], json!({}));
+    // The third request uses up the quota. By default a request does not wait, so the fourth fails.
     client.granted("r", json!({})).await;
     client.acquire("r", json!({})).await.problem(429, "limit-exceeded");
 }
 
 #[tokio::test]
-async fn charged_lists_each_limit_that_was_charged() {
+async fn charged_lists_the_nonzero_cost_of_each_limit() {
     let limits = json!({
         "input": {"kind": "rate", "quota": 100, "window_ms": 60000, "cost": "input_tokens"},
         "output": {"kind": "rate", "quota": 100, "window_ms": 60000, "cost": "output_tokens"},
@@ -93,6 +95,7 @@ async fn charged_lists_each_limit_that_was_charged() {
     assert_eq!(one.body["charged"], json!({"input": 5, "all": 5, "calls": 1, "width": 5}));
     let none = node.client.granted("r", json!({"load": {"input_tokens": 0, "others": 0}})).await;
     assert_eq!(none.body["charged"], json!({"calls": 1}));
+    // A plain number is invalid, because some of the limits count a single dimension.
     let scalar = node.client.acquire("r", json!({"load": 7})).await;
     scalar.problem(400, "bad-request").assert_detail(&["input_tokens"]);
 }
@@ -116,19 +119,20 @@ async fn a_request_still_waiting_after_hold_ms_gets_202_with_its_position() {
 
     let start = Instant::now();
     let third = client.acquire("r", json!({"load": 5, "wait_ms": 60000, "hold_ms": 300})).await;
-    assert!(start.elapsed() >= Duration::from_millis(300), "the long poll lasts for hold_ms");
+    assert!(start.elapsed() >= Duration::from_millis(300), "the long poll ended before hold_ms");
     third.is(202).has_fields(&WAITING);
     assert_eq!(third.str("state"), "waiting");
     let queue_position =
         |response: &ApiResponse| (response.u64("position"), response.u64("load_ahead"));
 
+    // The load ahead of a waiter is the sum of the earlier waiters' loads: 0, 3 and 3 + 4.
     assert_eq!(
         [queue_position(&first), queue_position(&second), queue_position(&third)],
         [(1, 0), (2, 3), (3, 7)]
     );
     assert!(
         (1..=1000).contains(&third.u64("retry_after_ms")),
-        "the retry delay is short when only a concurrency limit blocks"
+        "the retry delay is not 1 to 1,000 ms, although only a concurrency limit blocks"
     );
     let location = third.header("location").unwrap();
     assert_eq!(location, format!("/v1/leases/{}", third.id()));
@@ -169,14 +173,17 @@ async fn a_request_that_cannot_wait_gets_429_with_the_violated_limits() {
     assert_eq!(both.body["violated"], json!(["slots", "tpm"]));
     assert_eq!(both.body["resource"], "r");
     let retry = both.u64("retry_after_ms");
+    // `tpm` has capacity again when the first grant leaves its window, in about 60 s.
     assert!((50_000..=62_000).contains(&retry), "{retry}");
     assert_eq!(both.header("retry-after"), Some(retry.div_ceil(1000).to_string().as_str()));
     assert!(
         both.body["request_id"].as_str().is_some_and(|id| !id.is_empty()),
-        "the server generates a request id"
+        "the server generated no request id"
     );
+    // This panics unless the rejection has a `RateQueue-Log-Index` header.
     both.log_index();
 
+    // A release frees the slot, but the rate charge stays.
     client.release(&held.id()).await.is(200);
     let rate = client.acquire("r", json!({"load": 1})).await;
     assert_eq!(rate.problem(429, "limit-exceeded").body["violated"], json!(["tpm"]));
@@ -184,8 +191,9 @@ async fn a_request_that_cannot_wait_gets_429_with_the_violated_limits() {
     assert_eq!(
         empty.problem(429, "limit-exceeded").body["violated"],
         json!(["tpm"]),
-        "an exhausted limit also rejects a load of 0"
+        "the exhausted limit did not reject a load of 0"
     );
+    // With a higher `tpm` quota and the slot taken again, only `slots` blocks.
     client.patch("/v1/resources/r", json!({"limits": {"tpm": {"quota": 20}}})).await.is(200);
     client.granted("r", json!({"load": 0})).await;
     let slots = client.acquire("r", json!({"load": 0})).await;
@@ -201,10 +209,12 @@ async fn a_request_cannot_overtake_the_queue_at_the_same_priority() {
     let client = &node.client;
     client.granted("r", json!({"load": 6})).await;
     let large = client.waiting("r", json!({"load": 5})).await;
+    // A load of 1 would fit into the 4 free slots, but the larger request is ahead of it.
     let small = client.acquire("r", json!({"load": 1})).await;
     assert_eq!(small.problem(429, "limit-exceeded").body["violated"], json!(["queue"]));
     let behind = client.waiting("r", json!({"load": 1})).await;
     assert_eq!(behind.u64("position"), 2);
+    // The waiters have the default priority, 5. Only a lower number overtakes them.
     client.acquire("r", json!({"load": 1, "priority": 9})).await.problem(429, "limit-exceeded");
     client.granted("r", json!({"load": 1, "priority": 4})).await;
     assert_eq!(client.lease(&large.id()).await.str("state"), "waiting");
@@ -221,6 +231,7 @@ async fn grants_by_priority_and_then_in_arrival_order() {
     }
 
     let waiters: Vec<Value> = client.leases("r", "waiting").await;
+    // Indexes into `ids`: both waiters of priority 0, then both of priority 5, then that of 9.
     let expected: Vec<&String> = [2, 4, 0, 3, 1].iter().map(|index| &ids[*index]).collect();
     assert_eq!(
         waiters.iter().map(|lease| lease["id"].as_str().unwrap()).collect::<Vec<_>>(),
@@ -237,7 +248,7 @@ async fn grants_by_priority_and_then_in_arrival_order() {
         client.release(&holder).await.is(200);
         let granted = client.lease(id).await;
         assert_eq!(granted.str("state"), "held");
-        assert!(granted.u64("fencing_token") > token, "fencing tokens rise");
+        assert!(granted.u64("fencing_token") > token, "the fencing token did not rise");
         token = granted.u64("fencing_token");
         holder.clone_from(id);
     }
@@ -260,7 +271,8 @@ async fn an_expired_wait_is_429() {
     acquire_with_key(client, "k", body).await.problem(429, "wait-timeout");
     assert_eq!(client.stats("r").await["queue_depth"], 0);
 
-    // A wait above the resource's `max_wait_ms` is lowered to that maximum.
+    // A wait above the resource's `max_wait_ms` is lowered to that maximum. The request asks for
+    // 31 days, the longest valid wait. With a maximum of 0, a request is not queued at all.
     client.patch("/v1/resources/r", json!({"queue": {"max_wait_ms": 200}})).await.is(200);
     client.acquire("r", json!({"wait_ms": 2_678_400_000_u64})).await.problem(429, "wait-timeout");
     client.patch("/v1/resources/r", json!({"queue": {"max_wait_ms": 0}})).await.is(200);
@@ -279,6 +291,7 @@ async fn a_full_queue_is_429() {
     full.problem(429, "queue-full");
     assert_eq!(full.body["violated"], json!(["slots"]));
     assert!(full.header("retry-after").is_some() && full.u64("retry_after_ms") >= 1);
+    // Cancelling a waiter frees its place in the queue.
     client.release(&second.id()).await.is(200);
     client.waiting("r", json!({})).await;
 }
@@ -317,6 +330,7 @@ async fn a_load_that_can_never_fit_is_422() {
     .await;
     let client = &node.client;
     let bucket = client.acquire("r", json!({"load": 6, "wait_ms": 60000})).await;
+    // The error names the limit, the load and the bucket's burst.
     bucket.problem(422, "load-exceeds-capacity").assert_detail(&["tpm", "6", "5"]);
     client.granted("r", json!({"load": 5})).await;
 
@@ -350,6 +364,7 @@ async fn the_same_idempotency_key_returns_the_same_lease() {
     }
 
     assert_eq!(client.stats("r").await["held"], 1);
+    // Reusing the key with a different value in any of these fields is a conflict.
     for (field, value) in [
         ("load", json!(2)),
         ("wait_ms", json!(1)),
@@ -364,6 +379,7 @@ async fn the_same_idempotency_key_returns_the_same_lease() {
         assert_eq!(response.str("request_id"), "k");
     }
 
+    // Reusing the key for another resource is also a conflict.
     client.create("s", concurrency(1)).await;
     client
         .post_idempotent("/v1/resources/s/acquire", "k", body)
@@ -406,6 +422,7 @@ async fn a_rejected_request_is_decided_again_on_retry() {
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
     acquire_with_key(client, "k", json!({})).await.problem(429, "limit-exceeded");
+    // The rejection is not stored under the key, so a different body causes no conflict.
     acquire_with_key(client, "k", json!({"load": 0})).await.problem(429, "limit-exceeded");
     client.release(&held.id()).await.is(200);
     acquire_with_key(client, "k", json!({})).await.is(200);
@@ -418,6 +435,7 @@ async fn requests_without_an_idempotency_key_get_separate_leases() {
     let second = node.client.granted("r", json!({})).await;
     assert_ne!(first.id(), second.id());
     assert!(second.u64("fencing_token") > first.u64("fencing_token"));
+    // Two rejected requests also get different request ids.
     let rejected = node.client.acquire("r", json!({})).await;
     assert_ne!(
         rejected.str("request_id"),

@@ -28,6 +28,7 @@ const ACQUIRES_PER_CLIENT: usize = 25;
 const WAITING: u64 = 2;
 
 /// The counts of one resource, by name: each outcome, and the current holders and waiters.
+/// As in the metrics, `refused` counts the requests that were rejected without waiting.
 type Counts = BTreeMap<&'static str, u64>;
 
 fn increment(counts: &mut Counts, names: &[&'static str]) {
@@ -40,10 +41,15 @@ async fn run_client(client: harness::Client, resource: &str, seed: u64) -> Count
     for _ in 0..ACQUIRES_PER_CLIENT {
         // `lets_expire` is true if the client lets the lease expire instead of releasing it.
         let (body, lets_expire) = match random.random_range(0..5) {
+            // Does not wait.
             0 => (json!({}), false),
+            // Waits until it is granted.
             1 => (json!({"wait_ms": 60_000}), false),
+            // Waits so briefly that it may time out.
             2 => (json!({"wait_ms": 5}), false),
+            // Returns at once, so the release cancels the lease if it is still waiting.
             3 => (json!({"wait_ms": 60_000, "hold_ms": 0}), false),
+            // Waits until it is granted, and then expires.
             _ => (json!({"wait_ms": 60_000, "ttl_ms": 20}), true),
         };
 
@@ -113,7 +119,8 @@ async fn count_events(mut events: EventReader) -> BTreeMap<String, Counts> {
     }
 }
 
-/// Returns the numbers of holders and waiters in a resource's stats.
+/// Returns the numbers of holders and waiters in a resource's stats. Also checks that the first
+/// waiter is blocked only by the slots, until a holder releases one.
 async fn stats_counts(client: &harness::Client, resource: &str) -> Counts {
     let stats = client.stats(resource).await;
     let head = &stats["head"];
@@ -174,7 +181,8 @@ async fn run_clients(client: &harness::Client) -> BTreeMap<&'static str, Counts>
     all
 }
 
-/// Leaves a resource with all slots held and [`WAITING`] waiters.
+/// Leaves a resource with all slots held and [`WAITING`] waiters, and adds these requests to
+/// `client_counts`.
 async fn reach_steady_state(
     client: &harness::Client,
     resource: &'static str,
@@ -250,6 +258,7 @@ async fn clients_events_stats_series_and_metrics_agree() {
             );
         }
     }
+    // This event tells `count_events` to stop.
     client.create("end", concurrency(1)).await;
 
     let event_counts = event_counter.await.unwrap();
@@ -259,12 +268,14 @@ async fn clients_events_stats_series_and_metrics_agree() {
     }
 
     let granted: u64 = all.values().map(|client_counts| client_counts["granted"]).sum();
+    // `total` sums both resources, so it has twice the waiters of one.
     let body = eventually("the series include all grants and waiters", || async {
         let body = client.get("/v1/stats?range=1m").await.is(200).body.clone();
         let total = series_counts(&body["total"]);
         (total["granted"] == granted && total["waiting"] == 2 * WAITING).then_some(body)
     })
     .await;
+    // One minute has 60 samples of 1,000 ms each.
     assert_eq!(
         (&body["step_ms"], body["total"]["held"].as_array().unwrap().len()),
         (&json!(1000), 60)

@@ -8,6 +8,7 @@ use crate::harness::{ApiResponse, Client, InProcessNode, concurrency};
 const ACQUIRE: &str = "/v1/acquire:batch";
 const RELEASE: &str = "/v1/release:batch";
 
+/// Asserts that the batch as a whole succeeded, and returns the results of its items.
 fn items(response: &ApiResponse) -> &[Value] {
     response.is(200).body["items"].as_array().unwrap()
 }
@@ -38,6 +39,8 @@ async fn each_item_gets_its_own_result_in_order() {
         "two",
     ]});
     let response = node.client.post_idempotent(ACQUIRE, "job", batch).await;
+    // In order: two grants, no slot left, an unknown resource, a negative load, a name with a
+    // space, a grant with its own idempotency key, and an item that is not an object.
     assert_eq!(statuses(&response), [200, 200, 429, 404, 400, 400, 200, 400]);
 
     let items = items(&response);
@@ -45,11 +48,13 @@ async fn each_item_gets_its_own_result_in_order() {
         assert!(!items[0][field].is_null(), "{field}: {}", items[0]);
     }
     assert_eq!(items[2]["code"], "limit-exceeded");
+    // An item without a `key` gets the batch's idempotency key, followed by `#` and its index.
     assert_eq!((&items[2]["request_id"], &items[6]["resource"]), (&json!("job#2"), &json!("two")));
     assert!(items[4]["detail"].as_str().unwrap().starts_with("load: "), "{}", items[4]);
     let lease = node.client.lease(items[0]["id"].as_str().unwrap()).await;
     assert_eq!(lease.body["metadata"], json!({"job": "7"}));
 
+    // Release the first two grants, and a lease that does not exist.
     let ids = [&items[0]["id"], &items[1]["id"], &json!("local.0000000000000000")];
     let released = json!({"items": ids.map(|id| json!({"id": id}))});
     let response = node.client.post(RELEASE, released).await;
@@ -69,6 +74,7 @@ async fn the_same_idempotency_key_returns_the_same_leases() {
         items(response).iter().map(|item| item["id"].clone()).collect::<Vec<_>>()
     };
     assert_eq!(ids(&first), ids(&retried));
+    // The retry took no new slots, but both are held, so an item with a new key is rejected.
     let full = client.post(ACQUIRE, json!({"items": [{"resource": "two", "key": "late"}]})).await;
     assert_eq!((statuses(&full), &items(&full)[0]["request_id"]), (vec![429], &json!("late")));
     // A single acquire with an item's key also returns that item's lease.
@@ -103,6 +109,7 @@ async fn an_item_that_may_wait_is_queued_and_returns_at_once() {
 #[tokio::test]
 async fn rejects_oversized_and_malformed_batches() {
     let node = node().await;
+    // A batch may have up to 256 items.
     let batch_of = |n: usize| json!({"items": vec![json!({"resource": "nowhere"}); n]});
     let full = node.client.post(ACQUIRE, batch_of(256)).await;
     assert_eq!(statuses(&full), [404; 256]);
@@ -116,9 +123,11 @@ async fn rejects_oversized_and_malformed_batches() {
         .await
         .problem(400, "bad-request")
         .assert_detail(&["items"]);
+    // A batch's idempotency key may have up to 124 characters, because its items append `#<index>`.
     let long = "x".repeat(125);
     let rejected = node.client.post_idempotent(ACQUIRE, &long, json!({"items": []})).await;
     rejected.problem(400, "bad-request").assert_detail(&["124"]);
+    // An empty batch is valid.
     assert!(statuses(&node.client.post(RELEASE, json!({"items": []})).await).is_empty());
 }
 
@@ -147,6 +156,7 @@ async fn polls_do_not_count_against_the_rate_limit_of_the_api_key() {
     let item = |key: &str| json!({"resource": "a", "key": key, "wait_ms": 60_000});
     let mut rejected = 0;
     for nth in 0..10 {
+        // The key `k` is new only once. Every later request with it is a poll of the same waiter.
         let poll = json!({"wait_ms": 60_000, "hold_ms": 0});
         slow.post_idempotent("/v1/resources/a/acquire", "k", poll).await.is(202);
         assert_eq!(
@@ -156,7 +166,7 @@ async fn polls_do_not_count_against_the_rate_limit_of_the_api_key() {
         let new = slow.post(ACQUIRE, json!({"items": [item(&nth.to_string())]})).await;
         rejected += u32::from(new.status == 429);
     }
-    assert!(rejected > 0, "new acquires still count");
+    assert!(rejected > 0, "the API key's rate limit rejected none of the new acquires");
 }
 
 #[tokio::test]
@@ -172,11 +182,14 @@ async fn each_item_needs_the_scope_of_a_single_request() {
 
     let batch = json!({"items": [{"resource": "a1"}, {"resource": "b1"}, {"resource": "bx"}]});
     let response = worker.post(ACQUIRE, batch).await;
+    // A name outside the scope gets 403 whether it exists (`b1`) or not (`bx`).
     assert_eq!(statuses(&response), [200, 403, 403]);
 
+    // The lease of another API key gets 404.
     let admin_lease = admin.granted("b1", json!({})).await;
     let released = json!({"items": [{"id": items(&response)[0]["id"]}, {"id": admin_lease.id()}]});
     assert_eq!(statuses(&worker.post(RELEASE, released).await), [200, 404]);
+    // Even an empty batch needs an API key.
     Client::new(admin.url())
         .post(ACQUIRE, json!({"items": []}))
         .await

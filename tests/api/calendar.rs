@@ -32,6 +32,7 @@ async fn a_calendar_limit_is_enforced_and_reports_its_reset() {
 
     let resets_in_ms = client.stats("r").await["resets_in_ms"]["calls"].as_u64().unwrap();
     assert!((1..=MONTH_MS_MAX).contains(&resets_in_ms), "{resets_in_ms}");
+    // The error and the header must give the same time until the reset, to within a minute.
     let is_reset = |ms: u64| ms.abs_diff(resets_in_ms) < 60_000;
     assert!(is_reset(rejected.u64("retry_after_ms")), "{} for {resets_in_ms}", rejected.text);
     let (remaining, reset_s) = granted.header("ratelimit").unwrap().split_once(";t=").unwrap();
@@ -48,6 +49,7 @@ async fn the_error_for_an_invalid_calendar_limit_names_the_field() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     let mars = json!({"period": "day", "time_zone": "Mars/Olympus"});
+    // Each case is the limit's fields, the status, and the field path that the error must contain.
     for (fields, status, field) in [
         (mars.clone(), 422, "limits.calls.time_zone"),
         (json!({"period": "day", "time_zone": "../etc/passwd"}), 422, "limits.calls.time_zone"),

@@ -43,9 +43,12 @@ async fn each_listed_waiter_has_its_own_cause() {
     for (lane, load) in [("trial", 1), ("chat", 95), ("chat", 1)] {
         client.waiting("r", json!({"lane": lane, "load": load})).await;
     }
+    // In the order above: `trial` is at its lane's ceiling, 95 exceeds the 90 units that are left,
+    // and the last request would fit but is behind that one.
     let causes = [json!(["lane:tpm"]), json!(["tpm"]), json!(["queue"])];
     assert_eq!(blocked_by(client, "waiting").await, causes);
     assert_eq!(blocked_by(client, "held").await, [Value::Null]);
+    // The queue skips a lane that is at its ceiling, so its head is in `chat`.
     assert_eq!(client.stats("r").await["head_lane"], "chat");
 
     let capped = client.acquire("r", json!({"lane": "trial", "wait_ms": 20})).await;
@@ -59,6 +62,7 @@ async fn a_wait_timeout_and_a_waiter_report_other_lanes_reserves_as_the_cause() 
     let resource =
         json!({"limits": rate(100, 3_600_000), "lanes": {"vip": {"reserve": {"tpm": 50}}}});
     client.put("/v1/resources/r", resource).await.is(201);
+    // After this grant, all 50 remaining units are reserved for `vip`.
     client.granted("r", json!({"load": 50})).await;
     let timeout = client.acquire("r", json!({"wait_ms": 20})).await;
     assert_eq!(
@@ -68,6 +72,7 @@ async fn a_wait_timeout_and_a_waiter_report_other_lanes_reserves_as_the_cause() 
 
     client.waiting("r", json!({})).await;
     assert_eq!(blocked_by(client, "waiting").await, [json!(["tpm", "queue:reserved"])]);
+    // Once `vip` has used its reserve, the limit itself is exhausted.
     client.granted("r", json!({"lane": "vip", "load": 50})).await;
     assert_eq!(blocked_by(client, "waiting").await, [json!(["tpm"])]);
 }
@@ -102,7 +107,7 @@ async fn a_deferred_lease_is_counted_and_reported_as_a_cause() {
 }
 
 #[tokio::test]
-async fn the_total_counts_the_request_of_a_pool_once() {
+async fn the_total_queue_depth_counts_a_pool_request_once() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     for name in ["a", "b", "c"] {
@@ -124,6 +129,7 @@ async fn the_total_counts_the_request_of_a_pool_once() {
         })
         .await
     };
+    // The pool request waits in all three queues. After the first, `a`, it counts as a duplicate.
     assert_eq!(sampled(json!(1)).await["resources"]["b"]["queue_duplicates"], 1);
 
     // Once `a` is deleted, the pool request counts in `b`, where it is no longer a duplicate.

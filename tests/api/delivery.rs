@@ -34,6 +34,7 @@ async fn a_rate_limit_holds_when_grants_are_delivered_late() {
         start.elapsed()
     });
     let delivered = join_all(polls).await;
+    // All 20 grants are ready, but the limit of 10 per second must also hold for their delivery.
     let early = delivered.iter().filter(|at| **at < Duration::from_millis(700)).count();
     assert!(early <= 10, "{delivered:?}");
 }
@@ -67,6 +68,7 @@ async fn revoking_a_key_ends_its_waiters_without_a_charge() {
     let key = admin.post("/v1/keys", json!({"name": "worker", "scopes": scopes})).await;
     let worker = admin.with_key(key.str("key"));
 
+    // The worker has two waiters of its own, and also polls the administrator's waiter.
     let long_poll = start_long_poll(&worker, json!({"load": 300})).await;
     worker.waiting("r", json!({"load": 50})).await;
     let admin_waiter = admin.waiting("r", json!({"load": 2})).await.id();
@@ -81,16 +83,19 @@ async fn revoking_a_key_ends_its_waiters_without_a_charge() {
     eventually("only the other key's waiter is left", cancelled).await;
     admin.release(&holder).await.is(200);
     assert_eq!(admin.lease(&admin_waiter).await.str("state"), "held");
+    // Only the administrator's leases were charged: 1 for the holder and 2 for the waiter.
     assert_eq!(admin.stats("r").await["limits"]["tpm"]["used"], 3);
 }
 
+/// With a `claim_ms` of 0, the queue skips a disconnected waiter until its client returns.
 #[tokio::test]
 async fn skipped_waiters_are_listed_and_counted() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client
         .put("/v1/resources/r", json!({"limits": concurrency(1), "queue": {"claim_ms": 0}}))
-        .await;
+        .await
+        .is(201);
     client.granted("r", json!({})).await;
     let waiter = client.clone();
     let request =

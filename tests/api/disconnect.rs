@@ -1,4 +1,8 @@
 //! Clients that disconnect during an acquire must not keep a slot from other clients.
+//!
+//! A waiter with an idempotency key stays in the queue after a disconnect. If it is then granted,
+//! its client has `claim_ms` to claim the grant with another request. Otherwise the grant lapses:
+//! the lease ends and is refunded.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -161,6 +165,7 @@ async fn reading_a_lease_claims_its_grant() {
     release(client, &held).await.is(200);
     assert_eq!(client.lease(&id).await.is(200).str("state"), "held");
     assert_stays_held(client, &id).await;
+    // The claimed lease has the default TTL of 60 s, of which only a few seconds have passed.
     assert_eq!(
         client.lease(&id).await.is(200).body["expires_in_ms"].as_u64().map(|left| left > 50_000),
         Some(true)
@@ -239,6 +244,7 @@ async fn a_lapsed_lease_costs_no_tokens() {
     tokio::time::sleep(Duration::from_millis(200)).await;
     release(client, &held).await.is(200);
 
+    // The load of 60 is refunded, and only the first lease's 10 units remain charged.
     eventually("the lease lapses and is refunded", || async {
         let stats = client.get("/v1/resources/r/stats").await;
         (stats.u64("held") == 0 && stats.body["limits"]["tpm"]["used"] == 10).then_some(())

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::harness::{Client, Node, concurrency, eventually};
 
+/// The number of streams that are read continuously.
 const READERS: usize = 100;
 /// The number of streams that are never read.
 const STALLED_READERS: usize = 100;
@@ -120,6 +121,7 @@ async fn slow_a_filtered_stream_does_not_pause_behind_other_events() {
     client.create("quiet", concurrency(1)).await;
     client.create("busy", concurrency(1)).await;
     let start = client.applied_index().await + 1;
+    // 160 batches of 256 items produce 40,960 events. All items but the first are rejected.
     let rejected = json!({"items": vec![json!({"resource": "busy"}); 256]});
     for _ in 0..160 {
         client.post("/v1/acquire:batch", rejected.clone()).await.is(200);

@@ -1,4 +1,8 @@
 //! Event streams: their contents, their order, and resuming from a cursor.
+//!
+//! A cursor is `<group>:<log index>:<ordinal>`. The ordinal numbers the events of one log entry
+//! from 1, so 0 is the position before the entry's first event. A message's `id` has one cursor per
+//! group. A `gap` message reports that events were missed.
 
 use std::time::Duration;
 
@@ -125,20 +129,21 @@ async fn an_interrupted_stream_resumes_at_its_last_event() {
     node.kill().await;
     node.start_again().await;
     node.client.release(&first.id()).await.is(200);
-    let mut events =
+    let mut resume =
         ResumeRequest { url: node.url(), id: format!("local:{}:1", first.log_index()) };
-    let kinds = events.first_kinds(4).await;
+    let kinds = resume.first_kinds(4).await;
+    // The restart adds a `leader_changed` event, whose position among the others does not matter.
     let leader = kinds.iter().position(|kind| *kind == "leader_changed").unwrap();
     let others: Vec<_> = kinds.iter().filter(|kind| *kind != "leader_changed").collect();
-    assert_eq!(others, ["queued", "released", "granted"], "{leader}");
+    assert_eq!(others, ["queued", "released", "granted"], "leader_changed was at index {leader}");
 
     // A clean stop writes a checkpoint, so the node replays nothing and the older events are gone.
     node.stop().await;
     node.start_again().await;
-    events = ResumeRequest { url: node.url(), id: format!("local:{}:1", waiting.log_index()) };
-    assert_eq!(events.first_kinds(1).await, ["gap"]);
-    events.id = "local:999999:1".to_owned();
-    assert_eq!(events.first_kinds(1).await, ["gap"], "the cursor is beyond the end of this log");
+    resume = ResumeRequest { url: node.url(), id: format!("local:{}:1", waiting.log_index()) };
+    assert_eq!(resume.first_kinds(1).await, ["gap"]);
+    resume.id = "local:999999:1".to_owned();
+    assert_eq!(resume.first_kinds(1).await, ["gap"], "no gap for a cursor beyond the log's end");
 }
 
 #[tokio::test]
@@ -151,6 +156,8 @@ async fn a_stream_without_matching_events_reports_its_progress() {
     let mut raw_stream = RawStream { response, text: String::new() };
     raw_stream.read("id: ", 1).await;
 
+    // Once a stream's last id is over 1 s old, an event that the filter skips makes the node send a
+    // new id without data. The typed reader must skip that message.
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     let granted = node.client.granted("r", json!({})).await;
     let next = format!("local:{}:0", granted.log_index() + 1);
@@ -221,19 +228,20 @@ async fn a_cursor_from_another_log_yields_a_gap_and_then_events() {
 #[tokio::test]
 async fn a_stream_interrupted_before_its_first_event_loses_nothing() {
     let node = node_with(concurrency(1)).await;
-    let mut events = ResumeRequest { url: node.url(), id: "local:1000000:0".to_owned() };
-    let ids = events.open().await.read("id: ", 2).await;
+    let mut resume = ResumeRequest { url: node.url(), id: "local:1000000:0".to_owned() };
+    let ids = resume.open().await.read("id: ", 2).await;
     node.client.granted("r", json!({})).await;
     // The id of `ready` is the requested position. The id of `gap` is where the stream really
     // resumes.
-    events.id = ids[1].clone();
-    assert_eq!(events.first_kinds(1).await, ["granted"], "{ids:?}");
+    resume.id = ids[1].clone();
+    assert_eq!(resume.first_kinds(1).await, ["granted"], "{ids:?}");
 
-    events.id = String::new();
-    let ids = events.open().await.read("id: ", 1).await;
+    // A stream that was opened without a cursor can resume from the id of its `ready` message.
+    resume.id = String::new();
+    let ids = resume.open().await.read("id: ", 1).await;
     node.client.acquire("r", json!({})).await.problem(429, "limit-exceeded");
-    events.id = ids[0].clone();
-    assert_eq!(events.first_kinds(1).await, ["rejected"], "{ids:?}");
+    resume.id = ids[0].clone();
+    assert_eq!(resume.first_kinds(1).await, ["rejected"], "{ids:?}");
 }
 
 #[tokio::test]
@@ -262,11 +270,12 @@ async fn rejects_invalid_filters_and_cursors() {
 }
 
 #[tokio::test]
-async fn streams_are_bounded_and_free_their_slots_on_close() {
+async fn a_stream_beyond_the_maximum_is_rejected_until_others_close() {
     let node = node_with(concurrency(1)).await;
     let http = bare_client();
     let url = format!("{}/v1/events", node.url());
     let mut open = Vec::new();
+    // Open the maximum number of streams. The node then rejects another, but still serves acquires.
     for _ in 0..256 {
         open.push(http.get(&url).send().await.unwrap().error_for_status().unwrap());
     }

@@ -29,6 +29,7 @@ async fn a_request_waits_for_a_reserved_daily_quota_but_fails_fast_on_a_spent_on
     // wait.
     let held = client.granted("r", json!({"load": 100})).await;
     let waiter = start_long_poll(client, body.clone()).await;
+    // The refund of 60 units is exactly the waiter's load.
     client.release_with(&held, json!({"used": 40})).await.is(200);
     client.release(&waiter.await.unwrap().is(200).id()).await.is(200);
 
@@ -36,6 +37,7 @@ async fn a_request_waits_for_a_reserved_daily_quota_but_fails_fast_on_a_spent_on
     let rejected = client.acquire("r", body.clone()).await;
     rejected.problem(429, "limit-exceeded").assert_detail(&["within its wait", "day"]);
     assert!(rejected.u64("retry_after_ms") > 600_000);
+    // Without `fail_fast`, the same request is queued.
     client.patch("/v1/resources/r", json!({"queue": {"fail_fast": false}})).await.is(200);
     client.waiting("r", body).await;
 }

@@ -1,4 +1,8 @@
 //! Fast grants on one node.
+//!
+//! A node makes a fast grant from memory, out of a block of capacity that it has reserved, and
+//! records it in the log shortly afterwards. Other grants are committed to the log first. The first
+//! acquires of a resource find no block, so the tests repeat an acquire until its grant is fast.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -11,6 +15,7 @@ use crate::harness::{Client, InProcessNode, concurrency, eventually, rate};
 const HOUR_MS: u64 = 3_600_000;
 const ACQUIRE: &str = "/v1/resources/r/acquire";
 
+/// Starts a node with one resource, `r`, that has these limits and fast grants.
 async fn fast_node(limits: Value) -> InProcessNode {
     let node = InProcessNode::start().await;
     let created = node.client.create_fast("r", json!({"limits": limits})).await;
@@ -30,6 +35,7 @@ async fn a_fast_grant_can_be_read_extended_and_released_at_once() {
     let client = &node.client;
     let body = json!({"metadata": {"job": "7"}});
 
+    // Each operation gets a new fast grant, which may not be in the log yet.
     let lease = client.granted_fast("r", body.clone()).await;
     let read = client.lease(&lease.id()).await;
     assert_eq!(read.is(200).body["metadata"], body["metadata"]);
@@ -104,7 +110,7 @@ async fn a_batch_mixes_fast_and_committed_items() {
 }
 
 #[tokio::test]
-async fn a_change_is_in_effect_once_its_response_arrives() {
+async fn a_pause_patch_or_deletion_stops_fast_grants_before_it_returns() {
     let node = fast_node(concurrency(1_000)).await;
     let client = &node.client;
 
@@ -142,6 +148,7 @@ async fn only_its_api_key_can_release_a_fast_grant() {
     let id = owner.granted_fast("r", json!({})).await.id();
     other.release(&id).await.problem(404, "lease-not-found");
     owner.release(&id).await.is(200);
+    // The owner can also release a fast grant that no other request has looked up first.
     let id = owner.granted_fast("r", json!({})).await.id();
     owner.release(&id).await.is(200);
 }
@@ -181,17 +188,19 @@ async fn a_limit_too_small_for_fast_grants_gets_a_warning() {
         assert_eq!(stats.body["limits"]["a"]["warning"], warning);
         assert_eq!(stats.body["limits"]["b"]["warning"], Value::Null);
 
+        // On its own, the larger limit does allow fast grants.
         client.create_fast(&format!("{name}b"), json!({"limits": {"b": large_enough}})).await;
         client.acquire_until_fast_with_refunds(&format!("{name}b"), json!({})).await;
     }
 }
 
 #[tokio::test]
-async fn slow_a_busy_resource_displaces_idle_holders() {
+async fn slow_a_busy_resource_evicts_an_idle_one_to_get_fast_grants() {
     let node = fast_node(concurrency(1_000)).await;
     let client = &node.client;
     let template = json!({"match": "user:*", "limits": concurrency(100), "grants": "fast"});
     client.put("/v1/templates/users", template).await.is(201);
+    // Acquire 1,100 instances once each. A node holds blocks for at most 1,000 resources.
     for first in (0..1_100).step_by(100) {
         let items = (first..first + 100).map(|nth| json!({"resource": format!("user:{nth}")}));
         client.post("/v1/acquire:batch", json!({"items": items.collect::<Vec<_>>()})).await.is(200);

@@ -12,6 +12,7 @@ const PAUSE: &str = "/v1/resources/r/pause";
 const RESUME: &str = "/v1/resources/r/resume";
 const HOUR_MS: u64 = 3_600_000;
 
+/// Returns the hourly limits `itpm` and `otpm`, which count the dimensions `input` and `output`.
 fn input_and_output_limits() -> Value {
     let limit = |cost| json!({"kind": "rate", "quota": 1000, "window_ms": HOUR_MS, "cost": cost});
     json!({"itpm": limit("input"), "otpm": limit("output")})
@@ -21,6 +22,7 @@ fn release_path(id: &str) -> String {
     format!("/v1/leases/{id}/release")
 }
 
+/// Returns the units that a limit of `r` counts as used.
 async fn used(client: &Client, limit: &str) -> Value {
     client.stats("r").await["limits"][limit]["used"].clone()
 }
@@ -33,6 +35,7 @@ async fn a_pause_queues_waiters_and_rejects_the_rest_until_it_is_resumed() {
 
     let paused = client.post_idempotent(PAUSE, "p", json!({"reason": "maintenance"})).await;
     assert_eq!(paused.is(200).body["paused"], json!({"reason": "maintenance", "cause": "manual"}));
+    // A pause does not change the definition, so the version stays the same.
     assert_eq!(paused.u64("version"), 1);
     assert_eq!(client.stats("r").await["paused"], paused.body["paused"]);
     assert_eq!(client.get("/v1/resources").await.body["items"][0]["paused"], paused.body["paused"]);
@@ -51,6 +54,7 @@ async fn a_pause_queues_waiters_and_rejects_the_rest_until_it_is_resumed() {
     client.post_idempotent(PAUSE, "p", json!({"reason": "maintenance"})).await.is(200);
     client.granted("r", json!({})).await;
 
+    // A pause with a duration ends without a resume.
     let timed = client.post(PAUSE, json!({"for_ms": 200})).await;
     assert_eq!(timed.body["paused"]["remaining_ms"], 200);
     client.granted("r", json!({"wait_ms": 10_000})).await;
@@ -94,16 +98,18 @@ async fn bad_pauses_and_reports_are_rejected_with_their_cause() {
 }
 
 #[tokio::test]
-async fn reports_on_an_extend_keep_the_deadline_and_lower_the_limit() {
+async fn an_extend_with_a_report_keeps_the_ttl_and_lowers_the_remaining_units() {
     let node = node_with(rate(1000, HOUR_MS)).await;
     let client = &node.client;
     let id = client.granted("r", json!({"load": 100, "ttl_ms": 600_000})).await.id();
 
+    // `used` is the total so far, so repeating the report adds nothing.
     for _ in 0..2 {
         let lease = client.extend(&id, json!({"used": 300})).await;
-        assert!(lease.is(200).u64("expires_in_ms") > 500_000, "the default TTL is 60 s");
+        assert!(lease.is(200).u64("expires_in_ms") > 500_000, "the TTL fell to the 60 s default");
         assert_eq!(used(client, "tpm").await, 300);
     }
+    // `observed` is the remaining quota that the provider reported.
     client.extend(&id, json!({"observed": {"tpm": {"remaining": 50}}})).await.is(200);
     assert_eq!(client.stats("r").await["limits"]["tpm"]["remaining"], 50);
 }
@@ -138,6 +144,7 @@ async fn a_misspelled_dimension_keeps_its_charge_and_is_reported_everywhere() {
     assert_warns(&client.extend(id, json!({"used": typo})).await.body);
     assert_warns(&client.post(&release_path(id), json!({"used": typo})).await.body);
     assert_eq!(used(client, "itpm").await, 70);
+    // The four warnings are those of the acquire, the batch item, the extend and the release.
     let counted = async || (client.stats("r").await["recent"]["usage_warnings"] == 4).then_some(());
     eventually("the warnings are counted", counted).await;
 }
@@ -146,6 +153,8 @@ async fn a_misspelled_dimension_keeps_its_charge_and_is_reported_everywhere() {
 async fn a_request_limit_without_a_cost_gets_a_warning() {
     let node = InProcessNode::start().await;
     let client = &node.client;
+    // A limit without a `cost` counts the load. That gets a warning only if its name suggests that
+    // it should count requests, as `rpm` does.
     let limit = &rate(400, 60_000)["tpm"];
     let created = client.create("r", json!({"rpm": limit, "tpm": limit})).await;
     let warnings = created.body["warnings"].as_array().unwrap();
@@ -156,6 +165,7 @@ async fn a_request_limit_without_a_cost_gets_a_warning() {
         .problem(422, "load-exceeds-capacity")
         .assert_detail(&["cost"]);
 
+    // A patch gets the warning only if it adds such a rate limit.
     for (patch, has_warning) in [
         (json!({"rpm": {"quota": 500}}), false),
         (json!({"rpm": {"cost": "load"}}), false),
@@ -194,6 +204,9 @@ async fn a_limit_on_a_dimension_that_no_request_uses_gets_a_warning() {
     let node = node_with(limits).await;
     let grant = async |load: Value| node.client.granted("r", json!({"load": load})).await.body;
 
+    // A node warns from the tenth load that omits a dimension which nothing has named so far.
+    // `input` is an alias of `input_tokens`, and the release names `output`, so only `pages` is
+    // missing. The first load and the loop make nine omissions, because empty loads do not count.
     let id = grant(json!({"input": 1})).await["id"].take();
     let release = release_path(id.as_str().unwrap());
     node.client.post(&release, json!({"used": {"output": 1}})).await.is(200);
@@ -210,6 +223,7 @@ async fn a_limit_on_a_dimension_that_no_request_uses_gets_a_warning() {
         assert!(warning.contains(limit) && warning.contains("\"pages\""), "{warning}");
     }
 
+    // Once a load has named the dimension, even with 0 units, the warnings stop.
     for load in [json!({"pages": 0}), json!({"input": 1})] {
         assert_eq!(grant(load).await["warnings"], Value::Null);
     }
@@ -221,10 +235,13 @@ async fn a_patch_that_sets_a_quota_without_its_burst_gets_a_warning() {
     let bucket = json!({
         "kind": "rate", "algorithm": "token_bucket", "quota": 90_000, "window_ms": 60_000, "burst": 3600,
     });
+    // A resource without a preset's settings has a burst that its owner chose, and gets no warning.
     node.client.create("own", json!({"tpm": bucket})).await;
     let own = node.client.patch("/v1/resources/own", json!({"limits": {"tpm": {"quota": 9000}}}));
     assert_eq!(own.await.is(200).body["warnings"][0].as_str(), None);
 
+    // Headroom makes this resource look like a preset. The patches apply in order. One gets a
+    // warning if it sets only the quota, and leaves an explicit burst that differs from that quota.
     let preset = json!({"limits": {"tpm": bucket}, "feedback": {"headroom_percent": 5}});
     node.client.put("/v1/resources/r", preset).await.is(201);
     for (patch, has_warning) in [
@@ -257,6 +274,7 @@ async fn feedback_and_overdraft_are_stored_and_a_default_overdraft_is_omitted() 
         json!({"max_pause_ms": 60_000, "headroom_percent": 4})
     );
     assert_eq!(created.body["limits"]["tpm"]["overdraft"], true);
+    // With `overdraft`, a load above the burst of 100 can be granted.
     client.granted("r", json!({"load": 900})).await;
 
     let patch = json!({"limits": {"tpm": {"overdraft": null}}, "feedback": {"max_pause_ms": 0}});
@@ -271,7 +289,7 @@ async fn feedback_and_overdraft_are_stored_and_a_default_overdraft_is_omitted() 
         .assert_detail(&["0 to 50"]);
 }
 
-/// Reads an event stream up to the first event of this kind.
+/// Reads an event stream up to the first event of this kind, and returns the text so far.
 async fn read_until(stream: &mut reqwest::Response, kind: &str) -> String {
     let mut text = String::new();
     while !text.contains(&format!("event: {kind}\n")) {
@@ -296,6 +314,7 @@ async fn a_providers_429_shows_in_stats_series_metrics_and_events() {
     let released = client.post("/v1/release:batch", json!({"items": items})).await;
     assert_eq!(released.body["items"][0]["refunded"], json!({"tpm": 70}));
 
+    // The leases reserved 100 + 20 units. The first reported 30, and the second keeps its 20.
     let expected = json!({
         "timed_out": 0, "throttled": 1, "usage_warnings": 0, "load_reserved": 120, "load_used": 50,
     });

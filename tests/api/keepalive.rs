@@ -80,7 +80,7 @@ async fn a_disconnected_waiter_is_cancelled_unless_it_reconnects() {
         let retried =
             client.post_idempotent(ACQUIRE, "away", json!({"wait_ms": 60_000, "hold_ms": 0})).await;
         assert!(disconnected_at.elapsed() < KEEPALIVE, "the test itself was too slow");
-        assert_eq!(retried.is(202).id(), away_id, "the client reconnected within {KEEPALIVE:?}");
+        assert_eq!(retried.is(202).id(), away_id, "the waiter was lost within {KEEPALIVE:?}");
     };
     let cancelled_after = async {
         eventually("the abandoned waiter is cancelled", || async {
@@ -99,7 +99,7 @@ async fn a_disconnected_waiter_is_cancelled_unless_it_reconnects() {
     assert_eq!(
         queued_lease(client, &back_id).await.unwrap()["position"],
         1,
-        "the next waiter moves up"
+        "the next waiter did not move up"
     );
 }
 
@@ -115,10 +115,12 @@ async fn a_connected_waiter_keeps_its_position() {
         tokio::spawn(async move { client.get(&path).await })
     };
     let start = Instant::now();
+    // Wait for longer than `KEEPALIVE`, with both long polls open.
     sleep_until(start + Duration::from_secs(21)).await;
     let waiters = client.leases("r", "waiting").await;
-    assert_eq!(waiters.len(), 2, "both still wait");
+    assert_eq!(waiters.len(), 2, "a connected waiter left the queue");
 
+    // Two more slots let both waiters be granted.
     client.patch("/v1/resources/r", json!({"limits": {"slots": {"quota": 3}}})).await.is(200);
     let granted = first.await.unwrap();
     assert!(granted.is(200).u64("waited_ms") >= 20_000);

@@ -42,6 +42,7 @@ async fn a_key_revoked_while_the_body_is_sent_is_rejected() {
     let mut response = String::new();
     connection.read_to_string(&mut response).await.unwrap();
     assert!(response.starts_with("HTTP/1.1 401"), "{response}");
+    // The request created no key, so only the admin key is left.
     assert_eq!(node.client.get("/v1/keys").await.body["items"].as_array().unwrap().len(), 1);
 }
 
@@ -106,7 +107,7 @@ async fn a_read_only_key_does_not_claim_a_grant() {
     admin.release(&held).await.is(200);
     let poll_path = format!("/v1/leases/{abandoned_id}?wait_ms=1000");
     eventually("the unclaimed grant lapses", async || {
-        (reader.get(&poll_path).await.is(200).str("state") != "held").then_some(())
+        (reader.get(&poll_path).await.is(200).str("state") == "lapsed").then_some(())
     })
     .await;
 }
@@ -118,6 +119,7 @@ async fn the_last_permanent_admin_key_cannot_be_revoked() {
     let own_id = admin.get("/v1/keys/self").await.str("id").to_owned();
     let rejected = admin.delete(&format!("/v1/keys/{own_id}")).await;
     rejected.problem(403, "forbidden").assert_detail(&["Create another one first"]);
+    // A second admin key that has expired does not count as another one.
     let expiring = json!({"name": "k", "scopes": [{"action": "cluster"}], "expires_in_ms": 1_000});
     let expiring = admin.with_key(admin.post("/v1/keys", expiring).await.str("key"));
     let has_expired = async || (expiring.get("/v1/keys/self").await.status == 401).then_some(());
@@ -125,6 +127,7 @@ async fn the_last_permanent_admin_key_cannot_be_revoked() {
     admin.delete(&format!("/v1/keys/{own_id}")).await.problem(403, "forbidden");
     Client::new(node.url()).post("/v1/keys", json!({})).await.problem(401, "unauthenticated");
 
+    // With a second permanent admin key, the first can be revoked.
     let (_, key) = create_key(admin, "cluster").await;
     revoke(&admin.with_key(&key), &own_id).await;
     admin.get("/v1/keys/self").await.problem(401, "unauthenticated");

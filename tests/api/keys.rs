@@ -15,10 +15,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A valid, invalid or missing API key, with its scopes.
 struct Credential {
+    /// Describes the credential in failure messages.
     name: &'static str,
     key: Option<String>,
     /// True if the key is valid.
     is_valid: bool,
+    /// Each scope as `(action, resource pattern)`.
     scopes: Vec<(&'static str, &'static str)>,
 }
 
@@ -86,7 +88,7 @@ async fn create_credentials(admin: &Client) -> Vec<Credential> {
 }
 
 /// Returns the expected rejection status of a request for the resource `a1`, or `None` if the
-/// request is allowed.
+/// request is allowed. `requirement` is the route's cell in the table's "Requires" column.
 fn expected_rejection(requirement: &str, credential: &Credential) -> Option<u16> {
     if requirement == "nothing" {
         return None;
@@ -281,6 +283,7 @@ async fn lists_series_and_events_show_only_readable_resources() {
     });
     let visible = visible.await;
     assert!(visible["resources"].get("b1").is_none(), "{visible}");
+    // The total is empty, because it would include resources that the key may not read.
     assert!(visible["total"]["held"].as_array().unwrap().iter().all(Value::is_null), "{visible}");
     reader.get("/v1/events?resource=b1").await.problem(403, "forbidden");
 }
@@ -349,6 +352,7 @@ async fn a_throttled_key_keeps_and_releases_its_leases() {
         (worker.acquire("r", json!({})).await.status == 429).then_some(())
     })
     .await;
+    // Requests about the key's own lease are exempt from its request rate.
     for _ in 0..5 {
         worker.extend(&lease, json!({})).await.is(200);
         worker.lease(&lease).await.is(200);
@@ -389,6 +393,7 @@ async fn accepts_a_key_in_the_x_api_key_header() {
     let created = create_key(&node.client, &[("read", "*")], None).await;
     let (client, key) = (Client::new(node.url()), created.str("key"));
     let bearer = format!("Bearer {key}");
+    // A gateway in front of the node may put its own credential in the other header.
     for headers in [
         &[("X-API-Key", key)][..],
         &[("X-API-Key", key), ("Authorization", "Basic dTpw")],

@@ -10,6 +10,7 @@ use crate::harness::{Client, InProcessNode, concurrency, eventually, rate};
 
 const HOUR_MS: u64 = 3_600_000;
 
+/// Starts a node whose resource `r` has these limits and lanes.
 async fn node_with_lanes(limits: Value, lanes: Value) -> InProcessNode {
     let node = InProcessNode::start().await;
     node.client.put("/v1/resources/r", json!({"limits": limits, "lanes": lanes})).await.is(201);
@@ -55,11 +56,12 @@ async fn lanes_share_by_weight() {
     enqueue(client, "b", 30).await;
     enqueue(client, "a", 30).await;
     let order = next_holders(client, 16).await;
+    // With weights of 3 and 1 (the default), `a` gets three quarters of the 16 grants.
     assert_eq!(order.iter().filter(|lane| *lane == "a").count(), 12, "{order:?}");
 }
 
 #[tokio::test]
-async fn a_ceiling_a_reserve_and_a_lane_queue_are_enforced() {
+async fn a_lanes_ceiling_reserve_and_max_waiting_are_enforced() {
     let lanes = json!({
         "interactive": {"reserve": {"tpm": 20}},
         "*": {"max": {"tpm": 50}, "max_waiting": 1},
@@ -68,6 +70,7 @@ async fn a_ceiling_a_reserve_and_a_lane_queue_are_enforced() {
     let client = &node.client;
     let acquire = async |lane, load| client.acquire("r", json!({"lane": lane, "load": load})).await;
 
+    // Lane `a` has the settings of `*`: a ceiling of 50, and at most one waiter.
     acquire("a", 51).await.problem(422, "load-exceeds-capacity");
     acquire("a", 50).await.is(200);
     let over = acquire("a", 1).await;
@@ -77,8 +80,10 @@ async fn a_ceiling_a_reserve_and_a_lane_queue_are_enforced() {
     full.problem(429, "queue-full");
     assert_eq!(client.stats("r").await["head"]["violated"], json!(["lane:tpm"]));
 
+    // Of the quota of 100, `a` has used 50 and `interactive` reserves 20, which leaves 30.
     acquire("b", 31).await.problem(429, "limit-exceeded");
     acquire("b", 30).await.is(200);
+    // A waiter of another lane cannot take or block the reserve, even at the highest priority.
     client.waiting("r", json!({"lane": "c", "priority": 0})).await;
     acquire("interactive", 20).await.is(200);
 }
@@ -112,9 +117,12 @@ async fn the_error_for_an_invalid_lane_names_the_field() {
         (0..66).map(|n| (format!("l{n}"), json!({"weight": 2}))).collect();
 
     for (lanes, status, field) in [
+        // The reserves add up to more than the quota of 100.
         (json!({"a": {"reserve": {"tpm": 60}}, "b": {"reserve": {"tpm": 41}}}), 422, "reserve"),
+        // The resource has no limit `rpm`.
         (json!({"b": {"max": {"rpm": 1}}}), 422, "lanes.b.max.rpm"),
         (json!({"*": {"reserve": {"tpm": 1}}}), 422, "lanes.*.reserve"),
+        // At most 64 lanes can be configured.
         (Value::Object(many), 422, "lanes"),
         (json!({"b": {"weight": 0}}), 400, "lanes.b.weight"),
         (json!({"b": {"max": {"tpm": 0}}}), 400, "lanes.b.max.tpm"),
@@ -130,6 +138,7 @@ async fn the_error_for_an_invalid_lane_names_the_field() {
             .is(status)
             .assert_detail(&[field]);
     }
+    // The quota cannot go below the reserve of 60.
     let lower = json!({"limits": {"tpm": {"quota": 59}}});
     client
         .patch("/v1/resources/r", lower)
@@ -153,6 +162,7 @@ async fn leases_and_events_name_their_lane() {
     let client = &node.client;
     let reader = client::Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
     let mut events = reader.events(&EventsRequest::default());
+    // Skip the `ready` message that opens the stream.
     events.next_detail().await.unwrap();
 
     let named = client.granted("r", json!({"lane": "team/a"})).await;
@@ -191,6 +201,7 @@ async fn stats_and_metrics_have_a_bounded_number_of_lanes() {
         (stats["lanes"]["user39"]["granted"] == 1).then(|| stats["lanes"].clone())
     })
     .await;
+    // No lease has been released, so `granted` equals `held`.
     let lane = |weight, queue_depth, held, load| json!({"weight": weight, "queue_depth": queue_depth, "held": held, "granted": held, "granted_load": load});
     assert_eq!(lanes["idle"], lane(2, 0, 0, 0));
     assert_eq!(lanes["a"], lane(3, 0, 1, 7));
@@ -200,6 +211,7 @@ async fn stats_and_metrics_have_a_bounded_number_of_lanes() {
 
     let text = client.get("/metrics").await.text;
     let lane_sample = |name, lane: &str| sample(&text, name, &[&format!("lane=\"{lane}\"")]);
+    // The metrics list the 2 configured lanes, and sum the 40 others as `(other)`.
     assert_eq!(samples(&text, "ratequeue_lane_held").len(), 3);
     assert_eq!(lane_sample("ratequeue_lane_granted_load_total", "a"), 7.0);
     assert_eq!(lane_sample("ratequeue_lane_granted_total", "(other)"), 40.0);

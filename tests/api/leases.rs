@@ -63,12 +63,15 @@ async fn get_shows_the_lease_in_each_state() {
 async fn get_shows_expired_and_rejected_leases_and_wait_timeouts() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
+    // A held lease whose TTL ends is `expired`.
     let expired = client.granted("r", json!({"ttl_ms": 50})).await;
     let view = wait_for_state(client, &expired.id(), "expired").await;
     assert!(view.u64("ended_index") > expired.log_index());
+    // A waiter whose wait ends is `timed_out`.
     client.granted("r", json!({})).await;
     let timed_out = client.waiting("r", json!({"wait_ms": 50})).await;
     wait_for_state(client, &timed_out.id(), "timed_out").await;
+    // A waiter whose resource is deleted is `rejected`.
     let deleted = client.waiting("r", json!({})).await;
     client.delete("/v1/resources/r").await.is(204);
     wait_for_state(client, &deleted.id(), "rejected").await;
@@ -132,6 +135,8 @@ async fn release_corrects_the_charge_to_the_usage() {
     .await;
 
     let client = &node.client;
+    // Each grant charges 150 to `tpm` and 100 to `input`. A usage that is a plain number corrects
+    // only `tpm`.
     let load = json!({"load": {"input_tokens": 100, "output_tokens": 50}});
     for (used, refunded, debited) in [
         (json!({}), json!({}), json!({})),
@@ -156,6 +161,7 @@ async fn release_corrects_the_charge_to_the_usage() {
     }
 
     let limits = &client.stats("r").await["limits"];
+    // Six grants, minus the refunds and plus the debits of the table.
     assert_eq!(limits["tpm"]["used"], 6 * 150 - 50 + 20 + 10);
     assert_eq!(limits["input"]["used"], 6 * 100 - 10);
     assert_eq!((&limits["rpm"]["used"], &limits["slots"]["used"]), (&json!(6), &json!(0)));
@@ -217,7 +223,7 @@ async fn release_of_an_expired_lease_is_410_and_frees_no_slot() {
 }
 
 #[tokio::test]
-async fn leases_that_the_server_ended_are_not_released() {
+async fn release_of_a_timed_out_waiter_is_410() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     client.granted("r", json!({})).await;
@@ -238,6 +244,7 @@ async fn extend_sets_a_new_deadline() {
         just_under(lease.u64("expires_in_ms"), 40_000),
         "a ttl over the maximum is lowered to it: {lease:?}"
     );
+    // A TTL above the maximum of 40 s is lowered to it, and an omitted one is the default of 20 s.
     for (body, expires_in_ms) in [
         (json!({"ttl_ms": 5000}), 5000),
         (json!({"ttl_ms": 30000}), 30000),
@@ -251,7 +258,7 @@ async fn extend_sets_a_new_deadline() {
         assert!(extended.log_index() > lease.log_index());
     }
 
-    // An extended lease outlives its first deadline.
+    // An extended lease outlives its first deadline, which has passed once `other` has expired.
     let short = client.granted("r", json!({"ttl_ms": 500})).await;
     let other = client.granted("r", json!({"ttl_ms": 1000})).await;
     client.extend(&short.id(), json!({"ttl_ms": 30000})).await.is(200);
@@ -297,9 +304,11 @@ async fn lists_held_and_waiting_leases_in_order() {
     assert_eq!((&listed[1]["metadata"]["n"], &listed[1]["state"]), (&json!("1"), &json!("held")));
     let listed = client.leases("r", "waiting").await;
     assert_eq!(ids(&listed), waiters);
+    // Positions start at 1, and the default priority is 5.
     assert_eq!((&listed[2]["position"], &listed[2]["priority"]), (&json!(3), &json!(5)));
     assert!(listed[0]["waited_ms"].as_u64().unwrap() >= 40, "{}", listed[0]);
 
+    // Paging returns the same order, with and without a filter on the state.
     let all = [held.clone(), waiters.clone()].concat();
     for (state, expected) in [("", &all), ("state=held&", &held), ("state=waiting&", &waiters)] {
         for limit in [1, 2, 3, 100] {
@@ -316,6 +325,7 @@ async fn lists_held_and_waiting_leases_in_order() {
             assert_eq!(&collected, expected, "{state} in pages of {limit}");
         }
     }
+    // A resource without leases has an empty list.
     let empty = client.create("s", concurrency(1)).await;
     empty.is(201);
     let list = client.get("/v1/resources/s/leases?state=held&cursor=").await;
@@ -334,15 +344,16 @@ async fn a_waiter_is_granted_once_expiry_and_refill_free_capacity() {
     let start = Instant::now();
     client.granted("r", json!({"ttl_ms": 300})).await;
     let next = client.granted("r", json!({"wait_ms": 60000})).await;
-    assert!(start.elapsed() >= Duration::from_millis(700), "the grant waits for the refill");
+    assert!(start.elapsed() >= Duration::from_millis(700), "granted before the refill");
     assert!(next.u64("waited_ms") > 0);
 }
 
 #[tokio::test]
-async fn expiries_without_waiters_are_batched() {
+async fn leases_expire_in_few_log_entries_when_there_are_no_waiters() {
     const LEASES: u64 = 50;
     let node = node_with(concurrency(LEASES)).await;
     let client = &node.client;
+    // The leases expire 10 ms apart.
     let item = |nth| json!({"resource": "r", "ttl_ms": 500 + 10 * nth});
     let items: Vec<_> = (0..LEASES).map(item).collect();
     client.post("/v1/acquire:batch", json!({"items": items})).await.is(200);

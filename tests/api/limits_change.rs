@@ -44,6 +44,7 @@ async fn set_quota(client: &Client, limit: &str, quota: u64) -> u64 {
 
 /// Returns the number of held leases after each log entry that has a grant, by log index.
 fn held_after_grants(history: &[LeaseSpan]) -> BTreeMap<u64, i64> {
+    // For each log index: the net change in held leases, and whether the entry has a grant.
     let mut changes: BTreeMap<u64, (i64, bool)> = BTreeMap::new();
     for span in history {
         let granted = changes.entry(span.granted).or_default();
@@ -109,11 +110,11 @@ async fn no_decision_after_the_change_follows_the_old_quota() {
             *peak = held.max(*peak);
         }
     }
-    assert_eq!(peak_held.len(), quotas.len(), "there are grants under each quota: {peak_held:?}");
+    assert_eq!(peak_held.len(), quotas.len(), "a quota has no grants: {peak_held:?}");
     for (since, quota) in &quotas {
         assert!(
             peak_held[since] * 2 > *quota,
-            "most of each quota was in use: {peak_held:?} of {quotas:?}"
+            "at most half of a quota was ever in use: {peak_held:?} of {quotas:?}"
         );
     }
 }
@@ -141,9 +142,10 @@ async fn raising_a_quota_grants_waiters_at_once() {
     let index = set_quota(client, "slots", 20).await;
     let mut granted = Vec::new();
 
+    // The quota rose from 5 to 20, so 15 of the 20 waiters are granted.
     for _ in 0..15 {
         let response = long_polls.join_next().await.unwrap().unwrap();
-        assert_eq!(response.is(200).log_index(), index, "granted in the log entry of the change");
+        assert_eq!(response.is(200).log_index(), index, "not granted in the entry of the change");
         granted.push((response.u64("fencing_token"), json!(response.id())));
     }
 
@@ -152,7 +154,7 @@ async fn raising_a_quota_grants_waiters_at_once() {
     assert_eq!(
         granted.iter().map(|(_, id)| id).collect::<Vec<_>>(),
         first,
-        "in the order of the queue"
+        "the grants are not in queue order"
     );
 
     let stats = client.stats("r").await;
@@ -190,6 +192,7 @@ async fn a_lowered_rate_limit_counts_earlier_usage() {
     for _ in 0..GRANTS_PER_PHASE {
         grant_indexes.push(grants.recv().await.unwrap());
     }
+    // At least 300 units are already used, which is above the new quota.
     let index = set_quota(client, "tpm", 100).await;
     // Each client stops at its first rejection.
     let ended = tokio::time::timeout(std::time::Duration::from_secs(60), clients.join_all()).await;
@@ -198,7 +201,7 @@ async fn a_lowered_rate_limit_counts_earlier_usage() {
     while let Some(grant) = grants.recv().await {
         grant_indexes.push(grant);
     }
-    assert!(grant_indexes.iter().all(|grant| *grant <= index), "nothing was granted after {index}");
+    assert!(grant_indexes.iter().all(|grant| *grant <= index), "a grant came after entry {index}");
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], grant_indexes.len());
 
     // With a quota of 3 above the usage, the limit admits exactly 3 more requests.

@@ -28,7 +28,7 @@ pub fn sample(text: &str, name: &str, labels: &[&str]) -> f64 {
 }
 
 #[tokio::test]
-async fn metrics_have_their_names_and_no_ids() {
+async fn metrics_show_activity_but_no_lease_ids_or_idempotency_keys() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", concurrency(2)).await;
@@ -97,6 +97,7 @@ async fn metrics_show_remaining_capacity_refunds_and_debits() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", rate(100, 600_000)).await;
+    // The first lease is refunded 20 units, and the second is debited 3.
     for (load, used) in [(30, 10), (5, 8), (20, 20)] {
         let lease = client.granted("r", json!({"load": load})).await;
         let release = format!("/v1/leases/{}/release", lease.id());
@@ -111,6 +112,7 @@ async fn metrics_show_remaining_capacity_refunds_and_debits() {
     assert_eq!(sample(&text, "ratequeue_refunded_units_total", &limit), 20.0);
     assert_eq!(sample(&text, "ratequeue_debited_units_total", &limit), 3.0);
     assert_eq!(sample(&text, "ratequeue_limit_quota", &limit), 100.0);
+    // 10 + 8 + 20 + 50 = 88 of the 100 units are used, so the load of 40 waits.
     assert_eq!(sample(&text, "ratequeue_limit_remaining", &limit), 12.0);
     assert_eq!(sample(&text, "ratequeue_utilization_ratio", &limit), 0.88);
     assert_eq!(sample(&text, "ratequeue_queue_load", &[r]), 40.0);
@@ -134,11 +136,13 @@ async fn metrics_show_decision_and_disk_latency() {
     .await;
 
     let increase = |name: &str| sample(&after, name, &group) - sample(&before, name, &group);
+    // The 50 commands are batched into at most 50 log entries. An entry waits for at least one
+    // fsync, and each command waits for its entry.
     assert!(increase("ratequeue_entry_commands_sum") >= 50.0);
     assert!(increase("ratequeue_entry_commands_count") <= 50.0);
     assert!(increase("ratequeue_log_durable_seconds_count") >= 1.0);
     assert!(increase("ratequeue_log_fsyncs_total") >= 1.0);
-    // An entry waits for at least one fsync, and each command waits for its entry.
+    // The mean duration of one fsync, in seconds.
     let fsync =
         increase("ratequeue_log_fsync_seconds_total") / increase("ratequeue_log_fsyncs_total");
     assert!(fsync > 0.0 && fsync < 10.0, "{fsync}");
@@ -171,6 +175,7 @@ async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
     assert_eq!(sample(&text, "ratequeue_held", &[busy]), 1.0);
     assert_eq!(sample(&text, "ratequeue_queue_depth", &["resource=\"idle-0000\""]), 0.0);
     let other = "resource=\"(other)\"";
+    // The remaining 6 of the 1,006 resources are summed in one more series, `(other)`.
     assert_eq!(samples(&text, "ratequeue_held").len(), 1_000 + 1);
     assert_eq!(sample(&text, "ratequeue_held", &[other]), 0.0);
     assert_eq!(sample(&text, "ratequeue_metrics_resources_left_out", &["group=\"local\""]), 6.0);
@@ -190,6 +195,7 @@ async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
             .map(|(_, n)| n)
             .sum()
     };
+    // The 1,004 formerly idle resources and the busy one have one grant each.
     let text = eventually("every grant is counted", || async {
         let text = client.get("/metrics").await.is(200).text.clone();
         (sum(&text, "ratequeue_acquires_total", granted) == 1_005.0).then_some(text)
@@ -199,6 +205,7 @@ async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
     assert_eq!(sample(&text, "ratequeue_acquires_total", &[other, granted]), 5.0);
     // The pinned resource is listed in addition to the 1,000 busiest.
     assert_eq!(sample(&text, "ratequeue_acquires_total", &[pinned, granted]), 0.0);
+    // There are 5 outcomes for each of the 1,000 busiest, the pinned resource and `(other)`.
     assert_eq!(samples(&text, "ratequeue_acquires_total").len(), 5 * (1_000 + 1 + 1));
     assert_eq!(samples(&text, "ratequeue_held").len(), 1_000 + 1 + 1);
     assert_eq!(sum(&text, "ratequeue_held", ""), 1_005.0);
@@ -237,24 +244,29 @@ async fn metrics_list_the_busiest_and_the_fullest_instances_of_each_template() {
     {
         assert_eq!(sample(&text, utilization, &[name]), expected, "{name}");
     }
+    // The 100 busiest and the 100 fullest instances are listed, and the two sets may overlap.
     assert!((100..=200).contains(&samples(&text, "ratequeue_instance_held").len()));
+    // Each of the 1,100 + 3 + 5 leases is counted once.
     assert_eq!(samples(&text, "ratequeue_held").iter().map(|(_, n)| n).sum::<f64>(), 1_108.0);
 
-    // An override takes its leases out of the template's sum.
+    // An override takes its leases out of the template's sum. This one has used 90 of 200 units.
     client.patch("/v1/resources/user:full", json!({"limits": rate(200, 600_000)})).await.is(200);
     let text = metrics_with(&node, "ratequeue_held", &["user:full"]).await;
     assert_eq!(sample(&text, utilization, &["user:full"]), 0.45);
     assert!(!text.contains("ratequeue_instance_held{resource=\"user:full\""));
 }
 
+/// The metrics list only the 100 fullest instances. A low budget, which here means an instance that
+/// has used 80% of a limit of a day or longer, ranks above all that are fuller on a shorter limit.
 #[tokio::test]
-async fn metrics_list_a_budget_that_runs_out_before_saturated_instances() {
+async fn metrics_list_a_low_daily_budget_ahead_of_fuller_hourly_limits() {
     let node = InProcessNode::start().await;
     let limits = json!({
         "hour": {"kind": "rate", "quota": 100, "window_ms": 3_600_000, "cost": "input"},
         "day": {"kind": "rate", "quota": 100, "window_ms": 86_400_000, "cost": "output"},
     });
     node.client.define("users", json!({"match": "user:*", "limits": limits})).await;
+    // Each tuple is a name, its usage of `hour` and its usage of `day`.
     let loads = (0..110).map(|n| (n.to_string(), 90, 1));
     let special = [("budget".to_owned(), 1, 80), ("saturated".to_owned(), 100, 0)];
     let items: Vec<_> = loads.chain(special).map(|(name, input, output)| {
@@ -266,6 +278,8 @@ async fn metrics_list_a_budget_that_runs_out_before_saturated_instances() {
     }
 }
 
+/// Low budgets (80% used) and exhausted ones (99%) share the 100 places for the fullest instances
+/// equally. Another 100 places go to the busiest instances.
 #[tokio::test]
 async fn metrics_list_low_budgets_beside_exhausted_ones_and_other_templates() {
     let node = InProcessNode::start().await;

@@ -134,7 +134,7 @@ async fn the_document_suits_client_generators() {
     assert_eq!(api["paths"]["/healthz"]["get"]["security"], json!([]));
     assert!(
         !document.text.contains("\"default\":"),
-        "generators treat a field with a default as required"
+        "the document has a default, and generators treat such a field as required"
     );
     assert!(schemas["EventKind"]["enum"].as_array().unwrap().contains(&json!("timed_out")));
     assert!(schemas["Lease"]["properties"]["granted_ago_ms"].is_object());

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::metrics::samples;
 use crate::harness::{Client, InProcessNode, bare_client, eventually};
 
+/// Creates a resource with one token bucket, `tpm`, of `quota` per minute.
 async fn put_resource(client: &Client, name: &str, quota: u64, adaptive: bool) {
     let tpm =
         json!({"kind": "rate", "algorithm": "token_bucket", "quota": quota, "window_ms": 60_000});
@@ -35,10 +36,14 @@ async fn utilization_is_relative_to_the_pace() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     put_resource(client, "r", 90_000, true).await;
+    // Before any feedback, a limit has only `quota`, `capacity`, `used`, `reserved`, `remaining`,
+    // `utilization`, `quota_used` and `quota_utilization`.
     let fields: Vec<String> =
         tpm_stats(client, "r").await.as_object().unwrap().keys().cloned().collect();
-    assert_eq!(fields.len(), 8, "an idle limit has no field about feedback: {fields:?}");
+    assert_eq!(fields.len(), 8, "an idle limit has unexpected fields: {fields:?}");
 
+    // The provider's limit of 30,000 becomes the pace, and the load of 15,000 uses half of it. The
+    // warning is about the quota, which is far from that limit.
     let mut stats = observe(client, "r", 15_000, 30_000, 30_000).await;
     assert!(stats.as_object_mut().unwrap().remove("warning").is_some());
     let expected = json!({"quota": 90_000, "capacity": 30_000, "used": 15_000, "reserved": 0,
@@ -68,6 +73,8 @@ async fn utilization_is_relative_to_the_pace() {
 async fn a_quota_more_than_a_tenth_off_the_providers_limit_gets_a_warning() {
     let node = InProcessNode::start().await;
     let client = &node.client;
+    // The provider reports a limit of 1,000, so quotas from 900 to 1,100 get no warning. Nor does
+    // an open quota, which stands for an unknown one.
     for (quota, advice) in [
         (899, Some("Unless it is meant as a share")),
         (900, None),
@@ -99,10 +106,11 @@ async fn a_quota_is_open_only_on_an_adaptive_resource() {
 }
 
 #[tokio::test]
-async fn a_debit_shows_until_a_resume() {
+async fn a_debit_from_provider_headers_is_shown_until_a_resume_clears_it() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", crate::harness::rate(1000, 3_600_000)).await;
+    // The limit has 900 units left but the provider reports 300, so 600 are debited.
     assert_eq!(observe(client, "r", 100, 300, 1000).await["debited"], 600);
     client.post("/v1/resources/r/resume", json!({})).await.is(200);
     let stats = tpm_stats(client, "r").await;
@@ -118,6 +126,8 @@ async fn a_paced_event_reports_each_change() {
     let mut events = reader.events_of_kinds(&EventsRequest::default(), &[EventType::Paced]);
     assert!(matches!(events.next_detail().await.unwrap(), StreamMessage::Ready(_)));
 
+    // The first report lowers the pace, and the second changes nothing. The third is above the
+    // quota of 90,000, so its event has no pace.
     for limit in [30_000, 30_000, 120_000] {
         observe(&node.client, "r", 0, limit, limit).await;
     }
@@ -142,10 +152,12 @@ async fn a_pace_that_rises_without_feedback_has_a_warning() {
     let warning = async || client.stats("r").await["limits"]["rpm"]["warning"].take();
     assert!(warning().await.is_null());
 
+    // With open quotas, leases that report no feedback only raise the pace.
     for _ in 0..3 {
         client.release(&client.granted("r", json!({"wait_ms": 10_000})).await.id()).await.is(200);
     }
     assert!(warning().await.as_str().unwrap().contains("keeps rising"));
+    // The provider's first report ends the warning.
     observe(client, "r", 1, 29_999, 30_000).await;
     assert!(warning().await.is_null());
 }

@@ -17,6 +17,7 @@ async fn any_of(client: &Client, names: Value) -> ApiResponse {
     client.post("/v1/acquire", json!({"any_of": names})).await
 }
 
+/// Returns the queue depths of `a` and `b`.
 async fn queue_depths(client: &Client) -> [Value; 2] {
     [client.stats("a").await["queue_depth"].clone(), client.stats("b").await["queue_depth"].clone()]
 }
@@ -34,6 +35,7 @@ async fn the_first_free_resource_grants() {
 
     client.release(&first.id()).await.is(200);
     client.release(&second.id()).await.is(200);
+    // A paused resource is skipped, although its slot is free.
     client.post("/v1/resources/b/pause", json!({})).await.is(200);
     assert_eq!(any_of(client, json!(["b", "a"])).await.is(200).str("resource"), "a");
 }
@@ -55,6 +57,7 @@ async fn a_waiter_keeps_its_id_and_is_charged_once() {
     assert_eq!(held.str("lane"), "x");
     assert_eq!(queue_depths(client).await, [0, 0]);
 
+    // The waiter has left the queue of `a`, so it does not also get that slot.
     client.release(&a.id()).await.is(200);
     assert_eq!(client.stats("a").await["held"], 0);
     client.extend(&held.id(), json!({})).await.is(200);
@@ -90,6 +93,7 @@ async fn a_disconnected_waiter_leaves_every_queue() {
             (queue_depths(client).await == [depth, depth]).then_some(())
         })
     };
+    // Once the request is in both queues, `select!` drops it, which closes its connection.
     tokio::select! {
         response = client.post("/v1/acquire", json!({"any_of": ["a", "b"], "wait_ms": 60_000})) => {
             panic!("the request must wait: {}", response.text)
@@ -107,6 +111,8 @@ async fn a_batch_item_may_be_a_pool() {
     let batch = json!({"items": [pool, pool, pool, both, {}]});
     let items = node.client.post("/v1/acquire:batch", batch).await.body["items"].clone();
     let statuses: Vec<_> = items.as_array().unwrap().iter().map(|item| &item["status"]).collect();
+    // Two items get the two slots, and the third finds none. An item must have exactly one of
+    // `any_of` and `resource`.
     assert_eq!(statuses, [200, 200, 429, 400, 400]);
     assert_eq!([&items[0]["resource"], &items[1]["resource"]], ["a", "b"]);
 }
@@ -118,6 +124,7 @@ async fn the_error_for_an_invalid_pool_names_the_cause() {
     let global = json!({"placement": "global", "limits": concurrency(1)});
     client.put("/v1/resources/g", global).await.is(201);
 
+    // A pool has 2 to 16 distinct, valid names.
     let many: Vec<_> = (0..17).map(|n| format!("r{n}")).collect();
     for names in [json!([]), json!(["a"]), json!(["a", "a"]), json!(["a", "b c"]), json!(many)] {
         any_of(client, names).await.problem(400, "bad-request").assert_detail(&["any_of"]);

@@ -39,12 +39,13 @@ fn bucket(burst: Option<u64>) -> Value {
 }
 
 #[tokio::test]
-async fn only_a_presets_own_burst_becomes_a_window_in_a_put_or_a_patch() {
+async fn a_preset_limit_becomes_a_sliding_window_unless_its_burst_was_edited() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.put(PATH, preset_with(&json!({}))).await.is(201);
-    // `is_bounded` is true if the limit becomes a sliding window when the resource is not adaptive.
-    for (edits, is_bounded) in [
+    // Without an adaptive pace, the limit becomes a sliding window if it has `preset_burst`, and
+    // its burst equals either that or its quota.
+    for (edits, becomes_window) in [
         (json!({}), true),
         (json!({"quota": 3000}), true),
         (json!({"quota": 9000, "burst": 9000}), true),
@@ -56,7 +57,7 @@ async fn only_a_presets_own_burst_becomes_a_window_in_a_put_or_a_patch() {
         for adaptive in [false, true] {
             let mut body = preset_with(&edits);
             let burst = body["limits"]["tpm"]["burst"].as_u64();
-            let expected = if is_bounded && !adaptive { window() } else { bucket(burst) };
+            let expected = if becomes_window && !adaptive { window() } else { bucket(burst) };
             body["feedback"] = json!({"adaptive": adaptive});
             assert_eq!(shape(&client.patch(PATH, body.clone()).await.is(200).body), expected);
             assert_eq!(shape(&client.put(PATH, body).await.is(200).body), expected, "{edits}");
@@ -73,6 +74,7 @@ async fn a_patch_can_still_set_the_burst() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.put(PATH, preset_with(&json!({}))).await.is(201);
+    // The patches apply in order. Only the one that turns the window into a bucket gets a warning.
     for (change, expected, warns) in [
         (json!({"quota": 9000, "burst": 9000}), window(), false),
         (json!({"burst": 100}), bucket(Some(100)), true),
@@ -89,6 +91,8 @@ async fn turning_the_pace_off_warns_about_a_full_burst() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.put(PATH, preset_with(&json!({}))).await.is(201);
+    // The pace is turned off once by a patch and once by a put. A burst of 6,000 and a refill of
+    // 6,000 can then admit 12,000 in one minute.
     for (burst, warns) in [(6000, true), (100, false)] {
         let plain = preset_with(&json!({"burst": burst, "preset_burst": null}));
         let adaptive = json!({"limits": plain["limits"], "feedback": {"adaptive": true}});

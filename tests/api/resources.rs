@@ -127,10 +127,12 @@ async fn if_match_guards_put_patch_and_delete() {
     patch_with(client, "r", &[("If-Match", "\"2\"")], patch(5))
         .await
         .problem(412, "version-conflict")
+        // The error names the current version.
         .assert_detail(&["3"]);
     let fetched = client.get("/v1/resources/r").await;
     assert_eq!((fetched.u64("version"), &fetched.body["limits"]["slots"]["quota"]), (3, &json!(4)));
 
+    // No tag matches a resource that does not exist, and `*` matches any version of one that does.
     put_with(client, "none", &[("If-Match", "*")], quota(1)).await.problem(412, "version-conflict");
     put_with(client, "none", &[("If-Match", "\"1\"")], quota(1))
         .await
@@ -148,7 +150,7 @@ async fn get_shows_the_resource_with_its_etag() {
     fetched.is(200);
     assert_eq!(fetched.body, created.body);
     assert_eq!(fetched.header("etag"), Some("\"1\""));
-    assert_eq!(fetched.header("ratequeue-log-index"), None, "a read has no log index");
+    assert_eq!(fetched.header("ratequeue-log-index"), None, "a read must have no log index");
     let unknown = node.client.get("/v1/resources/unknown").await;
     unknown.problem(404, "resource-not-found").assert_detail(&["unknown"]);
     assert_eq!(unknown.body["resource"], "unknown");
@@ -172,6 +174,7 @@ async fn patch_is_a_json_merge_patch() {
     assert_eq!((patched.u64("version"), patched.u64("effective_index")), (2, patched.log_index()));
     assert_eq!(patched.header("etag"), Some("\"2\""));
 
+    // `null` removes a limit, and resets any other field to its default.
     let change = json!({
         "placement": "local",
         "limits": {"rpm": null, "tpm": {"burst": null, "true_up": null}, "new": {"kind": "concurrency", "quota": 7}},
@@ -184,7 +187,7 @@ async fn patch_is_a_json_merge_patch() {
     assert_eq!(limits.keys().collect::<Vec<_>>(), ["new", "slots", "tpm"]);
     assert!(
         limits["tpm"]["burst"].is_null(),
-        "the burst follows the quota again: {}",
+        "the patch did not remove the burst: {}",
         limits["tpm"]
     );
     assert_eq!(limits["tpm"]["true_up"], "both");
@@ -273,7 +276,7 @@ async fn lists_page_through_all_resources_in_name_order() {
     assert_eq!(
         all.body["items"][0],
         client.get("/v1/resources/B").await.body,
-        "a list item equals the response to a get"
+        "a list item differs from the response to a get"
     );
 
     for limit in [1, 3, 7, 8] {
@@ -298,6 +301,7 @@ async fn delete_returns_204_and_then_404() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
+    // A retry with the same idempotency key gets 204 again. Only a new request gets 404.
     let first = delete_with(client, "r", &[(KEY, "d")]).await;
     first.is(204);
     assert!(first.text.is_empty());
@@ -365,6 +369,7 @@ async fn retrying_a_change_with_its_key_returns_the_same_response() {
     }
     assert_eq!(client.get("/v1/resources/r").await.u64("version"), 2);
 
+    // Reusing a key with another body, resource or kind of request is a conflict.
     let other = json!({"limits": concurrency(9)});
     put_with(client, "r", &put, other).await.problem(422, "idempotency-conflict");
     put_with(client, "s", &put, body.clone()).await.problem(422, "idempotency-conflict");
@@ -397,6 +402,7 @@ async fn changing_a_limit_keeps_its_usage() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", rate(10, 3_600_000)).await;
+    // 6 units are used, so a quota of 8 leaves 2. Then 8 are used, so a quota of 9 leaves 1.
     client.granted("r", json!({"load": 6})).await;
     client.patch("/v1/resources/r", json!({"limits": {"tpm": {"quota": 8}}})).await.is(200);
     client.acquire("r", json!({"load": 3})).await.problem(429, "limit-exceeded");
@@ -407,7 +413,7 @@ async fn changing_a_limit_keeps_its_usage() {
 }
 
 #[tokio::test]
-async fn queue_is_reserved_only_as_the_name_of_a_new_limit() {
+async fn the_name_queue_is_allowed_for_a_dimension_but_not_for_a_new_limit() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     let limit = json!({"kind": "rate", "quota": 9, "window_ms": 60_000, "cost": "queue"});
@@ -415,6 +421,7 @@ async fn queue_is_reserved_only_as_the_name_of_a_new_limit() {
     let held = client.granted("r", json!({"load": {"queue": 4}})).await;
     assert_eq!(held.body["charged"], json!({"jobs": 4}));
 
+    // A patch may remove a limit named `queue`, but not add one.
     client.patch("/v1/resources/r", json!({"limits": {"queue": null}})).await.is(200);
     let create = client.patch("/v1/resources/r", json!({"limits": {"queue": limit}})).await;
     create.problem(400, "bad-request").assert_detail(&["limits.queue"]);

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::requests::node_with;
 use crate::harness::{bare_client, concurrency, eventually};
 
+/// Sums the time buckets of one series, skipping those that are null.
 fn sum(row: &Value) -> u64 {
     row.as_array().unwrap().iter().filter_map(Value::as_u64).sum()
 }
@@ -30,8 +31,9 @@ async fn stats_show_when_the_head_of_the_queue_fits_a_full_rate_limit() {
     let all = node.client.get("/v1/stats?range=1m").await.is(200).body.clone();
     assert!(all.get("heads").is_none());
 
+    // The load of 50 lacks 45 units, which refill in 4.5 s at 10 a second.
     let fits_in_ms = head["fits_in_ms"].as_u64().unwrap();
-    assert!((2_000..=4_600).contains(&fits_in_ms), "45 more units at 10 a second: {fits_in_ms}");
+    assert!((2_000..=4_600).contains(&fits_in_ms), "expected about 4,500 ms: {fits_in_ms}");
     assert_eq!(stats["limits"]["tpm"]["capacity"], 100);
 }
 
@@ -42,6 +44,7 @@ async fn ranges_are_bounded_and_after_ms_returns_only_new_buckets() {
         ("range=7h", "1m to 6h"),
         ("range=1m&sort=size", "queue_depth"),
         ("range=1m&limit=0", "limit"),
+        // A response may have at most 250,000 time buckets over all resources.
         ("range=6h&limit=1000", "limit must be at most"),
         ("range=6h&limit=1000&after_ms=0", "limit must be at most"),
         ("range=1m&region=mars", "local"),
@@ -51,6 +54,7 @@ async fn ranges_are_bounded_and_after_ms_returns_only_new_buckets() {
         response.problem(400, "bad-request").assert_detail(&[expected]);
     }
 
+    // `limit` counts the resources of the local and the global Raft group together.
     let global = json!({"placement": "global", "limits": concurrency(1)});
     node.client.put("/v1/resources/g", global).await.is(201);
     node.client.post("/v1/resources/g/acquire", json!({})).await.is(200);
@@ -62,13 +66,14 @@ async fn ranges_are_bounded_and_after_ms_returns_only_new_buckets() {
     })
     .await;
     let one = node.client.get("/v1/stats?range=1m&limit=1").await.is(200).body.clone();
-    assert_eq!(resource_count(&one), 1, "limit applies to the total of both groups");
+    assert_eq!(resource_count(&one), 1, "limit must apply to the total of both groups");
 
     let first = eventually("a bucket has both grants", || async {
         let body = node.client.get("/v1/stats?range=1m").await.is(200).body.clone();
         (sum(&body["total"]["granted"]) == 2).then_some(body)
     });
     let end = first.await["end_ms"].as_u64().unwrap();
+    // The query that was too large above is accepted when `after_ms` leaves few buckets.
     let path = format!("/v1/stats?range=6h&limit=1000&after_ms={end}");
     node.client.get(&path).await.is(200);
     let next = eventually("there is a newer bucket", || async {
@@ -78,6 +83,7 @@ async fn ranges_are_bounded_and_after_ms_returns_only_new_buckets() {
         (!row.is_empty()).then_some((row, body))
     });
     let (row, body) = next.await;
+    // Only the few new one-second buckets are returned, and they count only the local lease.
     assert!(row.len() <= 3 && row.iter().all(|held| *held == json!(1)), "{row:?}");
     assert_eq!(body["index"].as_object().unwrap().keys().collect::<Vec<_>>(), ["local"]);
 }
@@ -95,6 +101,7 @@ async fn the_dashboard_is_served_with_its_content_security_policy() {
     assert_eq!(revalidated.status(), 304);
 
     let text = page.text().await.unwrap();
+    // The script that the page links to is served too, and may be cached forever.
     let script =
         text.split('"').find(|part| part.ends_with(".js")).unwrap().trim_start_matches('.');
     let script = http.get(format!("{}{script}", node.url())).send().await.unwrap();
@@ -103,6 +110,7 @@ async fn the_dashboard_is_served_with_its_content_security_policy() {
     node.client.get("/assets/none.js").await.problem(404, "not-found");
     node.client.get("/assets/..%2Findex.html").await.problem(404, "not-found");
 
+    // The cluster API reports each node's disk, log size and readiness.
     let nodes = node.client.get("/v1/cluster/nodes").await;
     let report = &nodes.is(200).body["items"][0]["report"];
     assert_eq!(report["disk"]["room"], "enough", "{report}");

@@ -41,6 +41,8 @@ async fn stats_show_the_queue_and_the_usage_of_each_limit() {
     // The waiter with load 3 has been granted. Since then the bucket has refilled only millionths
     // of a unit, which do not show.
     let stats = client.stats("r").await;
+    // The waiter with load 4 remains. `tpm` counts all grants (4 + 2 + 3), and `slots` only those
+    // that are still held (2 + 3).
     assert_eq!([&stats["queue_depth"], &stats["queue_load"], &stats["held"]], [1, 4, 2]);
     let tpm = json!({"quota": 10, "capacity": 10, "used": 9, "reserved": 0, "remaining": 1, "utilization": 0.9,
         "quota_used": 9, "quota_utilization": 0.9});
@@ -62,6 +64,7 @@ async fn stats_show_recent_throughput_and_wait_times() {
         client.release(&lease.id()).await.is(200);
     }
 
+    // Only the last grant has to wait, until the lease before it expires.
     client.granted("r", json!({"ttl_ms": 300})).await;
     client.granted("r", json!({"wait_ms": 30000})).await;
     // The 12 grants are averaged over a window of 10 s.

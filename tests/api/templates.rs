@@ -13,6 +13,7 @@ fn template(pattern: &str, limits: Value) -> Value {
     json!({"match": pattern, "limits": limits})
 }
 
+/// Starts a node with the template `users`, which gives these limits to each name in `user:*`.
 async fn node_with_users(limits: Value) -> InProcessNode {
     let node = InProcessNode::start().await;
     node.client.put(USERS, template("user:*", limits)).await.is(201);
@@ -32,6 +33,7 @@ async fn each_matching_name_gets_its_own_limit() {
     let client = &node.client;
     client.put("/v1/templates/paid", template("user:paid:*", concurrency(2))).await.is(201);
 
+    // `user:paid:1` follows the template with the longer prefix, and so has two slots.
     for name in ["user:1", "user:2", "user:paid:1", "user:paid:1"] {
         assert_eq!(client.granted(name, json!({})).await.str("resource"), name);
     }
@@ -46,6 +48,7 @@ async fn each_matching_name_gets_its_own_limit() {
 
     let view = client.get(USERS).await;
     assert_eq!((view.str("name"), view.str("match")), ("users", "user:*"));
+    // The instances of `users` are `user:1`, `user:2` and `user:3`.
     assert_eq!((view.u64("instances"), view.header("etag")), (3, Some("\"1\"")));
 }
 
@@ -53,6 +56,7 @@ async fn each_matching_name_gets_its_own_limit() {
 async fn a_change_reaches_instances_but_not_overrides() {
     let node = node_with_users(rate(10, HOUR_MS)).await;
     let client = &node.client;
+    // Returns `(quota, used)` of the limit `tpm`.
     let limit = async |name| {
         let tpm = &client.stats(name).await["limits"]["tpm"];
         (tpm["quota"].as_u64().unwrap(), tpm["used"].as_u64().unwrap())
@@ -72,6 +76,7 @@ async fn a_change_reaches_instances_but_not_overrides() {
     stale.problem(412, "version-conflict");
     assert_eq!((limit("user:1").await, limit("user:2").await), ((20, 4), (50, 6)));
 
+    // Deleting the override restores the template's quota, and keeps the usage.
     client.delete("/v1/resources/user:2").await.is(204);
     assert_eq!(limit("user:2").await, (20, 6));
     assert_eq!(client.get("/v1/resources/user:2").await.str("template"), "users");
@@ -139,6 +144,7 @@ async fn invalid_templates_change_nothing() {
         client.put(&format!("/v1/templates/{name}"), template(pattern, concurrency(2))).await
     };
 
+    // A pattern is a valid prefix and one final `*`.
     for pattern in ["user:", "*user", "a*b*", "a**", "a b*", ""] {
         put("new", pattern).await.problem(422, "invalid-resource").assert_detail(&["match"]);
     }
@@ -150,6 +156,7 @@ async fn invalid_templates_change_nothing() {
         .problem(409, "template-conflict")
         .assert_detail(&["match cannot"]);
 
+    // A resource or a template within `user:*` must have the placement of `users`.
     let global = json!({"placement": "global", "limits": concurrency(1)});
     client.put("/v1/resources/user:1", global).await.problem(409, "placement-conflict");
     let global = json!({"match": "user:eu:*", "placement": "global", "limits": concurrency(1)});
@@ -179,6 +186,7 @@ async fn a_key_must_cover_every_name_of_a_template() {
         admin.with_key(created.is(201).str("key"))
     };
 
+    // None of these scopes covers all of `user:*`. The first is only the template's name.
     for pattern in ["users", "user:1*", "user:*1", "user:"] {
         let narrow = client_for(pattern).await;
         narrow.get(USERS).await.problem(403, "forbidden");
@@ -217,6 +225,8 @@ async fn metrics_count_instances_under_their_template() {
     assert_eq!(sample(&text, "ratequeue_held", &[users]), 5.0);
     assert_eq!(sample(&text, "ratequeue_queue_depth", &[users]), 1.0);
     assert_eq!(sample(&text, "ratequeue_template_instances", &["template=\"users\""]), 5.0);
+    // The plain metrics have only the template's sum. The `ratequeue_instance_` metrics have each
+    // instance, and add up to the same value.
     for metric in ["acquires_total", "throttled_total", "held", "queue_depth", "queue_load"] {
         let [summed, per_instance] = ["ratequeue", "ratequeue_instance"]
             .map(|prefix| samples(&text, &format!("{prefix}_{metric}")));
@@ -226,6 +236,7 @@ async fn metrics_count_instances_under_their_template() {
         assert_eq!(summed, per_instance, "{metric}");
     }
     assert_eq!(sample(&text, "ratequeue_utilization_ratio", &["user:0"]), 1.0);
+    // An instance has its own stats: one grant, averaged over 10 s.
     assert_eq!(client.stats("user:1").await["throughput"]["granted_per_s"], 0.1);
 }
 
@@ -260,6 +271,7 @@ async fn deleting_an_inner_template_returns_its_instances_to_the_outer_one() {
     client.delete("/v1/templates/pro").await.is(204);
     assert_eq!(client.get("/v1/resources/user:pro:1").await.is(200).str("template"), "users");
     let stats = client.stats("user:pro:1").await;
+    // The instance keeps its pause and its usage of 7, now under the outer quota of 10.
     assert_eq!(stats["limits"]["tpm"]["remaining"], 3);
     assert_eq!(stats["paused"]["cause"], "manual");
     client.release(&lease.id()).await.is(200);
@@ -278,5 +290,6 @@ async fn a_put_on_an_instance_checks_if_match_against_its_version() {
     put("user:1", "\"2\"").await.problem(412, "version-conflict").assert_detail(&["version 1"]);
     put("user:unused", "*").await.problem(412, "version-conflict");
     assert_eq!(put("user:1", "\"1\"").await.is(201).body.get("template"), None);
+    // The override has a quota of 50, and keeps the usage of 4.
     assert_eq!(client.stats("user:1").await["limits"]["tpm"]["remaining"], 46);
 }

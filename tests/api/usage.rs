@@ -25,6 +25,7 @@ fn monthly() -> Value {
     })
 }
 
+/// Starts a node whose resource `r` is defined by [`monthly`]. Each lane stands for a tenant.
 async fn node_with_tenants() -> InProcessNode {
     let node = InProcessNode::start().await;
     node.client.put("/v1/resources/r", monthly()).await.is(201);
@@ -56,18 +57,21 @@ async fn a_token_bucket_reports_the_usage_of_its_last_window() {
     for _ in 0..5 {
         leases.push(client.granted("r", json!({"load": {"input": 1_000, "output": 7}})).await);
     }
-    let drained = async || {
+    // Returns the limits' stats once both buckets are full again. `used` counts only what has not
+    // refilled, whereas `quota_used` counts all usage in the last window.
+    let once_refilled = async || {
         let limits = client.stats("r").await["limits"].clone();
         (limits["rpm"]["used"] == 0 && limits["itpm"]["used"] == 0).then_some(limits)
     };
-    eventually("the buckets have refilled", drained).await;
+    eventually("the buckets have refilled", once_refilled).await;
     for (lease, input) in leases.iter().zip([400, 1_600, 400]) {
         let release = format!("/v1/leases/{}/release", lease.id());
         client.post(&release, json!({"used": {"input": input}})).await.is(200);
     }
 
+    // Three leases reported 400 + 1,600 + 400, and the other two still count 1,000 each.
     let limits = eventually("the reports are counted", || async {
-        drained().await.filter(|limits| limits["itpm"]["quota_used"] == 4_400)
+        once_refilled().await.filter(|limits| limits["itpm"]["quota_used"] == 4_400)
     })
     .await;
     let rpm = json!({"quota": 500, "capacity": 8, "used": 0, "remaining": 8, "utilization": 0.0,
@@ -81,10 +85,11 @@ async fn a_token_bucket_reports_the_usage_of_its_last_window() {
     })
     .await;
 
+    // Setting the usage also replaces `quota_used`.
     let set = client.post(USAGE, json!({"used": {"rpm": 2}})).await;
     assert_eq!(set.is(200).body["limits"]["rpm"]["quota_used"], 2);
     eventually("the stats count from the usage that was set", || async {
-        drained().await.filter(|limits| limits["rpm"]["quota_used"] == 2)
+        once_refilled().await.filter(|limits| limits["rpm"]["quota_used"] == 2)
     })
     .await;
 }
@@ -97,6 +102,7 @@ async fn the_ceilings_and_reserves_of_any_lane_can_be_read() {
     spend(client, "vip", 50, json!({})).await;
 
     for (lane, max, reserve) in [
+        // The lane `pro:a+b`, percent-encoded.
         ("pro%3Aa%2Bb", lane_usage(5_000, 300), json!({})),
         ("vip", lane_usage(600_000, 50), lane_usage(500_000, 50)),
         ("pro:unused", lane_usage(5_000, 0), json!({})),
@@ -119,7 +125,7 @@ async fn the_ceilings_and_reserves_of_any_lane_can_be_read() {
     assert_eq!(
         samples(&metrics, "ratequeue_lane_max_used").len(),
         1,
-        "only configured lanes have a series"
+        "only `vip`, which is configured by its exact name, must have a series"
     );
     assert_eq!(sample(&metrics, "ratequeue_lane_max_remaining", &["lane=\"vip\""]), 599_950.0);
     assert_eq!(sample(&metrics, "ratequeue_lane_reserve_used", &["lane=\"vip\""]), 50.0);
@@ -129,6 +135,7 @@ async fn the_ceilings_and_reserves_of_any_lane_can_be_read() {
 async fn slow_an_idle_lane_stays_in_the_stats_while_its_ceiling_is_used() {
     let node = node_with_tenants().await;
     spend(&node.client, "acme", 700, json!({})).await;
+    // The stats count the grants of the last 10 s, so the lane is idle after this.
     tokio::time::sleep(Duration::from_secs(11)).await;
     let stats = node.client.stats("r").await;
     assert_eq!(stats["lanes"]["acme"]["granted"], 0);
@@ -139,10 +146,12 @@ async fn slow_an_idle_lane_stays_in_the_stats_while_its_ceiling_is_used() {
 async fn the_rate_limit_header_has_the_ceiling_of_the_lane() {
     let node = node_with_tenants().await;
     let lease = node.client.granted("r", json!({"lane": "acme", "load": 1_000})).await;
+    // Returns each item of a header with only its first parameter: `r` (remaining) or `q` (quota).
     let items = |name| -> Vec<String> {
         let items = lease.header(name).unwrap().split(", ");
         items.map(|item| item.split(';').take(2).collect::<Vec<_>>().join(";")).collect()
     };
+    // The lane has used its whole ceiling of 1,000, which also lowers the `r` of `month` to 0.
     assert_eq!(items("ratelimit"), ["\"month\";r=0", "\"slots\";r=99", "\"lane:month\";r=0"]);
     let policies = ["\"month\";q=1000000", "\"slots\";q=100", "\"lane:month\";q=1000"];
     assert_eq!(items("ratelimit-policy"), policies);
@@ -201,14 +210,16 @@ async fn setting_the_usage_undoes_a_report_that_exhausted_the_monthly_quota() {
 
         let set =
             async || client.post_idempotent(USAGE, "fix", json!({"used": {"month": 10}})).await;
+        // The usage is set to 10, which lets the waiter's load of 100 be granted at once.
         assert_eq!(set().await.is(200).body["limits"]["month"]["used"], 110);
         assert_eq!(client.lease(&waiter.id()).await.str("state"), "held");
         assert_eq!(
             set().await.is(200).body["limits"]["month"]["used"],
             110,
-            "a retry has no effect"
+            "a retry must not set the usage again"
         );
 
+        // The usage of a lane's ceiling is set separately. That leaves 990 of its 1,000.
         let lane = client.post(USAGE, json!({"lane": "acme", "used": {"month": 10}})).await;
         assert_eq!(lane.is(200).body["lane"]["max"], lane_usage(1_000, 10));
         client.granted("r", json!({"lane": "acme", "load": 990})).await;
@@ -221,6 +232,7 @@ async fn setting_the_usage_emits_an_event() {
     let node = node_with_tenants().await;
     let admin = client::Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
     let mut events = admin.events(&EventsRequest::default());
+    // Skip the `ready` message that opens the stream.
     events.next_detail().await.unwrap();
 
     for lane in [None, Some("default")] {
@@ -232,6 +244,7 @@ async fn setting_the_usage_emits_an_event() {
         assert_eq!((event.limit.as_deref(), event.used), (Some("month"), Some(12)));
     }
     let usage = admin.usage("r", Some("default")).await.unwrap();
+    // The lane's ceiling of 1,000, minus the usage of 12.
     assert_eq!(usage.lane.unwrap().max["month"].remaining, 988);
 }
 
@@ -264,6 +277,7 @@ async fn giving_a_lane_its_own_settings_warns_about_lost_inherited_settings() {
         let patched = client.patch("/v1/resources/r", json!({"lanes": lanes})).await;
         patched.is(200).body["warnings"][0].as_str().unwrap_or_default().to_owned()
     };
+    // Each warning names the pattern that the lane followed, and the settings that it loses.
     for (lanes, lost) in [
         (json!({"acme": {"weight": 3}}), "\"*\": max.month=1000."),
         (json!({"pro:x": {"max": {"month": 1}}}), "\"pro:*\": weight=4, max_waiting=9."),
@@ -272,9 +286,12 @@ async fn giving_a_lane_its_own_settings_warns_about_lost_inherited_settings() {
         let warning = patch(lanes).await;
         assert!(warning.contains(lost), "{warning}");
     }
-    assert_eq!(patch(json!({"acme": {"weight": 5}})).await, "", "the lane had its own settings");
+    // `acme` already has its own settings, so it has nothing more to lose.
+    assert_eq!(patch(json!({"acme": {"weight": 5}})).await, "", "unexpected warning");
+    // This lane loses nothing, because it sets the only field that `*` has.
     assert_eq!(patch(json!({"whole": {"weight": 3, "max": {"month": 9}}})).await, "");
 
+    // A put warns too, but only the first time.
     let mut put = monthly();
     put["lanes"]["new"] = json!({"weight": 2});
     let replaced = client.put("/v1/resources/r", put.clone()).await;

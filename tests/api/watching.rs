@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 #[tokio::test]
 async fn the_cluster_view_shows_regions_nodes_and_groups() {
     let node = InProcessNode::start().await;
-    // A new leader first raises the feature level.
+    // A new leader first raises the feature level to the highest that it supports, `LEVEL`.
     let view = eventually("the feature level is raised", || async {
         let view = node.client.get("/v1/cluster").await;
         view.is(200);
@@ -30,6 +30,7 @@ async fn the_cluster_view_shows_regions_nodes_and_groups() {
     let created = node.client.create("r", concurrency(1)).await;
     let after = node.client.group().await;
     assert_eq!(after["applied_index"], created.log_index());
+    // The digest is a hash of the replicated state, so the new resource changes it.
     assert_ne!(after["digest"], group["digest"]);
 }
 
@@ -86,6 +87,7 @@ async fn every_write_response_has_its_log_index() {
     let limits = json!({"limits": concurrency(1)});
     let mut last = client.put("/v1/resources/r", limits.clone()).await.log_index();
     let held = client.granted("r", json!({})).await;
+    // `ended` is a waiter with the idempotency key `k`, which the release below cancels.
     let ended = client
         .post_idempotent("/v1/resources/r/acquire", "k", json!({"wait_ms": 60000, "hold_ms": 0}))
         .await;
@@ -105,10 +107,12 @@ async fn every_write_response_has_its_log_index() {
         (Method::PUT, "/v1/resources/r", &stale, limits.clone(), 412),
         (Method::PATCH, "/v1/resources/r", &[], json!({"limits": {"slots": {"quota": 1}}}), 200),
         (Method::PATCH, "/v1/resources/none", &patch, json!({}), 404),
+        // The only slot is held, so an acquire is rejected, times out or keeps waiting.
         (Method::POST, acquire, &[], json!({}), 429),
         (Method::POST, acquire, &[], json!({"wait_ms": 50}), 429),
         (Method::POST, acquire, &[], json!({"wait_ms": 50000, "hold_ms": 0}), 202),
         (Method::POST, acquire, &[], json!({"load": 2, "wait_ms": 50000, "hold_ms": 0}), 202),
+        // A retry of the cancelled waiter, and then its key with a different body.
         (Method::POST, acquire, &key, json!({"wait_ms": 60000, "hold_ms": 0}), 410),
         (Method::POST, acquire, &key, json!({}), 422),
         (Method::POST, &format!("{lease}/extend"), &[], json!({}), 200),

@@ -113,12 +113,15 @@ async fn rejects_bodies_that_are_not_json() {
         b"{'load':1}".to_vec(),
         b"load=1".to_vec(),
         b"{\"load\":NaN}".to_vec(),
+        // Duplicate keys.
         b"{\"load\":1,\"load\":2}".to_vec(),
         b"{\"load\":{\"a\":1,\"a\":1}}".to_vec(),
+        // Invalid UTF-8, NUL bytes, and only whitespace.
         b"{\"metadata\":{\"k\":\"\xff\xfe\"}}".to_vec(),
         b"{\x00}\x00".to_vec(),
         b"\x00".to_vec(),
         b" ".to_vec(),
+        // Deep nesting, within the size limit of 64 KiB, must not overflow the stack.
         nested("[", 30_000).into_bytes(),
         nested("{\"a\":", 10_000).into_bytes(),
         format!("{{\"metadata\":{}", "[".repeat(30_000)).into_bytes(),
@@ -150,6 +153,7 @@ async fn rejects_oversized_bodies() {
     assert_eq!(body_of(1000).len(), 1000);
 
     for (bytes, status, code) in [
+        // A body of exactly 64 KiB passes the size check, and is rejected for its content.
         (64 * 1024, 400, "bad-request"),
         (64 * 1024 + 1, 413, "body-too-large"),
         (1024 * 1024, 413, "body-too-large"),

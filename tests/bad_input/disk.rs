@@ -126,6 +126,8 @@ async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
         held.push(client.granted("r", json!({"ttl_ms": 900_000})).await.id());
     }
 
+    // Leases 0 to 9 are released before the disk fills, and 10 to 49 while it is full. The rest
+    // stay held.
     let mut released = held[..10].to_vec();
     for id in &released {
         client.release(id).await.is(200);

@@ -25,6 +25,7 @@ async fn accepts_only_json_content_types() {
     }
 
     assert_unchanged(client, &before).await;
+    // A body without a content type is accepted, as are the JSON types below.
     client.raw(Method::POST, ACQUIRE, &[], b"{\"load\":1}".to_vec()).await.is(200);
     for content_type in
         ["application/json", "Application/JSON; charset=utf-8", "application/merge-patch+json"]
@@ -79,6 +80,7 @@ async fn rejects_invalid_idempotency_keys() {
     response.problem(400, "bad-request").assert_detail(&["Idempotency-Key", "once"]);
     assert_generated_id(&response);
     assert_unchanged(client, &before).await;
+    // The longest valid key, made of the last visible ASCII character.
     client.post_idempotent(ACQUIRE, &"~".repeat(128), json!({})).await.is(200);
 }
 

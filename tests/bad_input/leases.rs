@@ -88,6 +88,7 @@ async fn rejected_requests_do_not_change_the_state() {
     let before = client.stats("r").await;
     let leases = client.leases("r", "held").await;
 
+    // The limit `tokens` counts a dimension, so the load must be a map.
     let scalar = client.acquire("r", json!({"load": 1})).await;
     scalar.problem(400, "bad-request").assert_detail(&["tokens", "map"]);
     client

@@ -19,6 +19,7 @@ async fn an_unknown_query_parameter_is_rejected_except_by_get_routes_without_par
         for (method, operation) in operations.filter(|_| path.starts_with("/v1/")) {
             let method: Method = method.to_uppercase().parse().unwrap();
             let mut parameters = operation["parameters"].as_array().into_iter().flatten();
+            // A GET route without query parameters ignores the query, such as a cache buster.
             if method == Method::GET && !parameters.any(|parameter| parameter["in"] == "query") {
                 let expected = client.request(Method::HEAD, &plain, &[], None).await.status;
                 assert_eq!(client.request(Method::HEAD, &path, &[], None).await.status, expected);
@@ -49,9 +50,12 @@ async fn equivalent_bodies_are_accepted() {
 
     let with_bom = "\u{feff}{\"load\": 7}";
     for (body, charged) in [
+        // Whole numbers written as floats.
         (br#"{"load": 2000.0, "ttl_ms": 6e4}"#.to_vec(), 2_000),
         (br#"{"load": {"a": 2.0, "b": 1e1}}"#.to_vec(), 12),
+        // `null` selects the default, which for the load is 1.
         (br#"{"load": null, "wait_ms": null, "priority": null, "metadata": null}"#.to_vec(), 1),
+        // UTF-8 and UTF-16 with a byte order mark.
         (with_bom.into(), 7),
         (with_bom.encode_utf16().flat_map(u16::to_le_bytes).collect(), 7),
     ] {
@@ -60,6 +64,7 @@ async fn equivalent_bodies_are_accepted() {
             charged
         );
     }
+    // An empty body may have any content type.
     let form = [("content-type", "application/x-www-form-urlencoded")];
     client.raw(Method::POST, ACQUIRE, &form, Vec::new()).await.is(200);
 
@@ -95,6 +100,7 @@ async fn null_keeps_its_meaning_in_a_merge_patch() {
     let patch = json!({"limits": {"slots": {"quota": 2.0}}, "queue": {"max_waiting": null}});
     let patched = node.client.patch("/v1/resources/r", patch).await;
     assert_eq!(patched.is(200).body["limits"]["slots"]["quota"], 2);
+    // `null` resets the field to its default.
     assert_eq!(patched.body["queue"]["max_waiting"], 10_000);
 }
 
@@ -102,10 +108,12 @@ async fn null_keeps_its_meaning_in_a_merge_patch() {
 async fn a_resource_that_was_read_can_be_put_back() {
     let (node, _) = node().await;
     let client = &node.client;
+    // The response to a pause is the resource with its read-only fields, which a put ignores.
     let mut resource = client.post("/v1/resources/r/pause", json!({})).await.is(200).body.clone();
     resource["limits"]["slots"]["quota"] = json!(5);
     let put = client.put("/v1/resources/r", resource).await;
     assert_eq!(put.is(200).body["limits"]["slots"]["quota"], 5);
+    // A patch rejects such a field.
     client.patch("/v1/resources/r", json!({"name": "s"})).await.problem(400, "bad-request");
 }
 
@@ -114,6 +122,7 @@ async fn the_error_for_a_trailing_slash_mentions_it() {
     let node = Node::start().await;
     for path in ["/v1/resources/", "/v1/resources/r/acquire/", "/v1/keys/"] {
         let response = node.client.post(path, json!({})).await;
+        // The error must not also give the hint for a slash within a name, which is `%2F`.
         assert!(
             !response
                 .problem(404, "not-found")

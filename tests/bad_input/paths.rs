@@ -12,6 +12,7 @@ async fn rejects_invalid_resource_names() {
     let client = &node.client;
     let long = "x".repeat(257);
 
+    // The names decode to `a%2Fb`, `a b`, `a` with a NUL, `é`, `a?b` and `a%`.
     for name in ["a%252Fb", "a%20b", "a%00", "%C3%A9", "a%3Fb", "a%25", &long] {
         let path = format!("/v1/resources/{name}");
         let body = json!({"limits": concurrency(1)});

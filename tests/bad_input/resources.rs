@@ -24,6 +24,7 @@ fn resource_with(field: &str, value: Value) -> Value {
     resource
 }
 
+/// Bodies with one invalid field in a limit.
 fn invalid_limits() -> Vec<InvalidCase> {
     vec![
         (limit_with("quota", json!(0)), &["limits.tpm.quota", "1 to 9007199254740992"]),
@@ -53,6 +54,7 @@ fn invalid_limits() -> Vec<InvalidCase> {
     ]
 }
 
+/// Bodies with an invalid limit name, or one invalid field outside the limits.
 fn invalid_resources() -> Vec<InvalidCase> {
     vec![
         (resource_with("limit", json!({})), &["limit", "limits", "queue", "lease"]),
@@ -186,6 +188,7 @@ async fn rejects_inconsistent_resource_definitions() {
         .assert_detail(&["placement", "local"]);
 
     assert_unchanged(client, &before).await;
+    // 16 limits are allowed, but a patch cannot add a 17th.
     client.put("/v1/resources/new", limits(16)).await.is(201);
     let more = json!({"limits": {"l16": {"kind": "concurrency", "quota": 1}}});
 

@@ -104,6 +104,7 @@ async fn rejects_a_purged_log_without_its_checkpoints() {
     }
     node.stop().await;
 
+    // Overwrite both checkpoints of the local group with zeros.
     for slot in ["local.0", "local.1"] {
         let path = node.data().join("state/slots").join(slot).join("db");
         fs::write(&path, vec![0; fs::read(&path).unwrap().len()]).unwrap();

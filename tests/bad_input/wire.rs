@@ -8,6 +8,7 @@ use tokio::net::TcpStream;
 
 use crate::harness::{Client, Node, concurrency};
 
+/// The longest time to wait for a response, or for the server to close a connection.
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The time within which an oversized body must be rejected.
 const REJECTION_DEADLINE: Duration = Duration::from_secs(1);
@@ -36,6 +37,7 @@ async fn malformed_http_is_rejected_and_the_connection_closed() {
 
     for bytes in [
         &b"garbage\r\n\r\n"[..],
+        // The start of a TLS handshake.
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
         b"GET /healthz HTTP/9.9\r\n\r\n",
         b"GET /\x00 HTTP/1.1\r\nhost: x\r\n\r\n",
@@ -84,6 +86,7 @@ async fn rejects_oversized_or_too_many_headers() {
 #[tokio::test]
 async fn a_rejected_request_head_gets_a_problem_response() {
     let node = Node::start().await;
+    // A request may have at most 64 headers.
     let many: String = (0..65).map(|n| format!("h{n}: x\r\n")).collect();
     let many = format!("GET /healthz HTTP/1.1\r\n{many}\r\n");
     let bad = "GET /healthz HTTP/1.1\r\nhost: x\r\nbad header\r\n\r\n".to_owned();
@@ -161,7 +164,7 @@ async fn a_truncated_request_has_no_effect() {
 }
 
 #[tokio::test]
-async fn slow_senders_do_not_block_other_clients() {
+async fn stalled_senders_do_not_block_other_clients() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
@@ -179,7 +182,7 @@ async fn slow_senders_do_not_block_other_clients() {
     }
 
     client.granted("r", json!({})).await;
-    // A request that is completed late is handled like any other.
+    // A request that is completed late is handled like any other: the slot is held, so it gets 429.
     let mut last = slow.pop().unwrap();
     last.write_all(b"ad\": 1}").await.unwrap();
     let mut received = [0; 1024];

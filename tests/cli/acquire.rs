@@ -53,6 +53,7 @@ async fn acquire_exports_the_lease_to_the_command() {
     let second =
         assert_exit(&run(&["acquire", "--url", &url, "r", "--", "sh", "-c", script], &[]).await, 0);
 
+    // Returns the lease id and the fencing token that the command printed.
     let parse = |line: &str| {
         let (id, token) = line.trim().split_once(' ').unwrap();
         (id.to_owned(), token.parse::<u64>().unwrap())
@@ -102,6 +103,7 @@ async fn acquire_sends_the_load_and_priority_of_its_flags() {
     let args = ["acquire", "r", "--load", "input=12,output=8", "--", "sh", "-c", script];
     let lease = printed_lease(run_cli(client, &args).await).await;
     assert_eq!(lease.body["load"], json!({"input": 12, "output": 8}));
+    // Each lease was charged 20: the second one for 12 + 8.
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 40);
 }
 
@@ -114,6 +116,7 @@ async fn acquire_exits_with_75_when_the_wait_times_out() {
     let marker = node.test_dir().path().join("ran");
     let touch = ["--", "touch", marker.to_str().unwrap()];
 
+    // A request that may not wait is rejected at once. One that may wait times out.
     for (wait, expected) in [("0", "limit-exceeded"), ("700ms", "wait-timeout")] {
         let output =
             run_cli(client, &[&["acquire", "r", "--wait", wait], &touch[..]].concat()).await;
@@ -257,6 +260,7 @@ async fn under_nohup_acquire_outlives_its_terminal() {
     let mut command = tokio::process::Command::new("sh");
     let script = format!("touch {}; sleep 0.5; echo done", marker.display());
 
+    // Ignore SIGHUP as `nohup` does, and then start `acquire`.
     command.args([
         "-c",
         "trap '' HUP; exec \"$0\" acquire r -- sh -c \"$1\"",
@@ -278,6 +282,7 @@ async fn acquire_has_an_exit_code_and_a_message_for_each_failure() {
     let client = &node.client;
     let dir = node.test_dir().path().to_str().unwrap().to_owned();
 
+    // Each case has the arguments, the exit code, and parts of stderr.
     for (args, code, expected) in [
         (
             &["none", "--", "true"][..],
@@ -311,6 +316,7 @@ async fn a_quiet_acquire_prints_nothing_while_it_waits() {
     let node = node_with_one_slot().await;
     let client = &node.client;
     client.granted("r", json!({"ttl_ms": 1_000})).await;
+    // The request waits for a second, and its TTL is capped. Without `-q`, both print a message.
     let output =
         run_cli(client, &["acquire", "r", "-q", "--wait", "30s", "--ttl", "20h", "--", "true"])
             .await;
@@ -320,6 +326,7 @@ async fn a_quiet_acquire_prints_nothing_while_it_waits() {
 #[tokio::test]
 async fn warns_when_the_ttl_is_capped() {
     let node = node_with_one_slot().await;
+    // A resource's default `max_ttl_ms` is 15 minutes, or 900 s.
     let output = run_cli(&node.client, &["acquire", "r", "--ttl", "2h", "--", "true"]).await;
     assert_stderr(&output, 0, &["900 s, not 2h", "the maximum for r"]);
     let output = run_cli(&node.client, &["acquire", "r", "--ttl", "14m", "--", "true"]).await;
@@ -327,7 +334,7 @@ async fn warns_when_the_ttl_is_capped() {
 }
 
 #[tokio::test]
-async fn the_command_dies_with_acquire_unless_it_may_outlive_its_lease() {
+async fn killing_acquire_kills_the_command_unless_on_lost_is_run() {
     let node = Node::start().await;
     node.client.create("r", crate::harness::concurrency(2)).await;
     for (on_lost, expected) in [("stop", ""), ("run", "survived\n")] {
@@ -339,6 +346,7 @@ async fn the_command_dies_with_acquire_unless_it_may_outlive_its_lease() {
         let (stdin, mut stdout) = (child.stdin.take(), child.stdout.take().unwrap());
         stdout.read_exact(&mut [0; "started\n".len()]).await.unwrap();
 
+        // Kill `acquire` with SIGKILL. Closing stdin then lets a surviving command pass its `read`.
         child.kill().await.unwrap();
         drop(stdin);
         let mut printed = String::new();
@@ -354,6 +362,7 @@ async fn a_command_that_cannot_start_is_refunded() {
     client.create("r", crate::harness::rate(60, 3_600_000)).await;
     assert_exit(&run_cli(client, &["acquire", "r", "--", "/no/such/program"]).await, 127);
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 0);
+    // A command that starts is charged, even if it exits with the same code.
     assert_exit(&run_cli(client, &["acquire", "r", "--", "sh", "-c", "exit 127"]).await, 127);
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 1);
 }

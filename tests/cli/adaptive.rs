@@ -1,4 +1,6 @@
 //! Adaptive resources: defining them, the preset fallback, and how commands show the pace.
+//!
+//! A preset's *fallback* is its non-adaptive definition, for servers that have no adaptive limits.
 
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -7,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
-use super::held::HeldNode;
+use super::held::PinnedNode;
 use super::{assert_exit, assert_stderr, run_cli, run_with_stdin};
 use crate::harness::{Client, Node, Terminal, program_in_session, ratequeue_command};
 
@@ -62,15 +64,19 @@ async fn adaptive_can_be_toggled_by_flags_settings_and_files() {
     assert!(apply(false).await.ends_with("r: unchanged\n"));
     let unchanged = "template t: unchanged\nr: unchanged\n";
     assert_eq!(apply(false).await, unchanged);
+    // The change is reported twice: for the template and for the resource.
     assert_eq!(apply(true).await.matches("changed\n  feedback.adaptive: - -> true\n").count(), 2);
     assert_eq!(apply(true).await, unchanged);
 }
 
 #[tokio::test]
-async fn set_rescales_the_bursts_of_both_preset_forms() {
+async fn set_rescales_the_bursts_of_adaptive_and_fallback_presets() {
     let node = Node::start().await;
     let client = &node.client;
     client.put("/v1/resources/r", fallback_case("openai")["fallback"].take()).await.is(201);
+    // The quotas start at 500 rpm and 90,000 tpm. The fallback's bursts are 1/60 of the `rpm` quota
+    // and 4% of the `tpm` quota, and an adaptive preset's bursts equal its quotas. Each case
+    // changes the result of the previous one, and has the expected bursts of `rpm` and `tpm`.
     for (settings, rpm, tpm) in [
         ("tpm.quota=180000", 8, 7200),
         ("feedback.adaptive=true", 500, 180_000),
@@ -105,6 +111,7 @@ async fn a_template_without_quotas_shows_the_pace_and_hides_the_open_quota() {
     ] {
         let stdout = assert_exit(&cli(client, line).await, 0);
         assert!(expected.iter().all(|part| stdout.contains(part)), "{line}: {stdout}");
+        // The open quota, 10^12, must be shown as `open` and never as a number.
         let longest_number = stdout.split(|c: char| !c.is_ascii_digit()).map(str::len).max();
         assert!(longest_number < Some(7) && !stdout.contains("warning"), "{line}: {stdout}");
     }
@@ -140,6 +147,8 @@ async fn the_command_in_a_warning_corrects_the_quota() {
     timeout(Duration::from_secs(10), paced).await.expect("tail must show the pace");
 
     let stdout = assert_exit(&cli(client, "stats").await, 0);
+    // `stats` warns that the provider's limit differs from the quota, and suggests a command in
+    // backticks. Run that command.
     let command = stdout.split('`').nth(1).unwrap().strip_prefix("ratequeue ").unwrap();
     assert_exit(&cli(client, command).await, 0);
     let tpm = get_resource(client, "r").await["limits"]["tpm"].take();
@@ -150,11 +159,12 @@ async fn the_command_in_a_warning_corrects_the_quota() {
 
 #[tokio::test]
 async fn a_preset_falls_back_at_feature_level_4() {
-    let node = HeldNode::start(4).await;
+    let node = PinnedNode::start(4).await;
     let client = &node.client;
     let warning = ["warning: ", "is not adaptive", "0.3.0"];
     let created = cli(client, "resource create r --preset openai --rpm 600").await;
     assert_stderr(&created, 0, &warning);
+    // The fallback's burst is one second of the quota: 600 / 60.
     assert!(assert_exit(&created, 0).contains("limits.rpm.burst: 10\n"));
     assert_eq!(get_resource(client, "r").await["limits"]["rpm"]["burst"], 10);
     assert_stderr(
@@ -162,11 +172,13 @@ async fn a_preset_falls_back_at_feature_level_4() {
         0,
         &warning,
     );
+    // A preset without quotas has no fallback.
     for line in ["resource create s --preset openai", "template create u --match u:* --preset groq"]
     {
         assert_stderr(&cli(client, line).await, 1, &["without quotas", "0.3.0", "--rpm"]);
     }
 
+    // `apply` also falls back, and reports each outcome for both the resource and the template.
     let mut case = fallback_case("anthropic");
     let mut template = case["resource"].clone();
     template["match"] = json!("a:*");
@@ -185,6 +197,8 @@ async fn a_preset_falls_back_at_feature_level_4() {
     );
 }
 
+/// `preset_burst` marks a limit as a preset's. Without the pace, its bucket could admit twice the
+/// quota in one window, so the server stores a sliding window instead.
 #[tokio::test]
 async fn applying_preset_limits_without_adaptive_creates_a_sliding_window() {
     let node = Node::start().await;

@@ -8,6 +8,10 @@ use crate::harness::{Node, run};
 
 /// Starts a node, makes some requests and kills it, so that it writes no final checkpoint. Also
 /// returns the lease ids.
+///
+/// Loads of 30 and 10 take both slots of `llm`, and a load of 5 queues. The first lease is released
+/// with a usage of 20, which grants the waiter. Then a request is rejected, and the quota of `rpm`
+/// rises from 100 to 200.
 async fn killed_node_with_history() -> (Node, Vec<String>) {
     let mut node = node_with_one_slot().await;
     let client = &node.client;
@@ -48,6 +52,9 @@ async fn every_bound_of_a_stopped_node_is_verified() {
         .filter(|line| line.starts_with("llm"))
         .map(|line| line.split_whitespace().collect())
         .collect();
+    // Keep LIMIT, RULE, GRANTS, MOST, BOUND and RESULT. MOST is the peak usage: 2 slots, or 30 + 10
+    // units. BOUND is the highest quota or burst in force, and `held` means that it was not
+    // exceeded.
     let summaries: Vec<String> =
         rows.iter().map(|row| [&row[1..6], &row[7..]].concat().join(" ")).collect();
     assert_eq!(
@@ -60,6 +67,7 @@ async fn every_bound_of_a_stopped_node_is_verified() {
         "{verified}"
     );
 
+    // The same result as JSON, where limit 1 is `slots`.
     let verdicts = run(&["verify-log", "--data", data, "--json", "--resource", "llm"], &[]).await;
     let verdicts: Value = serde_json::from_str(&assert_exit(&verdicts, 0)).unwrap();
     assert_eq!(verdicts[0]["group"], "local");
@@ -102,6 +110,7 @@ async fn every_decision_of_a_stopped_node_is_dumped() {
     );
     let ended = &decisions[4];
     assert_eq!((&ended["state"], &ended["debited"]), (&json!("released"), &json!({})));
+    // The first lease had a load of 30 and used 20.
     assert_eq!(ended["refunded"]["rpm"], 10, "{ended}");
     assert!(decisions[1]["request"].is_string() && decisions[1]["load"] == 30, "{dumped}");
 
@@ -140,6 +149,8 @@ async fn usage_reports_and_pauses_are_dumped_and_verified() {
     let kinds: Vec<_> = decisions.iter().map(|line| line["decision"].as_str().unwrap()).collect();
     assert_eq!(kinds[2..], ["reported", "paused", "debited", "observed", "resumed", "granted"]);
     assert_eq!(decisions[3]["remaining_ms"], 50_000, "{dumped}");
+    // The usage of 30 exceeds the load by 20. That leaves 70 free, and the provider reports 50, so
+    // the observation debits another 20.
     assert_eq!([&decisions[4]["units"]["tpm"], &decisions[5]["units"]["tpm"]], [20, 20]);
 
     let verdicts = assert_exit(&run(&[&["verify-log"], &source[..]].concat(), &[]).await, 0);

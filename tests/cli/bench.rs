@@ -8,6 +8,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use super::{assert_exit, assert_stderr, run_cli};
 use crate::harness::{Node, ratequeue_command, run};
 
+/// The arguments of a benchmark that measures for 0.3 s.
 const SHORT_RUN: [&str; 7] =
     ["bench", "load", "--time", "300ms", "--warm-up", "50ms", "--connections=8"];
 
@@ -32,6 +33,7 @@ async fn measures_every_kind_of_request_and_deletes_its_resource() {
     let listed = assert_exit(&run_cli(&node.client, &["resource", "list"]).await, 0);
     assert!(!listed.contains("bench"), "{listed}");
 
+    // Run at a fixed rate, with the report as text.
     let args = [&SHORT_RUN[..], &["--rate", "200"]].concat();
     let stdout = assert_exit(&run_cli(&node.client, &args).await, 0);
     assert!(stdout.contains("8 connections") && stdout.contains("p99.9"), "{stdout}");
@@ -51,6 +53,7 @@ async fn sends_distinct_keys_to_an_existing_resource() {
     assert!(listed.contains("a/b"), "{listed}");
 }
 
+/// `bench null` starts a server that responds without doing any work.
 #[tokio::test]
 async fn measures_the_null_server_as_a_baseline() {
     let mut null_server =
@@ -70,10 +73,12 @@ async fn measures_the_null_server_as_a_baseline() {
 #[tokio::test]
 async fn fails_on_rejections_unreachable_servers_and_invalid_urls() {
     let node = Node::start().await;
+    // A real node does not serve the request that is meant for the null server.
     let args = [&SHORT_RUN[..], &["--call", "null"]].concat();
     assert_stderr(&run_cli(&node.client, &args).await, 1, &["status 404", "resource-not-found"]);
     let args = [&SHORT_RUN[..], &["--call", "redis", "--url", "redis://127.0.0.1:1"]].concat();
     assert_stderr(&run(&args, &[]).await, 1, &["127.0.0.1:1", "refused"]);
+    // An HTTPS URL needs a readable CA file, and a kind of request that supports TLS.
     let args = [&SHORT_RUN[..], &["--url", "https://127.0.0.1:1"]].concat();
     assert_stderr(&run(&args, &[]).await, 2, &["--ca"]);
     assert_stderr(

@@ -1,4 +1,9 @@
 //! Budgets, prices and early rejection in flags, files and output.
+//!
+//! Prices are per million units. `--price`, `--spend` and the file keys `price` and `spend` take
+//! whole currency, such as 2.50. The API's fields, such as `prices` and `quota`, take millionths,
+//! such as 2500000. Early rejection (`fail_fast`) rejects a request that cannot be granted within
+//! its wait, instead of queueing it.
 
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -7,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
-use super::held::HeldNode;
+use super::held::PinnedNode;
 use super::{assert_exit, assert_stderr, cli, run_with_stdin};
 use crate::harness::{Client, Node, ratequeue_command};
 
@@ -41,7 +46,7 @@ async fn node_with_budgets() -> Node {
 }
 
 #[tokio::test]
-async fn flags_keys_and_fields_define_the_same_resource() {
+async fn flags_file_keys_and_api_fields_define_the_same_resource() {
     let node = node_with_budgets().await;
     let client = &node.client;
     let prices = "prices cache_read=1.25,input=2.50,output=10.00 per million";
@@ -49,6 +54,7 @@ async fn flags_keys_and_fields_define_the_same_resource() {
     assert_prints(client, "resource get llm", &parts).await;
     assert_prints(client, "template get tenants", &["0.01 month@UTC"]).await;
 
+    // The settings of `CREATE_LLM` as file keys, in two notations, and then as the API's fields.
     for settings in [
         "budget: 'tenant:{lane}', fail_fast: true, price: {input: 2.5, output: 10, cache_read: 1.25}",
         "budget: ['tenant:{lane}'], fail_fast: true, price: 'input=2.5,output=10,cache_read=1.25'",
@@ -84,6 +90,7 @@ async fn set_merges_prices_and_replaces_lists() {
     assert_eq!(llm["shadow_budgets"], json!(["tenant:{lane}", "tenant:a=b"]));
     assert_eq!((llm.get("budgets"), &llm["usage_days"]), (None, &json!(7)));
 
+    // `--spend` changes the existing monthly cap, and adds a daily one.
     let line = "resource set tenant:acme --spend 500/month --spend 20/day";
     assert_prints(client, line, &["10000 (0.01) -> 500000000 (500.00)", "- -> 20000000 (20.00)"])
         .await;
@@ -115,6 +122,7 @@ async fn money_in_the_wrong_notation_is_explained() {
             &[cause],
         );
     }
+    // Settings in a file. With exit code 0, the setting is accepted with a warning.
     for (setting, code, cause) in [
         ("prices: {input: 2.50}", 2, "line 4: resources.r.prices.input: prices are in millionths"),
         ("prices: {input: 10.00}", 2, "write 10000000 for 10.00"),
@@ -141,6 +149,7 @@ async fn money_in_the_wrong_notation_is_explained() {
             &[cause],
         );
     }
+    // `set` and `set-usage` also take millionths.
     assert_stderr(&cli(client, "resource set llm prices.input=3.00").await, 2, &["write 3000000"]);
     assert_stderr(
         &cli(client, "resource set-usage tenant:a spend_per_month=5").await,
@@ -176,9 +185,11 @@ resources:
     assert_eq!(order, ["template tenants", "tenant:big", "total", "z", "template models", "a"]);
 }
 
+/// Daily usage and budgets need level 5. A preset drops its daily usage with a warning, and
+/// settings that have their default values are accepted.
 #[tokio::test]
-async fn presets_and_defaults_apply_at_feature_level_4() {
-    let node = HeldNode::start(4).await;
+async fn feature_level_4_accepts_presets_but_not_daily_usage_or_budgets() {
+    let node = PinnedNode::start(4).await;
     let file = "
 resources:
   paced: {preset: openai, rpm: 60}
@@ -216,18 +227,24 @@ async fn leases_events_and_errors_show_budgets_and_spend() {
         client.granted("llm", json!({"load": {"input": 0}})).await;
     }
 
+    // The load costs 1,000 * 2.50 + 500 * 10 = 7,500 millionths, of the tenant's 10,000.
     let body = json!({"lane": "acme", "load": {"input": 1_000, "output": 500}});
     let id = client.granted("llm", body).await.id();
     assert_prints(client, "lease list llm", &["SPEND BUDGETS", "0.0075 tenant:acme"]).await;
+    // Another 700 * 10 = 7,000 do not fit. Waiting would not help, so the error must not suggest
+    // it.
     let acquire = "acquire llm --lane acme --load output=700 --wait 1m -- printenv RATEQUEUE_SPEND";
     let cause = "blocked by spend_per_month of the budget tenant:acme. Retry in about";
     assert!(!assert_stderr(&cli(client, acquire).await, 75, &[cause]).contains("--wait"));
 
+    // `Input` is not a valid name for a dimension.
     assert_stderr(
         &cli(client, &format!("lease release {id} --billed Input=1")).await,
         2,
         &["--billed"],
     );
+    // The bill is 200 * 2.50 + 800 * 1.25 + 100 * 10 = 2,500. Of the quota of 0.01, 0.0025 is then
+    // used and 0.0075 remains, so the 7,000 fit.
     let release = format!("lease release {id} --billed input=200,cache_read=800,output=100");
     assert_prints(client, &release, &["released, spend 0.0025"]).await;
     for command in ["resource usage", "resource get", "stats"] {
@@ -249,6 +266,8 @@ async fn acquire_reports_shadow_budgets_and_early_rejections() {
     assert_exit(&cli(client, "template create users --match user:* --rate 1/h").await, 0);
     let create = "resource create r --rate 2/h --fail-fast --shadow-budget user:{metadata.user}";
     assert_exit(&cli(client, create).await, 0);
+    // The first request fits. The second exceeds the user's shadow budget of 1 per hour. The third
+    // exceeds the resource's 2 per hour, and is rejected early.
     let acquire = "acquire r --metadata user=ann --wait 1m -- true";
     assert_eq!(assert_stderr(&cli(client, acquire).await, 0, &[]), "");
     assert_stderr(&cli(client, acquire).await, 0, &["shadow budget user:ann would have rejected"]);
@@ -272,10 +291,12 @@ async fn a_limit_on_an_ordinary_dimension_named_spend_is_not_money() {
         assert_eq!(assert_stderr(&cli(client, line).await, 0, &[]), "");
     }
     for command in ["resource usage", "resource get", "stats"] {
+        // The quota, and then the used and remaining units, all as plain numbers.
         assert_prints(client, &format!("{command} ads"), &[" 6000 ", " 120 5880"]).await;
     }
 }
 
+/// A spend cap belongs in a separate budget, which the error explains how to create.
 #[tokio::test]
 async fn spend_is_rejected_with_a_preset_or_budgets() {
     let node = node_with_budgets().await;
@@ -295,6 +316,8 @@ async fn spend_is_rejected_with_a_preset_or_budgets() {
         assert_stderr(&apply(client, &file(setting)).await, 2, &advice);
     }
     assert_exit(&apply(client, &file("budgets: []")).await, 0);
+    // Without its budgets, `llm` accepts a cap. It is still adaptive like a preset, so it gets a
+    // warning.
     let line = "resource set llm budgets=null prices=null --spend 5/month";
     assert_stderr(&cli(client, line).await, 0, &["llm looks like a preset"]);
 }
@@ -303,6 +326,8 @@ async fn spend_is_rejected_with_a_preset_or_budgets() {
 async fn suspicious_prices_get_a_warning() {
     let node = Node::start().await;
     let client = &node.client;
+    // No warning: `cache_read` costs at most as much as `input`, and a resource without a preset
+    // may price any dimension.
     for line in [
         "template create models --match m/* --preset openai --price input=2.50,cache_read=1.25",
         "resource set m/same --price input=1.25",
@@ -331,6 +356,7 @@ async fn suspicious_prices_get_a_warning() {
     assert_stderr(&cli(client, "template set models --price ouput=3").await, 0, &typo);
 }
 
+/// Prices are per million units, so a tiny price was probably meant for one unit.
 #[tokio::test]
 async fn a_price_for_a_single_unit_gets_a_warning() {
     let node = Node::start().await;
@@ -344,6 +370,7 @@ async fn a_price_for_a_single_unit_gets_a_warning() {
     }
     let file = "resources:\n  b: {rate: 1/s, price: {input: 3e-06, output: 1.5e-05}}\n";
     assert_stderr(&apply(client, file).await, 0, &per_token);
+    // `one` is the fee per request, and is also given per million.
     assert_stderr(&cli(client, "resource set a --price one=0.04").await, 0, &["write one=40000"]);
     assert_eq!(
         assert_stderr(&cli(client, "resource set a --price input=0.02,one=5").await, 0, &[]),
@@ -364,6 +391,8 @@ async fn a_new_spend_cap_inherits_the_time_zone_and_warns_about_a_duplicate_cap(
     assert_eq!(assert_stderr(&cli(client, "resource set org --spend 5/day").await, 0, &[]), "");
     let org = get_resource(client, "org").await;
     assert_eq!(org["limits"]["spend_per_day"]["time_zone"], "Europe/Berlin");
+    // `--spend` adds the limit `spend_per_month`, so the lower cap `monthly` still applies. There
+    // is no warning if the same command raises or removes `monthly`.
     let raised = cli(client, "resource set org --spend 500/month").await;
     assert_stderr(&raised, 0, &["monthly still caps the same spend at 50.00"]);
     for change in ["monthly.quota=600M", "monthly=null"] {
@@ -371,6 +400,7 @@ async fn a_new_spend_cap_inherits_the_time_zone_and_warns_about_a_duplicate_cap(
         assert_eq!(assert_stderr(&changed, 0, &[]), "");
     }
 
+    // The time zone is also inherited from a cap that the same command removes or changes.
     assert_exit(&cli(client, "resource create jp --spend 9/month --time-zone Asia/Tokyo").await, 0);
     for (change, name, zone) in [
         ("--spend 1/day spend_per_month=null", "spend_per_day", "Asia/Tokyo"),

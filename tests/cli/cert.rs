@@ -28,6 +28,7 @@ async fn three_commands_create_the_certificates_of_a_cluster() {
         run(&[&["cert"], args, &["--dir", certs.to_str().unwrap()]].concat(), &[]).await
     };
 
+    // Node certificates need the CA, so the error names the command that creates it.
     assert_stderr(&cert(&["node", "--cluster", file]).await, 2, &["ca.crt", "`ratequeue cert ca`"]);
     let stdout = assert_exit(&cert(&["ca", "--cluster", file]).await, 0);
     assert!(stdout.contains("ratequeue cert node") && stdout.contains("ca.key"), "{stdout}");
@@ -71,6 +72,7 @@ async fn nothing_is_overwritten_unless_it_is_forced() {
     assert_exit(&cert(&["ca", "--name", "dev", "--force"]).await, 0);
     assert_ne!(read("ca.crt"), ca);
 
+    // Invalid input: a cluster file for another cluster than that of the CA, and invalid names.
     let file = dir.file("cluster.toml", CLUSTER_FILE);
     let file = file.to_str().unwrap();
     assert_stderr(&cert(&["node", "--cluster", file]).await, 2, &["cluster demo", "cluster dev"]);

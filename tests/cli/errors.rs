@@ -23,6 +23,7 @@ async fn an_unreachable_server_is_reported_promptly() {
     node.kill().await;
     let file = node.test_dir().file("limits.toml", FILE);
 
+    // Each command with its exit code. `acquire` has its own codes, where 69 means unavailable.
     let commands = [
         (&["resource", "list"][..], 1),
         (&["resource", "apply", "-f", file.to_str().unwrap()], 1),
@@ -159,7 +160,7 @@ async fn error_messages_contain_no_http_details() {
 }
 
 #[tokio::test]
-async fn lost_output_is_an_error_unless_the_pipe_was_closed() {
+async fn a_failed_write_to_stdout_is_an_error_unless_the_pipe_was_closed() {
     let node = node_with_one_slot().await;
     let run_to = async |args: &[&str], stdout: Stdio| {
         let mut command = ratequeue_command();
@@ -172,10 +173,12 @@ async fn lost_output_is_an_error_unless_the_pipe_was_closed() {
         let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
         assert_stderr(&run_to(args, full.into()).await, 1, &["cannot write to standard output"]);
     }
+    // The reader of the pipe has gone, as after `| head`.
     let (_, closed) = std::io::pipe().unwrap();
     assert_eq!(assert_stderr(&run_to(&["openapi"], closed.into()).await, 0, &[]), "");
 }
 
+/// `serve` is not a command, but a likely guess.
 #[tokio::test]
 async fn serve_suggests_the_commands_that_start_a_server() {
     let stderr = assert_stderr(&run(&["serve"], &[]).await, 2, &["'dev'", "'node'"]);

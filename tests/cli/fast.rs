@@ -10,7 +10,7 @@ use crate::harness::{Node, eventually, large_limits, ratequeue_command, run};
 use serde_json::json;
 
 #[tokio::test]
-async fn grants_are_set_by_flags_keys_and_files() {
+async fn fast_grants_are_toggled_by_flags_settings_and_files() {
     let node = Node::start().await;
     let client = &node.client;
     for (kind, name, extra_flags) in [("resource", "r", ""), ("template", "t", " --match u:*")] {
@@ -33,6 +33,7 @@ async fn grants_are_set_by_flags_keys_and_files() {
         assert_fails(client, &set, 2, &["KEY=VALUE"]).await;
     }
 
+    // A limit may be named `grants`, like the setting.
     let file = "resources:\n  f:\n    limits:\n      grants: {kind: concurrency, quota: 50}\n";
     assert_contains(
         &apply(client, &format!("{file}    grants: fast\n")).await,
@@ -77,6 +78,8 @@ async fn fast_leases_and_their_blocks_are_shown_and_verified() {
     let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
     let wait_for_fast_event =
         async { while !lines.next_line().await.unwrap().unwrap().contains(" fast (") {} };
+    // The stream starts at an unknown time, so keep granting until `tail` prints a fast grant. This
+    // future never succeeds: it only supplies the grants and the timeout.
     let granting = eventually("tail shows a fast grant", || async {
         client.release(&client.granted_fast("r", json!({})).await.id()).await.is(200);
         None::<()>
@@ -93,6 +96,7 @@ async fn fast_leases_and_their_blocks_are_shown_and_verified() {
     let dump = assert_exit(&run(&[&["log", "dump"], &source[..]].concat(), &[]).await, 0);
     assert_contains(&dump, &[" opened by node 1: {\"load\": "]);
     assert!(dump.lines().any(|line| line.contains(&id) && line.ends_with(", fast")), "{dump}");
+    // `verify-log` prints `held` for a limit that was never exceeded.
     assert_contains(
         &assert_exit(&run(&[&["verify-log"], &source[..]].concat(), &[]).await, 0),
         &["held"],

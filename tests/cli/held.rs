@@ -6,13 +6,14 @@ use tokio::process::Child;
 use crate::harness::{Client, Start, eventually, url_in};
 
 /// A single node whose feature level cannot rise above the given one.
-pub struct HeldNode {
+pub struct PinnedNode {
     pub client: Client,
     _process: Child,
     _start: Start,
 }
 
-impl HeldNode {
+impl PinnedNode {
+    /// Starts a node, and waits until it is ready at feature level `level`.
     pub async fn start(level: u32) -> Self {
         let max = level.to_string();
         let start = Start::with(&["node", "--form", "--id", "1", "--feature-level-max", &max]);

@@ -59,13 +59,12 @@ async fn an_invalid_resource_file_is_reported_with_its_cause_and_line() {
         format!("{{\"name\": \"a\", \"limits\": {{\"s\": {slot},\n\"s\": {slot}}}}}");
     let trailing_comma = "[\n{\"name\": \"a\",\n\"limits\": {},}\n]";
     let dotted_name = TOML_FILE.replace(".a.", ".gpt-4.1.");
-    let aliases: String = (1..9).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1)).collect();
     for (name, bytes, expected) in [
         ("twice.json", duplicate_key.as_bytes(), &["line 2", "s is given twice"][..]),
         ("comma.json", trailing_comma.as_bytes(), &["line 3", "trailing comma"]),
         ("dotted.toml", dotted_name.as_bytes(), &["line 1", "[resources.\"gpt-4.1\"]"]),
         ("latin.toml", b"\n# f\xfcr alle\n", &["line 2", "UTF-8"]),
-        ("alias.yaml", aliases.as_bytes(), &["line 1", "YAML"]),
+        ("alias.yaml", b"a: [*undefined]\n", &["line 1", "YAML"]),
         ("empty.yaml", b"# nothing\n", &["no resources"]),
     ] {
         let path = dir.path().join(name);
@@ -110,6 +109,8 @@ async fn applying_a_directory_warns_about_the_entries_that_it_skips() {
 async fn applying_a_directory_skips_unrelated_yaml_but_rejects_an_invalid_resource_file() {
     let (node, dir) = (Node::start().await, TestDir::new());
     dir.file("a.toml", TOML_FILE);
+    // Files of other tools, such as Kubernetes and Helm. They are skipped in a directory, but are
+    // an error if they are named directly.
     for foreign_yaml in [
         "configMapGenerator:\n- name: limits\n  files: [a.toml]\n",
         "kind: Kustomization\nresources:\n- job.yaml\n",
@@ -127,6 +128,7 @@ async fn applying_a_directory_skips_unrelated_yaml_but_rejects_an_invalid_resour
         assert!(text(&output.stdout).starts_with("a: "), "{foreign_yaml}");
         assert_stderr(&apply(&node.client, &file, &[]).await, 2, &["other.yaml"]);
     }
+    // These files look like resource files, so their errors must not be skipped.
     for invalid in [
         "resources:\n  b:\n    limts: {}\n",
         "resources:\n  b: {limits: {\n",
@@ -146,6 +148,7 @@ async fn applying_a_directory_skips_unrelated_yaml_but_rejects_an_invalid_resour
 async fn a_dry_run_reports_the_same_result_as_the_real_run() {
     let (node, dir) = (node_with_one_slot().await, TestDir::new());
     let rate = |name: &str| json!({name: {"kind": "rate", "quota": 1}});
+    // Only `good` is valid. `r` already exists with another placement.
     let resources = json!({
         "good": {"limits": concurrency(1)},
         "no-window": {"limits": rate("tpm")},
@@ -268,6 +271,7 @@ async fn a_blank_environment_variable_is_ignored_and_an_invalid_one_is_reported(
     let node = start.run().await;
 
     let (url, address) = (node.url(), node.client.address());
+    // The URL may lack its scheme, end in `/v1`, or have a trailing comma and newline.
     for url in [address, format!("{url}/v1"), format!("{url},\n")] {
         let blank = [("RATEQUEUE_CA", ""), ("RATEQUEUE_API_KEY", " "), ("RATEQUEUE_CLUSTER", "")];
         let env = [&blank[..], &[("RATEQUEUE_URL", &url)]].concat();
@@ -289,6 +293,7 @@ async fn flags_take_common_notations_and_reject_ambiguous_ones() {
     assert_eq!([&limit["quota"], &limit["window_ms"]], [1_000, 5_400_000]);
     assert_eq!(resource["queue"]["max_wait_ms"], 125_000);
 
+    // `1M` could be a minute or a month. `1,5` and, below, `2.000` depend on the locale.
     for (flag, value, expected) in [
         ("--wait", "1y", "at most 31d"),
         ("--wait", "1M", "month"),
@@ -312,6 +317,7 @@ async fn flags_take_common_notations_and_reject_ambiguous_ones() {
 async fn control_and_bidirectional_characters_are_escaped() {
     let node = node_with_one_slot().await;
     let client = &node.client;
+    // A color escape, a right-to-left override, and a newline that would forge a line of output.
     let name = "\x1b[31m\u{202e}x\nb: unchanged";
     client.granted("r", json!({"metadata": {"note": name}})).await;
     let limits = json!({name: concurrency(1)["slots"]});
@@ -332,6 +338,7 @@ async fn control_and_bidirectional_characters_are_escaped() {
 #[tokio::test]
 async fn a_resource_file_accepts_the_flags_of_resource_create_as_keys() {
     let node = Node::start().await;
+    // Create each resource with flags. A file with the equivalent keys must then change nothing.
     for (name, flags, keys) in [
         ("a", "--preset openai --rpm 500 --tpm 90k", "preset: openai, rpm: 500, tpm: 90000"),
         ("b", "--preset anthropic --max-wait 5s", "preset: anthropic, queue: {max_wait: 5s}"),
@@ -369,6 +376,7 @@ async fn a_resource_file_accepts_the_flags_of_resource_create_as_keys() {
     assert_exit(&run_with_stdin(&node.client, &["resource", "apply", "-"], template).await, 0);
     assert_eq!(node.client.get("/v1/templates/t").await.body["feedback"]["adaptive"], true);
 
+    // Invalid keys, and parts of their error messages.
     for (keys, expected) in [
         ("preset: opnai", &["line 2", "unknown preset", "openai"][..]),
         ("tpm: 90k", &["tpm needs a preset"]),
@@ -413,6 +421,7 @@ async fn a_file_that_needs_too_much_memory_is_an_error_and_not_an_abort() {
     let resources = |n| {
         numbered_lines(n, |n| format!("[resources.r{n}.limits.s]\nkind='concurrency'\nquota=1\n"))
     };
+    // The last case is the control: a small file is applied under the same memory limit.
     for (name, content, code, expected) in [
         ("export.txt", "1,2,3,4,5,6,7,8\n".repeat(1_048_000), 2, "line 1: invalid TOML"),
         ("many.toml", resources(250_000), 2, "MiB of memory"),

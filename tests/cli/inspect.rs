@@ -58,6 +58,8 @@ async fn leases_are_listed_shown_and_released() {
     let table = assert_exit(&run_cli(client, &["lease", "list", "r"]).await, 0);
     let cells = rows(&table);
     assert_eq!(cells.len(), 3, "{table}");
+    // The columns are LEASE, RESOURCE, STATE, POSITION, LOAD, PRIORITY and TOKEN. The default load
+    // is 1, and the default priority is 5.
     assert_eq!(cells[1][..7], [&first, "r", "held", "-", "1", "3", "1"], "{table}");
     assert!(cells[1].contains(&"job=42"), "{table}");
     assert_eq!(cells[2][..6], [&second, "r", "waiting", "1", "1", "5"], "{table}");
@@ -116,6 +118,7 @@ async fn more_leases_than_fit_on_a_page_are_listed() {
     client.create("many", concurrency(1_000)).await;
     let mut acquiring = tokio::task::JoinSet::new();
 
+    // The CLI reads pages of 500 items.
     for _ in 0..501 {
         let client = client.clone();
         acquiring.spawn(async move { client.granted("many", json!({})).await.id() });
@@ -155,6 +158,7 @@ async fn resource_get_shows_every_setting() {
         "max wait 90s",
         "claim timeout 2500ms",
         "lease TTL 30s (max 2h)",
+        // LIMIT, KIND, ALGORITHM, QUOTA, WINDOW, BURST, COST, TRUE-UP, USED and REMAINING.
         "slots concurrency - 4 - - one - 1 3",
     ] {
         assert!(lines.iter().any(|actual| actual == line), "{line:?} is missing:\n{stdout}");

@@ -28,6 +28,7 @@ async fn every_preset_is_accepted_and_survives_get_and_apply() {
         let flags: String = quotas.map(|(name, quota)| format!(" --{name} {quota}")).collect();
         let preset = case["preset"].as_str().unwrap();
         let output = cli(&node, &format!("resource create r{n} --preset {preset}{flags}")).await;
+        // A case without a resource has invalid quotas.
         if case["resource"].is_null() {
             assert_stderr(&output, 2, &["--rpm"]);
             continue;
@@ -44,7 +45,7 @@ async fn every_preset_is_accepted_and_survives_get_and_apply() {
 }
 
 #[tokio::test]
-async fn create_counts_requests_and_never_overwrites() {
+async fn create_makes_per_request_limits_and_rejects_an_existing_name() {
     let node = Node::start().await;
     let created = cli(&node, "resource create p --rate 100/1m --concurrency 8 --max-wait 5m").await;
     assert!(assert_exit(&created, 0).starts_with("p: created\n"));
@@ -61,6 +62,7 @@ async fn create_counts_requests_and_never_overwrites() {
     assert_eq!(unchanged["limits"]["rate"]["window_ms"], 60_000);
     assert_eq!(unchanged["queue"]["max_wait_ms"], 300_000);
 
+    // Invalid flags, each with a part of its error. The first case defines no limit.
     for (flags, expected) in [
         ("--json", "--rate"),
         ("--rpm 5 --rate 1/s", "--preset"),
@@ -99,6 +101,7 @@ async fn set_changes_only_the_given_settings() {
     assert_eq!(after["limits"]["tpm"]["burst"], 7, "a burst that the user set must be kept");
     assert_eq!(after["feedback"]["max_pause_ms"], 30_000);
     assert_eq!(after["feedback"]["headroom_percent"], before["feedback"]["headroom_percent"]);
+    // `null` has restored the default.
     assert_eq!(after["queue"]["max_wait_ms"], 60_000);
     assert_eq!(Vec::from_iter(after["limits"].as_object().unwrap().keys()), ["slots", "tpm"]);
 
@@ -122,11 +125,13 @@ async fn shows_the_warnings_of_the_server() {
         rpm = { kind = 'rate', quota = 9, window_ms = 60000 }\n\
         [resources.d.limits]\n\
         itpm = { kind = 'rate', quota = 9, window_ms = 60000, cost = 'input' }";
+    // `rpm` has the default cost, so it counts the load and not requests, despite its name.
     assert_stderr(
         &run_with_stdin(&node.client, &["resource", "apply", "-"], file).await,
         0,
         &["warning: ", "rpm"],
     );
+    // The misspelled load lacks the dimension `input`, which `itpm` counts.
     assert_stderr(
         &cli(&node, "acquire d --load inptu=5 -- true").await,
         0,
@@ -176,6 +181,7 @@ async fn a_report_of_the_rust_client_shows_in_stats_top_and_tail() {
     let remaining = async || node.client.stats("r").await["limits"]["tpm"]["remaining"].take();
     held.report(&Report::default().used(Load::One(100))).await.unwrap();
     assert_eq!(remaining().await, 900);
+    // The provider returns a 429, and reports that only 300 of the 900 units remain.
     let report = Report::default().throttled(Some(50_000)).observed("tpm", 300);
     held.release_with(&report).await.unwrap();
     assert_eq!(remaining().await, 300);

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::{assert_exit, assert_stderr, run_cli, run_with_stdin, text};
 use crate::harness::{Node, TestDir, concurrency, rate};
 
+/// A resource file that defines `openai` and `plain`.
 pub const FILE: &str = "
 [resources.openai.limits.tpm]
 kind = 'rate'
@@ -77,6 +78,7 @@ async fn resource_apply_accepts_a_directory() {
     let client = &node.client;
     let dir = TestDir::new();
     let dir_path = dir.path().to_str().unwrap();
+    // An empty directory is an error.
     assert_exit(&run_cli(client, &["resource", "apply", "-f", dir_path]).await, 2);
     dir.file("a.toml", FILE);
 
@@ -92,6 +94,7 @@ async fn resource_apply_accepts_a_directory() {
         client.get(&format!("/v1/resources/{name}")).await.is(200);
     }
 
+    // A file that repeats a name or has an unknown key stops the run before any write.
     for (name, content, expected) in [
         ("c.toml", "[resources.openai]\nlimits = {}\n", &["c.toml", "openai", "another file"][..]),
         (
@@ -111,6 +114,7 @@ async fn resource_apply_accepts_a_directory() {
         assert_eq!(client.applied_index().await, index, "an invalid file must add no log entry");
     }
 
+    // A resource without limits parses, but is rejected: it must have 1 to 16 limits.
     dir.file("c.toml", "[resources.bad]\nlimits = {}\n");
     let output = run_cli(client, &["resource", "apply", "-f", dir_path]).await;
     assert_exit(&output, 1);
@@ -279,6 +283,7 @@ async fn more_resources_than_fit_on_a_page_are_listed() {
     let node = Node::start().await;
     let client = &node.client;
     let mut creating = tokio::task::JoinSet::new();
+    // The CLI reads pages of 500 items.
     for n in 0..601 {
         let client = client.clone();
         creating

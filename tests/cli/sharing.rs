@@ -5,7 +5,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use super::held::HeldNode;
+use super::held::PinnedNode;
 use super::{assert_exit, assert_stderr, node_with_one_slot, run_cli, run_with_stdin, text};
 use crate::harness::{Client, Node, concurrency, eventually, ratequeue_command, run};
 
@@ -73,6 +73,7 @@ async fn a_file_defines_lanes_calendar_limits_and_templates() {
         &get,
         &["rpd rate fixed_window 1000 day@Europe/Berlin", "month@UTC", "resets rpd in "],
     );
+    // The columns are LANE, WEIGHT, MAX, RESERVE, MAX WAITING, HELD and WAITING.
     assert_contains(&get, &["chat 4 - tpm=20000 - 0 0\n", "* 1 tpm=45000 - 100 - -\n"]);
     assert_contains(&cli(client, "stats shared").await, &["shared: rpd resets in "]);
 
@@ -95,6 +96,7 @@ async fn applying_list_output_changes_nothing_and_keeps_instances_on_their_templ
     assert_stderr(&output, 0, &["skipped listed instances of templates: 1"]);
     assert_eq!(text(&output.stdout), "shared: unchanged\n");
 
+    // Defining an instance explicitly makes it an override, even with the same limits.
     let same_limits = json!({"resources": {"user:1": {"limits": concurrency(2)}}}).to_string();
     assert_eq!(apply(client, &same_limits).await, "user:1: changed\n  template: \"users\" -> -\n");
     assert_eq!(client.get("/v1/resources/user:1").await.body.get("template"), None);
@@ -106,6 +108,9 @@ async fn a_dry_run_rejects_what_the_real_run_rejects() {
     let slots = concurrency(1);
     let zone =
         json!({"d": {"kind": "rate", "quota": 1, "period": "day", "time_zone": "Mars/Base"}});
+    // Only `good`, `nested` and `good:1` are valid. `over` and `good:2` have conflicting
+    // placements, `repeats` and `taken` reuse a pattern, and `users` changes its pattern. `max`
+    // names a missing limit, and `reserve` exceeds the quota.
     let file = json!({
         "templates": {
             "good": {"match": "good:*", "limits": slots, "placement": "global"},
@@ -141,7 +146,7 @@ async fn a_dry_run_rejects_what_the_real_run_rejects() {
 
 #[tokio::test]
 async fn a_dry_run_checks_the_feature_level() {
-    let node = HeldNode::start(3).await;
+    let node = PinnedNode::start(3).await;
     let client = &node.client;
     let output = run_with_stdin(client, &["resource", "apply", "-", "--dry-run"], FILE).await;
     assert_stderr(&output, 1, &["feature level", "2 of 2"]);
@@ -206,6 +211,7 @@ async fn templates_are_created_changed_listed_and_deleted() {
     assert_contains(&cli(client, "template get users").await, &["match user:*\n", "instances 1\n"]);
     assert_contains(
         &cli(client, "template list").await,
+        // TEMPLATE, MATCH, PLACEMENT, INSTANCES, LIMIT, KIND, ALGORITHM and QUOTA.
         &["users user:* local 1 concurrency concurrency - 2"],
     );
     assert_contains(&cli(client, "resource get user:1").await, &["template users\n"]);
@@ -220,11 +226,13 @@ async fn templates_are_created_changed_listed_and_deleted() {
         }
     }
 
+    // Setting a name that the template matches creates an override. Other names are not found.
     let set = cli(client, "resource set user:new concurrency.quota=7").await;
     assert_contains(&set, &["user:new: changed", "quota: 2 -> 7", "template: \"users\" -> -"]);
     assert_fails(client, "resource set other concurrency.quota=7", 1, &["not found"]).await;
 
     let url = node.url();
+    // Shell completion offers the names of templates.
     let env = [("RATEQUEUE_URL", &*url), ("RATEQUEUE_COMPLETE", "fish")];
     let completed = run(&["--", "ratequeue", "template", "delete", "us"], &env).await;
     assert_eq!(assert_exit(&completed, 0).trim(), "users");
@@ -284,10 +292,12 @@ async fn a_percent_encoded_id_is_shown_decoded_and_accepted_in_either_form() {
     let file = "templates: {t: {match: 'u:*', rate: 9/1h, lanes: {a|1: {max: {rate: 5}}, é*: {}}}}";
     assert_exit(&run_with_stdin(client, &["resource", "apply", "-"], file).await, 0);
     cli(client, "template set t lanes.b|2.weight=2").await;
+    // Each row starts with the lane, its weight and its ceiling.
     assert_contains(&cli(client, "template get t").await, &["a|1 1 rate=5", "b|2 2", "é* 1"]);
     cli(client, "resource create r --rate 9/1h --lane c|3,weight=3").await;
     assert_eq!(client.get("/v1/resources/r").await.body["lanes"]["c%7C3"]["weight"], 3);
 
+    // The name of the id `u:mü` is `u:m%C3%BC`, which the URL path encodes once more.
     client.granted("u:m%25C3%25BC", json!({"lane": "a%7C1"})).await;
     for (name, lane) in [("u:mü", "a|1"), ("u:m%C3%BC", "a%7C1")] {
         assert_contains(
@@ -295,7 +305,9 @@ async fn a_percent_encoded_id_is_shown_decoded_and_accepted_in_either_form() {
             &["a|1 held"],
         );
         let usage = cli(client, &format!("resource usage {name} --lane {lane}")).await;
+        // LANE, SETTING, QUOTA, USED and REMAINING.
         assert_contains(&usage, &["a|1 max.rate 5 1 4"]);
+        // RESOURCE, LANE, WEIGHT, HELD and WAITING.
         assert_contains(&cli(client, &format!("stats {name}")).await, &["u:m%C3%BC a|1 1 1 0"]);
         assert_contains(&cli(client, &format!("resource get {name}")).await, &["a|1 1 rate=5"]);
         assert_contains(
@@ -318,6 +330,7 @@ async fn a_pool_exports_the_granting_resource_to_the_command() {
     client.granted("r", json!({})).await;
     assert_eq!(cli(client, &format!("acquire r,s {print_resource}")).await, "s\n");
 
+    // With both resources full, the request waits, and the first free one grants it.
     let lease = client.granted("s", json!({})).await.id();
     assert_fails(client, "acquire r s -- true", 75, &["--wait"]).await;
     assert_fails(client, "acquire r none -- true", 65, &["none"]).await;
@@ -342,6 +355,7 @@ async fn lane_prefixes_work_in_flags_settings_and_files() {
         pro:v1.2:*: {max: {rate: 3}}\n";
     assert_eq!(apply(client, file).await, "r: unchanged\n");
 
+    // The longest matching prefix applies, and each lane has its own ceiling.
     for (lane, max) in [("free", 1), ("pro:a", 2), ("pro:b", 2), ("pro:v1.2:c", 3)] {
         for _ in 0..max {
             client.granted("r", json!({"lane": lane})).await;
@@ -358,7 +372,9 @@ async fn lane_prefixes_work_in_flags_settings_and_files() {
         &cli(client, "resource get r").await,
         &["pro:a 1 rate=2 ", "pro:v1.2:c 1 rate=3 "],
     );
+    // The last three columns are QUOTA, USED and REMAINING.
     assert_contains(&cli(client, "stats r").await, &["r pro:b max.rate 2 2 0\n"]);
+    // A lane with its own settings no longer has those of its prefix, which causes a warning.
     let weighted = run_cli(client, &["resource", "set", "r", "lanes.pro:a.weight=3"]).await;
     assert_stderr(&weighted, 0, &["loses", "max.rate=2"]);
 }
@@ -368,6 +384,7 @@ async fn usage_is_shown_and_set() {
     let node = node_with_file().await;
     let client = &node.client;
     let set = cli(client, "resource set-usage shared tpm=45k --lane acme").await;
+    // The numbers are QUOTA, USED and REMAINING. `--lane` sets only the usage of the ceiling.
     assert_contains(&set, &["tpm 90000 0 90000 -\n", "acme max.tpm 45000 45000 0\n"]);
     cli(client, "resource set-usage shared rpd=10 tpm=500").await;
     let chat = cli(client, "resource usage shared --lane chat").await;
@@ -390,6 +407,8 @@ async fn stats_show_a_token_buckets_usage_against_its_quota() {
         "window_ms": 60_000, "burst": 600});
     client.create("r", json!({"tpm": bucket})).await;
     client.granted("r", json!({"load": 500})).await;
+    // The numbers are QUOTA, USED and REMAINING. A refilled bucket has its burst remaining, and
+    // still shows the 500 units of the last window as used.
     let stats = eventually("the bucket has refilled", || async {
         Some(cli(client, "stats r").await).filter(|stats| stats.contains(" tpm 90000 500 600 "))
     })

@@ -42,7 +42,7 @@ async fn every_command_has_help() {
         .collect();
 
     for name in ["dev", "node", "resource", "stats", "lease", "acquire", "completions", "openapi"] {
-        assert!(names.contains(&name), "{name} in {main_help}");
+        assert!(names.contains(&name), "{name} is missing from {main_help}");
     }
 
     commands.extend(names.into_iter().filter(|name| *name != "help").map(|name| vec![name]));
@@ -142,6 +142,7 @@ async fn bash_completes_commands_flags_and_resource_names() {
     assert_completes("resource delete me@e", "resource delete me@eu").await;
     assert_completes("stats me@eu k=v", "stats me@eu k=v1").await;
 
+    // Without a node, Tab leaves the word unchanged.
     node.kill().await;
     assert_completes("acquire oth", "acquire oth").await;
 }
@@ -183,6 +184,7 @@ async fn an_insecure_server_warns_and_prints_a_usable_url() {
     );
     child.kill().await.unwrap();
 
+    // A server with the default settings does not warn.
     let node = Start::dev().run().await;
     assert!(!node.stderr().contains("is open"), "{}", node.stderr());
 }

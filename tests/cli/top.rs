@@ -1,4 +1,7 @@
 //! `ratequeue top` in a terminal, against a real node.
+//!
+//! In the list of resources, `>r 0 1` is the selected resource `r` with 0 waiters and 1 held lease.
+//! Enter opens the details of that resource, and Escape returns to the list.
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -41,6 +44,7 @@ async fn shows_a_growing_queue_and_its_blocker() {
     terminal.shows("slots is full: 1 of 1 held; next grant on the next release").await;
     terminal.shows("slots 1 concurrent 1 of 1 100% ██████████").await;
     let id = first.id();
+    // The waiter's row has its position, the end of its id, its load and its priority.
     terminal.shows(&format!("1 …{} 1 3 -", &id[id.len() - 9..])).await;
     terminal.shows("job=42").await;
 
@@ -70,6 +74,7 @@ async fn key_presses_during_a_resize_are_not_lost() {
     let node = node_with_held_slot().await;
     let mut terminal = start_top(&node.client);
     terminal.shows(">r 0 1").await;
+    // `LIMIT` is a column of the details, and `LAST MINUTE` is a column of the list.
     for columns in 100..110 {
         terminal.resize(columns, 30);
         terminal.press(KEY_ENTER);
@@ -121,12 +126,12 @@ async fn without_a_terminal_top_needs_once_or_json() {
 
     client.waiting("r", json!({})).await;
     client.create("unused", json!({"slots": {"kind": "concurrency", "quota": 1}})).await;
-    let is_counted = || async {
+    let waiter_is_sampled = || async {
         let series = client.get("/v1/stats?range=1m").await.body;
         let depths = series["resources"]["r"]["queue_depth"].as_array().cloned();
         (depths?.last() == Some(&json!(1))).then_some(())
     };
-    crate::harness::eventually("the latest sample includes the waiter", is_counted).await;
+    crate::harness::eventually("the latest sample includes the waiter", waiter_is_sampled).await;
 
     let table = assert_exit(&run_cli(client, &["top", "--once"]).await, 0);
     let rows: Vec<Vec<&str>> =

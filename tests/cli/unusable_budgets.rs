@@ -22,6 +22,8 @@ async fn apply(client: &Client, file: &Value) {
 async fn dry_run_and_doctor_report_exactly_the_unusable_budgets() {
     let node = Node::start().await;
     let client = &node.client;
+    // Only the first budget is usable. The others have another placement, have a concurrency limit,
+    // count the spend of a resource without prices, or do not exist.
     let budgets = [
         Some(json!({"rate": "9/1h"})),
         Some(json!({"rate": "9/1h", "placement": "global"})),
@@ -32,6 +34,8 @@ async fn dry_run_and_doctor_report_exactly_the_unusable_budgets() {
     let mut file = json!({"resources": {}, "templates": {}});
     let mut names = Vec::new();
     for (index, budget) in budgets.iter().enumerate() {
+        // Define each budget as a template and as a resource, and refer to it by `{lane}` and by
+        // its literal name.
         for (is_template, value) in [(true, "{lane}"), (true, "a"), (false, "{lane}"), (false, "a")]
         {
             let name = format!("r{index}-{}", names.len());
@@ -64,6 +68,7 @@ async fn dry_run_and_doctor_report_exactly_the_unusable_budgets() {
             assert_eq!(is_reported, is_rejected, "{name}: {report}");
         }
     }
+    // Four unusable budgets, in four variants each.
     assert_eq!(rejected, 16);
 }
 
@@ -76,6 +81,8 @@ async fn a_dry_run_reports_only_what_its_files_affect() {
     });
     apply(&node.client, &existing).await;
 
+    // The budget of `other` is missing, but neither file affects it. The second file makes `cap`
+    // unusable for the template, because a budget cannot have a concurrency limit.
     assert_eq!(dry_run(&node.client, &json!({"resources": {"cap": {"rate": "8/1h"}}})).await, "");
     let report = dry_run(&node.client, &json!({"resources": {"cap": {"concurrency": 1}}})).await;
     assert!(report.contains("of the template models cannot use the resource cap"), "{report}");
@@ -89,6 +96,8 @@ async fn slow_a_check_that_cannot_finish_is_reported() {
     let budget = json!({"resources": {"cap": {"concurrency": 1}}});
     apply(&node.client, &owner).await;
 
+    // The proxy responds with 503 to requests that contain `failing_request`: first the lookup of
+    // the budget, and then the listing of the resources that may use it.
     let check = async |failing_request, file| {
         let proxy = Proxy::start(&node.client.url()).await;
         proxy.fail_requests_with(failing_request);

@@ -24,6 +24,9 @@ async fn usage_is_filtered_summed_and_exported() {
         let create = format!("resource create {resource} --load-rate 1M/h --usage-days 2");
         assert_exit(&cli(client, &create).await, 0);
     }
+    // `M%C3%BCller` is the encoding of `Müller`. A spreadsheet would run `=1+1` as a formula, so
+    // the CSV must quote it. Only `a` has prices: its lease costs 300 * 2.50 + 100 * 10 = 1,750
+    // millionths.
     for (resource, lane) in [("a", "M%C3%BCller"), ("b", "M%C3%BCller"), ("b", "=1+1")] {
         let body = json!({"lane": lane, "load": {"input": 3_000, "output": 1_000}});
         let id = client.granted(resource, body).await.id();
@@ -58,6 +61,7 @@ async fn usage_reads_every_page() {
     let node = Node::start().await;
     let client = &node.client;
     assert_exit(&cli(client, "resource create r --rate 1M/h --usage-days 2").await, 0);
+    // 5 * 210 = 1,050 lanes have one row each, which is more than a page.
     join_all((0..5).map(async |batch| {
         let item = |n| json!({"resource": "r", "lane": format!("{batch}-{n}")});
         let items: Vec<_> = (0..210).map(item).collect();
@@ -67,6 +71,7 @@ async fn usage_reads_every_page() {
         client.post("/v1/release:batch", json!({"items": items})).await.is(200);
     }))
     .await;
+    // The columns are resource, leases, estimated leases, used units, spend and estimated spend.
     assert_eq!(
         usage(client, "--by resource --csv").await.lines().last(),
         Some("r,1050,1050,1050,,")
@@ -74,10 +79,11 @@ async fn usage_reads_every_page() {
 }
 
 #[tokio::test]
-async fn a_total_needs_only_prices_and_shows_its_estimated_part() {
+async fn a_priced_resource_without_usage_days_has_totals_with_estimated_spend() {
     let node = Node::start().await;
     let client = &node.client;
     assert_exit(&cli(client, "resource create r --rate 1M/h --price load=1000000").await, 0);
+    // Each unit costs 1.00. The second lease reports no usage, so its load of 5 is the estimate.
     for report in [json!({"used": 2}), json!({})] {
         let lease = client.granted("r", json!({"lane": "0042", "load": 5})).await;
         client.release_with(&lease, report).await.is(200);
@@ -90,6 +96,7 @@ async fn a_total_needs_only_prices_and_shows_its_estimated_part() {
     let csv = cli(client, "usage --from 2020-01-01 --by lane --csv").await;
     assert!(assert_exit(&csv, 0).ends_with("\n0042,2,1,7,7.000000,5.000000\n"));
     assert_stderr(&csv, 0, &["the lane 0042 as a number"]);
+    // Without `usage_days`, the resource has no daily rows to list.
     assert_stderr(
         &cli(client, "usage --from 2020-01-01").await,
         0,
@@ -110,6 +117,7 @@ async fn warns_about_a_dot_as_thousands_separator_and_about_deleting_budget_usag
     assert!(
         create("pro --match t:pro:* --spend 0.125/day --spend 1.50/month").await.stderr.is_empty()
     );
+    // `all` already has this pattern. The error warns about the effect of deleting it.
     assert_stderr(
         &create("new --match t:* --spend 9/month").await,
         1,
@@ -118,6 +126,7 @@ async fn warns_about_a_dot_as_thousands_separator_and_about_deleting_budget_usag
     for tenant in ["t:globex", "t:pro:acme"] {
         assert_exit(&cli(client, &format!("resource pause {tenant}")).await, 0);
     }
+    // Deleting `pro` resets nothing, because its instance moves to `all`, which then has both.
     assert!(cli(client, "template delete pro").await.stderr.is_empty());
     assert_stderr(
         &cli(client, "template delete all").await,

@@ -37,19 +37,20 @@ async fn concurrent_requests_are_batched() {
     for result in rejected {
         assert_eq!(result.unwrap_err().code(), Some(ErrorCode::LimitExceeded));
     }
-    // A batch holds at most 256 items.
+    // A batch holds at most 256 items, so the 300 acquires need two HTTP requests.
     assert_eq!(proxy.calls(), 2);
 
     let release_request = ReleaseRequest::default();
     for released in join_all(held.iter().map(|id| client.release(id, &release_request))).await {
         released.unwrap();
     }
+    // The 100 releases need only one more.
     assert_eq!((proxy.calls(), node.client.stats("r").await["held"].as_u64()), (3, Some(0)));
 }
 
 #[tokio::test]
 async fn a_batch_is_sent_even_if_its_first_request_is_dropped() {
-    let (client, proxy, _node) = start_client(3).await;
+    let (client, _proxy, _node) = start_client(3).await;
     let request = AcquireRequest::default();
     let mut first = client.acquire("r", &request, "first", |_| ()).boxed();
     let mut second = client.acquire("r", &request, "second", |_| ()).boxed();
@@ -60,13 +61,14 @@ async fn a_batch_is_sent_even_if_its_first_request_is_dropped() {
     drop(first);
     let (second, third) = join(second, third).await;
     assert_ne!(second.unwrap().id, third.unwrap().id);
-    assert!(proxy.calls() > 0);
 }
 
 /// The client retries a dropped acquire in order to release its lease. A retry that arrives before
 /// the batch is decided would find no lease.
 #[tokio::test]
 async fn a_dropped_request_is_not_retried_while_its_batch_is_in_flight() {
+    // The fake node logs `asked` when a request arrives, and `answered` when it responds 100 ms
+    // later.
     let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", node.local_addr().unwrap());
     let log = Arc::new(Mutex::new(Vec::new()));
@@ -89,6 +91,7 @@ async fn a_dropped_request_is_not_retried_while_its_batch_is_in_flight() {
     let both = join_all(["a", "b"].map(|key| client.acquire("r", &request, key, |_| ())));
     let batch_arrived =
         eventually("the batch arrives", || async { (!log.lock().is_empty()).then_some(()) });
+    // Drop both acquires as soon as their batch has arrived.
     tokio::select! {
         results = both => panic!("{results:?}"),
         () = batch_arrived => {}

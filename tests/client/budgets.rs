@@ -13,7 +13,8 @@ use crate::harness::{InProcessNode, concurrency, rate};
 const HOUR_MS: u64 = 3_600_000;
 const WAIT: Duration = Duration::from_secs(60);
 
-/// Starts a node on which each tenant can afford two requests.
+/// Starts a node with a resource `llm` that has `slots` slots. Each tenant can afford two requests
+/// from [`request`], and each user has a shadow budget of one request.
 async fn start(slots: u64) -> (InProcessNode, Client) {
     let node = InProcessNode::start().await;
     let client = Client::new(&node.url(), None, Duration::from_secs(30)).unwrap();
@@ -33,7 +34,7 @@ async fn start(slots: u64) -> (InProcessNode, Client) {
     (node, client)
 }
 
-/// Builds a request in `lane` whose load costs 7,500 millionths.
+/// Builds a request in `lane` whose load costs 1,000 * 2.50 + 500 * 10 = 7,500 millionths.
 fn request<'a>(client: &'a Client, lane: &str) -> LeaseRequest<'a> {
     let load = Load::Map([("input".to_owned(), 1_000), ("output".to_owned(), 500)].into());
     client.request("llm").lane(lane).metadata("user", "ann").load(load).wait(WAIT)
@@ -53,9 +54,11 @@ async fn batches_carry_budgets_spend_and_billed_usage() {
     );
     let lease = held[0].detail();
     assert_eq!((lease.spend, lease.budgets["tenant:acme"]["cap"]), (Some(7_500), 7_500));
+    // Only the second grant exceeds the user's shadow budget.
     let over_budget: Vec<_> = held.iter().flat_map(|held| &held.detail().over_budget).collect();
     assert_eq!(over_budget, ["user:ann"]);
 
+    // Each of the two leases is billed 200 * 2.50 + 800 * 1.25 + 100 * 10 = 2,500.
     let report = Report::default().billed([("input", 200), ("cache_read", 800), ("output", 100)]);
     held[0].report(&report.clone().used(Load::Map([("input".into(), 1)].into()))).await.unwrap();
     for released in join_all(held.into_iter().map(|held| held.release_detailed(&report))).await {
@@ -74,6 +77,8 @@ async fn a_waiter_learns_which_budget_ran_out() {
     let (_node, client) = start(1).await;
     let mut first = Some(request(&client, "acme").hold().await.unwrap());
     let mut second = request(&client, "acme").start();
+    // Once the second request is queued, the first is billed 10,000 of the tenant's 15,000. The
+    // rest is too little for the second.
     let waited = second.hold(|_| {
         if let Some(held) = first.take() {
             held.release_in_background(Report::default().billed([("output", 1_000)]));
@@ -89,6 +94,7 @@ async fn invalid_billed_usage_does_not_prevent_the_release() {
     let (_node, client) = start(1).await;
     let held = request(&client, "acme").hold().await.unwrap();
     let released = held.release_detailed(&Report::default().billed([("Not a name", 1)])).await;
+    // The release falls back to the price of the load.
     assert_eq!(released.unwrap().spend, Some(7_500));
 }
 
@@ -106,6 +112,8 @@ async fn fail_fast_rejects_a_request_without_queueing_it() {
     assert_eq!((error.code(), error.budget()), (Some(ErrorCode::LimitExceeded), None));
 }
 
+/// Abandoning a lease declares that its work never started. `tenant:acme` counts the spend, and
+/// `user:ann` counts requests.
 #[tokio::test]
 async fn an_abandoned_lease_counts_as_a_request_only_if_a_duplicate_may_use_it() {
     let (_node, client) = start(1).await;

@@ -24,6 +24,6 @@ async fn the_client_builder_sends_its_settings_and_returns_the_whole_lease() {
     assert_eq!(
         request.acquire().await.unwrap().id,
         held.detail().id,
-        "a retry gets the same lease"
+        "a retry must get the same lease"
     );
 }

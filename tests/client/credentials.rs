@@ -42,6 +42,7 @@ async fn a_waiter_keeps_its_position_when_its_secret_expires() {
     let client = Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
     let client = client.with_api_key_file(&file).unwrap();
 
+    // While the request waits, rotate the key, let the old secret expire, and then free the slot.
     let rotation = async {
         let queued = eventually("the request waits", || async {
             node.client.leases("r", "waiting").await.first().cloned()

@@ -23,7 +23,9 @@ struct Setup {
 struct State {
     /// If set, the node responds to every release with this error.
     error: Option<(u16, Value)>,
+    /// The bodies of the releases that the node has accepted.
     accepted: Vec<Value>,
+    /// The client's warnings.
     warnings: Vec<String>,
 }
 
@@ -72,6 +74,7 @@ impl Setup {
     }
 }
 
+/// Returns a report with a usage of `units`.
 fn used(units: u64) -> Report {
     Report::default().used(units.into())
 }
@@ -82,7 +85,7 @@ async fn only_the_release_of_a_priced_lease_is_retried_after_an_outage() {
     let (plain, priced) = (setup.hold("plain").await, setup.hold("priced").await);
     plain.release_in_background(used(1));
     assert!(matches!(priced.release_with(&used(2)).await, Err(ClientError::Unavailable(_))));
-    eventually("the other release fails", || async { setup.state.lock().warnings.pop() }).await;
+    eventually("the plain release fails", || async { setup.state.lock().warnings.pop() }).await;
     setup.state.lock().error = None;
     setup.assert_only_release(json!({"used": 2})).await;
 }
@@ -95,6 +98,7 @@ async fn a_retried_release_has_no_outdated_feedback() {
     report.observed.insert("tokens".into(), 0);
     setup.hold("priced").await.release_with(&report).await.unwrap_err();
     setup.state.lock().error = None;
+    // The retry omits the observation. The 400 ms have passed, so the delay is the minimum of 1 ms.
     setup
         .assert_only_release(json!({"used": 2, "outcome": "throttled", "retry_after_ms": 1}))
         .await;
@@ -103,12 +107,14 @@ async fn a_retried_release_has_no_outdated_feedback() {
 #[tokio::test]
 async fn a_cancelled_release_keeps_its_report() {
     let setup = Setup::start(None);
+    // Poll the release once, and then drop it.
     assert!(setup.hold("plain").await.release_with(&used(7)).now_or_never().is_none());
     setup.assert_only_release(json!({"used": 7})).await;
 }
 
 #[tokio::test]
 async fn a_lost_report_is_logged_with_its_lane_and_amounts() {
+    // The server still applies the report of an expired lease, so that report is not lost.
     for (status, code, lost_reports) in
         [(410, "lease-expired", 0), (404, "lease-not-found", 1), (503, "no-leader", 1)]
     {
@@ -129,5 +135,6 @@ async fn an_older_server_gets_all_billed_usage_without_the_estimated_flag() {
     let setup = Setup::start(None);
     let report = Report::default().billed([("cache_write", 1), ("cache_write_1h", 2)]).estimated();
     setup.hold("priced").await.release_with(&report).await.unwrap();
+    // The older server has no price for `cache_write_1h`, so the client adds it to `cache_write`.
     setup.assert_only_release(json!({"billed": {"cache_write": 3}})).await;
 }

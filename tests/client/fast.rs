@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::harness::{InProcessNode, eventually, large_limits};
 
+/// Holds a lease of `r` with a load of 10.
 async fn hold(client: &Client) -> Held {
     let request = AcquireRequest { load: Load::One(10), ..AcquireRequest::default() };
     client.hold("r", &request, &Client::new_key(), |_| ()).await.unwrap()
@@ -40,10 +41,12 @@ async fn flush_waits_for_background_releases() {
     reported.release_in_background(Report::default().used(Load::One(3)).throttled(Some(50_000)));
     client.flush().await;
     let stats = node.client.stats("r").await;
+    // No lease is held. The dropped lease keeps its load of 10, and the other one reported 3.
     assert_eq!([&stats["held"], &stats["limits"]["units"]["used"]], [0, 13]);
     assert_eq!(stats["paused"]["cause"], "throttled");
     assert!(warnings.lock().is_empty());
 
+    // A background release that fails causes a warning. Deleting the resource makes it fail.
     node.client.post("/v1/resources/r/resume", json!({})).await.is(200);
     let held = hold(&client).await;
     client.extend(&held.lease().id, &Default::default()).await.unwrap();

@@ -51,10 +51,11 @@ fn signal(child: &Child, signal: Signal) {
 /// Waits up to 30 s for the process to exit. Returns its exit code, and its stdout and stderr.
 async fn wait_for_exit(child: Child) -> (Option<i32>, String) {
     let output = tokio::time::timeout(Duration::from_secs(30), child.wait_with_output()).await;
-    let Output { status, stdout, stderr } = output.expect("the process exits").unwrap();
+    let Output { status, stdout, stderr } = output.expect("the process must exit").unwrap();
     (status.code(), text(&stdout) + &text(&stderr))
 }
 
+/// Waits until `r` has one waiter.
 async fn wait_until_queued(client: &Client) {
     eventually("the request is queued", || async {
         (client.stats("r").await["queue_depth"] == 1).then_some(())
@@ -96,7 +97,7 @@ async fn a_waiter_survives_a_proxy_with_a_three_second_idle_timeout() {
 
     assert_eq!(code, Some(0), "{output}");
     assert!(output.contains("mine"), "{output}");
-    assert_eq!(proxy.cuts(), 1, "the client shortens its long polls after one is interrupted");
+    assert_eq!(proxy.cuts(), 1, "the client must shorten its long polls after an interruption");
     assert!(has_no_waiters_and_holds(&node.client, 0).await);
 }
 
@@ -126,11 +127,11 @@ async fn assert_long_poll_is_retried(cut: Cut) {
 
     let lease = waiting.await.unwrap().unwrap();
     assert_eq!((lease.state, lease.position), (LeaseState::Held, None), "{cut:?}");
-    assert!(lease.waited_ms >= Some(4_500), "{cut:?}: the waiter keeps its position: {lease:?}");
+    assert!(lease.waited_ms >= Some(4_500), "{cut:?}: the waiter lost its position: {lease:?}");
     assert_eq!(
         proxy.cuts(),
         1,
-        "{cut:?}: the client shortens its long polls after an interruption"
+        "{cut:?}: the client must shorten its long polls after an interruption"
     );
 }
 
@@ -160,6 +161,7 @@ async fn a_request_that_is_not_queued_fails_after_the_retry_timeout() {
     let proxy = Proxy::start(&node.url()).await;
     node.kill().await;
 
+    // The dead node is contacted directly, and through a proxy that is still running.
     for url in [node.url(), proxy.url()] {
         let start = Instant::now();
         let key = client::Client::new_key();
@@ -196,6 +198,7 @@ async fn a_signal_while_waiting_cancels_the_wait() {
 #[tokio::test]
 async fn a_signal_before_the_first_response_releases_the_lease() {
     for (signal_to_send, expected) in [(Signal::INT, 130), (Signal::TERM, 143)] {
+        // With the slot held, the request is queued. With the slot free, it is granted.
         for held in [1, 0] {
             let (node, holder) = node_with_held_slot().await;
             if held == 0 {
@@ -321,7 +324,7 @@ async fn the_command_never_runs_without_the_lease() {
     assert_eq!(
         paths.last().map(String::as_str),
         Some("/v1/leases/local.1/release"),
-        "the wait is cancelled"
+        "the wait must be cancelled"
     );
     // This server ignores `hold_ms` and responds at once, so the client must pause between polls.
     assert!(paths.len() < 60, "{} requests", paths.len());
@@ -336,6 +339,7 @@ async fn a_client_without_long_polls_pauses_between_polls() {
         .acquire("r", &waiting_request(2_000, 0), &key, |_| {})
         .await
         .unwrap_err();
+    // The number of log entries shows that the client polled repeatedly, but not in a busy loop.
     let entries = node.client.applied_index().await - before;
     assert!((3..60).contains(&entries), "{entries} entries in the log");
 }
@@ -377,6 +381,7 @@ async fn a_lease_granted_late_in_a_long_poll_is_not_considered_lost() {
     tokio::time::sleep(Duration::from_millis(2_500)).await;
     node.client.release(&holder).await.is(200);
 
+    // The long poll was sent 2.5 s before the grant, which is longer than the TTL of 1 s.
     let held = waiting.await.unwrap().unwrap();
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     assert!(!held.is_lost());
@@ -406,6 +411,7 @@ async fn run_and_lose_lease(args: &[&str], script: &str) -> (Option<i32>, String
 
 #[tokio::test]
 async fn a_command_is_terminated_when_its_lease_is_lost() {
+    // Exit code 76 means that the lease was lost. This command exits on SIGTERM.
     let handles_sigterm =
         "trap 'echo gentle; exit 0' TERM; touch READY; while :; do sleep 0.05; done";
     let (code, output, _) = run_and_lose_lease(&[], handles_sigterm).await;
@@ -413,6 +419,7 @@ async fn a_command_is_terminated_when_its_lease_is_lost() {
     assert!(output.contains("gentle") && output.contains("lease lost"), "{output}");
     assert!(!output.contains("cannot release"), "{output}");
 
+    // This command would run for 20 s, and is killed after the grace period.
     let ignores_sigterm = "trap '' TERM; touch READY; i=0; while [ $i -lt 400 ]; do sleep 0.05; i=$((i+1)); done; echo ran-on";
     let (code, output, elapsed) = run_and_lose_lease(&["--grace", "300ms"], ignores_sigterm).await;
     assert_eq!(code, Some(76), "{output}");

@@ -20,6 +20,7 @@ fn lease(resource: &str) -> Value {
     json!({"id": "g.1", "resource": resource, "state": "held"})
 }
 
+/// Responds with 200 and `body`, and names `leader` as the URL of the leader.
 async fn respond(stream: &mut BufReader<TcpStream>, leader: &str, body: Value) -> io::Result<()> {
     let length = body.to_string().len();
     let head = format!("HTTP/1.1 200 OK\r\nratequeue-leader: {leader}\r\ncontent-length: {length}");
@@ -57,7 +58,9 @@ async fn dead_idle_connections_cost_one_attempt() {
 }
 
 #[tokio::test]
-async fn slow_returns_to_the_first_url_that_works() {
+async fn slow_the_client_returns_to_an_earlier_url_once_its_node_recovers() {
+    // The URLs are `down`, `near` and `far`, in order of preference. `near` fails only its first
+    // request. Each node puts its own name in the `resource` of its responses.
     let has_restarted = AtomicBool::new(false);
     let (near, _) = serve(move |_| {
         if has_restarted.swap(true, SeqCst) {
@@ -81,7 +84,7 @@ async fn slow_returns_to_the_first_url_that_works() {
             Ok(())
         }
     });
-    let region = async || client.lease("g.1").await.unwrap().resource;
-    assert_eq!([region().await, region().await], ["far", "far"]);
-    timeout(Duration::from_secs(30), async { while region().await != "near" {} }).await.unwrap();
+    let responder = async || client.lease("g.1").await.unwrap().resource;
+    assert_eq!([responder().await, responder().await], ["far", "far"]);
+    timeout(Duration::from_secs(30), async { while responder().await != "near" {} }).await.unwrap();
 }

@@ -1,4 +1,7 @@
 //! Runs the retry rules of `sdk/conformance` against the Rust client. See the README there.
+//!
+//! A *row* of `rules.json` scripts the replies of up to three fake nodes, `a`, `b` and `c`, to one
+//! acquire. Its `expect` describes the outcome, and the requests that the client must send.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +24,7 @@ const QUIET_PERIOD: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone)]
 struct ReceivedRequest {
     node: &'static str,
+    /// The last segment of the path: `acquire`, `extend` or `release`.
     kind: String,
     /// The idempotency key and the body, from [`Request::identity`].
     identity: (String, String),
@@ -90,12 +94,14 @@ impl Fake {
             return if kind == "release" { "200 released" } else { "200 held" }.to_owned();
         };
         let used = state.replies_used.entry((node, kind.clone())).or_default();
+        // The last reply of a script repeats.
         let reply = script[(*used).min(script.len() - 1)].as_str().unwrap().to_owned();
         *used += 1;
         state.replies.entry(kind).or_default().push(reply.clone());
         reply
     }
 
+    /// Returns the scripted replies that were sent to requests of this kind.
     pub fn replies(&self, kind: &str) -> Vec<String> {
         self.state.lock().replies.get(kind).cloned().unwrap_or_default()
     }
@@ -222,6 +228,8 @@ pub async fn run_acquire(
             tokio::time::sleep(QUIET_PERIOD).await;
             let is_released = !fake.nodes("release", true).is_empty();
             let is_retried = !fake.nodes("acquire", true).is_empty();
+            // How the client cleaned up: not at all, by retrying the acquire with its idempotency
+            // key to find the lease, or by releasing a lease id that it already knew.
             let given_up = if !is_released {
                 "nothing"
             } else if is_retried {
@@ -239,6 +247,7 @@ pub async fn run_acquire(
     actual.insert("outcome".to_owned(), json!(if held.is_lost() { "lost" } else { "held" }));
     // The lease may already have ended.
     let _ = held.release(&ReleaseRequest::default()).await;
+    // `again` adds a second acquire, and `asked_again` lists the nodes that receive it.
     if row["again"] == json!(true) {
         let before = fake.nodes("acquire", false).len();
         client.hold("r", &AcquireRequest::default(), &Client::new_key(), |_| {}).await.unwrap();
@@ -256,6 +265,7 @@ async fn check(row: Value) -> Option<String> {
     let contacted = fake.nodes("acquire", false);
     let prefix_len =
         expect.get("asked").map_or(0, |nodes| nodes.as_array().unwrap().len()).min(contacted.len());
+    // `asked` lists the nodes of the first attempts, and `asked_in_all` counts all attempts.
     actual.insert("asked".to_owned(), json!(contacted[..prefix_len]));
     actual.insert("asked_in_all".to_owned(), json!(contacted.len()));
     actual.insert("releases".to_owned(), json!(fake.nodes("release", false).len()));

@@ -1,4 +1,7 @@
 //! The scenarios of `sdk/conformance`, played by the Rust client. See the README there.
+//!
+//! A scenario has a `call` for the client to make, the result to `expect`, and a list of `steps`.
+//! Each step is a request that the fake nodes must receive next, with its response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,6 +18,7 @@ use super::fake::{Request, bind_port, conformance, listen};
 
 /// A timeout that is longer than any scenario, and so never expires.
 const LONG_TIMEOUT_MS: u64 = 15_000;
+/// The longest long poll that a client may request, below the idle timeout of load balancers.
 const HOLD_MS_MAX: u64 = 20_000;
 
 /// The nodes of one scenario.
@@ -134,6 +138,7 @@ fn matches_step(step: &Value, node: &str, request: &Request) -> bool {
         && expected["path"] == request.path
         && fields(&expected["body"]).all(|(name, value)| sent(name) == value)
         && fields(&expected["headers"]).all(|(name, value)| header(name) == *value)
+        // Each field in `at_most` must be between 1 and its bound.
         && fields(&expected["at_most"])
             .all(|(name, max)| (Some(1)..=max.as_u64()).contains(&sent(name).as_u64()))
 }
@@ -174,8 +179,8 @@ fn outcome_of(error: &ClientError) -> Value {
     }
 }
 
-/// Acquires a lease and holds it for `hold_ms`. Returns the result that the application sees, and
-/// the lease if it was granted.
+/// Acquires a lease and holds it for the call's `hold_ms`, which is unrelated to long polls.
+/// Returns the result that the application sees, and the lease if it was granted.
 async fn acquire(client: &Client, call: &Value) -> (Value, Option<Held>) {
     let mut request = client.request(as_str(&call["resource"])).options(request_of(call).into());
     if let Some(key) = call["key"].as_str() {
@@ -208,6 +213,7 @@ async fn acquire(client: &Client, call: &Value) -> (Value, Option<Held>) {
         }
     };
     actual["positions"] = json!(positions);
+    // `degraded` marks a grant by the local fallback, which this client does not have.
     actual["degraded"] = json!(false);
     (actual, held)
 }

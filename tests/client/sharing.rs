@@ -31,7 +31,7 @@ async fn a_pool_request_keeps_its_lane_in_a_batch_and_in_the_queue() {
     held.sort_by_key(|held| held.lease().resource.clone());
     assert_eq!([&held[0].lease().resource, &held[1].lease().resource], pool);
 
-    // Dropping a held lease releases it.
+    // Once the third request is queued, its callback drops the lease of `b`, which releases it.
     let mut b = held.pop();
     let third = client.acquire_any(&pool, &options, "3", |_| drop(b.take())).await.unwrap();
     let third: LeaseDetail = client.lease_as(&third.id).await.unwrap();
@@ -46,6 +46,7 @@ async fn a_template_is_created_used_and_deleted() {
     resource.limits.insert("slots".to_owned(), LimitConfig::new(Kind::Concurrency, 1));
     let template = TemplateConfig::new("user/*", resource);
 
+    // The template's name has a slash, which the client must encode in the path.
     assert_eq!(client.template("a/b").await.unwrap(), None);
     assert_eq!(client.create_template("a/b", &template).await.unwrap().pattern, "user/*");
     let again = client.create_template("a/b", &template).await.unwrap_err();

@@ -1,4 +1,7 @@
 //! The client against servers that are newer or older than itself.
+//!
+//! An *observation* is the provider's remaining quota in a report. Its *details* are `limit` and
+//! `reset_ms`, which a 0.2 server rejects.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -96,6 +99,8 @@ async fn skips_events_of_unknown_kinds() {
         event("new"),
         event("granted")
     )));
+    // `next` skips both unknown events. `next_detail` returns the one that has the fields of an
+    // event.
     let next = client.events(&EventsRequest::default()).next().await.unwrap();
     assert!(matches!(next, EventMessage::Event(event) if event.kind == EventKind::Granted));
     let next = client.events(&EventsRequest::default()).next_detail().await.unwrap();
@@ -129,6 +134,7 @@ async fn sends_single_requests_when_there_is_no_batch_route() {
             }
         }
         let batches = log.lock().iter().filter(|request| request.path.ends_with(":batch")).count();
+        // One failed batch and four single requests: the second pair does not try a batch again.
         assert_eq!((batches, log.lock().len()), (1, 5));
     }
 }
@@ -168,6 +174,7 @@ fn node_without_observation_details() -> (Client, Log) {
     (client(&url), log)
 }
 
+/// Returns the bodies of the logged requests, and clears the log.
 fn take_bodies(log: &Log) -> Vec<Value> {
     log.lock().drain(..).map(|request| json!(request.body)).collect()
 }
@@ -197,6 +204,7 @@ async fn omits_only_the_details_of_observations_once_a_server_has_rejected_them(
         }
         assert_eq!(take_bodies(&log), [full.clone(), basic.clone()]);
 
+        // From now on, the client and its clones omit the details at the first attempt.
         client.clone().report("g.2", &report).await.unwrap();
         client.release_with("g.2", &report).await.unwrap();
         assert_eq!(take_bodies(&log), [basic.clone(), basic.clone()]);
@@ -213,6 +221,7 @@ async fn a_batch_with_rejected_details_loses_no_other_feedback() {
 
     let bodies = take_bodies(&log);
     assert_eq!(bodies[0]["items"].as_array().map(Vec::len), Some(3));
+    // The accepted releases may be batched or single. Compare them without their lease ids.
     let accepted = bodies.into_iter().filter(|body| !body.to_string().contains("reset_ms"));
     let mut releases: Vec<Value> = accepted
         .flat_map(|body| body["items"].as_array().cloned().unwrap_or_else(|| vec![body]))
@@ -227,6 +236,7 @@ async fn keeps_sending_details_after_a_rejection_with_another_cause() {
     let (report, full, basic) = detailed_report("unknown");
     for _ in 0..2 {
         client.release_with("g.1", &report).await.unwrap();
+        // Each release is tried in full, then without the details, and then without any feedback.
         assert_eq!(take_bodies(&log), [full.clone(), basic.clone(), json!({"used": 3})]);
     }
 }
@@ -234,6 +244,7 @@ async fn keeps_sending_details_after_a_rejection_with_another_cause() {
 #[test]
 fn leaves_out_details_that_no_server_accepts() {
     let invalid = Observation::new(7).limit(0).reset_ms(u64::MAX);
+    // Replace the observation of the report. The result must equal the body without details.
     let report = detailed_report("tpm").0.observation("tpm", invalid);
     assert_eq!(json!(report), detailed_report("tpm").2);
 }
@@ -253,7 +264,7 @@ async fn reports_each_warning_once() {
 }
 
 #[tokio::test]
-async fn waits_for_the_delay_of_too_many_requests() {
+async fn a_too_many_requests_error_is_retried_after_its_delay() {
     let busy = |delay_ms: u64| {
         let (status, mut body) = problem(429, "too-many-requests");
         body["retry_after_ms"] = json!(delay_ms);
@@ -275,6 +286,8 @@ async fn waits_for_the_delay_of_too_many_requests() {
     assert_eq!((error.code(), log.lock().len()), (Some(ErrorCode::TooManyRequests), 2));
 }
 
+/// A deferred grant was delayed by a stall, and is reported as `waiting`. With a `wait_ms` of 0,
+/// the client must release it and report a rejection.
 #[tokio::test]
 async fn releases_a_deferred_grant_when_it_may_not_wait() {
     let (url, log) = serve(|request| {

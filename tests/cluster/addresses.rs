@@ -21,7 +21,8 @@ impl Addresses {
     }
 }
 
-/// Allocates a dedicated loopback address for one cluster.
+/// Allocates a dedicated loopback address for one cluster. Its second byte counts the clusters of
+/// this process, and its last two bytes come from the process id.
 pub fn loopback() -> IpAddr {
     static NEXT: AtomicU8 = AtomicU8::new(1);
     let nth = NEXT.fetch_add(1, Ordering::Relaxed);

@@ -13,7 +13,7 @@ use std::process::Command;
 
 use crate::addresses::Addresses;
 
-/// The test process's host number, which is the last in the subnet.
+/// The test process's host number, which is the last usable one in the /28 HTTP subnet.
 const TEST_HOST: u8 = 14;
 
 /// The way in which a node is partitioned.
@@ -28,12 +28,14 @@ pub enum Cut {
 /// The namespaces of one test. Dropping it deletes them and all their interfaces.
 #[derive(Debug)]
 pub struct Network {
+    /// The prefix of the namespace names, and the name of the test process's interface.
     tag: String,
     nodes: u8,
     /// The /28 subnet of the nodes' HTTP addresses.
     subnet: [u8; 4],
 }
 
+/// Runs the `ip` command with these space-separated arguments.
 fn ip(args: &str) -> Result<(), String> {
     let output = Command::new("ip").args(args.split(' ')).output();
     let output = output.map_err(|error| format!("ip (package iproute2) cannot be run: {error}"))?;
@@ -50,6 +52,7 @@ impl Network {
     /// Returns the error of the `ip` command that failed.
     pub fn create(nodes: u8) -> Result<Self, String> {
         let pid = std::process::id();
+        // The process id selects one of the 4,096 /28 subnets of 198.19.0.0/16.
         let [.., high, low] = ((pid % 4_096) << 4).to_be_bytes();
         let network = Self { tag: format!("rq{pid}"), nodes, subnet: [198, 19, high, low] };
         let (switch, tag, test_ip) = (network.switch(), &network.tag, network.http_ip(TEST_HOST));
@@ -71,6 +74,7 @@ impl Network {
         Ok(network)
     }
 
+    /// Creates a node's namespace, and connects it to both bridges.
     fn add(&self, id: u8) -> Result<(), String> {
         let (switch, name) = (self.switch(), self.namespace(id));
         ip(&format!("netns add {name}"))?;
@@ -87,6 +91,7 @@ impl Network {
         Ok(())
     }
 
+    /// The namespace that holds the bridges.
     fn switch(&self) -> String {
         format!("{}sw", self.tag)
     }
@@ -131,6 +136,7 @@ impl Network {
 
     /// Partitions a node from its peers.
     pub fn cut(&self, id: u64, how: Cut) {
+        // `nomaster` detaches the port from its bridge, but leaves the link up.
         let change = if how == Cut::Link { "down" } else { "nomaster" };
         ip(&format!("-n {} link set p{id} {change}", self.switch())).unwrap();
     }

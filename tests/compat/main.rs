@@ -61,6 +61,7 @@ async fn a_released_program_works() -> Result<(), ClientError> {
     client.extend(&lease.id, &ExtendRequest { ttl_ms: Some(HOUR_MS) }).await?;
     assert_eq!(client.leases("api", Some(LeaseState::Held), 10, None).await?.items.len(), 1);
     let used = ReleaseRequest { used: Some(Load::One(100)) };
+    // Of the load of 600, only 100 were used.
     assert_eq!(client.release(&lease.id, &used).await?.refunded["tokens"], 500);
     assert_eq!(client.lease(&lease.id).await?.state, LeaseState::Released);
 
@@ -69,6 +70,7 @@ async fn a_released_program_works() -> Result<(), ClientError> {
     held.release(&used).await?;
     let mut acquisition = client.acquisition("api", &request, &Client::new_key());
     acquisition.hold(|_| {}).await?.release_unused().await?;
+    // Two leases have used 100 each, and the third was released unused.
     assert_eq!(client.stats("api").await?.limits["tokens"].used, 200);
 
     client.delete_resource("api").await?;

@@ -28,6 +28,7 @@ use ratequeue_api::resource::{
 use ratequeue_api::series::{ResourceSeries, StatsSeries};
 use ratequeue_api::watch::{LimitStats, Percentiles, QueueHead, ResourceStats, Throughput};
 
+/// Destructures each struct without `..`, and checks the type of each field.
 macro_rules! structs {
     ($($name:ident $(<$item:ty>)? { $($field:ident: $type:ty),* })*) => {$(
         const _: fn($name $(<$item>)?) = |$name { $($field),* }| {
@@ -36,6 +37,7 @@ macro_rules! structs {
     )*};
 }
 
+/// Matches each enum without a wildcard arm.
 macro_rules! enums {
     ($($name:ident $(<$generic:ty>)? { $($variant:ident $(($($item:tt),*))? $({ $($field:ident: _),* })?),* })*) => {$(
         const _: fn($name $(<$generic>)?) = |value| match value {

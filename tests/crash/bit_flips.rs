@@ -46,6 +46,7 @@ async fn a_stopped_node_starts_with_all_its_state_after_any_flipped_bit() {
     let intact = files(node.data());
     let state = files(&node.data().join("state"));
     let mut random = StdRng::seed_from_u64(1);
+    // Each round restores the intact data directory, and flips one bit in one checkpoint file.
     for (path, bytes) in state.iter().cycle().take(flips) {
         fs::remove_dir_all(node.data()).unwrap();
         for (path, bytes) in &intact {
@@ -68,6 +69,7 @@ async fn a_stopped_node_starts_with_all_its_state_after_any_flipped_bit() {
         for lease in &leases {
             assert_eq!(node.client.lease(lease).await.is(200).str("state"), "held");
         }
+        // All three slots are still taken.
         node.client.acquire("r0", json!({})).await.is(429);
         node.kill().await;
     }

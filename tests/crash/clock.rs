@@ -48,14 +48,15 @@ impl ShiftedNode {
         Self { node: start.run().await, offset_file }
     }
 
-    /// Shifts the node's wall clock to `seconds` from real time, and waits until its log shows
-    /// that.
+    /// Shifts the node's wall clock to `seconds` from real time, and waits until the timestamps in
+    /// its log are shifted too.
     async fn jump(&self, seconds: i64) {
         write_offset(&self.offset_file, seconds);
         eventually("the node's wall clock has jumped", || async {
             // Make the node log a line.
             self.node.client.get("/readyz").await.is(200);
             self.node.client.acquire("log", json!({})).await;
+            // A tolerance of ten minutes is enough to tell offsets apart that differ by an hour.
             let error_s = (last_log_time(&self.node.stderr()) - now_s() - seconds).abs();
             (error_s < 600).then_some(())
         })
@@ -89,7 +90,8 @@ fn log_time(text: &str) -> Option<i64> {
         time.split('.').next()?.split(':').map(|part| part.parse().ok()).collect::<Option<_>>()?;
     let ([year, month, day], [hours, minutes, seconds]) =
         (date[..].try_into().ok()?, time[..].try_into().ok()?);
-    // Days of the Gregorian calendar, with years that begin in March.
+    // Count the days since 1970-01-01, as in Howard Hinnant's `days_from_civil`. Years begin in
+    // March, so that a leap day is the last day of its year.
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let days: i64 =
         365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 719_469;
@@ -103,6 +105,8 @@ fn parses_log_timestamps() {
     assert_eq!(log_time("2000-03-01T00:00:00Z"), Some(951_868_800));
 }
 
+/// Creates `lease` for leases that expire, `wait` for waiters, and the rate-limited `window` and
+/// `bucket`, which refill after [`PERIOD`].
 async fn create_resources(client: &Client) {
     let period_ms = u64::try_from(PERIOD.as_millis()).unwrap();
     client.create("lease", json!({"slots": {"kind": "concurrency", "quota": 3}})).await;
@@ -120,6 +124,7 @@ fn duration_field(response: &ApiResponse, field: &str) -> Duration {
 }
 
 /// Starts leases, waiters and rate windows, shifts the clock, and asserts that each ends on time.
+/// `jumps` are the successive offsets from real time, in seconds.
 async fn assert_jumps_have_no_effect(jumps: [i64; 2]) {
     let shifted = ShiftedNode::start().await;
     let client = &shifted.node.client;
@@ -128,6 +133,7 @@ async fn assert_jumps_have_no_effect(jumps: [i64; 2]) {
     let ttl = json!({"ttl_ms": 4000});
     let expiring = client.granted("lease", ttl.clone()).await;
     let long_lease = client.granted("lease", json!({"ttl_ms": 900_000})).await;
+    // Exhaust the other three resources, so that the acquires below must wait.
     client.granted("window", json!({"load": 5})).await;
     client.granted("bucket", json!({})).await;
     client.granted("wait", json!({"ttl_ms": 900_000})).await;
@@ -147,6 +153,7 @@ async fn assert_jumps_have_no_effect(jumps: [i64; 2]) {
         shifted.jump(jump).await;
         if start.elapsed() < PERIOD {
             let lease = client.lease(&expiring.id()).await;
+            // Check again, because the TTL may have ended during the read.
             if start.elapsed() < PERIOD {
                 reads_before_expiry += 1;
                 assert_eq!(lease.str("state"), "held", "the lease expired early");
@@ -177,6 +184,7 @@ async fn assert_jumps_have_no_effect(jumps: [i64; 2]) {
     assert!(start.elapsed() < PERIOD + TOLERANCE);
     sleep_until(start + PERIOD).await;
     assert_eq!(client.lease(&long_lease.id()).await.str("state"), "held");
+    // The long lease has lost less than a minute of its TTL.
     assert!(client.lease(&long_lease.id()).await.u64("expires_in_ms") > 900_000 - 60_000);
     client.release(&expiring.id()).await.problem(410, "lease-expired");
 }
@@ -198,7 +206,6 @@ async fn a_restart_after_a_clock_jump_expires_nothing() {
     let client = shifted.node.client.clone();
     create_resources(&client).await;
     let long_lease = client.granted("lease", json!({"ttl_ms": 900_000})).await;
-    client.granted("window", json!({"load": 5})).await;
     for jump in [HOUR_S, -HOUR_S] {
         shifted.node.kill().await;
         write_offset(&shifted.offset_file, jump);

@@ -54,6 +54,7 @@ async fn post_until_final(client: &Client, path: &str, key: &str, body: &Value) 
 /// The record of one client's lease.
 #[derive(Debug)]
 struct LeaseRecord {
+    /// The order in which the client joined the queue, from 0.
     number: usize,
     fencing_token: u64,
     /// The lease was held from `from`, when the acquire's response arrived, until `to`, when the
@@ -62,7 +63,7 @@ struct LeaseRecord {
     to: Instant,
 }
 
-/// Returns an acquire that may queue for 10 minutes, and long-polls for `hold_ms`.
+/// Returns the body of an acquire that may queue for 10 minutes, and long-polls for `hold_ms`.
 fn body(hold_ms: u64) -> Value {
     json!({"wait_ms": 600_000, "hold_ms": hold_ms})
 }
@@ -77,6 +78,7 @@ async fn run_client(client: Client, number: usize, gate: Gate) -> LeaseRecord {
     let granted = loop {
         let response = post_until_final(&client, ACQUIRE, &key, &body(20_000)).await;
         match response.status {
+            // The long poll has ended without a grant, so poll again.
             202 => {}
             _ => break response,
         }
@@ -109,6 +111,7 @@ async fn kill_between_releases(node: &mut Node, gate: &Gate) {
     let closed = gate.write().await;
     let client = node.client.clone();
     let before = held_and_waiting(&client).await;
+    // `before.0` lists the held leases, and `before.1` the waiting ones.
     assert!(before.0.len() == SLOTS || before.1.is_empty(), "a slot is free while a client waits");
     let tokens = fencing_tokens(&client).await;
     node.kill().await;
@@ -116,9 +119,9 @@ async fn kill_between_releases(node: &mut Node, gate: &Gate) {
     assert_eq!(
         held_and_waiting(&client).await,
         before,
-        "the held and waiting leases keep their order"
+        "the restart changed the held or waiting leases"
     );
-    assert_eq!(fencing_tokens(&client).await, tokens, "the held leases keep their fencing tokens");
+    assert_eq!(fencing_tokens(&client).await, tokens, "the restart changed the fencing tokens");
     drop(closed);
 }
 
@@ -149,6 +152,7 @@ async fn wait_until_finished(
 async fn two_hundred_clients_are_granted_in_order_across_crashes() {
     let mut node = node_with_slots(u64::try_from(SLOTS).unwrap()).await;
     let gate = Gate::default();
+    // Block all releases until every client has joined the queue.
     let closed = gate.write().await;
     let (mut tasks, mut finished) = (JoinSet::new(), Vec::new());
     for number in 0..CLIENTS {
@@ -182,7 +186,7 @@ async fn two_hundred_clients_are_granted_in_order_across_crashes() {
     assert_eq!(
         (&stats["queue_depth"], &stats["held"]),
         (&json!(0), &json!(0)),
-        "no lease is still queued or held"
+        "a lease is still queued or held"
     );
     check_order(&mut finished);
     check_overlap(&finished);
@@ -225,6 +229,8 @@ async fn a_crash_keeps_leases_the_queue_and_idempotency_keys() {
         leases.push(acquire_with_key(format!("k{number}")).await);
     }
 
+    // Each round ends by releasing the two held leases. So the first `2 * round` leases have ended,
+    // the next two are held (200), and the rest are waiting (202).
     for round in 0..3 {
         let before = held_and_waiting(&client).await;
         let digest = client.group().await["digest"].clone();
@@ -243,6 +249,7 @@ async fn a_crash_keeps_leases_the_queue_and_idempotency_keys() {
         for lease in &leases[2 * round..2 * round + 2] {
             assert_eq!(client.release(&lease.id()).await.is(200).str("state"), "released");
         }
+        // `before.1` is the queue from before the crash.
         assert_eq!(ids(&client.leases("r", "held").await), before.1[..2]);
     }
 }
@@ -260,6 +267,8 @@ async fn resources_and_idempotency_records_survive_a_crash() {
                 .await
         }
     };
+    // Before the restarts: create `s`, acquire and release a lease of it, and create and delete
+    // `t`.
     let created = put(limits.clone()).await;
     created.is(201);
     let lease =
@@ -271,9 +280,11 @@ async fn resources_and_idempotency_records_survive_a_crash() {
     let delete = [("Idempotency-Key", "delete")];
     client.request(Method::DELETE, "/v1/resources/t", &delete, None).await.is(204);
 
-    for stop in [false, true, false] {
+    // After each restart, a retry is recognized by its idempotency key, and the same key with
+    // another body is a conflict.
+    for is_clean_stop in [false, true, false] {
         let digest = client.group().await["digest"].clone();
-        if stop {
+        if is_clean_stop {
             node.stop().await
         } else {
             node.kill().await
@@ -304,7 +315,7 @@ async fn log_index_and_fencing_tokens_keep_rising() {
     let client = node.client.clone();
     let (mut index, mut token) = (0, 0);
 
-    for stop in [false, true, false, true] {
+    for is_clean_stop in [false, true, false, true] {
         for _ in 0..3 {
             let granted = client.granted("r", json!({})).await;
             assert!(granted.log_index() > index && granted.u64("fencing_token") > token);
@@ -312,7 +323,7 @@ async fn log_index_and_fencing_tokens_keep_rising() {
         }
         let read_at = Instant::now();
         let ttl_before = client.leases("r", "held").await[0]["expires_in_ms"].as_u64().unwrap();
-        if stop {
+        if is_clean_stop {
             node.stop().await
         } else {
             node.kill().await
@@ -378,6 +389,7 @@ async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
 
         node.start_again().await;
         assert_eq!(held_and_waiting(&client).await, before);
+        // `before.1` lists the waiters in queue order.
         for (number, id) in before.1.iter().enumerate() {
             let response = client.lease(id).await;
             assert_eq!(
@@ -433,6 +445,7 @@ async fn no_acknowledged_lease_is_lost_or_duplicated() {
     unique.dedup();
     assert_eq!(unique.len(), acknowledged.len());
 
+    // Retry a sample of the requests. Each must return its original lease.
     for (key, id) in acknowledged.iter().step_by(17) {
         assert_eq!(node.client.post_idempotent(ACQUIRE, key, body(0)).await.is(200).id(), *id);
     }

@@ -1,4 +1,4 @@
-//! Durability across SIGKILL and corruption, and behavior when the wall clock jumps or stops.
+//! Durability across SIGKILL and corruption, and behavior when the wall clock jumps.
 
 mod bit_flips;
 mod clock;

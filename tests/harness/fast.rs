@@ -1,4 +1,5 @@
-//! Fast resources and their grants.
+//! Helpers for fast grants, which a node makes from capacity that it has reserved, without waiting
+//! for the log.
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -41,6 +42,7 @@ impl Client {
         self.until_fast(resource, body, json!({"used": 0})).await
     }
 
+    /// Acquires until a grant is fast. Releases each earlier lease with `release` as the body.
     async fn until_fast(&self, resource: &str, body: Value, release: Value) -> ApiResponse {
         eventually("a grant is fast", || async {
             let lease = self.granted(resource, body.clone()).await;

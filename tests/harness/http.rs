@@ -42,7 +42,8 @@ pub fn bare_client() -> reqwest::Client {
     builder([]).build().unwrap()
 }
 
-/// Skips the system's root certificates, which take longer to load than most tests take to run.
+/// Returns a builder that trusts only `ca`. It skips the system's root certificates, which take
+/// longer to load than most tests take to run.
 fn builder(ca: impl IntoIterator<Item = reqwest::Certificate>) -> reqwest::ClientBuilder {
     let _ = ratequeue_tls::cryptography().install_default();
     reqwest::Client::builder().no_proxy().tls_certs_only(ca)
@@ -305,7 +306,7 @@ impl ApiResponse {
         self
     }
 
-    /// Asserts a well-formed problem response with this status and code.
+    /// Asserts a well-formed error response (`application/problem+json`) with this status and code.
     #[track_caller]
     pub fn problem(&self, status: u16, code: &str) -> &Self {
         self.is(status);
@@ -389,7 +390,7 @@ pub fn concurrency(quota: u64) -> Value {
     json!({"slots": {"kind": "concurrency", "quota": quota}})
 }
 
-/// A sliding-window limit named `tpm`.
+/// A sliding-window limit named `tpm`, which counts the load.
 pub fn rate(quota: u64, window_ms: u64) -> Value {
     json!({"tpm": {"kind": "rate", "quota": quota, "window_ms": window_ms}})
 }

@@ -83,7 +83,8 @@ impl Drop for InProcessNode {
     }
 }
 
-/// Runs a node until `stopping` resolves.
+/// Runs a node until `stopping` resolves. Sends its address, and its admin key if it has one, to
+/// `started`.
 fn run(
     data: PathBuf,
     change: impl FnOnce(NodeOptions) -> NodeOptions,

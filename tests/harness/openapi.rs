@@ -22,6 +22,8 @@ pub fn check(method: &str, path: &str, status: u16, headers: &HeaderMap) {
     }
     let path = path.split('?').next().unwrap_or_default();
     let what = format!("{method} {path} returned {status}, and docs/openapi.json");
+    // An undocumented path or method may only be rejected: as unknown (404, 405), as malformed
+    // (400), or because the node is busy or unavailable (429, 503).
     let Some(item) = path_item(path) else {
         assert!([400, 404, 429, 503].contains(&status), "{what} has no such path");
         return;

@@ -30,15 +30,20 @@ pub enum Cut {
 struct Rules {
     idle_max: Option<(Duration, Cut)>,
     response_delay: Duration,
+    /// True if the node's responses are dropped.
     is_mute: bool,
+    /// Requests that contain this text get a 503.
     unavailable: Option<&'static str>,
 }
 
 #[derive(Debug)]
 struct Shared {
+    /// The node's URL.
     node: Mutex<String>,
     rules: Mutex<Rules>,
+    /// The number of forwarded requests.
     calls: AtomicUsize,
+    /// The number of requests that the idle timeout ended before their response.
     cuts: AtomicUsize,
 }
 
@@ -135,6 +140,8 @@ async fn forward(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> 
     };
 
     let (mut request, mut response) = (vec![0; BUFFER], vec![0; BUFFER]);
+    // False while a request awaits its response. Bytes that the client sends while this is true
+    // start a new request.
     let mut has_response = true;
     loop {
         let idle_max = shared.rules.lock().idle_max;

@@ -1,7 +1,7 @@
 //! Detects leaked API keys. Only the response that creates a key may contain it.
 
 const PREFIX: &str = "rq_";
-/// An id and its separator.
+/// The length of a key's id (16 hex digits) and the `_` after it.
 const ID_LEN: usize = 17;
 const SECRET_LEN: usize = 64;
 

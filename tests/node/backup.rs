@@ -17,7 +17,8 @@ fn path_str(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// Asserts the exit code, and that stderr contains `expected_stderr`.
+/// Asserts the exit code, and that stderr contains `expected_stderr`. Code 1 is a general failure,
+/// 2 is invalid usage, and 78 is data that cannot be used.
 #[track_caller]
 fn assert_exit(output: &Output, code: i32, expected_stderr: &str) {
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -50,12 +51,14 @@ async fn a_backup_streams_and_never_changes_the_type_of_its_destination() {
     node.client.create("r", concurrency(1)).await;
     let path_of = |name| node.test_dir().path().join(name);
 
+    // The backup goes to stdout, and the summary of its two Raft groups to stderr.
     for to in ["-", "/dev/stdout"] {
         let output = back_up(&node, to).await;
         assert_exit(&output, 0, "groups local global");
         assert_backup(&output.stdout).await;
     }
 
+    // A named pipe stays a pipe.
     let pipe = path_of("pipe");
     mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
     let (output, received) = tokio::join!(back_up(&node, path_str(&pipe)), tokio::fs::read(&pipe));
@@ -63,7 +66,7 @@ async fn a_backup_streams_and_never_changes_the_type_of_its_destination() {
     assert_backup(&received.unwrap()).await;
     assert!(fs::metadata(&pipe).unwrap().file_type().is_fifo());
 
-    // The link's target is missing at first, and exists the second time.
+    // A symbolic link stays a link. Its target is missing at first, and exists the second time.
     symlink("target", path_of("link")).unwrap();
     for _ in 0..2 {
         assert_exit(&back_up(&node, path_str(&path_of("link"))).await, 0, "");
@@ -71,6 +74,7 @@ async fn a_backup_streams_and_never_changes_the_type_of_its_destination() {
         assert_backup(&fs::read(path_of("target")).unwrap()).await;
     }
 
+    // A directory and a full disk are errors.
     assert_exit(&back_up(&node, path_str(node.test_dir().path())).await, 1, "is a directory");
     let mut to_full_disk = ratequeue_command();
     to_full_disk.args(["backup", "--url", &node.url(), "--to", "-"]);
@@ -114,16 +118,20 @@ async fn dev_rejects_a_backup_of_another_region() {
         "",
     );
 
+    // The restore needs the cluster file, and `dev` rejects the restored directory.
     let restore = ["restore", "--from", path_str(&backup), "--data", path_str(&data)];
     assert_exit(&run(&restore, &[]).await, 2, "pass a cluster file with that region");
     assert_exit(&run(&[&restore[..], &this_node].concat(), &[]).await, 0, "");
     let dev = ["dev", "--http", "127.0.0.1:0", "--data", path_str(&data)];
     assert_exit(&run(&dev, &[]).await, 78, "a backup with region eu");
 
+    // An endless input that is not a backup is rejected too.
     let endless = ["restore", "--from", "/dev/zero", "--data", path_str(&data)];
     assert_exit(&run(&endless, &[]).await, 78, "/dev/zero: not a backup");
 }
 
+/// The catalog is the list of resource names in the global Raft group. A resource itself is stored
+/// in its region's group, whose log can be ahead.
 #[tokio::test]
 async fn an_offline_backup_keeps_resources_that_the_catalog_has_not_seen() {
     let mut node = Node::start().await;
@@ -176,7 +184,8 @@ async fn an_offline_backup_salvages_a_corrupt_log_and_leaves_it_unchanged() {
     }
     node.kill().await;
 
-    // The checkpoint covers the first corrupt entry, but not the second.
+    // Corrupt the log entries of jobs 0 and 4. The backup after job 1 wrote a checkpoint, which
+    // covers the first of them, but not the second. So only jobs 0 to 3 can be salvaged.
     for file in fs::read_dir(node.data().join("log/local/wal")).unwrap() {
         let path = file.unwrap().path();
         let mut bytes = fs::read(&path).unwrap();
@@ -228,7 +237,8 @@ async fn an_offline_backup_continues_after_an_unreadable_sector() {
     }
     node.kill().await;
 
-    // The checkpoint covers the bad sector, and the last leases are only in the log after it.
+    // Make the sector with the log entry of job 25 unreadable, by preloading `bad_sector.c`. The
+    // backup after job 50 wrote a checkpoint that covers it. Later leases are only in the log.
     let mut files = fs::read_dir(node.data().join("log/local/wal")).unwrap();
     let with_offset = |file: std::io::Result<fs::DirEntry>| {
         let path = file.unwrap().path();
@@ -251,6 +261,7 @@ async fn an_offline_backup_continues_after_an_unreadable_sector() {
     let strict = run(&args[..5], &env).await;
     assert_exit(&strict, 1, &format!("{}: Input/output error", path_str(&file)));
     assert_exit(&strict, 1, "add --allow-partial");
+    // The kernel reads whole pages, so the bad sector makes 4,096 bytes unreadable.
     assert_exit(
         &run(&args, &env).await,
         0,
@@ -274,6 +285,7 @@ async fn leftovers_of_a_process_with_the_same_pid_do_not_block_an_offline_backup
     shell.args(["-c", script, "sh", env!("CARGO_BIN_EXE_ratequeue")]).args(backup);
     assert_exit(&shell.current_dir(node.test_dir().path()).output().await.unwrap(), 0, "");
 
+    // The backup has removed its own temporary directory, so only the leftover remains.
     let names =
         fs::read_dir(node.test_dir().path()).unwrap().map(|entry| entry.unwrap().file_name());
     assert_eq!(names.filter(|name| name.to_string_lossy().contains("ratequeue-copy")).count(), 1);
@@ -297,6 +309,8 @@ async fn an_offline_backup_rejects_directories_of_different_clusters() {
     assert!(!to.exists());
 }
 
+/// A block is capacity that a node has reserved for fast grants. The restored node cannot know how
+/// much of it was used after the backup, so it writes the block off: it charges all of it.
 #[tokio::test]
 async fn a_restored_block_stays_reserved_until_it_is_written_off() {
     let node = Node::start().await;

@@ -113,7 +113,7 @@ async fn wait_in_queue(client: Client) {
 
 #[tokio::test]
 async fn health_checks_succeed_while_all_connections_are_busy() {
-    // This descriptor limit allows 31 connections.
+    // The node reserves 97 descriptors for other uses, so this limit allows 31 connections.
     let node = Start::dev().after("ulimit -n 128").run().await;
     node.client.create("r", concurrency(1)).await;
     let held = node.client.granted("r", json!({})).await;
@@ -167,7 +167,9 @@ async fn the_soft_limit_is_raised() {
         .unwrap()
         .split(' ')
         .collect();
+    // The line shows the soft limit and the hard limit, which must both be 512.
     assert_eq!(files.iter().filter(|word| **word == "512").count(), 2, "{limits}");
+    // The node reserves 97 of the 512 descriptors, which leaves 415 for client connections.
     assert!(
         node.stderr().contains("open_files=512") && node.stderr().contains("connections=415"),
         "{}",
@@ -200,11 +202,13 @@ async fn a_node_survives_running_out_of_descriptors() {
         node.stderr().contains("cannot accept connections").then_some(())
     })
     .await;
+    // A connection that is already open still works.
     for _ in 0..20 {
         let lease = node.client.granted("r", json!({})).await;
         node.client.release(&lease.id()).await.is(200);
     }
 
+    // With the limit restored, the blocked client is served.
     prlimit(pid, Resource::Nofile, before).unwrap();
     assert_eq!(
         timeout(DEADLINE, waiting).await.expect("the connection must be accepted").unwrap(),

@@ -16,6 +16,7 @@ async fn the_demo_runs_three_tenants_and_leaves_no_trace() {
     let (before, temp_dir) = (archive_data_dir(), TestDir::new());
     assert!(!before.is_empty());
 
+    // The demo must ignore `--data`, and use a directory in `TMPDIR` that it removes when it stops.
     let start = Start::with(&["dev", "--demo"]).data(existing.data());
     let mut demo = start.env("TMPDIR", temp_dir.path().to_str().unwrap()).run().await;
     demo.client.get("/v1/resources/mine").await.is(404);

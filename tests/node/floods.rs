@@ -17,6 +17,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 /// The additional memory that the node may use during a flood, in MiB.
 const GROWTH_MAX_MIB: u64 = 64;
 
+// HTTP/2 frame types.
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
@@ -85,6 +86,7 @@ async fn flood(first: Vec<u8>, mut next: impl FnMut() -> Vec<u8> + Send + 'stati
 
 #[tokio::test]
 async fn rapidly_reset_http_2_streams_use_bounded_resources() {
+    // A client's stream ids are odd, and `flood` uses stream 1 for its first request.
     let mut stream = 3;
     let next_frames = move || {
         let mut frames = Vec::new();
@@ -101,6 +103,8 @@ async fn rapidly_reset_http_2_streams_use_bounded_resources() {
 
 #[tokio::test]
 async fn endless_continuation_frames_close_the_connection() {
+    // No frame has the flag END_HEADERS, so the headers of stream 3 never end. 0x82 is `:method:
+    // GET` in HPACK.
     let continuation = frame(CONTINUATION, 0, 3, &[0x82; 16 * 1024]);
     let is_closed =
         flood(frame(HEADERS, 0, 3, HEALTHZ_HEADERS), move || continuation.clone()).await;

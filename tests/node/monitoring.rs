@@ -19,6 +19,9 @@ async fn metric_value(client: &Client, series: &str) -> f64 {
 
 #[tokio::test]
 async fn an_expiring_certificate_or_ca_is_a_warning_and_a_metric() {
+    // `expiring` is the metric label of the certificate that is valid for one day: `http` for the
+    // node's, or `http_ca` for the CA's. With `use_flags`, `--tls-cert` and `--tls-key` name the
+    // files.
     for (ca_days, node_days, expiring, use_flags) in
         [("400", "1", "http", false), ("400", "1", "http", true), ("1", "400", "http_ca", false)]
     {
@@ -85,7 +88,8 @@ async fn a_checkpoint_that_is_lost_at_startup_is_a_metric_and_a_warning() {
         (metric_value(&node.client, series).await, String::from_utf8(report).unwrap())
     };
     // Checkpoints are sled databases. sled cannot open a database with a corrupt `conf` file, and
-    // treats an empty `db` file as a new database.
+    // treats an empty `db` file as a new database. Each round restarts the node. In a `Some` round,
+    // that file of a checkpoint is first overwritten with that text.
     let rounds = [Some(("conf", "x".repeat(99))), None, None, Some(("db", String::new())), None];
     for (round, corruption) in rounds.iter().enumerate() {
         node.client.create(&format!("r{round}"), concurrency(1)).await;

@@ -169,6 +169,7 @@ async fn an_invalid_name_is_rejected_with_its_cause() {
         rejected.problem(status, code).assert_detail(&[expected]);
     }
 
+    // The limit of 256 characters applies to the decoded name.
     let longest = "/".repeat(256);
     let path = format!("/v1/resources/{}", segment(&longest));
     assert_eq!(node.client.put(&path, limits).await.is(201).str("name"), longest);

@@ -76,6 +76,8 @@ async fn an_api_key_is_in_no_log_metric_file_or_error() {
     assert_eq!(String::from_utf8_lossy(&revoked.stdout), expected, "{revoked:?}");
     admin.with_key(&other_key).get("/v1/keys/self").await.is(401);
 
+    // Core dumps are disabled, because they could contain a key. Word 4 of the line is the soft
+    // limit.
     let limits = fs::read_to_string(format!("/proc/{}/limits", node.id().unwrap())).unwrap();
     let core = limits.lines().find(|line| line.starts_with("Max core file size")).unwrap();
     assert_eq!(core.split_whitespace().nth(4), Some("0"), "{core}");
@@ -106,6 +108,8 @@ async fn forbidden_requests_cannot_flood_the_audit_log() {
         reader.delete("/v1/resources/r").await.is(403);
         reader.delete("/v1/resources/bad%20name").await.is(400);
     }
+    // The node logs at most 10 denied requests per second. The 2 extra seconds allow for the
+    // partial seconds at the start and the end.
     let allowed = 10 * (usize::try_from(start_time.elapsed().as_secs()).unwrap() + 2);
     let logged = start.stderr().matches(r#""method":"DELETE""#).count();
     assert!((10..=allowed).contains(&logged), "{logged} lines");
@@ -141,6 +145,7 @@ async fn the_first_key_may_come_from_a_file() {
     let file = dir.file("admin-key", "");
     let start = Start::with(&["dev", "--auth=on", "--admin-key-file", file.to_str().unwrap()]);
 
+    // A truncated key is rejected.
     fs::write(&file, &key[..70]).unwrap();
     assert_eq!(start.process().wait().await.unwrap().code(), Some(2));
     assert!(start.stderr().contains("64 hex digits"), "{}", start.stderr());
@@ -158,5 +163,6 @@ async fn the_first_key_may_come_from_a_file() {
             assert!(!line.contains("rq_"), "{line}");
         }
     }
+    // The secret starts at offset 20 of the key. This part of it is in the truncated key too.
     assert!(!start.stderr().contains(&key[20..60]), "{}", start.stderr());
 }

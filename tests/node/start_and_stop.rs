@@ -142,6 +142,7 @@ async fn a_second_signal_stops_a_draining_node_at_once() {
     })
     .await;
 
+    // The exit code is 130, which is 128 plus the number of SIGINT.
     node.signal(Signal::INT);
     assert_eq!(
         timeout(DEADLINE, node.wait_for_exit()).await.expect("the node must exit at once").code(),
@@ -224,6 +225,8 @@ async fn the_commands_in_the_startup_banner_work() {
     let mut child = start.process();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let client = Client::new(url_in(&lines.next_line().await.unwrap().unwrap()).unwrap());
+    // Run the banner's lines up to "Ctrl-C" as a shell script, in which `ratequeue` is the binary
+    // under test. They create the resource `demo` and acquire a lease of it.
     let mut script = "ratequeue() { \"$0\" \"$@\"; }\n".to_owned();
     loop {
         let line = lines.next_line().await.unwrap().unwrap();

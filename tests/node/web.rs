@@ -59,6 +59,7 @@ async fn requests_share_a_connection_over_http_2() {
     let (status, lease) = waiting.await.unwrap();
     assert_eq!((status, &lease["state"]), (200, &json!("held")));
 
+    // Many concurrent requests can share the connection too.
     let mut tasks = Vec::new();
     for _ in 0..50 {
         let (connection, host) = (connection.clone(), host.clone());
@@ -113,6 +114,7 @@ async fn serves_the_api_under_a_base_path() {
     prefixed.get("/healthz").await.is(200);
     let page = reqwest::get(format!("{}/rate/queue", node.client.url())).await.unwrap();
     assert_eq!((page.status().as_u16(), page.url().path()), (200, "/rate/queue/"));
+    // The API is still served without the prefix.
     node.client.get("/v1/resources/r").await.is(200);
 
     let url = format!("{}/Rate/queue", node.client.url());
@@ -147,14 +149,18 @@ async fn only_configured_cors_origins_are_allowed() {
 async fn a_node_without_keys_serves_no_data_to_foreign_pages() {
     let node = Start::with(&["dev", "--open-metrics", "--advertise", "box.example"]).run().await;
     let get = async |path, header| node.client.request(Method::GET, path, &[header], None).await;
+    // A foreign page reaches the node either by DNS rebinding, which shows in `Host`, or with a
+    // cross-site request.
     for path in ["/v1/resources", "/v1/cluster/groups/local/copy", "/metrics", "/v1/events"] {
         let rebound = get(path, ("host", "page.example:7600")).await;
         rebound.problem(403, "forbidden").assert_detail(&["Host", "--public-origin"]);
         get(path, ("sec-fetch-site", "cross-site")).await.problem(403, "forbidden");
     }
+    // Allowed: IP addresses, localhost, names without a dot, and the advertised name.
     for host in ["127.0.0.1", "[::1]:1", "localhost:1", "rq.localhost", "rq", "Box.example:7600"] {
         get("/v1/resources", ("host", host)).await.is(200);
     }
+    // Allowed: names in private domains, which a foreign page cannot register.
     for host in [
         "host.docker.internal:7600",
         "localhost.localdomain",
@@ -165,10 +171,12 @@ async fn a_node_without_keys_serves_no_data_to_foreign_pages() {
     ] {
         get("/v1/resources", ("host", host)).await.is(200);
     }
+    // Rejected: names that only resemble those above.
     for host in ["localhost.page.example", "rq.svc.example", "page.notinternal", "mycluster.local"]
     {
         get("/v1/resources", ("host", host)).await.is(403);
     }
+    // The node's own pages are served, and health checks accept any host.
     get("/v1/resources", ("sec-fetch-site", "same-origin")).await.is(200);
     get("/readyz", ("host", "page.example")).await.is(200);
 }
@@ -213,6 +221,7 @@ async fn slow_an_idle_http_2_connection_is_closed() {
         send_http2(connection.clone(), &host, Method::GET, "/v1/cluster", json!({})).await.0,
         200
     );
+    // The idle timeout is 75 s, so the connection is open after 70 s, and closed after 70 + 25 s.
     assert!(
         timeout(Duration::from_secs(70), &mut driver).await.is_err(),
         "the idle connection was closed too early"

@@ -1,4 +1,5 @@
-//! Resources that follow the provider's own quota.
+//! Adaptive resources, which follow the quota in the provider's response headers. A limit's *pace*
+//! is the rate that it admits now.
 
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,7 @@ async fn the_pace_follows_the_limit_in_a_success_and_in_a_rejection() {
             format!("x-ratelimit-limit-tokens: {limit}\r\nx-ratelimit-remaining-tokens: 40000\r\n");
         setup.exchange(status, &headers, USAGE).await;
         let stats = setup.wait_for_stat("/limits/tpm/provider_limit", limit).await;
+        // A 429 may also cut the pace, so the pace is checked only after a success.
         assert!(status == 429 || stats["limits"]["tpm"]["pace"] == limit, "{stats}");
     }
 }
@@ -32,6 +34,7 @@ async fn the_pace_follows_the_limit_in_a_success_and_in_a_rejection() {
 #[tokio::test]
 async fn an_exhausted_quota_blocks_only_until_its_reset() {
     let setup = Setup::start(&["--provider", "github"]).await;
+    // The date is 1,700,000,000 in Unix time, so the quota resets 2 s later.
     let headers = "date: Tue, 14 Nov 2023 22:13:20 GMT\r\nx-ratelimit-reset: 1700000002\r\n\
                    x-ratelimit-remaining: 0\r\n";
     let start = Instant::now();
@@ -41,8 +44,10 @@ async fn an_exhausted_quota_blocks_only_until_its_reset() {
 }
 
 #[tokio::test]
-async fn openai_is_charged_the_prompt_on_arrival() {
+async fn an_openai_request_is_charged_only_its_prompt() {
     let setup = start_with_open_quotas(&[]).await;
+    // This header identifies OpenAI, which counts a request on arrival. So the limit is charged the
+    // 10 tokens of the prompt, and not the 42 that the response reports.
     setup.exchange(200, "openai-processing-ms: 5\r\n", USAGE).await;
     assert_eq!(setup.wait_for_stat("/held", 0).await["limits"]["tpm"]["used"], 10);
 }
@@ -54,6 +59,7 @@ async fn the_local_fallback_enforces_a_share_of_the_providers_quota_for_an_open_
     setup.load_of("m", setup.proxy.chat(), headers, USAGE).await;
     setup.node.kill().await;
 
+    // The local share is half of the provider's 4 requests, so the third request is rejected.
     for _ in 0..2 {
         assert_eq!(setup.exchange(200, "", USAGE).await.status(), 200);
     }

@@ -1,4 +1,7 @@
 //! Metadata, budgets and billed usage.
+//!
+//! Spend is in millionths of the currency. A token costs 2.5 as input, 10 as output, and 1.25 if it
+//! is read from the cache. So `USAGE`, with 12 tokens of input and 30 of output, costs 330.
 
 use serde_json::{Value, json};
 
@@ -10,7 +13,8 @@ use crate::harness::{Node, run};
 /// The price of the first estimate of a chat request: 10 tokens of input and 200 of output.
 const ESTIMATE: u64 = 2_025;
 
-/// Gives the user `default` a budget of `quota` millionths. No other user has a budget.
+/// Gives the user `default` a budget of `quota` millionths. No other user has a budget. A request
+/// without `user` in its metadata belongs to `default`.
 async fn start_with_budget(quota: u64, flags: &[&str]) -> Setup {
     let setup = Setup::start(flags).await;
     let cap = json!({"kind": "rate", "quota": quota, "window_ms": 3_600_000, "cost": "spend"});
@@ -42,6 +46,8 @@ async fn metadata_reaches_the_lease_and_not_the_upstream() {
     peer.respond(200, "", USAGE).await;
     assert_eq!(response.await.unwrap().status(), 200);
 
+    // Invalid metadata: no `=`, no key, a duplicate key, unencoded non-ASCII text, invalid UTF-8,
+    // more than 16 keys, and more than 1,024 bytes.
     let too_many_keys: String = (0..17).map(|n| format!("k{n}=1,")).collect();
     for text in [
         "ann",
@@ -66,8 +72,10 @@ async fn a_budget_pays_for_cached_tokens_at_their_price_and_not_for_errors() {
         "prompt_tokens_details": {"cached_tokens": 800},
     }});
     setup.exchange(200, "", usage.to_string()).await.text().await.unwrap();
+    // The spend is 200 * 2.5 + 800 * 1.25 + 100 * 10. The token limit counts all 1,100 tokens.
     assert_eq!([spent(&setup).await, setup.tokens_used().await], [2_500, 1_100]);
 
+    // Error responses and failed connections add no spend.
     for status in [400, 500] {
         assert_eq!(setup.exchange(status, "", "{}").await.status(), status);
         assert_eq!(spent(&setup).await, 2_500, "{status}");
@@ -84,12 +92,13 @@ async fn a_budget_pays_for_cached_tokens_at_their_price_and_not_for_errors() {
 }
 
 #[tokio::test]
-async fn an_exhausted_budget_is_named_and_ignored_headers_cannot_avoid_it() {
+async fn a_rejection_names_the_exhausted_budget_and_ignored_metadata_cannot_avoid_it() {
     let setup =
         start_with_budget(ESTIMATE, &["--on-unavailable", "allow", "--ignore-headers"]).await;
     setup.exchange(200, "", "{}").await.text().await.unwrap();
     assert_eq!(spent(&setup).await, ESTIMATE, "unknown usage keeps the estimate");
 
+    // With `--ignore-headers`, this request still belongs to the user `default`.
     let request = setup.proxy.chat().header("RateQueue-Metadata", "user=other");
     let error = assert_rejected(request, 429, "limit-exceeded", false).await;
     assert!(error["error"]["message"].as_str().unwrap().contains("user:default"), "{error}");
@@ -112,6 +121,7 @@ async fn a_rejection_by_a_budget_is_not_attributed_to_the_resource() {
     client.put("/v1/templates/new", template).await.is(201);
     let proxy = ProxyProcess::start(&node.url(), &upstream.url, "new/{model}", &flags).await;
 
+    // The estimate of 210 tokens can never fit this user's budget of 100.
     let small = proxy.chat().header("RateQueue-Metadata", "user=small");
     assert_rejected(small, 400, "load-exceeds-capacity", false).await;
     // Only the budget is missing here. If the proxy took the resource to be missing, it would
@@ -121,6 +131,7 @@ async fn a_rejection_by_a_budget_is_not_attributed_to_the_resource() {
         assert_rejected(request, 400, "resource-not-found", false).await;
     }
 
+    // The next estimate is not capped at the small budget's 100 tokens.
     let response = send(proxy.chat());
     let (_, peer) = upstream.next().await;
     assert_eq!(
@@ -134,6 +145,7 @@ async fn a_rejection_by_a_budget_is_not_attributed_to_the_resource() {
 #[tokio::test]
 async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximum() {
     let setup = start_with_budget(1_000_000, &["--provider", "openai"]).await;
+    // Counts two warnings in the log: [a stream had no usage, a request without tokens was free].
     let warnings =
         || ["include_usage", "billed nothing"].map(|text| setup.proxy.log().matches(text).count());
     setup.exchange(200, "", USAGE).await.text().await.unwrap();
@@ -155,10 +167,11 @@ async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximu
         response.await.unwrap().text().await.unwrap();
     }
     // The background response is billed its 800 `max_output_tokens`, and the speech requests
-    // nothing.
+    // nothing: 400 + 800 * 10.
     assert_eq!((spent(&setup).await, warnings()), (json!(8_400), [1, 1]));
 }
 
+/// A stream event with one token of text, and no usage.
 const TEXT_EVENT: &str = "data: {\"choices\": [{\"delta\": {\"content\": \"42\"}}]}\n\n";
 
 /// Returns the part of the monthly spend that is based on estimates instead of reported usage.
@@ -179,8 +192,10 @@ async fn a_stopped_stream_is_billed_an_estimate_and_its_limits_keep_the_reservat
     peer.chunk(TEXT_EVENT).await;
     response.chunk().await.unwrap();
     drop(response);
+    // Azure counts the prompt plus `max_tokens` on arrival, so the token limit keeps 10 + 500.
     assert_eq!([spent(&setup).await, setup.tokens_used().await], [ESTIMATE, 510]);
 
+    // A response with usage adds to the spend, but not to its estimated part.
     setup.exchange(200, "", USAGE).await.text().await.unwrap();
     assert_eq!(spent(&setup).await, ESTIMATE + 330);
     assert_eq!(estimated_spend(&setup).await, ESTIMATE);
@@ -202,6 +217,7 @@ async fn a_request_that_is_cancelled_before_it_is_sent_costs_nothing() {
     assert_eq!(spent(&setup).await, 0);
     assert_eq!(setup.wait_for_stat("/held", 0).await["limits"]["rpm"]["used"], 0);
 
+    // In contrast, a request that has reached the upstream is billed its estimate.
     let client = setup.proxy.raw_chat().await;
     let _received = setup.upstream.next().await;
     drop(client);
@@ -209,11 +225,13 @@ async fn a_request_that_is_cancelled_before_it_is_sent_costs_nothing() {
 }
 
 #[tokio::test]
-async fn stream_usage_measures_a_stream_and_shows_its_usage_only_on_request() {
+async fn the_stream_usage_flag_bills_real_usage_and_forwards_it_only_on_request() {
     let setup = start_with_budget(1_000_000, &["--stream-usage"]).await;
     let usage = format!("data: {}\n\n", USAGE.replacen('{', r#"{"choices": [], "#, 1));
     let with_usage_option =
         r#"{"model":"m","stream":true,"stream_options":{"include_usage":true}}"#;
+    // The proxy always asks the upstream for the usage event. The client receives that event only
+    // if it asked too.
     for (body, expected_usage) in
         [(r#"{"model":"m","stream":true}"#, ""), (with_usage_option, &usage)]
     {
@@ -224,11 +242,13 @@ async fn stream_usage_measures_a_stream_and_shows_its_usage_only_on_request() {
         peer.chunk(TEXT_EVENT).await;
         let mut response = response.await.unwrap();
         assert_eq!(response.chunk().await.unwrap().unwrap(), TEXT_EVENT);
+        // The usage event is split across two chunks.
         for chunk in [&usage[..9], &usage[9..], "data: [DONE]", ""] {
             peer.chunk(chunk).await;
         }
         assert_eq!(response.text().await.unwrap(), format!("{expected_usage}data: [DONE]"));
     }
+    // Both streams are billed their real usage of 330.
     assert_eq!(spent(&setup).await, 660);
     assert_eq!(estimated_spend(&setup).await, 0);
 }

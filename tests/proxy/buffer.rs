@@ -1,4 +1,5 @@
-//! Sharing `--max-buffered` among the requests that wait.
+//! Sharing `--max-buffered` among the requests that wait. When the buffer is full, a new request
+//! *displaces* the last waiter if it would be served sooner. That waiter gets a retryable error.
 
 use reqwest::{RequestBuilder, Response};
 use serde_json::json;
@@ -63,6 +64,8 @@ async fn only_another_lane_or_a_more_urgent_priority_displaces_a_waiter() {
     let setup = Setup::start(&FLAGS).await;
     let holder = setup.stream("").await;
     let mut backlog = fill_buffer(&setup).await;
+    // Neither request displaces a waiter: the first has the same lane and priority as the backlog,
+    // and the second is less urgent.
     for (priority, lane) in [(5, "a"), (6, "b")] {
         assert_rejected(request(&setup, "m", priority, lane), 503, "buffer-full", true).await;
     }
@@ -85,6 +88,7 @@ async fn only_another_lane_or_a_more_urgent_priority_displaces_a_waiter() {
 
 #[tokio::test]
 async fn a_chunked_body_that_outgrows_the_free_space_displaces_a_waiter() {
+    // The backlog leaves 100 bytes free.
     let setup = Setup::start(&["--max-body", "20000", "--max-buffered", "30100"]).await;
     setup.node.client.create("llm%2Fidle", concurrency(1)).await;
     let _holder = setup.stream("").await;
@@ -92,12 +96,14 @@ async fn a_chunked_body_that_outgrows_the_free_space_displaces_a_waiter() {
 
     let head = "POST /v1/completions HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n";
     let mut client = setup.proxy.raw(head).await;
+    // The first 16 bytes fit. The next 984 do not, and bring the body to 1,000 bytes.
     client.chunk(r#"{"model":"idle"}"#).await;
     setup.proxy.wait_for_metric("buffered_bytes 30016").await;
     client.chunk(&" ".repeat(984)).await;
     client.chunk("").await;
     let (_, peer) = setup.upstream.next().await;
     assert_displaced(backlog.pop().unwrap()).await;
+    // Two waiters of 10,000 bytes remain, and the new body.
     setup.proxy.wait_for_metric("buffered_bytes 21000").await;
     peer.respond(200, "", USAGE).await;
     assert!(client.read().await.starts_with("HTTP/1.1 200"));

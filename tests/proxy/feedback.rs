@@ -16,6 +16,8 @@ async fn reports_rate_limit_headers_while_the_stream_is_open() {
 #[tokio::test]
 async fn only_a_retryable_rejection_pauses_the_resource() {
     let setup = Setup::start(&[]).await;
+    // `cause` is the expected cause of the pause. Waiting does not help an exhausted account or an
+    // oversized request, so they cause none.
     for (error, cause) in [
         (r#"{"error": {"code": "insufficient_quota"}}"#, None),
         (r#"{"error": {"code": "rate_limit_exceeded", "message": "Request too large"}}"#, None),
@@ -65,26 +67,34 @@ async fn headers_are_applied_after_the_usage_and_only_within_their_window() {
     let rpd = json!({"kind": "rate", "quota": 5_000, "window_ms": 86_400_000, "cost": "one"});
     let (rpm, tpm) = (per_minute("one", 100), per_minute("load", 9_000));
     setup.define(json!({"limits": {"rpm": rpm, "rpd": rpd, "tpm": tpm}})).await;
+    // Completes a request of 42 tokens whose response has these headers. Returns what remains of
+    // [rpm, rpd, tpm].
     let remaining = async |headers: &str| {
         setup.load_of("m", setup.proxy.chat(), headers, USAGE).await;
         let limits = &setup.wait_for_stat("/held", 0).await["limits"];
         json!(["rpm", "rpd", "tpm"].map(|name| &limits[name]["remaining"]))
     };
 
+    // Per-minute headers set `rpm` and `tpm`. `rpd` only counts the request.
     let minute = "x-ratelimit-remaining-requests: 70\r\nx-ratelimit-remaining-tokens: 4000\r\n";
     assert_eq!(remaining(minute).await, json!([70, 4_999, 4_000]));
+    // A reset in 12 hours marks a daily quota, which sets `rpd`. The others count the request.
     let day = "x-ratelimit-limit-requests: 5000\r\nx-ratelimit-remaining-requests: 2500\r\n\
                x-ratelimit-reset-requests: 12h0m0s\r\n";
     assert_eq!(remaining(day).await, json!([69, 2_500, 3_958]));
+    // Invalid headers are ignored, so each limit only counts the request.
     let invalid = "x-ratelimit-remaining-requests: 1e3\r\nx-ratelimit-limit-tokens: 0\r\n\
                   x-ratelimit-remaining-tokens: 99999\r\nx-ratelimit-reset-tokens: 9999999h\r\n";
     assert_eq!(remaining(invalid).await, json!([68, 2_499, 3_916]));
+    // The proxy logs "dropped" if the server rejects a part of its report.
     assert!(!setup.proxy.log().contains("dropped"), "{}", setup.proxy.log());
 }
 
 #[tokio::test]
 async fn a_github_search_does_not_lower_the_core_quota() {
     let setup = Setup::start(&["--provider", "github"]).await;
+    // The header of the search quota is ignored, so only the request's load of 1 is subtracted from
+    // the 10,000. The header of the core quota applies.
     for (scope, remaining) in [("search", 9_999), ("core", 29)] {
         let headers = format!("x-ratelimit-resource: {scope}\r\nx-ratelimit-remaining: 29\r\n");
         setup.exchange(200, &headers, "{}").await;
@@ -99,6 +109,7 @@ async fn a_github_search_does_not_lower_the_core_quota() {
 async fn a_rejection_pauses_the_resource_after_an_observed_limit_was_removed() {
     let setup = Setup::start(&[]).await;
     setup.load_of("m", setup.proxy.chat(), "", USAGE).await;
+    // The proxy has cached the old limits, so its next report names `rpm`, which no longer exists.
     setup.define(json!({"limits": {"renamed": per_minute("one", 100)}})).await;
     setup.exchange(429, "retry-after: 50\r\nx-ratelimit-remaining-requests: 0\r\n", "{}").await;
     assert_eq!(setup.wait_for_stat("/held", 0).await["paused"]["cause"], "throttled");

@@ -1,4 +1,7 @@
 //! Requests and responses on their way through the proxy.
+//!
+//! The default chat request has 10 tokens of input and `max_tokens` 500. Its first estimate is 210
+//! tokens, and the response `USAGE` reports 42.
 
 use serde_json::json;
 
@@ -21,10 +24,12 @@ async fn forwards_messages_unchanged_and_charges_the_usage() {
             && forwarded.ends_with(CHAT)
     );
     let host = setup.upstream.url.replace("http://", "host: ");
+    // The proxy sets `Host`, and removes `zstd`, because it could not read the usage in it.
     for line in ["authorization: Bearer provider-key", "accept-encoding: gzip, br;q=0.5", &host] {
         assert!(forwarded.contains(&format!("{line}\r\n")), "{forwarded}");
     }
     assert!(!forwarded.contains("ratequeue"), "{forwarded}");
+    // The resource has a small cap (10,000 tokens an hour), so the lease reserves `max_tokens`.
     let leases = setup.node.client.get("/v1/resources/llm%2Fm/leases").await.body;
     assert_eq!(leases["items"][0]["load"], json!({"input": 10, "output": 500}));
     assert_eq!(leases["items"][0]["priority"], 2);
@@ -38,20 +43,21 @@ async fn forwards_messages_unchanged_and_charges_the_usage() {
 }
 
 #[tokio::test]
-async fn reads_usage_from_a_compressed_response_and_keeps_an_unknown_charge() {
+async fn reads_usage_from_a_compressed_response_or_keeps_the_estimate() {
     let setup = Setup::start(&[]).await;
-    // This seed has a real Brotli body, whose usage is 15 tokens.
+    // After its first blank line, this fuzzing seed has a real Brotli body with 15 tokens of usage.
     let seed = include_bytes!("../../fuzz/seeds/proxy_parsers/brotli");
     let body = &seed[seed.windows(2).position(|pair| pair == b"\n\n").unwrap() + 2..];
     let response = setup.exchange(200, "content-encoding: br\r\n", body).await;
     assert_eq!(response.bytes().await.unwrap(), body);
     assert_eq!(setup.tokens_used().await, 15);
 
+    // An unreadable response is charged the estimate, which is 15 after the first response.
     for _ in 0..2 {
         let response = setup.exchange(200, "content-encoding: gzip\r\n", "corrupt").await;
         assert_eq!(response.text().await.unwrap(), "corrupt");
     }
-    assert_eq!(setup.tokens_used().await, 3 * 15, "the estimate has followed the first response");
+    assert_eq!(setup.tokens_used().await, 3 * 15, "each request must be charged 15 tokens");
     assert_eq!(setup.proxy.log().matches("has no usage").count(), 1);
 }
 
@@ -66,6 +72,7 @@ async fn passes_each_chunk_on_and_holds_the_lease_until_the_stream_ends() {
     setup.wait_for_stat("/held", 1).await;
     peer.chunk("").await;
     assert_eq!(with_timeout(response.chunk()).await.unwrap(), None);
+    // The stream reported no usage, so its 8 bytes of text count as 2 tokens of output.
     assert_eq!(setup.tokens_used().await, 10 + 2);
 }
 
@@ -94,7 +101,7 @@ async fn passes_upstream_failures_on_and_releases_their_leases() {
     assert_eq!(response.text().await.unwrap(), "the provider's text");
     let mut client = setup.proxy.raw_chat().await;
     setup.upstream.next().await.1.respond(307, "location: /elsewhere\r\n", "").await;
-    assert!(client.read().await.starts_with("HTTP/1.1 307"), "redirects are not followed");
+    assert!(client.read().await.starts_with("HTTP/1.1 307"), "the redirect was not passed on");
 
     let (response, mut peer) = setup.stream("").await;
     peer.chunk("data: {}\n\n").await;
@@ -106,8 +113,9 @@ async fn passes_upstream_failures_on_and_releases_their_leases() {
     let down = ProxyProcess::start(&setup.node.url(), DEAD_URL, "llm/m", &[]).await;
     let body = assert_rejected(down.get("/?key=provider-key"), 502, "upstream-failed", true).await;
     // The 500 and the truncated stream are each charged their 10 tokens of input. The request that
-    // timed out is charged its whole estimate of 210.
+    // timed out is charged its whole estimate of 210. The GET is not a prompt, and has a load of 1.
     assert_eq!(setup.tokens_used().await, 2 * 10 + 210 + 1);
+    // The error and the logs name the cause, but leak neither the key nor the prompt ("private").
     let text = format!("{body}{}{}", down.log(), setup.proxy.log());
     assert!(
         text.contains("refused") && !text.contains("provider-key") && !text.contains("private")
@@ -132,6 +140,7 @@ async fn reports_its_own_rejections_in_the_providers_format() {
     let oversized = setup.proxy.chat().header("RateQueue-Lane", "small");
     assert_rejected(oversized, 400, "load-exceeds-capacity", false).await;
 
+    // With the only slot taken, requests time out: in OpenAI's error format, then in Anthropic's.
     let _holder = setup.stream("").await;
     let body = assert_rejected(setup.proxy.chat(), 429, "wait-timeout", false).await;
     assert_eq!(body["error"]["code"], "wait-timeout");
@@ -144,8 +153,9 @@ async fn reports_its_own_rejections_in_the_providers_format() {
 async fn bounds_request_bodies() {
     let setup = Setup::start(&["--max-body", "128KiB", "--max-buffered", "200KiB"]).await;
     let post = "POST /v1/completions HTTP/1.1\r\n";
+    // 131,073 bytes are one more than `--max-body`.
     let mut announced = setup.proxy.raw(&format!("{post}content-length: 131073\r\n\r\n")).await;
-    assert!(announced.read().await.starts_with("HTTP/1.1 413"), "rejected before the body is sent");
+    assert!(announced.read().await.starts_with("HTTP/1.1 413"), "no 413 before the body is sent");
     let mut chunked = setup.proxy.raw(&format!("{post}transfer-encoding: chunked\r\n\r\n")).await;
     chunked.chunk(&"x".repeat(131_073)).await;
     assert!(chunked.read().await.starts_with("HTTP/1.1 413"));
@@ -153,6 +163,7 @@ async fn bounds_request_bodies() {
     let full_request = format!("{post}content-length: 8000000\r\n\r\n{}", "x".repeat(8_000_000));
     assert!(setup.proxy.raw(&full_request).await.read().await.starts_with("HTTP/1.1 413"));
 
+    // Each of these bodies fits `--max-body`, but two of them exceed `--max-buffered`.
     let padded = || setup.proxy.chat().body(format!("{}{CHAT}", " ".repeat(120_000)));
     let first = send(padded());
     let (_, peer) = setup.upstream.next().await;
@@ -163,7 +174,7 @@ async fn bounds_request_bodies() {
 }
 
 #[tokio::test]
-async fn stays_below_the_base_url_and_needs_no_lease_without_a_model() {
+async fn requests_cannot_escape_the_base_url_and_need_no_lease_without_a_model() {
     let upstream = Upstream::start().await;
     let base = format!("{}/base/", upstream.url);
     let proxy = ProxyProcess::start(DEAD_URL, &base, "llm/{model}", &[]).await;
@@ -195,6 +206,7 @@ async fn verifies_the_certificate_of_the_upstream() {
             ["cert"].into_iter().chain(subcommand.split(' ')).chain(dir_flag).collect();
         assert!(run(&args, &[]).await.status.success());
     }
+    // A second RateQueue node serves as the HTTPS upstream.
     let (node, upstream) = (Node::start().await, Start::dev().certs(trusted.path()).run().await);
     node.client.create("r", concurrency(1)).await;
     for (dir, status) in [(&trusted, 200), (&other, 502)] {
@@ -220,6 +232,7 @@ async fn an_sdk_is_asked_to_retry_a_token_that_is_rejected_after_a_wait() {
     };
     assert!(!suggests_retry(from_sdk(), 401).await, "no retry for a request that did not wait");
 
+    // A pause of the resource makes each of these requests wait.
     for (request, status, expected) in
         [(from_sdk(), 401, true), (from_sdk(), 400, false), (request(), 401, false)]
     {

@@ -12,6 +12,7 @@ async fn the_header_overrides_the_flag_and_each_lane_has_its_ceiling() {
     setup.node.client.put(&format!("/v1/resources/{RESOURCE}"), resource).await.is(200);
     let in_lane = |lane: &str| setup.proxy.chat().header("RateQueue-Lane", lane);
 
+    // Each lane may send one request. A missing or empty header selects the lane of `--lane`.
     for request in [setup.proxy.chat(), in_lane("tenant:a")] {
         let response = send(request);
         setup.upstream.next().await.1.respond(200, "", USAGE).await;
@@ -20,6 +21,7 @@ async fn the_header_overrides_the_flag_and_each_lane_has_its_ceiling() {
     for lane in ["flag", "", "tenant:a"] {
         assert_rejected(in_lane(lane), 429, "limit-exceeded", false).await;
     }
+    // Invalid: two lanes in one header, invalid UTF-8, over 128 characters, and two headers.
     let repeated = in_lane("a").header("RateQueue-Lane", "b");
     for request in [in_lane("a, b"), in_lane("%FF"), in_lane(&"a".repeat(129)), repeated] {
         let error = assert_rejected(request, 400, "bad-request", false).await;
@@ -48,11 +50,14 @@ async fn the_header_names_the_same_lane_in_any_percent_encoding() {
     setup.node.client.put(&format!("/v1/resources/{RESOURCE}"), resource).await.is(200);
     let in_lane = |lane: &str| setup.proxy.chat().header("RateQueue-Lane", lane);
 
+    // Each lane may send one request. The header is decoded only once, so the second request is in
+    // another lane than `auth0|1`.
     for request in [setup.proxy.chat(), in_lane("auth0%257C1")] {
         let response = send(request);
         setup.upstream.next().await.1.respond(200, "", USAGE).await;
         assert_eq!(response.await.unwrap().status(), 200);
     }
+    // These all name `auth0|1`, which has used its request.
     for lane in ["auth0%7C1", "auth0%7c1", "auth0|1", "%61uth0%7C1"] {
         assert_rejected(in_lane(lane), 429, "limit-exceeded", false).await;
     }

@@ -6,6 +6,7 @@ use crate::harness::run;
 #[tokio::test]
 async fn rejects_invalid_flags_with_their_cause() {
     let (port_in_use, too_long) = (Upstream::start().await, "x".repeat(129));
+    // `code` is the exit code, and `expected` is a part of the error message.
     for (flag, value, code, expected) in [
         ("--upstream", "127.0.0.1:1", 2, "--upstream"),
         ("--upstream", "http://user:hidden@127.0.0.1:1", 2, "without credentials"),
@@ -25,6 +26,7 @@ async fn rejects_invalid_flags_with_their_cause() {
         let defaults = [["--upstream", DEAD_URL], ["--resource", "r"], ["--listen", "127.0.0.1:0"]];
         let others = defaults.into_iter().filter(|[name, _]| *name != flag).flatten();
         let args: Vec<_> = ["proxy", flag, value].into_iter().chain(others).collect();
+        // No message may show the password `hidden` from the second case.
         let output = run(&args, &[("RATEQUEUE_URL", DEAD_URL)]).await;
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "{args:?}: {stderr}");
@@ -58,6 +60,7 @@ async fn a_stream_that_outlasts_the_drain_is_cut_and_released() {
     setup.proxy.terminate();
     setup.proxy.assert_clean_exit().await;
     assert!(response.text().await.is_err());
+    // The stream reported no usage, so it keeps its estimate: 10 tokens of input and 200 of output.
     assert_eq!(setup.tokens_used().await, 210);
 }
 
@@ -77,11 +80,13 @@ async fn the_local_fallback_enforces_the_last_known_limits() {
     assert_eq!(setup.tokens_used().await, 42);
     setup.node.kill().await;
 
+    // The fallback enforces the resource's single slot, until the stream ends.
     let (response, mut peer) = setup.stream("").await;
     assert_rejected(setup.proxy.chat(), 429, "wait-timeout", false).await;
     peer.chunk("").await;
     response.text().await.unwrap();
     assert_eq!(setup.exchange(200, "", USAGE).await.status(), 200);
+    // The proxy has never read the limits of this model.
     let unknown = setup.proxy.chat().body(r#"{"model": "other"}"#);
     let body = assert_rejected(unknown, 503, "unavailable", false).await;
     assert!(body.to_string().contains("no limits are known"), "{body}");

@@ -8,7 +8,8 @@ async fn urls_below_the_upstream_point_to_the_proxy() {
     let base = format!("{}/base", upstream.url);
     let proxy = ProxyProcess::start(DEAD_URL, &base, "llm/{model}", &[]).await;
     // Makes the upstream respond with the header `line`, and returns the response that the client
-    // receives. `UP` stands for the upstream's `//host:port`.
+    // receives. `request` has extra request headers. `UP` stands for the upstream's `//host:port`,
+    // and the client addresses the proxy as `localhost:9`.
     let exchange = async |request: &str, line: &str| {
         let request = format!("GET /x HTTP/1.1\r\nhost: localhost:9\r\n{request}\r\n");
         let mut client = proxy.raw(&request).await;
@@ -43,6 +44,7 @@ async fn urls_below_the_upstream_point_to_the_proxy() {
         let response = exchange("", line).await;
         assert!(response.contains(&format!("\r\n{line}\r\n")), "{response}");
     }
+    // Behind a TLS terminator, the rewritten URL has the scheme that the client used.
     let response = exchange("x-forwarded-proto: https\r\n", "location: /base/a").await;
     assert!(response.contains("location: https://localhost:9/a\r\n"), "{response}");
 }

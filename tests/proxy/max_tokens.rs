@@ -1,5 +1,8 @@
 //! How a request's `max_tokens` is reserved and charged, mainly under limits whose window is longer
 //! than a minute.
+//!
+//! The request `CHAT` has 10 tokens of input and `max_tokens` 500. Its first estimate is 10 tokens
+//! of input and 200 of output. The response `USAGE` reports 42 tokens.
 
 use serde_json::{Value, json};
 
@@ -19,6 +22,7 @@ async fn concurrent_first_requests_reserve_their_maximum() {
 
     // Each request reserves 510 tokens. The exception is the request that creates a template's
     // instance: the proxy does not know the limits yet, so it reserves only the estimate of 210.
+    // Of 15 requests, `held` fit the quota of 5,000, and the others wait.
     for (model, held, used) in [("m", 9, 9 * 510), ("new-1", 10, 210 + 9 * 510)] {
         let body = CHAT.replace(r#""m""#, &json!(model).to_string());
         let requests: Vec<_> =
@@ -42,6 +46,7 @@ async fn a_maximum_above_a_ceiling_or_a_budget_is_not_reserved() {
     let setup = Setup::start(&[]).await;
     let limits = json!({"day": per_day(5_000)});
     setup.node.client.create("small", json!({"day": per_day(400)})).await;
+    // The 510 tokens cannot fit a cap of 400, so the request reserves only its estimate.
     for resource in [
         json!({"limits": limits, "lanes": {"*": {"max": {"day": 400}}}}),
         json!({"limits": limits, "budgets": ["small"]}),
@@ -52,20 +57,23 @@ async fn a_maximum_above_a_ceiling_or_a_budget_is_not_reserved() {
 }
 
 #[tokio::test]
-async fn a_presets_report_has_the_real_usage() {
+async fn an_adaptive_limit_keeps_azures_charge_but_usage_history_is_real() {
     let setup = Setup::start(&["--provider", "azure"]).await;
     let limits = json!({"tpm": per_minute("load", 90_000)});
     setup.define(json!({"limits": limits, "feedback": {"adaptive": true}, "usage_days": 35})).await;
     setup.load_of("m", setup.proxy.chat(), "", USAGE).await;
+    // Azure counts the input plus `max_tokens` on arrival, and so does the limit.
     assert_eq!(setup.wait_for_stat("/held", 0).await["limits"]["tpm"]["used"], 510);
     assert_eq!(setup.node.client.get("/v1/usage").await.body["items"][0]["used"], 42);
 }
 
 #[tokio::test]
-async fn only_the_minute_keeps_the_charge_on_arrival() {
+async fn only_the_per_minute_limit_keeps_the_providers_charge_on_arrival() {
     let setup = Setup::start(&[]).await;
     let limits = json!({"tpm": per_minute("load", 90_000), "tpd": per_day(100_000)});
     setup.define(json!({"limits": limits, "feedback": {"adaptive": true}})).await;
+    // This header identifies OpenAI. Under a small daily cap, the proxy assumes that OpenAI counts
+    // the larger of the input and `max_tokens` on arrival. The daily limit counts the real usage.
     setup.load_of("m", setup.proxy.chat(), "openai-processing-ms: 5\r\n", USAGE).await;
     let limits = &setup.wait_for_stat("/held", 0).await["limits"];
     assert_eq!(json!([limits["tpm"]["used"], limits["tpd"]["used"]]), json!([500, 42]));

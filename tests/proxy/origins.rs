@@ -4,6 +4,7 @@ use reqwest::RequestBuilder;
 
 use super::setup::{Setup, USAGE, assert_rejected, send};
 
+/// Headers that each mark a request as coming from a web page that no test allows.
 const CROSS_ORIGIN_HEADERS: [(&str, &str); 5] = [
     ("origin", "http://page.example"),
     ("origin", "https://app.example:8443"),
@@ -20,6 +21,7 @@ async fn assert_forwarded(setup: &Setup, request: RequestBuilder) {
 
 #[tokio::test]
 async fn only_the_allowed_origins_use_the_quota() {
+    // The first origin is normalized to `https://app.example`.
     let listed = ["--allowed-origin=https://App.example:443/", "--allowed-origin=app://notes"];
     for (flags, allowed) in [
         (&["--allowed-origin=none"][..], &[][..]),

@@ -16,7 +16,8 @@ use crate::harness::{Client, Node, TestDir, bare_client, eventually, ratequeue_c
 
 /// A privileged port on which nothing listens.
 pub const DEAD_URL: &str = "http://127.0.0.1:1";
-/// A request with 10 tokens of input and at most 500 of output. Its first estimate is 210.
+/// A request with 10 tokens of input and at most 500 of output. Its first estimate is 210 tokens:
+/// the input, and 200 of output, which the proxy assumes until it has seen a response.
 pub const CHAT: &str = r#"{"model": "m", "max_tokens": 500, "messages": [{"content": "a private prompt that is forty bytes big"}]}"#;
 /// A response body that reports 42 tokens of usage.
 pub const USAGE: &str = r#"{"usage": {"prompt_tokens": 12, "completion_tokens": 30}}"#;
@@ -28,6 +29,7 @@ pub async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(30), future).await.expect("timed out")
 }
 
+/// `ratequeue proxy` as a child process.
 pub struct ProxyProcess {
     child: Child,
     dir: TestDir,
@@ -36,6 +38,8 @@ pub struct ProxyProcess {
 }
 
 impl ProxyProcess {
+    /// Starts a proxy. `nodes` is a comma-separated list of RateQueue URLs, and `resource` is a
+    /// name that may contain `{model}`.
     pub async fn start(nodes: &str, upstream: &str, resource: &str, flags: &[&str]) -> Self {
         let dir = TestDir::new();
         let mut child = ratequeue_command()
@@ -62,6 +66,7 @@ impl ProxyProcess {
         self.http.get(format!("{}{path}", self.url))
     }
 
+    /// Builds a chat completion request with the body [`CHAT`].
     pub fn chat(&self) -> RequestBuilder {
         self.chat_at("/v1/chat/completions")
     }
@@ -78,6 +83,7 @@ impl ProxyProcess {
         peer
     }
 
+    /// Sends [`CHAT`] on a raw connection, which the test can drop to disconnect.
     pub async fn raw_chat(&self) -> Peer {
         let length = CHAT.len();
         self.raw(&format!(
@@ -144,6 +150,7 @@ impl Peer {
             .await;
     }
 
+    /// Waits until the other end closes the connection, and panics if it does not.
     pub async fn assert_closed(mut self) {
         let _ = with_timeout(self.0.read_to_end(&mut Vec::new())).await;
     }
@@ -161,7 +168,7 @@ impl Upstream {
         Self { url: format!("http://{}", listener.local_addr().unwrap()), listener }
     }
 
-    /// Waits for the next request.
+    /// Waits for the next request. Returns its text, and the connection on which to respond.
     pub async fn next(&self) -> (String, Peer) {
         let mut peer = Peer(BufReader::new(with_timeout(self.listener.accept()).await.unwrap().0));
         (peer.read().await, peer)
@@ -179,6 +186,8 @@ pub struct Setup {
 pub const RESOURCE: &str = "llm%2Fm";
 
 impl Setup {
+    /// Starts the node, the upstream, and a proxy with these flags. The resource has one slot, so a
+    /// second concurrent request must wait.
     pub async fn start(flags: &[&str]) -> Self {
         let (node, upstream) = (Node::start().await, Upstream::start().await);
         let limits = json!({
@@ -199,7 +208,8 @@ impl Setup {
         self.node.client.put(&format!("/v1/resources/{RESOURCE}"), resource).await.is(200);
     }
 
-    /// Completes a request with the status 200, and returns the load of its lease.
+    /// Sends `request`, and makes the upstream respond with 200, `headers` and `body`. Returns the
+    /// load that the proxy acquired from `llm/{model}`, once the lease has been released.
     pub async fn load_of(
         &self,
         model: &str,
@@ -223,7 +233,9 @@ impl Setup {
         response.await.unwrap()
     }
 
-    /// Starts a streamed response. Each of `headers` ends with CRLF.
+    /// Sends a chat request, and starts a streamed response. Each of `headers` ends with CRLF.
+    /// Returns the client's response and the upstream's connection. The request holds its lease
+    /// until the stream ends.
     pub async fn stream(&self, headers: &str) -> (Response, Peer) {
         let response = send(self.proxy.chat());
         let (_, mut peer) = self.upstream.next().await;
@@ -242,6 +254,7 @@ impl Setup {
     }
 }
 
+/// A rate limit of `quota` per minute, which counts `cost`.
 pub fn per_minute(cost: &str, quota: u64) -> Value {
     json!({"kind": "rate", "quota": quota, "window_ms": 60_000, "cost": cost})
 }

@@ -31,6 +31,7 @@ async fn a_queued_request_falls_back_when_its_node_hangs_and_leases_resume_after
     setup.node.signal(Signal::CONT);
     setup.wait_for_stat("/queue_depth", 0).await;
     drop(holder);
+    // `holder` was the first request with a lease, so the count rises to 2.
     eventually("a request takes a lease again", || async {
         let _open = setup.stream("").await;
         let metrics = send(setup.proxy.get("/_ratequeue/metrics")).await.unwrap();
@@ -101,6 +102,7 @@ async fn no_request_fails_when_the_leader_is_killed_under_load() {
         () = serve => unreachable!(),
     };
 
+    // Each request that reached the upstream was charged exactly once.
     let stats = wait_for_stat(&survivor, "r", "/held", 0).await;
     assert_eq!(stats["limits"]["requests"]["used"], served.load(Relaxed));
 }

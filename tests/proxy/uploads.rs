@@ -17,6 +17,8 @@ fn form(field: &str, value: &str) -> String {
 async fn an_upload_is_streamed_and_takes_a_lease_if_it_has_a_resource() {
     let setup = Setup::start(&FLAGS).await;
     let fixed = ProxyProcess::start(&setup.node.url(), &setup.upstream.url, "llm/m", &FLAGS).await;
+    // `held` is the number of leases during the upload. `setup.proxy` takes the resource from the
+    // body's model, which the first form lacks. `fixed` always uses `llm/m`.
     for (proxy, body, held) in [
         (&setup.proxy, form("purpose", "batch"), 0),
         (&setup.proxy, form("model", "m"), 1),
@@ -30,6 +32,7 @@ async fn an_upload_is_streamed_and_takes_a_lease_if_it_has_a_resource() {
         assert_eq!(response.await.unwrap().status(), 200);
         setup.wait_for_stat("/held", 0).await;
     }
+    // Only the upload without a model causes a warning.
     assert_eq!(setup.proxy.log().matches("not limited").count(), 1);
 }
 
@@ -51,12 +54,14 @@ async fn a_chunked_upload_reaches_the_upstream_before_its_end_and_may_break_off(
 }
 
 #[tokio::test]
-async fn an_upload_is_rejected_without_a_lease_or_if_it_may_hide_its_model() {
+async fn an_upload_is_rejected_if_its_model_cannot_be_read_or_no_slot_is_free() {
     let setup = Setup::start(&FLAGS).await;
+    // The model comes after `--max-body` bytes of JSON, so the proxy cannot choose a resource.
     let json = format!(r#"{{"documents": "{}", "model": "m"}}"#, "x".repeat(200_000));
     assert_rejected(setup.proxy.chat_at("/v1/rerank").body(json), 413, "body-too-large", false)
         .await;
 
+    // With the only slot taken, an upload gets a 429.
     let _holder = setup.stream("").await;
     // This client writes its whole body before it reads.
     let body = form("model", "m").repeat(8);

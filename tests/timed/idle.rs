@@ -48,7 +48,7 @@ impl CpuUsage {
     }
 }
 
-/// Runs every kind of operation, and leaves only ended leases and drained rate limits.
+/// Runs every kind of operation, and leaves no lease held or waiting.
 async fn run_workload(client: &Client) {
     client.create("slots", concurrency(2)).await;
     // The window is 31 days, so these charges do not expire during the test.
@@ -101,7 +101,7 @@ async fn an_idle_node_does_nothing() {
     let used = CpuUsage::of(&node).since(before);
     let group = node.client.group().await;
     let indexes = (&group["applied_index"], &group["last_log_index"]);
-    assert_eq!(indexes, (&json!(index), &json!(index)), "an idle node appends no log entries");
+    assert_eq!(indexes, (&json!(index), &json!(index)), "the idle node appended log entries");
     assert!(used.cpu <= CPU_MAX && used.wakeups <= WAKEUPS_MAX, "in {MEASUREMENT_TIME:?} {used:?}");
     println!("in {MEASUREMENT_TIME:?} {used:?}");
 }

@@ -135,7 +135,12 @@ async fn both_sides_report_why_a_handshake_failed() {
             "our certificate is signed by another CA",
             "its certificate is signed by another CA",
         ),
-        (&client, &node1, "", "extended key usage"),
+        (
+            &client,
+            &node1,
+            "UnsupportedCertificate",
+            "its certificate has the wrong extended key usage",
+        ),
     ] {
         let (server, client) = handshake(server, client).await;
         let (server, client) = (failure_reason(server), failure_reason(client));

@@ -98,16 +98,14 @@ async fn an_interrupted_snapshot_leaves_the_checkpoints_intact() {
 
     // The leader purges entries that the follower has not received, so it must send a snapshot.
     cluster.network.block_entries(follower);
+    cluster.network.break_snapshots();
     for round in ["d", "e", "f"] {
         put_all(&cluster, &[round]).await;
         cluster.group(leader).checkpoint().await.unwrap();
     }
 
     eventually("purged", || cluster.group(leader).status().purged).await;
-    eventually("the snapshot transfer starts", || {
-        (cluster.network.bulk_frames() >= 2).then_some(())
-    })
-    .await;
+    eventually("a transfer fails", || (cluster.network.snapshots_broken() > 0).then_some(())).await;
     cluster.kill(leader);
     cluster.network.heal();
     cluster.leader().await;

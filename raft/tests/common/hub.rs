@@ -34,7 +34,7 @@ struct Faults {
     bytes_per_s: BTreeMap<NodeId, u32>,
     /// The number of frames in a thousand that break their connection.
     broken_permille: u64,
-    /// If set, every snapshot transfer fails after its first frame.
+    /// If set, every snapshot transfer fails after its first chunk of records.
     breaks_snapshots: bool,
     /// The feature level that each node advertises. The default is `LEVEL_MAX`.
     levels: BTreeMap<NodeId, u32>,
@@ -98,7 +98,7 @@ impl Network {
         self.faults.lock().broken_permille = permille;
     }
 
-    /// Makes every snapshot transfer fail after its first frame.
+    /// Makes every snapshot transfer fail after two frames: its header and its first chunk.
     pub fn break_snapshots(&self) {
         self.faults.lock().breaks_snapshots = true;
     }
@@ -220,7 +220,7 @@ impl Transport for Link {
                         network.bulk_frames.fetch_add(1, Ordering::SeqCst);
                         network.snapshot.lock().push(frame.clone());
                         if network.faults.lock().breaks_snapshots
-                            && network.snapshot.lock().len() > 1
+                            && network.snapshot.lock().len() > 2
                         {
                             network.snapshots_broken.fetch_add(1, Ordering::SeqCst);
                             return None;

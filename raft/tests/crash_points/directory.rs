@@ -69,8 +69,9 @@ pub fn split_log_into_small_chunks(dir: &Path) {
     log.close().unwrap();
 }
 
-/// Replays the log in `killed` on top of the checkpoint in `before`, and returns the last index and
-/// the digest. Works on copies, so neither directory changes.
+/// Replays the log in `killed` on top of the checkpoint in `before`, and returns the last log index
+/// and the digest of the resulting state. `before` is the data directory from before the child
+/// process ran, and `killed` is the one that it left. Works on copies, so neither changes.
 pub fn replay_log(before: &Path, killed: &Path) -> (u64, u64) {
     let dir = temp_data_dir();
     copy(&before.join("state"), &dir.path().join("state"));

@@ -1,6 +1,6 @@
 //! Kills a child process before each system call that writes, syncs, renames, creates or removes a
-//! file, and halfway through each write. After a restart the node must have the old state or the new
-//! one, keep everything that it acknowledged, and work.
+//! file, and halfway through each write. After a restart the node must have the old state or the
+//! new one, keep everything that it acknowledged, and work.
 //!
 //! ```text
 //!   shim.c          a library that is compiled by the test and preloaded into the child
@@ -8,7 +8,7 @@
 //!   points.rs       counts the steps of a procedure, then reruns it to crash at each
 //!   directory.rs    copies data directories and replays their logs
 //!   owner.rs        the identity and bootstrap files; the first start of a node
-//!   single_node.rs  a checkpoint, a purge and the migration of the slots
+//!   single_node.rs  a checkpoint, a log purge, and the migration of the checkpoint slots
 //!   install.rs      a snapshot from the leader
 //! ```
 //!

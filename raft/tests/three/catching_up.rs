@@ -87,11 +87,14 @@ async fn slow_a_stalled_snapshot_transfer_releases_its_slot() {
     cluster.wait_for_convergence().await;
 
     // Replay the first two frames of the snapshot, and then stall.
-    let partial_transfer =
-        stream::iter(cluster.network.snapshot_frames()).take(2).chain(stream::pending());
+    let frames = cluster.network.snapshot_frames();
+    assert!(frames.len() > 2, "two frames would be the whole snapshot");
+    let partial_transfer = stream::iter(frames).take(2).chain(stream::pending());
     let mut responses =
         cluster.group(lagging).receive_stream(Channel::Bulk, partial_transfer.boxed());
-    within_deadline("the stalled transfer is aborted", responses.next()).await;
+    let response = within_deadline("the stalled transfer is aborted", responses.next()).await;
+    let response = String::from_utf8_lossy(&response.unwrap()).into_owned();
+    assert!(response.contains("truncated"), "rejected for another reason: {response}");
 
     acquire_on_leader(&cluster, "after").await;
     cluster.wait_for_convergence().await;

@@ -100,27 +100,25 @@ async fn a_change_of_voters_completes_after_its_request_is_dropped() {
     cluster.wait_for_convergence().await;
 
     let before = group.status().last_log_index.unwrap();
-    // Dropping `sender` signals that the request has been dropped.
-    let (sender, dropped) = tokio::sync::oneshot::channel::<()>();
-    let (task_group, replaced) = (group.clone(), cluster.followers(leader)[0]);
+    // Without replication, nothing commits, so the change cannot finish before it is dropped.
+    let followers = cluster.followers(leader);
+    for follower in &followers {
+        cluster.network.block_entries(*follower);
+    }
 
-    tokio::spawn(async move {
-        // Replace a voter, which takes two log entries: the joint configuration, then the final
-        // one. Adding or removing a single voter would take only one.
-        let (add, remove) = ([4].into(), [replaced].into());
-        let change =
-            task_group.change_voters(VoterChange { add, remove, ..VoterChange::default() });
-        // Drop the request when the first entry is in the log, but not yet committed.
-        let first = async {
-            while task_group.status().last_log_index.unwrap() == before {
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::select! { _ = change => {}, () = first => {} }
-        drop(sender);
+    // Replace a voter, which takes two log entries: the joint configuration, then the final one.
+    // Adding or removing a single voter would take only one.
+    let (add, remove) = ([4].into(), [followers[0]].into());
+    let change = group.change_voters(VoterChange { add, remove, ..VoterChange::default() });
+    let first_entry = eventually("the first entry is in the log", || {
+        (group.status().last_log_index.unwrap() > before).then_some(())
     });
+    tokio::select! {
+        result = change => panic!("the change ended before it was dropped: {result:?}"),
+        () = first_entry => {}
+    }
 
-    assert!(dropped.await.is_err());
+    cluster.network.heal();
     eventually("both entries are in the log", || {
         (group.status().last_log_index.unwrap() == before + 2).then_some(())
     })

@@ -240,9 +240,9 @@ fn detail_view() -> State {
 
     let mut state = busy_overview();
     press(&mut state, &[KeyCode::Enter]);
+    state.apply(Update::Detail("openai/gpt-5".to_owned(), Ok(Some(detail))));
     // An update for another resource must be ignored. `Ok(None)` would mean that it was deleted.
     state.apply(Update::Detail("another".to_owned(), Ok(None)));
-    state.apply(Update::Detail("openai/gpt-5".to_owned(), Ok(Some(detail))));
     state
 }
 

@@ -30,6 +30,7 @@ fn the_metrics_reference_matches_the_table() {
     let page = docs_path("reference/metrics.md");
     let actual = fs::read_to_string(&page).unwrap();
     let (before, rest) = actual.split_once(TABLE_MARKER).unwrap();
+    // The table ends at the next blank line.
     let after = rest.find("\n\n").map_or("", |end| &rest[end + 1..]);
     let expected = format!("{before}{TABLE_MARKER}{}{after}", markdown());
 

@@ -18,6 +18,7 @@ async fn node_with_tenants(limits: Value) -> InProcessNode {
 async fn a_grant_charges_its_budget_once_and_a_rejection_charges_nothing() {
     let node = node_with_tenants(cap(100, "load")).await;
     let client = &node.client;
+    // The second iteration is a retry with the same idempotency key.
     for _ in 0..2 {
         let lease = acquire_with_key(client, "same", json!({"lane": "acme", "load": 8})).await;
         assert_eq!(lease.is(200).body["budgets"], json!({"tenant:acme": {"cap": 8}}));
@@ -26,10 +27,12 @@ async fn a_grant_charges_its_budget_once_and_a_rejection_charges_nothing() {
     let over = client.acquire("r", json!({"lane": "acme", "load": 3, "wait_ms": 60_000})).await;
     over.assert_budget_problem("tenant:acme", 429, "limit-exceeded");
     assert_eq!((over.str("resource"), &over.body["violated"]), ("r", &json!(["cap"])));
+    // The budget's window is one hour, and most of it remains.
     assert!(over.u64("retry_after_ms") > 3_000_000);
 
     client.granted("r", json!({"lane": "acme", "load": 2})).await;
     client.granted("r", json!({})).await;
+    // `acme` was granted 8 + 2, the request without a lane 1, and `r` counts all three.
     for (name, used) in [("r", 11), ("tenant:acme", 10), ("tenant:default", 1)] {
         assert_eq!(client.cap_used(name).await, used, "{name}");
     }
@@ -60,18 +63,21 @@ async fn budget_errors_are_the_same_for_single_batch_and_pool_acquires() {
     client.waiting("b:queued", json!({"load": 10})).await;
     client.post("/v1/resources/b:paused/pause", json!({})).await.is(200);
 
-    // `value` is the request's `metadata.b`, which selects the budget. The rest is the expected
-    // error.
+    // Each request has a load of 5. `value` is its `metadata.b`, which selects the budget. The
+    // other columns are the expected error: the budget that it names, its status, its code and a
+    // part of its detail.
     for (value, budget, status, code, expected) in [
         ("queued", "b:queued", 429, "limit-exceeded", "Blocked by: queue"),
         ("spent", "b:spent", 429, "limit-exceeded", "Blocked by: cap"),
         ("paused", "b:paused", 429, "paused", "is paused"),
         ("small", "b:small", 422, "load-exceeds-capacity", "cap"),
+        // The value is percent-encoded in the budget's name, and no such budget exists.
         ("a|b", "b:a%7Cb", 404, "resource-not-found", "placement local"),
         ("slots", "b:slots", 422, "invalid-resource", "concurrency"),
         ("money", "b:money", 422, "invalid-resource", "no prices"),
         ("input", "b:input", 400, "bad-request", "dimension"),
         ("", "b:{metadata.b}", 400, "bad-request", "empty"),
+        // Percent-encoded, this value has 270 characters, and a name may have at most 256.
         (&"|".repeat(90), "b:{metadata.b}", 400, "bad-request", "256"),
     ] {
         let body = json!({"load": 5, "metadata": {"b": value}, "wait_ms": 60_000});
@@ -100,15 +106,18 @@ async fn a_waiter_gets_the_error_of_the_budget_that_rejects_it_at_its_turn() {
     let body = json!({"lane": "acme", "wait_ms": 60_000, "hold_ms": 0});
     let polled = acquire_with_key(client, "polled", body.clone()).await.is(202).id();
     let long_poll = start_long_poll(client, json!({"lane": "acme"})).await;
+    // Exhaust the budget while both requests wait, and then let them reach their turn.
     client.granted("tenant:acme", json!({"load": 10})).await;
     client.release(&held.id()).await.is(200);
 
     wait_for_state(client, &polled, "rejected").await;
     for rejected in [long_poll.await.unwrap(), acquire_with_key(client, "polled", body).await] {
         rejected.assert_budget_problem("tenant:acme", 429, "limit-exceeded");
+        // The budget's window is one hour, and most of it remains.
         assert!(rejected.u64("retry_after_ms") > 3_000_000);
     }
 
+    // A waiter is also rejected if the resource has been given a budget that does not exist.
     let held = client.granted("r", json!({})).await;
     let long_poll = start_long_poll(client, json!({})).await;
     client.patch("/v1/resources/r", json!({"budgets": ["gone"]})).await.is(200);
@@ -149,6 +158,7 @@ async fn rejections_by_a_paused_resource_charge_no_budget() {
         assert!(rejected.is(429).body["budget"].is_null());
     }
     client.post("/v1/resources/r/resume", json!({})).await.is(200);
+    // The whole budget of 10 is still available.
     client.granted("r", json!({"load": 10})).await;
 }
 
@@ -158,6 +168,7 @@ async fn a_shadow_budget_counts_and_can_then_be_enforced() {
     let client = &node.client;
     let shadow = json!({"budgets": null, "shadow_budgets": ["tenant:{lane}"]});
     client.patch("/v1/resources/r", shadow).await.is(200);
+    // Two loads of 6: the second exceeds the shadow budget of 10, but is granted and counted.
     for over in [Value::Null, json!(["tenant:default"])] {
         assert_eq!(client.granted("r", json!({"load": 6})).await.body["over_budget"], over);
     }

@@ -1,9 +1,11 @@
-//! The setting `regional_copies`, on one node.
+//! The setting `regional_copies`, on one node. It lets each region keep its own count (a copy) of a
+//! global budget, so that the region's resources can charge that budget.
 
 use serde_json::{Value, json};
 
 use crate::harness::{Node, concurrency, eventually};
 
+/// Returns one limit, `cap`, with this quota per calendar month.
 fn monthly(quota: u64) -> Value {
     json!({"cap": {"kind": "rate", "quota": quota, "period": "month"}})
 }
@@ -13,6 +15,7 @@ async fn an_invalid_combination_names_the_field_and_changes_nothing() {
     let node = Node::start().await;
     let client = &node.client;
     let window = json!({"cap": {"kind": "rate", "quota": 9, "window_ms": 1_000}});
+    // Each case is a setting that conflicts with `regional_copies`, and a part of the error.
     for (change, reason) in [
         (json!({"placement": "local"}), "needs the placement global"),
         (json!({"limits": window}), "the limit cap has no period"),
@@ -30,6 +33,7 @@ async fn an_invalid_combination_names_the_field_and_changes_nothing() {
         client.put("/v1/resources/b", body).await.is(422).assert_detail(&expected);
         client.get("/v1/resources/b").await.is(404);
 
+        // The definition is valid without `regional_copies`, but a patch cannot add that setting.
         client.put("/v1/resources/b", plain).await.is(201);
         let patch = client.patch("/v1/resources/b", json!({"regional_copies": true})).await;
         patch.is(422).assert_detail(&expected);
@@ -46,6 +50,7 @@ async fn the_setting_can_be_added_to_a_budget_in_use_and_warns_when_it_is_missin
     let created = client.put("/v1/resources/b", plain.clone()).await;
     assert!(!created.is(201).text.contains("regional_copies"));
     client.granted("b", json!({"load": 6})).await;
+    // The regional resource `m` cannot use the global budget `b` until `b` has regional copies.
     let model = json!({"limits": concurrency(9), "budgets": ["b"]});
     let warned = client.put("/v1/resources/m", model.clone()).await;
     assert!(warned.text.contains("does not have regional_copies"), "{}", warned.text);
@@ -54,6 +59,8 @@ async fn the_setting_can_be_added_to_a_budget_in_use_and_warns_when_it_is_missin
     let patched = client.patch("/v1/resources/b", json!({"regional_copies": true})).await;
     assert_eq!(patched.is(200).body["regional_copies"], true);
     assert_eq!(client.put("/v1/resources/m", model).await.body["warnings"], Value::Null);
+    // The earlier usage of 6 still counts, so 4 of 10 are left. The batch's first item takes them,
+    // and the budget rejects its second item.
     client.acquire("m", json!({"load": 5})).await.is(429);
     let batch = json!({"items": [{"resource": "m", "load": 4}, {"resource": "m", "load": 1}]});
     let items = client.post("/v1/acquire:batch", batch).await.body["items"].clone();

@@ -41,6 +41,8 @@ async fn a_row_sums_released_and_expired_leases_and_outlives_its_resource() {
     .await;
     client.delete("/v1/resources/r").await.is(204);
 
+    // The released lease used 400 units and costs 300 * 2.5 + 100 * 10 = 1,750. The expired lease
+    // reported nothing, so it is estimated by its load: 10 units, which cost 25.
     let row = json!({
         "day": day, "resource": "r", "lane": "default", "leases": 2, "used": 410,
         "dimensions": {"input": 310, "output": 100}, "spend": 1_775, "estimated": 1,
@@ -60,6 +62,7 @@ async fn rows_are_filtered_and_paged_across_groups() {
             all.push(format!("{name} {lane}"));
         }
     }
+    // `limit` is the page size. `row_names` reads all pages, so each query returns all rows.
     for query in ["", "limit=1", "limit=3", "from=2000-01-01", &format!("from={day}&to={day}")] {
         assert_eq!(row_names(client, query).await, all, "{query}");
     }
@@ -67,6 +70,7 @@ async fn rows_are_filtered_and_paged_across_groups() {
     for query in ["prefix=b", "lane=x", "to=2000-01-01", "from=9999-12-31"] {
         assert!(row_names(client, query).await.is_empty(), "{query}");
     }
+    // A page that holds exactly all six rows has no next page.
     assert!(client.get("/v1/usage?limit=6").await.is(200).body["next_cursor"].is_null());
 }
 
@@ -74,6 +78,8 @@ async fn rows_are_filtered_and_paged_across_groups() {
 async fn monthly_and_daily_rows_together_count_each_lease_once() {
     let (day, node) = (stable_day().await, InProcessNode::start().await);
     let (client, priced) = (&node.client, json!({"load": 1_000_000}));
+    // Each resource gets one lease, then the change, then two more leases. A resource has monthly
+    // rows only while it has prices, and daily rows only while `usage_days` is above 0.
     for (name, placement, change) in [
         ("a", "local", json!({"prices": priced})),
         ("b", "local", json!({"usage_days": 1})),
@@ -87,17 +93,21 @@ async fn monthly_and_daily_rows_together_count_each_lease_once() {
         use_once(client, name, "y").await;
     }
     for limit in [1, 2, 100] {
+        // `period=auto` combines both kinds of rows, and must count 4 resources * 3 leases.
         let rows = client.daily_usage(&format!("period=auto&limit={limit}")).await;
         assert_eq!(rows.iter().map(|row| row["leases"].as_u64().unwrap()).sum::<u64>(), 12);
         let months = row_names(client, &format!("period=month&from={day}&limit={limit}")).await;
         assert_eq!(months, ["a x", "a y", "c x", "c y", "d x", "d y"]);
     }
+    // The `day` of a monthly row is the first of its month. Only the second of these two leases had
+    // a price, of 1. Both count as estimated, because they reported no usage.
     let row = json!({
         "day": format!("{}01", &day[..8]), "month": day[..7], "resource": "a", "lane": "x",
         "leases": 2, "used": 2, "dimensions": {}, "spend": 1, "estimated": 2, "estimated_spend": 1,
     });
     assert_eq!(client.daily_usage("period=month&prefix=a&lane=x").await, [row]);
 
+    // Only a query that needs the missing daily rows of `d` gets a warning.
     client.get("/v1/usage").await.warns(&["had no usage_days"]);
     for query in ["period=month", "period=auto", "prefix=a", "to=2020-01-01"] {
         client.get(&format!("/v1/usage?{query}")).await.warns(&[]);
@@ -108,6 +118,7 @@ async fn monthly_and_daily_rows_together_count_each_lease_once() {
 async fn a_key_reads_only_the_rows_of_its_resources() {
     let (_, node) = (stable_day().await, InProcessNode::with_keys().await);
     let lanes: Vec<_> = (0..70).map(|n| n.to_string()).collect();
+    // Each resource gets `count` rows, one per lane: 144 in all.
     for (name, count) in [("a", 70), ("b", 2), ("c", 70), ("d1", 1), ("e", 1)] {
         node.client.define(name, with_daily_usage("local")).await;
         join_all(lanes[..count].iter().map(|lane| use_once(&node.client, name, lane))).await;

@@ -7,7 +7,8 @@ use crate::harness::{Client, InProcessNode, concurrency, eventually};
 
 const ACQUIRE: &str = "/v1/resources/r/acquire";
 
-/// A node with one slot on `r`, where a request costs 1,000 and a unit of input costs 1.
+/// A node with one slot on `r`, where a request costs 1,000, a unit of `input` 1, and a unit of
+/// `cache_write` 2. The budget `money` counts the spend.
 async fn priced_node() -> InProcessNode {
     stable_day().await;
     let node = InProcessNode::with_keys().await;
@@ -42,13 +43,19 @@ async fn totals(client: &Client) -> [u64; 4] {
 async fn a_late_release_gives_the_same_bill_as_one_in_time() {
     // Each case is the body of a release, and the `totals` of one lease that is released with it.
     for (report, expected) in [
+        // Without a report, the load is the estimate.
         (json!({}), [1, 1, 1_100, 1_100]),
+        // Work that never started, or that the provider throttled, is not counted.
         (json!({"unused": true}), [0, 0, 0, 0]),
         (json!({"outcome": "throttled"}), [0, 0, 0, 0]),
+        // Reported usage replaces the load, and is an estimate only if the client says so.
         (json!({"used": {"input": 7}}), [1, 0, 1_007, 0]),
         (json!({"used": {"input": 700}, "estimated": true}), [1, 1, 1_700, 1_700]),
+        // The report omits `input`, which keeps its estimate of 100.
         (json!({"used": {"cache_write": 1}}), [1, 1, 1_102, 1_102]),
+        // `images` has no price, so the lease keeps the spend of its load.
         (json!({"used": {"images": 1}}), [1, 1, 1_100, 1_100]),
+        // `billed` is the complete usage. `cache_write_1h` defaults to the price of `cache_write`.
         (json!({"billed": {"cache_write_1h": 5}, "estimated": false}), [1, 0, 1_010, 0]),
     ] {
         let node = priced_node().await;
@@ -57,6 +64,7 @@ async fn a_late_release_gives_the_same_bill_as_one_in_time() {
         let late = client.granted("r", request(200)).await;
         assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
         let timely = client.granted("r", request(60_000)).await;
+        // Repeating the releases must not change the totals, which cover both leases.
         for _ in 0..2 {
             client.release_with(&late, report.clone()).await.problem(410, "lease-expired");
             assert_eq!(
@@ -83,6 +91,7 @@ async fn an_unused_release_cannot_report_usage_and_is_still_billed_after_an_exte
         let invalid = client.release_with(&lease, json!({"unused": true, field: value})).await;
         invalid.problem(400, "bad-request").assert_detail(&["unused", field]);
     }
+    // After an extend, the work may have started, so `unused` has no effect.
     client.extend(&lease.id(), json!({})).await.is(200);
     assert_eq!(client.release_with(&lease, json!({"unused": true})).await.str("state"), "released");
     assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
@@ -110,21 +119,27 @@ async fn a_grant_that_another_key_may_have_used_is_charged() {
     let holder = admin.granted("r", request(60_000)).await;
     let waiter = owner.post_idempotent(ACQUIRE, "k", request(2_000)).await;
     admin.release_with(&holder, json!({"unused": true})).await.is(200);
+    // The owner never polls, but the administrator's read delivers the grant. The lease expires,
+    // and is billed because the administrator may have used it.
     assert_eq!(admin.get(&format!("/v1/leases/{}", waiter.id())).await.str("state"), "held");
     assert_eq!(totals(admin).await, [1, 1, 1_100, 1_100]);
 }
 
+/// `"extended": true` states that the client extended the lease before it started any work.
 #[tokio::test]
 async fn an_unused_release_with_extended_is_billed_only_if_an_extend_reported_usage() {
     let node = priced_node().await;
     let client = &node.client;
     let unused = json!({"unused": true, "extended": true});
+    // Each case is the usage that the extends report, and the final `totals` of two leases: `late`
+    // expires before its release, and `timely` is released in time.
     for (used, expected) in [(Value::Null, [0; 4]), (json!({"input": 7}), [2, 2, 2_200, 2_200])] {
         let late = client.granted("r", request(60_000)).await;
         client.extend(&late.id(), json!({"ttl_ms": 200, "used": used})).await.is(200);
         assert_eq!(totals(client).await, [1, 1, 1_100, 1_100]);
         let timely = client.granted("r", request(60_000)).await;
         client.extend(&timely.id(), json!({"used": used})).await.is(200);
+        // `extended` is valid only with `unused`, and without a usage report.
         for (body, field) in [
             (json!({"extended": true}), "extended"),
             (json!({"extended": true, "unused": false}), "extended"),
@@ -156,6 +171,7 @@ async fn a_retried_acquire_names_its_expired_lease() {
     let retried = client.post_idempotent(ACQUIRE, "k", body.clone()).await;
     assert_eq!(retried.problem(410, "lease-ended").str("lease"), lost.id());
     assert_eq!(retried.body.get("violated"), None);
+    // A retry as an item of a batch names the lease too.
     (body["resource"], body["key"]) = (json!("r"), json!("k"));
     let batch = client.post_idempotent("/v1/acquire:batch", "b", json!({"items": [body]})).await;
     assert_eq!(batch.body["items"][0]["lease"], lost.id());

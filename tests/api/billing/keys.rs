@@ -21,6 +21,8 @@ fn template(pattern: &str, budgets: &[&str]) -> Value {
 #[tokio::test]
 async fn a_key_needs_a_scope_only_for_the_budgets_that_it_changes() {
     let node = InProcessNode::with_keys().await;
+    // To add or remove a budget, a key needs a scope for every name that the entry can produce.
+    // `TENANT` can produce any `tenant:*`, so the scope of `team` is too narrow for it.
     let team = node.client.scoped("resources", &["team:*", "tenant:a*"]).await;
     let team_and_tenants = node.client.scoped("resources", &["team:*", "tenant:*"]).await;
     for (path, with_budget, without_budget) in [
@@ -33,6 +35,7 @@ async fn a_key_needs_a_scope_only_for_the_budgets_that_it_changes() {
             .assert_detail(&[TENANT, "`resources`"]);
         team_and_tenants.put(path, with_budget.clone()).await.is(201);
         team.put(path, without_budget).await.is(403);
+        // These patches remove the budget, make it a shadow budget, and add one outside the scope.
         for patch in [
             json!({"budgets": null}),
             json!({"budgets": [], "shadow_budgets": [TENANT]}),
@@ -40,6 +43,7 @@ async fn a_key_needs_a_scope_only_for_the_budgets_that_it_changes() {
         ] {
             team.patch(path, patch).await.is(403);
         }
+        // `team` may keep the budget, and add others within its scope. The second patch is a retry.
         assert_eq!(team.put(path, with_budget).await.is(200).u64("version"), 1);
         for _ in 0..2 {
             let patch = json!({"budgets": ["tenant:a{lane}", TENANT, "tenant:acme"]});
@@ -47,6 +51,7 @@ async fn a_key_needs_a_scope_only_for_the_budgets_that_it_changes() {
                 team.request(Method::PATCH, path, &[("Idempotency-Key", path)], Some(patch)).await;
             assert_eq!(patched.is(200).u64("version"), 2);
         }
+        // Deleting the whole definition needs no scope for its budgets.
         team.delete(path).await.is(204);
     }
 }
@@ -57,16 +62,19 @@ async fn an_override_or_a_narrower_template_cannot_bypass_a_budget() {
     let (admin, team) = (&node.client, node.client.scoped("resources", &["team:*"]).await);
     admin.define("tenants", template("tenant:*", &[])).await;
     admin.define("team", template("team:*", &[TENANT])).await;
+    // This acquire creates the instance `team:r`, and needs no scope for the budget.
     admin.scoped("acquire", &["team:*"]).await.granted("team:r", json!({})).await;
 
     team.put("/v1/templates/narrow", template("team:n*", &[])).await.is(403);
     team.put("/v1/templates/narrow", template("team:n*", &[TENANT])).await.is(201);
+    // An override must keep the template's budget, whether or not the instance exists yet.
     for path in [RESOURCE, "/v1/resources/team:unused"] {
         team.put(path, resource(&[])).await.is(403);
         team.patch(path, json!({"budgets": null})).await.is(403);
         team.patch(path, json!({"usage_days": 1})).await.is(200);
         team.delete(path).await.is(204);
     }
+    // After a deletion, the template `team` would apply again, which would drop the budget `extra`.
     for path in [RESOURCE, "/v1/templates/narrow"] {
         admin.patch(path, json!({"budgets": [TENANT, "extra"]})).await.is(200);
         team.delete(path).await.is(403).assert_detail(&["extra"]);
@@ -79,6 +87,7 @@ async fn a_put_cannot_drop_a_budget_that_is_added_at_the_same_time() {
     let (admin, team) = (&node.client, node.client.scoped("resources", &["team:*"]).await);
     for _ in 0..20 {
         assert!(admin.put(RESOURCE, resource(&[])).await.is_success());
+        // If the put of `team` is first, the administrator's replaces it. Otherwise it is rejected.
         tokio::join!(admin.put(RESOURCE, resource(&[TENANT])), team.put(RESOURCE, resource(&[])));
         assert_eq!(admin.get(RESOURCE).await.body["budgets"], json!([TENANT]));
     }

@@ -9,7 +9,9 @@ use crate::api::metrics::{sample, samples};
 use crate::harness::billing::{cap, prices};
 use crate::harness::{InProcessNode, concurrency, eventually};
 
-/// A node with a priced resource `r`, on which each tenant may spend 10,000.
+/// A node with a priced resource `r`, on which each tenant may spend 10,000. Only the lane `acme`
+/// has settings. The shadow budget does not exist, and its name has a quote, which a metric label
+/// must escape.
 async fn priced_node() -> InProcessNode {
     let node = InProcessNode::start().await;
     let mut limits = cap(10_000, "spend");
@@ -46,6 +48,7 @@ async fn events_have_the_budget_the_spend_and_the_dimensions() {
     let (node, timeout) = (priced_node().await, Duration::from_secs(10));
     let mut events =
         Client::new(&node.url(), None, timeout).unwrap().events(&EventsRequest::default());
+    // Skip the `ready` message.
     events.next_detail().await.unwrap();
     let lease = node.client.granted("r", chat_request("acme")).await;
     node.client.acquire("r", chat_request("acme")).await.is(429);
@@ -53,6 +56,8 @@ async fn events_have_the_budget_the_spend_and_the_dimensions() {
     node.client.patch("/v1/resources/r", json!({"budgets": ["gone"]})).await.is(200);
     node.client.release_with(&lease, usage_report()).await.is(200);
 
+    // One event for each request above. The last event is the waiter's rejection at its turn,
+    // because the budget `gone` does not exist.
     for expected in [
         json!({"kind": "granted"}),
         json!({"kind": "rejected", "reason": "limit-exceeded", "budget": "tenant:acme"}),
@@ -82,24 +87,30 @@ async fn metrics_and_statistics_show_actual_usage_and_budgets() {
     client.acquire("r", chat_request("acme")).await.is(429);
 
     let text = metrics_with(&node, r#"budget="tenant:{lane}",shadow="false"} 1"#).await;
+    // Each case is a metric, a part of its labels, and its value. The lanes without settings are
+    // summed as `(other)`: `b` costs 4,000, `default` reports nothing and keeps its 7,500, and the
+    // throttled `c` counts nothing.
     for (metric, labels, value) in [
+        // All four grants count against the missing shadow budget.
         ("over_budget", r#""r",budget="user:{metadata.a\"b}",shadow="true""#, 4),
         ("spend", r#""r",lane="acme""#, 4_000),
         ("spend", r#""r",lane="(other)""#, 11_500),
         ("lane_used", r#""r",lane="acme""#, 1_150),
         ("dimension_used", r#""r",lane="acme",dimension="output""#, 150),
         ("dimension_used", r#""r",lane="(other)",dimension="input""#, 2_000),
+        // A grant counts only for the acquired resource, not for its budgets.
         ("acquires", r#""tenant:*",outcome="granted""#, 0),
         ("usage_overflow", r#""local""#, 0),
     ] {
         let found = sample(&text, &format!("ratequeue_{metric}_total"), &[labels]);
         assert_eq!(found, f64::from(value), "{metric} {labels}");
     }
-    // The refund can be below 14,500, because a token bucket does not refund the part of a charge
-    // that it has already refilled.
+    // `acme` and `b` are each refunded 3,500, and `c` 7,500. The sum can be below 14,500, because a
+    // token bucket does not refund the part of a charge that it has already refilled.
     let refunded = sample(&text, "ratequeue_refunded_units_total", &["tenant:*"]);
     assert!((14_000.0..=14_500.0).contains(&refunded), "{refunded}");
 
+    // `acme` has spent 4,000 of 10,000. `counts_spend` is set only for a limit named `spend_per_*`.
     let cap = &client.stats("tenant:acme").await["limits"]["cap"];
     assert_eq!((&cap["quota_used"], &cap["counts_spend"]), (&json!(4_000), &json!(null)));
     eventually("the history has the budget's utilization", || async {
@@ -137,6 +148,7 @@ async fn the_series_of_a_budget_count_its_rejections_separately() {
     client.acquire("r", chat_request("acme")).await.is(429);
 
     let sum = |row: &Value| row.as_array().into_iter().flatten().filter_map(Value::as_u64).sum();
+    // `rejected` counts on the requested resource, and `rejected_as_budget` on the budget at fault.
     let sums = |counts: &Value| -> [u64; 2] {
         [sum(&counts["rejected"]), sum(&counts["rejected_as_budget"])]
     };

@@ -1,4 +1,7 @@
 //! The spend of a lease.
+//!
+//! With the harness's `prices()`, a token of `input` costs 2.5, one of `output` 10, and one of
+//! `cache_read` 1.25.
 
 use serde_json::{Value, json};
 
@@ -28,15 +31,18 @@ async fn billed_usage_is_charged_at_the_prices_of_the_grant() {
     assert_eq!((lease.u64("spend"), &lease.body["charged"]), (7_500, &json!({"tpm": 1_500})));
     assert_eq!(lease.body["budgets"], json!({"money": {"cap": 7_500}}));
 
+    // The new price does not apply to the held lease: 200 * 2.5 + 800 * 1.25 + 100 * 10 = 2,500.
+    // The second release is a retry.
     client.patch("/v1/resources/r", json!({"prices": {"output": 1}})).await.is(200);
     let billed = json!({"input": 200, "cache_read": 800, "output": 100});
     for _ in 0..2 {
         let released = client.release_with(&lease, json!({"billed": billed})).await;
         assert_eq!(released.warns(&[]).u64("spend"), 2_500);
     }
+    // `billed` changes only the spend, so the limit still counts the load.
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 1_500);
 
-    // This is how clients report a provider's 400.
+    // Clients report a provider's 400 as a failure with nothing billed, which adds no spend.
     let item =
         json!({"id": acquire_chat(client).await.id(), "outcome": "failed", "billed": {"input": 0}});
     let batch = client.post("/v1/release:batch", json!({"items": [item]})).await;
@@ -48,6 +54,7 @@ async fn billed_usage_is_charged_at_the_prices_of_the_grant() {
 async fn a_throttled_lease_is_free_unless_its_retry_succeeds() {
     let node = priced_node(rate(90_000, 60_000)).await;
     let client = &node.client;
+    // An extend reports a 429. The release then reports either nothing or a successful retry.
     for (report, spend) in [(json!({}), 0), (json!({"outcome": "ok"}), 7_500)] {
         let lease = acquire_chat(client).await;
         client
@@ -74,10 +81,12 @@ async fn an_unpriced_load_is_rejected_and_an_unpriced_report_warns() {
             .problem(400, "bad-request")
             .assert_detail(&["load", expected]);
     }
+    // This load is valid, but its price of 10 * 2^52 exceeds the largest amount, 2^53.
     let huge = client.acquire("r", json!({"load": {"output": 1_u64 << 52}})).await;
     huge.problem(422, "load-exceeds-capacity").assert_detail(&["spend"]);
 
     let lease = acquire_chat(client).await;
+    // Invalid: a number, an empty map, a negative amount, a capital letter, and a sum above 2^53.
     for billed in [
         json!(5),
         json!({}),
@@ -88,6 +97,7 @@ async fn an_unpriced_load_is_rejected_and_an_unpriced_report_warns() {
         let released = client.release_with(&lease, json!({"billed": billed})).await;
         released.problem(400, "bad-request").assert_detail(&["billed"]);
     }
+    // A report with an unpriced dimension gets a warning, and the lease keeps its spend.
     client.extend(&lease.id(), json!({"used": {"images": 1}})).await.warns(&["prices.images"]);
     client.extend(&lease.id(), json!({})).await.warns(&[]);
     let released = client.release_with(&lease, json!({"billed": {"audio": 1}})).await;
@@ -99,8 +109,11 @@ async fn an_unpriced_load_is_rejected_and_an_unpriced_report_warns() {
 async fn spend_and_priced_dimensions_cause_no_warning() {
     let node = priced_node(cap(90_000, "output")).await;
     let client = &node.client;
+    // No limit of `r` counts `input`, but it has a price, so it is not taken for a typo.
     let lease = client.granted("r", json!({"load": {"input": 5}})).await;
     client.release_with(lease.warns(&[]), json!({"used": {"input": 4}})).await.warns(&[]);
+    // From the tenth load that omits a limit's dimension, a node normally warns. `spend` is exempt,
+    // because prices supply it.
     client.patch("/v1/resources/money", json!({"limits": rate(100, 60_000)})).await.warns(&[]);
     for _ in 0..11 {
         client.granted("money", json!({"load": {"input": 1}})).await.warns(&[]);
@@ -119,6 +132,7 @@ async fn counts_spend_depends_on_both_the_name_and_the_cost_of_a_limit() {
     for (name, is_money) in [("spend_per_hour", true), ("spend_per_call", false), ("cap", false)] {
         assert_eq!(stats["limits"][name]["counts_spend"] == true, is_money, "{name}");
     }
+    // 600 output tokens cost 6,000, which can never fit `spend_per_hour`.
     let rejected = client.acquire("r", json!({"load": {"output": 600}})).await;
     rejected
         .assert_budget_problem("money", 422, "load-exceeds-capacity")
@@ -133,6 +147,8 @@ async fn counted_units_correct_the_limits_but_not_the_spend() {
     let invalid = client.release_with(&lease, json!({"counted": -1})).await;
     invalid.problem(400, "bad-request").assert_detail(&["counted"]);
 
+    // The limit follows `counted`, so 500 of the 1,500 units are refunded. The spend follows
+    // `used`: 1,000 * 2.5 + 800 * 10 = 10,500.
     let report = json!({"used": {"input": 1_000, "output": 800}, "counted": 1_000});
     let released = client.release_with(&lease, report).await;
     assert_eq!(released.warns(&[]).body["refunded"], json!({"tpm": 500}));
@@ -150,12 +166,13 @@ async fn a_misspelled_dimension_in_counted_gets_a_warning() {
 }
 
 #[tokio::test]
-async fn counted_units_apply_to_all_windows_unless_the_release_names_the_longest() {
+async fn counted_window_ms_restricts_counted_units_to_limits_up_to_that_window() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     let limit_per = |ms: u64| json!({"kind": "rate", "quota": 90_000, "window_ms": ms});
     client.create("r", json!({"tpm": limit_per(60_000), "tpd": limit_per(86_400_000)})).await;
 
+    // Without `counted_window_ms`, both limits follow `counted`, and refund 1,500 - 1,000.
     let mut report = json!({"used": 100, "counted": 1_000});
     let released = client.release_with(&acquire_chat(client).await, report.clone()).await;
     assert_eq!(released.body["refunded"], json!({"tpm": 500, "tpd": 500}));
@@ -164,6 +181,7 @@ async fn counted_units_apply_to_all_windows_unless_the_release_names_the_longest
     report["counted_window_ms"] = json!(-1);
     let invalid = client.release_with(&lease, report.clone()).await;
     invalid.problem(400, "bad-request").assert_detail(&["counted_window_ms"]);
+    // The daily limit has a longer window, so it follows `used`, and refunds 1,500 - 100.
     report["counted_window_ms"] = json!(60_000);
     let released = client.release_with(&lease, report).await;
     assert_eq!(released.body["refunded"], json!({"tpm": 500, "tpd": 1_400}));

@@ -33,6 +33,7 @@ async fn settings_round_trip_and_are_omitted_at_their_defaults() {
             fields.map(|field| settings.pointer(field))
         );
 
+        // A patch replaces the list of budgets, but merges the prices.
         let patch = json!({"budgets": ["c"], "prices": {"output": null, "input": 0, "one": 7}});
         let patched = client.patch(path, patch).await.body;
         assert_eq!(patched["budgets"], json!(["c"]));
@@ -49,7 +50,9 @@ async fn a_bad_setting_names_its_field_and_changes_nothing() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     let before = client.define("r", with_limits(json!({}))).await;
+    // One more than the maximum number of prices.
     let many: Map<_, _> = (0..17).map(|n| (format!("d{n}"), json!(1))).collect();
+    // Each case is the invalid settings, the status, and a part of the error's detail.
     let mut cases = vec![
         (json!({"budgets": "a"}), 400, "budgets"),
         (json!({"budgets": [1]}), 400, "budgets"),
@@ -66,7 +69,9 @@ async fn a_bad_setting_names_its_field_and_changes_nothing() {
         (json!({"usage_days": "many"}), 400, "usage_days"),
         (json!({"queue": {"fail_fast": "maybe"}}), 400, "queue.fail_fast"),
         (json!({"fail_fast": true}), 400, "fail_fast"),
+        // The maximum of four budgets applies to both lists together.
         (json!({"budgets": ["a", "b", "c"], "shadow_budgets": ["d", "e"]}), 422, "shadow_budgets"),
+        // A resource with prices cannot limit spend itself. Only its budgets can.
         (json!({"prices": prices(), "limits": cap(5, "spend")}), 422, "prices"),
     ];
     for entry in ["", "{lane}", "a:{lane}x", "a:{lane}{lane}", "a:{user}", "a:{metadata.}", "a:*"] {
@@ -97,6 +102,8 @@ async fn a_definition_warns_about_budgets_that_cannot_work() {
     client.define("elsewhere", with_limits(json!({"placement": "global"}))).await;
     client.define("r", with_limits(json!({}))).await;
 
+    // Each case is a budget of `r` that cannot work, and a part of the warning. The last one limits
+    // spend, but `r` has no prices.
     for (entry, expected) in [
         ("elsewhere", "no resource or template in the placement local"),
         ("user:{lane}", "no resource or template"),
@@ -111,11 +118,13 @@ async fn a_definition_warns_about_budgets_that_cannot_work() {
             .warns(&[expected]);
         client.put(RESOURCE, with_limits(json!({}))).await.warns(&["no longer charged for r"]);
     }
+    // These budgets all work once `r` has prices.
     let budgets = ["tenant:{lane}", "tenant:all", "tenant:eu:{lane}", "team:{lane}"];
     client
         .put(RESOURCE, with_limits(json!({"budgets": budgets, "prices": prices()})))
         .await
         .warns(&[]);
+    // No grant can be fast while the resource has budgets or prices.
     client.patch(RESOURCE, json!({"grants": "fast"})).await.warns(&["budgets or prices"]);
     client.patch(RESOURCE, json!({"budgets": null, "prices": null})).await.warns(&[]);
 }
@@ -151,6 +160,7 @@ async fn a_put_warns_about_the_prices_and_lane_settings_that_it_drops() {
             &["has lanes.a.reserve.tpm=9, because"],
         ),
         ("lanes", lane(json!({"max": {"tpm": 9}})), lane(json!({"max": {"tpm": 5}})), &[]),
+        // A warning names 8 of the 20 dropped settings, `l10` to `l17`, and counts the rest.
         ("lanes", many.into(), json!({}), &["lanes.l17.weight=2 and 12 more, because"]),
         ("prices", json!({"input": 2}), json!({}), &["has prices.input, because"]),
         ("prices", json!({"input": 2, "output": 3}), json!({"input": 2}), &["has prices.output,"]),

@@ -30,11 +30,13 @@ async fn kinds(events: &mut EventReader, count: usize) -> Vec<EventKind> {
 #[tokio::test]
 async fn events_of_another_region_are_streamed_and_its_loss_is_reported() {
     let _machine = MachineLock::shared();
+    // Node 1 is the only node of EU, and node 2 the only node of US.
     let mut cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let body = json!({"placement": EU, "limits": concurrency(1)});
     cluster.at(2).put("/v1/resources/far", body).await.is(201);
 
     let client = Client::new(&cluster.at(2).url(), None, Duration::from_secs(2)).unwrap();
+    // Subscribe at the US node twice: by resource name, and by region.
     let named = EventsRequest { resources: vec!["far".to_owned()], ..EventsRequest::default() };
     let region = EventsRequest { region: Some(EU.to_owned()), ..EventsRequest::default() };
     let mut readers = [client.events(&named), client.events(&region)];
@@ -42,6 +44,7 @@ async fn events_of_another_region_are_streamed_and_its_loss_is_reported() {
         let EventMessage::Ready(ready) = next(reader).await else {
             panic!("the first message must be Ready")
         };
+        // `at` has the starting log index of each Raft group that the stream follows.
         assert_eq!(ready.at.keys().collect::<Vec<_>>(), [EU]);
     }
 
@@ -57,6 +60,7 @@ async fn events_of_another_region_are_streamed_and_its_loss_is_reported() {
         assert_eq!(kinds(reader, expected.len()).await, expected);
     }
 
+    // When the EU region is lost, both streams fail.
     cluster.node_mut(1).kill().await;
     for reader in &mut readers {
         let lost = tokio::time::timeout(Duration::from_secs(30), reader.next()).await.unwrap();

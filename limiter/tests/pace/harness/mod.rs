@@ -1,5 +1,5 @@
-//! The parts of a seeded simulation that do not depend on its provider. The proxy's sweep of
-//! `max_tokens` includes this directory too.
+//! The parts of a seeded simulation that do not depend on its provider. The proxy crate's
+//! simulation of `max_tokens` reservations includes this directory too.
 
 pub mod agenda;
 pub mod dice;
