@@ -31,12 +31,10 @@ def committed(placement: str, prefix: str, rate: float) -> list[Resource]:
     numbers = {"tpm": _bucket(tokens, "load"), HOURLY: hourly}
     unknown = {"rpm": _bucket(_OPEN_QUOTA, "one"), "tpm": _bucket(_OPEN_QUOTA, "load")}
     common: dict[str, Any] = {"load": (1, 3), "wait_ms": (500, 4_000), "hold_ms": (5, 100), "is_corrected": True}
-    # The quota has a floor, so at low rates it takes a larger share of the callers to reach it.
-    weight = min(2.0, tokens / (rate / 10))
+    # The quotas have a floor, so at low rates it takes a larger share of the callers to reach them.
+    common["weight"] = min(2.0, tokens / (rate / 10))
     return [
-        Resource(
-            f"{prefix}paced", placement, numbers, weight=weight, provider_limit=(tokens // 2, tokens + 2), **common
-        ),
+        Resource(f"{prefix}paced", placement, numbers, provider_limit=(tokens // 2, tokens + 2), **common),
         Resource(f"{prefix}open", placement, unknown, provider_limit=(requests // 2, requests), **common),
     ]
 

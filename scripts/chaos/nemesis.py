@@ -161,7 +161,7 @@ def workload_of(scenario: Scenario, stage: Stage, clients: int) -> Workload:
         resources.append(usual("global", "global.", scenario.rate / 4)[2])
     # The adaptive resources split the callers of the fresh one with it, so that the others stay saturated.
     split = [*adaptive_resources(scenario, stage), Resource(FRESH.name, stage.group, FRESH.limits)]
-    resources += [*fast_resources(scenario, stage), *(replace(each, weight=1 / len(split)) for each in split)]
+    resources += [*fast_resources(scenario, stage), *(replace(each, weight=each.weight / len(split)) for each in split)]
     return Workload(scenario.rate / clients, stage.watch_every_s, {}, {}, resources, clients)
 
 
