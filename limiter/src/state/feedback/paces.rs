@@ -60,8 +60,8 @@ impl ResourceRecord {
         }
         let is_probing = self.gates().any(Gate::is_probing);
         // An open limit on requests has an estimate until a header states it. A provider that omits
-        // that quota usually has one.
-        let has_estimate = self.gates().any(|gate| gate.estimate().is_some());
+        // that quota usually has one. An earlier cut of a stated limit casts no doubt on its headers.
+        let has_estimate = self.gates().any(|gate| !gate.is_stated() && gate.estimate().is_some());
         let Some(pacer) = self.open_pacer() else { return Verdict::React };
         if !pacer.covers(attempt.sent_at) {
             pacer.accepted = pacer.accepted.saturating_sub(charges);

@@ -18,8 +18,9 @@ use crate::model::time::LogTime;
 /// The rests that show a limit if all are followed by the same number of accepted requests. It takes
 /// more if the numbers differ.
 const EVEN_RESTS: u64 = 5;
-/// The rejections are noise if the lowest number is at most the mean divided by this.
-const UNEVEN_DIVISOR: u64 = 10;
+/// The rejections are noise if the lowest number is at most the mean divided by this. At a noise of
+/// 10 %, that takes about five rests. Twice as many would leave much of a saturated quota unused.
+const UNEVEN_DIVISOR: u64 = 5;
 
 /// The conclusion from the rests so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,6 +127,16 @@ mod tests {
         });
         assert_eq!(findings.fold(Finding::None, |_, finding| finding), Finding::Limit);
         (rests, now)
+    }
+
+    #[test]
+    fn rests_end_when_one_is_followed_by_a_fifth_of_the_mean() {
+        let mut rests = Rests::default();
+        let findings = [8, 20, 2].map(|accepted| {
+            rests.begin();
+            rests.count_rejection(accepted, LogTime(0))
+        });
+        assert_eq!(findings, [Finding::Open, Finding::Open, Finding::Noise]);
     }
 
     #[test]
