@@ -150,6 +150,7 @@ fn an_idle_instance_takes_at_most_200_bytes_plus_its_name() {
     let limits = limits().into_iter().map(|(name, limit)| (name, hourly(limit))).collect();
     template.spec = ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap();
     let mut state = State::at_level(LEVEL_MAX);
+    // The log of a cluster that has run for about 200 days.
     let start = LogTime(1 << 44);
     state.apply(1, start, vec![Command::PutResource(template)]);
 
@@ -178,7 +179,7 @@ fn a_name_reservation_stays_within_its_memory_bound() {
             pattern: None,
         })
     };
-    assert_size("a claim", bytes_per_object(&mut State::new(), LogTime(0), claim), 210);
+    assert_size("a reserved name", bytes_per_object(&mut State::new(), LogTime(0), claim), 210);
 }
 
 #[test]

@@ -136,6 +136,7 @@ async fn the_document_suits_client_generators() {
         !document.text.contains("\"default\":"),
         "the document has a default, and generators treat such a field as required"
     );
+    // Spot checks that enum values, fields and the bounds of parameters reach the document.
     assert!(schemas["EventKind"]["enum"].as_array().unwrap().contains(&json!("timed_out")));
     assert!(schemas["Lease"]["properties"]["granted_ago_ms"].is_object());
     let name = &api["paths"]["/v1/resources/{name}"]["get"]["parameters"][0];

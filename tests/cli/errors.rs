@@ -182,6 +182,7 @@ async fn a_failed_write_to_stdout_is_an_error_unless_the_pipe_was_closed() {
 #[tokio::test]
 async fn serve_suggests_the_commands_that_start_a_server() {
     let stderr = assert_stderr(&run(&["serve"], &[]).await, 2, &["'dev'", "'node'"]);
+    // The argument parser would suggest `restore`, which is spelled similarly.
     assert!(!stderr.contains("restore"), "{stderr}");
 }
 

@@ -10,7 +10,7 @@ use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
 use crate::machine_lock::MachineLock;
 
 /// The example from docs/regions.md, adapted so that a request costs 1.00 and a tenant may spend
-/// 10.00 per month.
+/// 10.00 per month. The price is per million requests.
 const TENANTS_YAML: &str = "
 x-model: &model {concurrency: 100, price: {one: 1000000}, budgets: ['tenant:{lane}'], usage_days: 2}
 templates:
@@ -39,6 +39,7 @@ async fn with_tenants() -> Cluster {
     std::fs::write(&file, TENANTS_YAML).unwrap();
     let applied = cli(&cluster, 1, &format!("resource apply {}", file.display())).await;
     assert_success(&applied);
+    // The CLI must not warn that a resource cannot use its budget in another region.
     assert!(!crate::cluster::stderr(&applied).contains("Budget"), "{applied:?}");
     cluster
 }
@@ -127,6 +128,7 @@ async fn an_isolated_region_grants_the_rest_of_the_budget_and_reports_it_later()
         }
     }
     request(cluster.at(3), "ap").await.is(429);
+    // Another tenant is still served.
     cluster.at(3).granted("ap", json!({"lane": "newcomer"})).await;
     let reports = cluster.at(3).get("/v1/cluster/reports").await.body;
     assert_eq!(reports["items"][1], json!({"region": EU, "age_ms": null, "overdue": true}));

@@ -4,6 +4,10 @@
 //! permit is *adopted* if its client uses it before it is settled. A block that is not closed in
 //! time is *written off*: its reserved units are charged as if they had been granted. While a
 //! resource's blocks are *recalled*, none opens, and the existing ones may be written off early.
+//!
+//! A step names a permit by `skip`, its distance from the block's next unsettled permit. A value
+//! other than 0 simulates a message that is repeated or out of order. A `call` is the number of the
+//! HTTP request that waits for a lease, or 0 if there is none.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -135,6 +139,8 @@ impl Model {
     /// if no blocks had reserved capacity. A recall lasts 3 s.
     pub(super) fn recall_after(&mut self, acquire: &Acquire, response: &Response) {
         let is_rejected = match response {
+            // The same cases for a pool. Its candidate rejections are all of one kind, permanent or
+            // not, so the first stands for all.
             Response::OneOf(rejections) => {
                 !is_permanent(&rejections[0]) || matches!(rejections[0], Response::Budget(..))
             }
@@ -237,14 +243,15 @@ impl Model {
         lease
     }
 
-    /// Charges the load of an adopted permit when it is settled, minus the units that its release
-    /// has already debited.
+    /// Charges the load of an adopted permit when it is settled. From level 5 on, no unit is charged
+    /// twice: this subtracts what the lease's release has debited, and adds the rest to `counted`,
+    /// which later usage reports subtract.
     fn settle_adopted(&mut self, id: usize, number: u64, costs: [u64; 3]) {
         let lease = self.leases.iter_mut().find(|lease| lease.number == number).unwrap();
-        let is_corrected = self.level > 4 && !lease.is_evicted;
+        let avoids_double_charge = self.level > 4 && !lease.is_evicted;
         let debited = match &lease.released {
             Some(Response::Released { debited, stage: LeaseStage::Released, .. })
-                if is_corrected =>
+                if avoids_double_charge =>
             {
                 debited.iter().cloned().collect()
             }
@@ -256,7 +263,7 @@ impl Model {
             let units = cost.saturating_sub(debited.get(*name).copied().unwrap_or(0));
             // `usize::MAX` is no lease's index, so this charge is never refunded.
             limit.count(usize::MAX, units, self.now);
-            if is_corrected {
+            if avoids_double_charge {
                 *lease.progress.counted.entry(limit.uid).or_default() += units;
             }
         }
@@ -313,7 +320,9 @@ impl Model {
         Response::Permits(vec![lease])
     }
 
-    /// Opens a block, unless the resource cannot spare one, or the holder already has two.
+    /// Opens a block. None opens if other requests need the capacity, if the resource is paused or
+    /// was changed in this log entry, or if the holder already has two. A resource with billing has
+    /// no fast grants.
     ///
     /// All blocks together reserve at most half of a limit's free units. From level 5 on, one
     /// holder reserves at most 10 s of a rate limit's refill or 1% of its quota, whichever is
@@ -325,10 +334,10 @@ impl Model {
             self.resources[block.resource].name == name && block.holder == open.holder
         };
         let own_salts: Vec<_> = self.blocks.iter().filter(is_own).map(|block| block.salt).collect();
-        let is_needed = self.has_waiters(id) || self.is_recalled(id);
-        let is_changing = resource.changed_in == self.entries;
+        let is_contended = self.has_waiters(id) || self.is_recalled(id);
+        let changed_in_this_entry = resource.changed_in == self.entries;
         let is_fast = resource.spec.is_fast && !resource.spec.billing.is_billed();
-        if !is_fast || is_changing || is_needed || self.is_paused(id) {
+        if !is_fast || changed_in_this_entry || is_contended || self.is_paused(id) {
             return;
         }
 
