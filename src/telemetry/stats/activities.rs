@@ -193,12 +193,14 @@ impl Activities {
         if let Some(pattern) = template.filter(|_| self.templates.len() < LISTED_MAX) {
             self.templates.entry(pattern.clone()).or_default();
         }
-        let mut windows = Windows::default();
+        let (mut windows, mut series) = (Windows::default(), None);
         match self.by_resource.get_mut(name) {
             Some(activity) if activity.template.as_ref() == template => return,
-            // It has become an override, or an instance of another template, and keeps its usage.
+            // It has become an override, or an instance of another template, and keeps its usage
+            // and its history.
             Some(activity) => {
-                windows = std::mem::take(&mut activity.windows);
+                (windows, series) =
+                    (std::mem::take(&mut activity.windows), self.series.remove(name));
                 self.remove(name);
             }
             None => {}
@@ -214,7 +216,7 @@ impl Activities {
         self.listed += usize::from(activity.listed);
         self.by_resource.insert(name.clone(), activity);
         if self.series.len() < SERIES_MAX {
-            self.series.insert(name.clone(), Series::default());
+            self.series.insert(name.clone(), series.unwrap_or_default());
         }
     }
 
@@ -437,6 +439,15 @@ mod tests {
         assert_eq!(chosen(&mut activities, LISTED_MAX, 0), ["quiet"]);
         assert_eq!(activities.templates[&users].counts.granted, 2 * RESOURCES_MAX as u64);
         assert!(activities.by_resource.len() <= RESOURCES_MAX);
+    }
+
+    #[test]
+    fn an_instance_keeps_its_series_when_it_becomes_an_override() {
+        let (mut activities, tenant) = (Activities::default(), name("tenant:a"));
+        activities.add(&tenant, Some(&NamePattern::new("tenant:*").unwrap()), 0);
+        activities.sample(&tenant, 0, &ResourceUsage::default());
+        activities.add(&tenant, None, 1);
+        assert_eq!(activities.series[&tenant].fine.buckets.len(), 1);
     }
 
     #[test]
