@@ -68,7 +68,7 @@ async fn revoking_a_key_ends_its_waiters_without_a_charge() {
     let key = admin.post("/v1/keys", json!({"name": "worker", "scopes": scopes})).await;
     let worker = admin.with_key(key.str("key"));
 
-    // The worker has two waiters of its own, and also polls the administrator's waiter.
+    // The worker queues two requests, and also polls the administrator's waiter.
     let long_poll = start_long_poll(&worker, json!({"load": 300})).await;
     worker.waiting("r", json!({"load": 50})).await;
     let admin_waiter = admin.waiting("r", json!({"load": 2})).await.id();

@@ -50,7 +50,7 @@ async fn concurrent_requests_are_batched() {
 
 #[tokio::test]
 async fn a_batch_is_sent_even_if_its_first_request_is_dropped() {
-    let (client, _proxy, _node) = start_client(3).await;
+    let (client, proxy, _node) = start_client(3).await;
     let request = AcquireRequest::default();
     let mut first = client.acquire("r", &request, "first", |_| ()).boxed();
     let mut second = client.acquire("r", &request, "second", |_| ()).boxed();
@@ -61,6 +61,7 @@ async fn a_batch_is_sent_even_if_its_first_request_is_dropped() {
     drop(first);
     let (second, third) = join(second, third).await;
     assert_ne!(second.unwrap().id, third.unwrap().id);
+    assert!(proxy.calls() > 0);
 }
 
 /// The client retries a dropped acquire in order to release its lease. A retry that arrives before
