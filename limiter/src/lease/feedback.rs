@@ -139,10 +139,12 @@ impl State {
         if feedback.quotas.is_empty() {
             return Ok(());
         }
-        let follows_buckets = self.level().follows_buckets();
+        let level = self.level();
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let age_us = now.since_us(attempt_of(lease).sent_at);
         let record = changes.edit(lease.resource.key(), &mut resource.record);
+        let is_throttled = record.pause.as_ref().is_some_and(|it| now < it.throttled_until);
+        let seemed_free = is_throttled && level.believes_headers() && record.is_shown_free(now);
         let settings = record.spec.feedback;
         for mut limit in record.limits_mut() {
             let stated = feedback.quotas.get(limit.name).copied().unwrap_or_default();
@@ -151,9 +153,14 @@ impl State {
                 continue;
             };
             limit.follow(quota, remaining, limit.cost(&lease.load), settings, now);
-            if let Some(reset_us) = stated.reset_ms.filter(|_| follows_buckets).map(us) {
+            if let Some(reset_us) = stated.reset_ms.filter(|_| level.follows_buckets()).map(us) {
                 limit.learn_refill(Reading { limit: quota, remaining, reset_us, age_us });
             }
+        }
+        // A 429 overtakes the successes of its burst. If their headers show that the burst has
+        // filled a quota, it must not repeat after the pause.
+        if seemed_free && !record.is_shown_free(now) {
+            record.space_out(&lease.load, now);
         }
         Ok(())
     }
