@@ -12,7 +12,6 @@ use super::lanes::GrantedIn;
 use super::pinned::Pinned;
 use super::series::Series;
 use super::usage::Used;
-use super::windows::Windows;
 use crate::telemetry::fast::FastCounts;
 
 /// Maximum number of tracked resources per group. At this size the less busy half is evicted.
@@ -193,17 +192,16 @@ impl Activities {
         if let Some(pattern) = template.filter(|_| self.templates.len() < LISTED_MAX) {
             self.templates.entry(pattern.clone()).or_default();
         }
-        let (mut windows, mut series) = (Windows::default(), None);
-        match self.by_resource.get_mut(name) {
-            Some(activity) if activity.template.as_ref() == template => return,
-            // It has become an override, or an instance of another template, and keeps its usage
-            // and its history.
-            Some(activity) => {
-                (windows, series) =
-                    (std::mem::take(&mut activity.windows), self.series.remove(name));
-                self.remove(name);
+        if let Some(activity) = self.by_resource.get_mut(name) {
+            if activity.template.as_ref() != template {
+                // It has become an override, or an instance of another template. Its counters are
+                // exported under another name, so only they start again.
+                (activity.template, activity.exported) = (template.cloned(), Tally::default());
+                self.listed = self.listed.saturating_sub(usize::from(activity.listed));
+                activity.listed = template.is_none() && self.listed < LISTED_MAX;
+                self.listed += usize::from(activity.listed);
             }
-            None => {}
+            return;
         }
         if let Some(cut) = self.cut(RESOURCES_MAX, RESOURCES_MAX / 2, second, |_| true) {
             self.by_resource.retain(|name, activity| {
@@ -212,11 +210,11 @@ impl Activities {
         }
         let listed = template.is_none() && self.listed < LISTED_MAX;
         let mut activity = Activity::new(listed, self.pinned.contains(name));
-        (activity.template, activity.windows) = (template.cloned(), windows);
+        activity.template = template.cloned();
         self.listed += usize::from(activity.listed);
         self.by_resource.insert(name.clone(), activity);
         if self.series.len() < SERIES_MAX {
-            self.series.insert(name.clone(), series.unwrap_or_default());
+            self.series.insert(name.clone(), Series::default());
         }
     }
 
@@ -442,11 +440,18 @@ mod tests {
     }
 
     #[test]
-    fn an_instance_keeps_its_series_when_it_becomes_an_override() {
+    fn an_instance_keeps_its_history_when_it_becomes_an_override() {
         let (mut activities, tenant) = (Activities::default(), name("tenant:a"));
         activities.add(&tenant, Some(&NamePattern::new("tenant:*").unwrap()), 0);
         activities.sample(&tenant, 0, &ResourceUsage::default());
+        activities.busy(&tenant, 0);
+        activities.count(&tenant, 0, true, |counts| counts.granted += 1);
         activities.add(&tenant, None, 1);
+
+        let activity = activities.get(&tenant).unwrap();
+        assert!(activity.listed && activity.busy.at(1) > 0);
+        assert_eq!(activity.of_second(0).unwrap().counts.granted, 1);
+        assert_eq!(activity.exported.counts.granted, 0, "the template has exported that grant");
         assert_eq!(activities.series[&tenant].fine.buckets.len(), 1);
     }
 
