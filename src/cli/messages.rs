@@ -120,7 +120,7 @@ fn advice(problem: &Problem) -> Option<&'static str> {
     } else if code == LeaseNotFound {
         Some("Run `ratequeue lease list RESOURCE` to see its leases.")
     } else if is_blocked(problem) {
-        Some("Use --wait TIME to wait in the queue.")
+        Some("Use --wait with a time above zero, such as 30s, to wait in the queue.")
     } else if code == Unauthenticated {
         Some("Pass a key with --api-key or RATEQUEUE_API_KEY.")
     } else {
