@@ -7,7 +7,7 @@ use ratequeue_api::cluster::{ChangeAnswer, ChangeRequest, ClusterView, NodeView}
 use ratequeue_raft::NodeId;
 
 use super::book::{AddressBook, Change, Entry, moved};
-use super::survey::{RegionReport, ask, ask_all};
+use super::survey::{RegionReport, ask_all, ask_probed};
 use super::votes::{per_region, rebalance_voters};
 use super::{Refused, STEP_PAUSE, checks, global_voters};
 use crate::config::GLOBAL;
@@ -218,7 +218,8 @@ impl Admission<'_> {
         checks::joins_region(&self.book, new, &report, self.member.has_names(&new.region))?;
 
         self.check_reach(new).await?;
-        let view = ask(self.node, new).await.map_err(|why| unreached(new, why.to_string()))?;
+        let view =
+            ask_probed(self.node, new).await.map_err(|why| unreached(new, why.to_string()))?;
         self.refuse_other_region(new, &region_of(&view, new.id))?;
         self.check_timing(view).await
     }

@@ -1,12 +1,14 @@
 //! Queries other nodes' status over the peer link.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use ratequeue_api::cluster::{ClusterView, GroupView, NodeView, Role};
+use ratequeue_link::caps::BACKOFF_MAX;
+use ratequeue_raft::TransportError;
 
 use super::book::AddressBook;
-use super::view;
+use super::{STEP_PAUSE, view};
 use crate::node::Node;
 use crate::node::peer_calls::{PeerAnswer, PeerCall, PeerError};
 
@@ -31,6 +33,20 @@ pub async fn ask(node: &Node, of: &NodeView) -> Result<ClusterView, PeerError> {
     let answer = regions.call_node(of, &PeerCall::View, response_timeout(node)).await?;
     let PeerAnswer::View(view) = answer else { return Err(PeerError::Failed) };
     Ok(view)
+}
+
+/// Like [`ask`], for a node that has just responded to a probe. If it has restarted, requests still
+/// fail at once until the link has reconnected, so they are retried for that long.
+pub async fn ask_probed(node: &Node, of: &NodeView) -> Result<ClusterView, PeerError> {
+    let deadline = Instant::now() + BACKOFF_MAX + response_timeout(node);
+    loop {
+        match ask(node, of).await {
+            Err(PeerError::Link(TransportError::Unreachable(_))) if Instant::now() < deadline => {
+                tokio::time::sleep(STEP_PAUSE).await;
+            }
+            result => return result,
+        }
+    }
 }
 
 /// Queries these nodes concurrently.

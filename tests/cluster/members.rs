@@ -233,6 +233,32 @@ async fn an_unreachable_or_wiped_node_cannot_be_added() {
 }
 
 #[tokio::test]
+async fn a_new_node_is_reached_right_after_its_restart() {
+    let _machine = MachineLock::shared();
+    let mut cluster = Cluster::formed(3).await;
+    cluster.configure_node(4).start().await;
+    let view = cluster.at(1).get("/v1/cluster").await;
+    let (name, cluster_id) = (&cluster.name, view.str("cluster_id"));
+    let adopt = json!({"name": name, "cluster_id": cluster_id, "node": 4, "region": REGION});
+    cluster.at(4).post("/v1/cluster/adopt", adopt).await.is(200);
+
+    // The wrong region is noticed only once the node has responded, and leaves it outside.
+    let (http, peer) = (cluster.node(4).url(), cluster.node(4).addresses.peer.to_string());
+    let node = json!({"id": 4, "region": "elsewhere", "http": http, "peer": peer});
+    let add = json!({"change": "add", "node": node});
+    for restarts in 0..4 {
+        if restarts > 0 {
+            cluster.node_mut(4).kill().await;
+            // Let the link's reconnect backoff grow to its maximum.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            cluster.node_mut(4).start().await;
+        }
+        let response = cluster.at(1).post("/v1/cluster/changes", add.clone()).await;
+        response.is(400).assert_detail(&["according to its cluster file"]);
+    }
+}
+
+#[tokio::test]
 async fn transfer_leader_and_drain_move_the_leadership() {
     let _machine = MachineLock::shared();
     let loaded = cluster_under_load().await;
