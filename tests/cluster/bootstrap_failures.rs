@@ -17,7 +17,7 @@ const ATTEMPTS_MAX: usize = 5;
 
 /// Adopts a node, which assigns it a cluster id. `cluster init` sends this request with the
 /// bootstrap plan in `founding`, and `cluster add-node` sends it without a plan.
-async fn adopt(
+pub async fn adopt(
     cluster: &Cluster,
     id: u64,
     cluster_id: &str,

@@ -9,6 +9,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use crate::addresses::{Addresses, loopback};
+use crate::bootstrap_failures::adopt;
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success};
 use crate::harness::{concurrency, eventually};
 use crate::load::{Limits, Load};
@@ -238,9 +239,7 @@ async fn a_new_node_is_reached_right_after_its_restart() {
     let mut cluster = Cluster::formed(3).await;
     cluster.configure_node(4).start().await;
     let view = cluster.at(1).get("/v1/cluster").await;
-    let (name, cluster_id) = (&cluster.name, view.str("cluster_id"));
-    let adopt = json!({"name": name, "cluster_id": cluster_id, "node": 4, "region": REGION});
-    cluster.at(4).post("/v1/cluster/adopt", adopt).await.is(200);
+    adopt(&cluster, 4, view.str("cluster_id"), None).await.is(200);
 
     // The wrong region is noticed only once the node has responded, and leaves it outside.
     let (http, peer) = (cluster.node(4).url(), cluster.node(4).addresses.peer.to_string());
