@@ -275,8 +275,8 @@ chaos-night: setup-system release-build ## Repeat every chaos scenario for MINUT
 	scripts/powercut.sh 3
 	scripts/chaos/run $(if $(SEED),--seed $(SEED)) --seconds 30 --minutes $(or $(MINUTES),60)
 
-sim: setup-test release-build ## Run SEEDS=200 deterministic simulations of whole clusters
-	scripts/sim/run --seeds $(or $(SEEDS),200) --seed $(or $(SEED),1)
+sim: setup-test release-build ## Run deterministic simulations of whole clusters: about 200, or SEEDS=n
+	scripts/sim/run $(if $(SEEDS),--seeds $(SEEDS),--all-pairs) --seed $(or $(SEED),1)
 
 sim-night: setup-test release-build ## Simulate new seeds for MINUTES=480
 	scripts/sim/run --steer --minutes $(or $(MINUTES),480) --seed $(or $(SEED),1)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import math
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -13,6 +14,7 @@ from typing import Any
 import nemesis
 from cycle import OBSERVERS, STATES
 from endings import ENDINGS
+from scenarios import SIMULATED
 from steps import STEPS
 
 Pair = tuple[str, str]
@@ -31,8 +33,9 @@ DEADLINES_S = {"heartbeat": 0.05, "earliest election": 0.15, "read lease": 0.27,
                "longest ttl": 4.0, "claim of a grant": 10.0, "place in line": 15.0, "checkpoint and keys": 60.0}
 DEADLINES_AND_FACTORS = _pairs(list(DEADLINES_S), (0.5, 0.95, 1.05, 3))
 STEPS_AND_ENDINGS = _pairs(STEPS, ENDINGS)
-# So many seeds of all scenarios are red unless each of the required pairs has come about.
-REQUIRED_FROM_SEEDS = 200
+# A batch of this many runs must cover every required pair. The scenarios take turns, and each run takes the next pairs of its list.
+REQUIRED_FROM_SEEDS = len(SIMULATED) * max(math.ceil(len(pairs) / SIMULATED[scenario].faults_min)
+                                           for scenario, pairs in (("steps", STEPS_AND_ENDINGS), ("outages", DEADLINES_AND_FACTORS)))
 REQUIRED: dict[str, list[Pair]] = {
     "a step and an ending": list(itertools.product([*map(words, STEPS), "founding"], map(words, ENDINGS))),
     "a deadline and the length of an outage": [(deadline, f"x {factor}") for deadline, factor in DEADLINES_AND_FACTORS],
