@@ -114,7 +114,8 @@ class Upgrade:
         highest = nodes["items"][0]["report"]["feature_level_max"]
         eventually("the level rises", lambda: self.levels() == {highest}, TIMEOUT_S)
         self.cluster.stop(3)
-        self.fails_to_start(3, self.old, 78, "has format 2")
+        identity = json.loads((self.data(3) / "identity.json").read_text())["identity"]
+        self.fails_to_start(3, self.old, 78, f"has format {identity['format']}")
         self.resume(3, self.new, *COMPATIBLE)
         self.load.stop()
         expect(not self.load.breaches, f"no breach under load: {self.load.breaches[:3]}")
