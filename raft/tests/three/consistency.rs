@@ -172,6 +172,10 @@ async fn a_lagging_follower_never_reports_an_expired_lease_as_held() {
     let woken = spawn_waiter(follower_group.attach(expiring.id, 0));
     cluster.network.block_entries(follower_group.node());
     leader_group.submit_local(release(first.id)).await.unwrap().outcome.unwrap();
+    // The follower's replica still has the first lease as held, but a read must see the release.
+    assert!(is_held(&lease(follower_group, first.id).unwrap()));
+    let read = follower_group.read_lease(first.id).await.unwrap();
+    assert_eq!(read.view.unwrap().state(), LeaseState::Released);
     eventually("the lease expires", || {
         (lease(leader_group, expiring.id)?.state() == LeaseState::Expired).then_some(())
     })
