@@ -28,7 +28,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-PAGES = ["README.md", "docs/quickstart.md", "docs/operating/local-cluster.md", "docs/regions.md"]
+PAGES = ["README.md", "docs/quickstart.md", "docs/regions.md"]
 WHEELS = ROOT / "target" / "readme"
 
 # Commands that stay in the foreground, and what they say once they are up.
