@@ -60,6 +60,8 @@ class Nodes(Cluster):
         self.files_max: dict[int, int | None] = {}
         # Those that start as the version before.
         self.older: set[int] = set()
+        # The variables that preload shim.c at every start of a node.
+        self.shims: dict[int, dict[str, str]] = {}
         super().__init__(binary, plan, folder)
 
     def nodes_of(self, region: int) -> list[Node]:
@@ -74,7 +76,7 @@ class Nodes(Cluster):
         interval = "1h" if node == self.nodes()[-1] else self.checkpoint_interval
         if self.id_of(node) in self.older:
             environment["RATEQUEUE_FEATURE_LEVEL_MAX"] = str(OLDER_LEVEL)
-        super().start_node(node, RATEQUEUE_CHECKPOINT_INTERVAL=interval, **environment)
+        super().start_node(node, RATEQUEUE_CHECKPOINT_INTERVAL=interval, **self.shims.get(self.id_of(node), {}) | environment)
 
     def data_of(self, number: int) -> Path:
         return self.disks[number].path / "data" if number in self.disks else super().data_of(number)
@@ -380,16 +382,22 @@ class Stage:
         try:
             yield
         finally:
-            (folder / name).unlink()
+            (folder / name).unlink(missing_ok=True)
 
     def prepare_disk(self, number: int) -> None:
         """Has the node run as a process whose syncs can be told to fail or to wait."""
-        if number not in self._shimmed:
+        if number not in self._shimmed and number not in self.nodes.shims:
             self._faults_of(number).mkdir(exist_ok=True)
             self.kill(number)
             self.start(number, LD_PRELOAD=str(self._shim()), DISK_FAULTS=str(self._faults_of(number)))
             self.wait_ready(number)
             self._shimmed.add(number)
+
+    def shim_disks(self) -> None:
+        """Lets every disk fault begin without a restart. Call it before the nodes start."""
+        for number in self.ids:
+            self._faults_of(number).mkdir()
+            self.nodes.shims[number] = {"LD_PRELOAD": str(self._shim()), "DISK_FAULTS": str(self._faults_of(number))}
 
     def _faults_of(self, number: int) -> Path:
         return self.folder / f"faults-{number}"
@@ -441,6 +449,14 @@ class Stage:
     def cut(self, *ways: tuple[int, int]) -> None:
         """Nothing that the first of each pair sends arrives at the second."""
         self.lan.cut(ways)
+
+    def set_link(self, source: int, target: int, delay_ms: float, loss_percent: float) -> None:
+        """Sets the delay and the loss of one direction between two nodes. Needs the network of mesh.py."""
+        self.nodes.plan.set_link(self.node(source), self.node(target), delay_ms, loss_percent)
+
+    def cut_clients(self, number: int, is_cut: bool) -> None:
+        """Drops the packets between a node and all clients, or stops doing so. Needs the network of mesh.py."""
+        self.nodes.plan.cut_clients(self.node(number), is_cut)
 
     def cut_between(self, some: Iterable[int], others: Iterable[int]) -> None:
         """Nothing arrives either way."""

@@ -162,6 +162,16 @@ class Simulated(Stage):
         for source, target in ways:
             _machine.machine_cut(source, target, 1)
 
+    def set_link(self, source: int, target: int, delay_ms: float, loss_percent: float) -> None:
+        is_cut = loss_percent >= 100
+        _machine.machine_delay(source, target, round(delay_ms * 1000))
+        _machine.machine_lose_on(source, target, 0 if is_cut else round(loss_percent * 10))
+        _machine.machine_cut(source, target, is_cut)
+
+    def cut_clients(self, number: int, is_cut: bool) -> None:
+        _machine.machine_cut(0, number, is_cut)
+        _machine.machine_cut(number, 0, is_cut)
+
     def end_clients(self) -> None:
         """Then no node may keep a connection of a caller."""
         super().end_clients()
@@ -193,10 +203,12 @@ class Simulated(Stage):
     def disk_fault(self, number: int, name: str, text: str = "") -> Iterator[None]:
         pid = self.nodes.processes[number].pid
         _machine.machine_disk(pid, int(text or 0) * 1000, int(name == "fail"))
+        _machine.machine_hang_disk(pid, int(name == "stalled"))
         try:
             yield
         finally:
             _machine.machine_disk(pid, 0, 0)
+            _machine.machine_hang_disk(pid, 0)
 
     def prepare_disk(self, number: int) -> None:
         pass

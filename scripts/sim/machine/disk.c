@@ -16,6 +16,8 @@
 /* What a sync takes at least, and more at most. */
 #define SYNC_US 50
 #define SYNC_MORE_US 400
+/* The address that a hung sync waits on. */
+#define HUNG_SYNC (1ULL << 59)
 
 enum { WRITTEN = 1, RESIZED, SYNCED, MADE, RENAMED, REMOVED };
 
@@ -120,6 +122,7 @@ static int sync_file(int file) {
   const char *path = file < FILES ? file_of[file].path : NULL;
   if (path) step(path, NULL, 0);
   sleep_until(machine->now + (process->sync_us + SYNC_US + below(SYNC_MORE_US)) * US);
+  while (process->syncs_hang) block(HUNG_SYNC, 0, NEVER);
   if (process->syncs_fail) return (int)told(-EIO);
   if (path) record((Record){.kind = SYNCED}, path, NULL, NULL, 0);
   return 0;
@@ -192,6 +195,14 @@ PUBLIC int unlink(const char *path) {
 PUBLIC void machine_disk(pid_t pid, uint64_t sync_us, int syncs_fail) {
   int process = process_of(pid);
   if (process >= 0) machine->process[process].sync_us = sync_us, machine->process[process].syncs_fail = syncs_fail;
+}
+
+/* Blocks all syncs of a process, or lets them return. */
+PUBLIC void machine_hang_disk(pid_t pid, int syncs_hang) {
+  int process = process_of(pid);
+  if (process < 0) return;
+  machine->process[process].syncs_hang = syncs_hang;
+  wake(process, HUNG_SYNC, THREADS);
 }
 
 /* From now on the files of a process may grow by so many bytes. */

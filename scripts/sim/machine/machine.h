@@ -4,6 +4,7 @@
      threads.c     one thread at a time runs, of all processes; which one is next is drawn. They are switched where they
                    wait, wake somebody, send something or sync a file
      fibers.c      how a process goes over from one of its threads to another
+     locks.c       semaphores and condition variables, which Python's threads wait on
      system.c      time stands still while anybody runs: when all wait, it goes to where the first of them is woken. Each node's
                    clock has its own rate. What a process draws from the system, the seed gives
      files.c       waits for descriptors
@@ -55,7 +56,7 @@ typedef struct {
 
 typedef struct {
   int go; /* said by the process that ran before */
-  int pid, alive, node, first, stands_still, syncs_fail;
+  int pid, alive, node, first, stands_still, syncs_fail, syncs_hang;
   int callers;      /* connections that it has accepted from what is no node, and not closed */
   long ppm;         /* how its clocks differ from the machine's */
   long wall_s;      /* how far its wall clock was set ahead; since then it gains so many seconds in each */
@@ -83,9 +84,10 @@ typedef struct {
   int runs, arrived, leaving, broken, threads, processes, ports;
   Breakpoint breakpoint;
   uint32_t lost_permille;
+  uint32_t link_lost_permille[NODES][NODES]; /* in addition to lost_permille */
   uint32_t delay_us[NODES][NODES];
   uint32_t cut_within[NODES][NODES]; /* the next message of so many bytes or more; 0 for none */
-  uint8_t cut[NODES][NODES];
+  uint8_t cut[NODES][NODES];         /* node 0 stands for all clients */
   Connection connection[CONNECTIONS];
   Process process[PROCESSES];
   Thread thread[THREADS];
@@ -95,6 +97,7 @@ typedef struct {
 typedef struct {
   int is_internet, is_of_caller, end, set;
   int copied; /* from this descriptor, if from any */
+  int listener; /* the process that it connected to, which may not have accepted yet */
   struct sockaddr_in address;
   Connection *connection;
   struct Way *way;

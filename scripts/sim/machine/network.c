@@ -149,7 +149,8 @@ PUBLIC int connect(int file, const struct sockaddr *address, socklen_t size) {
     struct ucred listener;
     socklen_t known = sizeof listener;
     SYS(SYS_getsockopt, file, SOL_SOCKET, SO_PEERCRED, &listener, &known, 0);
-    touch(process_of(listener.pid), ANY);
+    file_of[file].listener = process_of(listener.pid);
+    touch(file_of[file].listener, ANY);
   }
   return (int)told(result);
 }
@@ -173,11 +174,15 @@ PUBLIC int accept4(int file, struct sockaddr *restrict address, socklen_t *restr
 
 PUBLIC int accept(int file, struct sockaddr *restrict address, socklen_t *restrict size) { return accept4(file, address, size, 0); }
 
-/* The way to another node; none to anybody else. */
+/* Returns the queue of a connection between nodes. A client's connection has a queue only once its link was cut. */
 static Way *way_of(int file) {
   Connection *connection = of_file(file);
   int other = connection ? connection->process[!file_of[file].end] : ANY;
-  if (other == ANY || !machine->process[me].node || !machine->process[other].node) return NULL;
+  int from = machine->process[me].node;
+  if (connection && other == ANY && !from) other = file_of[file].listener;
+  if (other == ANY) return NULL;
+  int to = machine->process[other].node;
+  if (!(from && to) && !machine->cut[from][to]) return file_of[file].way;
   if (!file_of[file].way) {
     Way *way = calloc(1, sizeof *way);
     *way = (Way){.next = ways, .connection = connection, .to = other, .other_end = !file_of[file].end};
@@ -267,8 +272,9 @@ static void send_later(Way *way, const struct iovec *parts, int count, size_t si
   for (int p = 0; p < count; at += parts[p++].iov_len) memcpy(message->bytes + at, parts[p].iov_base, parts[p].iov_len);
   for (size_t b = 0; b < size; b++) note((uint8_t)message->bytes[b]);
 
-  uint64_t takes = machine->delay_us[machine->process[me].node][machine->process[way->to].node] + TAKES_US + below(TAKES_MORE_US);
-  while (below(1000) < machine->lost_permille) takes += AGAIN_MS * 1000, machine->dropped++;
+  int from = machine->process[me].node, to = machine->process[way->to].node;
+  uint64_t takes = machine->delay_us[from][to] + TAKES_US + below(TAKES_MORE_US);
+  while (below(1000) < machine->lost_permille + machine->link_lost_permille[from][to]) takes += AGAIN_MS * 1000, machine->dropped++;
   if (is_cut(way)) machine->dropped++;
   if (way->due < machine->now + takes * US) way->due = machine->now + takes * US;
   message->due = way->due;
@@ -368,4 +374,5 @@ PUBLIC void machine_cut_within(int from, int to, uint32_t bytes) { machine->cut_
 PUBLIC int machine_is_cut(int from, int to) { return machine->cut[from][to]; }
 PUBLIC void machine_delay(int from, int to, uint32_t us) { machine->delay_us[from][to] = us; }
 PUBLIC void machine_lose(uint32_t permille) { machine->lost_permille = permille; }
+PUBLIC void machine_lose_on(int from, int to, uint32_t permille) { machine->link_lost_permille[from][to] = permille; }
 PUBLIC uint64_t machine_dropped(void) { return machine->dropped; }
