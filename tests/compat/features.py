@@ -99,6 +99,8 @@ def populate(binary: Path, node: Node, place: str) -> None:
     run(binary, *create, "--url", node.url).check_returncode()
     for step in (_usage, _lanes, _templates, _calendars, _pools, _paces, _budgets, _tiers, _endings, _counted):
         step(resources)
+    _regional_copies(resources)
+    _deleted_usage(resources)
     # Last, because these last only for seconds.
     _pauses(resources)
     _fast_grants(resources)
@@ -219,6 +221,30 @@ def _counted(resources: Resources) -> None:
     resources.put("counted", {"day": DAILY, "week": {**DAILY, "window_ms": 7 * DAY_MS}})
     resources.report(resources.acquire("counted", load=500), "release", used=50, counted=400, counted_window_ms=DAY_MS)
     resources.put("edited", {"rpm": {**BUCKET, "window_ms": 60_000, "burst": 100, "preset_burst": 100}})
+
+
+def _regional_copies(resources: Resources) -> None:
+    """Charges a global budget through its regional copy, with one released lease and one held lease."""
+    limits = {"month": {"kind": "rate", "quota": 1000, "period": "month"}}
+    template = {"match": resources.name("world:*"), "limits": limits, "placement": "global", "regional_copies": True}
+    resources.node.ok("PUT", f"/v1/templates/{resources.name('world')}", template)
+    resources.put("copied", {"day": {**DAILY, "quota": 100_000}}, budgets=[resources.name("world:{lane}")])
+    resources.report(resources.acquire("copied", lane="acme", load=300), "release", used=100)
+    resources.acquire("copied", lane="acme", load=200)
+    until(lambda: global_usage(resources) == 300)
+
+
+def global_usage(resources: Resources) -> int:
+    """Returns the usage that the region has reported to the budget of `_regional_copies`."""
+    return int(resources.node.ok("GET", f"{resources.path('world:acme')}/usage")["limits"]["month"]["used"])
+
+
+def _deleted_usage(resources: Resources) -> None:
+    """Bills two lanes only a fee per request, and deletes the rows of one."""
+    resources.put("fees", {"day": DAILY}, prices={"one": 15_000_000}, usage_days=USAGE_DAYS)
+    for lane in ("kept", "erased"):
+        resources.report(resources.acquire("fees", lane=lane), "release", used=1)
+    resources.node.ok("DELETE", f"/v1/usage?placement=local&prefix={resources.name('fees')}&lane=erased")
 
 
 def _pauses(resources: Resources) -> None:

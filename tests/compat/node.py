@@ -22,7 +22,7 @@ RELEASES = HERE / "releases"
 BINARY = Path(os.environ.get("RATEQUEUE_BIN") or ROOT / "target/debug/ratequeue")
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("RATEQUEUE_")}
 TIMEOUT_S = 60
-RECORDED = ["66656ad", "082aae7", "0.2.0", "0.3.0", "0.4.0"]
+RECORDED = ["66656ad", "082aae7", "0.2.0", "0.3.0", "0.4.0", "0.5.0"]
 """The archives in RELEASES, oldest first."""
 _DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 

@@ -4,7 +4,7 @@
     tests/compat/traffic.py URL SECONDS
 
 Two versions that apply the resulting log must reach the same state. Most windows last only a few seconds, so that a
-short run has many cuts, plateaus and probes. Needs feature level 5, and sends the reports of level 6 where it can.
+short run has many cuts, plateaus and probes. Needs feature level 5, and uses levels 6 and 7 where it can.
 """
 
 from __future__ import annotations
@@ -33,6 +33,8 @@ class Provider:
     quota: int
     window_ms: int = WINDOW_MS
     has_headers: bool = False
+    stated_quota: int | None = None
+    """A quota that the headers show as free, in place of the real one."""
     retry_after_ms: int | None = None
     noise: float = 0
     outage_s: tuple[float, float] = (0, 0)
@@ -54,6 +56,8 @@ class Provider:
         if self.has_headers:
             remaining, reset_ms = int(self.quota - used), int(used * self.window_ms / self.quota)
             feedback["observed"] = {"requests": {"limit": self.quota, "remaining": remaining, "reset_ms": reset_ms}}
+        elif self.stated_quota:
+            feedback["observed"] = {"requests": {"limit": self.stated_quota, "remaining": self.stated_quota - 1}}
         return feedback
 
 
@@ -68,7 +72,7 @@ def adaptive(quota: int, window_ms: int = WINDOW_MS, **settings: Any) -> Json:
     return {"limits": limits, "feedback": {"adaptive": True, "headroom_percent": 5}, **settings}
 
 
-def scenarios() -> dict[str, tuple[Json, Provider | None]]:
+def scenarios(level: int) -> dict[str, tuple[Json, Provider | None]]:
     slot = {"slots": {"kind": "concurrency", "quota": 1}}
     weights = {"paid": {"weight": 5}, "pro:*": {"weight": 2}}
     shares = {"paid": {"reserve": {"requests": 6}}, "pro:*": {"max": {"tokens": 400}}}
@@ -79,7 +83,7 @@ def scenarios() -> dict[str, tuple[Json, Provider | None]]:
         "usage_days": 35,
     }
     plain = {"requests": rate(8, cost="one"), "tokens": rate(1200, algorithm="sliding_window")}
-    return {
+    earlier: dict[str, tuple[Json, Provider | None]] = {
         "correct-numbers": (adaptive(40, 60_000), Provider(40, 60_000, has_headers=True)),
         "headers": (adaptive(OPEN, 60_000), Provider(50, 60_000, has_headers=True)),
         "wrong-numbers": (adaptive(30, lanes=shares), Provider(8)),
@@ -93,6 +97,13 @@ def scenarios() -> dict[str, tuple[Json, Provider | None]]:
         "slots-and-rates": ({"limits": slot | plain, "lanes": weights, "queue": {"fail_fast": True}}, None),
         "budgets": ({"limits": plain, **money}, None),
         "fast": (adaptive(2000, grants="fast"), Provider(2000, noise=0.1)),
+    }
+    if level < 7:
+        return earlier
+    return earlier | {
+        "copies": ({"limits": plain, **money, "budgets": ["traffic:world:{lane}"]}, None),
+        "hidden-limit": (adaptive(OPEN, 60_000), Provider(3, 1000, stated_quota=1000)),
+        "busy": (adaptive(OPEN, 60_000), Provider(1000, 60_000, has_headers=True, noise=0.3)),
     }
 
 
@@ -154,8 +165,12 @@ def send(node: Node, seconds: float) -> None:
     level = min(group["feature_level"] for group in node.ok("GET", "/v1/cluster")["groups"].values())
     caps = {"spend_per_window": rate(2500, cost="spend", algorithm="sliding_window")}
     node.ok("PUT", "/v1/templates/traffic", {"match": "traffic:tenant:*", "limits": caps})
+    if level >= 7:
+        caps = {"spend_per_minute": {"kind": "rate", "quota": 10_000, "period": "minute", "cost": "spend"}}
+        world = {"match": "traffic:world:*", "limits": caps, "placement": "global", "regional_copies": True}
+        node.ok("PUT", "/v1/templates/traffic-world", world)
     workers = []
-    for name, (definition, provider) in scenarios().items():
+    for name, (definition, provider) in scenarios(level).items():
         node.ok("PUT", f"/v1/resources/traffic:{name}", definition)
         workers += [(f"traffic:{name}", lane, provider) for lane in LANES]
     began = time.monotonic()
