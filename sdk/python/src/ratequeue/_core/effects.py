@@ -52,7 +52,14 @@ class Background:
     """Creates the flow. It is called again if the flow is cancelled because its event loop ends."""
 
 
-Effect = Union[Send, Sleep, Park, Progress, Background]
+@dataclass(frozen=True)
+class Probe:
+    """Starts a flow that only sends, on new connections. Neither closing the client nor exiting waits for it."""
+
+    flow: Generator[Any, Any, None]
+
+
+Effect = Union[Send, Sleep, Park, Progress, Background, Probe]
 Reply = Union[Response, NoResponse, None]
 T = TypeVar("T")
 Flow = Generator[Effect, Reply, T]

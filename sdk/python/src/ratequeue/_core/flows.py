@@ -11,10 +11,10 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Callable, Optional, TypeVar
 
 from ..errors import AuthError, LeaseLost, NotFound, RateQueueError, Rejected, Unavailable, WaitTimeout
-from . import admin, polls, responses, retry, wire
+from . import admin, polls, probes, responses, retry, wire
 from .backlog import Backlog, Member
 from .clock import now
-from .effects import Background, Flow, Park, Progress, Reply, Send, Sleep
+from .effects import Background, Flow, Park, Probe, Progress, Reply, Send, Sleep
 from .feedback import Feedback, unused
 from .limits import FRESH_FOR, RESOURCES_MAX, RETRY_AFTER, LimitsCache, View
 from .local import Local, LocalLimiter, enforced
@@ -36,7 +36,7 @@ LAST_POLL = 1.0
 FALLBACK_AFTER = 3.0
 """Seconds of failed attempts after which ``on_unavailable`` applies."""
 DOWN_FOR = 5.0
-"""Seconds for which ``on_unavailable`` then applies at once to all acquires of the resource."""
+"""Seconds for which ``on_unavailable`` then applies at once to the resource, or to all if no node is reachable."""
 RELEASE_FOR = 3.0
 """Seconds for which a release blocks. It then continues in the background."""
 CLEANUP_TIMEOUT = 2.0
@@ -108,6 +108,7 @@ class Attempt:
     slots_max: int = polls.PER_QUEUE_MAX
     """The most long polls of its queue."""
     was_extended: bool = False
+    has_fallback: bool = False
     first: Optional[retry.FirstAttempt] = None
     """The result of the straight path, with which the flow continues."""
 
@@ -143,6 +144,7 @@ class Core:
         self.batch_disabled_until: dict[tuple[str, str], float] = {}
         """Batch routes that were found to be unsupported, by node URL and path."""
         self._down_until: LruMap[float] = LruMap(RESOURCES_MAX)
+        self._last_down_until = float("-inf")
         self._served: LruMap[float] = LruMap(RESOURCES_MAX)
         """When a node last decided an acquire, by resource or pool."""
         self._limiters: LruMap[LocalLimiter] = LruMap(RESOURCES_MAX)
@@ -164,12 +166,15 @@ class Core:
         attempts: int = 2,
         began: Optional[float] = None,
         first: Optional[retry.FirstAttempt] = None,
+        has_fallback: bool = False,
     ) -> Flow[Response]:
         """Sends a request with retries, and once more if it was denied and the API key file has changed."""
         budget = self.settings.retry_timeout if budget is None else budget
         key = self.settings.api_key.value if first is None else first.api_key
         try:
-            response = yield from retry.send(self.nodes, request, budget, self.clock, until, attempts, began, first)
+            response = yield from retry.send(
+                self.nodes, request, budget, self.clock, until, attempts, began, first, has_fallback
+            )
         except RateQueueError as denied:
             if denied.status not in (401, 403) or not self.settings.api_key.replaced(key):
                 raise
@@ -217,6 +222,9 @@ class Core:
         now, until = self.clock(), reply.sent + lease.expires_in - margin(lease.expires_in)
         if lease.state != "held" or lease.resource not in request.resources or until - now <= lease.expires_in / 3:
             return None
+        self.nodes.responded(reply.url, reply.sent, now)
+        if self.nodes.due_suspect(reply.leader, now):
+            return None
         attempt.lease_id = lease.id
         if len(self.nodes.urls) > 1 and reply.sent >= self.nodes.failed_back_at:
             self.nodes.granted(request.subject, wire.lease_subject(lease.id), reply.url, reply.leader, now)
@@ -229,7 +237,7 @@ class Core:
         budget = self.settings.retry_timeout if request.retry_timeout is None else request.retry_timeout
         began = self.clock() if attempt.first is None else attempt.first.sent
         if self.nodes.claim_probe(began):
-            yield Background(functools.partial(retry.fail_back, self.nodes, self.clock))
+            yield Probe(probes.fail_back(self.nodes, self.clock))
         try:
             if choice == "deny":
                 return (yield from self._acquire(request, attempt, began, budget, wire.HOLD_MS_MAX))
@@ -243,15 +251,13 @@ class Core:
     ) -> Flow[Grant]:
         cause: Optional[Unavailable] = None
         is_first = False
+        attempt.has_fallback = True
         while True:
             if attempt.first is not None or self.clock() >= self._down(request.name):
                 try:
                     grant = yield from self._acquire(request, attempt, began, budget, wire.HOLD_MS_FALLBACK)
                 except Unavailable as unavailable:
-                    cause = unavailable
-                    with self._lock:
-                        is_first = self.clock() >= self._down_until.get(request.name, float("-inf"))
-                        self._down_until.store(request.name, self.clock() + DOWN_FOR)
+                    cause, is_first = unavailable, self._mark_down(request.name)
                 else:
                     for resource in request.resources if isinstance(choice, Local) else ():
                         if self.known.claim_refresh(resource):
@@ -260,11 +266,15 @@ class Core:
                             yield Background(functools.partial(self._read_stats, resource))
                     return grant
 
+            if is_total := self.clock() < self._all_down():
+                # The first node that responds ends the outage for the other resources.
+                yield from probes.check_all(self.nodes, self.clock)
             degraded = yield from self._fall_back(request, began, choice, cause)
             if degraded is not None:
                 if is_first:
                     how = "with a local limit" if isinstance(choice, Local) else "without a limit"
-                    log.warning("%s is unavailable, continuing %s: %s", request.name, how, cause)
+                    scope = " No node is reachable, so other resources use their outage mode too." if is_total else ""
+                    log.warning("%s is unavailable, continuing %s: %s%s", request.name, how, cause, scope)
                 # A node may have granted the request too, or may still grant it.
                 yield from self._abandon_in_background(request, attempt)
                 return degraded
@@ -393,7 +403,9 @@ class Core:
             now = self.clock() if first is None else first.sent
             # The process may have been busy until after the deadline, and the node still needs time to respond.
             until = min(max(deadline, now + LAST_POLL), now + hold_ms / 1000 + budget)
-            response = yield from self.send(request.http(hold_ms), budget, until, began=now, first=first)
+            response = yield from self.send(
+                request.http(hold_ms), budget, until, began=now, first=first, has_fallback=attempt.has_fallback
+            )
         except Unavailable as error:
             attempt.outcome_unknown = attempt.outcome_unknown or not error.no_effect
             # A queue position is an effect, even if the last attempts had none.
@@ -512,7 +524,22 @@ class Core:
     def _down(self, resource: str) -> float:
         """Returns the time until which ``on_unavailable`` applies at once for a resource."""
         with self._lock:
-            return self._down_until.get(resource, float("-inf"))
+            return max(self._down_until.get(resource, float("-inf")), self._all_down())
+
+    def _all_down(self) -> float:
+        """Returns the time until which it applies at once for all resources: an acquire has failed, and so have all nodes."""
+        if self.clock() >= self._last_down_until:
+            return float("-inf")
+        return min(self._last_down_until, self.nodes.all_unreachable_at() + DOWN_FOR)
+
+    def _mark_down(self, resource: str) -> bool:
+        """Records a failed acquire. Returns True if it begins an outage."""
+        with self._lock:
+            now = self.clock()
+            is_first = now >= max(self._down_until.get(resource, now), self._all_down())
+            self._last_down_until = now + DOWN_FOR
+            self._down_until.store(resource, self._last_down_until)
+        return is_first
 
     def _fall_back(
         self, request: AcquireRequest, began: float, choice: OnUnavailable, cause: Optional[Unavailable]
@@ -601,6 +628,8 @@ class Core:
             if isinstance((yield from self._read_limits(resource)), NotFound):
                 # The next acquire may create it from a template.
                 self.known.forget(resource)
+        elif self.clock() < self._all_down():
+            pass  # No node could return it.
         elif resource not in self.known:
             yield from self._read_limits(resource)
         elif self.known.claim_refresh(resource):
@@ -609,6 +638,8 @@ class Core:
 
     def read_unknown(self, resources: Sequence[str]) -> Flow[bool]:
         """Reads the resources that were not read before. Returns True if one of them does not exist."""
+        if self.clock() < self._all_down():
+            return False
         is_missing = False
         for resource in resources:
             if resource not in self.known and (error := (yield from self._read_limits(resource))):

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Optional
 
 from .lru import LruMap
 
 SUSPECT_FOR = 2.0
-"""Seconds for which an unresponsive node is not accepted as a leader."""
+"""Seconds between the probes of a suspect node that responses name as the leader."""
+CHECK_INTERVAL = 2.0
+"""The shortest time between two checks of all nodes, in seconds."""
 FAIL_BACK_AFTER = 20.0
 """Seconds between the probes of the first URLs after a failover. Those may be in a nearer region."""
 SUBJECTS_MAX = 1024
@@ -24,6 +26,9 @@ class Nodes:
 
     A leader that is not among the configured URLs is ignored: the API key must go only where the user sends it, and
     behind a load balancer the address may be unreachable.
+
+    A node that fails to respond is *suspect* until it responds to a later request or is ready. It gets a request only after
+    the other nodes have failed. A node that also fails a health check is *unreachable*, and comes last. See :mod:`.probes`.
     """
 
     def __init__(self, urls: Sequence[str]) -> None:
@@ -33,6 +38,12 @@ class Nodes:
         self._default = self.urls[0]
         self._leaders: LruMap[str] = LruMap(SUBJECTS_MAX)
         self._suspect_until: dict[str, float] = {}
+        self._failed_at: dict[str, float] = {}
+        self._reached_at: dict[str, float] = {}
+        self._unreachable_at: dict[str, float] = {}
+        self._check_at = float("-inf")
+        self.probing: dict[tuple[str, str], object] = {}
+        """The probes in flight, by URL and path."""
         self.probe_at = float("inf")
         """The time of the next probe, from a failover until the first URL works again."""
         self.failed_back_at = float("-inf")
@@ -54,12 +65,48 @@ class Nodes:
             if url is not None and now >= self._suspect_until.get(url, now):
                 self._leaders.store(subject, url)
 
-    def responded(self, url: str) -> None:
-        self._suspect_until.pop(url, None)
+    def due_suspect(self, leader: Optional[str], now: float) -> Optional[str]:
+        """Returns the URL of a leader if it is suspect and its probe is due."""
+        url = self._by_address.get(_address(leader)) if leader and self._suspect_until else None
+        return url if url is not None and now >= self._suspect_until.get(url, float("inf")) else None
+
+    def renew_suspicion(self, leader: Optional[str], now: float) -> Optional[str]:
+        """Returns the result of :meth:`due_suspect` to one caller, which must probe that node."""
+        with self._lock:
+            if (url := self.due_suspect(leader, now)) is not None:
+                self._suspect_until[url] = now + SUSPECT_FOR
+            return url
+
+    def responded(self, url: str, sent: float, now: float) -> None:
+        """Records a response. Only a request that was sent after the node's last failure shows a recovery."""
+        self.reachable(url, now)
+        if url in self._suspect_until and sent >= self._failed_at[url]:
+            self._suspect_until.pop(url, None)
+
+    def reachable(self, url: str, now: float) -> None:
+        self._reached_at[url] = now
+        self._unreachable_at.pop(url, None)
+
+    def unreachable(self, url: str, sent: float, now: float) -> None:
+        """Records a failed health check, unless the node has responded to another request meanwhile."""
+        if self._reached_at.get(url, float("-inf")) < sent:
+            self._unreachable_at[url] = now
+            self.unresponsive(url, now)
+
+    def all_unreachable_at(self) -> float:
+        """Returns the time of the oldest failed health check if all nodes are unreachable, and otherwise minus infinity."""
+        return min(self._unreachable_at.get(url, float("-inf")) for url in self.urls)
+
+    def claim_check(self, now: float) -> bool:
+        """Returns True to one caller when all nodes may be checked again."""
+        with self._lock:
+            if now < self._check_at:
+                return False
+            self._check_at = now + CHECK_INTERVAL
+            return True
 
     def granted(self, resource: str, group: str, url: str, leader: Optional[str], now: float) -> None:
-        """Records the response to an acquire, and routes the lease's group like its resource."""
-        self.responded(url)
+        """Records the leader hint of a grant, and routes the lease's group like its resource."""
         if not self._leaders.get(group) == self._leaders.get(resource, self._default) == (leader or url):
             self.prefer(resource, leader, now)
             self.prefer(group, self.first(resource), now)
@@ -88,24 +135,33 @@ class Nodes:
         """Moves all subjects of a node to the next one, so that only one request waits for its timeout."""
         self.schedule_probe(now)
         with self._lock:
+            self._failed_at[url] = now
             self._suspect_until[url] = now + SUSPECT_FOR
+            successor = self._after(url, self.urls)
             for subject, leader in self._leaders.items():
                 if leader == url:
-                    self._leaders[subject] = self._after(url)
+                    self._leaders[subject] = successor
             if self._default == url:
-                self._default = self._after(url)
+                self._default = successor
 
-    def move_on(self, subject: Optional[str], url: str) -> None:
+    def move_on(self, subject: Optional[str], url: str, untried: Collection[str] = ()) -> None:
         """Moves one subject from ``url`` to the next node, unless it has already moved."""
         with self._lock:
             if subject is None:
                 if self._default == url:
-                    self._default = self._after(url)
+                    self._default = self._after(url, untried)
             elif self._leaders.get(subject, self._default) == url:
-                self._leaders.store(subject, self._after(url))
+                self._leaders.store(subject, self._after(url, untried))
 
-    def _after(self, url: str) -> str:
-        return self.urls[(self.urls.index(url) + 1) % len(self.urls)]
+    def _after(self, url: str, candidates: Collection[str]) -> str:
+        """Returns the next of the healthiest candidates, or the next node if there is no candidate."""
+        start = self.urls.index(url) + 1
+        ring = self.urls[start:] + self.urls[:start]
+        return min(
+            (each for each in ring if each in candidates),
+            key=lambda each: (each in self._unreachable_at, each in self._suspect_until),
+            default=ring[0],
+        )
 
 
 def _address(url: str) -> str:

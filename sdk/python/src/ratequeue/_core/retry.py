@@ -15,7 +15,7 @@ from collections.abc import Generator
 from typing import Callable, NamedTuple, Optional
 
 from ..errors import RateQueueError, Unavailable
-from . import responses
+from . import probes, responses
 from .effects import Flow, Reply, Send, Sleep
 from .nodes import Nodes
 from .wire import NoResponse, Request, Response
@@ -29,7 +29,6 @@ RESPONSE_TIME_MIN = 0.2
 """Shortest timeout of an attempt, unless less time is left. Such a short timeout says nothing about the node."""
 HUNG_AFTER = 0.5
 """Seconds beyond its long poll after which a cancelled attempt marks its node as unresponsive."""
-PROBE_TIMEOUT = 1.0
 DELAY_MIN = 0.1
 DELAY_MAX = 30.0
 """Range of the client's own delays that extend a request's deadline. The maximum keeps its retries within the 60 s for which
@@ -62,15 +61,6 @@ def note_cancelled(nodes: Nodes, send: Send, sent: float, now: float) -> None:
         nodes.unresponsive(send.url, now)
 
 
-def fail_back(nodes: Nodes, clock: Callable[[], float]) -> Flow[None]:
-    """Returns to the first URL whose node is ready."""
-    for url in nodes.urls:
-        reply = yield Send(url, Request("GET", "/readyz"), PROBE_TIMEOUT)
-        if isinstance(reply, Response) and reply.status == 200:
-            nodes.fail_back(url, clock())
-            return
-
-
 def backoff(jitter: Callable[[float, float], float] = random.uniform) -> Generator[float, None, None]:
     """Yields delays that double up to a maximum, each with 50 % jitter."""
     delay = BACKOFF_MIN
@@ -93,12 +83,13 @@ def send(
     attempts: int = 2,
     began: Optional[float] = None,
     first: Optional[FirstAttempt] = None,
+    has_fallback: bool = False,
 ) -> Flow[Response]:
     """Sends a request to one node after another, until one completes it.
 
     ``budget`` is in seconds and excludes the long poll. ``until`` is an absolute deadline, and ``began`` the time at which
     the caller computed it. Raises the error in the response, :class:`PollInterrupted`, or :class:`Unavailable` when time runs
-    out. ``first`` takes the place of the first attempt.
+    out. ``first`` takes the place of the first attempt. With ``has_fallback``, a failed attempt starts a check of all nodes.
     """
     began = due = clock() if began is None else began
     deadline = min(began + request.hold + budget, until)
@@ -137,9 +128,11 @@ def send(
         untried.discard(url)
 
         if isinstance(reply, Response):
-            nodes.responded(url)
+            # A gateway's error is no sign of the node behind it.
+            if reply.status < 500 or not responses.from_gateway(responses.error(reply)):
+                nodes.responded(url, sent, clock())
             if sent >= nodes.failed_back_at:
-                nodes.prefer(request.subject, reply.leader, clock())
+                yield from probes.follow_hint(nodes, request.subject, reply.leader, clock)
             if reply.status < 300:
                 return reply
             failure = reported = responses.error(reply)
@@ -149,7 +142,7 @@ def send(
             if request.hold and responses.from_gateway(failure):
                 raise PollInterrupted(url, clock() - sent)
             connected = True
-            nodes.move_on(request.subject, url)
+            nodes.move_on(request.subject, url, untried)
             nodes.schedule_probe(clock())
         else:
             assert isinstance(reply, NoResponse)
@@ -159,11 +152,14 @@ def send(
             failure = Unavailable(f"{problem}: {reply.reason}", no_effect=reply.unsent)
             if reply.tls_failed:
                 reported = failure
+            nodes.move_on(request.subject, url, untried)
             nodes.unresponsive(url, clock())
             if not reply.unsent:
                 connected = True
                 request = request.without_hold or request
 
+        if has_fallback and failure.code is None:
+            yield from probes.check_all(nodes, clock)
         no_effect = no_effect and failure.no_effect
         too_short = isinstance(reply, NoResponse) and reply.timed_out and timeout <= request.hold + RESPONSE_TIME_MIN
         if last is None or not too_short:

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import AsyncGenerator
 from typing import Any, Callable, Optional, TypeVar
 
-from .._core.effects import Background, Flow, MakeFlow, Park, Reply, Send, Sleep
+from .._core.effects import Background, Flow, MakeFlow, Park, Probe, Reply, Send, Sleep
 from .._core.flows import CLEANUP_TIMEOUT, Core, Release
 from .._core.settings import OnWait, Settings
 from .._core.wire import Response
@@ -28,7 +28,7 @@ from .resolver import Resolver
 from .runner import Runner, Timer
 from .shared import after_fork
 from .streams import Countdown, StreamConnection
-from .threads import ThreadRunner
+from .threads import ThreadRunner, start_probe
 from .timers import in_thread
 
 T = TypeVar("T")
@@ -181,6 +181,8 @@ class AsyncioRunner(Runner):
                 await _park(effect)
             elif isinstance(effect, Background):
                 self.in_background(effect.make)
+            elif isinstance(effect, Probe):
+                start_probe(effect, self.core, self._endpoints)
             elif on_wait is not None:
                 returned = on_wait(effect.position, effect.retry_after)
                 if inspect.isawaitable(returned):

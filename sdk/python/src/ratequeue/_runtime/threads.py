@@ -10,7 +10,7 @@ import time
 from dataclasses import replace
 from typing import Callable, Optional, TypeVar
 
-from .._core.effects import Background, Flow, MakeFlow, Park, Reply, Send, Sleep
+from .._core.effects import Background, Flow, MakeFlow, Park, Probe, Reply, Send, Sleep
 from .._core.flows import CLEANUP_TIMEOUT, Core
 from .._core.log import log
 from .._core.settings import OnWait, Settings
@@ -22,7 +22,7 @@ from .proxied import ProxiedConnection
 from .runner import Runner, Timer
 from .shared import after_fork
 from .sockets import SocketConnection
-from .timers import Timers
+from .timers import Timers, in_thread
 
 T = TypeVar("T")
 LINGER = 0.5
@@ -163,7 +163,7 @@ class ThreadRunner(Runner):
                 make = inbox.get()
 
     def run_until(self, flow: Flow[object], until: float) -> None:
-        """Runs a flow until a deadline. Its background flows become cleanups."""
+        """Runs a flow until a deadline. Its background flows become cleanups, and its probes are dropped."""
         reply: Reply = None
         with contextlib.closing(flow), contextlib.suppress(StopIteration):
             while (left := until - time.monotonic()) > 0:
@@ -197,6 +197,8 @@ class ThreadRunner(Runner):
                 except RuntimeError as error:
                     # A lease that it would have released expires instead.
                     log.warning("a background request was skipped: %s", error)
+            elif isinstance(effect, Probe):
+                start_probe(effect, self.core, self._endpoints)
             elif on_wait is not None:
                 on_wait(effect.position, effect.retry_after)
 
@@ -263,6 +265,27 @@ class ThreadRunner(Runner):
         finally:
             for old in to_close:
                 old.close()
+
+
+def start_probe(probe: Probe, core: Core, endpoints: dict[str, Endpoint]) -> None:
+    """Runs a probe in a daemon thread, so that it depends neither on a free connection nor on an event loop."""
+
+    def run() -> None:
+        reply: Reply = None
+        try:
+            while True:
+                send = probe.flow.send(reply)
+                with contextlib.closing(_connection(core.settings, endpoints, send.url)) as connection:
+                    reply = connection.handle_request(send, core.clock())
+        except StopIteration:
+            pass
+        except Exception:
+            probe.flow.close()
+            log.exception("a probe failed")
+
+    # If no thread can be started, a later request tries again.
+    with contextlib.suppress(RuntimeError):
+        in_thread(run)
 
 
 def _connection(settings: Settings, endpoints: dict[str, Endpoint], url: str) -> transport.Connection:
