@@ -89,6 +89,7 @@ export class Acquisition {
   /** The attempt with which `run` began, until the first poll continues it. */
   #first: Attempt | undefined;
   #mayBeExtended = false;
+  hasFallback = false;
 
   constructor(
     private readonly cluster: Cluster,
@@ -253,7 +254,7 @@ export class Acquisition {
     budgetMs: number,
     deadline: number,
   ): Promise<Reply | PollInterrupted | undefined> {
-    const { signal } = this;
+    const { signal, hasFallback } = this;
     const first = this.#first;
     this.#first = undefined;
     if (!first) signal.throwIfAborted();
@@ -268,7 +269,7 @@ export class Acquisition {
     // The process may have been busy until after the deadline, and the node still needs time to respond.
     const until = Math.max(deadline, started + LAST_POLL_MS);
     try {
-      const options = { first, budgetMs, until, signal, onUncertain, onOverloaded };
+      const options = { first, budgetMs, until, signal, hasFallback, onUncertain, onOverloaded };
       const reply = await this.cluster.call(holdMs ? { ...this.#call, holdMs } : this.#call, options);
       this.#recordServed();
       return reply;

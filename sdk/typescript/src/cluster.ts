@@ -14,6 +14,8 @@ import { randomUUID } from "node:crypto";
 import { Batcher } from "./batch.js";
 import { messageOf, type RateQueueError, Unavailable } from "./errors.js";
 import { Nodes } from "./nodes.js";
+import { Outages } from "./outages.js";
+import { Probes } from "./probes.js";
 import { Recent } from "./recent.js";
 import { errorOf, NOT_ENABLED, OVERLOADED, retryAfterOf } from "./replies.js";
 import type { Settings } from "./settings.js";
@@ -31,8 +33,6 @@ const HUNG_MS = 500;
  * 60 s for which the server retains an idempotency key.
  */
 const DELAY_MS = { min: 100, max: 30_000 };
-const PROBE: Call = { method: "GET", path: "/readyz", subject: "", isDetached: true };
-const PROBE_MS = 2000;
 
 export const RELEASE_BATCH = "/v1/release:batch";
 
@@ -61,6 +61,8 @@ export interface RetryOptions {
   signal?: Signal | undefined;
   /** Lets the process exit between attempts. */
   detached?: boolean;
+  /** Makes a failed attempt start a check of all nodes, which the outage mode needs. */
+  hasFallback?: boolean;
   /** Called for each failed attempt that may have taken effect. */
   onUncertain?: () => void;
   /** Called with the delay that a `too-many-requests` asks for. */
@@ -79,6 +81,8 @@ export class PollInterrupted extends Error {
 
 export class Cluster {
   readonly nodes: Nodes;
+  readonly probes: Probes;
+  readonly outages: Outages;
   /** The time at which a node last decided an acquire, by resource or pool. */
   readonly servedAt = new Recent<number>();
   readonly #transport: Transport;
@@ -90,6 +94,8 @@ export class Cluster {
   constructor(readonly settings: Settings) {
     this.nodes = new Nodes(settings.urls);
     this.#transport = new Transport(settings);
+    this.probes = new Probes(this.nodes, this.#transport, this.#closed);
+    this.outages = new Outages(this.nodes);
     this.#batcher = new Batcher(this.#transport, this.#closed);
   }
 
@@ -123,6 +129,7 @@ export class Cluster {
       if ("failure" in reply) {
         if (holdMs && reply.failure === "broken") throw new PollInterrupted(url, now() - sentAt);
         error = connectionError(url, reply);
+        this.nodes.skip(call.subject, url, failures.untried);
         this.nodes.silent(url);
         // The lease may be granted by now, which the next node reports at once without a long poll.
         if (holdMs && !error.noEffect) call = { ...call, holdMs: 0 };
@@ -133,8 +140,9 @@ export class Cluster {
         if (!(rejection instanceof Unavailable)) throw rejection;
         if (holdMs && rejection.code === undefined) throw new PollInterrupted(url, now() - sentAt);
         error = rejection;
-        this.nodes.skip(call.subject, url);
+        this.nodes.skip(call.subject, url, failures.untried);
       }
+      if (options.hasFallback && error.code === undefined) this.probes.checkAll();
       if (!error.noEffect) options.onUncertain?.();
       const rushed =
         "failure" in reply && reply.failure === "timeout" && timeoutMs <= holdMs + ATTEMPT_MS.fair;
@@ -185,19 +193,12 @@ export class Cluster {
 
   /** Learns the leader from a response, and logs its warnings. */
   recordReply({ subject }: Call, reply: Reply): void {
-    this.nodes.responded(reply.url);
+    // A gateway's error is no sign of the node behind it.
+    if (reply.status < 500 || errorOf(reply).code !== undefined)
+      this.nodes.responded(reply.url, reply.sentAt);
     this.nodes.prefer(subject, reply.leader, reply.sentAt);
     if (reply.status < 300) this.logWarnings(reply.body);
-    // Only the closing of the client rejects a probe.
-    if (this.nodes.claimProbe()) this.#failBack().catch(() => {});
-  }
-
-  /** Returns to the first URL whose node is ready. No request waits for that. */
-  async #failBack(): Promise<void> {
-    for (const url of this.nodes.urls) {
-      const reply = await this.#transport.send(url, PROBE, PROBE_MS, this.#closed);
-      if ("status" in reply && reply.status === 200) return this.nodes.failBack(url);
-    }
+    this.probes.afterReply(reply.leader);
   }
 
   logWarnings(body: unknown): void {
@@ -245,7 +246,7 @@ export function attemptMs(leftMs: number, share = 1 / 2): number {
 /** The failed attempts of one request. */
 class Failures {
   readonly #began = now();
-  readonly #untried: Set<string>;
+  readonly untried: Set<string>;
   #backoffMs = BACKOFF_MS.min;
   #noEffect = true;
   #last: Unavailable | undefined;
@@ -253,7 +254,7 @@ class Failures {
   #lastFromNode: Unavailable | undefined;
 
   constructor(urls: readonly string[]) {
-    this.#untried = new Set(urls);
+    this.untried = new Set(urls);
   }
 
   /** True if nodes are responding, and no attempt can have taken effect. */
@@ -263,11 +264,11 @@ class Failures {
 
   /** Records a failure and returns the backoff. A `rushed` attempt had too little time to mean much. */
   add(url: string, error: Unavailable, rushed: boolean): number {
-    this.#untried.delete(url);
+    this.untried.delete(url);
     this.#noEffect &&= error.noEffect;
     if (!rushed || !this.#last) this.#last = error;
     if (error.status !== undefined) this.#lastFromNode = error;
-    if (error.noEffect && this.#untried.size > 0 && error.code !== OVERLOADED) return 0;
+    if (error.noEffect && this.untried.size > 0 && error.code !== OVERLOADED) return 0;
     const backoffMs = this.#backoffMs * (0.5 + Math.random());
     this.#backoffMs = Math.min(this.#backoffMs * 2, BACKOFF_MS.max);
     return backoffMs;

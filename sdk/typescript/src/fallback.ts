@@ -5,6 +5,7 @@ import type { Cluster } from "./cluster.js";
 import { OPEN_QUOTA } from "./data.generated.js";
 import { Rejected, Unavailable, WaitTimeout } from "./errors.js";
 import { LocalLimiter } from "./local.js";
+import type { Outage } from "./outages.js";
 import { Recent } from "./recent.js";
 import { ResourceCache } from "./resource-cache.js";
 import { now, sleep } from "./time.js";
@@ -12,15 +13,12 @@ import type { Limit, Load, OnUnavailable, Resource, Stats } from "./types.js";
 
 /** The fallback applies after this long without a response. */
 const FALLBACK_AFTER_MS = 3000;
-/** It then applies immediately to all acquires of the resource for this long. */
-const DOWN_MS = 5000;
 
 type Choice = Exclude<OnUnavailable, "deny">;
 type Local = Exclude<Choice, "allow">;
 type Release = (used: Load | undefined) => void;
 
 export class Fallback {
-  readonly #outages = new Recent<{ until: number; error: Unavailable }>();
   readonly #limiters = new Recent<LocalLimiter>();
   readonly #stats: ResourceCache<Stats>;
 
@@ -39,9 +37,11 @@ export class Fallback {
     localLoad = acquisition.load,
   ): Promise<Grant> {
     const { name } = acquisition;
+    const { outages, probes } = this.cluster;
+    acquisition.hasFallback = true;
     for (;;) {
-      let outage = this.#outages.get(name);
-      if (!outage || now() >= outage.until) {
+      let outage = outages.of(name);
+      if (!outage) {
         try {
           // Short polls notice a hung node sooner.
           const grant = await acquisition.run(Math.min(patienceMs, FALLBACK_AFTER_MS), HOLD_MS.min);
@@ -49,14 +49,13 @@ export class Fallback {
           return grant;
         } catch (error) {
           if (!(error instanceof Unavailable)) throw error;
-          if (now() >= (this.#outages.get(name)?.until ?? 0)) {
-            const mode = choice === "allow" ? "without limits" : "with local limits";
-            this.cluster.warn(`the cluster is unavailable, so ${name} continues ${mode}: ${error.message}`);
-          }
-          outage = { until: now() + DOWN_MS, error };
-          this.#outages.set(name, outage);
+          const isFirst = !outages.of(name);
+          outage = outages.record(name, error);
+          if (isFirst) this.#warn(name, choice, error);
         }
       }
+      // The first node that responds ends the outage for the other resources.
+      if (outages.total) probes.checkAll();
 
       const { resources, lane, key, began } = acquisition;
       const local =
@@ -70,6 +69,14 @@ export class Fallback {
         return { view, validUntil: Infinity, releaseLocal };
       }
     }
+  }
+
+  #warn(name: string, choice: Choice, { message }: Unavailable): void {
+    const mode = choice === "allow" ? "without limits" : "with local limits";
+    const scope = this.cluster.outages.total
+      ? " No node is reachable, so other resources use their outage mode too."
+      : "";
+    this.cluster.warn(`the cluster is unavailable, so ${name} continues ${mode}: ${message}${scope}`);
   }
 
   async #refresh(resource: string): Promise<void> {
@@ -103,7 +110,7 @@ export class Fallback {
     { name, resources, began, timeoutMs, signal }: Acquisition,
     load: Load,
     choice: Local,
-    outage: { until: number; error: Unavailable },
+    outage: Outage,
   ): Promise<{ resource: string; releaseLocal: Release } | undefined> {
     const deny = (why: string) => new Unavailable(`${name}: ${why}. ${outage.error.message}`, outage.error);
     const known = resources.flatMap((resource) => this.#share(resource, choice) ?? []);

@@ -43,10 +43,10 @@ export class ResourceCache<View = ResourceView> {
     if (entry) entry.freshUntil = 0;
   }
 
-  /** Reads a definition unless it is fresh. Concurrent calls share one request. Never rejects. */
+  /** Reads a definition unless it is fresh or all nodes are down. Concurrent calls share a request. Never rejects. */
   async refresh(name: string): Promise<void> {
     const entry = this.#entries.get(name) ?? { freshUntil: 0 };
-    if (now() < entry.freshUntil) return;
+    if (now() < entry.freshUntil || this.cluster.outages.total) return;
     this.#entries.set(name, entry);
     entry.reading ??= this.#read(name, entry);
     await entry.reading;

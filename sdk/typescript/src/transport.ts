@@ -14,8 +14,8 @@ import { countdown, now, onAbort, type Signal } from "./time.js";
 
 /** Long polls per client. Further waiters poll at intervals, so they need no socket of their own. */
 export const LONG_POLLS_MAX = 128;
-/** Sockets per node. Urgent requests have their own pool, so new acquires cannot delay them. */
-const SOCKETS_MAX = { poll: LONG_POLLS_MAX, urgent: 32, other: 32 };
+/** Sockets per node. Urgent requests and probes have their own pools, so new acquires cannot delay them. */
+const SOCKETS_MAX = { poll: LONG_POLLS_MAX, urgent: 32, other: 32, probe: 32 };
 const RESPONSE_BYTES_MAX = 64 << 20;
 const IDLE_MS = 30_000;
 
@@ -33,8 +33,8 @@ export interface Call {
   holdMs?: number;
   /** True if the request ends a lease, or keeps a lease or a queue position alive. */
   isUrgent?: boolean | undefined;
-  /** True if the process may exit during the request. */
-  isDetached?: boolean;
+  /** True for a probe, during which the process may exit. */
+  isProbe?: boolean;
   /** Set if the request can be an item of a batch. */
   batch?:
     | {
@@ -152,7 +152,7 @@ export class Transport {
       if (sentAt - pool.usedAt > IDLE_MS) pool.closeIdle();
       pool.usedAt = sentAt;
       const request = this.#start(pool, call);
-      if (call.isDetached) request.on("socket", (socket) => socket.unref());
+      if (call.isProbe) request.on("socket", (socket) => socket.unref());
       const finish = (result: Reply | NoReply) => {
         cancel();
         unsubscribe();
@@ -226,7 +226,7 @@ export class Transport {
   }
 
   #pool(url: string, call: Call): Pool {
-    const kind = call.holdMs ? "poll" : call.isUrgent ? "urgent" : "other";
+    const kind = call.holdMs ? "poll" : call.isUrgent ? "urgent" : call.isProbe ? "probe" : "other";
     const name = `${kind} ${url}`;
     const pool = this.#pools.get(name) ?? new Pool(url, SOCKETS_MAX[kind]);
     this.#pools.set(name, pool);

@@ -1,0 +1,67 @@
+/**
+ * The probes of nodes, which no request waits for. Requests start them, so an idle client sends none.
+ *
+ * `/readyz` decides whether the client returns to a node. `/healthz` decides whether a node is
+ * reachable at all. The timeout of an acquire cannot show that, because a healthy node is silent too
+ * while it waits for a lost region.
+ */
+
+import type { Nodes } from "./nodes.js";
+import { now, type Signal } from "./time.js";
+import type { Transport } from "./transport.js";
+
+/** A health check must end between an acquire's first timeout and its fallback. */
+const TIMEOUT_MS = { "/readyz": 2000, "/healthz": 1000 };
+
+export class Probes {
+  constructor(
+    private readonly nodes: Nodes,
+    private readonly transport: Transport,
+    private readonly closed: Signal,
+  ) {}
+
+  /** Starts the probes that are due after a response that names this leader. */
+  afterReply(leader: string | undefined): void {
+    const suspect = this.nodes.claimSuspect(leader);
+    if (suspect) void this.#checkReady(suspect);
+    if (this.nodes.claimProbe()) void this.#failBack();
+  }
+
+  /** Starts to check which nodes are reachable, unless that was done recently. */
+  checkAll(): void {
+    if (this.nodes.claimCheck()) for (const url of this.nodes.urls) void this.#checkReachable(url);
+  }
+
+  /** Returns to the first URL whose node is ready. */
+  async #failBack(): Promise<void> {
+    for (const url of this.nodes.urls) {
+      if ((await this.#checkReady(url)) === 200) return this.nodes.failBack(url);
+    }
+  }
+
+  async #checkReady(url: string): Promise<number | undefined> {
+    const sentAt = now();
+    const status = await this.#status(url, "/readyz");
+    if (passes(status)) this.nodes.responded(url, sentAt);
+    return status;
+  }
+
+  async #checkReachable(url: string): Promise<void> {
+    const sentAt = now();
+    if (passes(await this.#status(url, "/healthz"))) this.nodes.reachable(url);
+    else this.nodes.unreachable(url, sentAt);
+  }
+
+  /** Sends a probe on a new connection, because a node may serve its old ones and accept no more. */
+  async #status(url: string, path: keyof typeof TIMEOUT_MS): Promise<number | undefined> {
+    const call = { method: "GET", path, subject: "", headers: { connection: "close" }, isProbe: true };
+    // Only the closing of the client rejects a probe.
+    const reply = await this.transport.send(url, call, TIMEOUT_MS[path], this.closed).catch(() => undefined);
+    return reply && "status" in reply ? reply.status : undefined;
+  }
+}
+
+/** A 4xx passes, because a gateway may hide the path. */
+function passes(status: number | undefined): boolean {
+  return status !== undefined && status < 500;
+}
