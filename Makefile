@@ -147,6 +147,9 @@ test-sim: ## Test the chaos checker, and run a few simulations
 	scripts/sim/run --binary target/debug/ratequeue
 	scripts/sim/run --scenario steps --seeds 1 --twice --binary target/debug/ratequeue
 	scripts/distance/sweep.py --seeds 4 --binary target/debug/ratequeue
+	cd scripts && python3 -m unittest availability.test_checks
+	sdk/python/install.sh
+	scripts/availability/sweep.py --seed 2 3 48
 
 lint-dependencies: ## Check the licenses and sources of the dependencies
 	scripts/check/deny.sh
@@ -196,7 +199,7 @@ test-release: setup-system ## Test the packages, the npm tarball on Node.js, Den
 ##@ Tier 4: long runs
 
 # .github/workflows/nightly.yml runs each of these targets as a job.
-NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace test-distance billing sim fuzz members chaos-night mutants
+NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace test-distance test-availability billing sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -252,6 +255,16 @@ test-pace: setup-test ## Run the pace beside no limiter, against SEEDS=500 simul
 
 test-distance: debug-build ## Run SEEDS=200 simulated workloads across distant regions, beside their round trips
 	scripts/distance/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),200) --binary target/debug/ratequeue
+
+# Builds release 0.5.0, as test-upgrade does, and prints the path of its binary.
+BASELINE = PYTHONPATH=scripts/members python3 -B -c 'import upgrade; print(upgrade.build("63cc6bdd"))' | tail -n 1
+
+# The five real seeds are one of each row. They use the debug build, so that the baseline needs as much CPU time.
+test-availability: debug-build release-build ## Simulate SEEDS=100 lasting faults, and run five on real processes (needs root)
+	sdk/python/install.sh
+	baseline=$$($(BASELINE)); status=0; \
+	  scripts/availability/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),100) --binary target/release/ratequeue --baseline "$$baseline" || status=1; \
+	  scripts/availability/sweep.py --real --seed 8 2 3 14 5 --baseline "$$baseline" && exit $$status
 
 billing: debug-build ## Compare the bill with a provider's ledger, under every ending and fault: SEEDS=20
 	sdk/python/install.sh
