@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Barrier;
 use tokio::time::{sleep, timeout};
 
-use super::fake::{Request, bind_port, listen, problem, serve};
+use super::fake::{Log, Request, bind_port, listen, problem, serve};
 
 fn lease(resource: &str) -> Value {
     json!({"id": "g.1", "resource": resource, "state": "held"})
@@ -55,6 +55,39 @@ async fn dead_idle_connections_cost_one_attempt() {
     client.lease("g.1").await.unwrap();
     // After one dead connection, the client must open a new one instead of trying the other 31.
     assert_eq!(reused.load(SeqCst), 1);
+}
+
+#[tokio::test]
+async fn a_silent_leader_is_avoided_until_it_is_ready() {
+    let ((leader_socket, leader), (follower_socket, follower)) = (bind_port(), bind_port());
+    let client =
+        Client::new(&format!("{leader},{follower}"), None, Duration::from_secs(1)).unwrap();
+    // The leader ignores two requests, and then recovers.
+    let ignored = Log::default();
+    for (socket, name) in [(leader_socket, "leader"), (follower_socket, "follower")] {
+        let shared = (leader.clone(), Arc::clone(&ignored));
+        listen(socket, move |stream| {
+            let (mut stream, (leader, ignored)) = (BufReader::new(stream), shared.clone());
+            async move {
+                while let Some(request) = Request::read(&mut stream).await? {
+                    if name == "leader" && ignored.lock().len() < 2 {
+                        ignored.lock().push(request);
+                    } else {
+                        respond(&mut stream, &leader, lease(name)).await?;
+                    }
+                }
+                Ok(())
+            }
+        });
+    }
+    let returns = async {
+        while client.lease("g.1").await.unwrap().resource != "leader" {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(Duration::from_secs(8), returns).await.unwrap();
+    let paths: Vec<_> = ignored.lock().iter().map(|request| request.path.clone()).collect();
+    assert_eq!(paths, ["/v1/leases/g.1", "/readyz"]);
 }
 
 #[tokio::test]

@@ -17,7 +17,6 @@ use crate::header;
 
 /// A node that has not responded this long after the end of a long poll counts as hung.
 const HUNG_AFTER: Duration = Duration::from_millis(500);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A request, identical in every attempt.
 #[derive(Debug)]
@@ -235,18 +234,6 @@ impl Client {
         outcome
     }
 
-    /// Returns to the first node that is ready. A probe finds it, so that no request waits for a node
-    /// that still hangs.
-    async fn fail_back(self) {
-        for (at, url) in self.nodes.urls().iter().enumerate() {
-            let probe = self.connector.get().1.get(format!("{url}/readyz")).timeout(PROBE_TIMEOUT);
-            // A gateway may hide that path.
-            if probe.send().await.is_ok_and(|response| !response.status().is_server_error()) {
-                return self.nodes.fail_back(at);
-            }
-        }
-    }
-
     /// Sends a request without batching.
     pub(super) async fn exchange(
         &self,
@@ -276,13 +263,17 @@ impl Client {
         let status = response.status();
         let body = response.bytes().await.map_err(lost)?.to_vec();
 
-        self.nodes.mark_up(url);
+        let outcome = outcome(url, status, body, sent);
+        // A gateway's error is no sign of the node behind it.
+        if !matches!(outcome, Err(AttemptError { cause: Cause::Gateway, .. })) {
+            self.nodes.mark_up(url, sent);
+        }
         if let (Some(leader), Some(subject)) = (leader, &call.subject)
             && !self.nodes.is_outdated(sent)
         {
-            self.nodes.prefer(subject, &leader);
+            self.follow_hint(subject, &leader);
         }
-        outcome(url, status, body, sent)
+        outcome
     }
 
     /// Sends a request with the API key. If the key or the node's certificate is rejected and the

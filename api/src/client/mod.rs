@@ -43,6 +43,7 @@ mod events;
 mod held;
 mod keys;
 mod nodes;
+mod probes;
 mod read;
 mod report;
 mod request;

@@ -1,19 +1,27 @@
 //! Node selection: leader hints and failure tracking.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Mutex;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 /// Maximum number of cached leader hints. An eviction costs one forwarded request.
 const SUBJECTS_MAX: usize = 1_024;
-/// How long leader hints that name an unresponsive node are ignored.
-const SUSPECT_FOR: Duration = Duration::from_secs(2);
+/// A suspect node is probed this often while responses name it as the leader.
+const SUSPECT_PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// The shortest time between two checks of all nodes.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a failed health check counts as evidence of an outage.
+const CHECK_VALID_FOR: Duration = Duration::from_secs(5);
 /// After a failover, the earlier URLs are probed this often. They may be in a nearer region.
 const FAILBACK_AFTER: Duration = Duration::from_secs(20);
 
 /// The nodes of a cluster. A *subject* is a resource or the group of a lease. Subjects may have
 /// leaders in different regions, so each has its own hint. Without a hint a request goes to the
 /// default node, since any node can serve any request.
+///
+/// A node that fails to respond is *suspect* until it responds to a later request or is ready. It
+/// gets a request only after the other nodes have failed. A node that also fails a health check is
+/// *unreachable*, and comes last.
 #[derive(Debug)]
 pub(super) struct Nodes {
     urls: Vec<String>,
@@ -27,12 +35,23 @@ struct State {
     leaders: BTreeMap<String, usize>,
     /// Subjects in insertion order, for eviction.
     order: VecDeque<String>,
-    /// Unresponsive nodes, and until when they are avoided.
-    suspect: BTreeMap<usize, Instant>,
+    suspect: BTreeMap<usize, Suspect>,
+    /// The time of each node's last response.
+    reached: BTreeMap<usize, Instant>,
+    /// The time of each unreachable node's last health check.
+    unreachable: BTreeMap<usize, Instant>,
+    /// The earliest time for the next check of all nodes.
+    check_at: Option<Instant>,
     /// The time of the next probe, from a failover until the first URL works again.
     failback_at: Option<Instant>,
     /// The time of the last failback.
     failed_back: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Suspect {
+    failed_at: Instant,
+    probe_at: Instant,
 }
 
 /// Returns the subject of a path: a resource name, a lease's group, or nothing.
@@ -82,31 +101,95 @@ impl Nodes {
         self.urls.get(at).cloned().unwrap_or_default()
     }
 
-    /// Records a leader hint, unless the node is unknown or recently unresponsive. The scheme is
-    /// ignored, because during a migration to TLS a leader may advertise `https` and be reached by
-    /// `http`.
-    pub fn prefer(&self, subject: &str, leader: &str) {
+    /// Returns the index of a leader. The scheme is ignored, because during a migration to TLS a
+    /// leader may advertise `https` and be reached by `http`.
+    fn find_leader(&self, leader: &str) -> Option<usize> {
         let leader = authority(leader);
-        let at = self.urls.iter().position(|url| authority(url) == leader);
-        if let (Some(at), Ok(mut state)) = (at, self.state.lock())
-            && state.suspect.get(&at).is_none_or(|until| Instant::now() >= *until)
+        self.urls.iter().position(|url| authority(url) == leader)
+    }
+
+    /// Returns the index of a node, and the locked state.
+    fn lock_for(&self, url: &str) -> Option<(usize, MutexGuard<'_, State>)> {
+        Some((self.urls.iter().position(|other| other == url)?, self.state.lock().ok()?))
+    }
+
+    /// Records a leader hint, unless the node is unknown or suspect.
+    pub fn prefer(&self, subject: &str, leader: &str) {
+        if let (Some(at), Ok(mut state)) = (self.find_leader(leader), self.state.lock())
+            && !state.suspect.contains_key(&at)
         {
             state.keep(subject, at);
         }
     }
 
-    pub fn mark_up(&self, url: &str) {
-        let at = self.urls.iter().position(|other| other == url);
-        if let (Some(at), Ok(mut state)) = (at, self.state.lock()) {
+    /// Returns the URL of a leader if it is suspect and its probe is due, and then schedules the
+    /// next probe.
+    pub fn take_suspect(&self, leader: &str, now: Instant) -> Option<String> {
+        let (at, mut state) = (self.find_leader(leader)?, self.state.lock().ok()?);
+        let suspect = state.suspect.get_mut(&at).filter(|suspect| suspect.probe_at <= now)?;
+        suspect.probe_at = now + SUSPECT_PROBE_INTERVAL;
+        self.urls.get(at).cloned()
+    }
+
+    /// Returns true if all nodes may be checked again.
+    pub fn take_check(&self, now: Instant) -> bool {
+        let Ok(mut state) = self.state.lock() else { return false };
+        let is_due = state.check_at <= Some(now);
+        if is_due {
+            state.check_at = Some(now + CHECK_INTERVAL);
+        }
+        is_due
+    }
+
+    /// Records a response. Only a request that was sent after the node's last failure shows a
+    /// recovery.
+    pub fn mark_up(&self, url: &str, sent: Instant) {
+        let Some((at, mut state)) = self.lock_for(url) else { return };
+        state.reach(at);
+        if state.suspect.get(&at).is_some_and(|suspect| suspect.failed_at <= sent) {
             state.suspect.remove(&at);
         }
     }
 
+    /// Records a health check. A failure is ignored if the node has responded to another request
+    /// meanwhile.
+    pub fn record_check(&self, url: &str, sent: Instant, has_passed: bool) {
+        let Some((at, mut state)) = self.lock_for(url) else { return };
+        if has_passed {
+            state.reach(at);
+        } else if state.reached.get(&at) < Some(&sent) {
+            state.unreachable.insert(at, Instant::now());
+            drop(state);
+            self.silent(url);
+        }
+    }
+
+    pub fn are_all_unreachable(&self) -> bool {
+        self.state.lock().is_ok_and(|state| {
+            let recent = state.unreachable.values().filter(|at| at.elapsed() < CHECK_VALID_FOR);
+            recent.count() == self.urls.len()
+        })
+    }
+
+    /// Returns the next of the healthiest untried nodes, or the next node if all have been tried.
+    fn after(&self, state: &State, at: usize, tried: &BTreeSet<String>) -> usize {
+        let ring = self.urls.iter().enumerate().cycle().skip(at + 1).take(self.urls.len());
+        ring.filter_map(|(each, url)| (!tried.contains(url)).then_some(each))
+            .min_by_key(|each| {
+                (state.unreachable.contains_key(each), state.suspect.contains_key(each))
+            })
+            .unwrap_or((at + 1) % self.urls.len().max(1))
+    }
+
     /// Prefers the node after `url`, unless a hint has already named another.
     pub fn try_next(&self, subject: Option<&str>, url: &str) {
-        let Ok(mut state) = self.state.lock() else { return };
-        let Some(at) = self.urls.iter().position(|other| other == url) else { return };
-        let next = (at + 1) % self.urls.len().max(1);
+        self.try_untried(subject, url, &self.urls.iter().cloned().collect());
+    }
+
+    /// Like [`Nodes::try_next`], but takes the healthiest untried node while there is one.
+    pub fn try_untried(&self, subject: Option<&str>, url: &str, tried: &BTreeSet<String>) {
+        let Some((at, mut state)) = self.lock_for(url) else { return };
+        let next = self.after(&state, at, tried);
         if state.at(subject) != at {
             return;
         }
@@ -120,11 +203,13 @@ impl Nodes {
     /// Marks a node as unresponsive and moves all its subjects to the next one, so that only one
     /// request pays for the discovery.
     pub fn silent(&self, url: &str) {
-        let Ok(mut state) = self.state.lock() else { return };
-        let Some(at) = self.urls.iter().position(|other| other == url) else { return };
-        let next = (at + 1) % self.urls.len().max(1);
-        state.suspect.insert(at, Instant::now() + SUSPECT_FOR);
-        state.failback_at.get_or_insert(Instant::now() + FAILBACK_AFTER);
+        let Some((at, mut state)) = self.lock_for(url) else { return };
+        let now = Instant::now();
+        state
+            .suspect
+            .insert(at, Suspect { failed_at: now, probe_at: now + SUSPECT_PROBE_INTERVAL });
+        state.failback_at.get_or_insert(now + FAILBACK_AFTER);
+        let next = self.after(&state, at, &BTreeSet::new());
         state
             .leaders
             .values_mut()
@@ -160,6 +245,11 @@ impl Nodes {
 }
 
 impl State {
+    fn reach(&mut self, at: usize) {
+        self.reached.insert(at, Instant::now());
+        self.unreachable.remove(&at);
+    }
+
     fn at(&self, subject: Option<&str>) -> usize {
         subject.and_then(|subject| self.leaders.get(subject)).copied().unwrap_or(self.default)
     }
@@ -220,7 +310,7 @@ mod tests {
         nodes.silent("http://a");
         nodes.prefer("resource x", "http://a");
         assert_eq!(nodes.first(Some("resource x")), "http://b");
-        nodes.mark_up("http://a");
+        nodes.mark_up("http://a", Instant::now());
         nodes.prefer("resource x", "http://a");
         assert_eq!(nodes.first(Some("resource x")), "http://a");
     }

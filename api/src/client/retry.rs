@@ -197,8 +197,11 @@ impl Retries {
         let subject = call.subject.as_deref();
         match node {
             RetryTarget::Same => self.backoff = Backoff(BACKOFF_MIN),
-            RetryTarget::Other => client.nodes.try_next(subject, url),
-            RetryTarget::Silent => client.nodes.silent(url),
+            RetryTarget::Other => client.nodes.try_untried(subject, url, &self.tried),
+            RetryTarget::Silent => {
+                client.nodes.try_untried(subject, url, &self.tried);
+                client.nodes.silent(url);
+            }
         }
 
         let left = self.give_up_at().saturating_duration_since(Instant::now());
