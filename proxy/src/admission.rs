@@ -10,6 +10,7 @@ use ratequeue_api::lease::{AcquireRequest, Load};
 use tokio::sync::Notify;
 
 use crate::args::OnUnavailable;
+use crate::cold_start::Creator;
 use crate::local::{Decision, Grant};
 use crate::options::Options;
 use crate::provider::maximum;
@@ -24,6 +25,8 @@ const DENY_TIMING: (Duration, Duration) = (Duration::from_secs(5), Duration::fro
 const FALLBACK_TIMING: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
 /// Once the fallback applies, it does so immediately for this long.
 const DOWN: Duration = Duration::from_secs(5);
+/// With a fallback, a response that is overdue by this much starts a health check of all nodes.
+const CHECK_AFTER: Duration = Duration::from_millis(500);
 /// Acquires that are repeated with a smaller estimate.
 const CAPPED_RETRIES_MAX: usize = 3;
 
@@ -52,7 +55,7 @@ pub async fn admit(
     options: &Options,
 ) -> Result<Option<(Permit, Loads)>, Rejection> {
     let may_skip = request.is_limited_separately && proxy.args.resource.contains(MODEL);
-    let _creator = if may_skip { Box::pin(resource.warm_up(&proxy.client)).await } else { None };
+    let _creator = if may_skip { warm_up(proxy, resource).await } else { None };
     if !(may_skip && resource.definition().has_only_provider_quotas()) {
         return admit_maximum(proxy, resource, request, options).await.map(Some);
     }
@@ -74,7 +77,7 @@ async fn admit_maximum(
 ) -> Result<(Permit, Loads), Rejection> {
     let maximum = maximum::of(request);
     let may_reserve = maximum > resource.estimate(request).output;
-    let _creator = if may_reserve { Box::pin(resource.warm_up(&proxy.client)).await } else { None };
+    let _creator = if may_reserve { warm_up(proxy, resource).await } else { None };
 
     let (began, estimate) = (Instant::now(), resource.estimate(request));
     let reserved = maximum::reserve(estimate, maximum, &resource.definition());
@@ -129,8 +132,11 @@ async fn admit_load(
 ) -> Result<Permit, Rejection> {
     let choice = proxy.args.on_unavailable;
     loop {
-        let known = resource.down_until.lock().filter(|until| Instant::now() < *until);
-        let down_until = if let Some(until) = known {
+        if all_down_until(proxy).is_some() {
+            // The first node that responds ends the outage for the other resources.
+            proxy.client.check_nodes();
+        }
+        let down_until = if let Some(until) = down_until(proxy, resource) {
             until
         } else {
             let wait = proxy.args.wait.saturating_sub(began.elapsed());
@@ -144,7 +150,7 @@ async fn admit_load(
             request.lane.clone_from(&place.lane);
             match acquire(proxy, &resource.name, request).await {
                 Err(error) if error.is_unavailable() && choice != OnUnavailable::Deny => {
-                    mark_down(resource, &error)
+                    mark_down(proxy, resource, &error)
                 }
                 result => return result.map(|held| Permit::Lease(held.into())),
             }
@@ -160,11 +166,38 @@ async fn admit_load(
     }
 }
 
-fn mark_down(resource: &Resource, error: &Rejection) -> Instant {
-    let now = Instant::now();
-    if resource.down_until.lock().replace(now + DOWN).is_none_or(|until| until <= now) {
+/// Waits for a definition that has never been read, unless no node could return it.
+async fn warm_up(proxy: &Proxy, resource: &Resource) -> Option<Creator> {
+    if all_down_until(proxy).is_some() {
+        return None;
+    }
+    Box::pin(resource.warm_up(&proxy.client)).await
+}
+
+/// Returns the end of the current outage of all resources: an acquire has failed, and so have the
+/// health checks of all nodes.
+fn all_down_until(proxy: &Proxy) -> Option<Instant> {
+    proxy.down_until.lock().filter(|until| Instant::now() < *until && proxy.client.is_unreachable())
+}
+
+/// Returns the end of the current outage of a resource.
+fn down_until(proxy: &Proxy, resource: &Resource) -> Option<Instant> {
+    all_down_until(proxy)
+        .or_else(|| resource.down_until.lock().filter(|until| Instant::now() < *until))
+}
+
+fn mark_down(proxy: &Proxy, resource: &Resource, error: &Rejection) -> Instant {
+    let (now, all_resources) = (Instant::now(), proxy.client.is_unreachable());
+    let of_any = proxy.down_until.lock().replace(now + DOWN);
+    let of_resource = resource.down_until.lock().replace(now + DOWN);
+    let previous = if all_resources { of_any } else { of_resource };
+    if previous.is_none_or(|until| until <= now) {
         let (resource, cause) = (&resource.name, &error.message);
-        tracing::warn!(resource, "the cluster is unavailable, using the fallback: {cause}");
+        tracing::warn!(
+            resource,
+            all_resources,
+            "the cluster is unavailable, using the fallback: {cause}"
+        );
     }
     now + DOWN
 }
@@ -184,9 +217,21 @@ async fn acquire(
     let progress = Notify::new();
     let silence = async {
         // With `deny` the client's own timeout comes first, and has the better message.
-        let mut limit = if is_deny { hold + patience } else { patience };
-        while tokio::time::timeout(limit, progress.notified()).await.is_ok() {
-            limit = hold + patience;
+        let mut due = if is_deny { hold } else { Duration::ZERO };
+        loop {
+            let overdue = async {
+                tokio::time::sleep(due + CHECK_AFTER).await;
+                if !is_deny {
+                    proxy.client.check_nodes();
+                }
+                tokio::time::sleep(patience.saturating_sub(CHECK_AFTER)).await;
+            };
+            tokio::select! {
+                biased;
+                () = progress.notified() => {}
+                () = overdue => return,
+            }
+            due = hold;
         }
     };
     tokio::select! {

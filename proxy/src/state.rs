@@ -33,6 +33,8 @@ pub struct Proxy {
     pub acquirer: Client,
     pub upstream: Upstream,
     pub resources: Resources,
+    /// The latest `down_until` of any resource. It applies to all while no node is reachable.
+    pub down_until: Mutex<Option<Instant>>,
     pub metrics: Metrics,
     pub buffer: Buffer,
     pub parsers: Arc<Semaphore>,
@@ -64,6 +66,7 @@ impl Proxy {
             acquirer: acquirer.map_err(|error| Error::Start(error.to_string()))?,
             upstream: Upstream::new(&args)?,
             resources: Resources::default(),
+            down_until: Mutex::default(),
             metrics: Metrics::new().map_err(|error| Error::Start(error.to_string()))?,
             buffer: Buffer::new(args.max_buffered, args.max_body),
             parsers: Semaphore::new(PARSERS).into(),

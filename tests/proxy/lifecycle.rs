@@ -1,6 +1,10 @@
 //! Start-up, shutdown, and an unavailable cluster.
 
-use super::setup::{DEAD_URL, Setup, USAGE, Upstream, assert_rejected, send};
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+
+use super::setup::{DEAD_URL, ProxyProcess, Setup, USAGE, Upstream, assert_rejected, send};
 use crate::harness::run;
 
 #[tokio::test]
@@ -71,6 +75,43 @@ async fn the_allow_fallback_forwards_requests_while_the_node_is_down() {
     let _both_despite_one_slot = (setup.stream("").await, setup.stream("").await);
     setup.proxy.wait_for_metric("forwarded_total{lease=\"degraded\"} 2").await;
     assert_eq!(setup.proxy.log().matches("using the fallback").count(), 1);
+}
+
+#[tokio::test]
+async fn the_fallback_applies_to_all_resources_while_no_node_responds() {
+    let setup = Setup::start(&["--on-unavailable", "allow"]).await;
+    setup.node.signal(Signal::STOP);
+    setup.exchange(200, "", USAGE).await;
+
+    let began = Instant::now();
+    let _other = send(setup.proxy.chat().body(r#"{"model": "other", "max_tokens": 500}"#));
+    setup.upstream.next().await;
+    assert!(began.elapsed() < Duration::from_secs(1));
+    assert_eq!(setup.proxy.log().matches("using the fallback").count(), 1);
+}
+
+#[tokio::test]
+async fn a_node_that_waits_for_a_lost_region_keeps_other_resources_limited() {
+    let (node, upstream) = (Upstream::start().await, Upstream::start().await);
+    let flags = ["--on-unavailable", "allow"];
+    let proxy = ProxyProcess::start(&node.url, &upstream.url, "{model}", &flags).await;
+    tokio::spawn(async move {
+        let rejection =
+            r#"{"type": "t", "title": "t", "status": 429, "code": "wait-timeout", "detail": "d"}"#;
+        loop {
+            let (request, peer) = node.next().await;
+            if request.contains("/far") {
+                tokio::spawn(peer.assert_closed());
+            } else if request.contains("/healthz") {
+                peer.respond(200, "", "").await;
+            } else {
+                peer.respond(429, "", rejection).await;
+            }
+        }
+    });
+    let _far = send(proxy.chat().body(r#"{"model": "far"}"#));
+    upstream.next().await;
+    assert_rejected(proxy.chat(), 429, "wait-timeout", false).await;
 }
 
 #[tokio::test]
