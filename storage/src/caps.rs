@@ -22,13 +22,6 @@ pub const LOG_CACHE_BYTES_MAX: usize = 1024 * 1024;
 /// Entries in raft-log's payload cache.
 pub const LOG_CACHE_ENTRIES_MAX: usize = 1_024;
 
-/// Encoded records queued for the flush thread before an append blocks.
-pub const LOG_QUEUE_BYTES_MAX: usize = 32 * 1024 * 1024;
-
-/// How long the flush thread gathers requests. It must be above zero, or each request would get its
-/// own fsync.
-pub const LOG_BATCH_WAIT: Duration = Duration::from_micros(1);
-
 /// Size of the in-memory tail of recent entries.
 pub const LOG_TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
 

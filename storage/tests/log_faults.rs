@@ -1,5 +1,5 @@
 //! After a failed write or fsync, the store never reports a write as durable again, and never
-//! retries.
+//! retries. A sync that hangs blocks no caller.
 //!
 //! The faults are injected at the system level, in a child process: by a file size limit, and by a
 //! preloaded library that fails chosen fsyncs. Building that library requires a C compiler.
@@ -20,15 +20,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::mpsc::channel;
 
-use common::{entries, id, indexes, vote};
-use ratequeue_storage::{Header, LogError, LogOptions, LogStore, Slot, StateError};
+use common::{entries, id, indexes, small_chunks, vote};
+use ratequeue_storage::{Header, LogError, LogOptions, LogState, LogStore, Slot, StateError};
 use sink::{fill, group, header};
 
 /// Set only in the child process. It names the directory that the test uses.
 const CHILD_DIR_ENV: &str = "RATEQUEUE_TEST_DIR";
 
 /// A library that fails the process's `fdatasync` calls numbered `FAIL_FROM` to `FAIL_TO`. While
-/// the file `FAIL_WHILE` exists, it fails every `fdatasync` and `fsync`.
+/// the file `FAIL_WHILE` exists, it fails every `fdatasync` and `fsync`, and while the file
+/// `HANG_WHILE` exists, it blocks them.
 const SHIM: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -38,12 +39,15 @@ const SHIM: &str = r#"
 static int calls;
 static int now(void) { const char *path = getenv("FAIL_WHILE"); return path && access(path, F_OK) == 0; }
 static int number(const char *name) { const char *text = getenv(name); return text ? atoi(text) : 0; }
+static void hang(void) { const char *path = getenv("HANG_WHILE"); while (path && access(path, F_OK) == 0) usleep(1000); }
 int fdatasync(int fd) {
+    hang();
     int call = __sync_add_and_fetch(&calls, 1);
     if (now() || (call >= number("FAIL_FROM") && call <= number("FAIL_TO"))) { errno = EIO; return -1; }
     return ((int (*)(int))dlsym(RTLD_NEXT, "fdatasync"))(fd);
 }
 int fsync(int fd) {
+    hang();
     if (now()) { errno = EIO; return -1; }
     return ((int (*)(int))dlsym(RTLD_NEXT, "fsync"))(fd);
 }
@@ -181,6 +185,65 @@ fn a_failed_fsync_is_the_end_even_if_the_next_would_not_fail() {
         assert_eq!(acked, failing_call.parse::<u64>().unwrap() - 2);
         assert_acked_survived(&log, acked);
     }
+}
+
+/// Makes every kind of change while syncs hang, and returns the number of syncs that they take.
+fn change_while_syncs_hang(dir: &Path) -> u64 {
+    let trigger_file = std::env::var_os("HANG_WHILE").unwrap();
+    let options = LogOptions { tail_entries_max: 5, ..LogOptions::default() };
+    let (log, _) = LogStore::open(dir, options.clone()).unwrap();
+    let before = log.fsyncs().count;
+    std::fs::write(&trigger_file, "").unwrap();
+
+    let (tx, rx) = channel();
+    let append = |term: u64, index: u64| {
+        let tx = tx.clone();
+        let on_durable = Box::new(move |result: std::io::Result<()>| tx.send(result).unwrap());
+        log.append(entries(term, index..index + 1), on_durable).unwrap();
+    };
+    // raft-log's own queue holds 1,024 requests.
+    (0..2_000).for_each(|index| append(1, index));
+    log.save_committed(id(1, 100)).unwrap();
+    log.truncate_after(Some(1_499)).unwrap();
+    log.save_vote_with(vote(2, 1, true), Box::new(drop)).unwrap();
+    (1_500..1_600).for_each(|index| append(2, index));
+    log.purge(id(1, 99)).unwrap();
+
+    let expected = [entries(1, 100..1_500), entries(2, 1_500..1_600)].concat();
+    assert_eq!(log.read(..).unwrap(), expected);
+    assert!(log.disk_bytes() > 0);
+    assert!(rx.try_recv().is_err(), "an entry was acknowledged without a sync");
+
+    std::fs::remove_file(&trigger_file).unwrap();
+    rx.iter().take(2_100).for_each(Result::unwrap);
+    let (syncs, state) = (log.fsyncs().count - before, log.state());
+    assert_eq!(log.read(..).unwrap(), expected);
+    drop(log);
+    let (log, reopened) = LogStore::open(dir, options).unwrap();
+    assert_eq!(reopened, LogState { created: false, ..state });
+    assert_eq!(log.read(..).unwrap(), expected);
+    syncs
+}
+
+#[test]
+fn a_hung_sync_blocks_no_change_and_the_next_sync_covers_them_all() {
+    if let Some(dir) = std::env::var_os(CHILD_DIR_ENV).map(PathBuf::from) {
+        assert!(change_while_syncs_hang(&dir.join("large")) <= 2);
+        // Starting a chunk syncs the directory, which must not block the caller either.
+        let (log, _) = LogStore::open(dir.join("full"), small_chunks()).unwrap();
+        let trigger_file = std::env::var_os("HANG_WHILE").unwrap();
+        std::fs::write(&trigger_file, "").unwrap();
+        log.append(entries(1, 0..200), Box::new(drop)).unwrap();
+        assert_eq!(log.read(..).unwrap(), entries(1, 0..200));
+        std::fs::remove_file(&trigger_file).unwrap();
+        return;
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    let test = "a_hung_sync_blocks_no_change_and_the_next_sync_covers_them_all";
+    let mut command = child_command(test, dir.path());
+    command.env("LD_PRELOAD", build_shim(dir.path())).env("HANG_WHILE", dir.path().join("hang"));
+    stdout_of_success(command.output().unwrap());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Keeps the log working while no file descriptor is available.
+//! Adds records to the chunk files, also while no file descriptor is available.
 //!
 //! raft-log appends a record to the open chunk, and opens the next file afterwards if that chunk is
 //! full. If this fails, the record is still in the log: the full chunk keeps growing, and every
@@ -7,43 +7,88 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 
+use raft_log::api::raft_log_writer::RaftLogWriter;
 use raft_log::{ChunkId, RaftLog};
 
-use super::record::WalTypes;
+use super::durable::Ack;
+use super::memory::Change;
+use super::record::{WalLogId, WalPayload, WalTypes, WalVote};
+use super::state::LogOptions;
 use crate::caps;
 use crate::descriptors::{check, is_out_of_descriptors};
 
-/// Tracks whether opening the next chunk file has failed.
-#[derive(Debug, Default)]
-pub(super) struct NextChunk {
-    overdue: AtomicBool,
+/// An upper bound of a record's size without its payload.
+const RECORD_OVERHEAD_BYTES: usize = 64;
+
+/// The chunk files of a log.
+pub(super) struct Chunks {
+    pub log: RaftLog<WalTypes>,
+    options: LogOptions,
+    /// Lower bounds of the free space in the open chunk. raft-log's statistics are too slow to read
+    /// for every sync.
+    bytes_left: usize,
+    records_left: usize,
+    /// Opening the next chunk file has failed.
+    is_overdue: bool,
 }
 
-impl NextChunk {
-    /// Adds one record. `add` must be a single raft-log call.
-    pub(super) fn add<T>(
-        &self,
-        log: &mut RaftLog<WalTypes>,
-        add: impl FnOnce(&mut RaftLog<WalTypes>) -> io::Result<T>,
-    ) -> io::Result<()> {
-        match add(log) {
+impl Chunks {
+    pub fn new(log: RaftLog<WalTypes>, options: LogOptions) -> Self {
+        Self { log, options, bytes_left: 0, records_left: 0, is_overdue: false }
+    }
+
+    /// Returns true if these changes cannot fill the open chunk, so that adding them does no I/O.
+    pub fn can_hold(&mut self, changes: &[Change]) -> bool {
+        let bytes: usize = changes.iter().map(record_bytes).sum();
+        let fits = |chunks: &Self| bytes < chunks.bytes_left && changes.len() < chunks.records_left;
+        if !fits(self) {
+            let open = self.log.stat().open_chunk;
+            let left = |max: usize, used| max.saturating_sub(usize::try_from(used).unwrap_or(max));
+            self.bytes_left = left(self.options.chunk_bytes_max, open.size);
+            self.records_left = left(self.options.chunk_records_max, open.records_count);
+        }
+        fits(self)
+    }
+
+    /// Adds one record. Blocks if that fills the open chunk.
+    pub fn add(&mut self, change: Change) -> io::Result<()> {
+        self.bytes_left = self.bytes_left.saturating_sub(record_bytes(&change));
+        self.records_left = self.records_left.saturating_sub(1);
+        let log = &mut self.log;
+        let added = match change {
+            Change::Append(entry) => log.append([(WalLogId(entry.id), WalPayload(entry.payload))]),
+            Change::Vote(vote) => log.save_vote(WalVote(vote)),
+            Change::Commit(id) => log.commit(WalLogId(id)),
+            Change::Truncate(keep) => log.truncate(keep.map_or(0, |id| id.index.saturating_add(1))),
+            Change::Purge(upto) => log.purge(WalLogId(upto)),
+        };
+        match added {
             Err(error) if is_out_of_descriptors(&error) => {
-                if !self.overdue.swap(true, Ordering::Relaxed) {
+                if !std::mem::replace(&mut self.is_overdue, true) {
                     tracing::warn!(%error, "no file descriptor for the next log file: continuing in the current one");
                 }
                 remove_unused(log)
             }
             Err(error) => Err(error),
             Ok(_) => {
-                if self.overdue.swap(false, Ordering::Relaxed) {
+                if std::mem::take(&mut self.is_overdue) {
                     tracing::info!("opened the next log file");
                 }
                 Ok(())
             }
         }
     }
+
+    /// Has the flush thread write and sync all records, and then invoke `ack`.
+    pub fn sync(&mut self, ack: Ack) -> io::Result<()> {
+        self.log.flush(true, Some(ack))
+    }
+}
+
+fn record_bytes(change: &Change) -> usize {
+    let payload = if let Change::Append(entry) = change { entry.payload.len() } else { 0 };
+    RECORD_OVERHEAD_BYTES + payload
 }
 
 /// Removes the next chunk's file, which exists if only opening its directory failed. It is empty,

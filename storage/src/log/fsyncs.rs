@@ -1,24 +1,39 @@
 //! Statistics of the log's fsyncs.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::LogStore;
-
-/// The fsyncs of a log since it was opened.
+/// The fsyncs of a log since it was opened. The time of each includes the write that it covers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Fsyncs {
-    /// The number of fsyncs. Each covers all earlier writes.
+    /// The number of completed fsyncs. Each covers all earlier writes.
     pub count: u64,
     /// Their total duration.
     pub time: Duration,
+    /// The durations of the last two, newest first.
+    latest: [Duration; 2],
+    /// The start of the fsync that has not returned yet.
+    pub(super) pending_since: Option<Instant>,
 }
 
-impl LogStore {
-    /// Returns the fsyncs since the log was opened, or zero once it is closed.
-    pub fn fsyncs(&self) -> Fsyncs {
-        let writer = self.inner.writer.read();
-        let Some(log) = writer.as_ref() else { return Fsyncs::default() };
-        let flushes = log.stat().flush_metrics;
-        Fsyncs { count: flushes.sync_batch_count, time: Duration::from_micros(flushes.sync_us) }
+impl Fsyncs {
+    /// Returns the age of the fsync that has not returned yet, or zero.
+    pub fn pending(&self) -> Duration {
+        self.pending_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Estimates how long the next fsync takes. A single stall that has ended does not count.
+    pub fn expected(&self) -> Duration {
+        let [last, before] = self.latest;
+        last.min(before).max(self.pending())
+    }
+
+    pub(super) fn record_completion(&mut self) {
+        let (took, [last, _]) = (self.pending(), self.latest);
+        *self = Self {
+            count: self.count.saturating_add(1),
+            time: self.time.saturating_add(took),
+            latest: [took, last],
+            pending_since: None,
+        };
     }
 }

@@ -3,8 +3,8 @@
 //! ```text
 //!  append, vote, truncate, purge                 read
 //!            |                                     |
-//!   one writer lock, in order              tail of recent entries (memory)
-//!            |                                     | older
+//!   state and queue (memory) ------------> tail of recent entries (memory)
+//!            | one batch per sync                  | older
 //!     raft-log -----> its flush thread ----> chunk files
 //!                       write, fsync, then the callback
 //! ```
@@ -12,6 +12,7 @@
 //! # Guarantees
 //! - A callback reports success only after an fsync that covers its record and all earlier ones.
 //!   Callbacks run in order.
+//! - A change never waits for the disk, and is durable after at most two syncs (`writer.rs`).
 //! - The first failed write or fsync fails the log permanently. The content of the disk is then
 //!   unknown, so the process must exit and read it again.
 //! - Running out of file descriptors is not a failure (`chunk.rs`).
@@ -23,6 +24,7 @@ mod chunk;
 mod durable;
 mod fsyncs;
 mod mark;
+mod memory;
 mod open;
 mod read;
 mod record;
@@ -31,6 +33,7 @@ mod state;
 mod store;
 mod tail;
 mod torn;
+mod writer;
 
 pub use self::durable::OnDurable;
 pub use self::fsyncs::Fsyncs;

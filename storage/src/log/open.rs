@@ -5,6 +5,7 @@ use std::io;
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use raft_log::chunked_wal::{self, ChunkedWal};
 use raft_log::{ChunkId, Config, RaftLog, RaftWalTypes};
@@ -101,9 +102,11 @@ fn config(wal: &Path, options: &LogOptions) -> io::Result<Config> {
             chunk_max_records: Some(options.chunk_records_max),
             chunk_max_size: Some(options.chunk_bytes_max),
             truncate_incomplete_record: Some(true),
-            flush_batch_wait: Some(options.batch_wait),
+            // The writer forms the batches.
+            flush_batch_wait: Some(Duration::ZERO),
             flush_batch_max_items: None,
-            flush_queue_max_bytes: Some(caps::LOG_QUEUE_BYTES_MAX),
+            // The flush thread queues the next batch itself, and must not wait for space.
+            flush_queue_max_bytes: Some(usize::MAX),
         },
         log_cache_max_items: Some(caps::LOG_CACHE_ENTRIES_MAX),
         log_cache_capacity: Some(caps::LOG_CACHE_BYTES_MAX),

@@ -34,8 +34,7 @@ impl LogStore {
 
     /// Returns true if the entries from `index` on are in memory, so that reading them needs no I/O.
     pub fn is_in_memory(&self, index: u64) -> bool {
-        let recent = self.inner.recent.lock();
-        index >= recent.tail.first_index().unwrap_or_else(|| recent.state.next_index())
+        index >= self.memory().tail_start()
     }
 
     /// Returns the first entries in `range`, up to `limit`.
@@ -53,14 +52,14 @@ impl LogStore {
 
         while !read.full {
             let older_upto = {
-                let recent = self.inner.recent.lock();
-                let to = to.min(recent.state.next_index());
+                let memory = self.memory();
+                let to = to.min(memory.state.next_index());
                 if at >= to {
                     break;
                 }
-                match recent.tail.first_index() {
+                match memory.tail.first_index() {
                     Some(first) if first <= at => {
-                        let upto = recent.tail.from(at).take_while(|entry| entry.id.index < to);
+                        let upto = memory.tail.from(at).take_while(|entry| entry.id.index < to);
                         upto.for_each(|entry| read.push(entry));
                         break;
                     }
@@ -79,17 +78,19 @@ impl LogStore {
     /// Reads one step of entries older than the tail. Returns the next index, or `None` if the
     /// entries were purged or truncated concurrently.
     fn read_older(&self, range: Range<u64>, read: &mut Read) -> Result<Option<u64>, LogError> {
-        // This lock excludes appends, truncations and purges.
-        let writer = self.inner.writer.read();
-        let log = writer.as_ref().ok_or(LogError::Closed)?;
-        let state = self.state();
-        if !(state.first_index()..state.next_index()).contains(&range.start) {
+        // This lock keeps further changes from reaching raft-log.
+        let chunks = self.inner.writer.chunks.read();
+        let log = &chunks.as_ref().ok_or(LogError::Closed)?.log;
+        let memory = self.memory();
+        let (first, end) = (memory.state.first_index(), range.end.min(memory.tail_start()));
+        drop(memory);
+        if !(first..end).contains(&range.start) {
             return Ok(None);
         }
 
         let (mut bytes, mut next) = (0, range.start);
         let step = catch_unwind(AssertUnwindSafe(|| -> io::Result<()> {
-            for item in log.read(range.start, range.end).take(caps::LOG_READ_STEP_ENTRIES) {
+            for item in log.read(range.start, end).take(caps::LOG_READ_STEP_ENTRIES) {
                 let (WalLogId(id), WalPayload(payload)) = item?;
                 if id.index != next || bytes >= caps::LOG_READ_STEP_BYTES || read.full {
                     break;

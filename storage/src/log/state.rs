@@ -1,7 +1,5 @@
 //! A log's options and state.
 
-use std::time::Duration;
-
 use raft_log::RaftLog;
 
 use super::record::{LogId, Vote, WalTypes};
@@ -10,8 +8,6 @@ use crate::caps;
 /// Log tuning. Only tests change the defaults.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    /// How long the flush thread gathers more requests before it writes and syncs.
-    pub batch_wait: Duration,
     /// Size at which a new chunk file is started, in bytes.
     pub chunk_bytes_max: usize,
     /// Records after which a new chunk file is started.
@@ -25,7 +21,6 @@ pub struct LogOptions {
 impl Default for LogOptions {
     fn default() -> Self {
         Self {
-            batch_wait: caps::LOG_BATCH_WAIT,
             chunk_bytes_max: caps::LOG_CHUNK_BYTES_MAX,
             chunk_records_max: caps::LOG_CHUNK_RECORDS_MAX,
             tail_bytes_max: caps::LOG_TAIL_BYTES_MAX,

@@ -1,21 +1,20 @@
 //! [`LogStore`]: one group's log, on top of raft-log.
 
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 
-use parking_lot::{Mutex, RwLock};
-use raft_log::RaftLog;
-use raft_log::api::raft_log_writer::RaftLogWriter;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
-use super::chunk::{self, NextChunk};
-use super::durable::{Ack, Health, OnDurable};
+use super::chunk::{self, Chunks};
+use super::durable::OnDurable;
+use super::fsyncs::Fsyncs;
 use super::mark::Mark;
-use super::record::{Entry, LogId, Vote, WalLogId, WalPayload, WalTypes, WalVote};
+use super::memory::{Change, Memory};
+use super::record::{Entry, LogId, Vote};
 use super::state::{LogOptions, LogState};
-use super::tail::Tail;
+use super::writer::Writer;
 use super::{LogError, open};
 use crate::{caps, keys};
 
@@ -27,20 +26,9 @@ pub struct LogStore {
 
 pub(super) struct Inner {
     dir: PathBuf,
-    created: bool,
-    health: Arc<Health>,
-    next_chunk: NextChunk,
-    /// Locked exclusively by every change, which orders them, and shared by readers of old entries.
-    pub(super) writer: RwLock<Option<RaftLog<WalTypes>>>,
-    /// The tail and state. Locked after `writer`, and never across I/O.
-    pub(super) recent: Mutex<Recent>,
+    pub(super) writer: Arc<Writer>,
     /// Serializes writes of the mark.
     mark: Mutex<()>,
-}
-
-pub(super) struct Recent {
-    pub(super) tail: Tail,
-    pub(super) state: LogState,
 }
 
 impl LogStore {
@@ -54,20 +42,11 @@ impl LogStore {
         let (log, created) = open::open(&dir, &options)?;
         let state = LogState::of(&log, created);
 
-        let store = Self {
-            inner: Arc::new(Inner {
-                dir,
-                created,
-                health: Arc::default(),
-                next_chunk: NextChunk::default(),
-                writer: RwLock::new(Some(log)),
-                recent: Mutex::new(Recent {
-                    tail: Tail::new(options.tail_bytes_max, options.tail_entries_max),
-                    state,
-                }),
-                mark: Mutex::new(()),
-            }),
-        };
+        let writer = Arc::new(Writer {
+            memory: Mutex::new(Memory::new(state, &options)),
+            chunks: RwLock::new(Some(Chunks::new(log, options))),
+        });
+        let store = Self { inner: Arc::new(Inner { dir, writer, mark: Mutex::new(()) }) };
 
         // After a process crash, records may be readable from the page cache without being on disk.
         store.sync()?;
@@ -76,25 +55,21 @@ impl LogStore {
 
     /// Returns the current state, including changes that are not durable yet.
     pub fn state(&self) -> LogState {
-        self.inner.recent.lock().state
+        self.memory().state
     }
 
     /// Appends consecutive entries, which are readable on return. `on_durable` is called exactly
-    /// once, even if this returns an error. Without entries, it syncs all earlier changes.
+    /// once, even if this returns an error. Without entries, it syncs all earlier changes. This
+    /// never blocks, so the caller must bound the entries that are not durable yet.
     ///
     /// # Errors
     /// [`LogError::Refused`] for a gap, a reused index or an oversized entry, with nothing
     /// appended. Otherwise [`LogError::Failed`] or [`LogError::Closed`].
     pub fn append(&self, entries: Vec<Entry>, on_durable: OnDurable) -> Result<(), LogError> {
-        let ack = Ack::new(&self.inner.health, Some(on_durable));
-        self.change(ack, Flush::Sync, |store, log| {
-            store.check_append(&entries)?;
-            for entry in &entries {
-                let record = (WalLogId(entry.id), WalPayload(entry.payload.clone()));
-                // The entries were validated, so a rejection here would leave a partial append.
-                store.add(log, |log| log.append([record])).map_err(|error| store.fatal(error))?;
-            }
-            Ok(Effect::Appended(entries))
+        self.inner.change(Some(on_durable), |memory| {
+            check_append(memory.state.last, &entries)?;
+            entries.into_iter().for_each(|entry| memory.push(Change::Append(entry)));
+            Ok(())
         })
     }
 
@@ -104,10 +79,7 @@ impl LogStore {
     /// [`LogError::Refused`] if its term is older than the saved one, [`LogError::Failed`] or
     /// [`LogError::Closed`].
     pub fn save_vote(&self, vote: Vote) -> Result<(), LogError> {
-        let (tx, rx) = sync_channel(1);
-        let on_durable = Box::new(move |result| drop(tx.send(result)));
-        self.save_vote_with(vote, on_durable)?;
-        self.wait(&rx)
+        self.inner.wait(|on_durable| self.save_vote_with(vote, on_durable))
     }
 
     /// Saves the vote. `on_durable` is called exactly once, even if this returns an error.
@@ -115,52 +87,54 @@ impl LogStore {
     /// # Errors
     /// As [`LogStore::save_vote`].
     pub fn save_vote_with(&self, vote: Vote, on_durable: OnDurable) -> Result<(), LogError> {
-        let ack = Ack::new(&self.inner.health, Some(on_durable));
-        self.change(ack, Flush::Sync, |store, log| {
-            let saved = store.inner.recent.lock().state.vote;
+        self.inner.change(Some(on_durable), |memory| {
+            let saved = memory.state.vote;
             if saved.is_some_and(|saved| vote.term < saved.term) {
                 return refused(format!("vote {vote:?} is older than {saved:?}"));
             }
-            store.add(log, |log| log.save_vote(WalVote(vote)))?;
-            Ok(Effect::Changed)
+            memory.push(Change::Vote(vote));
+            Ok(())
         })
     }
 
-    /// Records the commit index, to be written with the next change. Ignored unless it is newer
+    /// Records the commit index, to be written with the next sync. Ignored unless it is newer
     /// than the stored one and within the log.
     ///
     /// # Errors
     /// [`LogError::Failed`] or [`LogError::Closed`].
     pub fn save_committed(&self, id: LogId) -> Result<(), LogError> {
-        let ack = Ack::new(&self.inner.health, None);
-        self.change(ack, Flush::Later, |store, log| {
-            let state = store.inner.recent.lock().state;
-            if state.committed < Some(id) && Some(id) <= state.last {
-                store.add(log, |log| log.commit(WalLogId(id)))?;
+        self.inner.change(None, |memory| {
+            if memory.state.committed < Some(id) && Some(id) <= memory.state.last {
+                memory.push(Change::Commit(id));
             }
-            Ok(Effect::Changed)
+            Ok(())
         })
     }
 
     /// Removes the entries after `keep`, or all if it is `None`. This becomes durable with the next
-    /// append at the latest, and a crash before that may undo it.
+    /// append at the latest, and a crash before that may undo it. It reads the entry `keep`, which
+    /// may be on disk.
     ///
     /// # Errors
     /// [`LogError::Refused`] if it would remove committed or purged entries, [`LogError::Failed`]
     /// or [`LogError::Closed`].
     pub fn truncate_after(&self, keep: Option<u64>) -> Result<(), LogError> {
-        let ack = Ack::new(&self.inner.health, None);
-        self.change(ack, Flush::Write, |store, log| {
-            let state = store.inner.recent.lock().state;
+        let kept = keep.map(|index| self.read(index..=index)).transpose()?.unwrap_or_default();
+        self.inner.change(None, |memory| {
+            let state = memory.state;
             let next = keep.map_or(state.first_index(), |index| index.saturating_add(1));
             if next >= state.next_index() {
-                return Ok(Effect::Changed);
+                return Ok(());
             }
             if next < state.first_index() || state.committed.is_some_and(|id| id.index >= next) {
                 return refused(format!("truncate after {keep:?} would remove committed entries"));
             }
-            store.add(log, |log| log.truncate(next))?;
-            Ok(Effect::Changed)
+            let last = kept.first().map(|entry| entry.id).or(state.purged);
+            if keep.is_some() && last.map(|id| id.index) != keep {
+                return refused(format!("truncate after {keep:?}, which is not in the log"));
+            }
+            memory.push(Change::Truncate(last));
+            Ok(())
         })
     }
 
@@ -172,19 +146,19 @@ impl LogStore {
     /// [`LogError::Refused`] if `upto` contradicts the log, [`LogError::Failed`] or
     /// [`LogError::Closed`].
     pub fn purge(&self, upto: LogId) -> Result<(), LogError> {
-        let ack = Ack::new(&self.inner.health, None);
-        self.change(ack, Flush::Sync, |store, log| {
-            let last = store.inner.recent.lock().state.last;
+        let goes_on_after = self.state().last < Some(upto);
+        let can_remove = chunk::can_remove(&self.inner.dir.join(keys::DIR_WAL), goes_on_after);
+        self.inner.change(Some(Box::new(drop)), |memory| {
+            let last = memory.state.last;
             if last.is_some_and(|last| upto.index > last.index && upto < last) {
                 return refused(format!(
                     "purge up to {upto}, which is older than the last entry {last:?}"
                 ));
             }
-            let goes_on_after = last.is_none_or(|last| last < upto);
-            if chunk::can_remove(&store.inner.dir.join(keys::DIR_WAL), goes_on_after) {
-                store.add(log, |log| log.purge(WalLogId(upto)))?;
+            if can_remove && upto.index >= memory.state.first_index() {
+                memory.push(Change::Purge(upto));
             }
-            Ok(Effect::Changed)
+            Ok(())
         })
     }
 
@@ -193,9 +167,16 @@ impl LogStore {
     /// # Errors
     /// [`LogError::Failed`] or [`LogError::Closed`].
     pub fn sync(&self) -> Result<(), LogError> {
-        let (tx, rx) = sync_channel(1);
-        self.append(Vec::new(), Box::new(move |result| drop(tx.send(result))))?;
-        self.wait(&rx)
+        self.inner.sync()
+    }
+
+    /// Starts a sync if a change, such as the commit index, is still waiting for one.
+    pub fn flush(&self) {
+        let mut memory = self.memory();
+        if memory.ended.is_none() && memory.waiting.is_empty() && !memory.queued.is_empty() {
+            memory.waiting.push(Box::new(drop));
+            self.inner.writer.start_sync(memory);
+        }
     }
 
     /// Durably records the log's term and commit index in a separate file, so that opening detects
@@ -213,8 +194,18 @@ impl LogStore {
 
     /// Returns the log's size on disk.
     pub fn disk_bytes(&self) -> u64 {
-        let writer = self.inner.writer.read();
-        writer.as_ref().map_or(0, RaftLog::on_disk_size)
+        self.memory().disk_bytes
+    }
+
+    /// Returns the fsyncs since the log was opened.
+    pub fn fsyncs(&self) -> Fsyncs {
+        self.memory().fsyncs
+    }
+
+    /// Returns a function like [`LogStore::fsyncs`] that does not keep the log open.
+    pub fn watch_fsyncs(&self) -> impl Fn() -> Fsyncs + Send + Sync + use<> {
+        let writer = Arc::clone(&self.inner.writer);
+        move || writer.memory.lock().fsyncs
     }
 
     /// Syncs, writes the mark and closes the files. Later calls on any handle fail with
@@ -227,124 +218,12 @@ impl LogStore {
             Err(LogError::Closed) => Ok(()),
             other => other,
         };
-        // Drop outside the lock, because it waits for the flush thread and its callbacks.
-        let log = self.inner.writer.write().take();
-        self.inner.release(log);
+        self.inner.writer.close();
         marked
     }
 
-    /// Makes one change: `write` passes records to raft-log, and then they are flushed.
-    fn change(
-        &self,
-        ack: Ack,
-        flush: Flush,
-        write: impl FnOnce(&Self, &mut RaftLog<WalTypes>) -> Result<Effect, LogError>,
-    ) -> Result<(), LogError> {
-        let mut writer = self.inner.writer.write();
-        let checked = self.inner.health.check();
-        let log = checked.and_then(|()| writer.as_mut().ok_or(LogError::Closed));
-        let written = log.and_then(|log| write(self, log).map(|effect| (log, effect)));
-
-        let (log, effect) = match written {
-            Ok(written) => written,
-            Err(error) => {
-                drop(writer);
-                ack.refuse(&error);
-                return Err(error);
-            }
-        };
-
-        self.remember(log, effect);
-        let sync = match flush {
-            Flush::Sync => true,
-            Flush::Write => false,
-            Flush::Later => {
-                ack.unneeded();
-                return Ok(());
-            }
-        };
-
-        self.guard(|| log.flush(sync, Some(ack))).map_err(|error| self.fatal(error))
-    }
-
-    fn remember(&self, log: &RaftLog<WalTypes>, effect: Effect) {
-        let mut recent = self.inner.recent.lock();
-        recent.state = LogState::of(log, self.inner.created);
-        match effect {
-            Effect::Appended(entries) => {
-                entries.into_iter().for_each(|entry| recent.tail.push(entry))
-            }
-            Effect::Changed => {
-                let state = recent.state;
-                match state.last {
-                    Some(last) => recent.tail.keep_upto(last.index),
-                    None => recent.tail.clear(),
-                }
-                if let Some(purged) = state.purged {
-                    recent.tail.drop_upto(purged.index);
-                }
-            }
-        }
-    }
-
-    fn check_append(&self, entries: &[Entry]) -> Result<(), LogError> {
-        if entries.len() > caps::LOG_APPEND_ENTRIES_MAX {
-            return refused(format!("{} entries in one append", entries.len()));
-        }
-        let mut last = self.inner.recent.lock().state.last;
-        for Entry { id, payload } in entries {
-            if last.is_some_and(|last| *id <= last || last.index.checked_add(1) != Some(id.index)) {
-                return refused(format!("entry {id} does not follow {last:?}"));
-            }
-            if payload.len() > ratequeue_codec::caps::LOG_PAYLOAD_BYTES_MAX {
-                return refused(format!("entry {id} has {} bytes", payload.len()));
-            }
-            last = Some(*id);
-        }
-        Ok(())
-    }
-
-    /// Adds one record through [`NextChunk::add`].
-    fn add<T>(
-        &self,
-        log: &mut RaftLog<WalTypes>,
-        add: impl FnOnce(&mut RaftLog<WalTypes>) -> io::Result<T>,
-    ) -> Result<(), LogError> {
-        self.guard(|| self.inner.next_chunk.add(log, add))
-    }
-
-    /// Runs a raft-log call. A rejected request has changed nothing, and any other error fails the
-    /// log.
-    fn guard<T>(&self, call: impl FnOnce() -> io::Result<T>) -> Result<T, LogError> {
-        match catch_unwind(AssertUnwindSafe(call)) {
-            Ok(Ok(value)) => Ok(value),
-            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {
-                Err(LogError::Refused(error.to_string()))
-            }
-            Ok(Err(error)) => Err(self.fail(error.kind(), &error.to_string())),
-            Err(_panic) => Err(self.fail(io::ErrorKind::Other, "the log library panicked")),
-        }
-    }
-
-    fn fatal(&self, error: LogError) -> LogError {
-        if let LogError::Refused(detail) = error {
-            self.fail(io::ErrorKind::InvalidInput, &detail)
-        } else {
-            error
-        }
-    }
-
-    fn fail(&self, kind: io::ErrorKind, detail: &str) -> LogError {
-        self.inner.health.fail(kind, detail);
-        LogError::Failed { kind, detail: detail.to_string() }
-    }
-
-    fn wait(&self, rx: &std::sync::mpsc::Receiver<io::Result<()>>) -> Result<(), LogError> {
-        match rx.recv() {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(self.fail(error.kind(), &error.to_string())),
-            Err(_gone) => Err(self.fail(io::ErrorKind::BrokenPipe, "the log dropped the request")),
-        }
+    pub(super) fn memory(&self) -> MutexGuard<'_, Memory> {
+        self.inner.writer.memory.lock()
     }
 
     pub(super) fn damaged(&self, detail: &str) -> LogError {
@@ -353,19 +232,44 @@ impl LogStore {
 }
 
 impl Inner {
-    /// Closes the files. A failed log is leaked until the process exits, because closing it would
-    /// flush again and could wait forever for a dead flush thread.
-    fn release(&self, log: Option<RaftLog<WalTypes>>) {
-        if self.health.check().is_err() {
-            std::mem::forget(log);
+    /// Makes a change in memory. With a callback it is synced as soon as possible, and otherwise
+    /// with the next change that has one.
+    fn change(
+        &self,
+        on_durable: Option<OnDurable>,
+        apply: impl FnOnce(&mut Memory) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        let mut memory = self.writer.memory.lock();
+        if let Err(error) = memory.ended.clone().map_or_else(|| apply(&mut memory), Err) {
+            drop(memory);
+            if let Some(on_durable) = on_durable {
+                on_durable(Err(error.clone().into()));
+            }
+            return Err(error);
         }
+        memory.waiting.extend(on_durable);
+        self.writer.start_sync(memory);
+        Ok(())
+    }
+
+    fn sync(&self) -> Result<(), LogError> {
+        self.wait(|on_durable| self.change(Some(on_durable), |_| Ok(())))
+    }
+
+    /// Makes a change, and blocks until it is durable.
+    fn wait(&self, change: impl FnOnce(OnDurable) -> Result<(), LogError>) -> Result<(), LogError> {
+        let (tx, rx) = sync_channel(1);
+        change(Box::new(move |result| drop(tx.send(result))))?;
+        let result = rx.recv().unwrap_or_else(|gone| Err(io::Error::other(gone)));
+        result.map_err(|error| self.writer.fail(&error))
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        let log = self.writer.get_mut().take();
-        self.release(log);
+        // A failure is logged, and reported to the callbacks that wait.
+        let _ = self.sync();
+        self.writer.close();
     }
 }
 
@@ -378,20 +282,20 @@ impl std::fmt::Debug for LogStore {
     }
 }
 
-/// The moment at which a change is written.
-enum Flush {
-    /// Now, with an fsync.
-    Sync,
-    /// Now, without an fsync.
-    Write,
-    /// With the next written change.
-    Later,
-}
-
-/// The effect of a change on the entries.
-enum Effect {
-    Appended(Vec<Entry>),
-    Changed,
+fn check_append(mut last: Option<LogId>, entries: &[Entry]) -> Result<(), LogError> {
+    if entries.len() > caps::LOG_APPEND_ENTRIES_MAX {
+        return refused(format!("{} entries in one append", entries.len()));
+    }
+    for Entry { id, payload } in entries {
+        if last.is_some_and(|last| *id <= last || last.index.checked_add(1) != Some(id.index)) {
+            return refused(format!("entry {id} does not follow {last:?}"));
+        }
+        if payload.len() > ratequeue_codec::caps::LOG_PAYLOAD_BYTES_MAX {
+            return refused(format!("entry {id} has {} bytes", payload.len()));
+        }
+        last = Some(*id);
+    }
+    Ok(())
 }
 
 fn refused<T>(detail: String) -> Result<T, LogError> {

@@ -4,11 +4,13 @@ use std::collections::VecDeque;
 
 use super::Entry;
 
-/// Consecutive entries up to the end of the log, bounded by count and size. Payloads are shared
-/// with the appender.
+/// Consecutive entries up to the end of the log, bounded by count and size apart from the pinned
+/// ones. Payloads are shared with the appender.
 #[derive(Debug)]
 pub(super) struct Tail {
     entries: VecDeque<Entry>,
+    /// The number of newest entries that must stay, because raft-log does not have them yet.
+    pinned: usize,
     bytes: usize,
     bytes_max: usize,
     entries_max: usize,
@@ -16,9 +18,10 @@ pub(super) struct Tail {
 
 impl Tail {
     pub(super) fn new(bytes_max: usize, entries_max: usize) -> Self {
-        Self { entries: VecDeque::new(), bytes: 0, bytes_max, entries_max }
+        Self { entries: VecDeque::new(), pinned: 0, bytes: 0, bytes_max, entries_max }
     }
 
+    /// Adds a pinned entry.
     pub(super) fn push(&mut self, entry: Entry) {
         let follows = |last: &Entry| last.id.index.checked_add(1) == Some(entry.id.index);
         if !self.entries.back().is_none_or(follows) {
@@ -26,15 +29,23 @@ impl Tail {
         }
         self.bytes += entry.payload.len();
         self.entries.push_back(entry);
-        while self.bytes > self.bytes_max || self.entries.len() > self.entries_max {
+        self.pinned += 1;
+    }
+
+    /// Allows the `count` oldest pinned entries to be evicted.
+    pub(super) fn unpin(&mut self, count: usize) {
+        self.pinned = self.pinned.saturating_sub(count);
+        while self.entries.len() > self.pinned
+            && (self.bytes > self.bytes_max || self.entries.len() > self.entries_max)
+        {
             let Some(oldest) = self.entries.pop_front() else { break };
             self.bytes -= oldest.payload.len();
         }
     }
 
-    /// Removes the entries after `index`.
-    pub(super) fn keep_upto(&mut self, index: u64) {
-        while self.entries.back().is_some_and(|last| last.id.index > index) {
+    /// Removes the entries from `index` on.
+    pub(super) fn truncate(&mut self, index: u64) {
+        while self.entries.back().is_some_and(|last| last.id.index >= index) {
             if let Some(entry) = self.entries.pop_back() {
                 self.bytes -= entry.payload.len();
             }
@@ -50,7 +61,7 @@ impl Tail {
         }
     }
 
-    pub(super) fn clear(&mut self) {
+    fn clear(&mut self) {
         self.entries.clear();
         self.bytes = 0;
     }
@@ -91,11 +102,16 @@ mod tests {
     fn is_bounded_by_bytes_and_by_count() {
         let mut tail = Tail::new(100, 3);
         (1..=5).for_each(|index| tail.push(entry(index, 10)));
+        tail.unpin(1);
+        assert_eq!(indexes(&tail, 2), [2, 3, 4, 5], "a pinned entry was evicted");
+        tail.unpin(4);
         assert_eq!(indexes(&tail, 3), [3, 4, 5]);
         assert_eq!(indexes(&tail, 2), [] as [u64; 0]);
         tail.push(entry(6, 85));
+        tail.unpin(1);
         assert_eq!(indexes(&tail, 5), [5, 6]);
         tail.push(entry(7, 101));
+        tail.unpin(1);
         assert_eq!((tail.first_index(), tail.bytes), (None, 0));
     }
 
@@ -103,7 +119,7 @@ mod tests {
     fn truncate_purge_and_a_gap() {
         let mut tail = Tail::new(1_000, 100);
         (1..=9).for_each(|index| tail.push(entry(index, 1)));
-        tail.keep_upto(7);
+        tail.truncate(8);
         tail.drop_upto(2);
         assert_eq!(indexes(&tail, 3), [3, 4, 5, 6, 7]);
         assert_eq!(tail.bytes, 5);

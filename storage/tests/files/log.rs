@@ -297,3 +297,52 @@ fn an_open_log_is_locked_and_a_closed_log_rejects_writes() {
     assert!(matches!(log.write_mark(), Err(LogError::Closed)));
     LogStore::open(dir.path(), small_chunks()).unwrap();
 }
+
+/// The store applies a change in memory before raft-log does. Both must agree with a plain list.
+#[test]
+fn random_changes_that_are_not_awaited_read_back_before_and_after_a_restart() {
+    for seed in 0..20_u64 {
+        let dir = tempfile::tempdir().unwrap();
+        let options = LogOptions { tail_entries_max: 3, ..small_chunks() };
+        let (log, _) = LogStore::open(dir.path(), options.clone()).unwrap();
+        let mut rng_state = seed;
+        let mut below = |end: u64| {
+            rng_state = rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (rng_state >> 33) % end
+        };
+        let (mut expected, mut term, mut next): (Vec<Entry>, _, _) = (Vec::new(), 1, 0);
+        for _ in 0..150 {
+            let position = usize::try_from(below(expected.len() as u64 + 1)).unwrap();
+            match (below(8), expected.get(position).map(|entry| entry.id)) {
+                (0, Some(keep)) => {
+                    log.truncate_after(Some(keep.index)).unwrap();
+                    expected.truncate(position + 1);
+                    (term, next) = (term + 1, keep.index + 1);
+                }
+                (1, Some(upto)) => {
+                    log.save_committed(upto).unwrap();
+                    log.purge(upto).unwrap();
+                    expected.drain(..=position);
+                }
+                // A snapshot from a later leader replaces the whole log.
+                (2, None) => {
+                    (term, next) = (term + 1, next + 10);
+                    log.purge(id(term, next - 1)).unwrap();
+                    expected.clear();
+                }
+                (3, _) => log.sync().unwrap(),
+                (count, _) => {
+                    log.append(entries(term, next..next + count), Box::new(drop)).unwrap();
+                    expected.extend(entries(term, next..next + count));
+                    next += count;
+                }
+            }
+            assert_eq!(log.read(..).unwrap(), expected, "seed {seed}");
+        }
+        let state = log.state();
+        drop(log);
+        let (log, reopened) = LogStore::open(dir.path(), options).unwrap();
+        assert_eq!(reopened, LogState { created: false, ..state }, "seed {seed}");
+        assert_eq!(log.read(..).unwrap(), expected, "seed {seed}");
+    }
+}
