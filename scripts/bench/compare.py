@@ -73,6 +73,7 @@ FAST = (Row("Fast"), Row("Fast, with a key", has_key=True))
 ETCD = Row("etcd, three nodes", "etcd")
 BASELINES = {row: Row(f"{row.name}, baseline", has_key=True) for row in (COMMITTED[1], FAST[1])}
 ONE, SLOW, MANY = Column(1), Column(1, has_slow_fsync=True), Column(64)
+MANY_SLOW = Column(64, has_slow_fsync=True)
 
 Start = Callable[[], contextlib.AbstractContextManager[systems.Server]]
 
@@ -133,6 +134,7 @@ def measure_speed(binary: Path, plan: list[tuple[Row, Start]], rounds: int, seco
                 continue
             with systems.slower_fsync(), start() as server:
                 samples.rounds[row, SLOW].append(sample(binary, server, row, SLOW, seconds / 2))
+                samples.rounds[row, MANY_SLOW].append(sample(binary, server, row, MANY_SLOW, seconds))
     return samples
 
 
@@ -145,22 +147,35 @@ def print_speed(samples: Samples) -> None:
             f"{median(ONE, 'p50_ms'):.3f} / {median(ONE, 'p99_ms'):.2f}",
             f"{median(SLOW, 'p50_ms'):.3f}" if (row, SLOW) in samples.rounds else "",
             f"{median(MANY, 'per_s'):,.0f} ({min(rates):,.0f} to {max(rates):,.0f})",
+            f"{median(MANY_SLOW, 'per_s'):,.0f}" if (row, SLOW) in samples.rounds else "",
             f"{samples.ratio('per_s', (row, MANY), (NULL, MANY)):.2f}",
             f"{median(MANY, 'cpu_us'):.1f}",
         ]
 
     header = ["System", "1 connection: p50 / p99, ms", "With slower fsync: p50, ms"]
-    header += ["64 connections: decisions/s", "Of null", "Server CPU, us"]
+    header += ["64 connections: decisions/s", "With slower fsync", "Of null", "Server CPU, us"]
     print_table(header, [cells(row) for row, column in list(samples.rounds) if column == ONE])
     for own, row in BASELINES.items():
         if (row, MANY) in samples.rounds:
-            print(f"{own.name}: {samples.ratio('cpu_us', (own, MANY), (row, MANY)):.2f} of the baseline's CPU time\n")
+            print_baseline(samples, own, row)
+
+
+def print_baseline(samples: Samples, own: Row, baseline: Row) -> None:
+    def cells(column: Column) -> list[str]:
+        ratios = [samples.ratio(figure, (own, column), (baseline, column)) for figure in ("p50_ms", "cpu_us", "per_s")]
+        ratios += [samples.ratio("per_s", (row, column), (REDIS_THREE, column)) for row in (own, baseline)]
+        return [f"{column.connections}{', slower fsync' * column.has_slow_fsync}", *(f"{each:.2f}" for each in ratios)]
+
+    header = [f"{own.name}: connections", "p50 / baseline's", "CPU / baseline's", "Rate / baseline's"]
+    header += ["Rate / replicated Redis's", "The same for the baseline"]
+    print_table(header, [cells(column) for row, column in list(samples.rounds) if row == own])
 
 
 def speed_targets(samples: Samples) -> Iterator[Target]:
-    def rate(row: Row, other: Row, least: float) -> Target:
-        ratio = samples.ratio("per_s", (row, MANY), (other, MANY))
-        return Target(f"{row.name}: rate relative to {other.name}", f">= {least}", f"{ratio:.2f}", ratio >= least)
+    def rate(row: Row, other: Row, least: float, column: Column = MANY) -> Target:
+        ratio = samples.ratio("per_s", (row, column), (other, column))
+        name = f"{row.name}: rate{' with the slower fsync,' * column.has_slow_fsync} relative to {other.name}"
+        return Target(name, f">= {least}", f"{ratio:.2f}", ratio >= least)
 
     def median(what: str, own: tuple[Row, Column], other: tuple[Row, Column], most: float) -> Target:
         ratio = samples.ratio("p50_ms", own, other)
@@ -169,6 +184,8 @@ def speed_targets(samples: Samples) -> Iterator[Target]:
     for row in COMMITTED:
         yield rate(row, NULL, 0.3)
         yield rate(row, REDIS_THREE, 1)
+        if (row, MANY_SLOW) in samples.rounds:
+            yield rate(row, REDIS_THREE, 2, MANY_SLOW)
         yield median(f"p50 relative to {REDIS_THREE.name}", (row, ONE), (REDIS_THREE, ONE), 1)
     for row in BATCHES:
         yield rate(row, NULL, 3)

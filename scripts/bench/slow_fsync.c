@@ -1,4 +1,4 @@
-// Preloaded into a server, makes every fsync and fdatasync take 1 ms longer, as on a network disk.
+// Preloaded into a server, makes every fsync and fdatasync take 2 ms longer, as on a network disk.
 #define _GNU_SOURCE
 #include <errno.h>
 #include <sys/syscall.h>
@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 static int slowly(long call, int fd) {
-    struct timespec left = {.tv_nsec = 1000000};
+    struct timespec left = {.tv_nsec = 2000000};
     while (nanosleep(&left, &left) != 0 && errno == EINTR) {
     }
     return (int)syscall(call, fd);

@@ -51,7 +51,7 @@ def put_resource(url: str, name: str, body: dict[str, object]) -> None:
 
 @contextlib.contextmanager
 def slower_fsync() -> Iterator[None]:
-    """Adds 1 ms to every fsync of the processes that are started within."""
+    """Adds 2 ms to every fsync of the processes that are started within."""
     with servers.scratch() as directory:
         library = directory / "slow_fsync.so"
         source = Path(__file__).with_name("slow_fsync.c")
