@@ -1,5 +1,6 @@
 //! The cluster view, and the requests for bootstrap and membership changes.
 
+mod health;
 mod report;
 
 use std::collections::BTreeMap;
@@ -10,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
 use crate::lenient;
+pub use health::{HealthProblem, HealthView, NodeHealth};
 pub use report::{DiskView, FilesView, GroupReport, NodeReport, NodeStanding, NodesView, RoomView};
 
 /// The cluster as this node sees it.

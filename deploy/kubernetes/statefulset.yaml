@@ -13,7 +13,7 @@ spec:
   updateStrategy:
     type: RollingUpdate
     rollingUpdate: {maxUnavailable: 1}
-  # /readyz covers only the region's group. This gives the global group time to catch up during an
+  # /readyz does not wait for the global group's log. This gives it time to catch up during an
   # update. Kubernetes before 1.34 ignores it with Parallel; see docs/operating/containers.md.
   minReadySeconds: 10
   selector:

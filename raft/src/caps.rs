@@ -145,7 +145,7 @@ pub const CHECKPOINT_ATTEMPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long a graceful shutdown waits for entries in flight.
 pub const SHUTDOWN_DRAIN: Duration = Duration::from_secs(2);
 
-/// Timeout of a leadership transfer, beyond its round trips.
+/// Timeout of a leadership transfer, beyond its round trips and syncs.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Members of a group. Keeps the membership within one log entry and the link's connection limit.
@@ -164,9 +164,22 @@ pub const FRAME_BYTES_MAX: usize = 7 * 1024 * 1024;
 /// Append requests per follower queued for the transport, not counting those already sent.
 pub const APPENDS_WAITING_MAX: usize = 16;
 
-/// Election timeouts without an outstanding response after which an append stream is reopened.
-/// The transfer time of the oldest unacknowledged append is added.
-pub const APPEND_TIMEOUT_ELECTIONS: u32 = 4;
+/// Unacknowledged appends per follower, on a local network. openraft takes 64 from a stream before
+/// it waits for a sync. Further entries stay in the leader's log, where they form larger appends.
+pub const APPENDS_IN_FLIGHT_MIN: usize = 64;
+
+/// How long a vote is awaited, and after how long without a response an append stream is reopened.
+/// For a stream, the transfer time of the oldest unacknowledged append is added.
+pub const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
+
+/// The same in election timeouts. The longer of the two applies.
+pub const RESPONSE_TIMEOUT_ELECTIONS: u32 = 4;
+
+/// The longest delay of a campaign for slow disks or failed elections, before jitter.
+pub const CAMPAIGN_DELAY_MAX: Duration = Duration::from_secs(5);
+
+/// A graceful shutdown is abandoned when a sync of the log has not returned for this long.
+pub const SHUTDOWN_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Records per snapshot frame. The frame stays within its limit even if all have the maximum size.
 pub const SNAPSHOT_CHUNK_RECORDS_MAX: usize = 256;
@@ -226,8 +239,7 @@ pub const STEADY_APPENDS: u32 = 8;
 /// intervals, so that it includes every follower with a waiting request.
 pub const FORWARDER_TIME: Duration = KEEPALIVE_INTERVAL.saturating_mul(2);
 
-/// Appends wait while this much is not yet synced. It is below the log's own limit, at which an
-/// append would block the thread.
+/// Appends wait while this much is not yet synced, which bounds the memory behind a hung disk.
 pub const UNSYNCED_BYTES_MAX: u32 = 16 * 1024 * 1024;
 
 /// Applying yields to other tasks after this much work, between two entries.

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use crate::checkpoint::load;
 use crate::checkpoint::slots::Slots;
 use crate::checkpoint::thread::Checkpointer;
+use crate::consensus::campaign::Campaigns;
 use crate::consensus::log::Log;
 use crate::consensus::reversion::OwnEntries;
 use crate::consensus::state_machine::Applier;
@@ -197,6 +198,7 @@ impl StoreBuilder<Types, AnyStart, Applier, (Checkpointer, TempDir)> for Builder
                 Arc::clone(&replica.clock),
                 Arc::default(),
                 OwnEntries::new(replica.group.clone(), replica.node),
+                Arc::new(Campaigns::new(replica.group.clone(), Timing::default())),
             ),
             first: Arc::default(),
             slots,

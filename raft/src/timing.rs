@@ -63,6 +63,17 @@ impl Timing {
         let more = usize::try_from(more).unwrap_or(usize::MAX);
         caps::ENTRIES_IN_FLIGHT.saturating_add(more).min(caps::ENTRIES_IN_FLIGHT_MAX)
     }
+
+    /// Returns how many appends a follower may leave unacknowledged. Each entry in flight can take
+    /// two: its own, and the notice of its commit.
+    pub(crate) fn appends_in_flight(&self) -> usize {
+        caps::APPENDS_IN_FLIGHT_MIN.max(self.entries_in_flight() * 2)
+    }
+
+    /// Returns the timeout of a request that its receiver must sync before it responds.
+    pub(crate) fn response_timeout(&self) -> Duration {
+        caps::RESPONSE_TIMEOUT_MIN.max(self.election_max * caps::RESPONSE_TIMEOUT_ELECTIONS)
+    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use ratequeue_api::cluster::{
     ChangeKind, ChangeView, ClusterView, DiskView, FilesView, FollowerView, GroupReport, GroupView,
-    LinkView, LinksView, NodeReport, NodeStanding, NodeView, NodesView, RegionView, Role, RoomView,
+    HealthView, LinkView, LinksView, NodeHealth, NodeReport, NodeStanding, NodeView, NodesView,
+    RegionView, Role, RoomView,
 };
 use ratequeue_raft::{DiskPressure, Group, NodeId, NodeRole};
 
@@ -110,7 +111,7 @@ pub async fn report(node: &Node, is_ready: bool) -> NodeReport {
     let mut disk = None;
     if let Some(member) = node.member() {
         for group in member.groups() {
-            let (status, fsyncs) = (group.status(), group.measures().fsyncs);
+            let (status, fsyncs) = (group.status(), group.fsyncs());
             let report = GroupReport {
                 view: group_view(group).await,
                 leader_changes: node.stats.leader_changes(group.name()),
@@ -178,6 +179,16 @@ async fn ask(node: &Node, other: &NodeView) -> Result<NodeReport, PeerError> {
         Ok(Err(error)) => Err(error),
         Err(_elapsed) => Err(PeerError::Refused("no response".to_owned())),
     }
+}
+
+/// Returns the health of this node, and of those that respond to its pings.
+pub fn health(node: &Node) -> HealthView {
+    let all = node.member().into_iter().flat_map(|it| it.regions.health.all(node.options.id));
+    let items = all.map(|(id, vitals)| {
+        let sync_us = u64::try_from(vitals.latest_sync.as_micros()).unwrap_or(u64::MAX);
+        NodeHealth::new(id, sync_us, vitals.problems)
+    });
+    items.collect()
 }
 
 /// Returns the links from this node's region, and from each region that responds.

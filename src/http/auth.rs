@@ -85,6 +85,7 @@ pub const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET", "/v1/events", Needs::Filtered(Action::Read)),
     ("GET", "/metrics", Needs::Metrics),
     ("GET", "/v1/cluster", Needs::AnyKey),
+    ("GET", "/v1/cluster/health", Needs::AnyKey),
     ("GET", "/v1/cluster/links", Needs::AnyKey),
     ("GET", "/v1/cluster/reports", Needs::AnyKey),
     ("GET", "/v1/cluster/nodes", Needs::Filtered(Action::Read)),

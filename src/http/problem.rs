@@ -84,6 +84,10 @@ impl Failure {
         Self::new(ErrorCode::ShuttingDown, detail)
     }
 
+    fn unhealthy(why: &str) -> Self {
+        Self::new(ErrorCode::NoQuorum, format!("This node is unhealthy: {why}. Use another node."))
+    }
+
     pub fn too_many_connections() -> Self {
         let detail = "This node has reached its connection limit, and every connection is busy. The \
     request had no effect: retry shortly or at another node.";
@@ -410,6 +414,7 @@ fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) 
         }
         Cause::TooManyStreams => Failure::too_many_streams(),
         Cause::ShuttingDown => Failure::shutting_down(),
+        Cause::Unhealthy(why) => Failure::unhealthy(&why),
         Cause::NotJoined => Failure::new(
             ErrorCode::NoQuorum,
             "This node is not part of a cluster yet: start the other nodes and run `ratequeue cluster init`.",

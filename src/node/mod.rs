@@ -4,9 +4,11 @@ mod bootstrap;
 pub mod candidacy;
 pub mod catalog;
 pub mod changes;
+pub mod checkup;
 pub mod copies;
 pub mod descriptors;
 mod error;
+pub mod health;
 pub mod holders;
 mod levels;
 pub mod member;
@@ -258,8 +260,7 @@ impl Node {
                 levels::cap_global(group, founders, &*transport, level_max, of_global)
             );
         }));
-        let regions =
-            Regions::new(options.own.clone(), options.cluster.clone(), global.clone(), peers);
+        let regions = Regions::new(options, global.clone(), peers);
         let moved_aside = opened.moved_aside.is_some();
         let holders = [&region, &global].map(|group| Holders::new(group, &self.fast));
         let regions = Arc::new(regions);
@@ -383,7 +384,7 @@ impl Node {
         }
     }
 
-    /// Monitors the reachability of other regions. Runs forever.
+    /// Pings the other nodes. Runs forever.
     pub async fn watch_regions(&self) {
         self.joined().await.regions.watch().await;
     }
@@ -415,7 +416,10 @@ impl Node {
         if let Some(peers) = member.regions.peers() {
             peers.shutdown().await;
         }
-        self.raise_format(member.level()).await;
+        // After a hung sync, this would wait for the disk too.
+        if member.groups().iter().all(|group| group.fsyncs().pending().is_zero()) {
+            self.raise_format(member.level()).await;
+        }
         region.and(global)
     }
 }

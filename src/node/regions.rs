@@ -12,8 +12,11 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use ratequeue_api::cluster::{NodeView, UnreachedNode};
 use ratequeue_raft::{Address, Group, NodeId, Peers};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use super::health::{Health, PING_LIMIT};
+use super::options::NodeOptions;
 use crate::config::ClusterFile;
 
 /// Interval between pings of other regions.
@@ -22,8 +25,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 const PING_AGAIN: Duration = Duration::from_millis(250);
 /// How long a request waits for an unreachable region, which may just have recovered.
 const UNREACHABLE_GRACE: Duration = Duration::from_millis(300);
-/// Timeout of a ping.
-const PING_LIMIT: Duration = Duration::from_secs(1);
+/// The range of the interval between pings within the region, in milliseconds.
+const NEIGHBOR_PING_MS: std::ops::Range<u64> = 400..600;
 /// Rounds of pings whose round trips are retained. The shortest has the least noise.
 const ROUND_TRIPS_KEPT: usize = 5;
 /// Attempts of a probe.
@@ -42,6 +45,9 @@ pub struct Regions {
     /// `None` in a single-node cluster.
     peers: Option<Peers>,
     contacts: watch::Sender<BTreeMap<String, Contact>>,
+    /// Pings run here, so that busy request threads do not look like a slow link.
+    consensus: Handle,
+    pub health: Health,
 }
 
 /// The result of the latest pings of a region.
@@ -55,6 +61,8 @@ pub struct Contact {
     pub missed: BTreeSet<NodeId>,
     /// The nodes that missed two pings in a row. A single response may just be late.
     pub silent: BTreeSet<NodeId>,
+    /// The nodes that requests avoid, because another node of the region is clearly healthier.
+    avoided: BTreeSet<NodeId>,
     /// All nodes are silent.
     pub lost: bool,
     /// The last time at which the region was lost, unless it had never responded before.
@@ -89,6 +97,7 @@ impl Contact {
             recent: recent.copied().take(ROUND_TRIPS_KEPT).collect(),
             missed,
             silent,
+            avoided: BTreeSet::new(),
         }
     }
 
@@ -123,9 +132,17 @@ fn views(nodes: &BTreeMap<NodeId, Address>) -> BTreeMap<NodeId, NodeView> {
 }
 
 impl Regions {
-    /// Creates the regions as seen from `own`, which holds this node's advertised addresses.
-    pub fn new(own: NodeView, file: ClusterFile, global: Group, peers: Option<Peers>) -> Self {
-        Self { own, file, global, peers, contacts: watch::Sender::default() }
+    /// Creates the regions as seen from the node with these options.
+    pub fn new(options: &NodeOptions, global: Group, peers: Option<Peers>) -> Self {
+        Self {
+            own: options.own.clone(),
+            file: options.cluster.clone(),
+            global,
+            peers,
+            contacts: watch::Sender::default(),
+            consensus: options.consensus.clone(),
+            health: Health::default(),
+        }
     }
 
     /// Returns all nodes as of the last entry in the global log, which may be uncommitted. Use it
@@ -189,7 +206,14 @@ impl Regions {
         let contact = self.contact(region);
         let mut nodes: Vec<NodeView> =
             self.nodes().into_values().filter(|node| node.region == region).collect();
-        nodes.sort_by_key(|node| (contact.via != Some(node.id), contact.silent.contains(&node.id)));
+        nodes.sort_by_key(|NodeView { id, .. }| {
+            (
+                contact.silent.contains(id),
+                contact.missed.contains(id),
+                contact.avoided.contains(id),
+                contact.via != Some(*id),
+            )
+        });
         nodes
     }
 
@@ -249,9 +273,32 @@ impl Regions {
         }
     }
 
-    /// Pings the other regions, and keeps the link's addresses current. Runs forever.
+    /// Pings all other nodes. Runs forever.
     pub async fn watch(&self) {
         let Some(peers) = &self.peers else { return std::future::pending().await };
+        tokio::join!(self.watch_others(peers), self.watch_neighbors(peers));
+    }
+
+    async fn watch_neighbors(&self, peers: &Peers) {
+        loop {
+            tokio::time::sleep(Duration::from_millis(rand::random_range(NEIGHBOR_PING_MS))).await;
+            let nodes = self.nodes_of(&self.own.region);
+            let neighbors = nodes.iter().filter(|node| node.id != self.own.id);
+            join_all(neighbors.map(|node| self.ping(peers, node))).await;
+        }
+    }
+
+    /// Returns the round trip to a node if it responds, and records its health.
+    async fn ping(&self, peers: &Peers, node: &NodeView) -> Option<Duration> {
+        let (peers, id, address) = (peers.clone(), node.id, address(node));
+        let ping = self.consensus.spawn(async move { peers.ping(id, &address, PING_LIMIT).await });
+        let response = ping.await.ok()?.ok();
+        self.health.record_ping(id, response.as_ref(), Instant::now());
+        response.map(|(round_trip, _)| round_trip)
+    }
+
+    /// Pings the other regions, and keeps the link's addresses current.
+    async fn watch_others(&self, peers: &Peers) {
         loop {
             peers.set_addresses(
                 self.nodes()
@@ -280,7 +327,8 @@ impl Regions {
                 (false, true) => PING_AGAIN,
                 (false, false) => PING_INTERVAL,
             };
-            tokio::time::sleep(pause).await;
+            // A fixed interval could match the period of a fault, and never meet it.
+            tokio::time::sleep(pause.mul_f64(rand::random_range(0.9..1.0))).await;
         }
     }
 
@@ -298,14 +346,18 @@ impl Regions {
     async fn ask(&self, peers: &Peers, region: &str) -> Contact {
         let before = &self.contact(region);
         let asked = self.nodes_of(region).into_iter().map(|node| async move {
-            let took = peers.ping(node.id, &address(&node), PING_LIMIT).await.ok();
+            let took = self.ping(peers, &node).await;
             if took.is_some() && (before.via.is_none() || before.missed.contains(&node.id)) {
                 peers.preconnect(node.id, &address(&node));
             }
             (node.id, took)
         });
         let answers = join_all(asked).await;
-        before.after(&answers)
+        let nodes: Vec<NodeId> = answers.iter().map(|(id, _)| *id).collect();
+        Contact {
+            avoided: self.health.slow_relays(&nodes, Instant::now()),
+            ..before.after(&answers)
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use tokio::task::{JoinError, JoinHandle};
 use crate::cluster;
 use crate::http::conn::server::Server;
 use crate::http::{self, Routes};
-use crate::node::Node;
+use crate::node::{Node, checkup};
 use crate::service::relay::RelayService;
 use crate::service::{Service, ServiceError, peer_handler};
 
@@ -118,6 +118,7 @@ impl Listening {
                     node.sync_blocks(),
                     node.answer(relay),
                     node.watch_regions(),
+                    checkup::run(&node),
                     install_admin_key(&node),
                     async { node.joined().await.sweep().await },
                     async { node.joined().await.sync_copies().await },

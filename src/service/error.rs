@@ -41,6 +41,9 @@ pub enum Cause {
     NotJoined,
     #[error("this node is stopping")]
     ShuttingDown,
+    /// Other nodes of the region can serve the request, but this one cannot, for this reason.
+    #[error("this node is unhealthy: {0}")]
+    Unhealthy(String),
     /// The request had no effect.
     #[error("region {0} cannot be reached")]
     RegionUnreachable(String),
@@ -188,6 +191,7 @@ impl ServiceError {
             Cause::Unavailable(_)
             | Cause::NotJoined
             | Cause::ShuttingDown
+            | Cause::Unhealthy(_)
             | Cause::RegionUnreachable(_)
             | Cause::RegionLost(_)
             | Cause::WrongRegion

@@ -39,7 +39,9 @@ impl<A: ApiHandler> PeerHandler for Dispatcher<A> {
                 PeerCall::View => Ok(PeerAnswer::View(service.cluster().await)),
                 PeerCall::Standing => Ok(PeerAnswer::Standing(service.node.standing())),
                 PeerCall::Appoint { global_term } => {
-                    service.node.candidacy.appoint(global_term);
+                    // A predecessor with a slow disk may not have reached the new term yet.
+                    let own = service.node.member().map_or(0, |it| it.global.status().term);
+                    service.node.candidacy.appoint(global_term.map(|term| term.max(own)));
                     Ok(PeerAnswer::Appointed)
                 }
                 PeerCall::ReportAge => service.report_age().map(PeerAnswer::ReportAge),

@@ -15,6 +15,7 @@ use ratequeue_raft::Group;
 use super::error::{Cause, ServiceError};
 use super::router::{RequestKind, Router};
 use super::{Decided, RequestContext, Routed, Service, wire_pause};
+use crate::node::health;
 use crate::node::{Member, Node};
 use crate::telemetry::metrics::{ClusterSources, RegionContact, Sources};
 use crate::telemetry::stats::series::COARSE_STEP_S;
@@ -124,7 +125,11 @@ impl Service {
         if self.node.is_leaving() {
             return Err(Cause::ShuttingDown.into());
         }
-        Ok(self.node.joined_member()?.ready().await?)
+        let member = self.node.joined_member()?;
+        if let Some(why) = member.regions.health.unserved.borrow().values().next() {
+            return Err(Cause::Unhealthy(why.clone()).into());
+        }
+        Ok(member.ready().await?)
     }
 
     /// Renders the metrics as Prometheus text, at most a second old.
@@ -203,7 +208,9 @@ fn cluster_sources(member: &Member) -> ClusterSources<'_> {
     });
     let (groups, moved_aside) = (member.groups(), member.moved_aside);
     let settles_failing = member.holders.each_ref().map(|holders| holders.failing_for());
-    ClusterSources { groups, settles_failing, regions: regions.collect(), moved_aside }
+    let problems = member.regions.health.own.lock().problems.clone();
+    let causes = health::Cause::ALL.map(|cause| (cause.name(), cause.is_among(&problems))).into();
+    ClusterSources { groups, settles_failing, regions: regions.collect(), moved_aside, causes }
 }
 
 /// Reads the first waiter of each named resource, locking the state once for each.

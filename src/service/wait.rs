@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ratequeue_limiter::{LeaseView, Phase};
-use ratequeue_raft::Woken;
+use ratequeue_raft::{SubmitError, Woken};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Service;
@@ -78,6 +78,7 @@ impl LongPoll<'_> {
     ) -> Result<LeaseView, ServiceError> {
         let group = guard.group.clone();
         if Instant::now() < self.until {
+            let health = &self.service.node.joined_member()?.regions.health;
             let mut attachment = group.attach(waiting.id, index);
             tokio::select! {
                 woken = attachment.ended_waiting() => match woken {
@@ -86,6 +87,10 @@ impl LongPoll<'_> {
                 },
                 () = sleep_until(self.until) => {}
                 () = self.service.node.stopping() => return Err(Cause::ShuttingDown.into()),
+                // This replica would not learn of the grant. A retry elsewhere keeps the position.
+                () = health.cannot_serve(group.name()) => {
+                    return Err(SubmitError::UnknownOutcome.into());
+                }
                 () = self.service.invalidated(self.caller) => {
                     return Err(Denied::Unauthenticated.into());
                 }

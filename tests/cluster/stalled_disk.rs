@@ -1,4 +1,4 @@
-//! A node whose syncs hang reports which requests may have taken effect and which have not.
+//! Slow and hung disks: the outcomes that clients get, elections, readiness and `doctor`.
 
 use std::fs;
 use std::process::Command;
@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use ratequeue_api::caps::BATCH_ITEMS_MAX;
 use ratequeue_raft::caps::COMMANDS_WAITING_MAX;
+use rustix::process::Signal;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, REGION, assert_success, stdout};
+use crate::cluster::{Cluster, GLOBAL, REGION, assert_success, stdout};
 use crate::harness::{
     ApiResponse, Client, Start, TestDir, concurrency, eventually, run, sleep_until,
 };
@@ -141,4 +142,89 @@ async fn doctor_warns_about_a_follower_that_acknowledges_nothing() {
     fs::remove_file(stall).unwrap();
     cluster.assert_converged(&[1, 2, 3]).await;
     assert!(!doctor().await.contains("replication"));
+}
+
+/// Starts three nodes with the resource `r`. The faults of each node's disk go into its directory.
+async fn cluster_with_disks() -> (Cluster, [TestDir; 3]) {
+    let (mut cluster, disks) = (Cluster::configured(3), [(); 3].map(|()| TestDir::new()));
+    for (id, disk) in (1..).zip(&disks) {
+        cluster.node_mut(id).env = disk_fault_env(disk);
+    }
+    cluster.start().await;
+    cluster.init().await;
+    for group in [REGION, GLOBAL] {
+        assert_success(&cluster.cli(&["transfer-leader", "--group", group, "--to", "1"]).await);
+    }
+    cluster.at(1).create("r", concurrency(100_000)).await;
+    (cluster, disks)
+}
+
+async fn wait_for_grant(node: &Client) {
+    let is_granted = async || node.acquire("r", json!({})).await.is_success().then_some(());
+    eventually("an acquire is granted", is_granted).await;
+}
+
+async fn wait_for_readiness(node: &Client, status: u16) {
+    let has_status = async || (node.get("/readyz").await.status == status).then_some(());
+    eventually("/readyz has the expected status", has_status).await;
+}
+
+#[tokio::test]
+async fn slow_disks_can_elect_a_leader() {
+    let _machine = MachineLock::shared();
+    let (mut cluster, disks) = cluster_with_disks().await;
+    disks.iter().for_each(|disk| drop(disk.file("slow", "300")));
+    cluster.node_mut(1).kill().await;
+    wait_for_grant(cluster.at(2)).await;
+}
+
+#[tokio::test]
+async fn a_leader_with_a_hung_disk_steps_aside_and_recovers_with_its_disk() {
+    let _machine = MachineLock::shared();
+    let (cluster, disks) = cluster_with_disks().await;
+    let stall = disks[0].file(STALL_FILE, "");
+    wait_for_grant(cluster.at(2)).await;
+
+    for group in [REGION, GLOBAL] {
+        let has_moved = async || {
+            cluster.groups_of(group).await[&2]["leader"].as_u64().filter(|leader| *leader != 1)
+        };
+        eventually("another node leads", has_moved).await;
+    }
+    wait_for_readiness(cluster.at(1), 503).await;
+    cluster.at(1).get("/healthz").await.is(200);
+    wait_for_grant(cluster.at(2)).await;
+    let report = stdout(&run(&["doctor", "--url", &cluster.node(2).url()], &[]).await);
+    assert!(report.contains("node 1 is unhealthy: its disk hangs"), "{report}");
+    assert!(report.contains("2 of 3 voters can write, tolerates 0 more down"), "{report}");
+    assert!(!report.contains("node 2 is behind"), "{report}");
+
+    fs::remove_file(stall).unwrap();
+    wait_for_readiness(cluster.at(1), 200).await;
+    wait_for_grant(cluster.at(1)).await;
+}
+
+#[tokio::test]
+async fn nodes_stay_ready_when_all_disks_hang_and_one_can_still_be_stopped() {
+    let _machine = MachineLock::shared();
+    let (mut cluster, disks) = cluster_with_disks().await;
+    cluster.assert_converged(&[1, 2, 3]).await;
+    let follower = cluster.follower().await;
+    let stalls = disks.each_ref().map(|disk| disk.file(STALL_FILE, ""));
+    acquire(cluster.at(1), "first").await.problem(503, "unknown-outcome");
+    let all_hang = async || {
+        let health = cluster.at(1).get("/v1/cluster/health").await;
+        (health.is(200).body.to_string().matches("disk_hung").count() == 3).then_some(())
+    };
+    eventually("all nodes report a hung disk", all_hang).await;
+    // A busy machine can cost the group its leader, so only the reason is checked.
+    for id in 1..=3 {
+        let response = cluster.at(id).get("/readyz").await;
+        assert!(!response.body.to_string().contains("unhealthy"), "{}", response.body);
+    }
+
+    cluster.node(follower).signal(Signal::TERM);
+    assert_eq!(cluster.node_mut(follower).wait_for_exit().await.code(), Some(1));
+    stalls.iter().for_each(|stall| fs::remove_file(stall).unwrap());
+    wait_for_grant(cluster.at(follower % 3 + 1)).await;
 }

@@ -44,6 +44,12 @@ impl Client {
         self.call_with::<(), _>(share, SILENT_NODE, Method::GET, path, None).await
     }
 
+    /// Returns the health of the nodes, as they have reported it to one node.
+    pub async fn cluster_health(&self) -> Result<cluster::HealthView, ClientError> {
+        let (share, path) = (TimeShare::OneNode, "/v1/cluster/health");
+        self.call_with::<(), _>(share, Duration::ZERO, Method::GET, path, None).await
+    }
+
     /// Returns the round trips and the broken links between the regions.
     pub async fn links(&self) -> Result<cluster::LinksView, ClientError> {
         let (share, path) = (TimeShare::Half, "/v1/cluster/links");

@@ -41,7 +41,7 @@ pub struct NodeReport {
     pub version: String,
     /// Its uptime in milliseconds.
     pub uptime_ms: u64,
-    /// True if it can reach a quorum of its region's group and has caught up.
+    /// True if it can reach a quorum of its region's group and has caught up, as `/readyz` reports.
     pub ready: bool,
     /// The highest feature level that it supports.
     pub feature_level_max: u32,

@@ -13,6 +13,7 @@ use ratequeue_storage::{LogStore, ReadLimit, Vote};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::caps;
+use crate::consensus::campaign::Campaigns;
 use crate::consensus::reversion::OwnEntries;
 use crate::format::entry::{to_raft, to_stored};
 use crate::format::types::{LeaderId, RaftEntry, RaftLogId, RaftVote, Types, raft_id, stored_id};
@@ -26,6 +27,7 @@ pub(crate) struct Log {
     clock: Arc<LogClock>,
     measures: Arc<Measures>,
     own: OwnEntries,
+    campaigns: Arc<Campaigns>,
     /// One permit for each byte that may be appended before a sync completes.
     unsynced: Arc<Semaphore>,
 }
@@ -36,9 +38,10 @@ impl Log {
         clock: Arc<LogClock>,
         measures: Arc<Measures>,
         own: OwnEntries,
+        campaigns: Arc<Campaigns>,
     ) -> Self {
         let unsynced = Arc::new(Semaphore::new(caps::UNSYNCED_BYTES_MAX as usize));
-        Self { store, clock, measures, own, unsynced }
+        Self { store, clock, measures, own, campaigns, unsynced }
     }
 
     /// Reads entries. Those on disk are read on another thread, so that they delay no heartbeat.
@@ -135,13 +138,16 @@ impl RaftLogStorage<Types> for Log {
             node: vote.leader_id.node_id,
             committed: vote.committed,
         };
-        let (tx, rx) = oneshot::channel();
+        let ((tx, rx), since) = (oneshot::channel(), Instant::now());
         self.store.save_vote_with(vote, Box::new(move |result| drop(tx.send(result))))?;
-        rx.await.unwrap_or_else(|_gone| Err(io::Error::other("the log dropped the request")))
+        rx.await.unwrap_or_else(|_gone| Err(io::Error::other("the log dropped the request")))?;
+        self.campaigns.record_vote(vote.term, since.elapsed(), Instant::now().into());
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<RaftLogId>) -> Result<(), io::Error> {
         let Some(id) = committed else { return Ok(()) };
+        self.campaigns.record_commit();
         Ok(self.store.save_committed(stored_id(&id))?)
     }
 
@@ -190,11 +196,14 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<RaftLogId>) -> Result<(), io::Error> {
-        Ok(self.store.truncate_after(last_log_id.map(|id| id.index))?)
+        let (store, keep) = (self.store.clone(), last_log_id.map(|id| id.index));
+        Ok(tokio::task::spawn_blocking(move || store.truncate_after(keep)).await??)
     }
 
     async fn purge(&mut self, log_id: RaftLogId) -> Result<(), io::Error> {
-        Ok(self.store.purge(stored_id(&log_id))?)
+        // It opens the directory, and may wait for file descriptors.
+        let store = self.store.clone();
+        Ok(tokio::task::spawn_blocking(move || store.purge(stored_id(&log_id))).await??)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Adapters between openraft and our log, state machine and network.
 
+pub(crate) mod campaign;
 pub(crate) mod commit_notice;
 pub(crate) mod config;
 pub(crate) mod error;

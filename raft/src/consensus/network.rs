@@ -29,17 +29,20 @@ use crate::format::wire::{Request, Response};
 use crate::node::{Address, NodeId};
 use crate::replica::forwarders::Forwarders;
 use crate::replica::snapshots_sent::SnapshotsSent;
+use crate::timing::Timing;
 use crate::transport::{self, Channel, Responses, Target, Transport, TransportError};
 
 type Append = AppendEntriesRequest<Types>;
 type AppendItem = Result<AppendResult<Types>, RPCError<Types>>;
 
 /// Creates the clients of one group.
+#[derive(Clone)]
 pub(crate) struct Network {
     pub group: String,
     pub transport: Arc<dyn Transport>,
-    /// An append stream without progress for this long is abandoned.
-    pub timeout: Duration,
+    pub timing: Timing,
+    /// Returns false while this node must not start an election: see [`super::campaign`].
+    pub may_campaign: Arc<dyn Fn() -> bool + Send + Sync>,
     pub forwarders: Arc<Forwarders>,
     pub snapshots_sent: Arc<SnapshotsSent>,
 }
@@ -47,28 +50,21 @@ pub(crate) struct Network {
 /// A client for one other member.
 pub(crate) struct Peer {
     target: Target,
-    transport: Arc<dyn Transport>,
-    timeout: Duration,
+    network: Network,
     /// Sends each request separately on the control channel, so that heartbeats bypass entries.
     heartbeats: bool,
     acknowledged: Acknowledged,
     failures: FailureStreak,
-    forwarders: Arc<Forwarders>,
-    snapshots_sent: Arc<SnapshotsSent>,
 }
 
 impl Network {
     fn peer(&self, node: NodeId, address: &Address, heartbeats: bool) -> Peer {
-        let target = Target { group: self.group.clone(), node, address: address.clone() };
         Peer {
-            target,
-            transport: Arc::clone(&self.transport),
-            timeout: self.timeout,
+            target: Target { group: self.group.clone(), node, address: address.clone() },
+            network: self.clone(),
             heartbeats,
             acknowledged: Acknowledged::default(),
             failures: FailureStreak::default(),
-            forwarders: Arc::clone(&self.forwarders),
-            snapshots_sent: Arc::clone(&self.snapshots_sent),
         }
     }
 }
@@ -130,7 +126,7 @@ impl Peer {
 
     async fn call(&self, request: Request, limit: Duration) -> Result<Response, RPCError<Types>> {
         let frame = request.encode().map_err(broken)?;
-        let answer = self.transport.call(&self.target, Channel::Control, frame);
+        let answer = self.network.transport.call(&self.target, Channel::Control, frame);
         match tokio::time::timeout(limit, answer).await {
             Ok(Ok(frame)) => Response::decode(frame).map_err(broken),
             Ok(Err(error)) => Err(rpc_error(error)),
@@ -147,10 +143,12 @@ impl Peer {
         }
     }
 
-    async fn call_heartbeat(&self, heartbeat: Append, limit: Duration) -> AppendItem {
+    async fn call_heartbeat(&self, heartbeat: Append) -> AppendItem {
         // A heartbeat carries the last entry that the follower has acknowledged.
         let mut acknowledged = Acknowledged(heartbeat.prev_log_id);
-        let answer = self.call_append(heartbeat, limit).await?;
+        // A response renews the leader's lease from the time of the request, so it is useful for
+        // the length of that lease.
+        let answer = self.call_append(heartbeat, self.network.timing.election_max).await?;
         acknowledged.record(&self.target, &answer);
         Ok(answer)
     }
@@ -158,9 +156,9 @@ impl Peer {
     async fn call_vote(
         &self,
         request: Request,
-        option: &RPCOption,
+        limit: Duration,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let response = self.call(request, option.hard_ttl()).await?;
+        let response = self.call(request, limit).await?;
         if let Response::Vote(vote) = response { Ok(vote) } else { Err(unexpected(&response)) }
     }
 }
@@ -175,24 +173,24 @@ impl RaftNetworkV2<Types> for Peer {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<'s, Result<RaftStream<'s, AppendItem>, RPCError<Types>>>
     where
         S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
     {
         if self.heartbeats {
-            let limit = option.hard_ttl();
             let peer = &*self;
-            let answers = input.then(move |append| peer.call_heartbeat(append, limit));
+            let answers = input.then(move |append| peer.call_heartbeat(append));
             let answers: RaftStream<'s, AppendItem> = Box::pin(answers);
             return Box::pin(std::future::ready(Ok(answers)));
         }
 
         Box::pin(async move {
+            let timeout = self.network.timing.response_timeout();
             let (frames, taken) = mpsc::channel(caps::APPENDS_WAITING_MAX);
             let opening =
-                self.transport.stream(&self.target, Channel::Log, transport::frames(taken));
-            let responses = tokio::time::timeout(self.timeout, opening)
+                self.network.transport.stream(&self.target, Channel::Log, transport::frames(taken));
+            let responses = tokio::time::timeout(timeout, opening)
                 .await
                 .unwrap_or_else(|_| Err(TransportError::Unreachable("connection timed out".into())))
                 .inspect_err(|error| self.record_failure(error))
@@ -203,11 +201,12 @@ impl RaftNetworkV2<Types> for Peer {
                 ready: None,
                 held: HeldNotice::new(Instant::now()),
                 follower: self.target.node,
-                forwarders: Arc::clone(&self.forwarders),
+                forwarders: Arc::clone(&self.network.forwarders),
                 responses: Some(responses),
                 owed: VecDeque::new(),
                 moved: Instant::now(),
-                timeout: self.timeout,
+                timeout,
+                window: self.network.timing.appends_in_flight(),
             };
             let answers = futures::stream::unfold(exchange, Exchange::next)
                 .inspect(move |result| self.record_append(result));
@@ -219,25 +218,30 @@ impl RaftNetworkV2<Types> for Peer {
     async fn vote(
         &mut self,
         rpc: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call_vote(Request::Vote(rpc), &option).await
+        self.call_vote(Request::Vote(rpc), self.network.timing.response_timeout()).await
     }
 
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call_vote(Request::PreVote(rpc), &option).await
+        if !(self.network.may_campaign)() {
+            return Err(broken("this node is waiting for an election to finish"));
+        }
+        // The response needs no sync. A late one would no longer show that the leader is missing.
+        self.call_vote(Request::PreVote(rpc), self.network.timing.election_max).await
     }
 
     async fn transfer_leader(
         &mut self,
         rpc: TransferLeaderRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let response = self.call(Request::TransferLeader(rpc), option.hard_ttl()).await?;
+        let limit = self.network.timing.response_timeout();
+        let response = self.call(Request::TransferLeader(rpc), limit).await?;
         if let Response::TransferLeader(Ok(())) = response {
             Ok(Ok(()))
         } else {
@@ -252,9 +256,14 @@ impl RaftNetworkV2<Types> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let on_progress = |frames| self.snapshots_sent.record(self.target.node, frames);
-        let sending =
-            snapshot::send(vote, snapshot.snapshot, &self.target, &*self.transport, on_progress);
+        let on_progress = |frames| self.network.snapshots_sent.record(self.target.node, frames);
+        let sending = snapshot::send(
+            vote,
+            snapshot.snapshot,
+            &self.target,
+            &*self.network.transport,
+            on_progress,
+        );
         // There is no overall timeout, which would cap the snapshot's size on a slow link. Sending
         // fails when it makes no progress.
         let answer = tokio::select! {
@@ -263,7 +272,7 @@ impl RaftNetworkV2<Types> for Peer {
         };
         let error = match answer {
             Ok(Response::Snapshot(vote)) => {
-                self.snapshots_sent.finish(self.target.node);
+                self.network.snapshots_sent.finish(self.target.node);
                 return Ok(SnapshotResponse::new(vote));
             }
             Ok(other) => unexpected(&other),
@@ -294,7 +303,10 @@ struct Exchange<S> {
     responses: Option<Responses>,
     /// The sizes of the frames that await a response, oldest first.
     owed: VecDeque<usize>,
+    /// The maximum length of `owed`.
+    window: usize,
     moved: Instant,
+    /// The stream is abandoned if it makes no progress for this long.
     timeout: Duration,
 }
 
@@ -358,7 +370,8 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
         let has_frame = self.ready.is_some();
 
         let deadline = self.held.deadline();
-        let may_send = self.owed.iter().sum::<usize>() < caps::APPEND_WINDOW_BYTES;
+        let may_send = self.owed.len() < self.window
+            && self.owed.iter().sum::<usize>() < caps::APPEND_WINDOW_BYTES;
         let timeout = self.timeout + transfer_time(self.owed.front().copied().unwrap_or(0));
 
         let room = async {

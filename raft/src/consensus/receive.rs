@@ -13,9 +13,10 @@ use crate::consensus::fetch;
 use crate::consensus::snapshot::{self, SnapshotData};
 use crate::consensus::state_machine;
 use crate::consensus::state_machine::Raft;
-use crate::format::types::{Snapshot, Types};
+use crate::format::types::{RaftVote, Snapshot, Types};
 use crate::format::wire::{Request, Response};
 use crate::replica::Replica;
+use crate::replica::role::Role;
 
 /// Handles a single request.
 pub(crate) async fn one(
@@ -33,6 +34,7 @@ pub(crate) async fn one(
             raft.pre_vote(request).await.map(Response::Vote).map_err(text)
         }
         Ok(Request::Append(request)) => {
+            note_successor(replica, &request.vote);
             let request = without_later_commit(request);
             raft.append_entries(request).await.map(Response::Append).map_err(text)
         }
@@ -50,6 +52,14 @@ pub(crate) async fn one(
 fn note_leader(replica: &Replica, response: &Response) {
     if matches!(response, Response::Append(Ok(_))) {
         replica.leader_contact.record_contact();
+    }
+}
+
+/// Ends this node's leadership when a later leader contacts it. openraft reports that only once it
+/// has synced the new vote, which a hung disk never does.
+fn note_successor(replica: &Replica, vote: &RaftVote) {
+    if vote.committed && replica.roles.get().leading.is_some_and(|own| own < vote.leader_id) {
+        replica.set_role(Role { leading: None, leader: Some(vote.leader_id.node_id) });
     }
 }
 

@@ -11,6 +11,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
 use ratequeue_limiter::{Command, LogTime, State};
+use ratequeue_storage::Fsyncs;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::caps;
@@ -18,7 +19,7 @@ use crate::consensus::receive;
 use crate::consensus::state_machine::Raft;
 use crate::error::SubmitError;
 use crate::group::inner::Inner;
-use crate::group::status::{CheckpointStatus, GroupMeasures, GroupStatus};
+use crate::group::status::{CheckpointStatus, GroupMeasures, GroupStatus, NodeRole};
 use crate::health::Health;
 use crate::node::{Address, NodeId};
 use crate::propose::proposal::{self, Applied, BatchResults, Responder, Submitted};
@@ -138,8 +139,11 @@ impl Group {
 
         let option = LinearizerOption::new(Some(self.inner.timing.read_lease()), true)
             .with_wait_timeout(self.inner.timing.election_max);
+        // openraft handles no request while it syncs a vote.
+        let reading = self.inner.raft.ensure_linearizable(option);
+        let reading = tokio::time::timeout(self.inner.timing.response_timeout(), reading);
         // Boxed to keep the callers' futures small.
-        match Box::pin(self.inner.raft.ensure_linearizable(option)).await {
+        match Box::pin(reading).await.map_err(|_elapsed| SubmitError::NoQuorum)? {
             Ok(_) => Ok(()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
                 Err(proposal::not_leader(&forward, self.node()))
@@ -190,6 +194,13 @@ impl Group {
     #[must_use]
     pub fn status(&self) -> GroupStatus {
         let mut status = GroupStatus::of(self.name(), &self.inner.raft.metrics().borrow_watched());
+        if status.role == NodeRole::Leader
+            && let Some(successor) = self.last_leader().filter(|leader| *leader != self.node())
+        {
+            // openraft is still syncing the new vote.
+            (status.role, status.leader) = (NodeRole::Follower, Some(successor));
+            status.progress.clear();
+        }
         status.checkpoint = self.inner.slots.newest_intact().map(|newest| CheckpointStatus {
             sequence: newest.header.sequence,
             applied: newest.header.applied.map(|id| id.index),
@@ -213,6 +224,22 @@ impl Group {
             durable_us: measures.durable.counts(),
             fsyncs: self.inner.log.fsyncs(),
         }
+    }
+
+    /// Returns the fsyncs of this node's log, including one that has not returned.
+    #[must_use]
+    pub fn fsyncs(&self) -> Fsyncs {
+        self.inner.log.fsyncs()
+    }
+
+    /// Starts writing the commit index to disk, which otherwise waits for the next entry.
+    pub fn flush_commit(&self) {
+        self.inner.log.flush();
+    }
+
+    /// Starts a sync of the log even if nothing has changed, so that [`Group::fsyncs`] measures it.
+    pub fn probe_disk(&self) {
+        self.inner.probe_disk();
     }
 
     /// Returns the disk status, or `None` if free space cannot be read. Blocks briefly.
@@ -412,6 +439,12 @@ impl Group {
         }
         let contact = &self.inner.replica.leader_contact;
         contact.silence().max(contact.without_quorum())
+    }
+
+    /// Returns the leader of the current term, even if it has fallen silent.
+    #[must_use]
+    pub fn last_leader(&self) -> Option<NodeId> {
+        self.inner.replica.roles.get().leader
     }
 
     /// Returns the leader if it was heard from within an election timeout. This node counts as the

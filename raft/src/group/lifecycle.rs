@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
@@ -36,6 +37,9 @@ pub enum ShutdownError {
     /// Closing the log failed.
     #[error(transparent)]
     Log(LogError),
+    /// The disk hangs. The threads that wait for it end only with the process.
+    #[error("a sync of the log has not returned for {} s", .0.as_secs())]
+    DiskHung(Duration),
     /// A task panicked.
     #[error(transparent)]
     Task(JoinError),
@@ -48,7 +52,20 @@ impl Group {
     /// # Errors
     /// The first error. The group is stopped regardless.
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
-        self.inner.shutdown().await
+        let hung = async {
+            while self.fsyncs().pending() < caps::SHUTDOWN_SYNC_TIMEOUT {
+                tokio::time::sleep(caps::DISK_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            stopped = self.inner.shutdown() => stopped,
+            () = hung => {
+                // Dropping the last handle would wait for the disk.
+                std::mem::forget(self.clone());
+                Err(ShutdownError::DiskHung(self.fsyncs().pending()))
+            }
+        }
     }
 }
 
@@ -128,6 +145,12 @@ impl Inner {
         tasks.spawn(guarded(self.health.clone(), "leadership transfer", making_room));
     }
 
+    /// Implements [`Group::probe_disk`].
+    pub fn probe_disk(&self) {
+        // The next write or the close reports a failure of the log.
+        let _ = self.log.append(Vec::new(), Box::new(drop));
+    }
+
     /// Implements [`Group::shutdown`].
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
         self.stop.send_replace(true);
@@ -144,6 +167,8 @@ impl Inner {
         };
 
         let stopped = self.raft.shutdown().await.map_err(ShutdownError::Task);
+        // A sync of the log reveals a hung disk, which would otherwise block the checkpoint unseen.
+        self.probe_disk();
         let empty = self.replica.machine.read().applied.is_none();
         let checkpoint = match checkpoint {
             Ok(()) if !empty => {
@@ -197,13 +222,13 @@ async fn watch_role(raft: Raft, replica: Arc<Replica>, health: watch::Sender<Hea
                 .then_some(metrics.vote.leader_id);
             Role { leading, leader: metrics.current_leader }
         };
-        set_role(&replica, role);
+        replica.set_role(role);
         if server.changed().await.is_err() {
             break;
         }
     }
 
-    set_role(&replica, Role::default());
+    replica.set_role(Role::default());
     let ended = match &metrics.borrow_watched().running_state {
         Err(openraft::errors::Fatal::Stopped) => None,
         Err(fatal) => Some(fatal.to_string()),
@@ -213,20 +238,6 @@ async fn watch_role(raft: Raft, replica: Arc<Replica>, health: watch::Sender<Hea
     if let Some(detail) = ended {
         tracing::error!(group = replica.group, detail, "the group has failed");
         fail(&health, detail);
-    }
-}
-
-fn set_role(replica: &Replica, role: Role) {
-    let before = replica.roles.set(role);
-    if before.leader != role.leader {
-        // The previous leader's loss of quorum does not apply to the new one.
-        replica.leader_contact.record_quorum(true);
-        tracing::info!(
-            group = replica.group,
-            leader = role.leader,
-            leading = role.leading.is_some(),
-            "leader"
-        );
     }
 }
 

@@ -286,7 +286,8 @@ impl Group {
         let stopped = |_| ChangeError::Submit(SubmitError::ShuttingDown);
         self.raft().trigger().transfer_leader(to).await.map_err(stopped)?;
         // The target catches up, hears of the transfer, collects the votes, and announces itself.
-        self.led_by(to, caps::TRANSFER_TIMEOUT + self.timing().round_trip * 3).await
+        let syncs = (self.fsyncs().expected() * 6).min(caps::CAMPAIGN_DELAY_MAX);
+        self.led_by(to, caps::TRANSFER_TIMEOUT + self.timing().round_trip * 3 + syncs).await
     }
 
     async fn led_by(&self, node: NodeId, within: Duration) -> Result<NodeId, ChangeError> {

@@ -16,6 +16,7 @@ use crate::caps;
 use crate::checkpoint::load;
 use crate::checkpoint::slots::Slots;
 use crate::checkpoint::thread::Checkpointer;
+use crate::consensus::campaign::Campaigns;
 use crate::consensus::config::config;
 use crate::consensus::fetch::Sources;
 use crate::consensus::log::Log;
@@ -99,12 +100,18 @@ async fn consensus(
     let group = options.name.clone();
     let applier = Applier::new(Arc::clone(replica), Arc::clone(slots), log.clone(), health.clone());
     let own = OwnEntries::new(replica.group.clone(), replica.node);
-    let log_adapter =
-        Log::new(log.clone(), Arc::clone(&replica.clock), Arc::clone(&replica.measures), own);
+    let campaigns = Arc::new(Campaigns::new(group.clone(), options.timing));
+    let (clock, measures) = (Arc::clone(&replica.clock), Arc::clone(&replica.measures));
+    let log_adapter = Log::new(log.clone(), clock, measures, own, Arc::clone(&campaigns));
+    let (contact, fsyncs) = (Arc::clone(&replica.leader_contact), log.watch_fsyncs());
+    let may_campaign = move || {
+        campaigns.is_due(contact.silence(), fsyncs().expected(), tokio::time::Instant::now())
+    };
     let network = Network {
         group: group.clone(),
         transport: Arc::clone(&options.transport),
-        timeout: options.timing.election_max * caps::APPEND_TIMEOUT_ELECTIONS,
+        timing: options.timing,
+        may_campaign: Arc::new(may_campaign),
         forwarders: Arc::clone(&replica.forwarders),
         snapshots_sent: Arc::clone(&replica.snapshots_sent),
     };

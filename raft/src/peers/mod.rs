@@ -57,6 +57,8 @@ pub trait Calls: Send + Sync + 'static {
 struct Shared {
     link: OnceLock<Link>,
     calls: OnceLock<Weak<dyn Calls>>,
+    /// The response to a ping.
+    pong: RwLock<Bytes>,
     /// Node addresses that override those in the groups' memberships.
     addresses: RwLock<BTreeMap<NodeId, Address>>,
     groups: RwLock<BTreeMap<String, Group>>,
@@ -75,6 +77,7 @@ impl Peers {
         let shared = Arc::new(Shared {
             link: OnceLock::new(),
             calls: OnceLock::new(),
+            pong: RwLock::default(),
             addresses: RwLock::default(),
             groups: RwLock::default(),
             streams_made: AtomicU64::new(u64::from(rand::random::<u32>()) << SESSION_SHIFT),
@@ -117,7 +120,12 @@ impl Peers {
         self.shared.call(&itself(node, address), Channel::Call, frame, limit).await
     }
 
-    /// Measures the round-trip time to a node.
+    /// Sets the response to pings. Releases up to 0.5.0 send an empty one, and ignore its content.
+    pub fn set_pong(&self, pong: Bytes) {
+        *self.shared.pong.write() = pong;
+    }
+
+    /// Returns the round-trip time to a node, and its response.
     ///
     /// # Errors
     /// If the node does not respond within `limit`.
@@ -126,10 +134,11 @@ impl Peers {
         node: NodeId,
         address: &Address,
         limit: Duration,
-    ) -> Result<Duration, TransportError> {
+    ) -> Result<(Duration, Bytes), TransportError> {
         let since = Instant::now();
-        self.shared.call(&itself(node, address), Channel::Control, Bytes::new(), limit).await?;
-        Ok(since.elapsed())
+        let pong =
+            self.shared.call(&itself(node, address), Channel::Control, Bytes::new(), limit).await?;
+        Ok((since.elapsed(), pong))
     }
 
     /// Opens the connections that carry client requests to a node, in the background. The first

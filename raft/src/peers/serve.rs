@@ -42,7 +42,7 @@ impl ratequeue_link::Service for Service {
         let Some(shared) = self.0.upgrade() else { return refuse("this node is stopping") };
         if group == NODE {
             return match (channel, shared.calls.get().and_then(Weak::upgrade)) {
-                (Channel::Control, _) => std::future::ready(Ok(Bytes::new())).boxed(),
+                (Channel::Control, _) => std::future::ready(Ok(shared.pong.read().clone())).boxed(),
                 (Channel::Call, Some(calls)) => calls.handle(from, request),
                 (Channel::Call | Channel::Log | Channel::Bulk | Channel::Forward, _) => {
                     refuse("this node does not handle such requests")

@@ -30,7 +30,7 @@ use crate::replica::due::Due;
 use crate::replica::forwarders::Forwarders;
 use crate::replica::journal::{Journal, JournalEntry};
 use crate::replica::measures::Measures;
-use crate::replica::role::{LeaderContact, RoleWatch};
+use crate::replica::role::{LeaderContact, Role, RoleWatch};
 use crate::replica::snapshots_sent::SnapshotsSent;
 use crate::replica::violations::ViolationLog;
 use crate::sync::RwLock;
@@ -76,7 +76,7 @@ pub(crate) struct Replica {
     pub machine: RwLock<Machine>,
     pub clock: Arc<LogClock>,
     pub roles: RoleWatch,
-    pub leader_contact: LeaderContact,
+    pub leader_contact: Arc<LeaderContact>,
     pub forwarders: Arc<Forwarders>,
     pub snapshots_sent: Arc<SnapshotsSent>,
     pub due: Due,
@@ -125,7 +125,7 @@ impl Replica {
             machine: RwLock::new(machine),
             clock,
             roles: RoleWatch::default(),
-            leader_contact: LeaderContact::default(),
+            leader_contact: Arc::default(),
             forwarders: Arc::default(),
             snapshots_sent: Arc::default(),
             due,
@@ -136,6 +136,17 @@ impl Replica {
             checkpoints,
             measures: Arc::default(),
             violations: ViolationLog::default(),
+        }
+    }
+
+    /// Publishes this node's role, and logs a change of leader.
+    pub fn set_role(&self, role: Role) {
+        let before = self.roles.set(role);
+        if before.leader != role.leader {
+            // The previous leader's loss of quorum does not apply to the new one.
+            self.leader_contact.record_quorum(true);
+            let leading = role.leading.is_some();
+            tracing::info!(group = self.group, leader = role.leader, leading, "leader");
         }
     }
 

@@ -2,7 +2,7 @@
 
 use ratequeue_limiter::LEVEL_BUDGETS;
 
-use super::findings::Finding;
+use super::finding::Finding;
 use crate::cli::REQUEST_TIMEOUT;
 use crate::cli::cluster::NodeReport;
 use crate::cli::connection::Access;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::findings::Finding;
+use super::finding::Finding;
 use crate::telemetry::metrics::table::{ACQUIRES, OTHER, RELAYED_GRANTS};
 
 /// Fewer relayed grants than this are a trial rather than a workload.

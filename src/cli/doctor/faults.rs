@@ -10,7 +10,7 @@ use ratequeue_limiter::caps::{MONTHLY_ROWS_MAX, USAGE_ROWS_MAX};
 use tokio::time::timeout;
 
 use super::distant::Grants;
-use super::findings::Finding;
+use super::finding::Finding;
 use crate::cli::cluster::NodeReport;
 use crate::node::copies::OVERDUE;
 use crate::telemetry::metrics::table::{

@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ratequeue_api::ErrorCode;
 use ratequeue_api::client::ClientError;
-use ratequeue_api::cluster::{ClusterView, GroupView, NodeReport, NodeView, NodesView, RoomView};
-use serde::Serialize;
+use ratequeue_api::cluster::{
+    ClusterView, GroupView, NodeHealth, NodeReport, NodeView, NodesView, RoomView,
+};
 
-use super::voters;
+use super::finding::Finding;
+use super::{health, voters};
 use crate::cli::backup::RECOVERY;
 use crate::cli::cluster::PollError;
 use crate::config::GLOBAL;
+use crate::node::health::Cause;
 
 /// Every acquire waits for an fsync, so clients notice anything slower.
 const FSYNC_SLOW_US: u64 = 5_000;
@@ -30,6 +33,8 @@ pub struct NodeProbe {
     pub view: Result<ClusterView, PollError>,
     /// Its own report, and its view of its peers.
     pub seen: Result<NodesView, NoReport>,
+    /// `None` if it did not respond, or runs release 0.5.0 or earlier.
+    pub health: Option<NodeHealth>,
     /// When it responded, in Unix milliseconds on the local clock.
     pub polled_at_ms: u64,
 }
@@ -56,56 +61,14 @@ impl NoReport {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Verdict {
-    Ok,
-    /// The cluster works, but is at risk.
-    Warning,
-    Bad,
-}
-
-/// The result of one check.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Finding {
-    pub verdict: Verdict,
-    pub about: &'static str,
-    pub found: String,
-    /// The suggested fix.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub advice: Option<String>,
-}
-
-impl Finding {
-    fn ok(about: &'static str, found: String) -> Self {
-        Self { verdict: Verdict::Ok, about, found, advice: None }
-    }
-
-    pub(super) fn warning(about: &'static str, found: String, advice: impl Into<String>) -> Self {
-        Self { verdict: Verdict::Warning, about, found, advice: Some(advice.into()) }
-    }
-
-    fn bad(about: &'static str, found: String, advice: impl Into<String>) -> Self {
-        Self { verdict: Verdict::Bad, about, found, advice: Some(advice.into()) }
-    }
-
-    /// Formats the finding for the terminal.
-    pub fn lines(&self) -> String {
-        let verdict = match self.verdict {
-            Verdict::Ok => "ok",
-            Verdict::Warning => "warning",
-            Verdict::Bad => "BAD",
-        };
-        let advice = self.advice.iter().map(|advice| format!("{:22}-> {advice}\n", ""));
-        let advice: String = advice.collect();
-        format!("{verdict:<8}{:<14}{}\n{advice}", self.about, self.found)
-    }
-}
-
 impl NodeProbe {
     /// Returns true if the node runs, but has not joined a cluster.
     fn is_empty(&self) -> bool {
         self.view.as_ref().is_ok_and(|view| view.cluster_id.is_none())
+    }
+
+    fn has(&self, cause: Cause) -> bool {
+        self.health.as_ref().is_some_and(|health| cause.is_among(&health.problems))
     }
 
     /// Returns the node's own report.
@@ -121,13 +84,14 @@ pub fn findings(probes: &[NodeProbe]) -> Vec<Finding> {
         probes.iter().filter_map(|probe| probe.view.as_ref().ok()).collect();
     let states = group_states(&views);
     let mut found = nodes(probes, &states);
+    found.extend(unhealthy(probes, "nodes"));
     if !views.is_empty() && views.iter().all(|view| view.cluster_id.is_none()) {
         let advice = "run `ratequeue cluster init --cluster FILE`, or start the nodes with --form";
         found.push(Finding::bad("cluster", "the cluster is not bootstrapped".to_owned(), advice));
         return found;
     }
 
-    found.extend(groups(&states));
+    found.extend(groups(&states, probes));
     if let Some(GroupState { view: global, .. }) = states.get(GLOBAL) {
         let nodes = probes.iter().map(|probe| &probe.node);
         let members: Vec<_> = nodes.filter(|node| is_member(global, node.id)).collect();
@@ -143,7 +107,7 @@ pub fn findings(probes: &[NodeProbe]) -> Vec<Finding> {
     let checks = [
         ("links", links(probes), "all running nodes reach each other"),
         ("versions", versions(probes, &reports), "all nodes run the same version"),
-        ("disks", disks(&reports), "fast, with enough free space"),
+        ("disks", disks(probes), "fast, with enough free space"),
         ("open files", files(&reports), "well below the limit"),
         ("clocks", clocks(probes), "in sync"),
         ("certificates", certificates(&views, &reports), "none expires soon"),
@@ -180,6 +144,11 @@ fn skipped(probes: &[NodeProbe], checks: &[&str]) -> Vec<Finding> {
         Some(Finding::warning("skipped", text, advice))
     };
     reasons.into_iter().filter_map(finding).collect()
+}
+
+fn unhealthy(probes: &[NodeProbe], about: &'static str) -> Vec<Finding> {
+    let reports = probes.iter().filter_map(|probe| probe.health.as_ref());
+    reports.flat_map(|report| health::problems(report, about)).collect()
 }
 
 fn is_member(group: &GroupView, id: u64) -> bool {
@@ -259,12 +228,15 @@ fn group_states<'a>(views: &[&'a ClusterView]) -> BTreeMap<&'a str, GroupState<'
     latest.into_iter().map(state).collect()
 }
 
-fn groups(states: &BTreeMap<&str, GroupState<'_>>) -> Vec<Finding> {
+fn groups(states: &BTreeMap<&str, GroupState<'_>>, probes: &[NodeProbe]) -> Vec<Finding> {
     let mut found = Vec::new();
     for (name, state) in states {
         let (about, group, reachable) = ("groups", state.view, state.reachable);
         let (voters, majority) = (group.voters.len(), state.majority());
-        let spare = reachable.saturating_sub(majority);
+        let is_hung =
+            |it: &&NodeProbe| it.has(Cause::DiskHung) && group.voters.contains(&it.node.id);
+        let hung = probes.iter().filter(is_hung).count();
+        let spare = reachable.saturating_sub(majority + hung);
         found.push(match group.leader {
             None => Finding::bad(
                 about,
@@ -274,6 +246,16 @@ fn groups(states: &BTreeMap<&str, GroupState<'_>>) -> Vec<Finding> {
                 } else {
                     "wait for the election. If it does not end, check the links and the nodes' logs".to_owned()
                 },
+            ),
+            Some(leader) if reachable < majority + hung && hung > 0 => Finding::bad(
+                about,
+                format!("{name} cannot commit: leader {leader}, but {hung} of {reachable} reachable voters have a hung disk"),
+                format!("repair the disks: a quorum needs {majority}"),
+            ),
+            Some(leader) if hung > 0 => Finding::warning(
+                about,
+                format!("{name}: leader {leader}, {} of {voters} voters can write, tolerates {spare} more down", reachable - hung),
+                "repair or replace the other nodes",
             ),
             Some(leader) if reachable < voters => Finding::warning(
                 about,
@@ -301,7 +283,7 @@ fn groups(states: &BTreeMap<&str, GroupState<'_>>) -> Vec<Finding> {
     found
 }
 
-/// Finds nodes that respond to this command but cannot reach each other.
+/// Finds nodes that respond to this command but reach each other badly or not at all.
 fn links(probes: &[NodeProbe]) -> Vec<Finding> {
     // A node whose release has no reports fails the request for one, even over a working link.
     let responds = |id: u64| {
@@ -309,7 +291,10 @@ fn links(probes: &[NodeProbe]) -> Vec<Finding> {
         let mut same = probes.iter().filter(|other| other.node.id == id);
         same.any(|other| other.view.is_ok() && !other.is_empty() && supports_reports(other))
     };
-    let mut found = Vec::new();
+    let mut found = unhealthy(probes, "links");
+    let views =
+        probes.iter().filter_map(|it| Some((it.node.region.as_str(), it.view.as_ref().ok()?)));
+    found.extend(health::round_trips(views));
     // A node that has not joined a cluster has no peer link.
     for probe in probes.iter().filter(|probe| !probe.is_empty()) {
         let standings = probe.seen.iter().flat_map(|seen| &seen.items);
@@ -343,9 +328,10 @@ fn versions(probes: &[NodeProbe], reports: &[(u64, &NodeReport)]) -> Vec<Finding
     vec![Finding::warning("versions", text.join(", "), advice)]
 }
 
-fn disks(reports: &[(u64, &NodeReport)]) -> Vec<Finding> {
-    let mut found = Vec::new();
-    for (id, report) in reports {
+fn disks(probes: &[NodeProbe]) -> Vec<Finding> {
+    let mut found = unhealthy(probes, "disks");
+    for probe in probes {
+        let (id, Some(report)) = (probe.node.id, probe.report()) else { continue };
         if let Some(disk) = &report.disk {
             let free = disk.free_bytes >> 20;
             let text = format!(
@@ -361,11 +347,12 @@ fn disks(reports: &[(u64, &NodeReport)]) -> Vec<Finding> {
             }
         }
 
-        let slowest = report.groups.values().filter_map(|group| group.fsync_us).max();
-        if let Some(us) = slowest.filter(|us| *us > FSYNC_SLOW_US) {
+        let since_start = report.groups.values().filter_map(|group| group.fsync_us).max();
+        let recent = probe.health.as_ref().map(|health| health.sync_us).or(since_start);
+        let is_reported = probe.has(Cause::DiskHung) || probe.has(Cause::DiskSlow);
+        if let Some(us) = recent.filter(|us| *us > FSYNC_SLOW_US && !is_reported) {
             let text = format!("node {id} takes {} ms to fsync its log", us / 1000);
-            let advice =
-                "every acquire waits for a majority of the disks: use dedicated local SSDs";
+            let (_, advice) = health::heading_and_advice(Cause::DiskSlow);
             found.push(Finding::warning("disks", text, advice));
         }
     }

@@ -3,7 +3,9 @@
 mod budgets;
 mod distant;
 mod faults;
+mod finding;
 mod findings;
+mod health;
 mod replication;
 #[cfg(test)]
 mod tests;
@@ -12,9 +14,10 @@ mod voters;
 use std::time::Duration;
 
 use clap::Args;
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 
-use self::findings::{Finding, NoReport, NodeProbe, Verdict, findings};
+use self::finding::{Finding, Verdict};
+use self::findings::{NoReport, NodeProbe, findings};
 use super::cluster::{NodeReport, Target, check_authenticated};
 use crate::auth::keyring::unix_ms;
 use crate::cli::output::{json, print};
@@ -77,5 +80,10 @@ async fn probe(polled: NodeReport) -> NodeProbe {
     } else {
         Err(NoReport::Unreachable)
     };
-    NodeProbe { node, view, seen, polled_at_ms: unix_ms() }
+    let polled_at_ms = unix_ms();
+    let asking =
+        view.is_ok().then(|| tokio::time::timeout(REPORT_TIMEOUT, client.cluster_health()));
+    let health = OptionFuture::from(asking).await.and_then(|result| result.ok()?.ok());
+    let health = health.and_then(|all| all.items.into_iter().find(|it| it.node == node.id));
+    NodeProbe { node, view, seen, health, polled_at_ms }
 }

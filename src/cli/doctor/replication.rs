@@ -7,7 +7,7 @@ use futures::future::join_all;
 use ratequeue_api::cluster::ClusterView;
 use tokio::time::{sleep, timeout};
 
-use super::findings::Finding;
+use super::finding::Finding;
 use crate::cli::cluster::NodeReport;
 
 /// A member is stalled if it acknowledges nothing for this long.
@@ -50,7 +50,9 @@ async fn watch(leader: &NodeReport, running: &BTreeSet<u64>) -> Lagging {
 }
 
 fn lagging(view: &ClusterView) -> Lagging {
-    let members = view.groups.iter().flat_map(|(name, group)| {
+    // A deposed leader may not know it yet, and its progress is out of date.
+    let led = view.groups.iter().filter(|(_, group)| group.leader == Some(view.node));
+    let members = led.flat_map(|(name, group)| {
         let behind = group.followers.iter().filter(|(_, follower)| follower.lag > 0);
         behind.map(move |(id, follower)| ((name.clone(), *id), follower.matched_index))
     });

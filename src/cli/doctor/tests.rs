@@ -4,15 +4,18 @@
 use std::collections::BTreeMap;
 
 use ratequeue_api::cluster::{
-    ClusterView, DiskView, FilesView, NodeReport, NodeStanding, NodeView, NodesView, RoomView,
+    ClusterView, DiskView, FilesView, HealthProblem, NodeHealth, NodeReport, NodeStanding,
+    NodeView, NodesView, RoomView,
 };
 use serde_json::json;
 
 use super::distant::Grants;
 use super::faults::fault;
-use super::findings::{DAY_MS, Finding, NoReport, NodeProbe, RENEW_MS, Verdict, findings};
+use super::finding::{Finding, Verdict};
+use super::findings::{DAY_MS, NoReport, NodeProbe, RENEW_MS, findings};
 use super::voters;
 use crate::cli::cluster::PollError;
+use crate::node::health::Cause;
 
 /// Returns the report of a node without problems, whose clock shows 1,000,000 ms.
 fn healthy_report() -> NodeReport {
@@ -57,6 +60,7 @@ fn healthy_probes() -> Vec<NodeProbe> {
         }))
         .unwrap()),
         seen: Ok(NodesView { items: [1, 2, 3].map(standing).into() }),
+        health: None,
         polled_at_ms: 1_000_000,
     }
     };
@@ -269,4 +273,38 @@ fn a_resource_gets_a_warning_if_most_of_its_grants_are_relayed() {
     // No warning for exactly half of the grants, for fewer than 10 relayed grants, or for a
     // resource without a total, such as a deleted one.
     assert_eq!([finding_for(100, 25), finding_for(8, 4), finding_for(0, 30)], [None, None, None]);
+}
+
+#[test]
+fn a_disk_is_judged_by_its_recent_syncs() {
+    let with_sync =
+        |us| problems_after(|probes| probes[1].health = Some(NodeHealth::new(2, us, Vec::new())));
+    assert_eq!(with_sync(900), "");
+    assert!(with_sync(3_000_000).contains("node 2 takes 3000 ms to fsync"));
+}
+
+#[test]
+fn every_cause_is_reported_once_with_its_node() {
+    for cause in Cause::ALL.map(Cause::name).into_iter().chain(["of_a_later_version"]) {
+        let health = NodeHealth::new(2, 0, vec![HealthProblem::new(cause, "the detail")]);
+        let text = problems_after(|probes| probes[1].health = Some(health));
+        assert_eq!(text.matches("node 2 is unhealthy: the detail").count(), 1, "{text}");
+        assert!(!text.contains("BAD"), "{text}");
+    }
+}
+
+#[test]
+fn a_round_trip_above_the_setting_is_a_warning_if_every_node_measures_it() {
+    let with_round_trips = |measured: [u64; 3]| {
+        problems_after(|probes| {
+            for (probe, ms) in probes.iter_mut().zip(measured) {
+                let view = probe.view.as_mut().unwrap();
+                view.round_trip_ms = 150;
+                view.regions.entry("us".to_owned()).or_default().round_trip_ms = Some(ms);
+            }
+        })
+    };
+    assert_eq!(with_round_trips([300, 155, 300]), "");
+    let text = with_round_trips([310, 300, 320]);
+    assert!(text.contains("between eu and us takes 300 ms, but round_trip_ms is 150"), "{text}");
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ratequeue_api::cluster::{GroupView, NodeView};
 
-use super::findings::Finding;
+use super::finding::Finding;
 use crate::config::GLOBAL;
 use crate::node::{VOTERS_OF_LARGE_REGION, full_per_region, global_voters};
 

@@ -1,8 +1,7 @@
 //! Moves leadership to a better node: see `docs/internals/decisions/0081-global-leader.md`.
 //!
 //! Once a second, a leader collects the [`Standing`] of the other members, and [`choice`] tells it
-//! whether to stay. It moves only after the same reason has held for a while. The leader of a group
-//! in one region asks only while it is ineligible itself.
+//! whether to stay. It moves only after the same reason has held for a while.
 
 mod choice;
 #[cfg(test)]
@@ -29,6 +28,8 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 const STANDING_TIMEOUT: Duration = Duration::from_millis(300);
 /// A failed transfer interrupts the group, so each one doubles the wait, up to this many times.
 const DOUBLINGS_MAX: u32 = 5;
+/// Failed transfers are forgotten after this long without a reason to move.
+const FAILURES_KEPT: Duration = Duration::from_secs(60);
 
 impl Reason {
     /// Returns for how long the reason must hold. When a whole region is lost or returns, the nodes
@@ -36,7 +37,7 @@ impl Reason {
     fn patience(self) -> Duration {
         Duration::from_secs(match self {
             Self::Ineligible => 2,
-            Self::Unreachable => 5,
+            Self::Unreachable | Self::Slow => 5,
             Self::Latency => 15,
         })
     }
@@ -52,14 +53,23 @@ pub async fn watch(node: &Node) {
 
 async fn watch_group(node: &Node, member: &Member, group: &Group) {
     let (mut pending, mut failures): (Option<(Reason, Instant)>, u32) = (None, 0);
+    let (mut advised_at, mut was_advised) = (Instant::now(), false);
     loop {
         tokio::time::sleep(SURVEY_INTERVAL).await;
         let Some((to, reason)) = advice(node, member, group).await else {
-            pending = None;
+            // A bad link can make one survey fail.
+            if !std::mem::take(&mut was_advised) {
+                pending = None;
+            }
             continue;
         };
-        pending.take_if(|(before, _)| *before != reason);
-        let (_, since) = pending.get_or_insert_with(|| (reason, Instant::now()));
+        if advised_at.elapsed() >= FAILURES_KEPT {
+            failures = 0;
+        }
+        (advised_at, was_advised) = (Instant::now(), true);
+        // A sick leader may alternate between two equally urgent reasons.
+        pending.take_if(|(before, _)| before.patience() != reason.patience());
+        let (_, since) = pending.get_or_insert((reason, advised_at));
         if since.elapsed() < reason.patience() * 2_u32.pow(failures) {
             continue;
         }
@@ -70,22 +80,32 @@ async fn watch_group(node: &Node, member: &Member, group: &Group) {
             continue;
         }
         tracing::info!(group = group.name(), to, ?reason, "moving leadership to a better node");
-        pending = None;
         failures = match group.transfer_leadership(Some(to)).await {
-            Ok(_) => 0,
+            Ok(_) => {
+                if reason == Reason::Slow {
+                    node.candidacy.record_slow();
+                }
+                0
+            }
+            // The voter has just missed a heartbeat, and nothing was started.
+            Err(ChangeError::Refused(_)) => continue,
             Err(error) => {
                 tracing::warn!(group = group.name(), to, %error, "leadership transfer failed");
                 DOUBLINGS_MAX.min(failures + 1)
             }
         };
+        pending = None;
     }
 }
 
 fn may_move(member: &Member, group: &Group) -> bool {
+    // A membership change can wait indefinitely for a node, and survives the failure of a leader.
+    let has_failed = member.regions.health.own.lock().has_hung_disk();
     group.is_leader()
         && knows_standings(member)
         && group.status().is_settled()
-        && AddressBook::of(&member.global.members_applied()).changes().next().is_none()
+        && (has_failed
+            || AddressBook::of(&member.global.members_applied()).changes().next().is_none())
 }
 
 /// Returns true if every node can report its standing.
@@ -95,8 +115,7 @@ fn knows_standings(member: &Member) -> bool {
 
 async fn advice(node: &Node, member: &Member, group: &Group) -> Option<(NodeId, Reason)> {
     let is_global = group.name() == member.global.name();
-    let spans_regions = is_global && !member.regions.others().is_empty();
-    if !may_move(member, group) || (!spans_regions && node.is_eligible()) {
+    if !may_move(member, group) {
         return None;
     }
     let is_pinned = is_global && node.candidacy.is_pinned(group.status().term);
@@ -116,7 +135,11 @@ async fn survey(node: &Node, member: &Member, group: &Group) -> Survey {
     let lags = status.progress.iter().filter(|(id, progress)| {
         status.voters.contains_key(id) && progress.matched.is_some() && progress.lag <= lag_max
     });
+    let mut vitals = member.regions.health.all(group.node());
+    vitals.retain(|id, _| members.contains_key(id));
     Survey {
+        vitals,
+        is_regional: group.name() == member.region.name(),
         leader: group.node(),
         regions: members.into_iter().map(|(id, view)| (id, view.region)).collect(),
         lags: lags.map(|(id, progress)| (*id, progress.lag)).collect(),

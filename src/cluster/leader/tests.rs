@@ -13,6 +13,7 @@ use ratequeue_raft::NodeId;
 
 use super::choice::{Reason, Survey};
 use crate::node::candidacy::Standing;
+use crate::node::health::{Delay, Link, Vitals};
 
 const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 const EU: usize = 0;
@@ -94,6 +95,8 @@ impl World {
         let responds = |node: &NodeId| self.link_ms(region_of(leader), region_of(*node)).is_some();
         Survey {
             leader,
+            vitals: [].into(),
+            is_regional: false,
             regions: (1..=9).map(|node| (node, REGIONS[region_of(node)].to_owned())).collect(),
             voters: self.voters.iter().copied().collect(),
             lags: self.voters.iter().filter(|id| **id != leader).map(|id| (*id, 0)).collect(),
@@ -203,4 +206,108 @@ fn in_any_network_leadership_reaches_a_near_optimal_node_in_at_most_one_move() {
             assert!(world.total_latency_ms(last) <= (best_ms * 5 / 4).max(best_ms + 30), "{case}");
         }
     }
+}
+
+fn steady(ms: u64) -> Delay {
+    let time = Duration::from_millis(ms);
+    Delay { lasting: time, worst: time }
+}
+
+/// Returns a survey with vitals, of the global group or of the leader's region. Node 5 is the global
+/// leader of a regional survey. The closures give each node's syncs, and what is added to a link.
+fn measured_survey(
+    leader: NodeId,
+    is_regional: bool,
+    sync: impl Fn(NodeId) -> Delay,
+    added_ms: impl Fn([NodeId; 2]) -> u64,
+) -> Survey {
+    let world = World::new();
+    let mut survey = Survey { is_regional, ..world.survey(leader) };
+    let is_member = |node: &NodeId| !is_regional || region_of(*node) == region_of(leader);
+    survey.regions.retain(|node, _| is_member(node));
+    survey.voters.retain(is_member);
+    for node in (1..=9).filter(is_member) {
+        let links = (1..=9).filter(|to| *to != node).map(|to| {
+            let ms = world.link_ms(region_of(node), region_of(to)).unwrap() + added_ms([node, to]);
+            (to, Link { round_trip: steady(ms + 1), ..Link::default() })
+        });
+        let (links, sync, global_leader) = (links.collect(), sync(node), Some(5));
+        let vitals =
+            Vitals { sync, latest_sync: sync.lasting, links, global_leader, ..Vitals::default() };
+        survey.standings.get_mut(&node).unwrap().is_eligible = !vitals.has_hung_disk();
+        survey.vitals.insert(node, vitals);
+    }
+    survey
+}
+
+#[test]
+fn leadership_leaves_a_sick_node_in_one_move_and_no_other_node() {
+    for seed in 0..2_000 {
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let (sick, leader) = (rng.random_range(1..=4), rng.random_range(1..=3));
+        let (is_regional, delay_ms) = (rng.random(), rng.random_range(25..1_000));
+        let (disk_ms, link_ms) = [(delay_ms, 0), (9_000, 0), (0, delay_ms)][rng.random_range(0..3)];
+        let survey = |leader| {
+            let sync = |node| steady(if node == sick { disk_ms } else { 1 });
+            measured_survey(leader, is_regional, sync, |ends| {
+                link_ms * u64::from(ends.contains(&sick))
+            })
+        };
+        let advice = survey(leader).advice(false);
+        assert_eq!(advice.is_some(), leader == sick, "seed {seed}: {advice:?}");
+        assert_eq!(advice.and_then(|(to, _)| survey(to).advice(false)), None, "seed {seed}");
+        let has_failed = leader == sick && disk_ms == 9_000;
+        assert_eq!(survey(leader).advice(true).is_some(), has_failed, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_slow_leader_stays_without_a_clearly_healthier_voter() {
+    let with_disks = |disks: [Delay; 3]| {
+        measured_survey(1, true, |node| disks[usize::try_from(node).unwrap() - 1], |_| 0)
+    };
+    let noisy = Delay { worst: Duration::from_millis(30), ..steady(1) };
+    // All disks are slow, all stall together, or the others were as slow a moment ago.
+    for disks in
+        [[500, 400, 450].map(steady), [6_000, 4_000, 4_000].map(steady), [steady(40), noisy, noisy]]
+    {
+        assert_eq!(with_disks(disks).advice(false), None, "{disks:?}");
+    }
+
+    // Node 3 is down, so every commit needs the leader's disk, whichever node leads.
+    for disk_ms in [300, 9_000] {
+        let mut survey = with_disks([disk_ms, 1, 1].map(steady));
+        survey.standings.remove(&3);
+        survey.vitals.remove(&3);
+        survey.vitals.values_mut().for_each(|it| it.links.get_mut(&3).unwrap().is_down = true);
+        assert_eq!(survey.advice(false), None);
+    }
+
+    // The other two were slow when they led, so the load is the likely cause.
+    let mut survey = with_disks([100, 1, 1].map(steady));
+    survey.vitals.values_mut().for_each(|vitals| vitals.was_slow = true);
+    assert_eq!(survey.advice(false), None);
+}
+
+#[test]
+fn a_regional_leader_moves_to_a_voter_that_reaches_the_global_leader() {
+    let mut survey = measured_survey(7, true, |_| steady(1), |_| 0);
+    let mut cut_off = |node| {
+        survey.vitals.get_mut(&node).unwrap().global_leader = None;
+        survey.advice(false)
+    };
+    assert_eq!(cut_off(8), None);
+    assert_eq!(cut_off(7), Some((9, Reason::Unreachable)));
+    assert_eq!(cut_off(9), None, "the whole region is isolated");
+}
+
+#[test]
+fn the_global_leader_is_no_place_for_its_region_if_its_links_are_bad() {
+    let delayed = measured_survey(5, true, |_| steady(1), |ends| 50 * u64::from(ends.contains(&5)));
+    assert_eq!(delayed.advice(false), Some((4, Reason::Slow)));
+
+    let mut flapping = measured_survey(4, true, |_| steady(1), |_| 0);
+    let links = flapping.vitals.values_mut().filter_map(|vitals| vitals.links.get_mut(&5));
+    links.for_each(|link| link.is_flapping = true);
+    assert_eq!(flapping.advice(false), None);
 }

@@ -9,7 +9,8 @@ use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use ratequeue_api::cluster::{
     AdoptAnswer, AdoptRequest, ChangeAnswer, ChangeRequest, ClusterView, DrainAnswer, DrainRequest,
-    FormAnswer, LinksView, NodesView, ReportsView, TransferLeaderAnswer, TransferLeaderRequest,
+    FormAnswer, HealthView, LinksView, NodesView, ReportsView, TransferLeaderAnswer,
+    TransferLeaderRequest,
 };
 
 use crate::backup::framed;
@@ -34,6 +35,17 @@ pub async fn view(State(service): State<Service>) -> Response {
 )]
 pub async fn nodes(State(service): State<Service>) -> Response {
     json_response(&service.nodes().await)
+}
+
+/// List the health of the nodes
+///
+/// Names the running nodes that have a slow or hung disk, too little CPU time, or bad links.
+#[utoipa::path(
+    get, path = "/v1/cluster/health", tag = "monitoring",
+    responses((status = 200, description = "The health of each node that this node reaches", body = HealthView))
+)]
+pub async fn health(State(service): State<Service>) -> Response {
+    json_response(&service.cluster_health())
 }
 
 /// List the links between the regions

@@ -277,7 +277,8 @@ pub async fn startupz() -> &'static str {
 
 /// Check readiness
 ///
-/// Succeeds while the node can reach a quorum of its group and has caught up.
+/// Succeeds while the node can reach a quorum of its group and has caught up. Fails if its disk
+/// hangs or it cannot reach the global leader, while other nodes of its region can serve instead.
 #[utoipa::path(
     get, path = "/readyz", tag = "monitoring",
     responses(

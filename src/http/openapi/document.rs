@@ -40,6 +40,7 @@ const OPERATION_IDS: &[(&str, &str, &str)] = &[
     ("get", "/v1/events", "streamEvents"),
     ("get", "/v1/cluster", "getCluster"),
     ("get", "/v1/cluster/nodes", "listNodes"),
+    ("get", "/v1/cluster/health", "listNodeHealth"),
     ("get", "/v1/cluster/links", "listLinks"),
     ("get", "/v1/cluster/reports", "listBudgetReports"),
     ("get", "/v1/cluster/groups/{group}/copy", "copyGroup"),

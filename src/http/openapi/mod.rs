@@ -61,6 +61,7 @@ pub fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(batch::release))
         .routes(routes!(cluster::view))
         .routes(routes!(cluster::nodes))
+        .routes(routes!(cluster::health))
         .routes(routes!(cluster::links))
         .routes(routes!(cluster::reports))
         .routes(routes!(cluster::copy))

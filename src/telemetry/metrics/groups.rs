@@ -59,6 +59,7 @@ fn expose_measures(out: &mut Exposition, of: &[&str], group: &Group) {
     out.histogram(&table::LOG_DURABLE, of, &measures.durable_us, MICROS);
     out.count(&table::LOG_FSYNCS, of, measures.fsyncs.count);
     out.set(&table::LOG_FSYNC_TIME, of, measures.fsyncs.time.as_secs_f64());
+    out.set(&table::LOG_FSYNC_PENDING, of, measures.fsyncs.pending().as_secs_f64());
 }
 
 fn expose_state(out: &mut Exposition, of: &[&str], group: &Group) {

@@ -50,6 +50,8 @@ pub struct ClusterSources<'a> {
     pub regions: Vec<RegionContact>,
     /// The node quarantined unreadable checkpoints at startup.
     pub moved_aside: bool,
+    /// Each cause of bad health, and whether it applies to the node.
+    pub causes: Vec<(&'static str, bool)>,
 }
 
 /// The result of the last probe of another region.
@@ -107,6 +109,9 @@ impl Sources<'_> {
         groups::expose_regions(&mut out, &cluster.regions);
         for ((resource, region), grants) in self.relayed.counts() {
             out.count(&table::RELAYED_GRANTS, &[&resource, &region], grants);
+        }
+        for (cause, applies) in &cluster.causes {
+            out.count(&table::NODE_UNHEALTHY, &[cause], u64::from(*applies));
         }
         out.count(&table::MOVED_ASIDE, &[], u64::from(cluster.moved_aside));
         out

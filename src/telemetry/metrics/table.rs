@@ -191,7 +191,9 @@ table! {
     LOG_FSYNCS: Counter "ratequeue_log_fsyncs_total", "fsyncs", ["group"],
         "Fsyncs of the log.";
     LOG_FSYNC_TIME: Counter "ratequeue_log_fsync_seconds_total", "seconds", ["group"],
-        "Total time spent in fsyncs of the log.";
+        "Total time spent in fsyncs of the log, with the writes that they cover.";
+    LOG_FSYNC_PENDING: Gauge "ratequeue_log_fsync_pending_seconds", "seconds", ["group"],
+        "Age of the fsync of the log that has not returned yet, or 0.";
     LOG_SIZE: Gauge "ratequeue_log_size_bytes", "bytes", ["group"],
         "Size of the log on disk.";
     LOG_REPLAY: Gauge "ratequeue_log_replay_bytes", "bytes", ["group"],
@@ -211,6 +213,8 @@ table! {
     MOVED_ASIDE: Counter "ratequeue_state_moved_aside_total", "starts", [],
         "1 if this node quarantined unreadable checkpoints at startup.";
 
+    NODE_UNHEALTHY: Gauge "ratequeue_node_unhealthy", "boolean", ["cause"],
+        "1 while this node has the problem: `disk_hung`, `disk_slow`, `cpu_starved`, `link_slow`, `link_flapping` or `partitioned`.";
     REGION_REACHABLE: Gauge "ratequeue_region_reachable", "boolean", ["region"],
         "1 while a node of that region responds.";
     REGION_ROUND_TRIP: Gauge "ratequeue_region_round_trip_seconds", "seconds", ["region"],

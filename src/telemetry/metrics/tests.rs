@@ -58,6 +58,7 @@ fn metric_names_are_unique_and_follow_the_conventions() {
             "dimension",
             "budget",
             "shadow",
+            "cause",
             "template",
             "outcome",
             "cause",

@@ -1,0 +1,55 @@
+//! The health of running nodes.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The health of the nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct HealthView {
+    /// This node, and the nodes that have reported to it in the last 5 s, ordered by id.
+    pub items: Vec<NodeHealth>,
+}
+
+/// A node's report on its own health.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct NodeHealth {
+    /// Its id.
+    pub node: u64,
+    /// The duration of its recent log syncs, including one that has not returned, in microseconds.
+    pub sync_us: u64,
+    /// Empty for a healthy node.
+    pub problems: Vec<HealthProblem>,
+}
+
+/// A lasting problem of a running node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct HealthProblem {
+    /// `disk_hung`, `disk_slow`, `cpu_starved`, `link_slow`, `link_flapping` or `partitioned`. Later
+    /// versions may add causes.
+    pub cause: String,
+    /// The observation, such as `its syncs take 170 ms`.
+    pub detail: String,
+}
+
+impl FromIterator<NodeHealth> for HealthView {
+    fn from_iter<I: IntoIterator<Item = NodeHealth>>(items: I) -> Self {
+        Self { items: items.into_iter().collect() }
+    }
+}
+
+impl NodeHealth {
+    /// Creates a report.
+    pub fn new(node: u64, sync_us: u64, problems: Vec<HealthProblem>) -> Self {
+        Self { node, sync_us, problems }
+    }
+}
+
+impl HealthProblem {
+    /// Creates a problem.
+    pub fn new(cause: impl Into<String>, detail: impl Into<String>) -> Self {
+        Self { cause: cause.into(), detail: detail.into() }
+    }
+}

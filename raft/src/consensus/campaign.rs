@@ -1,0 +1,124 @@
+//! Spaces out this node's campaigns, so that a slow election can finish.
+//!
+//! An election takes five syncs in a row: the candidate's vote, a voter's vote, the result on both,
+//! and the leader's first entry. With syncs of 200 ms that is a second, but openraft would begin the
+//! next term after at most 300 ms. Every timed campaign starts with a pre-vote, which is not sent:
+//!
+//! - for [`SYNCS`] times the duration of a sync after this node has saved a vote;
+//! - for a further backoff, which doubles with each term in which nothing was committed. It covers
+//!   the slow disks and links of other nodes;
+//! - for the same number of syncs after the leader fell silent, so that a faster node wins.
+//!
+//! With fast disks, none of these delays a first campaign. They never affect a vote, a lease or a
+//! leadership transfer, and to Raft they look like lost messages.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::caps;
+use crate::timing::Timing;
+
+/// The syncs that an election still needs after its first.
+const SYNCS: u32 = 4;
+/// A warning is logged at each multiple of this many terms without a commit.
+const WARN_TERMS: u32 = 4;
+
+/// The pace of one node's campaigns in one group.
+#[derive(Debug)]
+pub(crate) struct Campaigns {
+    group: String,
+    timing: Timing,
+    /// `None` if an entry was committed after the last vote.
+    election: Mutex<Option<Election>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Election {
+    term: u64,
+    /// The earlier terms since the last commit.
+    failures: u32,
+    hold_until: Instant,
+}
+
+impl Campaigns {
+    pub fn new(group: String, timing: Timing) -> Self {
+        Self { group, timing, election: Mutex::default() }
+    }
+
+    /// Records that a vote has just become durable, which took `took`.
+    pub fn record_vote(&self, term: u64, took: Duration, now: Instant) {
+        let mut election = self.election.lock();
+        let is_retry = election.is_some_and(|last| last.term < term);
+        let failures = election.map_or(0, |last| last.failures.saturating_add(is_retry.into()));
+        let backoff = self.timing.election_max.saturating_mul(2_u32.saturating_pow(failures) - 1);
+        let hold = (took * SYNCS).saturating_add(backoff).min(caps::CAMPAIGN_DELAY_MAX);
+        // Without jitter, the nodes would all campaign when the hold ends.
+        let hold = hold.mul_f64(rand::random_range(1.0..1.25));
+        *election = Some(Election { term, failures, hold_until: now + hold });
+        if is_retry && failures.is_multiple_of(WARN_TERMS) {
+            tracing::warn!(
+                group = self.group,
+                failures,
+                sync = ?took,
+                "elections keep failing; check the disks and links of the voters"
+            );
+        }
+    }
+
+    /// Records a commit, which shows that the last election has succeeded.
+    pub fn record_commit(&self) {
+        *self.election.lock() = None;
+    }
+
+    /// Returns true if this node may campaign, given the time since it last heard a leader and the
+    /// expected duration of a sync.
+    pub fn is_due(&self, silence: Duration, sync: Duration, now: Instant) -> bool {
+        silence >= self.timing.election_min + (sync * SYNCS).min(caps::CAMPAIGN_DELAY_MAX)
+            && self.election.lock().is_none_or(|election| election.hold_until <= now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    fn campaigns() -> Campaigns {
+        Campaigns::new("g".to_owned(), Timing::default())
+    }
+
+    #[test]
+    fn a_fast_disk_delays_no_first_campaign() {
+        let (campaigns, now) = (campaigns(), Instant::now());
+        assert!(campaigns.is_due(ms(450), ms(20), now));
+        campaigns.record_vote(1, ms(20), now);
+        assert!(campaigns.is_due(ms(600), ms(20), now + ms(150)));
+    }
+
+    #[test]
+    fn a_slow_disk_lets_faster_nodes_campaign_first() {
+        let (campaigns, now) = (campaigns(), Instant::now());
+        assert!(!campaigns.is_due(ms(600), ms(200), now));
+        assert!(campaigns.is_due(ms(1_000), ms(200), now));
+    }
+
+    #[test]
+    fn failed_terms_lengthen_the_hold_up_to_a_bound_and_a_commit_ends_it() {
+        let (campaigns, now) = (campaigns(), Instant::now());
+        let is_due = |after| campaigns.is_due(Duration::MAX, Duration::ZERO, now + ms(after));
+        let holds = [400, 700, 1_300, 2_500, 4_900].into_iter().chain([5_000; 40]);
+        for (term, hold_ms) in (1..).zip(holds) {
+            // A voter saves the candidate, and then the result.
+            campaigns.record_vote(term, ms(100), now);
+            campaigns.record_vote(term, ms(100), now);
+            assert!(!is_due(hold_ms - 1) && is_due(hold_ms * 5 / 4), "term {term}");
+        }
+        campaigns.record_commit();
+        assert!(is_due(0));
+    }
+}
