@@ -27,6 +27,15 @@ groups:
           summary: "{{ $labels.instance }} runs, but belongs to no cluster"
           description: "It has lost its volume, or was never added. Run ratequeue doctor."
 
+      # The average also catches a problem that comes and goes.
+      - alert: RateQueueNodeUnhealthy
+        expr: avg_over_time(ratequeue_node_unhealthy[2m]) >= 0.25
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is unhealthy: {{ $labels.cause }}"
+          description: "Leadership moves to a healthier node, if there is one. Run ratequeue doctor for the details."
+
       - alert: RateQueueNoLeader
         expr: max by (job, group) (ratequeue_leader) == 0
         for: 30s

@@ -296,3 +296,25 @@ tests:
             exp_annotations:
               summary: "Region ap has not reported to the global budgets for 1m 10s"
               description: "Until it reaches the global leader, this region and the others each grant what they last knew to remain."
+
+  - name: a hung disk and a link that comes and goes, beside one short stall
+    interval: 15s
+    input_series:
+      - series: 'ratequeue_node_unhealthy{job="ratequeue", instance="a", cause="disk_hung"}'
+        values: "0x7 1x12"
+      - series: 'ratequeue_node_unhealthy{job="ratequeue", instance="b", cause="link_slow"}'
+        values: "0x7 1 1 0 1 0 1 0 1 0 1 0 1 0"
+      - series: 'ratequeue_node_unhealthy{job="ratequeue", instance="c", cause="cpu_starved"}'
+        values: "0x7 1 0x11"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: RateQueueNodeUnhealthy
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ratequeue, instance: a, cause: disk_hung }
+            exp_annotations:
+              summary: "a is unhealthy: disk_hung"
+              description: "Leadership moves to a healthier node, if there is one. Run ratequeue doctor for the details."
+          - exp_labels: { severity: warning, job: ratequeue, instance: b, cause: link_slow }
+            exp_annotations:
+              summary: "b is unhealthy: link_slow"
+              description: "Leadership moves to a healthier node, if there is one. Run ratequeue doctor for the details."

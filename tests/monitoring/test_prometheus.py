@@ -17,7 +17,7 @@ from node import ROOT
 LOAD = {"input": 1_000, "output": 50}
 USED = {"used": {"input": 1_000, "output": 20}}
 # These alerts describe the machine that runs the test.
-MACHINE = {"RateQueueDiskLow", "RateQueueSlowDisk", "RateQueueSlowDecisions"}
+MACHINE = {"RateQueueDiskLow", "RateQueueNodeUnhealthy", "RateQueueSlowDisk", "RateQueueSlowDecisions"}
 
 
 @pytest.fixture

@@ -41,6 +41,7 @@ export type LogEvent = With<Schemas["Event"], { resource?: string; cause?: strin
 /** A group in the cluster view, or with more fields in the report of a node. */
 export type GroupView = Schemas["GroupView"] & Partial<Schemas["GroupReport"]>;
 export type NodeView = Schemas["NodeView"];
+export type NodeHealth = Schemas["NodeHealth"];
 export type LinkView = Schemas["LinkView"];
 export type Report = Schemas["ReportView"];
 export type ClusterView = With<Schemas["ClusterView"], { groups: Record<string, GroupView> }>;

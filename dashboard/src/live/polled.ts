@@ -1,7 +1,7 @@
 // Polling, for views that have no event stream.
 
 import { useEffect, useState } from "preact/hooks";
-import { ApiError, failureWords } from "../api/client.ts";
+import { ApiError, failureWords, get } from "../api/client.ts";
 
 const POLL_MS = 2_000;
 
@@ -37,4 +37,17 @@ export function usePolled<T>(read: (signal: AbortSignal) => Promise<T>, inputs: 
   }, inputs);
 
   return state;
+}
+
+/** Polls a list, which is empty if the node lacks the route or rejects the request. */
+export function useOptionalList<T>(path: string): T[] {
+  const read = async (signal: AbortSignal) => {
+    try {
+      return (await get<{ items: T[] }>(path, signal)).items;
+    } catch (failure) {
+      if (failure instanceof ApiError) return [];
+      throw failure;
+    }
+  };
+  return usePolled(read, [path]).value ?? [];
 }

@@ -1,6 +1,6 @@
 // Pure functions that describe a node's problems.
 
-import type { ClusterView, GroupView, NodeItem } from "../api/types.ts";
+import type { ClusterView, GroupView, NodeHealth, NodeItem } from "../api/types.ts";
 import { plural } from "./format.ts";
 
 /** The number of entries by which a healthy node may briefly lag. */
@@ -37,9 +37,10 @@ export function lagOf(told: Told, group: string, node: number): number | null {
   return own === undefined && lacks === undefined ? null : Math.max(own ?? 0, lacks ?? 0);
 }
 
-export function verdict(item: NodeItem, told: Told): Verdict {
+export function verdict(item: NodeItem, told: Told, health: NodeHealth[] = []): Verdict {
   if (!item.reachable || !item.report) return { bad: true, words: ["unreachable"] };
-  const words: string[] = [];
+  const problems = health.find(({ node }) => node === item.node)?.problems ?? [];
+  const words = problems.map(({ detail }) => detail);
   if (!item.report.ready) words.push("not ready");
   const room = item.report.disk && ROOM[item.report.disk.room];
   if (room) words.push(room);

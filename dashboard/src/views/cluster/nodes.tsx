@@ -1,4 +1,5 @@
-import type { ClusterView, NodeItem } from "../../api/types.ts";
+import type { ClusterView, NodeHealth, NodeItem } from "../../api/types.ts";
+import { useOptionalList } from "../../live/polled.ts";
 import { Empty } from "../../ui/parts.tsx";
 import { toldBy, type Verdict, verdict } from "../../words/cluster.ts";
 import { bytes, duration } from "../../words/format.ts";
@@ -79,6 +80,7 @@ function leadsOf(view: ClusterView, items: NodeItem[] | null, id: number): strin
 }
 
 export function NodeCards({ view, items }: { view: ClusterView; items: NodeItem[] | null }) {
+  const health = useOptionalList<NodeHealth>("/v1/cluster/health");
   const told = toldBy(view, items);
   const known = Object.values(view.regions).flatMap((region) => region.nodes);
   const all: Member[] = items
@@ -87,7 +89,7 @@ export function NodeCards({ view, items }: { view: ClusterView; items: NodeItem[
         region: item.region,
         http: item.http,
         item,
-        verdict: verdict(item, told),
+        verdict: verdict(item, told, health),
       }))
     : known.map((node) => ({ ...node, item: null, verdict: null }));
   const bad = all.filter((node) => node.verdict?.bad).length;

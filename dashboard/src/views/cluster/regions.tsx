@@ -1,24 +1,14 @@
 // The regions of a cluster that has several: their links, their problems and the global leader.
 
-import { ApiError, get } from "../../api/client.ts";
 import type { ClusterView, LinkView, NodeItem } from "../../api/types.ts";
-import { usePolled } from "../../live/polled.ts";
+import { useOptionalList } from "../../live/polled.ts";
 import { problemsOf, topologyOf } from "../../words/regions.ts";
 import { RegionDiagram } from "./diagram.tsx";
 import { RoundTrips } from "./round-trips.tsx";
 
-/** Returns no links if the node lacks the route or rejects the request. Its own links are still known. */
-async function readLinks(signal: AbortSignal): Promise<LinkView[]> {
-  try {
-    return (await get<{ items: LinkView[] }>("/v1/cluster/links", signal)).items;
-  } catch (failure) {
-    if (failure instanceof ApiError) return [];
-    throw failure;
-  }
-}
-
 export function Regions({ view, items }: { view: ClusterView; items: NodeItem[] | null }) {
-  const topology = topologyOf(view, items ?? [], usePolled(readLinks, []).value ?? []);
+  // Without this list, the links of the serving node are still known.
+  const topology = topologyOf(view, items ?? [], useOptionalList<LinkView>("/v1/cluster/links"));
   const leading = topology.regions.find(({ leader }) => leader !== null);
   return (
     <section aria-label="Regions">

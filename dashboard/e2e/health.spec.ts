@@ -1,0 +1,41 @@
+import { execFileSync } from "node:child_process";
+import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { slots, Worker } from "./client.ts";
+import { expect, test } from "./fixtures.ts";
+import { type Node, threeNodes, until } from "./node.ts";
+
+test("the Cluster page names a node whose disk hangs, until it recovers", async ({ page }, info) => {
+  test.setTimeout(60_000);
+  // With this library, a node's syncs block while the file `stalled` exists.
+  const faults = info.outputPath("faults");
+  const library = join(faults, "shim.so");
+  await mkdir(faults, { recursive: true });
+  execFileSync("cc", ["-shared", "-fPIC", "-o", library, "../scripts/chaos/shim.c"]);
+
+  const cluster = await threeNodes();
+  try {
+    const [serving, , sick] = cluster.nodes as [Node, Node, Node];
+    await sick.kill();
+    sick.env = { LD_PRELOAD: library, DISK_FAULTS: faults };
+    sick.start();
+    await until(async () => (await fetch(`${sick.url}/readyz`)).ok);
+    test.skip(
+      !(await readFile(`/proc/${sick.process.pid}/maps`, "utf8")).includes(library),
+      "a static binary",
+    );
+    await writeFile(join(faults, "stalled"), "");
+    await until(() => new Worker(serving.url).put("render", slots(1)).then(() => true));
+
+    await page.goto(cluster.page(serving));
+    await page.getByRole("link", { name: "Cluster" }).click();
+    const card = page.locator('[data-node="3"]');
+    await expect(card).toContainText("Its disk hangs", { timeout: 20_000 });
+    await expect(page.locator('[data-node="1"]')).not.toContainText("disk hangs");
+
+    await rm(join(faults, "stalled"));
+    await expect(card).not.toContainText("disk hangs", { timeout: 20_000 });
+  } finally {
+    await cluster.end();
+  }
+});
