@@ -231,6 +231,7 @@ test-wan: debug-build ## Run the operator's commands with TLS and keys across di
 	sdk/python/.venv/bin/python -B -m pytest -q -rP -p no:cacheprovider tests/wan
 
 test-upgrade: debug-build ## Upgrade a cluster of each release under load, and roll it back
+	scripts/members/upgrade.py --from 63cc6bdd
 	scripts/members/upgrade.py --from 61151e66
 	scripts/members/upgrade.py --from 1a4e3413
 	scripts/members/upgrade.py --from 794779a
