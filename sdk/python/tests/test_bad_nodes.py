@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import resource
+import socket
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -19,6 +20,7 @@ from waiting import eventually
 
 import ratequeue
 from ratequeue._core import nodes, probes
+from ratequeue._core.effects import Send
 from ratequeue.aio import AsyncClient
 from ratequeue.testing import Node
 
@@ -128,6 +130,33 @@ def test_closing_does_not_wait_for_a_probe(own_node: Node) -> None:
     client = ratequeue.Client(own_node.url)
     client._runners.current().run(probes.check_all(client._core.nodes, client._core.clock))
     assert not stalls(client.close)
+
+
+@pytest.mark.parametrize("kind", [ratequeue.Client, AsyncClient])
+def test_probes_allow_for_slow_connections(own_node: Node, kind: type[ratequeue.Client | AsyncClient]) -> None:
+    with ratequeue.Client(own_node.url) as admin:
+        admin.resources.put("r", RATE)
+    client, connect = kind(own_node.url), socket.socket.connect
+
+    def connect_slowly(sock: socket.socket, address: Any) -> None:
+        time.sleep(0.3)
+        connect(sock, address)
+
+    with mock.patch.object(socket.socket, "connect", connect_slowly):
+        assert not is_degraded(client, "r")
+    if isinstance(client, ratequeue.Client):
+        client.close()
+
+    known, url, now = client._core.nodes, own_node.url, client._core.clock() + 1
+    running = [check(known, url, lambda: now) for check in (probes._check_reachable, probes._check_ready)]
+    for send in map(next, [*running, probes.fail_back(known, lambda: now)]):
+        assert isinstance(send, Send)
+        assert send.timeout >= 1.3
+    # A second check fails only once the first is overdue.
+    list(probes._check_reachable(known, url, lambda: now + 1.2))
+    assert known.all_unreachable_at() < now
+    list(probes._check_reachable(known, url, lambda: now + 10))
+    assert known.all_unreachable_at() > now
 
 
 def test_a_lost_region_does_not_open_local_limits(tmp_path: Path) -> None:

@@ -10,8 +10,10 @@ import type { Nodes } from "./nodes.js";
 import { now, type Signal } from "./time.js";
 import type { Transport } from "./transport.js";
 
-/** A health check must end between an acquire's first timeout and its fallback. */
+/** A health check should end between an acquire's first timeout and its fallback. */
 const TIMEOUT_MS = { "/readyz": 2000, "/healthz": 1000 };
+/** The longest extension of a timeout. A measurement may include a pause of the process. */
+const CONNECT_MS_MAX = 5000;
 
 export class Probes {
   constructor(
@@ -55,8 +57,10 @@ export class Probes {
   /** Sends a probe on a new connection, because a node may serve its old ones and accept no more. */
   async #status(url: string, path: keyof typeof TIMEOUT_MS): Promise<number | undefined> {
     const call = { method: "GET", path, subject: "", headers: { connection: "close" }, isProbe: true };
+    // A new connection may be slow while pooled connections work.
+    const timeoutMs = TIMEOUT_MS[path] + Math.min(this.transport.connectMs.get(url) ?? 0, CONNECT_MS_MAX);
     // Only the closing of the client rejects a probe.
-    const reply = await this.transport.send(url, call, TIMEOUT_MS[path], this.closed).catch(() => undefined);
+    const reply = await this.transport.send(url, call, timeoutMs, this.closed).catch(() => undefined);
     return reply && "status" in reply ? reply.status : undefined;
   }
 }

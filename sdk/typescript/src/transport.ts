@@ -129,6 +129,8 @@ class Pool {
 
 export class Transport {
   readonly #pools = new Map<string, Pool>();
+  /** The time that the last connection to each URL took to open, including DNS and TLS. */
+  readonly connectMs = new Map<string, number>();
 
   constructor(private readonly settings: Settings) {}
 
@@ -153,6 +155,7 @@ export class Transport {
       pool.usedAt = sentAt;
       const request = this.#start(pool, call);
       if (call.isProbe) request.on("socket", (socket) => socket.unref());
+      if (!request.reusedSocket) this.#measureConnect(pool, request, sentAt);
       const finish = (result: Reply | NoReply) => {
         cancel();
         unsubscribe();
@@ -199,6 +202,15 @@ export class Transport {
   close(): void {
     for (const pool of this.#pools.values()) pool.agent.destroy();
     this.#pools.clear();
+  }
+
+  #measureConnect({ client, url }: Pool, request: http.ClientRequest, began: number): void {
+    request.once("socket", (socket) => {
+      if (!socket.connecting) return;
+      socket.once(client === https ? "secureConnect" : "connect", () =>
+        this.connectMs.set(url, now() - began),
+      );
+    });
   }
 
   #start({ client, agent, host, port, prefix }: Pool, call: Call): http.ClientRequest {

@@ -1,6 +1,7 @@
 /** A client's memory of a silent node, and of a cluster in which no node responds. */
 
 import assert from "node:assert/strict";
+import dns from "node:dns";
 import { test } from "node:test";
 import type { RateQueue } from "../src/index.js";
 import { connect, NOWHERE, ONE_SLOT, serve, skipper, startCluster, startNode, until } from "./harness.js";
@@ -54,6 +55,26 @@ test("a hung cluster is an outage of all names until a node responds", async (t)
   const resumed = performance.now();
   await until(async () => !(await isDegraded(rq, "r")));
   assert.ok(performance.now() - resumed < 4000);
+});
+
+test("slow new connections do not turn a lost region into an outage of all names", async (t) => {
+  let [lookupMs, checks] = [3000, 0];
+  const { lookup } = dns;
+  t.mock.method(dns, "lookup", (_: string, options: dns.LookupOptions, callback: () => void) => {
+    setTimeout(() => lookup("127.0.0.1", options, callback), lookupMs);
+  });
+  const node = await serve(t, ({ url }, response) => {
+    if (url === "/healthz") checks++;
+    if (!url?.includes("/far/")) response.end("{}");
+  });
+  const options = { onUnavailable: "allow", patienceMs: 60_000 } as const;
+  const { rq, warnings } = connect(t, node.replace("127.0.0.1", "localhost"), options);
+  await rq.resources.stats("near");
+  // Still above 1 s, but with a margin for a busy machine.
+  lookupMs = 1500;
+  assert.ok(await isDegraded(rq, "far"));
+  assert.doesNotMatch(warnings.join(), /No node is reachable/);
+  await until(() => checks > 0);
 });
 
 test("a lost region does not open local limits", async (t) => {

@@ -42,8 +42,10 @@ class Nodes:
         self._reached_at: dict[str, float] = {}
         self._unreachable_at: dict[str, float] = {}
         self._check_at = float("-inf")
-        self.probing: dict[tuple[str, str], object] = {}
-        """The probes in flight, by URL and path."""
+        self.probing: dict[tuple[str, str], tuple[float]] = {}
+        """The deadlines of the probes in flight, by URL and path. Each tuple also identifies its probe."""
+        self.connect_times: dict[str, float] = {}
+        """Seconds that the last connection to each URL took to open, including DNS and TLS."""
         self.probe_at = float("inf")
         """The time of the next probe, from a failover until the first URL works again."""
         self.failed_back_at = float("-inf")
@@ -82,6 +84,9 @@ class Nodes:
         self.reachable(url, now)
         if url in self._suspect_until and sent >= self._failed_at[url]:
             self._suspect_until.pop(url, None)
+
+    def connected(self, url: str, seconds: float) -> None:
+        self.connect_times[url] = seconds
 
     def reachable(self, url: str, now: float) -> None:
         self._reached_at[url] = now

@@ -13,6 +13,8 @@ from .nodes import Nodes
 from .wire import Request, Response
 
 TIMEOUT = 1.0
+CONNECT_TIME_MAX = 5.0
+"""The longest extension of the timeout. A measurement may include a pause of the process."""
 
 Clock = Callable[[], float]
 
@@ -21,7 +23,7 @@ def fail_back(nodes: Nodes, clock: Clock) -> Flow[None]:
     """Returns to the first URL whose node is ready."""
     for url in nodes.urls:
         sent = clock()
-        reply = yield Send(url, Request("GET", "/readyz"), TIMEOUT)
+        reply = yield Send(url, Request("GET", "/readyz"), _timeout(nodes, url))
         if isinstance(reply, Response) and reply.status == 200:
             nodes.responded(url, sent, clock())
             nodes.fail_back(url, clock())
@@ -46,25 +48,35 @@ def check_all(nodes: Nodes, clock: Clock) -> Flow[None]:
 
 def _check_ready(nodes: Nodes, url: str, clock: Clock) -> Flow[None]:
     sent = clock()
-    if (yield from _passes(nodes, url, "/readyz")):
+    if (yield from _passes(nodes, url, "/readyz", sent)):
         nodes.responded(url, sent, clock())
 
 
 def _check_reachable(nodes: Nodes, url: str, clock: Clock) -> Flow[None]:
     sent = clock()
-    if (yield from _passes(nodes, url, "/healthz")):
+    passed = yield from _passes(nodes, url, "/healthz", sent)
+    if passed:
         nodes.reachable(url, clock())
-    else:
+    elif passed is not None:
         nodes.unreachable(url, sent, clock())
 
 
-def _passes(nodes: Nodes, url: str, path: str) -> Flow[bool]:
-    """Sends a probe. Fails at once if the last one is still running, as in a DNS lookup, which has no timeout."""
-    token = object()
-    if nodes.probing.setdefault((url, path), token) is not token:
-        return False
+def _timeout(nodes: Nodes, url: str) -> float:
+    """Allows for the probe's new connection, which may be slow while pooled connections work."""
+    return TIMEOUT + min(nodes.connect_times.get(url, 0.0), CONNECT_TIME_MAX)
+
+
+def _passes(nodes: Nodes, url: str, path: str, now: float) -> Flow[Optional[bool]]:
+    """Sends a probe, or returns None if the last one is still running.
+
+    Fails at once if the last probe is overdue, as in a DNS lookup, which has no timeout.
+    """
+    timeout = _timeout(nodes, url)
+    token = (now + timeout,)
+    if (running := nodes.probing.setdefault((url, path), token)) is not token:
+        return None if now < running[0] else False
     try:
-        reply = yield Send(url, Request("GET", path), TIMEOUT)
+        reply = yield Send(url, Request("GET", path), timeout)
     finally:
         del nodes.probing[url, path]
     # A gateway may hide the path.

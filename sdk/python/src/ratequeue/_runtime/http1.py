@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import time
-from typing import Optional
+from typing import Callable, Optional
 from urllib.parse import quote
 
 import httpx
@@ -45,8 +45,10 @@ class UnusualResponse(ProtocolError):
 class Endpoint:
     """The address of a node, and the encoder of requests to it."""
 
-    def __init__(self, url: str, settings: Settings) -> None:
+    def __init__(self, url: str, settings: Settings, on_connect: Callable[[float], None] = lambda _: None) -> None:
         parsed = httpx.URL(url)
+        self.on_connect = on_connect
+        """Receives the seconds that each new connection took to open."""
         self.settings = settings
         self.is_tls = parsed.scheme == "https"
         self.host = parsed.raw_host.decode()

@@ -41,7 +41,10 @@ class Runner:
         """Flows that release a lease or queue position, by owner. Only atomic dict operations are used on it."""
         self.backlog = Backlog(core.send, core.clock)
         self._connections_max = descriptors.connections_per_node(len(core.settings.urls))
-        self._endpoints = {url: Endpoint(url, core.settings) for url in core.settings.urls}
+        self._endpoints = {
+            url: Endpoint(url, core.settings, functools.partial(core.nodes.connected, url))
+            for url in core.settings.urls
+        }
         self._responses = dict.fromkeys(core.settings.urls, 0)
         """The number of responses from each node. While it grows, a request keeps waiting for a connection to that node."""
         self._releases = BackgroundReleases()

@@ -57,12 +57,14 @@ class SocketConnection:
         self.close()
         endpoint = self._endpoint
         context = transport.tls_context(endpoint.settings) if endpoint.is_tls else None
+        began = time.monotonic()
         sock = self._socket = socket.create_connection((endpoint.host, endpoint.port), timeout)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if context is not None:
             secure = context.wrap_socket(sock, server_hostname=endpoint.host, do_handshake_on_connect=False)
             sock = self._socket = secure
             secure.do_handshake()
+        endpoint.on_connect(time.monotonic() - began)
         self._reader = ResponseReader()
         self._is_readable = transport.readability(sock.fileno())
         return sock

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import socket
+import time
 from typing import Any, Callable, Optional
 
 from .._core.effects import Send
@@ -187,6 +188,7 @@ class StreamConnection:
     async def _open(self) -> _Stream:
         endpoint = self._endpoint
         context = transport.tls_context(endpoint.settings) if endpoint.is_tls else None
+        began = time.monotonic()
         sock = await _connect_any(await self._resolver.addresses())
         try:
             _, self._stream = await asyncio.get_running_loop().create_connection(
@@ -197,6 +199,7 @@ class StreamConnection:
             await asyncio.sleep(0)
             sock.close()
             raise
+        endpoint.on_connect(time.monotonic() - began)
         return self._stream
 
 
