@@ -151,7 +151,7 @@ case "${1:-}" in
   build) need_cargo ;;
   test | sdk) need_cargo; need_python; need_node; need_curl ;;
   lint) need_cargo; need_python; need_node; need_shellcheck ;;
-  browser) need_cargo; need_node; need_browser; need_nginx ;;
+  browser) need_cargo; need_node; need_browser; need_nginx; need_faketime ;;
   system) need_system; need_cargo; need_python; need_node ;;
   bench) need_cargo; need_python; need_node; need_peers ;;
   providers) need_python; need_node; need_nginx ;;
