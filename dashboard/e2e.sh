@@ -18,7 +18,9 @@ if [ ! -x "$CHROMIUM" ]; then
   fi
 fi
 
-[ -x "${NGINX:-/usr/sbin/nginx}" ] || ../scripts/setup.sh browser
+if [ ! -x "${NGINX:-/usr/sbin/nginx}" ] || ! compgen -G '/usr/lib/*/faketime' >/dev/null; then
+  ../scripts/setup.sh browser
+fi
 
 command -v npm >/dev/null || { say "npm is missing: install Node.js 20.19 or newer"; exit 1; }
 RATEQUEUE_BINARY=$(realpath "${RATEQUEUE_BINARY:-../target/debug/ratequeue}")
@@ -31,4 +33,6 @@ cp "$RATEQUEUE_BINARY" "$work/ratequeue"
 export RATEQUEUE_BINARY="$work/ratequeue"
 
 ./install.sh
+# One test runs the Python code that the dashboard shows.
+../sdk/python/install.sh
 npx playwright test "$@"

@@ -47,6 +47,7 @@ const VIEWS: [string, string, (page: Page) => Promise<void>][] = [
       await expect(page.locator(".chart canvas")).toHaveCount(6);
     },
   ],
+  ["budget", "#/r/user-budget:default", (page) => expect(page.locator(".day-chart canvas")).toBeVisible()],
   ["templates", "#/templates", (page) => expect(page.locator("[data-template]").first()).toBeVisible()],
   ["template", "#/t/users", (page) => expect(page.locator("[data-instance]")).toBeVisible()],
   [

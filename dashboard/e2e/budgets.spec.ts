@@ -1,12 +1,12 @@
 import type { Page } from "@playwright/test";
 import { perMinute, slots } from "./client.ts";
-import { expect, live, resourceUrl, shell, test } from "./fixtures.ts";
+import { curlScript, expect, live, resourceUrl, shell, test } from "./fixtures.ts";
 import { LOAD, MODEL_LIMITS, MODEL_SETTINGS, seedModels, spend } from "./tenants.ts";
 
-async function edit(page: Page, quota: string): Promise<void> {
+async function edit(page: Page, quota: string, maxWait?: string): Promise<void> {
   await page.getByRole("button", { name: "Change limits" }).click();
   await page.getByLabel("Quota").fill(quota);
-  await page.getByLabel("Maximum wait").fill("7 s");
+  if (maxWait) await page.getByLabel("Maximum wait").fill(maxWait);
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(page.getByText("took effect")).toBeVisible();
 }
@@ -40,7 +40,7 @@ test("a resource, an instance and a template show their settings, and an edit ke
       "Kept for 35 days",
     ]);
     await expect(page.getByText("Fail fast:")).toBeVisible();
-    await edit(page, "5m");
+    await edit(page, "5m", "7 s");
     expect(await worker.get(`/v1/${path}`)).toMatchObject({
       ...settings,
       limits: { tpm: { quota: 5e6 } },
@@ -56,7 +56,7 @@ test("a limit on spend is shown and edited as money", async ({ page, worker, hom
   await page.goto(resourceUrl(home, "tenant:acme"));
   const limit = page.locator("[data-limit]");
   await expect(limit).toContainText(/10\.00 a month.*3\.50 of 10\.00 used/);
-  await expect(page.getByTestId("blocks")).toContainText("6.50 is left: resources that enforce");
+  await expect(page.getByTestId("blocks")).toContainText("6.50 left, with a cap of 10.00 a month");
   await edit(page, "12.505");
   await expect(limit).toContainText("3.50 of 12.505 used");
   expect(await worker.get("/v1/resources/tenant:acme")).toMatchObject({
@@ -90,7 +90,7 @@ test("decisions and leases name the budget and the spend", async ({ page, worker
   await expect(decisions).toContainText("used 1,100,000, spend 3.50");
 
   // The snippet's load must be one that the prices accept.
-  await shell((await page.locator("pre", { hasText: "curl" }).textContent()) ?? "");
+  await shell((await curlScript(page)).replace("echo granted", "exit"));
   await expect(page.getByRole("region", { name: "Held leases" }).locator(".tag")).toContainText([
     "spend 0.00125",
     "over budget trial",

@@ -25,7 +25,7 @@ test("three regions share a budget: its row, its usage, its rejections and overd
 }) => {
   test.slow();
   const network = new Network(() => 20);
-  const cluster = await startCluster("e2e", ["eu", "us", "ap"], network);
+  const cluster = await startCluster("e2e", ["eu", "us", "ap"], { network });
   try {
     const [euNode, usNode] = cluster.nodes as [Node, Node];
     const [eu, us] = [new Worker(euNode.url), new Worker(usNode.url)];
@@ -35,7 +35,7 @@ test("three regions share a budget: its row, its usage, its rejections and overd
     const reject = (worker: Worker, name: string, lane: string) =>
       expect(worker.acquire(name, { lane, load: LOAD })).rejects.toThrow(`Budget tenant:${lane}`);
     const figure = (on: Page, name: string) =>
-      on.getByRole("region", { name: "All regions" }).locator(`[data-figure="${name}"]`);
+      on.getByRole("region", { name: "Budget", exact: true }).locator(`[data-figure="${name}"]`);
 
     await test.step("the overview lists each rejecting budget once, as global", async () => {
       await page.goto(cluster.page(euNode));
@@ -67,21 +67,21 @@ test("three regions share a budget: its row, its usage, its rejections and overd
 
     await test.step("the budget's page adds up the regions", async () => {
       await expect(page.locator(".facts")).toContainText("global · regional copies");
-      await expect(figure(page, "used")).toHaveText("spend_per_month 7.00");
+      await expect(figure(page, "used")).toHaveText("7.00");
       await us.consume("us-model", [{ lane: "acme", load: { output: 100_000 } }]);
-      await expect(figure(page, "used")).toHaveText("spend_per_month 8.00");
-      await expect(figure(page, "reports")).toHaveText("None is overdue");
+      await expect(figure(page, "used")).toHaveText("8.00");
+      await expect(figure(page, "reports")).toHaveText("No region's report is overdue.");
     });
 
     await test.step("both sides of a partition name the overdue region", async () => {
       const far = await context.newPage();
       await far.goto(resourceUrl(cluster.page(usNode), "tenant:acme"));
-      await expect(figure(far, "reports")).toHaveText("None is overdue");
+      await expect(figure(far, "reports")).toHaveText("No region's report is overdue.");
       network.cut(2, 1);
       network.cut(2, 3);
       await us.consume("us-model", [{ lane: "acme", load: { output: 100_000 } }]);
       await expect(figure(page, "reports")).toHaveText(/^Overdue: us does not respond[^:]*$/);
-      await expect(figure(page, "used")).toHaveText("spend_per_month 8.00");
+      await expect(figure(page, "used")).toHaveText("8.00");
       expect(await violations(page)).toEqual([]);
       await expect(figure(far, "reports")).toContainText(/lacks what us has granted in the last \d+ s/, SLOW);
       await far.close();
@@ -90,15 +90,15 @@ test("three regions share a budget: its row, its usage, its rejections and overd
 
     await test.step("the late report arrives after the partition", async () => {
       network.restore();
-      await expect(figure(page, "used")).toHaveText("spend_per_month 9.00");
-      await expect(figure(page, "reports")).toHaveText("None is overdue");
+      await expect(figure(page, "used")).toHaveText("9.00");
+      await expect(figure(page, "reports")).toHaveText("No region's report is overdue.");
     });
 
     await test.step("reports that cannot be read are left out", async () => {
       // A node lets every key read them, but a proxy may not.
       await page.route("**/v1/cluster/reports", (route) => route.fulfill({ status: 403 }));
       await expect(figure(page, "reports")).toHaveCount(0);
-      await expect(figure(page, "used")).toHaveText("spend_per_month 9.00");
+      await expect(figure(page, "used")).toHaveText("9.00");
       await expect(page.locator(".problem, .banner, dialog")).toHaveCount(0);
     });
   } finally {
@@ -111,7 +111,7 @@ test("an edit keeps the setting, and can remove and add it", async ({ page, work
   await worker.putTemplate("tenants", "tenant:*", spendPerMonth(10), COPIED);
   await worker.acquire("tenant:acme", { load: { spend: 1 } });
   const field = page.getByLabel("Regional copies");
-  const card = page.getByRole("region", { name: "All regions" });
+  const card = page.getByText("Used worldwide");
 
   for (const [hash, path, quota] of [
     ["t/tenants", "templates/tenants", 20],

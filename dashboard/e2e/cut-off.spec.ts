@@ -28,10 +28,10 @@ test("the overview leads to a budget that rejects requests", async ({ page, work
   await row(page, model).getByRole("link").click();
   await page.getByTestId("blocks").getByRole("link", { name: text }).click();
   await expect(page.getByRole("heading", { level: 1 })).toHaveText(text);
-  const charted = page.getByRole("group", { name: "Throughput" }).getByText("rejected");
+  const charted = page.getByRole("group", { name: "Rejections" }).getByRole("img");
   await expect(async () => {
     await reject();
-    expect(await charted.textContent()).toMatch(/[1-9]/);
+    expect(await charted.getAttribute("aria-label")).toMatch(/most [1-9]/);
   }).toPass({ timeout: 20_000 });
 });
 

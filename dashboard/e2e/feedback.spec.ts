@@ -1,5 +1,5 @@
 import { perMinute, slots } from "./client.ts";
-import { expect, live, resourceUrl, row, shell, test } from "./fixtures.ts";
+import { curlScript, expect, live, resourceUrl, row, shell, test } from "./fixtures.ts";
 
 test("the buttons pause and resume a resource", async ({ page, worker, home }) => {
   await worker.put("paused", slots(5));
@@ -39,9 +39,7 @@ test("a preset creates a resource, and its curl snippet gets a lease", async ({ 
   await page.getByText("Preset anthropic").click();
   await page.getByLabel("Name").fill("claude");
   await page.getByRole("button", { name: "Create", exact: true }).click();
-  await page.getByRole("link", { name: "claude" }).click();
   await expect(page.locator("[data-limit]")).toHaveCount(3);
 
-  const snippet = await page.locator("pre", { hasText: "Idempotency-Key" }).textContent();
-  expect(await shell(`${snippet}\necho "$status"`)).toBe("200\n");
+  expect(await shell(await curlScript(page))).toBe("granted\n");
 });

@@ -78,3 +78,18 @@ export async function shell(script: string): Promise<string> {
 export function row(page: Page, name: string) {
   return page.locator(`[data-resource="${name}"]`);
 }
+
+export function button(page: Page, name: string) {
+  return page.getByRole("button", { name, exact: true });
+}
+
+/** Returns the text of a code snippet. */
+export async function snippet(page: Page, label: string): Promise<string> {
+  const figure = page.locator(".code", { has: button(page, `Copy ${label}`) });
+  return (await figure.locator("pre").textContent()) ?? "";
+}
+
+/** Returns the curl code of a resource's page, after its environment. */
+export async function curlScript(page: Page): Promise<string> {
+  return `${await snippet(page, "Environment")}\n${await snippet(page, "curl")}`;
+}

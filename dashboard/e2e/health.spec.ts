@@ -3,7 +3,7 @@ import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { slots, Worker } from "./client.ts";
 import { expect, test } from "./fixtures.ts";
-import { type Node, threeNodes, until } from "./node.ts";
+import { devNode, type Node, threeNodes, until } from "./node.ts";
 
 test("the Cluster page names a node whose disk hangs, until it recovers", async ({ page }, info) => {
   test.setTimeout(60_000);
@@ -35,6 +35,31 @@ test("the Cluster page names a node whose disk hangs, until it recovers", async 
 
     await rm(join(faults, "stalled"));
     await expect(card).not.toContainText("disk hangs", { timeout: 20_000 });
+  } finally {
+    await cluster.end();
+  }
+});
+
+test("the overview and the Cluster page announce a key that is about to expire", async ({ page }) => {
+  const cluster = await devNode(["--auth"]);
+  try {
+    const [node] = cluster.nodes as [Node];
+    const [key] = await node.says(/rq_[\w-]+/);
+    const headers = { authorization: `Bearer ${key}` };
+    await page.goto(`${cluster.page(node)}/#/templates`);
+    await page.getByRole("textbox", { name: "Key" }).fill(key);
+    await page.getByRole("button", { name: "Use this key" }).click();
+
+    const data = { name: "workers", scopes: [{ action: "read" }], expires_in_ms: 9_000 };
+    await expect(await page.request.post(`${node.url}/v1/keys`, { headers, data })).toBeOK();
+    await until(async () =>
+      (await (await fetch(`${node.url}/v1/cluster/health`, { headers })).text()).includes("workers"),
+    );
+    for (const name of ["Overview", "Cluster"]) {
+      await page.getByRole("link", { name, exact: true }).click();
+      await expect(page.locator("h1")).toHaveText(name);
+      await expect(page.getByRole("region", { name: "Notices" })).toHaveText(/^API key workers .*expire/);
+    }
   } finally {
     await cluster.end();
   }

@@ -2,7 +2,7 @@
 
 import type { StatsRange } from "../src/api/types.ts";
 import { perMinute, slots } from "./client.ts";
-import { expect, live, resourceUrl, row, shell, test } from "./fixtures.ts";
+import { curlScript, expect, live, resourceUrl, row, shell, test } from "./fixtures.ts";
 
 test("a resource with timeouts stands out from one that is only busy", async ({ page, worker, home }) => {
   for (const name of ["busy", "failing"]) {
@@ -138,14 +138,15 @@ test("the curl snippet keeps waiting after a 202", async ({ page, worker, home }
   await worker.put("q", slots(1));
   const first = await worker.acquire("q");
   await page.goto(resourceUrl(home, "q"));
-  const snippet = (await page.locator("pre", { hasText: "Idempotency-Key" }).textContent()) ?? "";
+  const snippet = await curlScript(page);
   // A short long poll, so that the first response is a 202. The second request frees the slot first.
   const script = `
     curl() {
-      [ ! -e lease.json ] || command curl -s -o release.json --json {} ${worker.url}/v1/leases/${first.id}/release
-      command curl "$@" | tee -a statuses
+      [ ! -e replies ] || command curl -s -o release.json --json {} ${worker.url}/v1/leases/${first.id}/release
+      command curl "$@" | tee -a replies
     }
     ${snippet.replace('"wait_ms"', '"hold_ms":0,"wait_ms"')}
-    cat statuses`;
-  expect(await shell(script)).toBe("202200");
+    grep -o ' 20[02]' replies | xargs`;
+  expect(await shell(script)).toBe("granted\n202 200 200\n");
+  expect(await worker.get("/v1/resources/q/stats")).toMatchObject({ held: 0, queue_depth: 0 });
 });

@@ -3,10 +3,8 @@
 import type { Page } from "@playwright/test";
 import type { Resource } from "../src/api/types.ts";
 import { perMinute, slots } from "./client.ts";
-import { expect, resourceUrl, test } from "./fixtures.ts";
+import { button, expect, resourceUrl, test } from "./fixtures.ts";
 import { spendPerMonth } from "./tenants.ts";
-
-const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
 
 async function fill(page: Page, fields: Record<string, string>): Promise<void> {
   for (const [label, text] of Object.entries(fields)) {
@@ -46,6 +44,12 @@ test("a lane keeps what it inherited, and removing its ceiling grants its waiter
   await apply(page, { "Ceiling of slots": "" });
   await granted;
   expect(await worker.get("/v1/resources/llm/stats")).toMatchObject({ held: 2, queue_depth: 0 });
+
+  await expect(page.locator(".facts")).toContainText("version 3");
+  await button(page, "Remove the lane <b>a|1").click();
+  await expect(page.locator(".preview")).toContainText("<b>a|1 then follows the settings of *");
+  await apply(page, {});
+  expect((await worker.get<Resource>("/v1/resources/llm")).lanes).toEqual({ "*": others });
 });
 
 test("invalid settings are explained, and a concurrent change is kept", async ({ page, worker, home }) => {

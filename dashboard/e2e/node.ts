@@ -1,6 +1,6 @@
 // Real nodes for the tests: each test has its own, on ports that are free, and ends only what it has started.
 
-import { type ChildProcess, spawn } from "node:child_process";
+import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
@@ -102,12 +102,14 @@ export interface Cluster {
 }
 
 /** The page comes from the node; with DASHBOARD_DIST=1 from dist, before the same node. */
-async function sites(nodes: Node[]): Promise<Site[]> {
-  return process.env.DASHBOARD_DIST ? Promise.all(nodes.map((node) => serveDist(() => node.url))) : [];
+async function sites(nodes: Node[], data: string): Promise<Site[]> {
+  return process.env.DASHBOARD_DIST
+    ? Promise.all(nodes.map((node) => serveDist(() => node.url, join(data, "ca.crt"))))
+    : [];
 }
 
 async function clusterOf(nodes: Node[], data: string): Promise<Cluster> {
-  const served = await sites(nodes);
+  const served = await sites(nodes, data);
   return {
     nodes,
     page: (node) => served[nodes.indexOf(node)]?.url ?? node.url,
@@ -145,8 +147,26 @@ export function threeNodes(name = "e2e", regions = ["eu"]): Promise<Cluster> {
   );
 }
 
-/** Starts a node in each of `placements`, with ids from 1. With a `network`, peers connect through it. */
-export async function startCluster(name: string, placements: string[], network?: Network): Promise<Cluster> {
+interface Options {
+  /** Peers connect through this network. */
+  network?: Network;
+  env?: Record<string, string>;
+  /** Uses TLS and API keys. */
+  secure?: boolean;
+}
+
+/** The administrator key and the CA file of a secure cluster. */
+interface Credentials {
+  key: string;
+  ca: string;
+}
+
+/** Starts a node in each of `placements`, with ids from 1. */
+export async function startCluster(
+  name: string,
+  placements: string[],
+  { network, env, secure }: Options = {},
+): Promise<Cluster & Credentials> {
   const data = await mkdtemp(join(tmpdir(), "ratequeue-e2e-"));
   const ports = await freePorts(2 * placements.length);
   const members = await Promise.all(
@@ -167,15 +187,26 @@ export async function startCluster(name: string, placements: string[], network?:
   });
   await writeFile(file, `name = "${name}"\n\n${tables.join("\n")}`);
 
+  const ca = join(data, "ca.crt");
+  for (const kind of secure ? ["ca", "node"] : []) {
+    execFileSync(BINARY, ["cert", kind, "--cluster", file, "--dir", data], { stdio: "pipe" });
+  }
+
   const nodes = members.map(({ id, http, listen, peer }) => {
     const args = ["node", "--cluster", file, "--id", String(id), "--data", join(data, String(id))];
     if (network) args.push("--peer", `127.0.0.1:${listen}`, "--advertise-peer", `127.0.0.1:${peer}`);
-    return new Node(args, `http://127.0.0.1:${http}`);
+    if (secure) args.push("--certs", data, "--auth=on");
+    return new Node(
+      [...args, "--drain", "0"],
+      `${secure ? "https" : "http"}://127.0.0.1:${http}`,
+      BINARY,
+      env,
+    );
   });
-  await Promise.all(nodes.map((node) => until(async () => (await fetch(`${node.url}/startupz`)).ok)));
-  const init = new Node(["cluster", "init", "--cluster", file]);
-  await new Promise((done) => init.process.once("exit", done));
+  await Promise.all(nodes.map((node) => node.says(/listens on/)));
+  const init = new Node(["cluster", "init", "--cluster", file, ...(secure ? ["--ca", ca] : [])]);
+  await new Promise((done) => init.process.once("close", done));
   if (init.process.exitCode !== 0) throw new Error(init.output);
-  await Promise.all(nodes.map((node) => until(async () => (await fetch(`${node.url}/readyz`)).ok)));
-  return clusterOf(nodes, data);
+  if (!secure) await Promise.all(nodes.map((node) => node.ready()));
+  return { ...(await clusterOf(nodes, data)), ca, key: /rq_\w+/.exec(init.output)?.[0] ?? "" };
 }

@@ -9,9 +9,7 @@ test("an empty node says what to do next, and the form does it", async ({ page, 
   await page.getByLabel("Name").fill("pdf/render[a]");
   await page.getByRole("textbox", { name: "Slots" }).fill("3");
   await page.getByRole("button", { name: "Create", exact: true }).click();
-  await expect(page.locator(".done")).toContainText("pdf/render[a] was created at log index");
-
-  await page.getByRole("link", { name: "pdf/render[a]" }).click();
+  await expect(page.locator(".done")).toContainText("pdf/render[a] was created");
   await expect(page.getByRole("heading", { level: 1 })).toHaveText("pdf/render[a]");
   await expect(page.getByTestId("blocks")).toHaveText(
     "No limit is full: the next request is granted immediately.",

@@ -19,7 +19,6 @@ test("a preset without numbers shows what it learns, and never its ceiling", asy
   home,
 }) => {
   await createPreset(page, home, "open", false);
-  await page.getByRole("link", { name: "open", exact: true }).click();
   const [rpm, tpm] = [page.locator('[data-limit="rpm"]'), page.locator('[data-limit="tpm"]')];
   await expect(page.getByText("Kept for 35 days")).toBeVisible();
   await expect(rpm).toContainText("rises with each success");
@@ -76,7 +75,6 @@ test("at feature level 4 a preset falls back, and needs numbers", async ({ page 
 
     await createPreset(page, cluster.page(node), "old", true);
     await expect(page.getByRole("alert")).toContainText("The resource is not adaptive");
-    await page.getByRole("link", { name: "old", exact: true }).click();
     await expect(page.locator('[data-limit="rpm"]')).toContainText("600 a minute, bursts of 10");
 
     await page.getByRole("link", { name: "New", exact: true }).click();
@@ -84,7 +82,7 @@ test("at feature level 4 a preset falls back, and needs numbers", async ({ page 
     await page.getByLabel("Adaptive").selectOption("off");
     await page.getByRole("button", { name: "Create", exact: true }).click();
     await expect(page.getByRole("alert")).toContainText("The resource records no daily usage");
-    await expect(page.getByRole("link", { name: "fixed", exact: true })).toBeVisible();
+    await expect(page.getByRole("heading", { name: "fixed", exact: true })).toBeVisible();
 
     await page.getByRole("link", { name: "Usage" }).click();
     await expect(page.getByText("No usage found")).toBeVisible();

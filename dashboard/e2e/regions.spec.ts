@@ -20,7 +20,7 @@ function cell(page: Page, from: number, to: number): Locator {
 test("distant regions: rates, round trips, the leader, a broken link and a lost region", async ({ page }) => {
   test.slow();
   const network = new Network((a, b) => (a === 1 || b === 1 ? 20 : 100));
-  const cluster = await startCluster("e2e", REGIONS, network);
+  const cluster = await startCluster("e2e", REGIONS, { network });
   try {
     const [eu, us] = cluster.nodes as [Node, Node];
     const regions = page.getByRole("region", { name: "Regions" });
@@ -88,6 +88,8 @@ test("distant regions: rates, round trips, the leader, a broken link and a lost 
       await expect(problems).toContainText("Region us is unreachable.");
       await expect(regions.locator(".marker.lost")).toContainText(["unreachable"]);
       await expect(cell(page, 2, 3)).toHaveText("broken");
+      await page.getByRole("link", { name: "Overview", exact: true }).click();
+      await expect(page.locator(".region.bad", { hasText: "global" })).toContainText("1 of 3 voters down");
     });
   } finally {
     await cluster.end();

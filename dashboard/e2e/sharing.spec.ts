@@ -27,9 +27,9 @@ test("lanes show their usage, and appear in the lease lists and events", async (
     "1",
     "100",
     "25%",
-    "Change",
+    "RemoveChange",
   ]);
-  await expect(cells("web")).toHaveText(["web", "3", "0", "1", "1", "300", "75%", "Change"]);
+  await expect(cells("web")).toHaveText(["web", "3", "0", "1", "1", "300", "75%", "RemoveChange"]);
   await expect(page.getByTestId("blocks")).toContainText("lane has reached its maximum of slots");
   const tags = (list: string) => page.getByRole("region", { name: list }).locator(".tag");
   await expect(tags("Waiting leases")).toHaveText(["lane batch", "lane batch"]);
@@ -140,17 +140,17 @@ test("a template lists its instances, and a change reaches them but not an overr
   await page.getByLabel("At once").fill("5");
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(page.locator('[data-limit="slots"]')).toContainText("5 at once");
-  await expect(page.locator(".facts")).not.toContainText("template");
+  await expect(page.locator(".facts")).toContainText("overrides users");
 });
 
 test("ids are shown as text, and can be typed in either form", async ({ page, worker, home }) => {
   await worker.putTemplate("users", "user:*", slots(1));
   await worker.acquire("user:m%C3%BCller", { lane: "%3Cb%3Eauth0%7C123" });
-  await page.goto(`${home}/#/new`);
   for (const [typed, shown] of Object.entries({
     "user:Acme Corp": "user:Acme Corp",
     "user:a%7Cb": "user:a|b",
   })) {
+    await page.goto(`${home}/#/new`);
     await page.getByLabel("Name").fill(typed);
     await page.getByRole("button", { name: "Create", exact: true }).click();
     await expect(page.locator(".done")).toContainText(`${shown} was created`);

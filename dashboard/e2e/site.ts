@@ -2,6 +2,7 @@
 
 import { readFile } from "node:fs/promises";
 import { createServer, request } from "node:http";
+import { request as requestTls } from "node:https";
 import { extname, resolve } from "node:path";
 
 const DIST = resolve(import.meta.dirname, "..", process.env.DASHBOARD_OUT ?? "dist");
@@ -20,7 +21,8 @@ export interface Site {
   close: () => Promise<void>;
 }
 
-export async function serveDist(node: () => string): Promise<Site> {
+export async function serveDist(node: () => string, caFile: string): Promise<Site> {
+  const ca = node().startsWith("https:") ? await readFile(caFile) : undefined;
   const server = createServer((incoming, outgoing) => {
     const path = new URL(incoming.url ?? "/", "http://node").pathname;
     if (path === "/" || path.startsWith("/assets/")) {
@@ -39,7 +41,7 @@ export async function serveDist(node: () => string): Promise<Site> {
     }
 
     const { method, headers, url } = incoming;
-    const passed = request(`${node()}${url}`, { method, headers }, (answer) => {
+    const passed = (ca ? requestTls : request)(`${node()}${url}`, { method, headers, ca }, (answer) => {
       outgoing.writeHead(answer.statusCode ?? 502, answer.headers);
       answer.pipe(outgoing);
       // A node that dies ends its streams, as it would without this in between.

@@ -9,7 +9,7 @@ test("a preset at 40 % of its quota reads 40 %", async ({ page, worker, home }) 
   await page.getByLabel("Requests per minute").fill("500");
   await page.getByLabel("Tokens per minute").fill("90000");
   await page.getByRole("button", { name: "Create", exact: true }).click();
-  await page.getByRole("link", { name: "gpt", exact: true }).click();
+  await expect(page.locator("h1")).toHaveText("gpt");
 
   const request = async () => worker.release((await worker.acquire("gpt", { load: 150 })).id, { used: 90 });
   for (let round = 0; round < 10; round++) await Promise.all(Array.from({ length: 20 }, request));

@@ -1,13 +1,12 @@
-// Takes docs/images/usage.png. A node serves real leases on each day of a month: it is restarted
+// Takes usage.png and tenant.png. A node serves real leases on each day of a month: it is restarted
 // under libfaketime, which shifts the wall clock of that process only.
 
-import { existsSync, readdirSync } from "node:fs";
 import { resolve } from "node:path";
 import { expect, test } from "@playwright/test";
 import { Worker } from "../e2e/client.ts";
+import { clockAt } from "../e2e/faketime.ts";
 import { devNode, type Node } from "../e2e/node.ts";
 import { MODEL_LIMITS, MODEL_SETTINGS, spendPerMonth } from "../e2e/tenants.ts";
-import { numbers } from "./load.ts";
 
 const DAYS = 26;
 /** Requests to each model on a typical weekday. */
@@ -17,24 +16,19 @@ const PRICES = {
   "anthropic/claude-sonnet": { input: 3_000_000, output: 15_000_000 },
 };
 
+/** The same numbers from 0 to 1 each time, by the generator of Park and Miller. */
+function numbers(seed: number): () => number {
+  let state = seed;
+  return () => {
+    state = (state * 48_271) % 2_147_483_647;
+    return state / 2_147_483_647;
+  };
+}
+
 /** Returns an afternoon of the current month. */
 function afternoon(day: number): Date {
   const now = new Date();
   return new Date(Date.UTC(now.getUTCFullYear(), now.getUTCMonth(), day, 15, 20));
-}
-
-function clockAt(time: Date): Record<string, string> {
-  const library = readdirSync("/usr/lib")
-    .map((directory) => `/usr/lib/${directory}/faketime/libfaketimeMT.so.1`)
-    .find(existsSync);
-  if (!library) throw new Error("libfaketime is missing: run make setup-system");
-  const seconds = Math.round((time.getTime() - Date.now()) / 1_000);
-  return {
-    LD_PRELOAD: library,
-    FAKETIME: seconds < 0 ? `${seconds}` : `+${seconds}`,
-    FAKETIME_DONT_FAKE_MONOTONIC: "1",
-    DONT_FAKE_MONOTONIC: "1",
-  };
 }
 
 async function serveDay(worker: Worker, day: number, random: () => number): Promise<void> {
@@ -75,6 +69,7 @@ test("usage", async ({ browser }) => {
     }
 
     const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, colorScheme: "light" });
+    await page.clock.setSystemTime(afternoon(DAYS));
     await page.goto(`${cluster.page(node)}/#/usage?by=day`);
     await expect(page.getByText(`1 to 15 of ${DAYS}`)).toBeVisible();
     await page.goto(`${cluster.page(node)}/#/usage`);
@@ -82,6 +77,10 @@ test("usage", async ({ browser }) => {
     await expect(page.locator("[data-budget]")).toHaveCount(4);
     const path = resolve(import.meta.dirname, "../../docs/images/usage.png");
     await page.screenshot({ path, fullPage: true, animations: "disabled" });
+
+    await page.getByRole("link", { name: "tenant:globex" }).click();
+    await expect(page.getByRole("table", { name: "By resource" })).toBeVisible();
+    await page.screenshot({ path: resolve(path, "../tenant.png"), animations: "disabled" });
   } finally {
     await cluster.end();
   }

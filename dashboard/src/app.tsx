@@ -5,6 +5,7 @@ import { cluster } from "./live/cluster.ts";
 import { pageOf, type Route, route } from "./router.ts";
 import { KeyBanner, KeyDialog } from "./ui/key-dialog.tsx";
 import { LinkBadge, LostBanner, shownLink } from "./ui/link-badge.tsx";
+import { Outcome } from "./ui/outcome.tsx";
 import { Empty } from "./ui/parts.tsx";
 import { chooseTheme, type Theme, theme } from "./ui/theme.ts";
 import { ClusterPage } from "./views/cluster/page.tsx";
@@ -142,6 +143,7 @@ export function App() {
       <LostBanner />
       <KeyBanner />
       <main ref={main} id="main" tabIndex={-1} class={shownLink.value?.state === "lost" ? "stale" : ""}>
+        <Outcome page={pageOf(shown)} />
         <View of={shown} />
       </main>
       <KeyDialog />

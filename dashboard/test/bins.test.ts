@@ -9,7 +9,7 @@ test("bins are cut at the same seconds, whatever the first of them is", () => {
 
 test("what is not known stays so, and is no zero", () => {
   expect(bins([null, null, null, null, 8, null], 3, 0, "most")).toEqual([null, 8]);
-  expect(bins([1, null], 2, 0, "last")).toEqual([1]);
+  expect(bins([1, null], 2, 0, "sum")).toEqual([1]);
 });
 
 test("a trailing mean counts what is known", () => {

@@ -76,6 +76,7 @@ describe("what blocks", () => {
 
   test("in a few words", () => {
     const brief = (head: Partial<Head>) => plain(briefly({ ...HEAD, ...head }));
+    expect(plain(briefly({ ...HEAD, violated: ["tpm"], fits_in_ms: 5 }, 0.44))).toBe("waits for `tpm`");
     expect(brief({})).toBe("`tpm` is full, next in 4.1 s");
     expect(brief({ fits_in_ms: 900 })).toBe("`tpm` is full");
     expect(brief({ violated: ["rpm", "slots"], fits_in_ms: null })).toBe(

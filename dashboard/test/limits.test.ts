@@ -117,6 +117,8 @@ test("the form's presets match the shared cases", () => {
 
 test("lines to copy are safe to paste", () => {
   expect(shellWord("it's")).toBe("'it'\\''s'");
-  expect(curlPut("http://n:1", "a/b", { limits: {} })).toContain("http://n:1/v1/resources/a%2Fb");
-  expect(python("http://n:1", 'a"b', { input: 1 })).toContain('"a\\"b", load={"input": 1},');
+  expect(curlPut({ origin: "http://n:1", view: null }, "a/b", { limits: {} })).toContain(
+    "http://n:1/v1/resources/a%2Fb",
+  );
+  expect(python('a"b', { input: 1 })).toContain('"a\\"b", load={"input": 1})');
 });

@@ -103,11 +103,6 @@ export async function refuse(response: Response): Promise<never> {
   throw new ApiError(await problemOf(response));
 }
 
-export interface Answer<T> {
-  body: T;
-  logIndex: string | null;
-}
-
 interface Options {
   method?: string;
   body?: unknown;
@@ -115,8 +110,8 @@ interface Options {
   signal?: AbortSignal;
 }
 
-/** Sends a request, and returns its result with the log index at which it was decided. */
-export async function call<T>(path: string, options: Options = {}): Promise<Answer<T>> {
+/** Sends a request, and returns the body of its response. */
+export async function call<T>(path: string, options: Options = {}): Promise<T> {
   const more: Record<string, string> = { Accept: "application/json", ...options.headers };
   const init: RequestInit = { method: options.method ?? "GET" };
   if (options.body !== undefined) {
@@ -128,12 +123,11 @@ export async function call<T>(path: string, options: Options = {}): Promise<Answ
   const response = await send(path, { ...init, headers: more });
   if (!response.ok) return refuse(response);
 
-  const body = response.status === 204 ? undefined : parseEscaped(await response.text());
-  return { body: body as T, logIndex: response.headers.get("RateQueue-Log-Index") };
+  return (response.status === 204 ? undefined : parseEscaped(await response.text())) as T;
 }
 
-export async function get<T>(path: string, signal?: AbortSignal): Promise<T> {
-  return (await call<T>(path, signal ? { signal } : {})).body;
+export function get<T>(path: string, signal?: AbortSignal): Promise<T> {
+  return call<T>(path, signal ? { signal } : {});
 }
 
 type Value = string | number | undefined | null;

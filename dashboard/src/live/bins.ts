@@ -24,7 +24,7 @@ export function isolated(column: ArrayLike<number | null | undefined>): number[]
   return indexes.filter((i) => column[i] != null && column[i - 1] == null && column[i + 1] == null);
 }
 
-export type Fold = "mean" | "most" | "last";
+export type Fold = "mean" | "most" | "sum";
 
 /** Returns the number of buckets per point that leaves about `points` points. */
 export function binSize(length: number, points = 180): number {
@@ -34,8 +34,8 @@ export function binSize(length: number, points = 180): number {
 function fold(values: number[], how: Fold): number | null {
   if (values.length === 0) return null;
   if (how === "most") return Math.max(...values);
-  if (how === "last") return values[values.length - 1] ?? null;
-  return values.reduce((sum, value) => sum + value, 0) / values.length;
+  const sum = values.reduce((total, value) => total + value, 0);
+  return how === "sum" ? sum : sum / values.length;
 }
 
 /**

@@ -3,6 +3,7 @@
 // paints.
 
 import type { Head, LogEvent, Pause, Resource, ResourceStats, Series, StatsRange } from "../api/types.ts";
+import { budgetMatcher } from "../words/budgets.ts";
 import { textOf } from "../words/names.ts";
 import { fullness, fullnessSeries } from "../words/usage.ts";
 import { clock } from "./clock.ts";
@@ -39,6 +40,8 @@ export class Row {
   asBudget: Rejections | null = null;
   /** The rejections that all regions have reported, if this is a budget with regional copies. */
   reported: LastMinute | null = null;
+  /** True if a resource or a template names this one as its budget. */
+  isBudget = false;
   paused: Pause | null = null;
   /** Set once the server has a series for the resource. */
   recent: Record<Failure | "wait", LastMinute> | null = null;
@@ -221,6 +224,12 @@ export class Board {
     return this.#addInstance(name, placement, INSTANCE_ROWS_MAX + BUDGET_ROWS_EXTRA);
   }
 
+  /** Marks the rows that these templates, or other rows, name as budgets. */
+  markBudgets(templates: Resource[]): void {
+    const isBudget = budgetMatcher([...templates, ...this.byName.flatMap((row) => row.spec ?? [])]);
+    for (const row of this.byName) row.isBudget = isBudget(row.name);
+  }
+
   /** Replaces the results of the search, which bounds their number. */
   setFound(instances: Resource[]): void {
     this.#found = new Set(instances.map(({ name }) => name));
@@ -231,7 +240,9 @@ export class Board {
 
   /** Returns true if a row shows figures that only the resource's own statistics have. */
   needsStats(row: Row): boolean {
-    return Boolean(row.depth || row.asBudget || this.#found.has(row.name) || (row.paused && !row.recent));
+    return Boolean(
+      row.depth || row.isBudget || row.asBudget || this.#found.has(row.name) || (row.paused && !row.recent),
+    );
   }
 
   /** Counts a rejection by a budget for both sides. A budget has no events, so this also creates its row. */
@@ -350,12 +361,15 @@ export class Board {
     }
   }
 
-  /** Applies the rejections that regional copies have reported, for which the node has no events. */
+  /** Applies the charges and rejections that regional copies have reported, for which the node has no events. */
   takeReported(stats: StatsRange): void {
     const endSecond = Math.floor(stats.end_ms / 1_000) - 1;
     for (const [name, series] of Object.entries(stats.resources)) {
-      if (!series.rejected_as_budget?.some(Boolean) || !this.hasCopies(name)) continue;
-      const row = this.rows.get(name) ?? this.#addBudget(name, "global");
+      const rejects = series.rejected_as_budget?.some(Boolean);
+      if (!(rejects || isCharged(series)) || !this.hasCopies(name)) continue;
+      const row =
+        this.rows.get(name) ??
+        (rejects ? this.#addBudget(name, "global") : this.#addInstance(name, "global"));
       if (!row) continue;
       row.reported ??= new LastMinute();
       row.reported.fill(endSecond, series.rejected_as_budget);
@@ -408,6 +422,13 @@ export class Board {
 function isActive(series: Series): boolean {
   return [series.queue_depth, series.held, series.granted, series.rejected].some((column) =>
     column.some(Boolean),
+  );
+}
+
+/** Returns true if the usage of a limit rose, which is the only sign that a budget was charged. */
+function isCharged(series: Series): boolean {
+  return Object.values(fullnessSeries(series)).some((column) =>
+    column.some((share, i) => share !== null && share > (column[i - 1] ?? share)),
   );
 }
 

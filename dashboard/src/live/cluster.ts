@@ -1,9 +1,11 @@
 // Regions, nodes and leaders. They are loaded at the start, after a leader change, and periodically.
 
 import { signal } from "@preact/signals";
-import { failureWords, get } from "../api/client.ts";
+import { useEffect } from "preact/hooks";
+import { failureWords, get, keyVersion, NODE_URL } from "../api/client.ts";
 import type { Link } from "../api/events.ts";
 import type { ClusterView, NodeItem } from "../api/types.ts";
+import type { Target } from "../words/snippets.ts";
 
 export const cluster = signal<ClusterView | null>(null);
 /** Null until it is loaded. */
@@ -71,4 +73,12 @@ export function watchCluster(everyMs: number, withNodes: boolean): () => void {
     stopped = true;
     clearTimeout(timer);
   };
+}
+
+/** Returns the target of code snippets, and loads the cluster view if necessary. */
+export function useTarget(): Target {
+  useEffect(() => {
+    if (!cluster.value) void readCluster();
+  }, [keyVersion.value]);
+  return { origin: NODE_URL, view: cluster.value };
 }

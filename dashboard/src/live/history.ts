@@ -6,14 +6,27 @@ import { failureWords, get, query } from "../api/client.ts";
 import type { Column, Series, StatsRange } from "../api/types.ts";
 import { clock } from "./clock.ts";
 
+/** The last bucket of these ranges is still open, so they are reloaded and not extended. */
+export const LONG_RANGES = [
+  { value: "24h", label: "24 h" },
+  { value: "7d", label: "7 d" },
+  { value: "30d", label: "30 d" },
+] as const;
 export const RANGES = [
-  { value: "1m", label: "1 min", ms: 60_000 },
-  { value: "5m", label: "5 min", ms: 300_000 },
-  { value: "15m", label: "15 min", ms: 900_000 },
-  { value: "1h", label: "1 h", ms: 3_600_000 },
-  { value: "6h", label: "6 h", ms: 21_600_000 },
+  { value: "1m", label: "1 min" },
+  { value: "5m", label: "5 min" },
+  { value: "15m", label: "15 min" },
+  { value: "1h", label: "1 h" },
+  { value: "6h", label: "6 h" },
+  ...LONG_RANGES,
 ] as const;
 export type Range = (typeof RANGES)[number]["value"];
+
+/** The range of the charts, which is kept for the next resource. */
+export const chartRange = signal<Range>("5m");
+
+const POLL_MS_MIN = 2_000;
+const POLL_MS_MAX = 30_000;
 
 export interface History {
   stepMs: number;
@@ -22,7 +35,7 @@ export interface History {
   series: Series;
 }
 
-/** Returns true if the node started within the range, so that it knows only the end. */
+/** Returns true if the node's history starts within the range. */
 export function startsLate({ series, stepMs, endMs, sinceMs }: History): boolean {
   return sinceMs > endMs - series.queue_depth.length * stepMs;
 }
@@ -45,6 +58,7 @@ const COLUMNS = [
   "throttled",
   "load_reserved",
   "load_used",
+  "recorded_s",
 ] as const;
 
 /**
@@ -57,7 +71,7 @@ export function join(old: History, fresh: History, length: number): History | nu
   const series = { ...fresh.series };
   for (const name of COLUMNS)
     series[name] = joinColumn(old.series[name] ?? [], fresh.series[name] ?? [], length);
-  for (const field of ["utilization", "quota_utilization"] as const) {
+  for (const field of ["utilization", "quota_utilization", "quota_used"] as const) {
     const limits = Object.entries(fresh.series[field] ?? {}).map(([name, column]) => {
       // A newly added limit has no history.
       const before = old.series[field]?.[name] ?? old.series.queue_depth.map(() => null);
@@ -94,8 +108,8 @@ class HistoryReader {
 
   async #round(): Promise<void> {
     if (!document.hidden) await this.#read().catch((error: unknown) => this.#fail(error));
-    const step = this.history.value?.stepMs ?? 1_000;
-    if (!this.#stop.signal.aborted) this.#timer = setTimeout(() => void this.#round(), Math.max(2_000, step));
+    const delay = Math.min(POLL_MS_MAX, Math.max(POLL_MS_MIN, this.history.value?.stepMs ?? 0));
+    if (!this.#stop.signal.aborted) this.#timer = setTimeout(() => void this.#round(), delay);
   }
 
   #fail(error: unknown): void {
@@ -103,7 +117,7 @@ class HistoryReader {
   }
 
   async #read(): Promise<void> {
-    const old = this.history.value;
+    const old = LONG_RANGES.some(({ value }) => value === this.range) ? null : this.history.value;
     const fresh = await this.#fetch(old?.endMs ?? null);
     this.error.value = null;
     this.unknown.value = fresh === null;
@@ -123,7 +137,7 @@ class HistoryReader {
       after_ms: afterMs,
     })}`;
     const stats = await get<StatsRange>(path, this.#stop.signal);
-    clock.note(stats.end_ms);
+    clock.note(stats.sampled_ms ?? stats.end_ms);
     const series = stats.resources[this.name];
     if (!series) return null;
     return { stepMs: stats.step_ms, endMs: stats.end_ms, sinceMs: stats.since_ms, series };

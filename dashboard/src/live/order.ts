@@ -19,6 +19,8 @@ export function stateOf(row: Row, now: number): Exclude<State, "all"> | "unknown
   if (row.depth > 0) return "waiting";
   if ((row.utilization?.ratio ?? 0) >= 0.995) return "full";
   if ((row.held ?? 0) > 0 || now - row.atMs < BUSY_MS) return "busy";
+  // A budget is charged without events or grants.
+  if (row.isBudget && row.utilization?.ratio) return "busy";
   // A polled row has no events.
   return row.rate(Math.floor(now / 1_000)) ? "busy" : "idle";
 }

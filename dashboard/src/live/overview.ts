@@ -5,6 +5,7 @@ import { ApiError, failureWords, get, query, resourcePath } from "../api/client.
 import { EventStream, type Link } from "../api/events.ts";
 import { readJournal } from "../api/journal.ts";
 import type { LogEvent, Page, Resource, ResourceStats, StatsRange, Template } from "../api/types.ts";
+import { startOf } from "../words/role.ts";
 import { Board } from "./board.ts";
 import { clock } from "./clock.ts";
 import { cluster, readCluster, readNodes } from "./cluster.ts";
@@ -51,6 +52,7 @@ export class Overview {
   /** The end of the global series that have been searched for reported rejections. */
   #reportedEnd: number | undefined;
   #round = 0;
+  #templates: Template[] = [];
   #templatesChanged = false;
   /** The log index of each group at the start of the stream, until the earlier rejections are read. */
   #startedAt: Record<string, number> = {};
@@ -83,6 +85,7 @@ export class Overview {
   /** Adds rows for the idle instances that match a search text. */
   async search(text: string, signal: AbortSignal): Promise<void> {
     this.board.setFound(text ? await findInstances(this.board.prefixes, text, signal) : []);
+    this.board.markBudgets(this.#templates);
     changed();
   }
 
@@ -114,21 +117,19 @@ export class Overview {
 
   async #readTemplates(): Promise<void> {
     this.#templatesChanged = false;
-    const [prefixes, copied] = [new Set<string>(), new Set<string>()];
+    const templates: Template[] = [];
     let cursor: string | null = null;
     do {
       const path: string = `/v1/templates${query({ limit: PAGE, cursor })}`;
       const page: Page<Template> | null = await get<Page<Template>>(path, this.#stop.signal).catch(
         unsupported,
       );
-      for (const template of page?.items ?? []) {
-        const prefix = template.match.slice(0, -1);
-        prefixes.add(prefix);
-        if (template.regional_copies) copied.add(prefix);
-      }
+      templates.push(...(page?.items ?? []));
       cursor = page?.next_cursor ?? null;
     } while (cursor);
-    this.board.setPrefixes(prefixes, copied);
+    const copied = templates.filter((template) => template.regional_copies);
+    this.board.setPrefixes(new Set(templates.map(startOf)), new Set(copied.map(startOf)));
+    this.#templates = templates;
   }
 
   #take(spec: Resource): void {
@@ -204,6 +205,7 @@ export class Overview {
     try {
       if (this.#templatesChanged) await this.#readTemplates();
       await this.#readWanted();
+      this.board.markBudgets(this.#templates);
       void this.#readStats();
       await this.#readVisible();
       await this.#readReported();

@@ -12,7 +12,11 @@ export interface Polled<T> {
 }
 
 /** Repeats `read` while the tab is visible, and at once when one of `inputs` changes. */
-export function usePolled<T>(read: (signal: AbortSignal) => Promise<T>, inputs: unknown[]): Polled<T> {
+export function usePolled<T>(
+  read: (signal: AbortSignal) => Promise<T>,
+  inputs: unknown[],
+  everyMs = POLL_MS,
+): Polled<T> {
   const [state, setState] = useState<Polled<T>>({ value: null, error: null });
 
   useEffect(() => {
@@ -27,7 +31,7 @@ export function usePolled<T>(read: (signal: AbortSignal) => Promise<T>, inputs: 
         const error = { text: failureWords(failure), missing };
         if (!stop.signal.aborted) setState(({ value }) => ({ value, error }));
       }
-      if (!stop.signal.aborted) timer = setTimeout(round, POLL_MS);
+      if (!stop.signal.aborted) timer = setTimeout(round, document.hidden ? POLL_MS : everyMs);
     };
     void round();
     return () => {

@@ -1,22 +1,15 @@
 // The state of a resource's page: its limits, its waiting and held leases, and its recent events.
 
 import { batch, signal } from "@preact/signals";
-import {
-  ApiError,
-  call,
-  failureWords,
-  get,
-  idempotencyKey,
-  leasePath,
-  query,
-  resourcePath,
-} from "../api/client.ts";
+import { ApiError, failureWords, get, leasePath, query, resourcePath } from "../api/client.ts";
 import { EventStream, type Link } from "../api/events.ts";
 import { readJournal } from "../api/journal.ts";
 import type { Lease, LogEvent, Page, Resource, ResourceStats } from "../api/types.ts";
+import { textOf } from "../words/names.ts";
 import { clock } from "./clock.ts";
 import { cluster } from "./cluster.ts";
 import { Decisions } from "./decisions.ts";
+import { write } from "./outcome.ts";
 import { changed } from "./ticker.ts";
 
 /** The number of leases that a list shows initially. */
@@ -47,6 +40,8 @@ export class ResourceModel {
   readonly error = signal<{ text: string; missing: boolean } | null>(null);
   /** The time of the newest known change of the definition. */
   readonly changedAt = signal<{ index: number; atMs: number } | null>(null);
+  /** Becomes true once the resource is seen to have leases. A budget usually has none. */
+  readonly hasLeases = signal(false);
   readonly decisions = new Decisions();
   /** The number of leases to load for each list. */
   readonly limits = { waiting: LISTED, held: LISTED };
@@ -155,8 +150,8 @@ export class ResourceModel {
     const waits = stats?.queue_depth || stats?.paused || stats?.recent?.throttled || stats?.lanes;
     const limits = Object.entries(this.resource.value?.limits ?? {});
     const refills = limits.some(([name, limit]) => limit.window_ms && stats?.limits[name]?.used);
-    // The reports of regional copies change the usage without an event.
-    const changes = waits || refills || this.resource.value?.regional_copies;
+    // The charges of a budget change its usage without an event.
+    const changes = waits || refills || limits.some(([, limit]) => limit.period);
     const next = this.#stale ? this.#untilNext() : changes ? WHILE_WAITING_MS : WHILE_IDLE_MS;
     if (!this.#stop.signal.aborted) this.#schedule(next);
   }
@@ -191,6 +186,7 @@ export class ResourceModel {
       ]);
       batch(() => {
         this.snapshot.value = { stats: now, waiting, held, readAt: Date.now() };
+        if (now.held || now.queue_depth || now.throughput?.granted_per_s) this.hasLeases.value = true;
         this.error.value = null;
       });
       changed();
@@ -222,22 +218,27 @@ export class ResourceModel {
   }
 
   pause(forMs: number | undefined, reason: string | undefined): Promise<void> {
-    return this.#post("/pause", { for_ms: forMs, reason });
+    return this.#post(
+      resourcePath(this.name, "/pause"),
+      { for_ms: forMs, reason },
+      `${textOf(this.name)} was paused.`,
+    );
   }
 
   resume(): Promise<void> {
-    return this.#post("/resume", {});
-  }
-
-  async #post(action: string, body: unknown): Promise<void> {
-    const headers = { "Idempotency-Key": idempotencyKey() };
-    await call(resourcePath(this.name, action), { method: "POST", body, headers });
-    this.#now();
+    const message = this.snapshot.value?.stats.paused
+      ? `${textOf(this.name)} was resumed.`
+      : "The provider's feedback was reset.";
+    return this.#post(resourcePath(this.name, "/resume"), {}, message);
   }
 
   /** Cancels a waiting lease, or revokes a held one. */
-  async end(lease: Lease): Promise<void> {
-    await call(leasePath(lease.id, "/release"), { method: "POST", body: {} });
+  end({ id }: Lease): Promise<void> {
+    return this.#post(leasePath(id, "/release"), {}, `Lease ${id} has ended.`);
+  }
+
+  async #post(path: string, body: unknown, message: string): Promise<void> {
+    await write(path, { method: "POST", body, message });
     this.#now();
   }
 }

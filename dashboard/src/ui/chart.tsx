@@ -4,7 +4,8 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import type { Column } from "../api/types.ts";
 import { isolated } from "../live/bins.ts";
-import { clockTime } from "../words/format.ts";
+import type { Peak, Span } from "../live/timeline.ts";
+import { interval, moment, tickTime } from "../words/format.ts";
 import { type ColorName, faint, palette } from "./palette.ts";
 import { paletteVersion } from "./theme.ts";
 
@@ -15,15 +16,16 @@ export interface Line {
   filled?: boolean;
   /** Draws a wide, pale line, which stays visible under a later line with the same values. */
   wide?: boolean;
-  /** Marks a value between two gaps with a point, because it has no line. */
-  sparse?: boolean;
 }
 
-interface Props {
+export interface ChartProps {
   title: string;
   /** The end of each bucket, in Unix seconds. */
   times: number[];
   lines: Line[];
+  /** The spans to shade. */
+  gaps: Span[];
+  peak?: Peak | null;
   format: (value: number | null | undefined) => string;
   /** The lower bound for the top of the y axis. */
   floor: number;
@@ -53,7 +55,27 @@ export function fitWidth(chart: uPlot, parent: HTMLElement): () => void {
   };
 }
 
-function options(props: Props, width: number, onCursor: (index: number | null) => void): uPlot.Options {
+/** Fits the longest label. uPlot passes null before the first layout. */
+function axisWidth(_chart: uPlot, labels: string[] | null): number {
+  return Math.max(42, ...(labels ?? []).map((label) => 8 + 7 * label.length));
+}
+
+function shade(chart: uPlot, gaps: Span[]): void {
+  const { ctx, bbox } = chart;
+  const x = (ms: number) => Math.max(bbox.left, chart.valToPos(ms / 1_000, "x", true));
+  ctx.save();
+  ctx.fillStyle = faint(palette()["text-3"], 0.15);
+  for (const { fromMs, toMs } of gaps)
+    ctx.fillRect(x(fromMs), bbox.top, Math.max(2, x(toMs) - x(fromMs)), bbox.height);
+  ctx.restore();
+}
+
+function options(
+  latest: { current: ChartProps },
+  width: number,
+  onCursor: (index: number | null) => void,
+): uPlot.Options {
+  const props = latest.current;
   const colors = palette();
   const axis = axisStyle();
   return {
@@ -73,9 +95,9 @@ function options(props: Props, width: number, onCursor: (index: number | null) =
         grid: { show: false },
         space: 64,
         size: 24,
-        values: (_self, splits) => splits.map(shortTime),
+        values: (_self, splits) => splits.map((second) => tickTime(second * 1_000)),
       },
-      { ...axis, size: 42, space: 34, values: (_self, splits) => splits.map(props.format) },
+      { ...axis, size: axisWidth, space: 34, values: (_self, splits) => splits.map(props.format) },
     ],
     series: [
       {},
@@ -87,21 +109,20 @@ function options(props: Props, width: number, onCursor: (index: number | null) =
           fill: line.filled ? faint(colors[line.color], 0.1) : "transparent",
           points: {
             show: false,
-            filter: (self, index) => (line.sparse ? isolated(self.data[index] ?? []) : null),
-            size: line.wide ? 5 : 3,
+            // A value between two gaps has no line.
+            filter: (self, index) => isolated(self.data[index] ?? []),
+            size: line.wide ? 7 : 4,
             width: 0,
             fill: line.wide ? faint(colors[line.color], 0.5) : colors[line.color],
           },
         }),
       ),
     ],
-    hooks: { setCursor: [(self) => onCursor(self.cursor.idx ?? null)] },
+    hooks: {
+      drawAxes: [(self) => shade(self, latest.current.gaps)],
+      setCursor: [(self) => onCursor(self.cursor.idx ?? null)],
+    },
   };
-}
-
-function shortTime(second: number): string {
-  const text = clockTime(second * 1_000);
-  return second % 60 === 0 ? text.slice(0, 5) : text;
 }
 
 /** Returns the latest known value of the last points, because the very last may be incomplete. */
@@ -115,17 +136,19 @@ function highest(column: Column): number | null {
   return most;
 }
 
-export function Chart(props: Props) {
+export function Chart(props: ChartProps) {
   const box = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | null>(null);
   const [cursor, setCursor] = useState<number | null>(null);
-  const { times, lines, format } = props;
+  const { times, lines, format, peak } = props;
+  const latest = useRef(props);
+  latest.current = props;
   const shape = `${lines.map((line) => line.label).join()}|${paletteVersion.value}`;
 
   useLayoutEffect(() => {
     const parent = box.current;
     if (!parent) return;
-    const chart = new uPlot(options(props, parent.clientWidth, setCursor), data(times, lines), parent);
+    const chart = new uPlot(options(latest, parent.clientWidth, setCursor), data(times, lines), parent);
     plot.current = chart;
     return fitWidth(chart, parent);
   }, [shape]);
@@ -142,7 +165,11 @@ export function Chart(props: Props) {
     <figure class="chart" role="group" aria-label={props.title}>
       <figcaption>
         <h3>{props.title}</h3>
-        <span class="chart-time">{at !== null ? clockTime((times[at] ?? 0) * 1_000) : ""}</span>
+        <span class="chart-time">
+          {at !== null
+            ? moment((times[at] ?? 0) * 1_000)
+            : peak && `peak ${format(peak.value)}, ${interval(peak.fromMs, peak.toMs)}`}
+        </span>
         <ul class="legend">
           {lines.map((line) => (
             <li key={line.label}>

@@ -92,10 +92,16 @@ function when(head: Head, limits: Record<string, Limit>, inBlocks: boolean): str
   return head.fits_in_ms === 0 ? ", fits any moment now" : `, fits in ${countdown(head.fits_in_ms)}`;
 }
 
-/** Returns the short form, for a row of a list. */
-export function briefly(head: Head): Sentence {
+/** The utilization from which a row calls a limit full. A burst or a pace can block requests far below it. */
+const NEARLY_FULL = 0.9;
+
+/** Returns the short form, for a row of a list whose gauge shows `utilization`. */
+export function briefly(head: Head, utilization = 1): Sentence {
   if (head.violated.length === 0) return ["about to be granted"];
-  const full: Sentence = [...names(head.violated), head.violated.length === 1 ? " is full" : " are full"];
+  const full: Sentence =
+    utilization < NEARLY_FULL
+      ? ["waits for ", ...names(head.violated)]
+      : [...names(head.violated), head.violated.length === 1 ? " is full" : " are full"];
   if (head.fits_in_ms == null) return [...full, ", next at a release"];
   // A wait of less than a second ends before it can be read.
   return head.fits_in_ms < 1_000 ? full : [...full, `, next in ${countdown(head.fits_in_ms)}`];

@@ -39,8 +39,16 @@ export function budgetRanges(
   return [...ranges(resource.budgets, false), ...ranges(resource.shadow_budgets, true)];
 }
 
-function covers({ start, isPrefix }: NameRange, name: string): boolean {
+export function covers({ start, isPrefix }: NameRange, name: string): boolean {
   return isPrefix ? name.startsWith(start) : name === start;
+}
+
+/** Returns a predicate for the names that these definitions use as budgets. */
+export function budgetMatcher(definitions: Resource[]): (name: string) => boolean {
+  const ranges = definitions.flatMap((definition) => budgetRanges(definition, ""));
+  const names = new Set(ranges.map(({ start }) => start));
+  const prefixes = [...new Set(ranges.filter(({ isPrefix }) => isPrefix).map(({ start }) => start))];
+  return (name) => names.has(name) || prefixes.some((prefix) => name.startsWith(prefix));
 }
 
 /** Returns true if only shadow entries produce the name. */

@@ -1,6 +1,6 @@
 // UTC days, written as `YYYY-MM-DD`, which sorts by date.
 
-const DAY_MS = 86_400_000;
+export const DAY_MS = 86_400_000;
 
 /** Both days are included. */
 export interface DayRange {
@@ -8,7 +8,7 @@ export interface DayRange {
   to: string;
 }
 
-function dayOf(ms: number): string {
+export function dayOf(ms: number): string {
   return new Date(ms).toISOString().slice(0, 10);
 }
 
@@ -18,7 +18,7 @@ function isDay(text: string): boolean {
 }
 
 /** Returns the calendar month that is `offset` months after that of `ms`. */
-function monthOf(ms: number, offset = 0): DayRange {
+export function monthOf(ms: number, offset = 0): DayRange {
   const at = new Date(ms);
   const [year, month] = [at.getUTCFullYear(), at.getUTCMonth() + offset];
   return { from: dayOf(Date.UTC(year, month, 1)), to: dayOf(Date.UTC(year, month + 1, 0)) };

@@ -21,6 +21,7 @@ export function compact(n: number | null | undefined): string {
 export function rate(perSecond: number | null | undefined): string {
   if (perSecond == null || Number.isNaN(perSecond)) return NONE;
   if (perSecond === 0) return "0/s";
+  if (perSecond < 0.1) return `${Number(perSecond.toPrecision(2))}/s`;
   return perSecond < 10 ? `${perSecond.toFixed(1)}/s` : `${compact(Math.round(perSecond))}/s`;
 }
 
@@ -110,6 +111,18 @@ const day = new Intl.DateTimeFormat("en", { month: "short", day: "numeric" });
 export function moment(ms: number, now = Date.now()): string {
   const isToday = new Date(ms).toDateString() === new Date(now).toDateString();
   return isToday ? clockTime(ms) : `${day.format(ms)}, ${clockTime(ms)}`;
+}
+
+/** `Mar 3, 14:00 to 14:05`, or only the end of a span below a minute. */
+export function interval(fromMs: number, toMs: number): string {
+  if (toMs - fromMs < 60_000) return moment(toMs);
+  return `${moment(fromMs).slice(0, -3)} to ${moment(toMs, fromMs).slice(0, -3)}`;
+}
+
+/** Labels a tick of a time axis: `14:02:10`, `14:02`, or `Mar 3` at midnight. */
+export function tickTime(ms: number): string {
+  const text = clockTime(ms);
+  return text === "00:00:00" ? day.format(ms) : text.replace(/:00$/, "");
 }
 
 /** Returns the distinguishing part of a lease id. All ids of a group share a prefix. */

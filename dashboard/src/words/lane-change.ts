@@ -96,3 +96,14 @@ export function laneChange(resource: Resource, name: string, edits: LaneEdits): 
   const settings = { ...lane, weight: weight.value, max: byLimit("max"), reserve: byLimit("reserve") };
   return { weight, amounts, lines, patch: { lanes: { [name]: settings } } };
 }
+
+/** Returns the patch that removes a lane's own settings, and describes the settings that then apply. */
+export function laneRemoval(resource: Resource, name: string): Pick<LaneChange, "lines" | "patch"> {
+  const others = new Map(Object.entries(resource.lanes ?? {}));
+  if (!others.delete(name)) return { lines: [], patch: null };
+  const source = sourceOf(others, name);
+  const next = others.has(source)
+    ? `follows the settings of ${textOf(source)}`
+    : "has the weight 1, and no ceiling or reserve";
+  return { lines: [`${textOf(name)} then ${next}.`], patch: { lanes: { [name]: null } } };
+}

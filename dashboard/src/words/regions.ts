@@ -30,6 +30,11 @@ export function regionNames(view: ClusterView): string[] {
   return Object.keys(view.regions).sort((a, b) => a.localeCompare(b, "en", { numeric: true }));
 }
 
+/** Returns the region of the serving node. */
+export function ownRegion({ regions, node }: ClusterView): string {
+  return Object.keys(regions).find((name) => regions[name]?.nodes.some(({ id }) => id === node)) ?? "";
+}
+
 /** `A` to `Z`, then `AA`. */
 function letterOf(index: number): string {
   return (index < 26 ? "" : letterOf(Math.floor(index / 26) - 1)) + String.fromCharCode(65 + (index % 26));
@@ -56,7 +61,7 @@ function linkOf(a: Region, b: Region, reports: LinkView[]): RegionLink {
 export function topologyOf(view: ClusterView, items: NodeItem[], reported: LinkView[]): Topology {
   const regionOf = (id: number | null): string | undefined =>
     Object.entries(view.regions).find(([, { nodes }]) => nodes.some((node) => node.id === id))?.[0];
-  const here = regionOf(view.node) ?? "";
+  const here = ownRegion(view);
   const reports: LinkView[] = [
     ...Object.entries(view.regions).map(([to, region]) => ({ ...region, from: here, to })),
     ...reported.filter(({ from }) => from !== here),

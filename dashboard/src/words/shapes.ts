@@ -13,6 +13,7 @@ export interface ShapeField {
   value: string;
   hint: string;
   optional?: boolean;
+  isDuration?: boolean;
 }
 
 export interface Shape {
@@ -53,6 +54,25 @@ const PROVIDERS = Object.entries(PRESETS).map(
 
 export const SHAPES: readonly Shape[] = [
   ...PROVIDERS,
+  {
+    id: "rate",
+    title: "Rate",
+    text: "Such as 20 a minute",
+    name: "geocoding",
+    fields: [
+      { key: "quota", label: "Requests", value: "20", hint: "The maximum in any window." },
+      {
+        key: "window",
+        label: "Window",
+        value: "1 min",
+        hint: "Such as 1 s, 1 min or 24 h.",
+        isDuration: true,
+      },
+    ],
+    limits: (values) => ({
+      rate: { kind: "rate", quota: values.quota ?? 1, window_ms: values.window ?? 60_000, cost: "one" },
+    }),
+  },
   {
     id: "concurrent",
     title: "Concurrency",
@@ -146,8 +166,9 @@ export function make(shape: Shape, draft: Draft): Made {
   for (const field of shape.fields) {
     const text = draft.values[field.key] ?? field.value;
     if (field.optional && text.trim() === "") continue;
-    const amount = parseAmount(text);
+    const amount = (field.isDuration ? parseDuration : parseAmount)(text);
     if (amount.error !== undefined) errors[field.key] = amount.error;
+    else if (amount.value === 0) errors[field.key] = "The minimum is 1 ms.";
     else values[field.key] = amount.value;
   }
 

@@ -1,6 +1,30 @@
 // Pure functions that generate the snippets to create and use a resource.
 
-import type { Load } from "../api/types.ts";
+import type { ClusterView, Load } from "../api/types.ts";
+import { ownRegion } from "./regions.ts";
+
+/** The facts that a client needs to connect. */
+export interface Target {
+  /** The URL at which the browser reaches the node. */
+  origin: string;
+  view: ClusterView | null;
+}
+
+function nodeUrls({ view }: Target, region?: string): string[] {
+  const regions = Object.entries(view?.regions ?? {}).filter(([name]) => !region || name === region);
+  return regions.flatMap(([, { nodes }]) => nodes.map((node) => node.http));
+}
+
+function usesTls(target: Target): boolean {
+  return [target.origin, ...nodeUrls(target)].some((url) => url.startsWith("https:"));
+}
+
+function curlCredentials(target: Target): string[] {
+  return [
+    ...(target.view?.requires_keys ? ['-H "Authorization: Bearer $RATEQUEUE_API_KEY"'] : []),
+    ...(usesTls(target) ? [`\${RATEQUEUE_CA:+--cacert "$RATEQUEUE_CA"}`] : []),
+  ];
+}
 
 /** Quotes text as one POSIX shell word. */
 export function shellWord(text: string): string {
@@ -11,21 +35,55 @@ function pathOf(name: string, collection = "resources"): string {
   return `/v1/${collection}/${encodeURIComponent(name)}`;
 }
 
-export function curlPut(origin: string, name: string, body: unknown, collection?: "templates"): string {
-  const json = JSON.stringify(body, null, 1).replace(/\n\s*/g, " ");
-  return `curl -X PUT ${shellWord(origin + pathOf(name, collection))} \\\n  --json ${shellWord(json)}`;
+/** The variables of a worker, which lists all nodes of the resource's region. */
+export function environment(target: Target, placement: string): string {
+  const { origin, view } = target;
+  const region = placement === "global" && view ? ownRegion(view) : placement;
+  const all = nodeUrls(target);
+  // A single node often advertises an address that is valid only in its container.
+  const urls = all.length > 1 ? nodeUrls(target, region) : [origin];
+  return [
+    urls.length < all.length && `# The nodes of ${region}. In another region, list its nodes instead.`,
+    `export RATEQUEUE_URL=${shellWord(urls.join(","))}`,
+    all.length > 1 && !all.includes(origin) && `# If workers cannot reach these addresses, use ${origin}`,
+    view?.requires_keys && `export RATEQUEUE_API_KEY="\${RATEQUEUE_API_KEY:?needs the acquire scope}"`,
+    usesTls(target) && "# With a private CA: export RATEQUEUE_CA=/path/to/ca.crt",
+  ]
+    .filter(Boolean)
+    .join("\n");
 }
 
-export function curlAcquire(origin: string, name: string, load: Load, waitMs: number): string {
+export function curlPut(target: Target, name: string, body: unknown, collection?: "templates"): string {
+  const json = JSON.stringify(body, null, 1).replace(/\n\s*/g, " ");
+  const url = shellWord(target.origin + pathOf(name, collection));
+  return [`curl -X PUT ${url}`, ...curlCredentials(target), `--json ${shellWord(json)}`].join(" \\\n  ");
+}
+
+/** Acquires and releases a lease, through the first node that responds. */
+export function curlAcquire(target: Target, name: string, load: Load, waitMs: number): string {
   const json = JSON.stringify({ load, wait_ms: waitMs });
   return [
-    "# 202 means still waiting: repeat with the same key. Only 200 is a grant.",
-    "key=$(date +%s)-$$-$RANDOM status=202",
-    'while [ "$status" = 202 ]; do',
-    `  status=$(curl -s -o lease.json -w '%{http_code}' -H "Idempotency-Key: $key" \\`,
-    `    ${shellWord(`${origin + pathOf(name)}/acquire`)} \\`,
-    `    --json ${shellWord(json)})`,
+    "post() {",
+    `  for url in $(echo "$RATEQUEUE_URL" | tr , ' '); do`,
+    "    reply=$(curl -sS --connect-timeout 2 -m 25 -w ' %{http_code}' \\",
+    ...curlCredentials(target).map((option) => `      ${option} \\`),
+    '      -H "Idempotency-Key: $key" "$url$1" --json "$2") || true',
+    `    code=\${reply##* }`,
+    "    case $code in 2?? | 4??) break ;; esac",
+    "  done",
+    "}",
+    "# 202 means still waiting: retry with the same key.",
+    "key=$(date +%s)-$$-$RANDOM code=202",
+    'while [ "$code" = 202 ]; do',
+    `  post ${shellWord(`${pathOf(name)}/acquire`)} \\`,
+    `    ${shellWord(json)}`,
     "done",
+    'if [ "$code" = 200 ]; then',
+    `  lease=$(printf %s "$reply" | cut -s -d'"' -f4)`,
+    "  echo granted  # your request",
+    `  post "/v1/leases/$lease/release" '{}'`,
+    "fi",
+    '[ "$code" = 200 ] || echo "$reply" >&2',
   ].join("\n");
 }
 
@@ -36,27 +94,23 @@ function pythonLoad(load: Load): string {
 }
 
 /** A worker that waits as long as the resource allows. */
-export function python(origin: string, name: string, load: Load): string {
+export function python(name: string, load: Load): string {
   return [
     "import ratequeue",
     "",
-    "with ratequeue.acquire(",
-    `    ${JSON.stringify(name)}, load=${pythonLoad(load)},`,
-    `    base_url=${JSON.stringify(origin)},`,
-    ") as lease:",
+    `with ratequeue.acquire(${JSON.stringify(name)}, load=${pythonLoad(load)}) as lease:`,
     "    ...  # your request",
   ].join("\n");
 }
 
 /** One line around an LLM SDK, which also counts its retries and reports usage and 429s. */
-export function pythonWrap(origin: string, name: string, limits: Record<string, unknown>): string {
+export function pythonWrap(name: string, limits: Record<string, unknown>): string {
   const [module, client] =
     "itpm" in limits || "otpm" in limits ? ["anthropic", "Anthropic"] : ["openai", "OpenAI"];
   return [
     "import ratequeue",
     `from ${module} import ${client}`,
     "",
-    `client = ratequeue.wrap(${client}(), ${JSON.stringify(name)},`,
-    `    client=ratequeue.Client(${JSON.stringify(origin)}))`,
+    `client = ratequeue.wrap(${client}(), ${JSON.stringify(name)})`,
   ].join("\n");
 }

@@ -6,6 +6,7 @@ import { shownLink } from "../../ui/link-badge.tsx";
 import { Problem } from "../../ui/parts.tsx";
 import { Groups } from "./groups.tsx";
 import { NodeCards } from "./nodes.tsx";
+import { Notices } from "./notices.tsx";
 import { Regions } from "./regions.tsx";
 
 export function ClusterPage() {
@@ -32,6 +33,7 @@ export function ClusterPage() {
           </p>
         )}
       </div>
+      <Notices />
       {error && !view && <Problem text={error} />}
       {view && Object.keys(view.regions).length > 1 && <Regions view={view} items={nodes.value} />}
       {view && <NodeCards view={view} items={nodes.value} />}

@@ -1,7 +1,9 @@
 import { cluster } from "../../live/cluster.ts";
-import { Field } from "../../ui/field.tsx";
+import { Field, SelectField } from "../../ui/field.tsx";
+import { Problem } from "../../ui/parts.tsx";
 import { canHaveCopies } from "../../words/copies.ts";
 import { nameOf } from "../../words/names.ts";
+import { ownRegion } from "../../words/regions.ts";
 import { adaptiveOf, type Draft, make, SHAPES, type Shape } from "../../words/shapes.ts";
 import { AdaptiveField } from "../resource/adaptive-field.tsx";
 import { CopiesField } from "../resource/copies-field.tsx";
@@ -11,6 +13,8 @@ interface Props {
   shape: Shape;
   draft: Draft;
   errors: Record<string, string>;
+  /** The reason why the last attempt failed. */
+  error: string;
   busy: boolean;
   onShape: (shape: Shape) => void;
   onDraft: (draft: Draft) => void;
@@ -20,31 +24,23 @@ interface Props {
 function Placement({ draft, onDraft }: Pick<Props, "draft" | "onDraft">) {
   const view = cluster.value;
   const regions = Object.keys(view?.regions ?? {});
-  if (regions.length < 2) return null;
+  if (!view || regions.length < 2) return null;
+  const choices = [...regions, "global"].map((value) => ({
+    value,
+    label: value === ownRegion(view) ? `${value} (this node's region)` : value,
+  }));
   return (
-    <label class="field">
-      <span>Placement</span>
-      <select
-        value={draft.placement}
-        onChange={(event) => onDraft({ ...draft, placement: event.currentTarget.value })}
-      >
-        <option value="">The region of this node</option>
-        {regions.map((name) => (
-          <option key={name} value={name}>
-            {name}
-          </option>
-        ))}
-        <option value="global">global</option>
-      </select>
-      <span class="hint">
-        A regional resource is decided locally. A global one is shared by all regions, and slower. It cannot
-        be changed later.
-      </span>
-    </label>
+    <SelectField
+      label="Placement"
+      value={draft.placement}
+      choices={choices}
+      hint="Choose the region of the workers. A global resource is shared by all regions, and slower. The placement cannot be changed later."
+      onChange={(placement) => onDraft({ ...draft, placement })}
+    />
   );
 }
 
-export function CreateForm({ shape, draft, errors, busy, onShape, onDraft, onSubmit }: Props) {
+export function CreateForm({ shape, draft, errors, error, busy, onShape, onDraft, onSubmit }: Props) {
   const adaptive = adaptiveOf(shape, draft);
   const name = nameOf(draft.name);
   return (
@@ -75,7 +71,7 @@ export function CreateForm({ shape, draft, errors, busy, onShape, onDraft, onSub
             value={draft.values[field.key] ?? field.value}
             hint={field.hint}
             error={errors[field.key]}
-            numeric
+            numeric={!field.isDuration}
             onInput={(value) => onDraft({ ...draft, values: { ...draft.values, [field.key]: value } })}
           />
         ))}
@@ -100,6 +96,7 @@ export function CreateForm({ shape, draft, errors, busy, onShape, onDraft, onSub
       {canHaveCopies(make(shape, draft).body) && (
         <CopiesField value={draft.copies ?? false} onChange={(copies) => onDraft({ ...draft, copies })} />
       )}
+      {error && <Problem text={error} />}
       <div class="actions">
         <button type="submit" class="button primary" disabled={busy}>
           Create

@@ -1,29 +1,28 @@
-// Creates a resource from a common shape, and shows the snippets that create and use it.
+// Creates a resource from a common shape, and shows the command that does the same.
 
-import { useEffect, useState } from "preact/hooks";
-import { ApiError, failureWords, NODE_URL } from "../../api/client.ts";
-import { cluster, readCluster } from "../../live/cluster.ts";
-import { resourceHref } from "../../router.ts";
-import { Code, Problem } from "../../ui/parts.tsx";
-import { count } from "../../words/format.ts";
+import { useState } from "preact/hooks";
+import { ApiError, failureWords } from "../../api/client.ts";
+import { useTarget } from "../../live/cluster.ts";
+import { Code } from "../../ui/parts.tsx";
 import { costWords, limitWords } from "../../words/limits.ts";
-import { nameOf, textOf } from "../../words/names.ts";
+import { nameOf } from "../../words/names.ts";
+import { ownRegion } from "../../words/regions.ts";
 import { type Draft, EMPTY_DRAFT, FIRST_SHAPE, make, type Shape } from "../../words/shapes.ts";
 import { curlPut } from "../../words/snippets.ts";
-import { Snippets } from "../resource/use-it.tsx";
 import { CreateForm } from "./form.tsx";
-import { type Created, createResource } from "./send.ts";
+import { createResource } from "./send.ts";
 
 export function CreatePage() {
   const [shape, setShape] = useState<Shape>(FIRST_SHAPE);
-  const [draft, setDraft] = useState<Draft>(EMPTY_DRAFT);
+  const [typed, setDraft] = useState<Draft>(EMPTY_DRAFT);
   const [tried, setTried] = useState(false);
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState("");
-  const [created, setCreated] = useState<Created | null>(null);
-  useEffect(() => {
-    if (!cluster.value) void readCluster();
-  }, []);
+  const target = useTarget();
+  const { view } = target;
+  // The region that the form shows is sent, because a load balancer may choose a node of another region.
+  const here = view && Object.keys(view.regions).length > 1 ? ownRegion(view) : "";
+  const draft = { ...typed, placement: typed.placement || here };
 
   const made = make(shape, draft);
   const choose = (next: Shape) => {
@@ -34,13 +33,13 @@ export function CreatePage() {
   const submit = async (event: Event) => {
     event.preventDefault();
     setTried(true);
-    if (busy || Object.keys(made.errors).length > 0) return;
+    if (busy) return;
+    if (Object.keys(made.errors).length > 0)
+      return setError("Nothing was created: correct the marked fields.");
     setBusy(true);
     setError("");
     try {
-      setCreated(await createResource(nameOf(draft.name), made.body));
-      setDraft(EMPTY_DRAFT);
-      setTried(false);
+      await createResource(nameOf(draft.name), made.body);
     } catch (failure) {
       const taken = failure instanceof ApiError && failure.status === 412;
       setError(
@@ -51,27 +50,18 @@ export function CreatePage() {
     }
   };
 
-  const name = nameOf(draft.name) || created?.name || shape.name;
-  const waitMs = made.body.queue?.max_wait_ms ?? 60_000;
+  const name = nameOf(draft.name) || shape.name;
   return (
     <>
       <div class="page-head">
         <h1>New resource</h1>
       </div>
-      {created && (
-        <p class="done" role="status">
-          <a href={resourceHref(created.name)}>{textOf(created.name)}</a> was created
-          {created.index && <> at log index {count(Number(created.index))}</>}. Workers can acquire from it
-          now.
-        </p>
-      )}
-      {created?.warning && <Problem text={created.warning} />}
-      {error && <Problem text={error} />}
       <div class="create">
         <CreateForm
           shape={shape}
           draft={draft}
           errors={tried ? made.errors : {}}
+          error={error}
           busy={busy}
           onShape={choose}
           onDraft={setDraft}
@@ -88,8 +78,7 @@ export function CreatePage() {
             ))}
             {made.body.usage_days && <li>Daily usage is kept for {made.body.usage_days} days.</li>}
           </ul>
-          <Snippets name={name} limits={made.body.limits} waitMs={waitMs} />
-          <Code label="Create it with curl" text={curlPut(NODE_URL, name, made.body)} />
+          <Code label="Create it with curl" text={curlPut(target, name, made.body)} />
         </section>
       </div>
     </>

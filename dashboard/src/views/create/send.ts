@@ -1,21 +1,23 @@
 // Creates a resource, and falls back if the cluster does not support adaptive resources and daily usage.
 
-import { ApiError, call, idempotencyKey, resourcePath } from "../../api/client.ts";
+import { ApiError, resourcePath } from "../../api/client.ts";
 import type { Resource } from "../../api/types.ts";
+import { write } from "../../live/outcome.ts";
+import { resourceHref } from "../../router.ts";
+import { textOf } from "../../words/names.ts";
 import { type Definition, presetFallback } from "../../words/presets.ts";
-
-export interface Created {
-  name: string;
-  index: string | null;
-  warning?: string;
-}
 
 const NEEDED = "RateQueue 0.3.0 at feature level 5";
 
-async function put(name: string, body: Definition): Promise<Created> {
-  const headers = { "If-None-Match": "*", "Idempotency-Key": idempotencyKey() };
-  const response = await call<Resource>(resourcePath(name), { method: "PUT", body, headers });
-  return { name: response.body.name, index: response.logIndex };
+function put(name: string, body: Definition, warning?: string): Promise<void> {
+  return write<Resource>(resourcePath(name), {
+    method: "PUT",
+    body,
+    version: 0,
+    message: ({ placement }) => `${textOf(name)} was created, with the placement ${placement}.`,
+    warning,
+    href: resourceHref(name),
+  });
 }
 
 /** During an upgrade, the node may forward the request to a leader of version 0.2.0. */
@@ -25,17 +27,15 @@ function lacksFeature({ problem }: ApiError): boolean {
   );
 }
 
-export async function createResource(name: string, body: Definition): Promise<Created> {
+/** Creates the resource, and opens its page. */
+export async function createResource(name: string, body: Definition): Promise<void> {
   try {
     return await put(name, body);
   } catch (failure) {
     if (!(failure instanceof ApiError && lacksFeature(failure))) throw failure;
     const { usage_days, ...unrecorded } = body;
     if (usage_days && !body.feedback?.adaptive) {
-      return {
-        ...(await put(name, unrecorded)),
-        warning: `The resource records no daily usage, which needs ${NEEDED}.`,
-      };
+      return put(name, unrecorded, `The resource records no daily usage, which needs ${NEEDED}.`);
     }
     const fallback = presetFallback(body);
     if (fallback === null) throw failure;
@@ -44,6 +44,6 @@ export async function createResource(name: string, body: Definition): Promise<Cr
       throw new ApiError({ ...failure.problem, detail });
     }
     const warning = `The resource is not adaptive and records no daily usage: both need ${NEEDED}. It has the preset's definition of 0.2.0.`;
-    return { ...(await put(name, fallback)), warning };
+    return put(name, fallback, warning);
   }
 }

@@ -8,7 +8,9 @@ import { Overview } from "../../live/overview.ts";
 import { tick } from "../../live/ticker.ts";
 import { shownLink } from "../../ui/link-badge.tsx";
 import { Problem } from "../../ui/parts.tsx";
+import { Notices } from "../cluster/notices.tsx";
 import { FirstSteps } from "./first-steps.tsx";
+import { PeaksButton } from "./peaks.tsx";
 import { Regions } from "./regions.tsx";
 import { Table } from "./table.tsx";
 import { Toolbar } from "./toolbar.tsx";
@@ -68,8 +70,10 @@ export function OverviewPage() {
     <>
       <div class="page-head">
         <h1>Overview</h1>
+        <PeaksButton />
         <Totals overview={overview} region={filter.region} />
       </div>
+      <Notices />
       <Regions
         overview={overview}
         chosen={filter.region}

@@ -36,8 +36,16 @@ function cards(view: ClusterView, items: NodeItem[]): Card[] {
   });
   const global = view.groups.global;
   if (!global || regions.length < 2) return regions;
-  const words = [plural(global.voters.length, "voter"), leaderWords(global.leader ?? null)];
-  return [...regions, { name: "global", lines: words, bad: global.leader == null }];
+  const unreachable = new Set([
+    ...items.filter((item) => !item.reachable).map((item) => item.node),
+    ...Object.values(view.regions).flatMap((region) =>
+      region.reachable ? [] : region.nodes.map(({ id }) => id),
+    ),
+  ]);
+  const down = global.voters.filter((id) => unreachable.has(id)).length;
+  const voters = plural(global.voters.length, "voter");
+  const lines = [down ? `${down} of ${voters} down` : voters, leaderWords(global.leader ?? null)];
+  return [...regions, { name: "global", lines, bad: global.leader == null || down > 0 }];
 }
 
 interface Props {

@@ -78,10 +78,11 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
   const second = Math.floor(now / 1_000);
   const granted = row.rate(second);
   const waitMs = row.waitMs(second);
-  const blocked = state === "waiting" && row.head ? briefly(row.head) : null;
+  const blocked = state === "waiting" && row.head ? briefly(row.head, row.utilization?.ratio) : null;
   const budget = row.budgetWords(second);
   const reason = row.paused ? [pauseWords(row.paused, 0)] : (blocked ?? (budget ? [budget] : null));
   const facts = [
+    row.isBudget && "budget",
     placed && row.placement,
     row.spec?.grants === "fast" && "fast grants",
     row.spec?.regional_copies && "regional copies",
@@ -129,7 +130,13 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
         <Spark row={row} figure="depth" tone="warm" />
       </div>
       <div role="cell" class="cell-figure" data-name="Granted" data-figure="rate">
-        {rate(granted)}
+        {row.isBudget && !granted ? (
+          <span class="muted" title="A budget is charged with the grants of other resources">
+            n/a
+          </span>
+        ) : (
+          rate(granted)
+        )}
         <Spark row={row} figure="granted" tone="accent" />
       </div>
       <div role="cell" class={`cell-figure ${row.held ? "" : "zero"}`} data-name="Held" data-figure="held">

@@ -1,122 +1,150 @@
-import { useMemo, useState } from "preact/hooks";
-import type { Column } from "../../api/types.ts";
-import { binEnds, binSize, bins, type Fold, trailing } from "../../live/bins.ts";
-import { type History, RANGES, type Range, startsLate, useHistory } from "../../live/history.ts";
-import { Chart, type Line } from "../../ui/chart.tsx";
+// The history of a resource or a budget.
+
+import { useMemo } from "preact/hooks";
+import type { Column, Resource } from "../../api/types.ts";
+import { chartRange, type History, RANGES, startsLate, useHistory } from "../../live/history.ts";
+import { Timeline } from "../../live/timeline.ts";
+import { Chart, type ChartProps, type Line } from "../../ui/chart.tsx";
 import type { ColorName } from "../../ui/palette.ts";
 import { Problem, Segments } from "../../ui/parts.tsx";
-import { clockTime, compact, duration, percent, rate } from "../../words/format.ts";
+import { compact, duration, interval, moment, percent, plural, rate } from "../../words/format.ts";
+import { isSpend, roundedMoney } from "../../words/money.ts";
+import { mainLimit } from "../../words/spending.ts";
 import { fullnessSeries } from "../../words/usage.ts";
 
-/** A line needs a few points. */
-const LEAST_BUCKETS = 30;
-const RATE_MS = 10_000;
+type Figure = Omit<ChartProps, "times" | "gaps">;
+
 const LIMIT_COLORS: ColorName[] = ["accent", "warm", "violet", "green", "red"];
 
-/** Rates are averaged over 10 s, as in the overview. */
-function perSecond(column: Column, stepMs: number): Column {
-  return trailing(column, RATE_MS / stepMs).map((n) => (n === null ? null : (n * 1_000) / stepMs));
+const line = (label: string, color: ColorName, values: Column): Line => ({ label, color, values });
+const filled = (...args: Parameters<typeof line>): Line => ({ ...line(...args), filled: true });
+const wide = (...args: Parameters<typeof line>): Line => ({ ...line(...args), wide: true });
+
+function utilization(timeline: Timeline): Figure {
+  const limits = Object.entries(fullnessSeries(timeline.history.series)).sort(([a], [b]) => (a < b ? -1 : 1));
+  const lines = limits.map(([label, values], i) =>
+    line(label, LIMIT_COLORS[i % LIMIT_COLORS.length] ?? "accent", timeline.points(values, "most")),
+  );
+  const peak = timeline.peak(...limits.map(([, values]) => values));
+  return { title: "Utilization", format: percent, floor: 1, lines, peak };
 }
 
-function perMinute(column: Column | undefined, stepMs: number): Column {
-  return perSecond(column ?? [], stepMs).map((n) => (n === null ? null : n * 60));
-}
-
-interface Figures {
-  times: number[];
-  depth: Line[];
-  throughput: Line[];
-  wait: Line[];
-  fill: Line[];
-  load: Line[];
-  throttled: Line[];
-}
-
-/** A recently started node has only the end of a range, so the charts start there. */
-function knownLength({ series, stepMs, endMs, sinceMs }: History): number {
-  const known = Math.ceil((endMs - sinceMs) / stepMs);
-  return Math.min(series.queue_depth.length, Math.max(known, LEAST_BUCKETS));
-}
-
-function figures(history: History): Figures {
-  const { series, stepMs, endMs } = history;
-  const length = knownLength(history);
-  const size = binSize(length);
-  const start = Math.round(endMs / stepMs) - length;
-  const folded = (column: Column, how: Fold) => bins(column.slice(-length), size, start, how);
-  const line = (label: string, color: ColorName, values: Column): Line => ({ label, color, values });
-
+function resourceFigures(timeline: Timeline): Figure[] {
+  const { series } = timeline.history;
+  const most = (column: Column) => timeline.points(column, "most");
+  const rates = (column: Column = [], perSeconds = 1) => timeline.rates(column, perSeconds);
   const rejected = series.rejected.map((n, i) =>
     n === null ? null : n + (series.rejected_as_budget?.[i] ?? 0),
   );
-  const limits = Object.entries(fullnessSeries(series)).sort(([a], [b]) => (a < b ? -1 : 1));
-  return {
-    times: binEnds(length, size, start, stepMs),
-    depth: [
-      { ...line("waiting", "warm", folded(series.queue_depth, "last")), filled: true },
-      line("held", "accent", folded(series.held, "last")),
-    ],
-    throughput: [
-      { ...line("granted", "accent", folded(perSecond(series.granted, stepMs), "mean")), filled: true },
-      line("rejected", "red", folded(perSecond(rejected, stepMs), "mean")),
-    ],
-    wait: [
-      { ...line("p99", "violet", folded(series.wait_p99_ms, "most")), sparse: true, wide: true },
-      { ...line("p50", "accent", folded(series.wait_p50_ms, "mean")), sparse: true },
-    ],
-    load: [
-      { ...line("reserved", "violet", folded(perMinute(series.load_reserved, stepMs), "mean")), wide: true },
-      { ...line("used", "accent", folded(perMinute(series.load_used, stepMs), "mean")), filled: true },
-    ],
-    throttled: [line("429s", "red", folded(perSecond(series.throttled ?? [], stepMs), "mean"))],
-    fill: limits.map(([label, values], i) =>
-      line(label, LIMIT_COLORS[i % LIMIT_COLORS.length] ?? "accent", folded(values, "most")),
-    ),
-  };
+
+  const queue = [
+    filled("waiting", "warm", most(series.queue_depth)),
+    line("held", "accent", most(series.held)),
+  ];
+  const throughput = [
+    filled("granted", "accent", rates(series.granted)),
+    line("rejected", "red", rates(rejected)),
+  ];
+  const wait = [
+    wide("p99", "violet", most(series.wait_p99_ms)),
+    line("p50", "accent", timeline.points(series.wait_p50_ms, "mean")),
+  ];
+  const load = [
+    wide("reserved", "violet", rates(series.load_reserved, 60)),
+    filled("used", "accent", rates(series.load_used, 60)),
+  ];
+  const throttled = [line("429s", "red", rates(series.throttled))];
+  // A few events stay visible in a long bucket.
+  const floor = Math.min(2, 20_000 / timeline.history.stepMs);
+  return [
+    { title: "Queue", lines: queue, format: compact, floor: 4, peak: timeline.peak(series.queue_depth) },
+    { title: "Throughput", lines: throughput, format: rate, floor },
+    { title: "Wait", lines: wait, format: duration, floor: 10, peak: timeline.peak(series.wait_p99_ms) },
+    utilization(timeline),
+    { title: "Load per minute", lines: load, format: compact, floor: 10 },
+    { title: "Provider rejections", lines: throttled, format: rate, floor },
+  ];
 }
 
-// Keep the time range for the next resource.
-let remembered: Range = "5m";
+function budgetFigures(timeline: Timeline, budget: Resource): Figure[] {
+  const { series } = timeline.history;
+  const [name, limit] = mainLimit(budget);
+  const used = [filled(name, "accent", timeline.points(series.quota_used?.[name] ?? [], "most"))];
+  const format: Figure["format"] = isSpend(name, limit)
+    ? (n) => roundedMoney(n == null ? null : Math.round(n))
+    : compact;
+  const rejected = timeline.points(series.rejected_as_budget ?? [], "sum");
+  return [
+    { title: "Used", lines: used, format, floor: isSpend(name, limit) ? 40_000 : 4 },
+    utilization(timeline),
+    {
+      title: "Rejections",
+      lines: [filled(`requests in ${duration(timeline.pointMs)}`, "red", rejected)],
+      format: compact,
+      floor: 4,
+    },
+  ];
+}
 
-export function Charts({ name, region }: { name: string; region: string | undefined }) {
-  const [range, setRange] = useState(remembered);
-  remembered = range;
-  const reader = useHistory(name, range, region);
+interface Props {
+  resource: Resource;
+  isBudget: boolean;
+}
 
+function Grid({ history, resource, isBudget }: Props & { history: History }) {
+  const { times, gaps, figures } = useMemo(() => {
+    const timeline = new Timeline(history);
+    const isOnlyCharged = isBudget && !history.series.granted.some(Boolean);
+    const figures = isOnlyCharged ? budgetFigures(timeline, resource) : resourceFigures(timeline);
+    return { times: timeline.times, gaps: timeline.gaps, figures };
+  }, [history, isBudget]);
+  const last = gaps.at(-1);
+  return (
+    <>
+      <div class="chart-grid">
+        {figures.map((figure) => (
+          <Chart key={figure.title} times={times} gaps={gaps} {...figure} />
+        ))}
+      </div>
+      {last && (
+        <p class="note" data-figure="gaps">
+          Shaded: {plural(gaps.length, "period")} that the node did not record in full, most recently{" "}
+          {interval(last.fromMs, last.toMs)}.
+        </p>
+      )}
+    </>
+  );
+}
+
+export function Charts({ region, ...props }: Props & { region: string | undefined }) {
+  const reader = useHistory(props.resource.name, chartRange.value, region);
   const history = reader.history.value;
-  const drawn = useMemo(() => (history ? figures(history) : null), [history]);
   return (
     <section class="charts" aria-label="History">
       <div class="section-head">
         <h2>History</h2>
         {history && startsLate(history) && (
-          <span class="muted">since this node started, {clockTime(history.sinceMs)}</span>
+          <span class="muted">recorded since {moment(history.sinceMs)}</span>
         )}
         <span class="grow" />
-        <Segments name="range" label="Range" value={range} choices={RANGES} onChange={setRange} />
+        <Segments
+          name="range"
+          label="Range"
+          value={chartRange.value}
+          choices={RANGES}
+          onChange={(range) => {
+            chartRange.value = range;
+          }}
+        />
       </div>
       {reader.error.value && !history && <Problem text={reader.error.value} />}
       {reader.unknown.value && !history && (
         <p class="note">
-          No history yet: it begins with the first acquire. The busiest 1,000 resources are tracked.
+          No history in this range. It begins with the first request, and covers up to 1,000 resources and
+          1,000 instances of each placement.
         </p>
       )}
-      {drawn && history && (
-        <div class="chart-grid">
-          <Chart title="Queue" times={drawn.times} lines={drawn.depth} format={compact} floor={4} />
-          <Chart title="Throughput" times={drawn.times} lines={drawn.throughput} format={rate} floor={2} />
-          <Chart title="Wait" times={drawn.times} lines={drawn.wait} format={duration} floor={10} />
-          <Chart title="Utilization" times={drawn.times} lines={drawn.fill} format={percent} floor={1} />
-          <Chart title="Load per minute" times={drawn.times} lines={drawn.load} format={compact} floor={10} />
-          <Chart
-            title="Provider rejections"
-            times={drawn.times}
-            lines={drawn.throttled}
-            format={rate}
-            floor={1}
-          />
-        </div>
-      )}
+      {history && <Grid history={history} {...props} />}
     </section>
   );
 }

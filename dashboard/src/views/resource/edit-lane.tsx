@@ -1,9 +1,15 @@
-// The "Change a lane" dialog of a resource or a template.
+// The dialogs that change and remove the settings of a lane, for a resource or a template.
 
 import { useState } from "preact/hooks";
 import { Field } from "../../ui/field.tsx";
 import { isAdaptive } from "../../words/change.ts";
-import { type LaneEdits, type LaneField, laneChange, laneNameOf } from "../../words/lane-change.ts";
+import {
+  type LaneEdits,
+  type LaneField,
+  laneChange,
+  laneNameOf,
+  laneRemoval,
+} from "../../words/lane-change.ts";
 import { limitWords } from "../../words/limits.ts";
 import { textOf } from "../../words/names.ts";
 import { type EditProps, PatchDialog } from "./patch-dialog.tsx";
@@ -49,6 +55,16 @@ export function EditLane({ lane, resource, ...dialog }: EditProps & { lane: stri
           {amounts.filter((one) => one.limit === name).map((one) => field(one, "Empty for none."))}
         </fieldset>
       ))}
+    </PatchDialog>
+  );
+}
+
+export function RemoveLane({ lane, resource, ...dialog }: EditProps & { lane: string }) {
+  const [base, setBase] = useState(resource);
+  const title = `Remove the settings of the lane ${textOf(lane)}`;
+  return (
+    <PatchDialog {...dialog} title={title} base={base} onRebase={setBase} {...laneRemoval(base, lane)}>
+      <p>Its waiting and held leases are kept.</p>
     </PatchDialog>
   );
 }

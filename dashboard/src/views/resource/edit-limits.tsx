@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import type { ResourceStats } from "../../api/types.ts";
+import type { LoadedRole } from "../../live/role.ts";
 import { Field } from "../../ui/field.tsx";
 import { draftOf, type Edits, isAdaptive, type LimitDraft, preview } from "../../words/change.ts";
 import { canHaveCopies } from "../../words/copies.ts";
@@ -14,7 +15,14 @@ import { GrantsField } from "./grants-field.tsx";
 import { LimitFields } from "./limit-fields.tsx";
 import { type EditProps, PatchDialog } from "./patch-dialog.tsx";
 
-export function EditLimits({ resource, stats, ...dialog }: EditProps & { stats: ResourceStats | null }) {
+interface Props extends EditProps {
+  role: LoadedRole;
+  stats: ResourceStats | null;
+}
+
+/** A budget gets no field that could stop it from being a budget. */
+export function EditLimits({ resource, role, stats, ...dialog }: Props) {
+  const { isOrdinary, needsCopies } = role;
   const [base, setBase] = useState(resource);
   const [edits, setEdits] = useState<Edits>({ limits: new Map() });
   const change = preview(base, edits, stats);
@@ -40,30 +48,35 @@ export function EditLimits({ resource, stats, ...dialog }: EditProps & { stats: 
           key={name}
           name={name}
           limit={limit}
+          isBudget={!isOrdinary}
           adaptive={isAdaptive(base)}
           draft={draftOf(name, limit, isAdaptive(base), edits.limits.get(name))}
           errors={change.errors.get(name)}
           onEdit={(fields) => edit(name, fields)}
         />
       ))}
-      <Field
-        label="Maximum wait"
-        value={edits.maxWait ?? exactDuration(base.queue.max_wait_ms)}
-        hint="With 0, a request that does not fit is rejected."
-        error={change.maxWaitError}
-        onInput={(maxWait) => setEdits((old) => ({ ...old, maxWait }))}
-      />
-      {Object.values(base.limits).some((limit) => limit.kind === "rate") && (
+      {isOrdinary && (
+        <Field
+          label="Maximum wait"
+          value={edits.maxWait ?? exactDuration(base.queue.max_wait_ms)}
+          hint="With 0, a request that does not fit is rejected."
+          error={change.maxWaitError}
+          onInput={(maxWait) => setEdits((old) => ({ ...old, maxWait }))}
+        />
+      )}
+      {isOrdinary && Object.values(base.limits).some((limit) => limit.kind === "rate") && (
         <AdaptiveField
           value={edits.adaptive ?? isAdaptive(base)}
           onChange={(adaptive) => setEdits((old) => ({ ...old, adaptive }))}
         />
       )}
-      <GrantsField
-        value={edits.grants ?? grantsOf(base)}
-        onChange={(grants) => setEdits((old) => ({ ...old, grants }))}
-      />
-      {canHaveCopies(base) && (
+      {(isOrdinary || base.grants === "fast") && (
+        <GrantsField
+          value={edits.grants ?? grantsOf(base)}
+          onChange={(grants) => setEdits((old) => ({ ...old, grants }))}
+        />
+      )}
+      {canHaveCopies(base) && !needsCopies && (
         <CopiesField
           value={edits.copies ?? Boolean(base.regional_copies)}
           onChange={(copies) => setEdits((old) => ({ ...old, copies }))}

@@ -1,10 +1,13 @@
 // The lanes of a resource with their usage, or those of a template with their settings only.
 
-import type { Resource, ResourceStats } from "../../api/types.ts";
+import { useState } from "preact/hooks";
+import type { ResourceStats } from "../../api/types.ts";
 import { Figure, Meter } from "../../ui/parts.tsx";
 import { compact } from "../../words/format.ts";
 import { type LaneRow, laneRows, prefixOf, shareWords } from "../../words/lanes.ts";
 import { textOf } from "../../words/names.ts";
+import { EditLane, RemoveLane } from "./edit-lane.tsx";
+import type { EditProps } from "./patch-dialog.tsx";
 
 function Usage({ row: { usage, share } }: { row: LaneRow }) {
   if (!usage) return <td colSpan={5} />;
@@ -37,13 +40,44 @@ function Name({ of }: { of: string }) {
   );
 }
 
+const DIALOGS = { Change: EditLane, Remove: RemoveLane };
+type Action = keyof typeof DIALOGS;
+
 interface Props {
-  resource: Resource;
+  edit: Omit<EditProps, "onClose">;
   stats?: ResourceStats | undefined;
-  onEdit: (lane: string) => void;
+  /** False for a budget, whose lane settings can only be removed. */
+  canChange: boolean;
 }
 
-export function LaneList({ resource, stats, onEdit }: Props) {
+/** An open dialog outlives the table, which disappears when its lanes become idle. */
+export function LaneList(props: Props) {
+  const [open, setOpen] = useState<{ action: Action; lane: string } | null>(null);
+  const Open = DIALOGS[open?.action ?? "Change"];
+  return (
+    <>
+      <LaneTable {...props} onOpen={(action, lane) => setOpen({ action, lane })} />
+      {open && <Open {...props.edit} lane={open.lane} onClose={() => setOpen(null)} />}
+    </>
+  );
+}
+
+function LaneTable({
+  edit: { resource },
+  stats,
+  canChange,
+  onOpen,
+}: Props & { onOpen: (action: Action, lane: string) => void }) {
+  const button = (action: Action, lane: string) => (
+    <button
+      type="button"
+      class="button small quiet"
+      aria-label={`${action} the lane ${textOf(lane)}`}
+      onClick={() => onOpen(action, lane)}
+    >
+      {action}
+    </button>
+  );
   const rows = laneRows(resource, stats);
   if (rows.length === 0) return null;
   const share = shareWords(rows);
@@ -83,14 +117,8 @@ export function LaneList({ resource, stats, onEdit }: Props) {
                 <Figure label="Weight" text={String(row.weight)} />
                 {stats && <Usage row={row} />}
                 <td class="right">
-                  <button
-                    type="button"
-                    class="button small quiet"
-                    aria-label={`Change the lane ${textOf(row.name)}`}
-                    onClick={() => onEdit(row.name)}
-                  >
-                    Change
-                  </button>
+                  {Object.hasOwn(resource.lanes ?? {}, row.name) && button("Remove", row.name)}
+                  {canChange && button("Change", row.name)}
                 </td>
               </tr>
             ))}

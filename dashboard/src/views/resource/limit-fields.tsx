@@ -18,13 +18,15 @@ const COSTS = ["one", "load", "input", "output", "spend"];
 interface Props {
   name: string;
   limit: Limit;
+  /** Hides the cost and the algorithm, which the resources of a budget depend on. */
+  isBudget: boolean;
   adaptive: boolean;
   draft: LimitDraft;
   errors: DraftErrors | undefined;
   onEdit: (edit: Partial<LimitDraft>) => void;
 }
 
-export function LimitFields({ name, limit, adaptive, draft, errors, onEdit }: Props) {
+export function LimitFields({ name, limit, isBudget, adaptive, draft, errors, onEdit }: Props) {
   const bind = (key: keyof LimitDraft) => ({
     value: draft[key],
     error: errors?.[key],
@@ -68,8 +70,8 @@ export function LimitFields({ name, limit, adaptive, draft, errors, onEdit }: Pr
       {algorithm === "token_bucket" && (
         <Field label="Burst" placeholder="same as the quota" {...amount} {...bind("burst")} />
       )}
-      <Field label="Cost" suggestions={COSTS} {...bind("cost")} />
-      {algorithm && (
+      {!isBudget && <Field label="Cost" suggestions={COSTS} {...bind("cost")} />}
+      {algorithm && !isBudget && (
         <SelectField
           label="Algorithm"
           value={algorithm}

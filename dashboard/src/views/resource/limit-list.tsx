@@ -77,8 +77,15 @@ function NextReset({ at }: { at: number }) {
   );
 }
 
-/** The limits of a resource with their usage. A template has no `snapshot`, not even a null one. */
-export function LimitList({ resource, snapshot }: { resource: Resource; snapshot?: Snapshot | null }) {
+interface Props {
+  resource: Resource;
+  /** Undefined for a template, and null until a resource's usage is read. */
+  snapshot?: Snapshot | null;
+  isBudget: boolean;
+}
+
+/** The limits of a resource with their usage. */
+export function LimitList({ resource, snapshot, isBudget }: Props) {
   const adaptive = resource.feedback?.adaptive;
   const fast = snapshot && fastWords(resource, snapshot.stats);
   return (
@@ -110,7 +117,7 @@ export function LimitList({ resource, snapshot }: { resource: Resource; snapshot
           {fast}
         </p>
       )}
-      <p class="note">{queueWords(resource)}</p>
+      {!isBudget && <p class="note">{queueWords(resource)}</p>}
     </section>
   );
 }

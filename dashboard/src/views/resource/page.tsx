@@ -1,27 +1,32 @@
 // The page of one resource: why requests wait, its usage, its held and waiting leases, and its recent events.
+// A budget shows its spend and its rejections instead, and leases only if it has any.
 
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { resourcePath } from "../../api/client.ts";
+import type { Resource } from "../../api/types.ts";
 import { cluster, readCluster } from "../../live/cluster.ts";
 import { ResourceModel } from "../../live/resource.ts";
+import { useRole } from "../../live/role.ts";
 import { templateHref } from "../../router.ts";
 import { shownLink } from "../../ui/link-badge.tsx";
 import { Empty, Problem } from "../../ui/parts.tsx";
 import { moment } from "../../words/format.ts";
 import { textOf } from "../../words/names.ts";
+import { templateOf } from "../../words/role.ts";
+import { Spending } from "../budget/spending.tsx";
+import { Standing } from "../budget/standing.tsx";
 import { Accounting } from "./accounting.tsx";
 import { Blocking } from "./blocking.tsx";
 import { Charts } from "./charts.tsx";
 import { DecisionList } from "./decision-list.tsx";
-import { EditLane } from "./edit-lane.tsx";
-import { EditLimits } from "./edit-limits.tsx";
+import { EditButtons } from "./edit-buttons.tsx";
 import { Holders } from "./holders.tsx";
 import { LaneList } from "./lane-list.tsx";
 import { LimitList } from "./limit-list.tsx";
 import { PauseButton } from "./pause.tsx";
 import { QueueList } from "./queue-list.tsx";
+import { RemoveButton } from "./remove.tsx";
 import { UseIt } from "./use-it.tsx";
-import { Worldwide } from "./worldwide.tsx";
 
 function useModel(name: string): ResourceModel {
   const model = useMemo(() => new ResourceModel(name), [name]);
@@ -72,15 +77,21 @@ function Missing({ name, template }: { name: string; template: string | undefine
 
 export function ResourcePage({ name }: { name: string }) {
   const model = useModel(name);
-  const [editing, setEditing] = useState(false);
-  const [lane, setLane] = useState<string | null>(null);
-  const [done, setDone] = useState<string | null>(null);
-
   const resource = model.resource.value;
   const error = model.error.value;
   if (error?.missing) return <Missing name={name} template={resource?.template} />;
   if (error && !resource) return <Problem text={`${error.text} Retrying.`} />;
   if (!resource) return <p class="note">Loading…</p>;
+  return <Details model={model} resource={resource} />;
+}
+
+function Details({ model, resource }: { model: ResourceModel; resource: Resource }) {
+  const { name } = model;
+  const [refreshes, setRefreshes] = useState(0);
+  const role = useRole(resource, refreshes);
+  const { isBudget } = role;
+  const overridden = resource.template ? undefined : templateOf(name, role.definitions.value?.items ?? []);
+  const template = resource.template ?? overridden?.name;
   const snapshot = model.snapshot.value;
   const changedAt = model.changedAt.value;
   const edit = {
@@ -89,10 +100,7 @@ export function ResourcePage({ name }: { name: string }) {
     note:
       resource.template &&
       `This creates an override: later changes of the template ${resource.template} no longer apply to it.`,
-    onDone: (message: string) => {
-      setDone(message);
-      model.refresh();
-    },
+    onDone: () => model.refresh(),
   };
 
   return (
@@ -104,49 +112,49 @@ export function ResourcePage({ name }: { name: string }) {
         <h1 class="break">{textOf(resource.name)}</h1>
         <p class="facts break">
           {textOf(resource.name) !== resource.name && `${resource.name} · `}
+          {isBudget && "budget · "}
           {resource.placement}
           {resource.regional_copies && " · regional copies"}
           {resource.feedback?.adaptive && " · adaptive"}
           {resource.grants === "fast" && " · fast grants"} · version {resource.version}
           {changedAt?.index === resource.effective_index && `, since ${moment(changedAt.atMs)}`}
-          {resource.template && (
+          {template && (
             <>
-              {" "}
-              · from the template <a href={templateHref(resource.template)}>{textOf(resource.template)}</a>
+              {overridden ? " · overrides " : " · from the template "}
+              <a href={templateHref(template)}>{textOf(template)}</a>
             </>
           )}
         </p>
         <div class="head-actions">
-          <PauseButton model={model} />
-          <button type="button" class="button" onClick={() => setLane("")}>
-            Change a lane
-          </button>
-          <button type="button" class="button" onClick={() => setEditing(true)}>
-            Change limits
-          </button>
+          {!resource.template && (
+            <RemoveButton resource={resource} role={role} template={overridden} onDone={edit.onDone} />
+          )}
+          <PauseButton model={model} isBudget={isBudget} />
+          <EditButtons edit={edit} role={role} stats={snapshot?.stats ?? null} />
         </div>
       </div>
-      {done && (
-        <p class="done" role="status">
-          {done}
-        </p>
-      )}
       <div class="hero">
-        <Blocking model={model} resource={resource} />
-        <LimitList resource={resource} snapshot={snapshot} />
+        {isBudget ? (
+          <Standing resource={resource} role={role} snapshot={snapshot} />
+        ) : (
+          <Blocking model={model} resource={resource} />
+        )}
+        <LimitList resource={resource} snapshot={snapshot} isBudget={isBudget} />
       </div>
-      {resource.regional_copies && <Worldwide resource={resource} stats={snapshot?.stats} />}
+      {isBudget && <Spending budget={resource} role={role} onRefresh={() => setRefreshes(refreshes + 1)} />}
       <Accounting resource={resource} prefix={name} />
-      <LaneList resource={resource} stats={snapshot?.stats} onEdit={setLane} />
-      <Charts key={model.region} name={name} region={model.region} />
-      <QueueList model={model} />
-      <Holders model={model} />
-      <div class="pair">
-        <DecisionList model={model} />
-        <UseIt resource={resource} />
-      </div>
-      {editing && <EditLimits {...edit} stats={snapshot?.stats ?? null} onClose={() => setEditing(false)} />}
-      {lane !== null && <EditLane {...edit} lane={lane} onClose={() => setLane(null)} />}
+      <LaneList edit={edit} stats={snapshot?.stats} canChange={role.isOrdinary} />
+      <Charts key={model.region} resource={resource} region={model.region} isBudget={isBudget} />
+      {(!isBudget || model.hasLeases.value) && (
+        <>
+          <QueueList model={model} />
+          <Holders model={model} />
+          <div class="pair">
+            <DecisionList model={model} />
+            <UseIt resource={resource} />
+          </div>
+        </>
+      )}
     </>
   );
 }

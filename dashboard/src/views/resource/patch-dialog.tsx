@@ -2,8 +2,9 @@
 
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { ApiError, call, failureWords, get, idempotencyKey } from "../../api/client.ts";
+import { ApiError, failureWords, get } from "../../api/client.ts";
 import type { Resource } from "../../api/types.ts";
+import { write } from "../../live/outcome.ts";
 import { Dialog } from "../../ui/dialog.tsx";
 import { Problem } from "../../ui/parts.tsx";
 import { count } from "../../words/format.ts";
@@ -15,7 +16,7 @@ export interface EditProps {
   /** A remark on the reach of the change. */
   note: string | undefined;
   onClose: () => void;
-  onDone: (message: string) => void;
+  onDone: () => void;
 }
 
 interface Props extends Omit<EditProps, "resource"> {
@@ -41,12 +42,14 @@ export function PatchDialog(props: Props) {
     setBusy(true);
     setError("");
     try {
-      const { body } = await call<Resource>(path, {
+      await write<Resource>(path, {
         method: "PATCH",
         body: patch,
-        headers: { "If-Match": `"${base.version}"`, "Idempotency-Key": idempotencyKey() },
+        version: base.version,
+        message: (next) =>
+          `Version ${count(next.version)} took effect at log index ${count(next.effective_index)}.`,
       });
-      onDone(`Version ${count(body.version)} took effect at log index ${count(body.effective_index)}.`);
+      onDone();
       onClose();
     } catch (failure) {
       const conflict = failure instanceof ApiError && failure.status === 412;

@@ -15,13 +15,28 @@ const DURATIONS = [
   { label: "1 hour", ms: "3600000" },
 ];
 
-function PauseDialog({ model, onClose }: { model: ResourceModel; onClose: () => void }) {
+interface Props {
+  model: ResourceModel;
+  isBudget: boolean;
+}
+
+function PauseDialog({ model, isBudget, onClose }: Props & { onClose: () => void }) {
   const [forMs, setForMs] = useState("");
   const [reason, setReason] = useState("");
   const run = () => model.pause(Number(forMs) || undefined, reason.trim() || undefined);
   return (
-    <Confirm title={`Pause ${textOf(model.name)}?`} action="Pause the resource" onClose={onClose} run={run}>
-      <p>Nothing is granted during a pause. Requests queue up in order, and held leases are not affected.</p>
+    <Confirm
+      title={`Pause ${textOf(model.name)}?`}
+      action={isBudget ? "Pause the budget" : "Pause the resource"}
+      onClose={onClose}
+      run={run}
+    >
+      <p>
+        {isBudget
+          ? "Every resource that enforces this budget rejects its requests."
+          : "Nothing is granted during a pause, and requests queue up in order."}{" "}
+        Held leases are not affected.
+      </p>
       <label class="field">
         <span>Duration</span>
         <select value={forMs} onChange={(event) => setForMs(event.currentTarget.value)}>
@@ -40,7 +55,7 @@ function PauseDialog({ model, onClose }: { model: ResourceModel; onClose: () => 
   );
 }
 
-export function PauseButton({ model }: { model: ResourceModel }) {
+export function PauseButton({ model, isBudget }: Props) {
   const [asking, setAsking] = useState(false);
   const [error, setError] = useState("");
   const stats = model.snapshot.value?.stats;
@@ -65,7 +80,7 @@ export function PauseButton({ model }: { model: ResourceModel }) {
           Pause
         </button>
       )}
-      {asking && <PauseDialog model={model} onClose={() => setAsking(false)} />}
+      {asking && <PauseDialog model={model} isBudget={isBudget} onClose={() => setAsking(false)} />}
     </>
   );
 }

@@ -1,7 +1,7 @@
-import { NODE_URL } from "../../api/client.ts";
 import type { Load, Resource } from "../../api/types.ts";
+import { useTarget } from "../../live/cluster.ts";
 import { Code } from "../../ui/parts.tsx";
-import { curlAcquire, python, pythonWrap } from "../../words/snippets.ts";
+import { curlAcquire, environment, python, pythonWrap } from "../../words/snippets.ts";
 
 /**
  * Returns an example load for the resource: a number for each dimension that has a limit or a price, or
@@ -24,34 +24,18 @@ export function exampleLoad(resource: Pick<Resource, "limits">, prices: Resource
   return many ? 2_000 : 1;
 }
 
-/** The snippets that use a resource. */
-export function Snippets({
-  name,
-  limits,
-  prices,
-  waitMs,
-}: Pick<Resource, "name" | "limits"> & { prices?: Resource["prices"]; waitMs: number }) {
-  const load = exampleLoad({ limits }, prices);
-  const countsTokens = Object.keys(limits).some((limit) => /^[io]?tp[md]$/.test(limit));
-  return (
-    <>
-      {countsTokens && <Code label="Python, around an SDK" text={pythonWrap(NODE_URL, name, limits)} />}
-      <Code label="Python" text={python(NODE_URL, name, load)} />
-      <Code label="curl" text={curlAcquire(NODE_URL, name, load, waitMs)} />
-    </>
-  );
-}
-
 export function UseIt({ resource }: { resource: Resource }) {
+  const { name, limits, placement, prices, queue } = resource;
+  const target = useTarget();
+  const load = exampleLoad(resource, prices);
+  const countsTokens = Object.keys(limits).some((limit) => /^[io]?tp[md]$/.test(limit));
   return (
     <section class="card list" aria-label="Use it">
       <h2>Use it</h2>
-      <Snippets
-        name={resource.name}
-        limits={resource.limits}
-        prices={resource.prices}
-        waitMs={resource.queue.max_wait_ms}
-      />
+      <Code label="Environment" text={environment(target, placement)} />
+      {countsTokens && <Code label="Python, around an SDK" text={pythonWrap(name, limits)} />}
+      <Code label="Python" text={python(name, load)} />
+      <Code label="curl" text={curlAcquire(target, name, load, queue.max_wait_ms)} />
     </section>
   );
 }

@@ -1,8 +1,9 @@
 // All templates, with their patterns and instance counts.
 
 import { useState } from "preact/hooks";
-import { get, NODE_URL, query } from "../../api/client.ts";
+import { get, query } from "../../api/client.ts";
 import type { Page, Template } from "../../api/types.ts";
+import { useTarget } from "../../live/cluster.ts";
 import { usePolled } from "../../live/polled.ts";
 import { templateHref } from "../../router.ts";
 import { Pager } from "../../ui/pager.tsx";
@@ -25,7 +26,7 @@ function NoTemplates() {
         A template gives every name with a prefix its own limits. The first acquire of <code>user:42</code>{" "}
         creates that resource.
       </p>
-      <Code label="Create one with curl" text={curlPut(NODE_URL, "users", EXAMPLE, "templates")} />
+      <Code label="Create one with curl" text={curlPut(useTarget(), "users", EXAMPLE, "templates")} />
     </Empty>
   );
 }

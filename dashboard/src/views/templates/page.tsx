@@ -4,21 +4,19 @@ import { useState } from "preact/hooks";
 import { get, templatePath } from "../../api/client.ts";
 import type { Template } from "../../api/types.ts";
 import { usePolled } from "../../live/polled.ts";
+import { useRole } from "../../live/role.ts";
 import { Empty, Problem } from "../../ui/parts.tsx";
 import { textOf } from "../../words/names.ts";
 import { Accounting } from "../resource/accounting.tsx";
-import { EditLane } from "../resource/edit-lane.tsx";
-import { EditLimits } from "../resource/edit-limits.tsx";
+import { EditButtons } from "../resource/edit-buttons.tsx";
 import { LaneList } from "../resource/lane-list.tsx";
 import { LimitList } from "../resource/limit-list.tsx";
 import { Instances } from "./instances.tsx";
 
 export function TemplatePage({ name }: { name: string }) {
-  const [editing, setEditing] = useState(false);
-  const [lane, setLane] = useState<string | null>(null);
-  const [done, setDone] = useState("");
+  const [changes, setChanges] = useState(0);
   const path = templatePath(name);
-  const { value: template, error } = usePolled((signal) => get<Template>(path, signal), [path, done]);
+  const { value: template, error } = usePolled((signal) => get<Template>(path, signal), [path, changes]);
 
   if (error?.missing) {
     return (
@@ -30,8 +28,19 @@ export function TemplatePage({ name }: { name: string }) {
     );
   }
   if (!template) return error ? <Problem text={`${error.text} Retrying.`} /> : <p class="note">Loading…</p>;
+  return <Details template={template} error={error?.text} onDone={() => setChanges(changes + 1)} />;
+}
+
+interface Props {
+  template: Template;
+  error: string | undefined;
+  onDone: () => void;
+}
+
+function Details({ template, error, onDone }: Props) {
+  const role = useRole(template);
   const note = "The change applies to all instances at once. Overrides keep their own limits.";
-  const edit = { path, resource: template, note, onDone: setDone };
+  const edit = { path: templatePath(template.name), resource: template, note, onDone };
 
   return (
     <>
@@ -46,28 +55,16 @@ export function TemplatePage({ name }: { name: string }) {
           {template.grants === "fast" && " · fast grants"} · version {template.version}
         </p>
         <div class="head-actions">
-          <button type="button" class="button" onClick={() => setLane("")}>
-            Change a lane
-          </button>
-          <button type="button" class="button" onClick={() => setEditing(true)}>
-            Change limits
-          </button>
+          <EditButtons edit={edit} role={role} stats={null} />
         </div>
       </div>
-      {error && <Problem text={`${error.text} Retrying.`} />}
-      {done && (
-        <p class="done" role="status">
-          {done}
-        </p>
-      )}
+      {error && <Problem text={`${error} Retrying.`} />}
       <div class="settings">
-        <LimitList resource={template} />
-        <LaneList resource={template} onEdit={setLane} />
+        <LimitList resource={template} isBudget={role.isBudget} />
+        <LaneList edit={edit} canChange={role.isOrdinary} />
       </div>
       <Accounting resource={template} prefix={template.match.slice(0, -1)} />
       <Instances template={template} />
-      {editing && <EditLimits {...edit} stats={null} onClose={() => setEditing(false)} />}
-      {lane !== null && <EditLane {...edit} lane={lane} onClose={() => setLane(null)} />}
     </>
   );
 }

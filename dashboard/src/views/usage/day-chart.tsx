@@ -15,9 +15,13 @@ interface Props {
   days: string[];
   layers: Layer[];
   isMoney: boolean;
+  /** Drawn as a line, unless it is so far above the bars that they would disappear. */
+  cap?: number | undefined;
 }
 
 const HEIGHT = 190;
+/** The largest ratio of a drawn cap to the highest bar. */
+const CAP_RATIO_MAX = 20;
 const COLORS: ColorName[] = ["accent", "green", "violet", "warm"];
 const DAY_STEPS = [1, 2, 7, 14, 28, 56, 112, 224, 448];
 /** Whole steps only, because leases, units and millionths have no fractions. */
@@ -26,12 +30,13 @@ const brief = new Intl.NumberFormat("en", { notation: "compact", maximumSignific
 
 const colorOf = (layer: number) => COLORS[layer] ?? "text-3";
 
-/** Returns the top of each layer. The highest comes first, so that the lower ones are drawn over it. */
-function data({ days, layers }: Props): uPlot.AlignedData {
+/** Returns the top of each layer, and then the cap. Lower layers are drawn over the higher ones. */
+function data({ days, layers, cap }: Props): uPlot.AlignedData {
   const tops: number[][] = [];
   for (const { values } of layers)
-    tops.unshift(values.map((value, i) => Number(value) + (tops[0]?.[i] ?? 0)));
-  return [days.map((_, i) => i), ...tops];
+    tops.unshift(days.map((_, i) => Number(values[i] ?? 0) + (tops[0]?.[i] ?? 0)));
+  const line = cap !== undefined && cap <= CAP_RATIO_MAX * Math.max(...(tops[0] ?? [])) ? cap : null;
+  return [days.map((_, i) => i), ...tops, days.map(() => line)];
 }
 
 function options(
@@ -73,13 +78,17 @@ function options(
         values: (_self, splits) => splits.map((n) => brief.format(isMoney ? n / Number(MILLION) : n)),
       },
     ],
-    series: [{}, ...bars.reverse()],
+    series: [
+      {},
+      ...bars.reverse(),
+      { stroke: palette().red, dash: [6, 4], width: 1.5, points: { show: false } },
+    ],
     hooks: { setCursor: [(self) => onCursor(self.cursor.idx ?? null)] },
   };
 }
 
 export function DayChart(props: Props) {
-  const { title, days, layers, isMoney } = props;
+  const { title, days, layers, isMoney, cap } = props;
   const box = useRef<HTMLDivElement>(null);
   const [cursor, setCursor] = useState<number | null>(null);
   const format = isMoney ? roundedMoney : count;
@@ -88,16 +97,11 @@ export function DayChart(props: Props) {
     const parent = box.current;
     if (!parent) return;
     return fitWidth(new uPlot(options(props, parent.clientWidth, setCursor), data(props), parent), parent);
-  }, [layers, paletteVersion.value]);
+  }, [layers, cap, paletteVersion.value]);
 
   return (
     <figure class="day-chart">
-      <div
-        ref={box}
-        class="plot"
-        role="img"
-        aria-label={`${title}. Group the table by day for its values.`}
-      />
+      <div ref={box} class="plot" role="img" aria-label={title} />
       <figcaption>
         <ul class="legend">
           <li class="muted num">{cursor === null ? "All days" : days[cursor]}</li>
@@ -110,6 +114,12 @@ export function DayChart(props: Props) {
               </b>
             </li>
           ))}
+          {cap !== undefined && (
+            <li>
+              <span class="swatch red" aria-hidden="true" />
+              cap <b class="num">{format(cap)}</b>
+            </li>
+          )}
         </ul>
       </figcaption>
     </figure>

@@ -11,6 +11,7 @@ import { chartDays, chartLayers, estimateWords, type Sum, sumOf } from "../../wo
 import { count, plural } from "../../words/format.ts";
 import { money, roundedMoney } from "../../words/money.ts";
 import { textOf } from "../../words/names.ts";
+import { withoutUsage } from "../../words/role.ts";
 import type { Measure, UsageFilter, UsageQuery } from "../../words/usage-query.ts";
 import { DayChart } from "./day-chart.tsx";
 import { NoUsage } from "./no-usage.tsx";
@@ -86,7 +87,7 @@ function Figures({ query, filter, totals, daily }: Props & Usage) {
           />
         </div>
         <DayChart
-          title={`${LABELS[measure]} by day`}
+          title={`${LABELS[measure]} by day. Group the table by day for its values.`}
           days={days}
           layers={layers}
           isMoney={measure === "spend"}
@@ -130,6 +131,7 @@ export function Report({
     return { totals, daily };
   };
   const { value: usage, error, loading } = useLoaded(read, [refreshes]);
+  const unrecorded = useMemo(() => withoutUsage(definitions?.items ?? []), [definitions]);
   const listing = usage?.totals;
   const unreachable = [...new Set(usage?.totals.unreachable.concat(usage.daily.unreachable))];
 
@@ -148,6 +150,13 @@ export function Report({
       {listing?.truncated && <Problem text={truncationWords(listing.items)} />}
       {listing?.items.length === 0 && <NoUsage filter={filter} definitions={definitions} />}
       {usage && usage.totals.items.length > 0 && <Figures query={query} filter={filter} {...usage} />}
+      {usage && usage.totals.items.length > 0 && unrecorded[0] && (
+        <p class="note break">
+          These figures omit {textOf(unrecorded[0].name)}
+          {unrecorded.length > 1 && ` and ${plural(unrecorded.length - 1, "other")}`}. A resource records its
+          usage only with <code>usage_days</code> or <code>prices</code>.
+        </p>
+      )}
     </div>
   );
 }

@@ -1,0 +1,84 @@
+// The results and warnings of writes, and the removal of what the dashboard can add.
+
+import { violations } from "./axe.ts";
+import { perMinute, slots } from "./client.ts";
+import { button, expect, resourceUrl, test } from "./fixtures.ts";
+import { seedModels, spend, spendPerMonth } from "./tenants.ts";
+
+test("a write shows the server's warnings, until another page opens", async ({ page, worker, home }) => {
+  await worker.put("llm", slots(1), { budgets: ["missing"] });
+  await page.goto(resourceUrl(home, "llm"));
+  await button(page, "Change limits").click();
+  await page.getByLabel("At once").fill("2");
+  await button(page, "Apply").click();
+  await expect(page.getByRole("alert")).toHaveText(/Version 2 took effect.*Warning: .*missing/);
+  await page.getByRole("link", { name: "Cluster" }).click();
+  await expect(page.locator(".done")).toHaveCount(0);
+});
+
+test("a created resource can be deleted, with buttons that are readable under the pointer", async ({
+  page,
+  worker,
+  home,
+}) => {
+  const hoverAndClick = async (name: string) => {
+    await button(page, name).hover();
+    expect(await violations(page, "color-contrast")).toEqual([]);
+    await button(page, name).click();
+  };
+  await page.goto(`${home}/#/new`);
+  await page.getByText("Such as 20 a minute").click();
+  await page.getByLabel("Name").fill("typo");
+  await page.getByLabel("Window").fill("0");
+  await button(page, "Create").click();
+  await expect(page.getByRole("alert")).toBeInViewport();
+  await expect(page.getByLabel("Window")).toHaveAccessibleDescription("The minimum is 1 ms.");
+  await page.getByLabel("Window").fill("90 s");
+  await hoverAndClick("Create");
+  await button(page, "Delete").click();
+  expect(await worker.get("/v1/resources/typo")).toMatchObject({ limits: { rate: { window_ms: 90_000 } } });
+  await hoverAndClick("Delete the resource");
+  await expect(page.locator(".done")).toContainText("typo was deleted");
+  await expect(page.getByText("No resources yet")).toBeVisible();
+});
+
+test("a budget's lane settings can be removed, but not added, also in its template", async ({
+  page,
+  worker,
+  home,
+}) => {
+  const lanes = { a: { weight: 5 } };
+  await worker.put("team", perMinute("rpm", 5, "one"), { lanes });
+  await worker.putTemplate("users", "user:*", perMinute("rpm", 5, "one"), { lanes });
+  await worker.put("llm", slots(1), { budgets: ["team", "user:{metadata.id}"] });
+  await page.goto(resourceUrl(home, "team"));
+  await expect(page.getByText("cannot be a budget until you remove its lane settings")).toBeVisible();
+  await expect(worker.acquire("llm")).rejects.toThrow("cannot be a budget");
+  for (const hash of ["r/team", "t/users"]) {
+    await page.goto(`${home}/#/${hash}`);
+    await button(page, "Remove the lane a").click();
+    await button(page, "Apply").click();
+    await expect(page.locator("[data-lane]")).toHaveCount(0);
+    await expect(page.getByText("may wait")).toHaveCount(0);
+    await expect(page.getByRole("button", { name: /lane|Delete/ })).toHaveCount(0);
+  }
+  expect((await worker.acquire("llm")).state).toBe("held");
+  await page.goto(resourceUrl(home, "user:default"));
+  await expect(page.getByText("usage is not recorded by metadata")).toBeVisible();
+});
+
+test("two operators who remove the same override do not reset the spend", async ({ page, worker, home }) => {
+  await spend(worker, `${await seedModels(worker)}a`, "acme");
+  await worker.put("tenant:acme", spendPerMonth(50));
+  await page.goto(resourceUrl(home, "tenant:acme"));
+  await page.route("**/v1/resources/tenant%3Aacme", async (route) => {
+    if (route.request().method() === "DELETE")
+      await fetch(`${worker.url}/v1/resources/tenant:acme`, { method: "DELETE" });
+    await route.continue();
+  });
+  const deleted = page.waitForResponse((response) => response.request().method() === "DELETE");
+  await button(page, "Return to the template").click();
+  await button(page, "Remove the override").click();
+  expect((await deleted).status()).toBe(412);
+  await expect(page.getByTestId("blocks")).toContainText("6.50 left, with a cap of 10.00");
+});

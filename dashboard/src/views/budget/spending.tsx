@@ -1,0 +1,153 @@
+// A budget's charges in its current period: by day against the cap, by region and by resource.
+
+import { useMemo, useState } from "preact/hooks";
+import type { Limit, Resource } from "../../api/types.ts";
+import { clock } from "../../live/clock.ts";
+import { useLoaded } from "../../live/loaded.ts";
+import type { LoadedRole } from "../../live/role.ts";
+import { type Charges, readCharges } from "../../live/spending.ts";
+import { resourceHref, usageHref } from "../../router.ts";
+import { Pager } from "../../ui/pager.tsx";
+import { Meter, Problem } from "../../ui/parts.tsx";
+import { chartDays, sumOf } from "../../words/daily.ts";
+import { type DayRange, dayOf, shortDay } from "../../words/days.ts";
+import { count, moment } from "../../words/format.ts";
+import { roundedMoney } from "../../words/money.ts";
+import { textOf } from "../../words/names.ts";
+import {
+  type Charge,
+  mainLimit,
+  measureOf,
+  periodDays,
+  runningTotals,
+  sharesOf,
+} from "../../words/spending.ts";
+import type { Measure } from "../../words/usage-query.ts";
+import { DayChart } from "../usage/day-chart.tsx";
+
+const PAGE = 8;
+const LABELS: Record<Measure, string> = { spend: "Spend", used: "Usage", leases: "Requests" };
+
+interface SharesProps {
+  charges: Charge[];
+  by: "placement" | "resource";
+  measure: Measure;
+}
+
+function Shares({ charges, by, measure }: SharesProps) {
+  const [starts, setStarts] = useState<number[]>([]);
+  const start = starts.at(-1) ?? 0;
+  const shares = useMemo(() => sharesOf(charges, by, measure), [charges, measure]);
+  const total = useMemo(() => Number(sumOf(charges)[measure]), [charges, measure]);
+  const title = by === "placement" ? "By region" : "By resource";
+  return (
+    <div>
+      <table class="figures-table" aria-label={title}>
+        <thead>
+          <tr>
+            <th>{title}</th>
+            <th class="right">{LABELS[measure]}</th>
+            <th class="bar">Share</th>
+          </tr>
+        </thead>
+        <tbody>
+          {shares.slice(start, start + PAGE).map(([name, sum]) => (
+            <tr key={name}>
+              <td class="main break">
+                {by === "resource" ? <a href={resourceHref(name)}>{textOf(name)}</a> : name}
+              </td>
+              <td class="right num">{measure === "spend" ? roundedMoney(sum) : count(sum)}</td>
+              <td class="bar">
+                <Meter ratio={total ? Number(sum) / total : null} neutral />
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      <Pager
+        cursors={starts}
+        next={start + PAGE < shares.length ? start + PAGE : null}
+        onChange={setStarts}
+      />
+    </div>
+  );
+}
+
+function Figures({ charges, limit, range }: { charges: Charges; limit: Limit; range: DayRange }) {
+  const measure = measureOf(limit) ?? "used";
+  const days = chartDays([], range);
+  const layers = useMemo(
+    () => runningTotals(charges.daily, days, dayOf(clock.now()), measure),
+    [charges, measure],
+  );
+  return (
+    <>
+      {days.length > 2 && layers.length > 0 && (
+        <DayChart
+          title={`${LABELS[measure]} so far, by day and region`}
+          days={days}
+          layers={layers}
+          isMoney={measure === "spend"}
+          cap={measureOf(limit) ? limit.quota : undefined}
+        />
+      )}
+      <div class="shares">
+        <Shares charges={charges.totals} by="placement" measure={measure} />
+        <Shares charges={charges.totals} by="resource" measure={measure} />
+      </div>
+    </>
+  );
+}
+
+interface Props {
+  budget: Resource;
+  role: LoadedRole;
+  /** Reloads the definitions, and with them the charges. */
+  onRefresh: () => void;
+}
+
+export function Spending({ budget, role: { sources, definitions }, onRefresh }: Props) {
+  const [, limit] = mainLimit(budget);
+  const range = periodDays(limit, clock.now());
+  const { value: charges, error } = useLoaded(
+    async (signal) =>
+      definitions.value && readCharges(budget.name, sources, definitions.value, range, signal),
+    [definitions.value, range.from, range.to],
+  );
+  const failure = definitions.error || error;
+  const selector = charges?.selectors.length === 1 ? charges.selectors[0] : {};
+  return (
+    <section class="card list wide-list breakdown" aria-label="Charges">
+      <div class="section-head">
+        <h2>
+          {LABELS[measureOf(limit) ?? "used"]},{" "}
+          {[...new Set([range.from, range.to])].map(shortDay).join(" to ")}
+        </h2>
+        {charges && (
+          <span class="muted">
+            running total of ended leases, in UTC days, as of {moment(charges.readAt)}
+          </span>
+        )}
+        <div class="head-actions">
+          <a class="button small" href={usageHref({ ...selector, ...range })}>
+            Daily report
+          </a>
+          <button type="button" class="button small" onClick={onRefresh}>
+            Refresh
+          </button>
+        </div>
+      </div>
+      {failure && <Problem text={failure} />}
+      {!charges && !failure && <p class="muted">Loading…</p>}
+      {charges?.totals.length === 0 && <p class="muted">No usage was found for these days.</p>}
+      {charges && charges.totals.length > 0 && (
+        <Figures key={charges.readAt} charges={charges} limit={limit} range={range} />
+      )}
+      {charges?.gaps.map((gap) => (
+        <p key={gap} class="warm break">
+          {gap}
+        </p>
+      ))}
+    </section>
+  );
+}

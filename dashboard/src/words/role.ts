@@ -1,0 +1,70 @@
+// Works out from the other definitions whether a resource or a template is a budget.
+
+import type { Resource, Template } from "../api/types.ts";
+import { budgetMatcher, budgetRanges, covers } from "./budgets.ts";
+import { isSpend } from "./money.ts";
+
+export interface Role {
+  isBudget: boolean;
+  /** True if a regional resource may depend on this budget's regional copies. */
+  needsCopies: boolean;
+  /** The resources and templates that name this budget. */
+  sources: Resource[];
+}
+
+export function isTemplate(definition: Resource): definition is Template {
+  return "match" in definition;
+}
+
+/** Returns a resource's name, or a template's prefix. */
+export function startOf(definition: Resource): string {
+  return isTemplate(definition) ? definition.match.slice(0, -1) : definition.name;
+}
+
+/** Returns the template with the longest prefix of a name. */
+export function templateOf(name: string, definitions: Resource[]): Template | undefined {
+  return definitions
+    .filter(isTemplate)
+    .filter((template) => name.startsWith(startOf(template)))
+    .sort((a, b) => b.match.length - a.match.length)[0];
+}
+
+/** Ignores lane settings and fast grants, so that a budget's page can remove them. */
+export function mayBeBudget(definition: Resource): boolean {
+  const hasOnlyRates = Object.values(definition.limits).every((limit) => limit.kind === "rate");
+  return hasOnlyRates && budgetRanges(definition, "").length === 0;
+}
+
+/** `isComplete` is false if definitions may be missing. A limit on spend then identifies a budget. */
+export function roleOf(subject: Resource, definitions: Resource[], isComplete: boolean): Role {
+  if (!mayBeBudget(subject)) return { isBudget: false, needsCopies: false, sources: [] };
+  const own = { start: startOf(subject), isPrefix: isTemplate(subject) };
+  const sources = definitions.filter((definition) =>
+    budgetRanges(definition, "").some((range) => covers(range, own.start) || covers(own, range.start)),
+  );
+  const hasCopies = subject.regional_copies === true;
+  const limitsSpend = Object.entries(subject.limits).some(([name, limit]) => isSpend(name, limit));
+  return {
+    isBudget: hasCopies || sources.length > 0 || (limitsSpend && !isComplete),
+    needsCopies: hasCopies && (!isComplete || sources.some(({ placement }) => placement !== "global")),
+    sources,
+  };
+}
+
+/** Returns true if a budget still works with the definition of its template. */
+export function keepsBudget(template: Resource, { needsCopies, sources }: Role): boolean {
+  const limitsSpend = Object.values(template.limits).some((limit) => limit.cost === "spend");
+  return (
+    mayBeBudget(template) &&
+    template.grants !== "fast" &&
+    !template.lanes &&
+    (!needsCopies || template.regional_copies === true) &&
+    (!limitsSpend || sources.every((source) => source.prices))
+  );
+}
+
+/** Returns the definitions that record no usage, apart from budgets, whose charges others record. */
+export function withoutUsage(definitions: Resource[]): Resource[] {
+  const isBudget = budgetMatcher(definitions);
+  return definitions.filter((each) => !each.usage_days && !each.prices && !isBudget(startOf(each)));
+}

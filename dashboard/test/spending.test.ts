@@ -1,0 +1,94 @@
+import { expect, test } from "vitest";
+import type { DailyUsage, Limit, Resource } from "../src/api/types.ts";
+import { keepsBudget, roleOf, withoutUsage } from "../src/words/role.ts";
+import { chargesOf, periodDays, runningTotals, selectorsOf, sharesOf } from "../src/words/spending.ts";
+
+const RATE: Limit = { kind: "rate", quota: 5 };
+const define = (name: string, more: object = {}) =>
+  ({ name, placement: "eu", limits: { rate: RATE }, ...more }) as unknown as Resource;
+const row = (resource: string, lane: string, day: number, spend: number): DailyUsage => ({
+  resource,
+  lane,
+  day: `2030-05-0${day}`,
+  spend,
+  leases: 1,
+  estimated: 0,
+  used: 0,
+  dimensions: {},
+});
+
+const MODELS = define("models", { match: "m/*", budgets: ["tenant:{lane}", "user:{metadata.id}"] });
+const DEFINITIONS = [
+  MODELS,
+  define("cheap", { match: "m/cheap/*" }),
+  define("m/free"),
+  define("own", { placement: "us", shadow_budgets: ["tenant:acme"] }),
+];
+
+test("a budget is charged with the rows whose own definition names it, once each", () => {
+  const rows = [
+    row("m/a", "acme", 1, 1),
+    row("m/a", "acme", 3, 2),
+    row("own", "other", 2, 4),
+    row("m/a", "acme2", 1, 8),
+    row("m/free", "acme", 1, 16),
+    row("m/cheap/a", "acme", 1, 32),
+    row("deleted", "acme", 1, 64),
+  ];
+  const charges = chargesOf([...rows, ...rows], "tenant:acme", DEFINITIONS);
+  expect(sharesOf(charges, "resource", "spend")).toEqual([
+    ["own", 4n],
+    ["m/a", 3n],
+  ]);
+  const days = [1, 2, 3, 4].map((day) => `2030-05-0${day}`);
+  expect(runningTotals(charges, days, "2030-05-03", "spend")).toEqual([
+    { label: "us", total: 4n, values: [0n, 4n, 4n] },
+    { label: "eu", total: 3n, values: [1n, 1n, 3n] },
+  ]);
+  expect(DEFINITIONS.flatMap((source) => selectorsOf(source, "tenant:acme"))).toEqual([
+    { lane: "acme" },
+    { prefix: "own" },
+  ]);
+  expect(selectorsOf(MODELS, "user:acme")).toEqual([]);
+});
+
+test("the period follows the limit's time zone", () => {
+  const now = Date.parse("2030-06-30T20:00Z"); // A Sunday.
+  const days = (limit: Partial<Limit>) => Object.values(periodDays({ ...RATE, ...limit }, now)).join(" ");
+  expect(days({ period: "month" })).toBe("2030-06-01 2030-06-30");
+  expect(days({ period: "month", time_zone: "Asia/Tokyo" })).toBe("2030-07-01 2030-07-31");
+  expect(days({ period: "week" })).toBe("2030-06-24 2030-06-30");
+  expect(days({ period: "week", time_zone: "Asia/Tokyo" })).toBe("2030-07-01 2030-07-07");
+  expect(days({ period: "minute" })).toBe("2030-06-30 2030-06-30");
+  expect(days({ window_ms: 86_400_000 })).toBe("2030-06-29 2030-06-30");
+});
+
+test("entries identify budgets, and a limit on spend does if definitions may be missing", () => {
+  const isBudget = (subject: Resource, isComplete = true) =>
+    roleOf(subject, DEFINITIONS, isComplete).isBudget;
+  expect(["user:ann", "user", "m/free"].map((name) => isBudget(define(name)))).toEqual([true, false, false]);
+  expect(["ten*", "tenant:pro:*", "team:*"].map((match) => isBudget(define("t", { match })))).toEqual([
+    true,
+    true,
+    false,
+  ]);
+  const capped = define("cap", { limits: { spend_per_day: { ...RATE, cost: "spend" } } });
+  expect([isBudget(capped), isBudget(capped, false)]).toEqual([false, true]);
+  expect(withoutUsage([{ ...MODELS, usage_days: 1 }, define("user:ann"), capped])).toEqual([capped]);
+});
+
+test("a budget may return only to a template that its resources can use", () => {
+  const copied = { regional_copies: true };
+  const role = roleOf(define("tenant:acme", copied), DEFINITIONS, true);
+  expect(keepsBudget(define("t", copied), role)).toBe(true);
+  for (const fault of [
+    { regional_copies: false },
+    { grants: "fast" },
+    { lanes: { a: {} } },
+    { budgets: ["b"] },
+    { limits: { slots: { kind: "concurrency" } } },
+    { limits: { unpriced: { ...RATE, cost: "spend" } } },
+  ]) {
+    expect(keepsBudget(define("t", { ...copied, ...fault }), role), JSON.stringify(fault)).toBe(false);
+  }
+});
