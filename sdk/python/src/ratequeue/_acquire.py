@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import itertools
+import warnings
 from collections.abc import Mapping
 from typing import Any, Callable, Generic, Optional, TypeVar
 
@@ -26,6 +27,8 @@ L = TypeVar("L")
 
 class BaseAcquire(Generic[R, L]):
     """The arguments of one acquire, which can be used once."""
+
+    _is_unused = False
 
     def __init__(
         self,
@@ -54,8 +57,20 @@ class BaseAcquire(Generic[R, L]):
         self._uses = itertools.count()
         self._lease: Any = None
         self._outer_lease: Any = None
+        self._is_unused = True
+
+    def __del__(self) -> None:
+        if self._is_unused:
+            # Without the resource's name, so that Python shows it once for each line, and not for each user.
+            warnings.warn(
+                "the result of acquire() or try_acquire() was never entered, so nothing was limited: "
+                "use it in a `with` or `async with` statement, or call .open()",
+                RuntimeWarning,
+                stacklevel=2,
+            )
 
     def _begin(self) -> tuple[R, AcquireRequest]:
+        self._is_unused = False
         # next() is atomic, so only one of several concurrent users gets a lease.
         if next(self._uses):
             raise ConfigurationError("this acquire was already used: call acquire for each block and each open()")
