@@ -33,6 +33,22 @@ def test_urls(text, urls):
         assert list(settings.urls(text)) == urls
 
 
+@pytest.mark.parametrize(("text", "is_on"), CASES["switches"])
+def test_the_background_release_variable(text, is_on, monkeypatch):
+    def setting(**options):
+        return ratequeue.Client("127.0.0.1:1", **options)._core.settings.background_release
+
+    monkeypatch.setenv("RATEQUEUE_BACKGROUND_RELEASE", text)
+    assert (setting(background_release=True), setting(background_release=False)) == (True, False)
+    with pytest.raises(ratequeue.ConfigurationError, match="expected True or False"):
+        setting(background_release=text)
+    if is_on is None:
+        with pytest.raises(ratequeue.ConfigurationError, match="RATEQUEUE_BACKGROUND_RELEASE"):
+            setting()
+    else:
+        assert setting() is is_on
+
+
 def test_durations_and_numbers_reach_the_server(ratequeue_node, make):
     name = make(limits=ratequeue.presets.openai(tpm=9e4)["limits"])
     with ratequeue.Client(ratequeue_node.url, retry_timeout="20s") as client:

@@ -32,6 +32,7 @@ from ._core.resource import (
 )
 from ._core.wire import Load
 from ._limited import current_lease
+from ._remaining import LimitStatus
 from ._runtime.signals import exit_on_signals
 from ._sync.client import Client, Resources, Templates
 from ._sync.functions import acquire, limited, try_acquire
@@ -72,6 +73,7 @@ __all__ = [
     "LeaseSettings",
     "LimitChanges",
     "LimitSettings",
+    "LimitStatus",
     "Load",
     "LoadTooLarge",
     "Local",

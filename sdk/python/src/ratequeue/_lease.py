@@ -5,7 +5,7 @@ an abandoned handle is garbage collected, which stops the renewal and releases t
 
 Whatever ends a lease, :meth:`LeaseState.end` builds its one final report. Only the sender of that report differs:
 
-    a block, ``release()``, a response that ends or fails    the caller, or for a fast lease the runner
+    a block, ``release()``, a response that ends or fails    the caller, or for a background release the runner
     ``release_soon()``, a finalizer, an idle response        the runner, so the caller takes no lock
     the end of the event loop or of the process              the runner's cleanup
 """
@@ -32,6 +32,7 @@ from ._core.flows import Core, Grant, Release
 from ._core.log import log, warn_once
 from ._core.outbox import OUTBOX
 from ._core.wire import AcquireRequest, Load
+from ._remaining import LimitStatus, parse
 from ._runtime import resender  # noqa: F401  # It serves the outbox.
 from ._runtime.collector import is_collecting
 from ._runtime.runner import SWEEP_INTERVAL, Runner, Timer
@@ -163,7 +164,8 @@ class LeaseState(Generic[E]):
         release = self.end()
         # A rejection by the provider must take effect before the caller acquires again.
         is_urgent = release.feedback.outcome != "ok" or self._has_recovered or self._deferred.observed
-        if wait or is_urgent or not self.grant.view.fast or self.is_lost:
+        may_defer = self.grant.view.fast or self.core.settings.background_release
+        if wait or is_urgent or not may_defer or self.is_lost or self.grant.degraded:
             return self.grant.degraded
         return self.runner.release_in_background(release)
 
@@ -341,6 +343,15 @@ class BaseLease(Generic[E]):
     def budgets(self) -> Mapping[str, Mapping[str, int]]:
         """The amounts that the grant charged to budgets, by budget and limit."""
         return self._state.grant.view.budgets or {}
+
+    @property
+    def limits(self) -> Mapping[str, LimitStatus]:
+        """The quota that remained after the grant. Reading it sends no request. Empty when :attr:`degraded`.
+
+        The keys are the resource's limits, ``lane:LIMIT`` for the lane's ceilings, and ``budget:NAME:LIMIT`` for enforced
+        budgets. A server before 0.6.0 omits budgets, and reports nothing for a batched acquire.
+        """
+        return parse(self._state.grant.view.ratelimit)
 
     @property
     def over_budget(self) -> list[str]:

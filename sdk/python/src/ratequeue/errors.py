@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Optional
+
+from ._remaining import LimitStatus, parse
 
 
 class RateQueueError(Exception):
@@ -35,6 +37,8 @@ class RateQueueError(Exception):
 
 
 class _Blocked(RateQueueError):
+    _ratelimit: object = None
+
     def __init__(
         self,
         message: str,
@@ -50,6 +54,11 @@ class _Blocked(RateQueueError):
         """Estimated seconds until a retry can succeed, or None."""
         self.violated = tuple(violated)
         """The exhausted limits (``lane:NAME`` for a lane's ceiling), ``pause:CAUSE``, or ``queue`` for earlier waiters."""
+
+    @property
+    def limits(self) -> Mapping[str, LimitStatus]:
+        """The remaining quota, as in :attr:`Lease.limits`. Empty for a pool, and if the server reported none."""
+        return parse(self._ratelimit)
 
 
 class Rejected(_Blocked):

@@ -6,12 +6,23 @@ import codecs
 import os
 from typing import Optional
 
+from ..errors import ConfigurationError
+
 BOM = "\ufeff"
 
 
 def variable(name: str) -> Optional[str]:
     """Returns a variable without surrounding whitespace, or None if it is unset or blank."""
     return os.environ.get(name, "").strip() or None
+
+
+def switch(name: str) -> bool:
+    """Returns a variable that is off unless set. Raises :class:`ConfigurationError`."""
+    text = variable(name) or "0"
+    is_on = text.lower() in ("1", "true", "yes", "on")
+    if not is_on and text.lower() not in ("0", "false", "no", "off"):
+        raise ConfigurationError(f"{name} is {text!r}: expected 1 or 0")
+    return is_on
 
 
 def read_text(path: str, size_max: int) -> str:

@@ -188,7 +188,7 @@ class Core:
                 raise
 
         for warning in responses.warnings(response):
-            warn_once((request.subject, warning), "server warning (%s): %s", request.subject, warning)
+            _log_warning(request.subject, warning)
         return response
 
     # Acquire
@@ -762,11 +762,13 @@ class Core:
         left = []
         for release, item in zip(releases, responses.batch_objects(response, len(releases))):
             for warning in responses.warnings_in(item):
-                warn_once((subject, warning), "server warning (%s): %s", subject, warning)
+                _log_warning(subject, warning)
             if item.get("status") == 200 and (
                 item.get("state") in ("released", "cancelled") or release.feedback.unused
             ):
                 OUTBOX.remove(release.lease.id)
+                if isinstance(item.get("spend"), int):
+                    release.lease.spend = item["spend"]
             else:
                 left.append(release)
         return left
@@ -841,6 +843,12 @@ class Core:
         message = "the server rejected the feedback for %s; continuing without %s: %s"
         warn_once(("feedback", lease.resource, dropped), message, lease.resource, dropped, error)
         return rest
+
+
+def _log_warning(subject: Optional[str], warning: str) -> None:
+    # A capped TTL is reported by every renewal, and by every instance of a template.
+    key = warning if warning.startswith("ttl_ms is capped") else (subject, warning)
+    warn_once(key, "server warning (%s): %s", subject, warning)
 
 
 def _valid_until(response: Response) -> float:

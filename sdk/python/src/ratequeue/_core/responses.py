@@ -63,6 +63,8 @@ class LeaseView:
     over_budget: Sequence[str] = ()
     spend: Optional[int] = None
     """Replaced by the final spend after the release."""
+    ratelimit: object = None
+    """The unparsed ``RateLimit`` header."""
 
     @property
     def is_billed(self) -> bool:
@@ -93,6 +95,7 @@ def lease(response: Response) -> LeaseView:
             budgets=body.get("budgets"),
             over_budget=body.get("over_budget") or (),
             spend=body.get("spend"),
+            ratelimit=_ratelimit(response, body),
         )
     except (KeyError, TypeError, AttributeError) as error:
         raise not_a_node(response) from error
@@ -259,7 +262,9 @@ def _from_problem(response: Response, problem: Mapping[str, Any], budget: Option
         delay = retry_after if code == OVERLOADED else None
         return Unavailable(message, no_effect=code in NO_EFFECT, retry_after=delay, **common)
     if code in _BLOCKED or status == 429:
-        return _BLOCKED.get(code, Rejected)(message, retry_after=retry_after, violated=violated, **common)
+        blocked = _BLOCKED.get(code, Rejected)(message, retry_after=retry_after, violated=violated, **common)
+        blocked._ratelimit = _ratelimit(response, problem)
+        return blocked
     return _BY_CODE.get(code, AuthError if status in (401, 403) else ConfigurationError)(message, **common)
 
 
@@ -291,6 +296,11 @@ def _lease_lost(text: str, code: str, state: Optional[str], status: int, request
 def _is_gateway_failure(status: int) -> bool:
     # A gateway sends 408 when it did not receive the whole request in time.
     return status >= 500 or status == 408
+
+
+def _ratelimit(response: Response, body: Mapping[str, Any]) -> object:
+    # An item of a batch has a field in place of the header.
+    return body.get("ratelimit") or response.headers.get("ratelimit")
 
 
 def _retry_after(response: Response, problem: Mapping[str, Any]) -> Optional[float]:

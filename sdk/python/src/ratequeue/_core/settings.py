@@ -16,7 +16,7 @@ from .._version import __version__
 from ..errors import ConfigurationError
 from .credentials import ApiKey, Trust
 from .durations import Duration
-from .environment import variable
+from .environment import switch, variable
 from .local import Local
 from .log import warn_once
 from .wire import check_retry_timeout
@@ -47,6 +47,7 @@ class Settings:
     trust: Trust
     tracer: Any
     proxy: Optional[str] = field(default=None, repr=False)
+    background_release: bool = False
 
     @functools.cached_property
     def uses_tls(self) -> bool:
@@ -79,6 +80,7 @@ def settings(
     tracer: Any,
     proxy: Optional[str] = None,
     ca: CaFile = None,
+    background_release: Optional[bool] = None,
 ) -> Settings:
     """Validates the arguments of a client. Raises :class:`ConfigurationError`."""
     retry_timeout = check_retry_timeout(retry_timeout)
@@ -107,7 +109,12 @@ def settings(
             httpx.Proxy(proxy)
         except (ValueError, TypeError, AttributeError, httpx.InvalidURL):
             raise ConfigurationError("proxy: expected a URL such as http://proxy.example:3128") from None
-    return Settings(found, ApiKey(api_key), retry_timeout, check_on_unavailable(on_unavailable), trust, tracer, proxy)
+    if background_release is None:
+        background_release = switch("RATEQUEUE_BACKGROUND_RELEASE")
+    if not isinstance(background_release, bool):
+        raise ConfigurationError(f"background_release is {background_release!r}: expected True or False")
+    on_unavailable = check_on_unavailable(on_unavailable)
+    return Settings(found, ApiKey(api_key), retry_timeout, on_unavailable, trust, tracer, proxy, background_release)
 
 
 def split_urls(base_url: Union[str, Sequence[str]]) -> tuple[str, ...]:

@@ -22,12 +22,19 @@ HEAD_BYTES_MAX = 100 << 10
 RESPONSE_BYTES_MAX = 64 << 20
 _HEADERS = {
     name.encode(): name
-    for name in ("content-encoding", "content-length", "ratequeue-leader", "retry-after", "transfer-encoding")
+    for name in (
+        "content-encoding",
+        "content-length",
+        "ratelimit",
+        "ratequeue-leader",
+        "retry-after",
+        "transfer-encoding",
+    )
 }
 """The response headers that the client reads. Others are not decoded."""
 _UNSAFE_IN_PATH = re.compile(r"[^!-~]")
 _PLAIN_HEAD = re.compile(
-    rb"HTTP/1\.1 200 OK\r\n(?:(?:content-length: ([0-9]{1,9})|ratequeue-leader: ([!-~]+)"
+    rb"HTTP/1\.1 200 OK\r\n(?:(?:content-length: ([0-9]{1,9})|ratequeue-leader: ([!-~]+)|ratelimit: ([ -~]*)"
     rb"|(?!connection|content-length|content-encoding|transfer-encoding)[a-z-]+: [ -~]*)\r\n)+\r\n"
 )
 """The head of a success as a node sends it, which needs no callback for each header."""
@@ -121,6 +128,8 @@ class ResponseReader:
             if head and head[1] and head.end() + int(head[1]) == len(data):
                 self._status, self._body = 200, [bytes(data[head.end() :])]
                 self._headers = {"ratequeue-leader": head[2].decode()} if head[2] else {}
+                if head[3]:
+                    self._headers["ratelimit"] = head[3].decode()
                 self.is_reusable = True
                 return True
             self._is_http = data[:7] == b"HTTP/1."

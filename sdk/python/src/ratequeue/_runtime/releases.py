@@ -1,7 +1,10 @@
-"""Background releases of fast leases.
+"""Background releases: of fast leases, and with ``background_release`` of all leases.
 
-A release is always committed, so waiting for it would cost the time that a fast grant saves. Each Raft group has at most one
-sender, which starts with the first release. Releases that arrive while its request is in flight form its next batch.
+A release is always committed, so waiting for it would cost the time that a fast grant saves, or double that of a distant call.
+A Raft group's sender starts with its first release. Releases that arrive while its request is in flight form its next batch.
+
+Some releases start a further sender instead, if one is free. Observed limits would get stale during that wait, and the slot of a
+committed lease would stay idle for up to a round trip.
 
 A release that frees no slot and has no observed limits delays no request. On a busy resource it goes to a second sender
 of its group, which sends a batch every ``BATCH_INTERVAL``.
@@ -31,7 +34,9 @@ PENDING_MAX = 2 * wire.BATCH_ITEMS_MAX
 LAG_MAX = 1.0
 """Time in seconds for which a group's batch may be in flight. Beyond it, callers also wait."""
 SENDERS_MAX = 8
-"""Number of concurrent senders. Each takes a connection, and in the blocking client a thread."""
+"""Number of senders beyond which a group starts no further one. Each takes a connection, and in the blocking client a thread."""
+RESERVED_SENDERS = 8
+"""Additional senders for groups that have none, so that one busy group does not make the callers of the others wait."""
 BATCH_INTERVAL = 0.02
 BUSY_AFTER = 16
 """Releases of a resource within a second, after which its limits are read to see whether it has slots."""
@@ -84,17 +89,17 @@ class BackgroundReleases:
         with self._lock:
             if (traffic := self._traffic.get(lease.resource)) is None:
                 self._traffic.store(lease.resource, traffic := _Traffic())
-            subject = (wire.lease_subject(lease.id), traffic.may_wait(runner, release, now))
+            may_wait = traffic.may_wait(runner, release, now)
+            subject = (wire.lease_subject(lease.id), may_wait)
             running = self._by_subject.get(subject)
             lag = now - running.sent_at if running else 0.0
             if sum([len(sender.pending) for sender in self._senders]) >= PENDING_MAX or lag > LAG_MAX:
                 return False
-            # Observed limits get stale, so they wait for the request in flight only if no sender is free.
-            is_full = len(self._senders) >= SENDERS_MAX
-            if running is not None and (is_full or not release.feedback.observed):
+            is_urgent = release.feedback.observed or not (lease.fast or may_wait)
+            if running is not None and (len(self._senders) >= SENDERS_MAX or not is_urgent):
                 running.pending[release] = None
                 return True
-            if is_full:
+            if len(self._senders) >= SENDERS_MAX + RESERVED_SENDERS:
                 return False
 
             sender = _Sender(subject, now)
@@ -121,7 +126,7 @@ class BackgroundReleases:
                 self._remove(runner, sender)
         OUTBOX.retry_all(runner.core)
         if count:
-            log.warning("the client stopped before %d fast leases were released; they will expire", count)
+            log.warning("the client stopped before %d leases were released; they will expire", count)
 
     def _send(self, runner: Runner, sender: _Sender) -> Flow[None]:
         try:
@@ -134,7 +139,7 @@ class BackgroundReleases:
                 try:
                     yield from runner.core.release_all(batch)
                 except Exception:
-                    log.exception("%d fast leases could not be released and will expire", len(batch))
+                    log.exception("%d leases could not be released and will expire", len(batch))
                 with self._lock:
                     for release in batch:
                         sender.pending.pop(release, None)

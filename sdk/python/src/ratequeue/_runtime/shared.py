@@ -29,7 +29,7 @@ def after_fork(target: ForkAware) -> None:
 
 
 class SharedClients(Generic[C]):
-    """One client for each combination of URL, API key and CA."""
+    """One client for each combination of the settings that arguments and the environment give."""
 
     def __init__(self, make: Callable[..., C]) -> None:
         self._make = make
@@ -44,7 +44,7 @@ class SharedClients(Generic[C]):
             base_url = base_url or variable("RATEQUEUE_URL")
         api_key = api_key or variable("RATEQUEUE_API_KEY")
         ca = variable("RATEQUEUE_CA")
-        key = (base_url, api_key, ca)
+        key = (base_url, api_key, ca, variable("RATEQUEUE_BACKGROUND_RELEASE"))
         with self._lock:
             if key in self._clients:
                 self._clients.move_to_end(key)

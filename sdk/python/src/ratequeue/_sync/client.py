@@ -169,6 +169,9 @@ class Client:
     ``verify``: an alternative to ``ca``, as in httpx.
     ``tracer``: an OpenTelemetry tracer; see :mod:`ratequeue.otel`.
     ``proxy``: the URL of a proxy for requests to the nodes. Proxy environment variables are ignored.
+    ``background_release``: ``with`` statements, decorators and wrapped clients do not wait for the release of successful work.
+    A process that is killed or frozen right afterwards is billed its reservation. Default: ``RATEQUEUE_BACKGROUND_RELEASE``,
+    else off.
 
     Raises :class:`ConfigurationError`.
     """
@@ -187,9 +190,12 @@ class Client:
         proxy: Optional[str] = None,
         ca: CaFile = None,
         retry_timeout: Optional[Duration] = None,
+        background_release: Optional[bool] = None,
     ) -> None:
         retry_timeout = patience if retry_timeout is None else retry_timeout
-        self._setup(settings(base_url, api_key, retry_timeout, on_unavailable, verify, tracer, proxy, ca))
+        self._setup(
+            settings(base_url, api_key, retry_timeout, on_unavailable, verify, tracer, proxy, ca, background_release)
+        )
 
     def acquire(
         self,

@@ -33,14 +33,14 @@ class Lease(BaseLease[threading.Event]):
         self._runner = runner
 
     def release(self) -> None:
-        """Releases the lease, sends the reported usage, and waits for the server, even if the lease is fast. Idempotent.
+        """Releases the lease, sends the reported usage, and always waits for the server. Idempotent.
 
         Server failures are logged, not raised. If no node responds, this returns after 3 s and retries in the background.
         """
         self._release(wait=True)
 
     def _release(self, ending: Ending = "closed", *, wait: bool = False) -> None:
-        """Releases the lease. Without ``wait``, as at the end of a block, a fast lease is released in the background."""
+        """Releases the lease. Without ``wait``, as at the end of a block, the release may be sent in the background."""
         state = self._state
         if not state.begin_release(ending):
             return
@@ -65,7 +65,10 @@ class Lease(BaseLease[threading.Event]):
 
 
 class Acquire(BaseAcquire[SyncRunners, L]):
-    """A context manager that waits for a lease on entry and releases it on exit. :meth:`open` acquires without a block."""
+    """A context manager that waits for a lease on entry and releases it on exit. :meth:`open` acquires without a block.
+
+    An object that is dropped without either has limited nothing, and emits a ``RuntimeWarning``.
+    """
 
     def open(self) -> L:
         """Acquires a lease that is held, and renewed in the background, until :meth:`Lease.release`.

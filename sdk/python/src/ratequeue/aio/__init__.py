@@ -23,6 +23,7 @@ from .._core.local import Local, local
 from .._core.names import name_part
 from .._core.wire import Load
 from .._limited import current_lease
+from .._remaining import LimitStatus
 from .._wrap.clients import wrap, wrap_pool
 from .._wrap.context import options
 from .._wrap.install import Installation, install
@@ -50,6 +51,7 @@ __all__ = [
     "Installation",
     "Lease",
     "LeaseLost",
+    "LimitStatus",
     "Load",
     "LoadTooLarge",
     "Local",
