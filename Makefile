@@ -199,7 +199,7 @@ test-release: setup-system ## Test the packages, the npm tarball on Node.js, Den
 ##@ Tier 4: long runs
 
 # .github/workflows/nightly.yml runs each of these targets as a job.
-NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace test-distance test-availability billing sim fuzz members chaos-night mutants
+NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-workerd test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace test-distance test-availability billing sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -225,6 +225,9 @@ test-frameworks: debug-build ## Test install() with LangChain, LlamaIndex, LiteL
 test-differential: debug-build ## Compare programs with and without install(), on old and new libraries
 	sdk/python/check.sh differential
 	sdk/typescript/check.sh versions
+
+test-workerd: debug-build ## Test the npm tarball in the runtime of Cloudflare Workers
+	sdk/typescript/check.sh workerd
 
 test-wan: debug-build ## Run the operator's commands with TLS and keys across distant regions (needs root)
 	sdk/python/install.sh

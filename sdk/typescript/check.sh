@@ -6,6 +6,7 @@
 #   slow   leader loss under load, and one program with and without install
 #   versions  that program on the oldest SDKs, and beside OpenTelemetry and msw
 #   package  the packed tarball on Node.js, Deno and Bun
+#   workerd  the packed tarball in the runtime of Cloudflare Workers
 #   prepare  install the dependencies and generate the provider data
 #   build  compile the tests and bench/ into build/
 #   bench  build, and install the libraries that the benchmark compares with
@@ -85,11 +86,17 @@ package)
   install test/runtimes
   node --test --test-reporter=spec --test-concurrency=1 --test-timeout=600000 build/test/package/*.test.js
   ;;
+workerd)
+  require_binary
+  build
+  install test/workerd
+  node --test --test-reporter=spec --test-timeout=600000 build/test/workerd/*.test.js
+  ;;
 prepare) prepare ;;
 build) build ;;
 bench)
   build
   install bench/peers
   ;;
-*) fail "usage: check.sh lint|test|order|slow|versions|package|prepare|build|bench" 2 ;;
+*) fail "usage: check.sh lint|test|order|slow|versions|package|workerd|prepare|build|bench" 2 ;;
 esac

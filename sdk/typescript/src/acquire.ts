@@ -47,6 +47,8 @@ export interface Grant {
   view: LeaseView;
   /** The client's time until which the lease is certainly valid. */
   validUntil: number;
+  /** The unparsed `RateLimit` header. */
+  rateLimit?: string | undefined;
   /** True if the client has sent an extend, after which `unused` needs `extended`. */
   mayBeExtended?: boolean;
   /** Set on a lease that `onUnavailable` granted. Frees its share of the local limits, and debits its usage. */
@@ -164,7 +166,7 @@ export class Acquisition {
     const until = validUntil(reply);
     if (view.state !== "held" || until - now() <= (view.expires_in_ms ?? 0) * CONFIRM_BELOW) return undefined;
     this.#recordServed();
-    return { view, validUntil: until };
+    return { view, validUntil: until, rateLimit: reply.rateLimit };
   }
 
   /** Returns true if the server dropped the waiter because this process was silent, and it may queue again. */
@@ -205,7 +207,7 @@ export class Acquisition {
         }
         const view = this.#read(reply);
         if (view.state === "held") {
-          grant = { view, validUntil: validUntil(reply) };
+          grant = { view, validUntil: validUntil(reply), rateLimit: reply.rateLimit };
           break;
         }
         this.#polledAt = reply.sentAt;
@@ -336,7 +338,7 @@ export class Acquisition {
   }
 
   /** Extends a lease of which little is certain to be left, as after a long poll. */
-  async #confirm({ view, validUntil: until }: Grant): Promise<Grant> {
+  async #confirm({ view, validUntil: until, rateLimit }: Grant): Promise<Grant> {
     const left = until - now();
     if (left < (view.expires_in_ms ?? 0) * CONFIRM_BELOW) {
       this.#mayBeExtended = true;
@@ -352,7 +354,7 @@ export class Acquisition {
     }
     if (until <= now()) throw new LeaseLost(`${this.name}: the lease expired before use. Raise ttlMs.`);
     this.signal.throwIfAborted();
-    return { view, validUntil: until, mayBeExtended: this.#mayBeExtended };
+    return { view, validUntil: until, rateLimit, mayBeExtended: this.#mayBeExtended };
   }
 
   #forget(error?: RateQueueError): void {

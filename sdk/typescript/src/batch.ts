@@ -12,6 +12,7 @@ import { setImmediate } from "node:timers";
 import { now, onAbort, type Signal } from "./time.js";
 import { ALL_BUSY, type Call, type NoReply, type Reply, type Transport } from "./transport.js";
 import { isObject } from "./validate.js";
+import { IS_WORKERD } from "./workerd.js";
 
 /** The size of a batch. The server accepts a body of 64 KiB. */
 const BATCH_MAX = { items: 256, bytes: 60_000 };
@@ -61,7 +62,7 @@ export class Batcher {
   /** Sends a request, alone or in a batch. Rejects only with the signal's reason. */
   async send(url: string, call: Call, timeoutMs: number, signal: Signal): Promise<Result> {
     const { batch } = call;
-    if (!batch || call.holdMs || this.#isDisabled(url, batch.path)) {
+    if (!batch || IS_WORKERD || call.holdMs || this.#isDisabled(url, batch.path)) {
       return this.transport.send(url, call, timeoutMs, signal);
     }
     // If the cleanup of a cancelled acquire overtook its batch, it would find no lease to release.
@@ -188,7 +189,10 @@ export class Batcher {
     const { status, body } = reply;
     const items: unknown[] = status === 200 && isObject(body) && Array.isArray(body.items) ? body.items : [];
     if (items.length === chunk.length && items.every(hasStatus)) {
-      return items.map((item) => ({ ...reply, status: item.status, body: item }));
+      return items.map((item) => {
+        const rateLimit = typeof item.ratelimit === "string" ? item.ratelimit : undefined;
+        return { ...reply, status: item.status, rateLimit, body: item };
+      });
     }
     // An older node, or a gateway that allows only certain paths.
     const isFromNode = isObject(body) && typeof body.code === "string";
@@ -208,7 +212,7 @@ function isTransient(status: number): boolean {
   return status === 408 || status === 429 || (status >= 500 && status !== 501);
 }
 
-function hasStatus(item: unknown): item is { status: number } {
+function hasStatus(item: unknown): item is { status: number; ratelimit?: unknown } {
   return isObject(item) && typeof item.status === "number";
 }
 

@@ -38,6 +38,7 @@ import type {
   TryAcquireOptions,
 } from "./types.js";
 import { checkLane, checkOnUnavailable, checkOptions, invalid } from "./validate.js";
+import { IS_WORKERD } from "./workerd.js";
 
 const TRY_PATIENCE_MS = 1000;
 /** Time that `close` waits for releases. */
@@ -210,7 +211,7 @@ export class RateQueue implements AsyncDisposable {
     const acquisition = new Acquisition(
       this.#cluster,
       this.#releases,
-      this.#polls,
+      IS_WORKERD ? new LongPolls() : this.#polls,
       resource,
       options,
       cancel,

@@ -22,6 +22,7 @@ import type { Settings } from "./settings.js";
 import { Cancellation, now, type Signal, sleep } from "./time.js";
 import { type Call, type NoReply, type Reply, Transport } from "./transport.js";
 import { checkResource, isObject } from "./validate.js";
+import { outliveRequest } from "./workerd.js";
 
 export const BACKOFF_MS = { min: 20, max: 1000 };
 /** Bounds of one attempt, beyond its long poll. It gets `fair` unless less time is left. */
@@ -224,6 +225,7 @@ export class Cluster {
       })
       .finally(() => this.#tasks.delete(tracked));
     this.#tasks.add(tracked);
+    outliveRequest(tracked);
   }
 
   /** Waits up to `graceMs` for background tasks, then cancels them and closes all connections. */

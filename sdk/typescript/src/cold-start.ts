@@ -8,6 +8,7 @@
 import { Recent } from "./recent.js";
 import type { ResourceCache } from "./resource-cache.js";
 import { after, now, onAbort } from "./time.js";
+import { IS_WORKERD } from "./workerd.js";
 
 /** The longest wait for the acquire that creates an instance. If it takes longer it is queued, so that exists. */
 const CREATION_MS = 1000;
@@ -21,6 +22,7 @@ export class ColdStarts {
 
   /** Calls `acquire` once the resources are known, or cannot be read. */
   async run<T>(resources: string[], signal: AbortSignal | undefined, acquire: () => Promise<T>): Promise<T> {
+    if (IS_WORKERD) return abortable(this.#read(resources), signal).then(acquire);
     const key = resources.join(" ");
     const running = this.#starts.get(key);
     if (running && now() - running.began < RETRY_MS) return abortable(running.wait(), signal).then(acquire);

@@ -1,3 +1,6 @@
+import { parseRemaining } from "./remaining.js";
+import type { LimitStatus } from "./types.js";
+
 /** Details that come with an error. */
 export interface ErrorDetails {
   code?: string | undefined;
@@ -9,6 +12,8 @@ export interface ErrorDetails {
   state?: string | undefined;
   leaseId?: string | undefined;
   noEffect?: boolean | undefined;
+  /** The unparsed `RateLimit` header. */
+  rateLimit?: string | undefined;
 }
 
 /** Base class of all errors of this package. Each `name` is a literal, because minifiers rename classes. */
@@ -39,11 +44,18 @@ export class Blocked extends RateQueueError {
   readonly retryAfterMs: number | undefined;
   /** The exhausted limits (`lane:NAME` for a lane's ceiling), `pause:CAUSE`, or `queue` for other waiters. */
   readonly violated: readonly string[];
+  readonly #rateLimit: string | undefined;
 
   constructor(message: string, details: ErrorDetails = {}) {
     super(message, details);
     this.retryAfterMs = details.retryAfterMs;
     this.violated = details.violated ?? [];
+    this.#rateLimit = details.rateLimit;
+  }
+
+  /** The remaining quota, as in `Lease.limits`. It is empty for a pool, and if the server reported none. */
+  get limits(): Readonly<Record<string, LimitStatus>> {
+    return parseRemaining(this.#rateLimit);
   }
 }
 

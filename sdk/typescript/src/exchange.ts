@@ -11,6 +11,7 @@ import type { Report } from "./reports.js";
 import type { ResourceCache } from "./resource-cache.js";
 import { after } from "./time.js";
 import { isUnsent } from "./unsent.js";
+import { outliveRequest } from "./workerd.js";
 
 /** The longest that a response waits for its release. */
 const RELEASE_WAIT_MS = 1000;
@@ -41,6 +42,8 @@ export class Exchange implements Work {
       billedLane: hasBill(view) ? (view.lane ?? "default") : undefined,
     });
     lease.work = this;
+    // The application may respond without reading the body.
+    outliveRequest(this.#released);
   }
 
   /** `signal` is the request's own. A body that it aborts was closed by the application, and is no failure. */
@@ -116,10 +119,11 @@ export class Exchange implements Work {
     }
   }
 
-  /** Releases the lease. The application waits for that, because its process may exit or be frozen next. */
+  /** Releases the lease. By default the application waits, because its process may exit or be frozen next. */
   async #end(ending: Ending): Promise<void> {
     this.#finish(ending);
-    if (!this.lease.grant.view.fast) await this.#waitForRelease();
+    if (this.#attempt.outcome || !this.lease.releases.accepts(this.lease.grant.view))
+      await this.#waitForRelease();
   }
 
   #waitForRelease(): Promise<void> {

@@ -14,6 +14,7 @@ import { billsInFlight, type Releases } from "./releases.js";
 import type { Report } from "./reports.js";
 import { retrying } from "./retries.js";
 import { after, Cancellation, now, type Signal } from "./time.js";
+import { IS_WORKERD } from "./workerd.js";
 
 /** A lease is extended after this fraction of its remaining time. */
 const HEARTBEAT_AFTER = 1 / 3;
@@ -73,7 +74,7 @@ export class Holder implements Owner {
     this.cluster = releases.cluster;
     this.validUntil = grant.validUntil;
     holders.add(this);
-    if (this.validUntil - this.#heldAt < SWEEP.validMsMin) this.#schedule();
+    if (IS_WORKERD || this.validUntil - this.#heldAt < SWEEP.validMsMin) this.#schedule();
     else {
       if (this.#heldAt >= Holder.#sweepAt) Holder.#planSweep();
       Holder.#unscheduled.add(this);
@@ -219,9 +220,9 @@ export class Holder implements Owner {
 
   /**
    * Ends the lease once, with all that is known about its usage. Never rejects: the work is done, and
-   * an unreleased lease expires. With `mayBatch`, the plain release of a fast lease is not awaited.
+   * an unreleased lease expires. With `mayDefer`, a background release returns no promise.
    */
-  end(mayBatch = false): Promise<void> | undefined {
+  end(mayDefer = false): Promise<void> | undefined {
     if (this.releasing) return this.releasing;
     const { releases, validUntil } = this;
     const { view, releaseLocal } = this.grant;
@@ -236,12 +237,11 @@ export class Holder implements Owner {
       return undefined;
     }
     const release = new Release(releases, view, report, this);
-    const isPlain = !report.outcome && !report.observed && !this.isLost;
-    const isBatched = mayBatch && view.fast && isPlain && releases.accepts(view.id);
-    this.releasing = isBatched
-      ? releases.sendBatched(release, validUntil)
+    const isDeferred = mayDefer && !report.outcome && !this.isLost && releases.accepts(view);
+    this.releasing = isDeferred
+      ? releases.sendInBackground(release, validUntil)
       : releases.send(release, validUntil);
     this.cluster.background(this.releasing);
-    return isBatched ? undefined : this.releasing;
+    return isDeferred ? undefined : this.releasing;
   }
 }

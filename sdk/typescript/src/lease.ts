@@ -1,7 +1,8 @@
 import type { Holder } from "./holder.js";
 import { decodeName } from "./names.js";
+import { parseRemaining } from "./remaining.js";
 import { now } from "./time.js";
-import type { Billed, Duration, Feedback, Load } from "./types.js";
+import type { Billed, Duration, Feedback, LimitStatus, Load } from "./types.js";
 import { checkBilled, checkDuration, checkLoad, checkOptions, isObject } from "./validate.js";
 
 const dropped = new FinalizationRegistry<Holder>((holder) => {
@@ -61,6 +62,15 @@ export class Lease implements AsyncDisposable {
   /** The units that the grant charged to budgets, by budget and limit. */
   get budgets(): Readonly<Record<string, Readonly<Record<string, number>>>> {
     return this.#holder.grant.view.budgets ?? {};
+  }
+
+  /**
+   * The quota that remained after the grant: by limit, `lane:LIMIT` and `budget:NAME:LIMIT`. Reading it
+   * sends no request. It is empty if the lease is degraded. A server before 0.6.0 omits budgets, and
+   * reports nothing for a batched acquire.
+   */
+  get limits(): Readonly<Record<string, LimitStatus>> {
+    return parseRemaining(this.#holder.grant.rateLimit);
   }
 
   /** The shadow budgets that would have rejected the acquire. */
@@ -124,8 +134,8 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * Releases the lease, optionally with feedback, and waits for the server even if the lease is
-   * fast. Later calls do nothing. If no node responds within 3 s, it resolves and the release
+   * Releases the lease, optionally with feedback, and always waits for the server.
+   * Later calls do nothing. If no node responds within 3 s, it resolves and the release
    * continues in the background, for ten minutes if the lease has a spend or budgets.
    */
   async release(options: Feedback & { billed?: Billed | undefined } = {}): Promise<void> {

@@ -9,6 +9,7 @@
 import type { Nodes } from "./nodes.js";
 import { now, type Signal } from "./time.js";
 import type { Transport } from "./transport.js";
+import { outliveRequest } from "./workerd.js";
 
 /** A health check should end between an acquire's first timeout and its fallback. */
 const TIMEOUT_MS = { "/readyz": 2000, "/healthz": 1000 };
@@ -25,13 +26,13 @@ export class Probes {
   /** Starts the probes that are due after a response that names this leader. */
   afterReply(leader: string | undefined): void {
     const suspect = this.nodes.claimSuspect(leader);
-    if (suspect) void this.#checkReady(suspect);
-    if (this.nodes.claimProbe()) void this.#failBack();
+    if (suspect) outliveRequest(this.#checkReady(suspect));
+    if (this.nodes.claimProbe()) outliveRequest(this.#failBack());
   }
 
   /** Starts to check which nodes are reachable, unless that was done recently. */
   checkAll(): void {
-    if (this.nodes.claimCheck()) for (const url of this.nodes.urls) void this.#checkReachable(url);
+    if (this.nodes.claimCheck()) for (const url of this.nodes.urls) outliveRequest(this.#checkReachable(url));
   }
 
   /** Returns to the first URL whose node is ready. */

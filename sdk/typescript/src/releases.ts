@@ -5,6 +5,9 @@
  * leases are therefore released in the background. Each Raft group has at most one such batch in
  * flight, and releases that arrive meanwhile form the next. Batches are 20 ms apart, unless a release
  * may free a slot.
+ *
+ * With `backgroundRelease`, callers wait for no successful release. That of a committed lease leaves at
+ * once, because behind a batch in flight its slot would stay idle for up to a round trip.
  */
 
 import { encode, takeChunk } from "./batch.js";
@@ -16,6 +19,7 @@ import { Retries } from "./retries.js";
 import { after, now } from "./time.js";
 import type { LeaseView } from "./types.js";
 import { isObject } from "./validate.js";
+import { IS_WORKERD } from "./workerd.js";
 
 /** Unfinished background releases of a client. Beyond this, callers wait for their own releases. */
 export const PENDING_MAX = 512;
@@ -77,18 +81,21 @@ export class Releases {
     else release.giveUp();
   }
 
-  /** Returns false if too many releases are unfinished to add that of this lease to a batch. */
-  accepts(id: string): boolean {
+  /** Returns true if the release of this lease may be left to the background, and not too many are unfinished. */
+  accepts({ id, fast }: LeaseView): boolean {
+    if (IS_WORKERD || !(fast || this.cluster.settings.backgroundRelease)) return false;
     const sender = this.#senders.get(leaseSubject(id));
     return this.#pending < PENDING_MAX && (!sender || now() - sender.sentAt <= LAG_MS_MAX);
   }
 
-  /** Sends a release in a batch. Unless that simply succeeds, it is repeated alone. */
-  async sendBatched(release: Release, validUntil: number): Promise<void> {
-    const { id, resource } = release.view;
+  /** Sends a release that no caller waits for. Unless its batch simply succeeds, it is repeated alone. */
+  async sendInBackground(release: Release, validUntil: number): Promise<void> {
+    const { view, body } = release;
+    const { id, resource } = view;
     this.#pending++;
     try {
-      const result = await this.#enqueue(release.view, { id, ...release.body });
+      // Observed limits would get stale in the queue.
+      const result = view.fast && !body.observed ? await this.#enqueue(view, { id, ...body }) : undefined;
       this.cluster.logWarnings(result);
       if (isObject(result) && result.status === 200) release.confirm(result);
       else await this.send(release, validUntil);

@@ -70,6 +70,7 @@ export function errorOf(reply: Reply): errors.RateQueueError {
     state: code === "lease-expired" ? "expired" : text(body.state),
     leaseId: text(body.lease),
     noEffect: NO_EFFECT.has(code),
+    rateLimit: reply.rateLimit,
   });
 }
 

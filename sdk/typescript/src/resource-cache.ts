@@ -4,6 +4,7 @@ import { Recent } from "./recent.js";
 import { now } from "./time.js";
 import type { ResourceView } from "./types.js";
 import { isObject } from "./validate.js";
+import { IS_WORKERD, outliveRequest } from "./workerd.js";
 
 const FRESH_MS = 60_000;
 /** Time for one read. It allows for a busy process at its start, when the first headers matter most. */
@@ -48,7 +49,8 @@ export class ResourceCache<View = ResourceView> {
     const entry = this.#entries.get(name) ?? { freshUntil: 0 };
     if (now() < entry.freshUntil || this.cluster.outages.total) return;
     this.#entries.set(name, entry);
-    entry.reading ??= this.#read(name, entry);
+    if (IS_WORKERD || !entry.reading) entry.reading = this.#read(name, entry);
+    outliveRequest(entry.reading);
     await entry.reading;
   }
 

@@ -8,6 +8,7 @@
 import { type Cluster, leaseSubject } from "./cluster.js";
 import { hasBill, type Release } from "./release.js";
 import { now, sleep } from "./time.js";
+import { IS_WORKERD, OUTLIVE_MS } from "./workerd.js";
 
 /** Queued releases of a client. Those without a bill may fill half of the queue. */
 export const RETRIES_MAX = 20_000;
@@ -29,7 +30,10 @@ export class Retries {
 
   add(release: Release, until: number): void {
     if (now() >= until) release.giveUp();
-    else if (this.#queue.size >= (hasBill(release.view) ? RETRIES_MAX : RETRIES_MAX / 2)) {
+    else if (IS_WORKERD) {
+      const sent = release.send(Math.min(until - now(), OUTLIVE_MS), true);
+      this.cluster.background(sent.then(() => release.giveUp()));
+    } else if (this.#queue.size >= (hasBill(release.view) ? RETRIES_MAX : RETRIES_MAX / 2)) {
       release.giveUp("too many releases are waiting for a node");
     } else {
       this.#queue.set(release, { until, hadLastTry: false });

@@ -12,6 +12,7 @@ const KEY_FILE_MAX = 16 << 10;
 const CA_FILE_MAX = 4 << 20;
 /** Well below the 60 s for which the server retains an idempotency key. */
 const PATIENCE_MS = 20_000;
+const OPTIONS = "url apiKey ca retryTimeoutMs patienceMs onUnavailable backgroundRelease logger".split(" ");
 
 /** Reads `retryTimeoutMs`, or else its older name. */
 export function retryTimeoutOf(
@@ -26,12 +27,13 @@ export class Settings {
   readonly urls: readonly string[];
   readonly patienceMs: number;
   readonly onUnavailable: OnUnavailable;
+  readonly backgroundRelease: boolean;
   readonly logger: { warn(message: string): void };
   readonly apiKey: Credential;
   readonly ca: Credential;
 
   constructor(options: ClientOptions) {
-    checkOptions(options, ["url", "apiKey", "ca", "retryTimeoutMs", "patienceMs", "onUnavailable", "logger"]);
+    checkOptions(options, OPTIONS);
     const ca = options.ca ?? variable("RATEQUEUE_CA");
     const key = options.apiKey ?? variable("RATEQUEUE_API_KEY");
     if (typeof (key ?? "") !== "string") throw new ConfigurationError("Invalid apiKey: expected a string.");
@@ -40,6 +42,9 @@ export class Settings {
     this.urls = parseUrls(options.url ?? variable("RATEQUEUE_URL"), ca !== undefined);
     this.patienceMs = retryTimeoutOf(options, PATIENCE_MS);
     this.onUnavailable = checkOnUnavailable(options.onUnavailable ?? "deny");
+    this.backgroundRelease = options.backgroundRelease ?? isOn("RATEQUEUE_BACKGROUND_RELEASE");
+    if (typeof this.backgroundRelease !== "boolean")
+      throw invalid("backgroundRelease", this.backgroundRelease, "true or false");
     this.logger = options.logger ?? console;
     this.apiKey = new Credential(() => (key === undefined ? undefined : readKey(key.trim())));
     this.ca = new Credential(() => (ca === undefined ? undefined : readCa(ca)));
@@ -78,6 +83,14 @@ class Credential {
 /** Returns a variable without surrounding whitespace, or undefined if it is unset or blank. */
 function variable(name: string): string | undefined {
   return process.env[name]?.trim() || undefined;
+}
+
+/** Returns a variable that is off unless set. */
+function isOn(name: string): boolean {
+  const text = variable(name) ?? "0";
+  if (/^(1|true|yes|on)$/i.test(text)) return true;
+  if (/^(0|false|no|off)$/i.test(text)) return false;
+  throw invalid(name, text, "1 or 0");
 }
 
 function readFile(option: string, path: string, bytesMax: number): string {

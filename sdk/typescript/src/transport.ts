@@ -11,6 +11,7 @@ import { VERSION } from "./data.generated.js";
 import { watchLookup } from "./lookup.js";
 import type { Settings } from "./settings.js";
 import { countdown, now, onAbort, type Signal } from "./time.js";
+import { IS_WORKERD } from "./workerd.js";
 
 /** Long polls per client. Further waiters poll at intervals, so they need no socket of their own. */
 export const LONG_POLLS_MAX = 128;
@@ -53,6 +54,8 @@ export interface Reply {
   url: string;
   status: number;
   leader: string | undefined;
+  /** The unparsed `RateLimit` header, or the field that replaces it in an item of a batch. */
+  rateLimit?: string | undefined;
   /** The parsed JSON body, or undefined. */
   body: unknown;
   /** The client's time just before the request was sent. */
@@ -191,9 +194,10 @@ export class Transport {
         response.on("error", (error) => finish({ failure: "broken", reason: error.message }));
         response.on("end", () => {
           const leader = response.headers["ratequeue-leader"]?.toString();
+          const rateLimit = response.headers.ratelimit?.toString();
           const body = parseJson(Buffer.concat(chunks).toString());
           pool.responses++;
-          finish({ url: pool.url, status: response.statusCode ?? 0, leader, body, sentAt });
+          finish({ url: pool.url, status: response.statusCode ?? 0, leader, rateLimit, body, sentAt });
         });
       });
     });
@@ -240,7 +244,7 @@ export class Transport {
   #pool(url: string, call: Call): Pool {
     const kind = call.holdMs ? "poll" : call.isUrgent ? "urgent" : call.isProbe ? "probe" : "other";
     const name = `${kind} ${url}`;
-    const pool = this.#pools.get(name) ?? new Pool(url, SOCKETS_MAX[kind]);
+    const pool = this.#pools.get(name) ?? new Pool(url, IS_WORKERD ? Infinity : SOCKETS_MAX[kind]);
     this.#pools.set(name, pool);
     return pool;
   }

@@ -39,8 +39,22 @@ export interface ClientOptions {
   patienceMs?: Duration | undefined;
   /** Default: `deny`. */
   onUnavailable?: OnUnavailable | undefined;
+  /**
+   * Callbacks, `await using` and `fetch` do not wait for the release of successful work. A process that
+   * is killed or frozen right afterwards is billed its reservation. It has no effect in Cloudflare
+   * Workers. Default: `RATEQUEUE_BACKGROUND_RELEASE`, or false.
+   */
+  backgroundRelease?: boolean | undefined;
   /** Receives warnings. Default: `console`. */
   logger?: { warn(message: string): void } | undefined;
+}
+
+/** The state of one limit at the time of a decision. */
+export interface LimitStatus {
+  /** The units that are left; for spend, in millionths. */
+  remaining: number;
+  /** Time until the next unit is free, or a calendar window resets. Absent for slots and an unused limit. */
+  resetAfterMs?: number;
 }
 
 export interface TryAcquireOptions {

@@ -8,6 +8,7 @@ import { createServer, type RequestListener } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
+import { text } from "node:stream/consumers";
 import { after, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
@@ -19,7 +20,7 @@ export const BINARY = process.env.RATEQUEUE_BIN ?? resolve(PACKAGE, "../../targe
 export const NOWHERE = "http://127.0.0.1:1";
 export const ONE_SLOT: Resource = { limits: { slots: { kind: "concurrency", quota: 1 } } };
 
-for (const name of ["RATEQUEUE_URL", "RATEQUEUE_API_KEY", "RATEQUEUE_CA"]) delete process.env[name];
+for (const name of ["URL", "API_KEY", "CA", "BACKGROUND_RELEASE"]) delete process.env[`RATEQUEUE_${name}`];
 
 const children: ChildProcess[] = [];
 export const scratch = mkdtempSync(join(tmpdir(), "ratequeue-ts-"));
@@ -66,7 +67,7 @@ export function stagger(): Promise<unknown> {
   return turn;
 }
 
-function start(command: string, args: string[]): { child: ChildProcess; output: () => string } {
+export function start(command: string, args: string[]): { child: ChildProcess; output: () => string } {
   const child = spawn(command, args, { stdio: ["ignore", "pipe", "pipe"] });
   children.push(child);
   let text = "";
@@ -139,6 +140,23 @@ export async function serve(t: TestContext, listener: RequestListener): Promise<
   await once(server.listen(0, "127.0.0.1"), "listening");
   t.after(() => server.close().closeAllConnections());
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+}
+
+/** Serves a gateway to a node, which awaits `before` for each request. Returns its URL. */
+export function gateway(t: TestContext, node: string, before: (path: string) => unknown): Promise<string> {
+  return serve(t, async (request, response) => {
+    const { method = "", url: path = "" } = request;
+    const key = request.headers["idempotency-key"]?.toString();
+    const headers = { "content-type": "application/json", ...(key && { "idempotency-key": key }) };
+    try {
+      const body = (await text(request)) || null;
+      await before(path);
+      const reply = await fetch(node + path, { method, body, headers });
+      response.writeHead(reply.status, Object.fromEntries(reply.headers)).end(await reply.text());
+    } catch {
+      response.destroy();
+    }
+  });
 }
 
 interface Counts {

@@ -27,6 +27,19 @@ test("URLs", () => {
   }
 });
 
+test("the background release variable", (t) => {
+  const setting = (backgroundRelease?: boolean) => new Settings({ backgroundRelease }).backgroundRelease;
+  t.after(() => delete process.env.RATEQUEUE_BACKGROUND_RELEASE);
+  for (const [text, isOn] of conformance<{ switches: [string, boolean | null][] }>("settings.json")
+    .switches) {
+    process.env.RATEQUEUE_BACKGROUND_RELEASE = text;
+    assert.deepEqual([setting(true), setting(false)], [true, false]);
+    assert.throws(() => setting(text as never), /true or false/);
+    if (isOn === null) assert.throws(() => setting(), /RATEQUEUE_BACKGROUND_RELEASE/);
+    else assert.equal(setting(), isOn, text);
+  }
+});
+
 test("a blank variable is unset", (t) => {
   const names = ["RATEQUEUE_URL", "RATEQUEUE_API_KEY", "RATEQUEUE_CA"];
   t.after(() => {
