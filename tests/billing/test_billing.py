@@ -11,6 +11,7 @@ request that is billed too much cannot hide another that is billed too little.
     charges.py    the charges that docs/costs.md allows for the ledger's entries
 
 A seed fixes the requests and the faults, but not their timing. `make billing SEED=7 SEEDS=1` repeats one.
+Half of the seeds release in the background (2, 3, 6, 7, ...), and all do with RATEQUEUE_BACKGROUND_RELEASE=1.
 """
 
 import asyncio
@@ -51,12 +52,13 @@ def test_long(seed, script, tmp_path):
 
 def check(seed, faults, script, directory):
     workload, cluster = Workload(seed), Cluster(directory)
+    in_background = seed % 4 >= 2 or os.environ.get("RATEQUEUE_BACKGROUND_RELEASE") == "1"
 
     async def play():
         provider = Provider(workload.requests)
         server = await asyncio.start_server(provider.serve, "127.0.0.1", 0, backlog=1024)
         url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        run = Run(seed, cluster, workload, provider, Setup(directory, script, url, cluster.url))
+        run = Run(seed, cluster, workload, provider, Setup(directory, script, url, cluster.url, in_background))
         try:
             await run.play(faults)
         finally:
@@ -69,7 +71,7 @@ def check(seed, faults, script, directory):
         run = asyncio.run(play())
     finally:
         cluster.stop()
-    print(f"seed {seed}: {figures(workload.requests.values(), run.rows)}")
+    print(f"seed {seed}, background release {in_background}: {figures(workload.requests.values(), run.rows)}")
     if run.violations:
         pytest.fail(f"seed {seed} has {len(run.violations)} violations; the logs are in {directory}", pytrace=False)
     check_coverage(workload.requests.values())

@@ -42,6 +42,7 @@ class Setup:
     script: Path
     provider_url: str
     node_urls: str
+    background_release: bool
 
 
 class Worker:
@@ -75,6 +76,7 @@ class Worker:
 
     async def _spawn(self, *args: str | Path) -> asyncio.StreamReader:
         env = {**ENVIRONMENT, "HOME": str(self._setup.directory)}
+        env["RATEQUEUE_BACKGROUND_RELEASE"] = str(int(self._setup.background_release))
         with self.log.open("ab") as log:
             process = await asyncio.create_subprocess_exec(
                 *args, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, env=env
