@@ -1,9 +1,12 @@
 #!/usr/bin/env python3
 """Measures the clients in the caller's process, beside bare sockets and libraries on Redis, and checks their targets.
 
-latency: the time to enter a lease's block, on the OpenAI preset with three nodes and one call every 5 ms.
+latency: the times to enter and to leave a lease's block, on the OpenAI preset with three nodes and a call every 5 ms.
 The callers take turns. A figure is the median of its rounds, and a ratio is the median of the ratios within each round.
 The CPU time includes the release, and the caller's sleep between calls.
+
+distance: whole calls, one after another, to another region's resource and to a global one whose leader is in
+another region. Three regions of three nodes are 120 ms apart. Needs root.
 
 stream: the CPU time for a stream of 2,000 chunks through the OpenAI SDK, with and without install and prices.
 
@@ -23,6 +26,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import itertools
 import json
 import os
 import runpy
@@ -47,6 +51,10 @@ import servers
 import systems
 from targets import Target, print_table, print_targets
 
+sys.path.insert(0, str(servers.ROOT / "tests" / "testnet"))
+
+import cluster as testnet
+
 PYTHON_SDK, TYPESCRIPT_SDK = (
     servers.ROOT / "sdk" / "python",
     servers.ROOT / "sdk" / "typescript",
@@ -58,10 +66,19 @@ PYTHON = (PYTHON_SDK / ".venv" / "bin" / "python", PYTHON_SDK / "bench" / "calle
 NODE = ("node", TYPESCRIPT_SDK / "build" / "bench" / "caller.js")
 # Thousands of threads start several times as fast on one core, and cannot starve the machine.
 ONE_CORE = ("nice", "taskset", "--cpu-list", max(os.sched_getaffinity(0)))
-PARTS = ("latency", "stream", "share", "backlog")
+PARTS = ("latency", "distance", "stream", "share", "backlog")
 CALLS = 200
 # Enough for a node to reserve a block again.
 WARM_UP_CALLS = 40
+# "background" is a committed grant with this setting.
+MODES = ("committed", "background", "fast")
+BACKGROUND = {"RATEQUEUE_BACKGROUND_RELEASE": "1"}
+MODE_NAMES = {"redis": "One Redis, no disk", "background": "Committed, background release"}
+# Without quotas, the pace of a preset would hold back the first calls of a turn.
+HIGH_QUOTAS = ("--rpm", "60000000", "--tpm", "600000000000")
+DISTANCE_MS = 120
+DISTANT_CALLS_PER_ROUND = 6
+ROUND_TRIPS_MAX = {"regional": 1.2, "global": 2.3}
 CHUNKS, STREAMS = 2000, 12
 WAITERS = 10_000
 ROUND_TRIP_S = 0.08
@@ -85,13 +102,14 @@ class Caller:
 @dataclass(frozen=True)
 class Sample:
     p50_ms: float
+    whole_ms: float
     cpu_ms: float
     fast_percent: float
 
 
-ASYNCIO = Caller("Python, asyncio", (*PYTHON, "asyncio"))
-BLOCKING = Caller("Python, blocking", (*PYTHON, "blocking"))
-TYPESCRIPT = Caller("TypeScript", (*NODE, "client"))
+ASYNCIO = Caller("Python, asyncio", (*PYTHON, "asyncio"), MODES)
+BLOCKING = Caller("Python, blocking", (*PYTHON, "blocking"), MODES)
+TYPESCRIPT = Caller("TypeScript", (*NODE, "client"), MODES)
 SOCKET = Caller("A bare asyncio socket, acquire only", (*PYTHON, "bare"))
 NODE_HTTP = Caller("Bare `node:http`, acquire only", (*NODE, "bare"))
 LIMITS_ASYNCIO = Caller("`limits`, asyncio", (*PYTHON, "limits-asyncio"), ("redis",))
@@ -175,8 +193,8 @@ def measure_latency(binary: Path, rounds: int) -> Samples:
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(servers.cluster(binary))
         urls = [f"http://{place}" for place in cluster.places]
-        for grants in ("committed", "fast"):
-            create_preset(binary, urls[0], grants, "--grants", grants)
+        for mode in MODES:
+            create_preset(binary, urls[0], mode, *HIGH_QUOTAS, "--grants", "fast" if mode == "fast" else "committed")
         leader, redis = (
             str(cluster.leader()[1]),
             str(stack.enter_context(peers.redis()).leader()[1]),
@@ -185,7 +203,8 @@ def measure_latency(binary: Path, rounds: int) -> Samples:
         for caller in CALLERS:
             for mode in caller.modes:
                 url = redis if mode == "redis" else leader if caller in (SOCKET, NODE_HTTP) else ",".join(urls)
-                workers[caller, mode] = stack.enter_context(worker(caller, url, mode))
+                variables = BACKGROUND if mode == "background" else {}
+                workers[caller, mode] = stack.enter_context(worker(caller, url, mode, **variables))
         # The first round lets the runtimes load and compile their code.
         for number in range(rounds + 1):
             print(
@@ -195,12 +214,13 @@ def measure_latency(binary: Path, rounds: int) -> Samples:
             for row, ask in workers.items():
                 ask(WARM_UP_CALLS)
                 turn = ask(CALLS)
-                p50_ms, cpu_ms = (
+                p50_ms, whole_ms, cpu_ms = (
                     1000 * statistics.median(turn["latencies"]),
+                    1000 * statistics.median(turn["whole_calls"]),
                     1000 * turn["cpu"] / CALLS,
                 )
                 if number:
-                    samples[row].append(Sample(p50_ms, cpu_ms, 100 * turn["fast"] / CALLS))
+                    samples[row].append(Sample(p50_ms, whole_ms, cpu_ms, 100 * turn["fast"] / CALLS))
     return samples
 
 
@@ -210,8 +230,9 @@ def print_latency(samples: Samples) -> None:
         latencies = [each.p50_ms for each in rounds]
         return [
             caller.name,
-            "One Redis, no disk" if mode == "redis" else mode.capitalize(),
+            MODE_NAMES.get(mode, mode.capitalize()),
             f"{statistics.median(latencies):.2f} ({min(latencies):.2f} to {max(latencies):.2f})",
+            f"{statistics.median(each.whole_ms for each in rounds):.2f}",
             f"{statistics.median(each.cpu_ms for each in rounds):.2f}",
             f"{statistics.mean(each.fast_percent for each in rounds):.0f} %" if mode == "fast" else "",
         ]
@@ -219,7 +240,8 @@ def print_latency(samples: Samples) -> None:
     header = [
         "Caller",
         "Grants",
-        "Median, ms",
+        "Acquire, ms",
+        "Whole call, ms",
         "Client CPU per lease, ms",
         "Fast grants",
     ]
@@ -238,6 +260,31 @@ def latency_targets(samples: Samples) -> Iterator[Target]:
         yield ratio("cpu_ms", (caller, "fast"), (peer, "redis"), 1)
         yield ratio("p50_ms", (caller, "committed"), (SOCKET, "committed"), 1.25)
     yield ratio("p50_ms", (TYPESCRIPT, "fast"), (NODE_HTTP, "fast"), 1.15)
+
+
+def distance_targets(binary: Path, rounds: int) -> Iterator[Target]:
+    with testnet.running(binary, f"bn{os.getpid() % 10_000_000}", 3, 3, DISTANCE_MS) as cluster:
+        home = f"http://{cluster.nodes()[0].http}"
+        create_preset(binary, home, "regional", *HIGH_QUOTAS)
+        create_preset(binary, home, "global", *HIGH_QUOTAS, "--placement", "global")
+
+        def whole_ms(caller: Caller, resource: str, variables: dict[str, str]) -> float:
+            leader = cluster.leader("global", 1)
+            region = 2 if leader and leader.region == 3 else 3
+            urls = ",".join(f"http://{node.http}" for node in cluster.nodes_of(region))
+            with worker(caller, urls, resource, **variables) as ask:
+                turns = [ask(DISTANT_CALLS_PER_ROUND)["whole_calls"] for _ in range(rounds + 1)]
+            return float(1000 * statistics.median(itertools.chain(*turns[1:])))
+
+        for (resource, most), caller in itertools.product(ROUND_TRIPS_MAX.items(), (ASYNCIO, BLOCKING, TYPESCRIPT)):
+            waiting_ms, background_ms = whole_ms(caller, resource, {}), whole_ms(caller, resource, BACKGROUND)
+            trips = background_ms / DISTANCE_MS
+            yield Target(
+                f"{caller.name}: round trips of a call to a distant {resource} resource, with background release",
+                f"<= {most}",
+                f"{trips:.2f}: {background_ms:.0f} ms instead of {waiting_ms:.0f}",
+                trips <= most,
+            )
 
 
 def stream_reply() -> dict[str, object]:
@@ -371,6 +418,11 @@ def main() -> None:
         samples = measure_latency(binary, args.rounds)
         print_latency(samples)
         targets += latency_targets(samples)
+    if "distance" in args.only:
+        if os.geteuid() == 0:
+            targets += distance_targets(binary, args.rounds)
+        else:
+            print("distance: skipped, because it needs root", file=sys.stderr)
     if "stream" in args.only:
         targets += stream_targets(binary, args.rounds)
     if "share" in args.only:

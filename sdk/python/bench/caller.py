@@ -30,6 +30,7 @@ class Turn:
 
     def __init__(self) -> None:
         self._latencies: list[float] = []
+        self._whole_calls: list[float] = []
         self._fast = 0
         self._cpu = time.process_time()
         self._began = 0.0
@@ -42,12 +43,15 @@ class Turn:
         self._latencies.append(time.perf_counter() - self._began)
         self._fast += is_fast
 
-    def pause(self) -> float:
+    def end(self) -> float:
+        """Ends a call, and returns the pause before the next."""
+        self._whole_calls.append(time.perf_counter() - self._began)
         return max(self._began + INTERVAL - time.perf_counter(), 0.001)
 
     def report(self) -> None:
         cpu = time.process_time() - self._cpu
-        print(json.dumps({"latencies": self._latencies, "fast": self._fast, "cpu": cpu}), flush=True)
+        times = {"latencies": self._latencies, "whole_calls": self._whole_calls}
+        print(json.dumps({**times, "fast": self._fast, "cpu": cpu}), flush=True)
 
 
 def sdk_options(kind: str, url: str, resource: str) -> dict[str, Any]:
@@ -152,7 +156,7 @@ async def measure_async(kind: str, url: str, resource: str) -> None:
         turn = Turn()
         for _ in range(int(line)):
             await call(turn.begin())
-            await asyncio.sleep(turn.pause())
+            await asyncio.sleep(turn.end())
         turn.report()
 
 
@@ -162,7 +166,7 @@ def measure_blocking(kind: str, url: str, resource: str) -> None:
         turn = Turn()
         for _ in range(int(line)):
             call(turn.begin())
-            time.sleep(turn.pause())
+            time.sleep(turn.end())
         turn.report()
 
 

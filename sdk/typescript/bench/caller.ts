@@ -69,6 +69,7 @@ async function stream(isInstalled: boolean): Promise<Call> {
 
 async function measure(call: Call, calls: number): Promise<object> {
   const latencies: number[] = [];
+  const wholeCalls: number[] = [];
   let fast = 0;
   const before = cpuSeconds();
   for (let n = 0; n < calls; n++) {
@@ -77,9 +78,10 @@ async function measure(call: Call, calls: number): Promise<object> {
       latencies.push((performance.now() - began) / 1000);
       fast += Number(isFast);
     });
+    wholeCalls.push((performance.now() - began) / 1000);
     await sleep(Math.max(began + INTERVAL_MS - performance.now(), 1));
   }
-  return { latencies, fast, cpu: cpuSeconds() - before };
+  return { latencies, whole_calls: wholeCalls, fast, cpu: cpuSeconds() - before };
 }
 
 /** Starts the waiters, and returns a function that reports their outcomes so far. */
