@@ -57,6 +57,6 @@ def test_the_examples_run(page, requests, node, account, shell, free_port):
 def test_pages_that_create_the_same_name_define_it_alike():
     """A reader may follow all pages on one node, and skip a command whose resource already exists."""
     defined = {}
-    for page in [*PAGES, "docs/recipes-typescript.md", "docs/clients/typescript.md", "sdk/typescript/README.md"]:
+    for page in [*PAGES, "docs/clients/typescript.md", "sdk/typescript/README.md"]:
         for name, flags in re.findall(r"^ratequeue (\w+ create \S+)(.*)", (ROOT / page).read_text(), re.MULTILINE):
             assert defined.setdefault(name, flags) == flags, f"{page}: {name}"

@@ -1,4 +1,4 @@
-/** The examples of the README, the guide and the recipes. */
+/** The examples of the README and the guide. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -8,8 +8,7 @@ import { preparePage } from "./manual.js";
 /** The number of requests that each page sends to a provider. */
 const PAGES = {
   "sdk/typescript/README.md": 1,
-  "docs/clients/typescript.md": 4,
-  "docs/recipes-typescript.md": 3,
+  "docs/clients/typescript.md": 5,
 };
 const provider = await startProvider();
 

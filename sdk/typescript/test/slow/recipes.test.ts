@@ -1,4 +1,4 @@
-/** The recipes above their quota, and after their programs restart. */
+/** The guide's examples above their quota, and after their programs restart. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -6,12 +6,13 @@ import { LoadTooLarge } from "../../src/index.js";
 import { connect, startProvider } from "../harness.js";
 import { preparePage } from "../manual.js";
 
-const PAGE = "docs/recipes-typescript.md";
+const PAGE = "docs/clients/typescript.md";
 const provider = await startProvider();
 
-test("a ceiling survives a restart of every program", async (t) => {
+test("a ceiling survives a restart of every program that calls the provider", async (t) => {
   const { node, examples } = await preparePage(PAGE, (await provider("restart")).url);
-  for (const example of [...examples, ...examples.filter(({ isProgram }) => isProgram)]) await example.run();
+  const restarted = examples.filter(({ isProgram, source }) => isProgram && source.includes("openai"));
+  for (const example of [...examples, ...restarted]) await example.run();
 
   const { rq } = connect(t, node.url);
   await assert.rejects(rq.acquire("openai/gpt-4o", { lane: "trial", load: 30_001 }), LoadTooLarge);
@@ -22,7 +23,7 @@ test("programs above the provider's quota get no 429", async () => {
   const account = await provider("saturated", { limits: { requests: 6, tokens: 90_000 } });
   const { examples } = await preparePage(PAGE, account.url);
   for (const command of examples.filter(({ isProgram }) => !isProgram)) await command.run();
-  const tenant = examples.find(({ source }) => source.includes('lane: "acme"'));
+  const tenant = examples.find(({ source }) => source.includes('lane: "hooli"'));
   assert.ok(tenant);
   for (let start = 0; start < 4; start++) await Promise.all([tenant.run(), tenant.run()]);
   const { requests, rejected } = await account.counts();
