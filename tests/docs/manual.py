@@ -21,6 +21,9 @@ def local_blocks(page: str, node: Node, account: provider.Account, port: int) ->
     text = text.replace("http://127.0.0.1:7600", node.url).replace("8787", str(port))
     blocks = readme.blocks(text)
     for block in blocks:
-        assert not re.search(r"https?://(?!127\.0\.0\.1:)", block.text), f"{page}:{block.line} names a remote host"
+        # In nginx, a URL may name an upstream that the block defines.
+        upstreams = re.findall(r"^upstream (\w+) {", block.text, re.MULTILINE) if block.kind == "nginx" else []
+        hosts = re.findall(r"https?://(?!127\.0\.0\.1:)([^/\s]*)", block.text)
+        assert set(hosts) <= set(upstreams), f"{page}:{block.line} names a remote host"
         block.text = SETUP_LINE.sub("", block.text)
     return [block for block in blocks if block.kind in ("sh", "python", *OUTPUT_KINDS)]

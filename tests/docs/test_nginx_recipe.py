@@ -21,11 +21,12 @@ events {{}}
 http {{
     access_log off;
     client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
-    server {{ listen 127.0.0.1:{port}; {locations} }}
+    {recipe}
 }}
 """
 
-pytestmark = pytest.mark.skipif(not NGINX, reason="needs nginx, which `make setup-system` installs")
+# The system tier has nginx.
+pytestmark = pytest.mark.slow
 
 
 class Echo(BaseHTTPRequestHandler):
@@ -50,13 +51,22 @@ def is_listening(port):
 
 
 @pytest.fixture
-def visitor(binary, node, application, free_port, tmp_path):
+def hung_node():
+    """An address that accepts connections and never responds. nginx tries it first for every request."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        yield f"127.0.0.1:{server.getsockname()[1]} max_fails=0 weight=100"
+
+
+@pytest.fixture
+def visitor(binary, node, hung_node, application, free_port, tmp_path):
     """A client of an nginx that was set up by the recipe."""
-    create, locations = readme.blocks(PAGE.read_text().partition("## Limit your own API with nginx")[2])[:2]
+    assert NGINX, "nginx is missing: run `make setup-system`"
+    create, recipe = readme.blocks(PAGE.read_text().partition("## Limit your own API with nginx")[2])[:2]
     env = {"PATH": str(binary.parent), "RATEQUEUE_URL": node.url}
     subprocess.run(create.text, shell=True, env=env, check=True)
-    local = locations.text.replace("http://127.0.0.1:7600", node.url).replace("http://127.0.0.1:8080", application)
-    (tmp_path / "nginx.conf").write_text(CONFIG.format(port=free_port, locations=local))
+    local = recipe.text.replace("127.0.0.1:7600", f"{hung_node}; server {node.url.removeprefix('http://')}")
+    local = local.replace("http://127.0.0.1:8080", application).replace("listen 80", f"listen 127.0.0.1:{free_port}")
+    (tmp_path / "nginx.conf").write_text(CONFIG.format(recipe=local))
     with subprocess.Popen([NGINX, "-p", tmp_path, "-c", "nginx.conf", "-e", "stderr"]) as nginx:
         try:
             deadline = time.monotonic() + 30
@@ -78,6 +88,7 @@ def test_admits_the_quota_then_rejects_and_fails_closed(visitor, node):
     assert [response.status_code for response in responses] == [200, 200, 429]
     assert responses[0].content == body
     assert 0 < int(responses[2].headers["Retry-After"]) <= 61
+    assert [response.headers["RateLimit"].split(";")[1] for response in responses] == ["r=1", "r=0", "r=0"]
 
     node.stop()
     assert visitor.post("/a").status_code == 503

@@ -106,3 +106,17 @@ def test_a_stopped_worker_frees_the_self_hosted_model(signal, timeout, example, 
         sh(shell, f"kill -{signal} $first $second; wait $first $second || true")
         with client.acquire("local-model", timeout=timeout), client.acquire("local-model", timeout=timeout):
             pass
+
+
+def test_a_lease_that_is_handed_over_outlives_its_process_and_a_restart(example, node, shell):
+    first, last = example(RECIPES, "export/acquire"), example(RECIPES, "{lease}/release")
+    shell.run(example(RECIPES, "resource create export"))
+    assert "busy" not in shell.run(first)
+    node.kill()
+    node.start()
+    assert "busy" in shell.run(first)
+    with ratequeue.Client(node.url) as client:
+        [lease] = client.leases("export")
+        assert 7_000_000 < lease["expires_in_ms"] <= 7_200_000
+    assert [shell.run(last).strip() for _retry in range(2)] == ["released"] * 2
+    assert "busy" not in shell.run(first)
