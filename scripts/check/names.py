@@ -32,6 +32,7 @@ CITED_PAGE = re.compile(r"(?<![\w/-])(?:\.\./)*(docs/[\w/.-]+\.md)")
 EXTERNAL = {
     *("CrashLoopBackOff", "LoadBalancer", "OnDelete", "--previous", "--volumes"),
     *("GET /v1/models", "previous_response_id", "--parallel"),
+    *("--library", "--schema-mappings"),
     "remove_member",
 }
 
