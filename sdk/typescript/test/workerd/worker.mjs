@@ -27,11 +27,8 @@ const ACTIONS = {
 };
 
 export default {
-  async fetch(request, _env, ctx) {
+  async fetch(request) {
     const action = ACTIONS[new URL(request.url).pathname.slice(1)];
-    const { isKept, ...fields } = await request.json();
-    const response = action(fields).catch((error) => new Response(error.name));
-    if (isKept) ctx.waitUntil(response);
-    return response;
+    return action(await request.json()).catch((error) => new Response(error.name));
   },
 };

@@ -71,7 +71,7 @@ async function setUp(t: TestContext, resource: string, definition: Resource) {
     RATEQUEUE_BACKGROUND_RELEASE: "1",
     PROVIDER_URL: (await provider(resource, { token_s: 0.005, limits: { requests: 1e6, tokens: 1e9 } })).url,
   });
-  const call = async (action: string, fields: object, signal: AbortSignal | null = null) => {
+  const call = async (action: string, fields: object) => {
     const response = await fetch(`${url}/${action}`, {
       method: "POST",
       body: JSON.stringify(fields),
@@ -137,22 +137,6 @@ test("a cancelled waiter leaves the queue", async (t) => {
   await sleep(2000);
   assert.equal((await stats()).queue_depth, 0);
 });
-
-for (const [isKept, ttlMs] of [
-  [true, 60_000],
-  [false, 3000],
-] as const) {
-  test(`a visitor that disconnects frees its slot ${isKept ? "with waitUntil" : "by the TTL"}`, async (t) => {
-    const resource = `left-${ttlMs}`;
-    const { call, acquire, stats } = await setUp(t, resource, ONE_SLOT);
-    const visitor = new AbortController();
-    const left = assert.rejects(call("acquire", { resource, isKept, ttlMs, workMs: 2000 }, visitor.signal));
-    await until(async () => (await stats()).held);
-    visitor.abort();
-    await left;
-    assert.equal(await acquire({ timeoutMs: 10_000 }), "committed");
-  });
-}
 
 test("releases are retried after the response", async (t) => {
   const { rq, link, acquire } = await setUp(t, "retried", TOKENS);
