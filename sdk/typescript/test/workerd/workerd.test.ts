@@ -75,7 +75,6 @@ async function setUp(t: TestContext, resource: string, definition: Resource) {
     const response = await fetch(`${url}/${action}`, {
       method: "POST",
       body: JSON.stringify(fields),
-      signal,
     });
     assert.equal(response.status, 200, output());
     return response.text();
