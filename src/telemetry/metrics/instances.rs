@@ -60,7 +60,7 @@ impl Sweep {
         let cursor = swept.get(swept_max - 1).map(|(name, _)| name.clone());
 
         let active = stats.busy_instances(group.name());
-        let mut busiest = Ranking::default();
+        let mut busiest = Ranking::new(&last.names);
         for (name, pattern, score) in &active {
             let factor = if last.names.contains(name) { LISTED_FACTOR } else { 1 };
             busiest.add(name, pattern, Class::InUse, score.saturating_mul(factor));
@@ -73,7 +73,7 @@ impl Sweep {
             .collect();
         swept.extend(unswept);
         let is_active = |name: &ResourceName| active.binary_search_by(|of| of.0.cmp(name)).is_ok();
-        names.extend(fullest(group, &swept, is_active));
+        names.extend(fullest(group, &swept, &last.names, is_active));
         names.retain(|name| !plain.contains(name) && group.read(|state| state.is_instance(name)));
         Listing { names, cursor }
     }
@@ -86,9 +86,10 @@ fn pattern_of(group: &Group, name: &ResourceName) -> Option<NamePattern> {
 fn fullest(
     group: &Group,
     instances: &[(ResourceName, NamePattern)],
+    listed: &BTreeSet<ResourceName>,
     is_active: impl Fn(&ResourceName) -> bool,
 ) -> BTreeSet<ResourceName> {
-    let mut ranking = Ranking::default();
+    let mut ranking = Ranking::new(listed);
     for chunk in instances.chunks(CHUNK) {
         let usages: Vec<_> = group
             .read_now(|state, now| chunk.iter().map(|(name, _)| state.usage(name, now)).collect());
@@ -139,17 +140,30 @@ fn fullness(limit: &LimitUsage) -> (Class, u32) {
     (class, used)
 }
 
-/// A score and its instance. Ties go to the first name, so that series do not flap.
-type Rank<'a> = (Reverse<u64>, &'a ResourceName);
+/// The sort key of an instance. A listed instance wins a tie, so that series do not flap.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank<'a> {
+    score: Reverse<u64>,
+    is_new: bool,
+    name: &'a ResourceName,
+}
 
 /// The highest scores of each template in each class.
-#[derive(Debug, Default)]
-struct Ranking<'a>(BTreeMap<(Class, &'a str), BinaryHeap<Rank<'a>>>);
+#[derive(Debug)]
+struct Ranking<'a> {
+    best: BTreeMap<(Class, &'a str), BinaryHeap<Rank<'a>>>,
+    /// The instances of the last scrape.
+    listed: &'a BTreeSet<ResourceName>,
+}
 
 impl<'a> Ranking<'a> {
+    fn new(listed: &'a BTreeSet<ResourceName>) -> Self {
+        Self { best: BTreeMap::new(), listed }
+    }
+
     fn add(&mut self, name: &'a ResourceName, pattern: &'a NamePattern, class: Class, score: u64) {
-        let best = self.0.entry((class, pattern.as_str())).or_default();
-        let rank = (Reverse(score), name);
+        let best = self.best.entry((class, pattern.as_str())).or_default();
+        let rank = Rank { score: Reverse(score), is_new: !self.listed.contains(name), name };
         if best.len() < RANKED_MAX {
             best.push(rank);
         } else if let Some(mut worst) = best.peek_mut().filter(|worst| rank < **worst) {
@@ -161,11 +175,29 @@ impl<'a> Ranking<'a> {
     /// that a template with many users does not displace one with a few models.
     fn top(self) -> BTreeSet<ResourceName> {
         let mut all = Vec::new();
-        for ((class, _), best) in self.0 {
+        for ((class, _), best) in self.best {
             let turns = best.into_sorted_vec().into_iter().enumerate();
             all.extend(turns.map(|(turn, rank)| (class.tier(), turn, rank)));
         }
         all.sort_unstable();
-        all.into_iter().take(RANKED_MAX).map(|(_, _, (_, name))| name.clone()).collect()
+        all.into_iter().take(RANKED_MAX).map(|(_, _, rank)| rank.name.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listed_instance_wins_a_tie_and_loses_to_a_higher_score() {
+        let pattern = NamePattern::new("u*").unwrap();
+        let names = (0..2 * RANKED_MAX).map(|n| ResourceName::new(&format!("u{n:03}")).unwrap());
+        let names: Vec<_> = names.collect();
+        let listed: BTreeSet<_> = names[RANKED_MAX..].iter().cloned().collect();
+        let mut ranking = Ranking::new(&listed);
+        for (n, name) in names.iter().enumerate() {
+            ranking.add(name, &pattern, Class::InUse, if n == 7 { 6 } else { 5 });
+        }
+        assert!(ranking.top().difference(&listed).eq([&names[7]]));
     }
 }
