@@ -247,10 +247,17 @@ extends! {
         pub load_reserved: (Vec<Option<u64>>),
         /// Total usage of the same leases. A lease that reported none counts with its load.
         pub load_used: (Vec<Option<u64>>),
-        /// For each limit, its `quota_utilization` at the end of each bucket, rounded up to
-        /// thousandths.
+        /// For each limit, its peak `quota_utilization` in each bucket, rounded up to thousandths.
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         pub quota_utilization: (BTreeMap<String, Vec<Option<f64>>>),
+        /// For each limit, its peak `quota_used` in each bucket. Only for a resource that was requested
+        /// by name.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        pub quota_used: (BTreeMap<String, Vec<Option<u64>>>),
+        /// The seconds of each bucket that the node has recorded, and that its counts cover. Absent if
+        /// the buckets are 1 s long.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub recorded_s: (Vec<Option<u32>>),
         /// Waiters of the newest bucket that also wait for an earlier resource of their pool.
         /// Subtract them from a sum of queue depths to count each request once, as `total` does.
         #[serde(skip_serializing_if = "is_default")]
@@ -285,8 +292,12 @@ pub struct RecentCounts {
 pub struct SeriesDetail {
     /// Length of a bucket in milliseconds.
     pub step_ms: u64,
-    /// End of the last bucket in Unix milliseconds, based on the node's clock at its start.
+    /// End of the last bucket in Unix milliseconds, based on the node's clock at its start. In a
+    /// range of a day or more, that bucket is incomplete and ends in the future.
     pub end_ms: u64,
+    /// End of the last sampled second in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sampled_ms: Option<u64>,
     /// Start of the node's history in Unix milliseconds. Earlier buckets are `null`.
     pub since_ms: u64,
     /// The node's applied log index for each group.

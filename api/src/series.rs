@@ -14,9 +14,9 @@ pub struct ResourceSeries {
     /// The group that owns the resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// Leases in the queue at the end of each bucket.
+    /// Leases in the queue: the highest one-second sample of each bucket.
     pub queue_depth: Vec<Option<u32>>,
-    /// Leases held at the end of each bucket.
+    /// Leases held, at their peak in each bucket.
     pub held: Vec<Option<u32>>,
     /// Leases granted in each bucket.
     pub granted: Vec<Option<u32>>,
@@ -30,7 +30,7 @@ pub struct ResourceSeries {
     pub wait_p50_ms: Vec<Option<u32>>,
     /// 99th percentile of the same waits.
     pub wait_p99_ms: Vec<Option<u32>>,
-    /// For each limit, the fraction of its capacity in use at the end of each bucket, rounded up to
+    /// For each limit, the peak fraction of its capacity in use in each bucket, rounded up to
     /// thousandths.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub utilization: BTreeMap<String, Vec<Option<f64>>>,

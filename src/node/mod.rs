@@ -31,7 +31,7 @@ use ratequeue_raft::{
     Address, Calls, Group, GroupOptions, LevelCeiling, LinkOptions, NoTransport, NodeId, Peers,
     Timing, Transport,
 };
-use ratequeue_storage::{DataDir, FORMAT, GroupName, Identity, StateOptions, StateStore};
+use ratequeue_storage::{DataDir, FORMAT, GroupName, Identity, StateOptions, StateStore, keys};
 use rustix::fs::Mode;
 use tokio::sync::{Notify, OnceCell, Semaphore, watch};
 use tokio_util::context::TokioContext;
@@ -50,7 +50,7 @@ use crate::config::GLOBAL;
 use crate::telemetry::fast::FastCounters;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::relayed::RelayedGrants;
-use crate::telemetry::stats::Stats;
+use crate::telemetry::stats::{HistorySaver, Stats};
 use candidacy::Candidacy;
 use changes::Changes;
 use holders::Holders;
@@ -84,7 +84,8 @@ enum Stage {
 #[derive(Debug)]
 pub struct Node {
     pub options: NodeOptions,
-    pub stats: Stats,
+    pub stats: Arc<Stats>,
+    history: HistorySaver,
     /// The queue for list requests.
     pub lists: SlowReadQueue,
     /// The queue for rendering metrics.
@@ -137,9 +138,10 @@ impl Node {
         };
 
         let keyring = Keyring::new(options.connections, EVENT_STREAMS_MAX);
-        let stats = Stats::new(options.pinned.clone());
+        let stats = Arc::new(Stats::new(options.pinned.clone()));
         let node = Self {
             options,
+            history: HistorySaver::new(Arc::clone(&stats), data.path().join(keys::DIR_HISTORY)),
             stats,
             lists: SlowReadQueue::new(Duration::ZERO),
             scrapes: SlowReadQueue::new(SCRAPE_INTERVAL_MIN),
@@ -367,7 +369,8 @@ impl Node {
         tokio::join!(
             self.stats.follow(&member.region),
             self.stats.follow(&member.global),
-            self.stats.sample(member.groups())
+            self.stats.sample(member.groups()),
+            self.history.run(member.groups())
         );
     }
 
@@ -411,8 +414,13 @@ impl Node {
     /// The first error. The node is stopped regardless.
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
         let Some(member) = self.member.get() else { return Ok(()) };
-        let (region, global) =
-            tokio::join!(error::shut_down(&member.region), error::shut_down(&member.global));
+        self.stats.sample_rest(member.groups());
+        let saving = self.history.finish(member.groups());
+        let (region, global, ()) = tokio::join!(
+            error::shut_down(&member.region),
+            error::shut_down(&member.global),
+            saving
+        );
         if let Some(peers) = member.regions.peers() {
             peers.shutdown().await;
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ratequeue_api::detail::{ResourceSeriesDetail, SeriesDetail};
+use ratequeue_api::detail::SeriesDetail;
 use ratequeue_api::lane::LaneStats;
 use ratequeue_limiter::{
     LaneLimits, LaneName, LaneUsage, QueueHead, ResourceName, ResourceSpec, ResourceUsage,
@@ -18,8 +18,7 @@ use super::{Decided, RequestContext, Routed, Service, wire_pause};
 use crate::node::health;
 use crate::node::{Member, Node};
 use crate::telemetry::metrics::{ClusterSources, RegionContact, Sources};
-use crate::telemetry::stats::series::COARSE_STEP_S;
-use crate::telemetry::stats::{Grants, RangeQuery, Recent};
+use crate::telemetry::stats::{Grants, RangeQuery, Recent, Tier};
 
 /// Maximum number of lanes without settings in the statistics of a resource.
 const BUSIEST_LANES: usize = 20;
@@ -85,8 +84,8 @@ impl Service {
     }
 
     /// Counts the buckets that end after a Unix time in milliseconds.
-    pub fn buckets_after(&self, after_ms: u64, is_coarse: bool) -> usize {
-        buckets_after(&self.node, self.node.stats.range_end(is_coarse), after_ms, is_coarse)
+    pub fn buckets_after(&self, after_ms: u64, tier: Tier) -> u64 {
+        buckets_after(self.node.stats.range_end(tier), after_ms, tier)
     }
 
     /// Reads the statistics of a resource.
@@ -227,27 +226,32 @@ fn heads_of(groups: &[Group], range: &RangeQuery) -> Vec<(ResourceName, String, 
 /// Merges the series and the totals of these groups.
 fn series_of(node: &Node, groups: &[Group], query: SeriesQuery) -> SeriesDetail {
     let SeriesQuery { mut range, region: _, after_ms } = query;
-    let end = node.stats.range_end(range.coarse);
-    let end_ms = node.stats.second_ms(end);
+    let (stats, tier) = (&node.stats, range.tier);
+    let end = stats.range_end(tier);
     if let Some(after_ms) = after_ms {
-        let new = buckets_after(node, end, after_ms, range.coarse);
-        range.buckets = range.buckets.min(new);
+        range.buckets = range.buckets.min(buckets_after(end, after_ms, tier));
     }
 
+    let names: Vec<_> = groups.iter().map(Group::name).collect();
     let mut all = SeriesDetail::default();
-    all.step_ms = step_ms(range.coarse);
-    all.end_ms = end_ms;
-    all.since_ms = node.stats.second_ms(0);
+    all.step_ms = tier.step_s * 1_000;
+    all.end_ms = end * all.step_ms;
+    all.sampled_ms = Some(stats.sampled_s() * 1_000);
+    all.since_ms =
+        names.iter().map(|name| stats.since_s(name, tier) * 1_000).min().unwrap_or_default();
+    all.total = stats.total(&names, &range, end);
     let mut ranked = Vec::new();
     for group in groups {
         all.index.insert(group.name().to_owned(), group.applied_index().unwrap_or_default());
-        let (mut resources, total) = node.stats.range(group.name(), &range, end);
-        for one in &mut resources {
-            let paused = group.read_now(|state, now| state.resource_at(&one.name, now)?.paused);
-            one.series.paused = paused.as_ref().map(wire_pause);
+        for mut one in stats.range(group.name(), &range, end) {
+            let view = group.read_now(|state, now| state.resource_at(&one.name, now));
+            let has_it = |group: &Group| group.read(|state| state.has_resource(&one.name));
+            // A long range includes a deleted resource, unless the other group now has its name.
+            if view.is_some() || (tier.is_long() && !groups.iter().any(has_it)) {
+                one.series.paused = view.and_then(|view| view.paused).as_ref().map(wire_pause);
+                ranked.push(one);
+            }
         }
-        ranked.extend(resources);
-        add(&mut all.total, total);
     }
 
     // Each group returned up to the overall maximum.
@@ -257,37 +261,7 @@ fn series_of(node: &Node, groups: &[Group], query: SeriesQuery) -> SeriesDetail 
     all
 }
 
-fn step_ms(is_coarse: bool) -> u64 {
-    if is_coarse { COARSE_STEP_S * 1_000 } else { 1_000 }
-}
-
-/// Counts the buckets that end after `after_ms` and up to the second `end`.
-fn buckets_after(node: &Node, end: u64, after_ms: u64, is_coarse: bool) -> usize {
-    let new = node.stats.second_ms(end).saturating_sub(after_ms).div_ceil(step_ms(is_coarse));
-    usize::try_from(new).unwrap_or(usize::MAX)
-}
-
-/// Adds the totals of another group. Of two wait percentiles, the higher one is kept.
-fn add(sum: &mut ResourceSeriesDetail, other: ResourceSeriesDetail) {
-    merge(&mut sum.queue_depth, &other.queue_depth, u32::saturating_add);
-    merge(&mut sum.held, &other.held, u32::saturating_add);
-    merge(&mut sum.granted, &other.granted, u32::saturating_add);
-    merge(&mut sum.released, &other.released, u32::saturating_add);
-    merge(&mut sum.rejected, &other.rejected, u32::saturating_add);
-    merge(&mut sum.rejected_as_budget, &other.rejected_as_budget, u32::saturating_add);
-    merge(&mut sum.expired, &other.expired, u32::saturating_add);
-    merge(&mut sum.timed_out, &other.timed_out, u32::saturating_add);
-    merge(&mut sum.throttled, &other.throttled, u32::saturating_add);
-    merge(&mut sum.usage_warnings, &other.usage_warnings, u32::saturating_add);
-    merge(&mut sum.load_reserved, &other.load_reserved, u64::saturating_add);
-    merge(&mut sum.load_used, &other.load_used, u64::saturating_add);
-    merge(&mut sum.wait_p50_ms, &other.wait_p50_ms, u32::max);
-    merge(&mut sum.wait_p99_ms, &other.wait_p99_ms, u32::max);
-}
-
-fn merge<T: Copy>(sum: &mut Vec<Option<T>>, other: &[Option<T>], combine: fn(T, T) -> T) {
-    sum.resize(other.len(), None);
-    for (sum, other) in sum.iter_mut().zip(other) {
-        *sum = sum.iter().chain(other).copied().reduce(combine);
-    }
+/// Counts the buckets that end after `after_ms`, and come before the number `end`.
+fn buckets_after(end: u64, after_ms: u64, tier: Tier) -> u64 {
+    end.saturating_sub(after_ms / 1_000 / tier.step_s)
 }

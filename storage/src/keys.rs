@@ -41,6 +41,8 @@ pub const DIR_WAL: &str = "wal";
 pub const FILE_MARK: &str = "mark";
 /// Directory of the checkpoints.
 pub const DIR_STATE: &str = "state";
+/// The directory of the time series, which the server writes. It is disposable.
+pub const DIR_HISTORY: &str = "history";
 /// Directory of the separate databases, inside [`DIR_STATE`].
 pub const DIR_SLOTS: &str = "slots";
 /// Name of a backup that has not been applied yet.

@@ -85,8 +85,20 @@ impl Client {
         &self,
         resource: &str,
     ) -> Result<T, ClientError> {
-        let resource = param("resource", Some(resource));
-        self.get(&format!("/v1/stats?range=1h&region=global{resource}")).await
+        self.series_as(resource, "global", "1h").await
+    }
+
+    /// Returns the time series of a resource over a range such as `24h`, as one node saw them.
+    /// `placement` is its region or `global`. `T` is typically [`crate::detail::SeriesDetail`].
+    pub async fn series_as<T: DeserializeOwned>(
+        &self,
+        resource: &str,
+        placement: &str,
+        range: &str,
+    ) -> Result<T, ClientError> {
+        let query = [("range", range), ("region", placement), ("resource", resource)];
+        let query = query.map(|(name, value)| param(name, Some(value))).concat();
+        self.get(&format!("/v1/stats?{}", query.trim_start_matches('&'))).await
     }
 
     /// Returns one page of a resource's leases: held leases first, then the queue. `state` filters

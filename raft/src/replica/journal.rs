@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use ratequeue_limiter::Event;
+use ratequeue_limiter::{Event, LogTime};
 use tokio::sync::watch;
 
 use crate::caps;
@@ -23,6 +23,8 @@ pub struct EventBatch {
     pub index: u64,
     /// The approximate time of the entry. Never decreases between batches.
     pub at: Instant,
+    /// The entry's timestamp. The first entry of a leader has none.
+    pub stamp: Option<LogTime>,
     /// The way in which this node got the entry.
     pub entry_source: EntrySource,
     /// The content.
@@ -174,7 +176,14 @@ impl Journal {
     }
 
     /// Records an entry's effect. `is_own` means that this node proposed it.
-    pub fn record(&self, index: u64, at: Instant, is_own: bool, what: JournalEntry) {
+    pub fn record(
+        &self,
+        index: u64,
+        at: Instant,
+        stamp: Option<LogTime>,
+        is_own: bool,
+        what: JournalEntry,
+    ) {
         let mut kept = self.kept.lock();
         let entry_source = match (index <= kept.replayed_to, is_own) {
             (true, _) => EntrySource::Replay,
@@ -183,7 +192,7 @@ impl Journal {
         };
         let at = kept.at.map_or(at, |newest| newest.max(at));
         kept.at = Some(at);
-        let batch = EventBatch { index, at, entry_source, what, texts: OnceLock::new() };
+        let batch = EventBatch { index, at, stamp, entry_source, what, texts: OnceLock::new() };
         kept.events += batch.events();
         kept.batches.push_back(Arc::new(batch));
 
@@ -254,7 +263,7 @@ mod tests {
     fn a_reader_resumes_after_its_last_index() {
         let journal = Journal::new(10, 11);
         for index in [11, 14, 15, 20] {
-            journal.record(index, Instant::now(), index == 20, events(2));
+            journal.record(index, Instant::now(), None, index == 20, events(2));
         }
         assert_eq!(indexes(&journal, 10, 4), Ok(vec![11, 14]));
         assert_eq!(indexes(&journal, 14, 1), Ok(vec![15]), "one, however many events it has");
@@ -274,11 +283,12 @@ mod tests {
     fn the_oldest_events_are_evicted_at_the_limit() {
         let journal = Journal::new(0, 0);
         let per_batch = caps::JOURNAL_EVENTS_MAX / 4;
-        (1..=9).for_each(|index| journal.record(index, Instant::now(), true, events(per_batch)));
+        (1..=9)
+            .for_each(|index| journal.record(index, Instant::now(), None, true, events(per_batch)));
         assert_eq!(indexes(&journal, 5, usize::MAX), Ok(vec![6, 7, 8, 9]));
         assert_eq!(indexes(&journal, 4, usize::MAX), Err(JournalGap { first_index: 6 }));
 
-        journal.record(10, Instant::now(), true, events(caps::JOURNAL_EVENTS_MAX * 2));
+        journal.record(10, Instant::now(), None, true, events(caps::JOURNAL_EVENTS_MAX * 2));
         assert_eq!(indexes(&journal, 9, 1), Ok(vec![10]), "the newest is always there");
         assert_eq!(indexes(&journal, 8, 1), Err(JournalGap { first_index: 10 }));
     }
@@ -288,13 +298,13 @@ mod tests {
         let journal = Journal::new(0, 0);
         let earlier = Instant::now();
         let later = earlier + Duration::from_secs(1);
-        journal.record(1, later, false, events(1));
-        journal.record(2, earlier, false, events(1));
+        journal.record(1, later, None, false, events(1));
+        journal.record(2, earlier, None, false, events(1));
         assert_eq!(journal.after(1, 1).unwrap()[0].at, later);
         journal.restart(50);
         assert_eq!(indexes(&journal, 1, 1), Err(JournalGap { first_index: 51 }));
         assert_eq!(indexes(&journal, 50, 1), Ok(vec![]));
-        journal.record(51, earlier, false, JournalEntry::NewLeader { leader: 3, term: 7 });
+        journal.record(51, earlier, None, false, JournalEntry::NewLeader { leader: 3, term: 7 });
         assert_eq!(indexes(&journal, 50, 1), Ok(vec![51]));
     }
 }

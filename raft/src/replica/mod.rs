@@ -175,7 +175,7 @@ impl Replica {
         if !applied.events.is_empty() {
             let made = self.made_at(batch.stamp);
             let what = JournalEntry::Events(applied.events);
-            self.journal.record(id.index, made, id.node == self.node, what);
+            self.journal.record(id.index, made, Some(batch.stamp), id.node == self.node, what);
         }
         self.advanced.notify_waiters();
 
@@ -201,7 +201,7 @@ impl Replica {
 
         if before.is_none_or(|before| (before.term, before.node) != (id.term, id.node)) {
             let what = JournalEntry::NewLeader { leader: id.node, term: id.term };
-            self.journal.record(id.index, Instant::now(), id.node == self.node, what);
+            self.journal.record(id.index, Instant::now(), None, id.node == self.node, what);
         }
         self.advanced.notify_waiters();
     }

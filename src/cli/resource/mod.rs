@@ -72,7 +72,7 @@ async fn fetch(client: &Client, name: &str) -> Result<ResourceDetail, Failed> {
     client.resource_as(name).await.map_err(failed)?.ok_or_else(|| not_found(name))
 }
 
-fn not_found(name: &str) -> Failed {
+pub(super) fn not_found(name: &str) -> Failed {
     let text =
         format!("resource {name} not found. Run `ratequeue resource list` to see all resources.");
     Failed::new(Exit::Refused, text)

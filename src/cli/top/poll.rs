@@ -58,7 +58,6 @@ pub struct Detail {
 
 /// The result of a poll.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "a few are sent each second")]
 pub enum Update {
     Overview(Result<Overview, ClientError>),
     Inventory(Result<Inventory, ClientError>),

@@ -20,11 +20,12 @@ use crate::http::money::is_money;
 use crate::http::problem::Failure;
 use crate::http::response::json_response;
 use crate::service::{ResourceStatus, SeriesQuery, SeriesReport, Service, warnings, wire_pause};
-use crate::telemetry::stats::series::{COARSE_S, COARSE_STEP_S, FINE_S};
-use crate::telemetry::stats::{RangeQuery, SortBy, ratio};
+use crate::telemetry::stats::{RangeQuery, SortBy, Tier, ratio};
 
 /// Maximum number of buckets in a response over all resources, which is several MiB of JSON.
-const BUCKETS_MAX: usize = 250_000;
+const BUCKETS_MAX: u64 = 250_000;
+/// The ranges beyond six hours, with their days.
+const LONG_RANGES: [(&str, u64); 3] = [("24h", 1), ("7d", 7), ("30d", 30)];
 /// A quota may differ from the provider's limit by a tenth of it without a warning.
 const QUOTA_TOLERANCE_DIVISOR: u64 = 10;
 const NO_FEEDBACK: &str = "The pace keeps rising, because the resource has no quotas and no client has \
@@ -164,8 +165,8 @@ fn wire_head(head: &core::QueueHead, group: &str) -> QueueHead {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct SeriesParams {
-    /// The time range, from `1m` to `6h`, such as `90s`. Buckets are 1 s long up to `15m` and 10 s
-    /// beyond. Defaults to `15m`.
+    /// The time range: `1m` to `6h`, such as `90s`, or `24h`, `7d` or `30d`. Buckets are 1 s long up
+    /// to `15m`, 10 s up to `6h`, 5 minutes for `24h`, and an hour beyond. Defaults to `15m`.
     range: Option<String>,
     /// Up to 100 comma-separated resource names. Defaults to the first ones in `sort` order.
     resource: Option<String>,
@@ -174,7 +175,7 @@ pub struct SeriesParams {
     /// Maximum number of resources. Defaults to 100.
     limit: Option<u64>,
     /// The sort order: `queue_depth` (default), `held`, `granted`, `rejected`, `utilization` or
-    /// `name`.
+    /// `name`. Up to `6h` it uses the present values, and beyond that the peak or sum of the range.
     sort: Option<String>,
     /// Returns only buckets that end after this Unix time in milliseconds.
     after_ms: Option<u64>,
@@ -195,20 +196,19 @@ pub async fn series(
 ) -> Result<Response, Failure> {
     let request = request.into_context();
     let range_s = range_s(params.range.as_deref().unwrap_or("15m"))?;
-    let coarse = range_s > FINE_S;
-    let step_s = if coarse { COARSE_STEP_S } else { 1 };
+    let tier = Tier::covering(range_s);
     let range = RangeQuery {
         names: resource_names(params.resource.as_deref())?,
         readable: request.caller.readable(),
         sort: sort_by(params.sort.as_deref().unwrap_or("queue_depth"))?,
         max: page_items(params.limit)?,
-        coarse,
-        buckets: usize::try_from(range_s.div_ceil(step_s)).unwrap_or(usize::MAX),
+        tier,
+        buckets: range_s.div_ceil(tier.step_s),
     };
     let resources = if range.names.is_empty() { range.max } else { range.names.len() };
-    let new = params.after_ms.map(|after_ms| service.buckets_after(after_ms, coarse));
+    let new = params.after_ms.map(|after_ms| service.buckets_after(after_ms, tier));
     let buckets = new.map_or(range.buckets, |new| new.min(range.buckets));
-    if resources.saturating_mul(buckets) > BUCKETS_MAX {
+    if buckets.saturating_mul(resources as u64) > BUCKETS_MAX {
         let most = BUCKETS_MAX / buckets.max(1);
         return Err(Failure::bad_request(format!(
             "limit must be at most {most} for this range. Request fewer resources or a shorter range."
@@ -228,7 +228,11 @@ fn wire_series(SeriesReport { mut series, heads }: SeriesReport) -> SeriesDetail
 
 /// Parses a range into seconds.
 fn range_s(text: &str) -> Result<u64, Failure> {
-    let bad = || Failure::bad_request("range must be 1m to 6h, such as 90s, 15m or 6h.");
+    let bad =
+        || Failure::bad_request("range must be 1m to 6h (such as 90s or 15m), 24h, 7d or 30d.");
+    if let Some((_, days)) = LONG_RANGES.iter().find(|(name, _)| *name == text) {
+        return Ok(days * 86_400);
+    }
     let (number, factor) = match text.split_at_checked(text.len().saturating_sub(1)) {
         Some((number, "s")) => (number, 1),
         Some((number, "m")) => (number, 60),
@@ -236,7 +240,7 @@ fn range_s(text: &str) -> Result<u64, Failure> {
         Some(_) | None => return Err(bad()),
     };
     let seconds = number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor));
-    seconds.filter(|seconds| (60..=COARSE_S).contains(seconds)).ok_or_else(bad)
+    seconds.filter(|seconds| (60..=Tier::TEN_SECONDS.retention_s).contains(seconds)).ok_or_else(bad)
 }
 
 fn sort_by(text: &str) -> Result<SortBy, Failure> {
@@ -312,10 +316,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_a_minute_to_six_hours() {
+    fn ranges_are_a_minute_to_six_hours_or_one_of_three_long_ones() {
         let of = |text: &str| range_s(text).ok();
         assert_eq!([of("1m"), of("90s"), of("6h")], [Some(60), Some(90), Some(21_600)]);
-        for bad in ["", "m", "59s", "7h", "1d", "-1m", "99999999999999999999h", "1é"] {
+        assert_eq!([of("24h"), of("30d")], [Some(86_400), Some(2_592_000)]);
+        for bad in ["", "31d", "m", "59s", "7h", "1d", "-1m", "99999999999999999999h", "1é"] {
             assert_eq!(of(bad), None, "{bad}");
         }
     }

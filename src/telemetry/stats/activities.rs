@@ -8,9 +8,10 @@ use ratequeue_limiter::{
 };
 
 use super::activity::{Activity, Counts, RECENT_S, Tally};
+use super::history::History;
+use super::lag::Lag;
 use super::lanes::GrantedIn;
 use super::pinned::Pinned;
-use super::series::Series;
 use super::usage::Used;
 use crate::telemetry::fast::FastCounts;
 
@@ -19,8 +20,6 @@ pub(super) const RESOURCES_MAX: usize = 10_000;
 /// Maximum number of resources per group with their own metric series, and likewise of templates.
 /// The others are summed into one.
 pub const LISTED_MAX: usize = 1_000;
-/// Maximum number of resources per group with time series.
-pub(super) const SERIES_MAX: usize = 1_000;
 /// A resource must be this many times busier to displace a listed one, so that series do not flap.
 pub const LISTED_FACTOR: u64 = 2;
 
@@ -39,11 +38,16 @@ pub(super) struct Activities {
     pub(super) gaps: u64,
     /// Leader changes since the node started.
     pub(super) leader_changes: u64,
-    /// The series of the busiest resources, at most [`SERIES_MAX`].
-    pub(super) series: BTreeMap<ResourceName, Series>,
+    pub(super) history: History,
+    pub(super) lag: Lag,
+    /// The seconds before this one lack events, and are not sampled.
+    pub(super) gap_until: u64,
+    /// The second in which sampling last started or resumed.
+    pub(super) skipped_until: u64,
+    /// The second in which the history was last maintained.
+    maintained_s: u64,
     /// The sum over all resources.
     total: Activity,
-    pub(super) total_series: Series,
     /// Some resource may have recent activity.
     pub(super) has_recent: bool,
     /// The second of the last cleanup.
@@ -74,7 +78,7 @@ impl Activities {
         if self.by_resource.remove(name).is_some_and(|activity| activity.listed) {
             self.listed = self.listed.saturating_sub(1);
         }
-        self.series.remove(name);
+        self.history.retire(name);
     }
 
     /// Counts an event of a tracked resource. `is_counted` also updates the exported counters.
@@ -185,8 +189,8 @@ impl Activities {
     }
 
     /// Starts tracking a resource. `template` is the `match` of its template if it is an instance.
-    /// Eviction removes half of the resources at once, so it is rare. It spares the listed ones, so
-    /// that a stream of new instances does not reset their counters.
+    /// Eviction removes half of the resources at once, so it is rare. It spares those that are listed
+    /// or have time series, so that a stream of new instances does not reset their counters.
     pub(super) fn add(&mut self, name: &ResourceName, template: Option<&NamePattern>, second: u64) {
         let template = template.filter(|_| !self.pinned.contains(name));
         if let Some(pattern) = template.filter(|_| self.templates.len() < LISTED_MAX) {
@@ -200,12 +204,15 @@ impl Activities {
                 self.listed = self.listed.saturating_sub(usize::from(activity.listed));
                 activity.listed = template.is_none() && self.listed < LISTED_MAX;
                 self.listed += usize::from(activity.listed);
+                self.history.admit(name, template);
             }
             return;
         }
         if let Some(cut) = self.cut(RESOURCES_MAX, RESOURCES_MAX / 2, second, |_| true) {
             self.by_resource.retain(|name, activity| {
-                activity.listed || is_before(name, activity, second, &cut)
+                activity.listed
+                    || self.history.contains(name)
+                    || is_before(name, activity, second, &cut)
             });
         }
         let listed = template.is_none() && self.listed < LISTED_MAX;
@@ -213,42 +220,30 @@ impl Activities {
         activity.template = template.cloned();
         self.listed += usize::from(activity.listed);
         self.by_resource.insert(name.clone(), activity);
-        if self.series.len() < SERIES_MAX {
-            self.series.insert(name.clone(), Series::default());
+        self.history.admit(name, template);
+    }
+
+    /// Expires old buckets and reassigns the time series, at most once per window. `start_s` is the
+    /// Unix time of second 0.
+    pub(super) fn maintain_history(&mut self, second: u64, start_s: u64) {
+        if second >= self.maintained_s + RECENT_S {
+            self.maintained_s = second;
+            self.history.expire(start_s + second);
+            self.history.reassign(&self.by_resource, second);
         }
     }
 
-    /// Reassigns the time series to the busiest resources.
-    pub(super) fn follow_busiest(&mut self, second: u64) {
-        // There is no cutoff when all resources fit.
-        let cut = self.cut(SERIES_MAX + 1, SERIES_MAX, second, |_| true);
-        for (name, activity) in &self.by_resource {
-            if cut.as_ref().is_none_or(|cut| is_before(name, activity, second, cut)) {
-                self.series.entry(name.clone()).or_default();
-            } else {
-                self.series.remove(name);
-            }
-        }
-        let by_resource = &self.by_resource;
-        self.series.retain(|name, _| by_resource.contains_key(name));
-    }
-
-    /// Adds a finished second to the series of a resource.
-    pub(super) fn sample(&mut self, name: &ResourceName, second: u64, usage: &ResourceUsage) {
-        let Some(series) = self.series.get_mut(name) else { return };
-        let activity = self.by_resource.get(name);
-        series.add(second, usage, activity.and_then(|activity| activity.of_second(second)));
-    }
-
-    /// Adds a finished second to the total series.
-    pub(super) fn sample_total(&mut self, second: u64) {
-        let mut usage = ResourceUsage::default();
-        for series in self.series.values() {
-            let Some(bucket) = series.fine.buckets.back() else { continue };
-            usage.queue_depth += u64::from(bucket.queue_depth).saturating_sub(series.duplicates);
-            usage.held += u64::from(bucket.held);
-        }
-        self.total_series.add(second, &usage, self.total.of_second(second));
+    /// Adds a finished second to the series of a resource, or without a name to the total.
+    pub(super) fn sample(
+        &mut self,
+        name: Option<&ResourceName>,
+        second: u64,
+        start_s: u64,
+        usage: &ResourceUsage,
+    ) {
+        let activity = name.map_or(Some(&self.total), |name| self.by_resource.get(name));
+        let happened = activity.and_then(|activity| activity.of_second(second));
+        self.history.add(name, start_s + second, usage, happened);
     }
 
     /// Chooses up to `max` resources for the metrics, and returns their counters.
@@ -415,16 +410,6 @@ mod tests {
     }
 
     #[test]
-    fn untracked_resources_get_series_when_others_are_deleted() {
-        let mut activities = Activities::default();
-        let names: Vec<_> = (0..SERIES_MAX + 500).map(|n| name(&format!("n{n:04}"))).collect();
-        names.iter().for_each(|name| activities.add(name, None, 0));
-        names.iter().take(600).for_each(|name| activities.remove(name));
-        activities.follow_busiest(0);
-        assert!(activities.series.keys().eq(&names[600..]));
-    }
-
-    #[test]
     fn instances_count_under_their_template_and_displace_no_listed_resource() {
         let (mut activities, users) = (Activities::default(), NamePattern::new("a*").unwrap());
         activities.add(&name("quiet"), None, 0);
@@ -440,10 +425,9 @@ mod tests {
     }
 
     #[test]
-    fn an_instance_keeps_its_history_when_it_becomes_an_override() {
+    fn an_instance_keeps_its_activity_when_it_becomes_an_override() {
         let (mut activities, tenant) = (Activities::default(), name("tenant:a"));
         activities.add(&tenant, Some(&NamePattern::new("tenant:*").unwrap()), 0);
-        activities.sample(&tenant, 0, &ResourceUsage::default());
         activities.busy(&tenant, 0);
         activities.count(&tenant, 0, true, |counts| counts.granted += 1);
         activities.add(&tenant, None, 1);
@@ -452,7 +436,6 @@ mod tests {
         assert!(activity.listed && activity.busy.at(1) > 0);
         assert_eq!(activity.of_second(0).unwrap().counts.granted, 1);
         assert_eq!(activity.exported.counts.granted, 0, "the template has exported that grant");
-        assert_eq!(activities.series[&tenant].fine.buckets.len(), 1);
     }
 
     #[test]

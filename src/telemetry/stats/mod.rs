@@ -5,11 +5,12 @@ mod activities;
 mod activity;
 mod corrected;
 mod histogram;
+mod history;
+mod lag;
 mod lanes;
 mod over_budget;
 mod pinned;
-mod ranges;
-pub mod series;
+mod sampler;
 mod usage;
 mod windows;
 
@@ -26,6 +27,7 @@ use ratequeue_limiter::{
 use ratequeue_raft::{
     AtomicHistogram, EntrySource, EventBatch, EventsError, Group, HistogramCounts, JournalEntry,
 };
+use tokio::sync::Notify;
 
 use crate::telemetry::fast::FastCounters;
 use activities::Activities;
@@ -33,12 +35,12 @@ pub use activities::{LISTED_FACTOR, LISTED_MAX};
 use activity::RECENT_S;
 pub use activity::{Counts, Recent, Tally, ratio, shown};
 pub use corrected::Units;
+pub use history::{HistorySaver, RangeQuery, SortBy, Tier};
+use lag::Arrival;
 use lanes::GrantedIn;
 pub use lanes::Grants;
 use over_budget::Rejecting;
 pub use pinned::{Pinned, TooManyPinned};
-
-pub use ranges::{RangeQuery, SortBy};
 
 /// Number of resources that are read under one lock of the state.
 pub const CHUNK: usize = 64;
@@ -67,17 +69,17 @@ const EVENTS_AT_ONCE: usize = 1_024;
 /// Interval at which a follower counts events. Waking up costs more than counting many, and a
 /// follower exports no counters.
 const COUNTED_EVERY: Duration = Duration::from_millis(50);
-/// Delay before a finished second is sampled, so that its events have been counted.
-const SAMPLED_AFTER: Duration = Duration::from_millis(250);
 /// Idle time after which no activity is recent any more.
 const QUIET: Duration = Duration::from_secs(RECENT_S + 1);
 
 /// The statistics of a node.
 #[derive(Debug)]
 pub struct Stats {
+    created: Instant,
+    /// The start of the Unix second in which the node started.
     start: Instant,
-    /// `start` in Unix milliseconds. The wall clock is read once, so bucket times never shift.
-    start_ms: u64,
+    /// `start` in Unix seconds. The wall clock is read once, so bucket times never shift.
+    start_s: u64,
     /// By group.
     activities: Mutex<BTreeMap<String, Activities>>,
     pinned: Pinned,
@@ -85,12 +87,10 @@ pub struct Stats {
     waits: AtomicHistogram,
     /// The first second that has not been sampled.
     sampled: AtomicU64,
-}
-
-/// Reads the wall clock in Unix milliseconds, for display only.
-fn unix_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+    /// Keeps the last sample of a shutdown apart from a periodic one.
+    sampling: Mutex<()>,
+    /// Notified when the node may be behind in a group.
+    fell_behind: Notify,
 }
 
 /// Reads the definitions of the resources that granted or ended a lease in a named lane. Without
@@ -111,13 +111,18 @@ fn specs_of_lanes(group: &Group, events: &[Event]) -> BTreeMap<ResourceName, Arc
 
 impl Stats {
     pub fn new(pinned: Pinned) -> Self {
+        let (now, unix) =
+            (Instant::now(), SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
         Self {
-            start: Instant::now(),
-            start_ms: unix_ms(),
+            created: now,
+            start: now.checked_sub(Duration::new(0, unix.subsec_nanos())).unwrap_or(now),
+            start_s: unix.as_secs(),
             activities: Mutex::default(),
             pinned,
             waits: AtomicHistogram::new(WAITS_US),
             sampled: AtomicU64::new(0),
+            sampling: Mutex::default(),
+            fell_behind: Notify::new(),
         }
     }
 
@@ -137,55 +142,27 @@ impl Stats {
 
             match read {
                 Ok(batches) => {
-                    batches.iter().for_each(|batch| self.take(group, batch));
+                    if self.is_stalled() {
+                        self.of(name, |activities| activities.lag.fall_behind());
+                    }
+                    let now = Instant::now();
+                    batches.iter().for_each(|batch| self.take(group, batch, now));
                     if events.is_at_end() && !group.is_leader() {
                         tokio::time::sleep(COUNTED_EVERY).await;
                     }
                 }
-                Err(EventsError::Gap(_)) => self.of(name, |activities| activities.gaps += 1),
+                Err(EventsError::Gap(_)) => self.of(name, |activities| {
+                    activities.gaps += 1;
+                    activities.gap_until = self.second() + 1;
+                }),
                 Err(EventsError::Ended) => return,
             }
         }
     }
 
-    /// Samples the usage of these groups' resources every second.
-    pub async fn sample(&self, groups: [&Group; 2]) {
-        loop {
-            let sampled = self.sampled.load(Ordering::Relaxed);
-            let due = self.start + Duration::from_secs(sampled + 1) + SAMPLED_AFTER;
-            tokio::time::sleep_until(due.into()).await;
-            for group in groups {
-                self.sample_group(group, sampled);
-            }
-            self.sampled.store(sampled + 1, Ordering::Relaxed);
-        }
-    }
-
-    fn sample_group(&self, group: &Group, second: u64) {
-        let names: Vec<ResourceName> = self.of(group.name(), |activities| {
-            if second.is_multiple_of(RECENT_S) {
-                activities.follow_busiest(second);
-            }
-            activities.series.keys().cloned().collect()
-        });
-
-        for chunk in names.chunks(CHUNK) {
-            let usages: Vec<_> = group
-                .read_now(|state, now| chunk.iter().map(|name| state.usage(name, now)).collect());
-            let now_ms = self.ms_of(Instant::now());
-            self.of(group.name(), |activities| {
-                for (name, usage) in chunk.iter().zip(usages) {
-                    match usage {
-                        Some(mut usage) => {
-                            activities.complete(name, &mut usage.limits, now_ms);
-                            activities.sample(name, second, &usage);
-                        }
-                        None => activities.remove(name),
-                    }
-                }
-            });
-        }
-        self.of(group.name(), |activities| activities.sample_total(second));
+    /// Returns the end of the last sampled second in Unix seconds.
+    pub fn sampled_s(&self) -> u64 {
+        self.start_s + self.sampled.load(Ordering::Relaxed)
     }
 
     /// Returns the whole seconds since the start.
@@ -213,7 +190,8 @@ impl Stats {
         act(groups.entry(group.to_owned()).or_insert_with(begin))
     }
 
-    fn take(&self, group: &Group, batch: &EventBatch) {
+    fn take(&self, group: &Group, batch: &EventBatch, now: Instant) {
+        let arrival = self.of(group.name(), |activities| activities.lag.observe(batch, now));
         let JournalEntry::Events(events) = &batch.what else {
             let is_new = batch.entry_source != EntrySource::Replay;
             return self
@@ -227,18 +205,24 @@ impl Stats {
             EntrySource::Leader => true,
         };
 
+        if let Arrival::Late(decided) = arrival {
+            return self.take_late(group, events, decided);
+        }
+
         // An event that arrives after its second was sampled counts in the next one.
         let second = self.second_of(batch.at).max(self.sampled.load(Ordering::Relaxed));
         let (specs, at_ms) = (specs_of_lanes(group, events), self.ms_of(batch.at));
         let rejecting = over_budget::rejecting(group, events);
         self.of(group.name(), |activities| {
+            if self.second_of(batch.at) < activities.skipped_until {
+                activities.gap_until = activities.gap_until.max(second + 1);
+            }
             for Rejecting { budget, template, requests } in &rejecting {
                 let add = |counts: &mut Counts| counts.rejected_as_budget += requests;
                 activities.add(budget, template.as_ref(), second);
                 activities.count(budget, second, is_counted, add);
                 activities.busy(budget, second);
             }
-            let is_listed = |event: &&Event| !event.resource.is_template() && !event.is_of_copy();
             for event in events.iter().filter(is_listed) {
                 self.count(activities, event, second, is_counted);
                 activities.count_buckets(&event.resource, &event.buckets, at_ms);
@@ -258,6 +242,25 @@ impl Stats {
             activities.has_recent = true;
             activities.prune(second);
         });
+    }
+
+    /// Tracks the resources of events that were decided earlier, and leaves a gap for their counts.
+    fn take_late(&self, group: &Group, events: &[Event], decided: Option<Instant>) {
+        let second = self.second();
+        self.of(group.name(), |activities| {
+            for event in events.iter().filter(is_listed) {
+                if matches!(event.kind, EventKind::Deleted) {
+                    activities.remove(&event.resource);
+                } else if starts_tracking(&event.kind) {
+                    activities.add(&event.resource, event.pattern.as_ref(), second);
+                    activities.gap_until = second + 1;
+                }
+                if let Some(decided) = decided {
+                    activities.count_buckets(&event.resource, &event.buckets, self.ms_of(decided));
+                }
+            }
+        });
+        self.fell_behind.notify_waiters();
     }
 
     #[expect(clippy::too_many_lines, reason = "one arm for each kind of event")]
@@ -353,7 +356,7 @@ impl Stats {
     }
 
     pub fn uptime(&self) -> Duration {
-        self.start.elapsed()
+        self.created.elapsed()
     }
 
     /// Returns the last 10 s of a resource.
@@ -416,6 +419,11 @@ impl Stats {
     pub fn waits(&self) -> HistogramCounts {
         self.waits.counts()
     }
+}
+
+/// Templates and regional copies have no statistics.
+fn is_listed(event: &&Event) -> bool {
+    !event.resource.is_template() && !event.is_of_copy()
 }
 
 /// Returns the usage of a lease that has ended, if daily usage would count it.

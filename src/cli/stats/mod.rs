@@ -1,5 +1,7 @@
 //! `ratequeue stats`.
 
+mod range;
+
 use std::collections::BTreeMap;
 
 use clap::Args;
@@ -33,6 +35,9 @@ pub struct Stats {
     names: Vec<String>,
     #[command(flatten)]
     filter: resource::Filter,
+    /// Show the totals and peaks of a past range instead: 1m to 6h, 24h, 7d or 30d
+    #[arg(long, value_name = "RANGE")]
+    range: Option<String>,
     /// Print a JSON object keyed by resource name
     #[arg(long)]
     json: bool,
@@ -55,6 +60,12 @@ impl Stats {
         } else {
             (self.names.clone(), None)
         };
+
+        if let Some(range) = &self.range {
+            let failures = range::show(&client, &names, range, self.json).await?;
+            missing.map_or(Ok(()), Err)?;
+            return failures.sum_up(names.len(), "shown");
+        }
 
         let requests = futures::stream::iter(&names)
             .map(async |name| (name, client.stats_as::<StatsDetail>(name).await));

@@ -1,0 +1,126 @@
+//! Adds each finished second to the time series, unless the node has missed a part of it.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use ratequeue_limiter::ResourceUsage;
+use ratequeue_raft::Group;
+
+use super::{CHUNK, Stats};
+
+/// Delay before a finished second is sampled, so that its events have been counted.
+const SAMPLED_AFTER: Duration = Duration::from_millis(250);
+/// Maximum number of finished seconds that are sampled late. A longer stall is a gap.
+const OVERDUE_MAX_S: u64 = 3;
+/// The pause after a failed read barrier.
+const BARRIER_PAUSE: Duration = Duration::from_millis(50);
+
+/// Returns true if the groups decide nothing while this node is down.
+fn is_alone(groups: [&Group; 2]) -> bool {
+    groups.iter().all(|group| group.addresses().len() == 1)
+}
+
+impl Stats {
+    /// Samples the usage of these groups' resources every second. Runs forever.
+    pub async fn sample(&self, groups @ [region, global]: [&Group; 2]) {
+        self.skip_to_now(groups);
+        if !is_alone(groups) {
+            for group in groups.into_iter().filter(|group| !group.is_new()) {
+                self.of(group.name(), |activities| activities.gap_until = self.second() + 1);
+            }
+        }
+        let sampling = async {
+            loop {
+                let next = self.sampled.load(Ordering::Relaxed) + 1;
+                let due = self.start + Duration::from_secs(next) + SAMPLED_AFTER;
+                tokio::time::sleep_until(due.into()).await;
+                self.sample_until(groups, next);
+            }
+        };
+        tokio::join!(sampling, self.catch_up(region), self.catch_up(global));
+    }
+
+    /// Samples the unfinished second of a node that has stopped serving, if no other node can add to it.
+    pub fn sample_rest(&self, groups: [&Group; 2]) {
+        if is_alone(groups) {
+            self.sample_until(groups, self.second() + 1);
+        }
+    }
+
+    /// Returns true if the process has not run for several seconds.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.second() > self.sampled.load(Ordering::Relaxed) + OVERDUE_MAX_S
+    }
+
+    /// Finds out when a node that is behind has caught up. Runs forever.
+    async fn catch_up(&self, group: &Group) {
+        loop {
+            let fell_behind = self.fell_behind.notified();
+            if !self.of(group.name(), |activities| activities.lag.is_behind()) {
+                fell_behind.await;
+            } else if group.read_barrier().await.is_ok() {
+                let applied = group.applied_index().unwrap_or_default();
+                self.of(group.name(), |activities| activities.lag.catch_up(applied));
+            } else {
+                tokio::time::sleep(BARRIER_PAUSE).await;
+            }
+        }
+    }
+
+    fn skip_to_now(&self, groups: [&Group; 2]) {
+        let second = self.second();
+        for group in groups {
+            self.of(group.name(), |activities| {
+                activities.skipped_until = second;
+                activities.lag.fall_behind();
+                activities.maintain_history(second, self.start_s);
+            });
+        }
+        self.sampled.store(second, Ordering::Relaxed);
+        self.fell_behind.notify_waiters();
+    }
+
+    fn sample_until(&self, groups: [&Group; 2], end: u64) {
+        let _sampling = self.sampling.lock();
+        if self.is_stalled() {
+            self.skip_to_now(groups);
+        }
+        for second in self.sampled.load(Ordering::Relaxed)..end {
+            groups.iter().for_each(|group| self.sample_group(group, second));
+            self.sampled.store(second + 1, Ordering::Relaxed);
+        }
+    }
+
+    fn sample_group(&self, group: &Group, second: u64) {
+        let has_leader = group.leader().is_some();
+        let names = self.of(group.name(), |activities| {
+            activities.maintain_history(second, self.start_s);
+            if !has_leader {
+                activities.lag.fall_behind();
+            }
+            let is_gap = activities.lag.is_behind() || second < activities.gap_until;
+            (!is_gap).then(|| activities.history.names())
+        });
+        let Some(names) = names else { return self.fell_behind.notify_waiters() };
+
+        let mut total = ResourceUsage::default();
+        for chunk in names.chunks(CHUNK) {
+            let usages: Vec<_> = group
+                .read_now(|state, now| chunk.iter().map(|name| state.usage(name, now)).collect());
+            let now_ms = self.ms_of(Instant::now());
+            self.of(group.name(), |activities| {
+                for (name, usage) in chunk.iter().zip(usages) {
+                    let Some(mut usage) = usage else {
+                        activities.remove(name);
+                        continue;
+                    };
+                    total.queue_depth += usage.queue_depth.saturating_sub(usage.queue_duplicates);
+                    total.held += usage.held;
+                    activities.complete(name, &mut usage.limits, now_ms);
+                    activities.sample(Some(name), second, self.start_s, &usage);
+                }
+            });
+        }
+        self.of(group.name(), |activities| activities.sample(None, second, self.start_s, &total));
+    }
+}
