@@ -33,6 +33,7 @@ mod fast;
 mod forward;
 #[path = "../harness/mod.rs"]
 mod harness;
+mod history;
 mod idle;
 mod keys;
 mod level;

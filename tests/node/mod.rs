@@ -5,6 +5,7 @@ mod bounds;
 mod configs;
 mod demo;
 mod floods;
+mod history;
 mod monitoring;
 mod names;
 mod secrets;

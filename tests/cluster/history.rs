@@ -1,0 +1,105 @@
+//! Each node's time series agree with the clients after a rolling restart under steady load.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use ratequeue_api::detail::SeriesDetail;
+use rustix::process::Signal;
+
+use crate::cluster::Cluster;
+use crate::harness::eventually;
+use crate::load::{Limits, Load};
+use crate::machine_lock::MachineLock;
+
+/// At most 100 grants a second.
+const LIMITS: Limits = Limits { slots: 10, rate: 5, window: Duration::from_millis(50) };
+
+/// The Unix seconds in which a grant may have been decided.
+type Span = RangeInclusive<u64>;
+
+fn unix_s(at: Instant) -> u64 {
+    (UNIX_EPOCH.elapsed().unwrap() - at.elapsed()).as_secs()
+}
+
+/// Returns the values of a row by the Unix second in which their bucket starts.
+fn points(all: &SeriesDetail, row: &[Option<u32>]) -> BTreeMap<u64, usize> {
+    let starts = (1..).map(|age| (all.end_ms - age * all.step_ms) / 1_000);
+    row.iter().rev().zip(starts).filter_map(|(value, at)| Some((at, (*value)? as usize))).collect()
+}
+
+/// Compares a node's series with the grants, and returns its recorded seconds.
+async fn assert_agrees(cluster: &Cluster, id: u64, grants: &[Span]) -> Vec<u64> {
+    let end_s = grants.iter().map(|span| span.end() + 1).max().unwrap();
+    let read = async |range: &str| -> SeriesDetail {
+        let body = cluster.at(id).get(&format!("/v1/stats?range={range}")).await.body;
+        serde_json::from_value(body).unwrap()
+    };
+    let (fine, day) = eventually("both ranges include the last grant", || async {
+        let (fine, day) = (read("15m").await, read("24h").await);
+        (fine.end_ms >= end_s * 1_000 && fine.sampled_ms == day.sampled_ms).then_some((fine, day))
+    })
+    .await;
+
+    for all in [&fine, &day] {
+        for (start, granted) in points(all, &all.resources["work"].granted) {
+            // A follower may count a grant up to a second late.
+            let overlaps = |span: &&Span| {
+                span.end() + 1 >= start && *span.start() < start + all.step_ms / 1_000
+            };
+            let decided = grants.iter().filter(overlaps).count();
+            assert!(granted <= decided, "node {id} shows {granted} of {decided} at {start}");
+        }
+    }
+
+    let seconds = points(&fine, &fine.resources["work"].granted);
+    let sum = |row: &[Option<u32>]| points(&day, row).values().sum::<usize>();
+    let (granted, recorded) =
+        (sum(&day.resources["work"].granted), sum(&day.resources["work"].recorded_s));
+    // The node may have been sampling the next second.
+    assert!((seconds.len()..=seconds.len() + 1).contains(&recorded), "{recorded} s: {seconds:?}");
+    let is_recorded = |second| seconds.contains_key(&second);
+    let least = grants.iter().filter(|&span| span.clone().all(is_recorded)).count();
+    let most = grants.iter().filter(|&span| span.clone().any(is_recorded)).count();
+    println!("node {id}: {granted} grants; the clients count {least} to {most}; {seconds:?}");
+    assert!((least * 98..=most * 102).contains(&(granted * 100)));
+    seconds.into_keys().collect()
+}
+
+#[tokio::test]
+async fn a_rolling_restart_and_a_suspension_leave_gaps_but_no_spike() {
+    let _machine = MachineLock::shared();
+    let mut cluster = Cluster::formed(3).await;
+    cluster.at(1).create("work", LIMITS.json()).await;
+    let load = Load::start(&cluster.urls([1, 2, 3]), "work", 2);
+    load.wait_for_grants(300).await;
+    let mut stopped_s = Vec::new();
+    for id in 1..=3 {
+        cluster.node_mut(id).stop().await;
+        stopped_s.push(unix_s(Instant::now()));
+        load.wait_for_grants(if id == 1 { 300 } else { 20 }).await;
+        cluster.node_mut(id).start().await;
+        cluster.node(id).ready().await;
+        load.wait_for_grants(100).await;
+    }
+    let restarts = load.stop().await;
+
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let load = Load::start(&cluster.urls([leader]), "work", 2);
+    cluster.node(follower).suspend();
+    load.wait_for_grants(300).await;
+    cluster.node(follower).signal(Signal::CONT);
+    let resumed_s = unix_s(Instant::now());
+    load.wait_for_grants(300).await;
+
+    let history = load.stop().await.merge(restarts);
+    history.assert_no_failures();
+    let grants: Vec<_> =
+        history.grants.iter().map(|it| unix_s(it.sent)..=unix_s(it.received)).collect();
+    for (id, stopped_s) in (1..=3).zip(stopped_s) {
+        let seconds = assert_agrees(&cluster, id, &grants).await;
+        assert!(seconds[0] < stopped_s, "node {id} has lost its earlier history");
+        assert!(!seconds.contains(&stopped_s), "node {id} has no gap");
+        assert!(seconds.last() > Some(&resumed_s), "node {id} has stopped recording");
+    }
+}
