@@ -347,6 +347,9 @@ bench-etcd: release-build ## Compare with etcd, and measure failover and idle co
 bench-copies: release-build ## Compare a regional budget with regional copies in three regions (needs root, about ten minutes)
 	scripts/bench/regional_copies.py --binary target/release/ratequeue $(if $(TENANTS),--tenants $(TENANTS))
 
+bench-history: release-build ## Measure the disk, memory and chart times of 1,000 busy resources over 30 days
+	scripts/bench/time_series.py --binary target/release/ratequeue -- $(CARGO) test --locked -p ratequeue --lib --
+
 bench-full: ## Compare the binary of `make dist` with Redis and etcd (over half an hour)
 	scripts/setup.sh bench
 	program=$$(scripts/dist/program.sh) && scripts/bench/compare.py --binary "$$program" --etcd --rounds 5
