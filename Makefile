@@ -37,9 +37,9 @@ run: setup ## Build and start one node: HTTP=127.0.0.1:7600 DATA=ratequeue-data
 	@scripts/build.sh
 	@exec target/quick/ratequeue dev --http $(HTTP) --data $(DATA)
 
-demo: setup ## Build and start a temporary node with simulated tenants: HTTP=127.0.0.1:7600
+demo: setup ## Build and start three temporary regions with simulated tenants: HTTP=127.0.0.1:7600
 	@scripts/build.sh
-	@exec target/quick/ratequeue dev --demo --http $(HTTP)
+	@exec target/quick/ratequeue cluster demo --http $(HTTP)
 
 cluster: setup ## Build and start three local nodes: CONFIG=cluster-configs/one-region.toml
 	@scripts/local-cluster.sh $(CONFIG)

@@ -1,5 +1,5 @@
-//! `ratequeue dev --demo`: simulated tenants that share one token limit and each have a budget,
-//! through the ordinary client.
+//! The simulated tenants of `ratequeue dev --demo` and `ratequeue cluster demo`. They share token
+//! limits and each have a budget, through the ordinary client.
 
 use std::convert::Infallible;
 use std::fs::{self, DirBuilder};
@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use ratequeue_api::client::{Client, ClientError, Report};
 use ratequeue_api::{Load, ResourceDetail, Secret};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{REQUEST_TIMEOUT, failed};
@@ -20,7 +20,7 @@ use crate::exit::{Exit, Failed};
 const RESOURCE: &str = "demo/llm";
 const WAIT: Duration = Duration::from_secs(60);
 
-struct Tenant {
+pub struct Tenant {
     lane: &'static str,
     workers: usize,
     tokens: Range<u64>,
@@ -28,12 +28,12 @@ struct Tenant {
     idle_ms: Range<u64>,
 }
 
-/// Together they want more than the quota, so `batch` has a backlog.
-static TENANTS: [Tenant; 3] = [
-    Tenant { lane: "chat", workers: 4, tokens: 200..900, idle_ms: 500..4_000 },
-    Tenant { lane: "search", workers: 2, tokens: 100..400, idle_ms: 200..2_000 },
-    Tenant { lane: "batch", workers: 6, tokens: 1_000..3_000, idle_ms: 10..100 },
-];
+const CHAT: Tenant = Tenant { lane: "chat", workers: 4, tokens: 200..900, idle_ms: 500..4_000 };
+pub const SEARCH: Tenant =
+    Tenant { lane: "search", workers: 2, tokens: 100..400, idle_ms: 200..2_000 };
+const BATCH: Tenant = Tenant { lane: "batch", workers: 6, tokens: 1_000..3_000, idle_ms: 10..100 };
+/// Together they want more than a model's quota, so `batch` has a backlog.
+pub const TENANTS: [Tenant; 3] = [CHAT, SEARCH, BATCH];
 
 /// A new data directory, which is deleted when this value is dropped.
 #[derive(Debug)]
@@ -78,30 +78,43 @@ pub async fn run(url: &str, key: Option<Secret>, ca: Option<&Path>) -> Result<()
         client = client.with_ca(ca).map_err(failed)?;
     }
     // `batch` reaches this cap. It resets every minute, so no tenant is stopped for long.
-    let cap = json!({"kind": "rate", "period": "minute", "quota": 300_000, "cost": "spend"});
-    let tenants = json!({"match": "tenant:*", "limits": {"spend_per_minute": cap}});
+    let tenants =
+        json!({"match": "tenant:*", "limits": {"spend_per_minute": cap(300_000, "minute")}});
     client.put_template("tenants", &tenants).await.map_err(failed)?;
-    let definition = json!({
+    client.put_resource_as::<ResourceDetail>(RESOURCE, &model(120_000)).await.map_err(failed)?;
+    simulate(&client, RESOURCE, &TENANTS).await;
+    Ok(())
+}
+
+/// Returns a calendar limit on spend.
+pub fn cap(millionths: u64, period: &str) -> Value {
+    json!({"kind": "rate", "period": period, "quota": millionths, "cost": "spend"})
+}
+
+/// Returns the definition of a priced model that the tenants share by weight.
+pub fn model(tokens_per_minute: u64) -> Value {
+    json!({
         "limits": {
-            "tpm": {"kind": "rate", "algorithm": "token_bucket", "quota": 120_000, "window_ms": 60_000, "burst": 6_000},
+            "tpm": {"kind": "rate", "algorithm": "token_bucket", "quota": tokens_per_minute, "window_ms": 60_000, "burst": 6_000},
             "slots": {"kind": "concurrency", "quota": 8},
         },
         "lanes": {"chat": {"weight": 3}, "search": {"weight": 2}, "batch": {"weight": 1}},
         "budgets": ["tenant:{lane}"],
         "prices": {"input": 2_500_000, "output": 10_000_000},
         "usage_days": 35,
-    });
-    client.put_resource_as::<ResourceDetail>(RESOURCE, &definition).await.map_err(failed)?;
-
-    let workers = TENANTS.iter().flat_map(|tenant| (0..tenant.workers).map(move |_| tenant));
-    join_all(workers.map(|tenant| work(&client, tenant))).await;
-    Ok(())
+    })
 }
 
-async fn work(client: &Client, tenant: &Tenant) -> Infallible {
+/// Runs the tenants' workers on a resource until the future is dropped.
+pub async fn simulate(client: &Client, resource: &str, tenants: &[Tenant]) {
+    let workers = tenants.iter().flat_map(|tenant| (0..tenant.workers).map(move |_| tenant));
+    join_all(workers.map(|tenant| work(client, resource, tenant))).await;
+}
+
+async fn work(client: &Client, resource: &str, tenant: &Tenant) -> Infallible {
     loop {
         // The budget may be exhausted, or the user may have paused, changed or deleted the resource.
-        if let Err(error) = request(client, tenant).await {
+        if let Err(error) = request(client, resource, tenant).await {
             tracing::debug!(lane = tenant.lane, %error, "a simulated request failed");
             sleep(Duration::from_secs(1)).await;
         }
@@ -110,14 +123,14 @@ async fn work(client: &Client, tenant: &Tenant) -> Infallible {
 }
 
 /// Acquires an estimate, works for a millisecond for each token, and reports the usage.
-async fn request(client: &Client, tenant: &Tenant) -> Result<(), ClientError> {
+async fn request(client: &Client, resource: &str, tenant: &Tenant) -> Result<(), ClientError> {
     let estimate = rand::random_range(tenant.tokens.clone());
     let input = estimate / 2;
     let split = |total: u64| {
         Load::Map([("input".to_owned(), input), ("output".to_owned(), total - input)].into())
     };
     let lease =
-        client.request(RESOURCE).lane(tenant.lane).load(split(estimate)).wait(WAIT).hold().await?;
+        client.request(resource).lane(tenant.lane).load(split(estimate)).wait(WAIT).hold().await?;
     let used = rand::random_range(input..=estimate);
     sleep(Duration::from_millis(used)).await;
     lease.release_with(&Report::default().used(split(used))).await.map(drop)

@@ -1,16 +1,17 @@
-//! `ratequeue cluster up`: a whole cluster on one machine.
+//! `ratequeue cluster up` and `cluster demo`: a whole cluster on one machine.
 
 use std::fs;
 use std::path::Path;
+use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 
 use crate::cluster::{Cluster, assert_failure};
-use crate::harness::{concurrency, eventually, run};
+use crate::harness::{Client, TestDir, concurrency, eventually, run};
 use crate::machine_lock::MachineLock;
 
 #[tokio::test]
@@ -20,19 +21,10 @@ async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
     let data = cluster.test_dir().path().join("up");
     let mut up = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
     up.args(["cluster", "up", "--cluster"]).arg(&cluster.file).arg("--data").arg(&data);
-    let mut up = up.stdout(std::process::Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let (up, output) = start(&mut up, "Ctrl-C stops them").await;
 
-    let mut lines = BufReader::new(up.stdout.take().unwrap()).lines();
-    let mut output = String::new();
-    while !output.contains("Ctrl-C stops them") {
-        let line = tokio::time::timeout(Duration::from_secs(30), lines.next_line()).await;
-        output += &(line
-            .expect("the cluster starts in time")
-            .unwrap()
-            .unwrap_or_else(|| panic!("cluster up exited early: {output}"))
-            + "\n");
-    }
-
+    let urls = [1, 2, 3].map(|id| cluster.node(id).url()).join(",");
+    assert!(output.contains(&format!("export RATEQUEUE_URL='{urls}'")), "{output}");
     for member in cluster.members.values() {
         assert!(output.contains(&member.url()), "{output}");
         member.client.create(&format!("by-{}", member.id), concurrency(1)).await;
@@ -40,18 +32,89 @@ async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
     }
 
     let pids: Vec<Pid> = (1..=3).map(|id| pid_of(&data.join(format!("node-{id}")))).collect();
-    let pid = Pid::from_raw(i32::try_from(up.id().unwrap()).unwrap()).unwrap();
-    kill_process(pid, Signal::TERM).unwrap();
-    let status = tokio::time::timeout(Duration::from_secs(30), up.wait())
-        .await
-        .expect("cluster up exits in time")
-        .unwrap();
+    stop(up, Signal::TERM, &pids).await;
+}
 
-    assert_eq!(status.code(), Some(0));
+/// Starts a command, and returns it with its output up to the line that has `ready`.
+async fn start(command: &mut Command, ready: &str) -> (Child, String) {
+    command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    let mut child = command.spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut output = String::new();
+    while !output.contains(ready) {
+        let line = tokio::time::timeout(Duration::from_secs(30), lines.next_line()).await;
+        let Some(line) = line.expect("the cluster starts in time").unwrap() else {
+            panic!("the command exited early: {output}{:?}", child.wait_with_output().await);
+        };
+        output += &(line + "\n");
+    }
+    (child, output)
+}
+
+/// Sends a signal to the command, and checks that it and its nodes stop cleanly.
+async fn stop(command: Child, signal: Signal, nodes: &[Pid]) {
+    let pid = Pid::from_raw(i32::try_from(command.id().unwrap()).unwrap()).unwrap();
+    kill_process(pid, signal).unwrap();
+    let ended = tokio::time::timeout(Duration::from_secs(30), command.wait_with_output()).await;
+    let ended = ended.expect("the command exits in time").unwrap();
+
+    assert_eq!(ended.status.code(), Some(0));
+    assert!(!String::from_utf8_lossy(&ended.stderr).contains("killing it"), "{ended:?}");
     assert!(
-        pids.iter().all(|pid| test_kill_process(*pid).is_err()),
-        "a node is still running: {pids:?}"
+        nodes.iter().all(|pid| test_kill_process(*pid).is_err()),
+        "a node is still running: {nodes:?}"
     );
+}
+
+#[tokio::test]
+async fn the_demo_spends_in_every_placement_and_leaves_nothing_even_with_a_frozen_region() {
+    let _machine = MachineLock::shared();
+    let temp_dir = TestDir::new();
+    let mut demo = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
+    demo.args(["cluster", "demo", "--http", "127.0.0.1:0"]).env("TMPDIR", temp_dir.path());
+    // The settings of the user's own cluster must not reach the demo's nodes.
+    demo.env("RATEQUEUE_CERTS", temp_dir.path().join("missing"));
+    let (demo, output) = start(&mut demo, "Ctrl-C stops the nodes").await;
+    let after = |text: &'static str| {
+        output.split(text).skip(1).map(|rest| rest.split([' ', ',']).next().unwrap())
+    };
+    let client = Client::new(after("listens on ").next().unwrap().to_owned());
+    let pids: Vec<Pid> =
+        after("kill -STOP ").map(|pid| Pid::from_raw(pid.parse().unwrap()).unwrap()).collect();
+    assert_eq!(pids.len(), 3, "{output}");
+
+    for (name, placement) in
+        [("openai-eu", "eu-west-1"), ("openai-us", "us-east-1"), ("embeddings", "global")]
+    {
+        assert_eq!(client.get(&format!("/v1/resources/{name}")).await.body["placement"], placement);
+        eventually("a tenant spends on the resource", || async {
+            let rows = client.get(&format!("/v1/usage?lane=search&prefix={name}")).await.body;
+            (rows["items"][0]["spend"].as_u64() > Some(0)).then_some(())
+        })
+        .await;
+    }
+    assert_eq!(client.get("/v1/resources/tenant:search").await.body["regional_copies"], true);
+
+    kill_process(pids[1], Signal::STOP).unwrap();
+    eventually("only the frozen region is unreachable", || async {
+        let view = client.get("/v1/cluster").await.body;
+        let reaches = |region: &str| view["regions"][region]["reachable"] == true;
+        (!reaches("us-east-1") && reaches("ap-south-1")).then_some(())
+    })
+    .await;
+
+    let directories = || fs::read_dir(temp_dir.path()).unwrap().count();
+    assert_eq!(directories(), 1);
+    stop(demo, Signal::INT, &pids).await;
+    assert_eq!(directories(), 0);
+}
+
+#[tokio::test]
+async fn the_demo_names_the_port_that_is_taken() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap().to_string();
+    let output = run(&["cluster", "demo", "--http", &address], &[]).await;
+    assert_failure(&output, 1, &[&address, "in use", "--http"]);
 }
 
 #[tokio::test]
@@ -61,7 +124,7 @@ async fn killing_up_stops_its_nodes() {
     let data = cluster.test_dir().path().join("up");
     let mut up = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
     up.args(["cluster", "up", "--cluster"]).arg(&cluster.file).arg("--data").arg(&data);
-    let mut up = up.stdout(std::process::Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    let mut up = up.stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     for member in cluster.members.values() {
         member.ready().await;
     }

@@ -1,6 +1,7 @@
 //! `ratequeue cluster`.
 
 pub mod bootstrap;
+mod demo;
 mod init;
 mod leader;
 mod members;
@@ -34,6 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub enum Cluster {
     Init(init::Init),
     Up(up::Up),
+    Demo(demo::Demo),
     Status(status::Status),
     AddNode(members::AddNode),
     RemoveNode(members::RemoveNode),
@@ -48,6 +50,7 @@ impl Cluster {
         match self {
             Self::Init(init) => init.run().await,
             Self::Up(up) => up.run().await,
+            Self::Demo(demo) => demo.run().await,
             Self::Status(status) => status.run().await,
             Self::AddNode(add) => add.run().await,
             Self::RemoveNode(remove) => remove.run().await,

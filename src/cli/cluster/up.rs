@@ -2,6 +2,7 @@
 //!
 //! The nodes use a parent-death signal, so they exit with this process however it ends.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -9,11 +10,13 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
 use super::{ClusterArgs, Nodes, POLL_INTERVAL, init};
+use crate::cli::connection::Access;
 use crate::cli::output::print;
-use crate::config::ClusterFile;
+use crate::config::{ClusterFile, RegionConfig};
 use crate::exit::{Exit, Failed};
 use crate::server::signals::{Ending, Signals};
 
@@ -22,7 +25,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time allowed for electing leaders. It is generous, because all nodes share one machine and stop
 /// if this fails.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time allowed for a clean shutdown.
+/// Time allowed for a clean shutdown of all nodes.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Run all nodes of a cluster file on this machine, for testing
@@ -36,27 +39,52 @@ pub struct Up {
     certs: Option<PathBuf>,
     #[command(flatten)]
     file: ClusterArgs,
+    /// The environment variables that the nodes do not inherit.
+    #[arg(skip)]
+    hidden: Vec<OsString>,
 }
 
 impl Up {
+    /// Returns a cluster that ignores the user's settings, such as certificates and addresses.
+    pub fn isolated(cluster: PathBuf, data: PathBuf) -> Self {
+        let names = std::env::vars_os().map(|(name, _)| name);
+        let hidden =
+            names.filter(|name| name.as_encoded_bytes().starts_with(b"RATEQUEUE_")).collect();
+        Self { data, certs: None, file: ClusterArgs { cluster, access: Access::default() }, hidden }
+    }
+
     pub async fn run(mut self) -> Result<Exit, Failed> {
         let ca = self.certs.as_ref().map(|certs| certs.join("ca.crt"));
         self.file.access.ca = self.file.access.ca.take().or(ca);
         let file = self.file.read()?;
-        let nodes = self.file.nodes(&file);
-        check_ports_free(&file)?;
+        let idle = async |_| {
+            print(&self.describe(&file));
+            std::future::pending().await
+        };
+        self.supervise(&file, Signals::install()?, idle).await
+    }
+
+    /// Starts and bootstraps the nodes, and then runs `work` with their process ids, in the order of
+    /// the node ids. Stops the nodes at a signal, or when `work` ends.
+    pub async fn supervise(
+        &self,
+        file: &ClusterFile,
+        mut signals: Signals,
+        work: impl AsyncFnOnce(Vec<u32>) -> Result<Exit, Failed>,
+    ) -> Result<Exit, Failed> {
+        let nodes = self.file.nodes(file);
+        check_ports_free(file)?;
         let had_data = file.ids().iter().any(|id| self.data.join(format!("node-{id}")).exists());
-        let mut signals = Signals::install()?;
-        let mut children = self.start(&file)?;
+        let mut children = self.start(file)?;
+        let pids = children.iter().filter_map(|(_, child)| child.id()).collect();
 
         let running = async {
             self.wait_started(&nodes).await?;
-            let formed = init(&nodes, &file, BOOTSTRAP_TIMEOUT).await;
+            let formed = init(&nodes, file, BOOTSTRAP_TIMEOUT).await;
             let formed =
                 formed.map_err(|failed| if had_data { self.reused(failed) } else { failed });
             formed?.report(&self.file.access).await?;
-            print(&self.describe(&file));
-            std::future::pending().await
+            work(pids).await
         };
 
         let ended: Result<Exit, Failed> = tokio::select! {
@@ -85,7 +113,11 @@ impl Up {
             let log = self.log_of(id);
             let errors = std::fs::OpenOptions::new().create(true).append(true).open(&log);
             let errors = errors.map_err(|error| cannot(log.display().to_string(), error))?;
-            let child = Command::new(&program)
+            let mut command = Command::new(&program);
+            for name in &self.hidden {
+                command.env_remove(name);
+            }
+            let child = command
                 .arg("node")
                 .arg("--cluster")
                 .arg(&self.file.cluster)
@@ -163,6 +195,10 @@ impl Up {
                     &format!("  node {} in {region}: {}\n", node.id, file.scheme.url(&node.http));
             }
         }
+        text += "In another terminal, name the nodes of one region:\n";
+        for (region, config) in &file.regions {
+            text += &format!("  {}  # {region}\n", self.export(file, config));
+        }
         let status = format!("ratequeue cluster status --cluster {}", self.file.cluster.display());
         format!(
             "RateQueue is running {} nodes, with data and logs in {}:\n{text}See {status}. \
@@ -170,6 +206,15 @@ impl Up {
             file.ids().len(),
             self.data.display()
         )
+    }
+
+    /// Returns the shell command that points clients at a region.
+    fn export(&self, file: &ClusterFile, region: &RegionConfig) -> String {
+        let urls: Vec<_> = region.nodes.iter().map(|node| file.scheme.url(&node.http)).collect();
+        let ca = self.file.access.ca.as_ref().map(|ca| {
+            format!(" RATEQUEUE_CA='{}'", ca.display().to_string().replace('\'', r"'\''"))
+        });
+        format!("export RATEQUEUE_URL='{}'{}", urls.join(","), ca.unwrap_or_default())
     }
 
     /// Reports each node that exits, with the command to restart it. Resolves when none is left.
@@ -220,9 +265,14 @@ fn last_line(log: &Path) -> Option<String> {
 async fn stop(children: Vec<(u64, Child)>) {
     for (_, child) in &children {
         Ending::Terminate.forward_to(child);
+        // A frozen node handles the signal only once it is resumed. If that fails, it is killed below.
+        if let Some(pid) = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
+            let _ = kill_process(pid, Signal::CONT);
+        }
     }
+    let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
     for (id, mut child) in children {
-        if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
+        if tokio::time::timeout_at(deadline, child.wait()).await.is_err() {
             eprintln!("ratequeue: node {id} did not stop in time, killing it");
             // If this fails, there is nothing more to try.
             let _ = child.kill().await;
