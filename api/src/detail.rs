@@ -15,6 +15,7 @@ use crate::lane::{LaneDetail, LaneStats};
 use crate::lease::{Lease, Released};
 use crate::lenient;
 use crate::queue::{QueueDetail, with_fail_fast};
+use crate::quota::{self, LimitStatus};
 use crate::resource::{LeaseTimes, Queue};
 use crate::series::ResourceSeries;
 use crate::usage::LaneLimits;
@@ -101,6 +102,18 @@ extends! {
         /// Likely mistakes in the request, such as a dimension that no limit counts.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub warnings: (Vec<String>),
+        /// Held, in a batch: the `RateLimit` header that the item would have had alone.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub ratelimit: (Option<String>),
+    }
+}
+
+impl LeaseDetail {
+    /// Returns the quota that remained after the grant, if the client's acquire returned this lease.
+    /// A key is the name of a limit, `lane:LIMIT` for a ceiling, or `budget:NAME:LIMIT`.
+    #[must_use]
+    pub fn limits(&self) -> BTreeMap<String, LimitStatus> {
+        quota::parse(self.ratelimit.as_deref())
     }
 }
 

@@ -194,6 +194,9 @@ struct WireProblem {
     /// The id of the lease, if an acquire fails because its lease has expired.
     #[serde(default)]
     lease: Option<String>,
+    /// A 429 in a batch: the `RateLimit` header that the item would have had alone.
+    #[serde(default, rename = "ratelimit")]
+    _ratelimit: Option<String>,
 }
 
 impl From<WireProblem> for Problem {

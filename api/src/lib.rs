@@ -39,6 +39,7 @@ mod number;
 pub mod object;
 pub mod path;
 mod queue;
+mod quota;
 pub mod resource;
 mod secret;
 pub mod series;
@@ -59,6 +60,7 @@ pub use feedback::{ExtendOptions, Pause, PauseRequest, ReleaseOptions, RequestOu
 #[doc(hidden)]
 pub use lease::{AcquireRequest, ReleaseRequest};
 pub use lease::{ExtendRequest, Lease, LeaseState, Load, Released};
+pub use quota::LimitStatus;
 #[doc(hidden)]
 pub use resource::{Limit, Resource, ResourcePatch, ResourceView};
 pub use resource::{List, Queue};

@@ -25,6 +25,9 @@ pub struct Usage {
     /// The usage includes what the regions have reported of their copies. Absent when false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub regional_copies: bool,
+    /// After a change: caveats, such as a region that cannot learn of it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The usage of a lane's ceilings and reserves.

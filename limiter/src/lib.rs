@@ -109,5 +109,6 @@ pub use state::store::load::Loader;
 pub use state::store::records::{Meta, Record, RecordKey, RememberedRequest};
 pub use state::templates::TemplateChange;
 pub use state::views::blocks::BlockView;
+pub use state::views::quotas::Quotas;
 pub use state::violation::Inconsistent;
 pub use state::{Cut, State};

@@ -19,6 +19,7 @@ use super::output::warn;
 use super::{DEFAULT_LANE, Server, duration, failed, resource_name};
 use crate::exit::{self, Exit, Failed};
 use crate::server::signals::{Ending, Signals};
+use crate::service::warnings::TTL_CAPPED;
 
 /// A TTL that is this much shorter than requested was capped, not just partly used.
 const SHORTENED_BY_MS: u64 = 5_000;
@@ -119,7 +120,12 @@ impl Acquire {
     pub async fn run(self) -> Result<Exit, Failed> {
         // Install handlers first, so that a signal cannot leave a waiter in the queue.
         let mut signals = Signals::install()?;
-        let client = self.server.client()?;
+        // A capped TTL has its own message here, because this command renews the lease.
+        let client = self.server.client()?.with_warning_handler(|warning| {
+            if !warning.starts_with(TTL_CAPPED) {
+                warn(warning);
+            }
+        });
         let mut held = match self.wait_in_queue(&client, &mut signals).await? {
             WaitResult::Held(held) => held,
             WaitResult::Interrupted(ending) => return Ok(ending.exit()),

@@ -72,8 +72,8 @@ impl Direct {
                 let ResourcePath(name) = ResourcePath::from_request_parts(&mut parts, &()).await?;
                 let RequestKey(key) = RequestKey::from_request_parts(&mut parts, &()).await?;
                 let body = extract::read(service, &parts, body).await?;
-                let mut item = acquire::item_of(key, name, BufferedRequest { parts, body })?;
-                acquire::acquire_one(service, &mut item).await
+                let item = acquire::item_of(key, name, BufferedRequest { parts, body })?;
+                acquire::acquire_one(service, &item).await
             }
             Route::Release => {
                 let lease = LeasePath::from_request_parts(&mut parts, &()).await?;

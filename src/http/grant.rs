@@ -6,25 +6,19 @@
 use std::fmt::Write;
 
 use axum::body::Body;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use bytes::{Bytes, BytesMut};
-use ratequeue_api::{LeaseDetail, header as names};
-use ratequeue_limiter::{Cost, Grant, LeaseView, LimitUsage, Phase};
+use bytes::Bytes;
+use ratequeue_api::LeaseDetail;
+use ratequeue_limiter::{Grant, LeaseView, Phase};
 
-use super::convert;
-use super::convert::lanes::CEILING;
 use super::response::{JSON, json_response};
+use super::text::Text;
+use super::{convert, rate_limit};
 use crate::service::Acquired;
 
-/// Initial capacity of the buffer, enough for a lease with a few limits.
-const USUAL_BYTES: usize = 512;
 /// The headers of a grant, including those that every response gets.
 const HEADERS: usize = 6;
-/// The largest integer in a structured header field (RFC 9651).
-const HEADER_INTEGER_MAX: u64 = 999_999_999_999_999;
-const RATE_LIMIT_POLICY: HeaderName = HeaderName::from_static(names::RATE_LIMIT_POLICY);
-const RATE_LIMIT: HeaderName = HeaderName::from_static(names::RATE_LIMIT);
 
 /// Returns the status and the body for an acquire: 200 if it is held, 202 if it is waiting.
 pub fn status_and_body(acquired: &Acquired, group: &str) -> (StatusCode, LeaseDetail) {
@@ -38,8 +32,8 @@ pub fn status_and_body(acquired: &Acquired, group: &str) -> (StatusCode, LeaseDe
 }
 
 pub fn response(acquired: &Acquired, group: &str) -> Response {
-    let Acquired { lease, limits, warnings } = acquired;
-    let mut text = Text(BytesMut::with_capacity(USUAL_BYTES));
+    let Acquired { lease, quotas, warnings } = acquired;
+    let mut text = Text::new();
     let mut response = if let Phase::Held(grant) = &lease.phase
         && grant.bill.is_none()
         && lease.any_of.is_empty()
@@ -58,14 +52,8 @@ pub fn response(acquired: &Acquired, group: &str) -> Response {
         general_response(acquired, group)
     };
 
-    if let Some((limits, lane)) = limits {
-        let policy = policy_header(&mut text, limits, &lane.ceilings);
-        let remaining = remaining_header(&mut text, limits, &lane.ceilings);
-        for (name, value) in [(RATE_LIMIT_POLICY, policy), (RATE_LIMIT, remaining)] {
-            if let Ok(value) = HeaderValue::from_maybe_shared(value) {
-                response.headers_mut().insert(name, value);
-            }
-        }
+    if let Some(quotas) = quotas {
+        rate_limit::insert(response.headers_mut(), &mut text, quotas);
     }
     response
 }
@@ -102,66 +90,4 @@ fn plain_body(text: &mut Text, group: &str, lease: &LeaseView, grant: &Grant) ->
         text.push(r#","lane":""#).push(lane.as_str()).push("\"");
     }
     text.push(if lease.is_fast { r#","fast":true}"# } else { "}" }).take()
-}
-
-/// The IETF `RateLimit-Policy` header. Each ceiling of the lane is a separate policy.
-fn policy_header(text: &mut Text, limits: &[LimitUsage], ceilings: &[LimitUsage]) -> Bytes {
-    header_list(text, limits, ceilings, |text, limit| {
-        text.push(";q=").number(limit.quota.min(HEADER_INTEGER_MAX));
-        match limit.window_ms {
-            Some(ms) => text.push(";w=").number(ms.div_ceil(1000)),
-            None => text.push(r#";qu="concurrent-requests""#),
-        };
-        // The draft's `qu` takes only registered units, so others go into a vendor parameter.
-        if limit.cost != Cost::One {
-            text.push(";ratequeue-unit=\"").push(convert::cost_name(&limit.cost)).push("\"");
-        }
-    })
-}
-
-/// The IETF `RateLimit` header. A ceiling also bounds what remains of its limit.
-fn remaining_header(text: &mut Text, limits: &[LimitUsage], ceilings: &[LimitUsage]) -> Bytes {
-    header_list(text, limits, ceilings, |text, limit| {
-        let is_lower = |it: &&LimitUsage| it.name == limit.name && it.remaining < limit.remaining;
-        let lowest = ceilings.iter().find(is_lower).unwrap_or(limit);
-        text.push(";r=").number(lowest.remaining.min(HEADER_INTEGER_MAX));
-        if let Some(ms) = lowest.next_in_ms {
-            text.push(";t=").number(ms.div_ceil(1000).min(HEADER_INTEGER_MAX));
-        }
-    })
-}
-
-/// Lists the names of the limits and the ceilings, each followed by its parameters.
-fn header_list(
-    text: &mut Text,
-    limits: &[LimitUsage],
-    ceilings: &[LimitUsage],
-    parameters: impl Fn(&mut Text, &LimitUsage),
-) -> Bytes {
-    let all = limits.iter().map(|it| ("", it)).chain(ceilings.iter().map(|it| (CEILING, it)));
-    for (nth, (kind, limit)) in all.enumerate() {
-        text.push(if nth == 0 { "\"" } else { ", \"" }).push(kind).push(limit.name.as_str());
-        parameters(text.push("\""), limit);
-    }
-    text.take()
-}
-
-/// A buffer whose finished parts share one allocation.
-struct Text(BytesMut);
-
-impl Text {
-    #[inline]
-    fn push(&mut self, text: &str) -> &mut Self {
-        self.0.extend_from_slice(text.as_bytes());
-        self
-    }
-
-    fn number(&mut self, number: u64) -> &mut Self {
-        self.push(itoa::Buffer::new().format(number))
-    }
-
-    /// Returns the text since the last call.
-    fn take(&mut self) -> Bytes {
-        self.0.split().freeze()
-    }
 }

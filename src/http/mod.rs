@@ -22,8 +22,10 @@ mod origin;
 pub mod preset_burst;
 mod problem;
 mod query;
+mod rate_limit;
 mod relayed;
 mod response;
+mod text;
 pub mod validate;
 
 use axum::Router;

@@ -1,16 +1,19 @@
 //! Maps every error to an `application/problem+json` response.
 
+use std::sync::Arc;
+
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ratequeue_api::{ErrorCode, Problem};
 use ratequeue_limiter::{
-    Blocked, BudgetFault, BudgetRefusal, ClaimView, LeaseState, OutOfBounds, PauseCause, Refusal,
-    ResourceName, SPEND,
+    Blocked, BudgetFault, BudgetRefusal, ClaimView, LeaseState, OutOfBounds, PauseCause, Quotas,
+    Refusal, ResourceName, SPEND,
 };
 use ratequeue_raft::{ChangeError, Group, SubmitError};
 
 use super::response::{DecidedBy, log_index};
-use super::{convert, money};
+use super::text::Text;
+use super::{convert, money, rate_limit};
 use crate::auth::NotAdmitted;
 use crate::cluster::Refused;
 use crate::node::EVENT_STREAMS_MAX;
@@ -31,6 +34,8 @@ pub struct Failure {
     pub group: Option<Group>,
     /// The request was relayed to a region that does not own the resource.
     is_wrong_region: bool,
+    /// The remaining quota of a rejected acquire.
+    pub quotas: Option<Arc<Quotas>>,
 }
 
 impl Failure {
@@ -185,7 +190,13 @@ const DELETED: &str = "The resource was deleted while the lease waited.";
 
 impl From<Problem> for Failure {
     fn from(problem: Problem) -> Self {
-        Self { problem: Box::new(problem), index: None, group: None, is_wrong_region: false }
+        Self {
+            problem: Box::new(problem),
+            index: None,
+            group: None,
+            is_wrong_region: false,
+            quotas: None,
+        }
     }
 }
 
@@ -370,10 +381,10 @@ fn overlap(other: &ClaimView) -> Failure {
 
 impl From<ServiceError> for Failure {
     fn from(error: ServiceError) -> Self {
-        let ServiceError { cause, resource, group, index } = error;
+        let ServiceError { cause, resource, group, index, quotas } = error;
         let is_wrong_region = matches!(*cause, Cause::WrongRegion);
         let failure = caused(*cause, resource.as_ref(), group.as_ref());
-        let mut failure = Self { index, group, is_wrong_region, ..failure };
+        let mut failure = Self { index, group, is_wrong_region, quotas, ..failure };
         let named = resource.map(|resource| resource.template_name().to_owned());
         failure.problem.resource = failure.problem.resource.take().or(named);
         failure
@@ -395,6 +406,16 @@ fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) 
             Failure::paused(PAUSED_TOO_LONG, retry_after_ms)
         }
         Cause::Refused(refusal) | Cause::Hopeless(refusal) => refusal.into(),
+        Cause::BudgetWithoutCopies(budget) => {
+            let detail = format!(
+                "Budget {budget} is global and does not have regional_copies, so a resource in the \
+    placement {} cannot use it. Add that setting to the budget, or to its template.",
+                group.map_or("of a region", Group::name)
+            );
+            let mut failure = Failure::new(ErrorCode::ResourceNotFound, detail);
+            failure.problem.set_budget(budget.as_str());
+            failure
+        }
         Cause::GrantExpired(lease) => {
             let mut failure = Failure::from(Refusal::LeaseEnded(LeaseState::Expired));
             if let Some(group) = group {
@@ -440,7 +461,8 @@ fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) 
         Cause::LivesElsewhere { here, wanted } => Failure::new(
             ErrorCode::PlacementConflict,
             format!(
-                "{name} lives in {here}, and a placement cannot be changed. Delete it and create it in {wanted}."
+                "{name} lives in {here}, and a placement cannot be changed. Create one with a new name in \
+    {wanted}, and move the clients to it."
             ),
         ),
         Cause::BeingCreated { here, wanted } => Failure::new(
@@ -525,8 +547,9 @@ impl From<SubmitError> for Failure {
                     |node| format!("Node {node}"),
                 );
                 let detail = format!(
-                    "{who} runs an older version or has not connected yet. The request had no effect. \
-    The feature is enabled automatically once every node is upgraded."
+                    "{who} runs an older version, has a lower --feature-level-max, or has not connected \
+    yet. The request had no effect. The feature is enabled automatically once every node supports \
+    it: GET /v1/cluster/nodes shows the feature_level_max of each."
                 );
                 Self::new(ErrorCode::FeatureNotEnabled, detail)
             }
@@ -616,6 +639,9 @@ impl IntoResponse for Failure {
 /// Writes the body of an error response, now that the request id is known.
 pub fn render(response: &mut Response, request_id: &str) {
     let Some(failure) = response.extensions_mut().remove::<Failure>() else { return };
+    if let Some(quotas) = &failure.quotas {
+        rate_limit::insert(response.headers_mut(), &mut Text::new(), quotas);
+    }
     let index = failure.index;
     let problem = failure.into_problem(request_id.to_owned());
 

@@ -72,10 +72,13 @@ pub fn leader(relayed: &RelayReply) -> Option<String> {
 
 /// Converts a relayed reply into an item of a batch response.
 pub fn batch_item(relayed: RelayReply) -> Result<Map<String, Value>, Failure> {
-    let ApiReply { status, headers: _, body } = relayed.into_current();
+    let ApiReply { status, headers, body } = relayed.into_current();
     let mut fields: Map<String, Value> =
         serde_json::from_slice(&body).map_err(|_| Failure::unknown_outcome())?;
     fields.insert("status".to_owned(), status.into());
+    if let Some((name, value)) = headers.into_iter().find(|(name, _)| name == names::RATE_LIMIT) {
+        fields.insert(name, String::from_utf8_lossy(&value).into());
+    }
     Ok(fields)
 }
 

@@ -4,27 +4,27 @@ use std::time::Duration;
 
 use ratequeue_api::cluster::{ReportView, ReportsView};
 use ratequeue_limiter::{
-    BudgetFault, BudgetRefusal, InvalidResource, LEVEL_COPIES, Refusal, ResourceName,
+    BudgetFault, BudgetRefusal, InvalidResource, LEVEL_COPIES, Refusal, ResourceName, ResourceSpec,
 };
 use ratequeue_raft::{Applied, Group, SubmitError};
 
 use super::Service;
-use super::error::ServiceError;
+use super::error::{Cause, ServiceError};
 use super::lists::ask_other_regions;
 use crate::config::GLOBAL;
 use crate::node::Member;
 use crate::node::copies::OVERDUE;
 use crate::node::peer_calls::{PeerAnswer, PeerCall};
 
-/// Checks that a resource of this group may have `regional_copies`.
+/// Checks that a resource with this placement may have `regional_copies`.
 ///
 /// # Errors
-/// The group is that of a region.
-pub fn check_placement(group: &Group) -> Result<(), Refusal> {
-    if group.name() == GLOBAL {
+/// The placement is a region.
+pub fn check_placement(placement: &str) -> Result<(), Refusal> {
+    if placement == GLOBAL {
         return Ok(());
     }
-    let allowed = format!("needs the placement global, not {}", group.name());
+    let allowed = format!("needs the placement global, not {placement}");
     Err(Refusal::InvalidResource(InvalidResource::new("regional_copies", allowed)))
 }
 
@@ -33,8 +33,33 @@ pub fn missing_copy(member: &Member, group: &Group, applied: &Applied) -> Option
     let Err(Refusal::Budget(refusal)) = &applied.outcome else { return None };
     let is_missing = refusal.fault == BudgetFault::NotFound && member.keeps_copies(group);
     let name = ResourceName::new(&refusal.budget).ok().filter(|_| is_missing)?;
-    let budget = member.global.read(|state| state.resource(&name).or(state.template_of(&name)))?;
-    budget.spec.regional_copies.then_some(name)
+    has_copies(member, &name)?.then_some(name)
+}
+
+/// Returns the setting of a global budget, or `None` if there is no such budget.
+fn has_copies(member: &Member, name: &ResourceName) -> Option<bool> {
+    let budget = member.global.read(|state| state.resource(name).or(state.template_of(name)))?;
+    Some(budget.spec.regional_copies)
+}
+
+/// Corrects the error for a budget that a region did not find, if it exists in the global group.
+pub fn explain_missing_setting(member: &Member, error: &mut ServiceError) {
+    if let Cause::Refused(Refusal::Budget(refusal)) = &*error.cause
+        && refusal.fault == BudgetFault::NotFound
+        && error.group.as_ref().is_some_and(|group| group.name() != GLOBAL)
+        && let Ok(name) = ResourceName::new(&refusal.budget)
+        && has_copies(member, &name) == Some(false)
+    {
+        *error.cause = Cause::BudgetWithoutCopies(name);
+    }
+}
+
+/// The warning for a change of a budget with copies while a region is unreachable.
+pub fn unaware_region(region: &str) -> String {
+    format!(
+        "Region {region} is unreachable. Until it reconnects, it does not learn of this change, and \
+         keeps granting from its copy of the budget."
+    )
 }
 
 /// Returns the reason why a budget has no copy although it was sent a view, unless it has one now.
@@ -51,6 +76,20 @@ pub fn why_missing(member: &Member, name: &ResourceName) -> Option<ServiceError>
 }
 
 impl Service {
+    /// Warns about each region that cannot learn of a change, if the budget has or had copies.
+    pub fn unaware_regions(
+        &self,
+        before: Option<&ResourceSpec>,
+        after: &ResourceSpec,
+    ) -> Vec<String> {
+        let has_copies = after.regional_copies || before.is_some_and(|spec| spec.regional_copies);
+        let Some(Member { regions, .. }) = self.node.member().filter(|_| has_copies) else {
+            return Vec::new();
+        };
+        let lost = regions.others().into_iter().filter(|region| regions.contact(region).lost);
+        lost.map(|region| unaware_region(&region)).collect()
+    }
+
     /// Returns the age of this region's unconfirmed report.
     ///
     /// # Errors

@@ -1,7 +1,9 @@
 //! The errors of the service. `http::problem` turns them into responses.
 
+use std::sync::Arc;
+
 use ratequeue_api::cluster::NodeView;
-use ratequeue_limiter::{BadName, LeaseId, Refusal, ResourceName};
+use ratequeue_limiter::{BadName, BudgetFault, LeaseId, Quotas, Refusal, ResourceName};
 use ratequeue_raft::{BackupError, ChangeError, CheckpointSkipped, Group, SubmitError};
 
 use crate::auth::Denied;
@@ -20,6 +22,8 @@ pub struct ServiceError {
     pub group: Option<Group>,
     /// The log index of the rejection, if any.
     pub index: Option<u64>,
+    /// The remaining quota, if an acquire was [limited](Self::is_limited).
+    pub quotas: Option<Arc<Quotas>>,
 }
 
 /// The cause of a failed request.
@@ -31,6 +35,9 @@ pub enum Cause {
     /// An acquire was rejected on arrival, because it could not be granted within its wait.
     #[error("{0}")]
     Hopeless(Refusal),
+    /// A regional resource names this global budget.
+    #[error("the budget {0} does not have regional_copies")]
+    BudgetWithoutCopies(ResourceName),
     /// The lease of an acquire has expired. Its client may never have learned this id.
     #[error("the lease of this request has expired")]
     GrantExpired(LeaseId),
@@ -141,6 +148,27 @@ impl ServiceError {
         )
     }
 
+    /// Returns true if a limit, a pause or a queue has rejected an acquire.
+    pub fn is_limited(&self) -> bool {
+        let (Cause::Refused(refusal) | Cause::Hopeless(refusal)) = &*self.cause else {
+            return false;
+        };
+        if let Refusal::Budget(budget) = refusal {
+            return matches!(
+                budget.fault,
+                BudgetFault::LimitExceeded(_) | BudgetFault::Paused { .. }
+            );
+        }
+        matches!(
+            refusal,
+            Refusal::LimitExceeded(_)
+                | Refusal::Paused { .. }
+                | Refusal::QueueFull(_)
+                | Refusal::LaneQueueFull { .. }
+                | Refusal::WaitTimeout(_)
+        )
+    }
+
     pub fn is_lease_not_found(&self) -> bool {
         matches!(*self.cause, Cause::Refused(Refusal::LeaseNotFound))
     }
@@ -173,6 +201,7 @@ impl ServiceError {
             ) => false,
             Cause::Refused(_) | Cause::Unavailable(SubmitError::Overloaded) => true,
             Cause::Hopeless(_)
+            | Cause::BudgetWithoutCopies(_)
             | Cause::GrantExpired(_)
             | Cause::LivesElsewhere { .. }
             | Cause::BeingCreated { .. }
@@ -233,7 +262,7 @@ impl ServiceError {
 
 impl From<Cause> for ServiceError {
     fn from(cause: Cause) -> Self {
-        Self { cause: Box::new(cause), resource: None, group: None, index: None }
+        Self { cause: Box::new(cause), resource: None, group: None, index: None, quotas: None }
     }
 }
 

@@ -250,12 +250,14 @@ impl Service {
         let extend_once = async |group: &Group| {
             authorize(group, extend.lease, &context.caller, Action::Resources).await?;
             let submission = Submission::new(group, Command::Extend(extend.clone()));
-            let (reply, warnings, index) =
+            let (reply, mut warnings, index) =
                 update(submission, extend.lease, ("used", extend.used.as_ref()), &self.unnamed)
                     .await?;
             let Reply::Extended(value) = reply else {
                 return Err(ServiceError::unexpected_reply());
             };
+            let view = extend.ttl_ms.and_then(|_| group.read(|it| it.resource(&value.resource)));
+            warnings.extend(view.and_then(|view| warnings::capped_ttl(&view.spec, extend.ttl_ms)));
             Ok((Updated { value, warnings }, index))
         };
         let permit = Permit { lease: extend.lease, owner: context.caller.key_id() };

@@ -8,7 +8,7 @@ mod acquire;
 mod batch;
 pub mod budget_warnings;
 mod cluster;
-mod copies;
+pub mod copies;
 mod daily;
 mod delete_usage;
 mod disconnect;

@@ -326,7 +326,7 @@ impl PutResourceFlow<'_> {
         fresh: bool,
     ) -> Result<Round, ServiceError> {
         if self.put.spec.regional_copies
-            && let Err(refusal) = copies::check_placement(group)
+            && let Err(refusal) = copies::check_placement(group.name())
         {
             if fresh {
                 self.member.try_release_name(self.name()).await;

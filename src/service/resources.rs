@@ -78,7 +78,7 @@ impl Service {
             }
             if let Command::PatchResource(change) = &command
                 && change.patch.regional_copies == Patch::Set(true)
-                && let Err(refusal) = copies::check_placement(&group)
+                && let Err(refusal) = copies::check_placement(group.name())
                 && is_defined_in(&group, resource)
             {
                 return Err(ServiceError::refused(resource, refusal));

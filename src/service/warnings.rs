@@ -2,15 +2,30 @@
 
 use ratequeue_limiter::{
     Cost, Grants, LaneKey, LaneSpec, LimitName, Load, Patch, Phase, Reply, ResourcePatch,
-    ResourceSpec, ResourceView, Rule, caps,
+    ResourceSpec, ResourceView, Rule, TtlMs, caps,
 };
 
 /// The warning for a release or extend whose newer fields were dropped.
 pub const FEEDBACK_IGNORED: &str = "The feedback in this request was ignored: it needs feature \
     level 4, which is enabled once every node has been upgraded.";
 
+/// The start of the warning of [`capped_ttl`].
+pub const TTL_CAPPED: &str = "ttl_ms is capped";
+
 /// Maximum number of dropped settings that a warning names.
 const DROPPED_NAMES_MAX: usize = 8;
+
+/// Warns about a TTL above the resource's maximum. Clients report each distinct warning once, so
+/// the text omits the resource, of which there may be one for each user.
+pub fn capped_ttl(spec: &ResourceSpec, requested: Option<TtlMs>) -> Option<String> {
+    let max_ms = spec.lease.max_ttl_ms;
+    (requested?.get() > max_ms).then(|| {
+        format!(
+            "{TTL_CAPPED} at {max_ms}, the resource's lease.max_ttl_ms. Extend the lease in time, \
+             or raise that setting."
+        )
+    })
+}
 
 /// Warns about a map in `field` that no limit counts, because one typo would disable a limit.
 pub fn uncounted(view: &ResourceView, field: &str, load: &Load) -> Option<String> {

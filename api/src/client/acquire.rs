@@ -4,6 +4,7 @@
 //! lease with a known id, or a lease that only the idempotency key can find. Giving up cleans up
 //! exactly that.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,6 +24,7 @@ use crate::acquire::{AcquireItemOptions, AcquireOptions, PoolRequest};
 use crate::detail::LeaseDetail;
 use crate::error::{ErrorCode, Problem};
 use crate::lease::{Lease, LeaseState};
+use crate::quota::{self, LimitStatus};
 
 /// Time beyond `wait_ms` for which a queued acquire keeps polling.
 const WAIT_GRACE: Duration = Duration::from_secs(5);
@@ -51,6 +53,8 @@ pub struct Acquisition {
     retries: Retries,
     /// Deadline for waiting in the queue.
     wait_until: Instant,
+    /// The `RateLimit` header of the last response.
+    ratelimit: Option<String>,
 }
 
 /// The parts of an acquire that never change.
@@ -111,6 +115,7 @@ impl Acquisition {
             pending: Pending::Nothing,
             retries: client.new_retries(wait),
             wait_until: now + wait + WAIT_GRACE,
+            ratelimit: None,
         }
     }
 
@@ -128,6 +133,13 @@ impl Acquisition {
 
         self.pending = Pending::Nothing;
         Ok(Held::start(client, request, lease, trusted_until, Arc::clone(unused)))
+    }
+
+    /// Returns the quota that remained at the grant or the rejection, like [`LeaseDetail::limits`].
+    /// It is empty before either, and after any other error.
+    #[must_use]
+    pub fn limits(&self) -> BTreeMap<String, LimitStatus> {
+        quota::parse(self.ratelimit.as_deref())
     }
 
     /// Gives up the queue position or the unused lease, within 5 s. If that fails, it expires on
@@ -195,8 +207,9 @@ impl Acquisition {
                 }
             };
 
-            let lease = self.read(&response)?;
+            let mut lease = self.read(&response)?;
             if lease.state == LeaseState::Held {
+                lease.ratelimit = response.ratelimit;
                 return Ok(Granted { lease, sent: response.sent });
             }
             // A late grant that no longer fits waits even with `wait_ms` 0. Giving up releases it.
@@ -232,6 +245,10 @@ impl Acquisition {
             self.pending = Pending::Unknown;
         }
         let outcome = self.target.client.attempt(&call, url, timeout).await;
+        self.ratelimit = match &outcome {
+            Ok(response) => response.ratelimit.clone(),
+            Err(failure) => failure.ratelimit.as_deref().map(str::to_owned),
+        };
         if is_first && outcome.as_ref().is_err_and(|failure| failure.cause.no_effect()) {
             self.pending = Pending::Nothing;
         }

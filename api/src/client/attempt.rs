@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use super::batch::Item;
 use super::error::Unavailable;
 use super::nodes::subject_of;
-use super::tls::is_certificate_error;
+use super::tls::{is_certificate_error, reason};
 use super::{Client, ClientError};
 use crate::error::{ErrorCode, Problem};
 use crate::header;
@@ -85,6 +85,8 @@ pub(super) struct Response {
     pub body: Vec<u8>,
     /// When the attempt was sent.
     pub sent: Instant,
+    /// The `RateLimit` header.
+    pub ratelimit: Option<String>,
 }
 
 impl Response {
@@ -100,10 +102,12 @@ impl Response {
         #[derive(Deserialize)]
         struct Part {
             status: u16,
+            ratelimit: Option<String>,
         }
-        let part = serde_json::from_str::<Part>(item.get());
-        let status = part.ok().and_then(|part| StatusCode::from_u16(part.status).ok());
-        outcome(&self.url, status.unwrap_or(self.status), item.get().into(), self.sent)
+        let part = serde_json::from_str::<Part>(item.get()).ok();
+        let status = part.as_ref().and_then(|part| StatusCode::from_u16(part.status).ok());
+        let ratelimit = part.and_then(|part| part.ratelimit);
+        outcome(&self.url, status.unwrap_or(self.status), ratelimit, item.get().into(), self.sent)
     }
 }
 
@@ -174,6 +178,8 @@ pub(super) struct AttemptError {
     pub error: ClientError,
     /// The HTTP status, if there was a response.
     pub status: Option<StatusCode>,
+    /// The `RateLimit` header.
+    pub ratelimit: Option<Box<str>>,
 }
 
 impl From<ClientError> for AttemptError {
@@ -183,6 +189,7 @@ impl From<ClientError> for AttemptError {
             elapsed: Duration::ZERO,
             error,
             status: None,
+            ratelimit: None,
         }
     }
 }
@@ -247,23 +254,25 @@ impl Client {
             elapsed: sent.elapsed(),
             error,
             status: None,
+            ratelimit: None,
         };
         let lost = |error: reqwest::Error| {
+            if error.is_builder() {
+                let why = format!("cannot build the request: {}", reason(&error.without_url()));
+                return ClientError::Configuration(why).into();
+            }
             let cause = Cause::of_transport(&error);
             let why = Unavailable::from_transport(cause.no_effect(), &error, url);
             failure(cause, ClientError::Unavailable(why))
         };
 
         let response = self.send(|http| build(http, call, url, timeout)).await.map_err(lost)?;
-        let leader = response
-            .headers()
-            .get(header::LEADER)
-            .and_then(|value| value.to_str().ok())
-            .map(str::to_owned);
+        let text_of = |name| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
+        let (leader, ratelimit) = (text_of(header::LEADER), text_of(header::RATE_LIMIT));
         let status = response.status();
         let body = response.bytes().await.map_err(lost)?.to_vec();
 
-        let outcome = outcome(url, status, body, sent);
+        let outcome = outcome(url, status, ratelimit, body, sent);
         // A gateway's error is no sign of the node behind it.
         if !matches!(outcome, Err(AttemptError { cause: Cause::Gateway, .. })) {
             self.nodes.mark_up(url, sent);
@@ -323,12 +332,24 @@ fn build(
     request
 }
 
-fn outcome(url: &str, status: StatusCode, body: Vec<u8>, sent: Instant) -> AttemptResult {
+fn outcome(
+    url: &str,
+    status: StatusCode,
+    ratelimit: Option<String>,
+    body: Vec<u8>,
+    sent: Instant,
+) -> AttemptResult {
     if status.is_success() {
-        return Ok(Response { url: url.to_owned(), status, body, sent });
+        return Ok(Response { url: url.to_owned(), status, body, sent, ratelimit });
     }
     let (cause, error) = rejection(url, status, &body);
-    Err(AttemptError { cause, elapsed: sent.elapsed(), error, status: Some(status) })
+    Err(AttemptError {
+        cause,
+        elapsed: sent.elapsed(),
+        error,
+        status: Some(status),
+        ratelimit: ratelimit.map(Into::into),
+    })
 }
 
 /// Classifies an error response.

@@ -201,6 +201,7 @@ impl Client {
                     elapsed: sent.elapsed(),
                     error,
                     status: None,
+                    ratelimit: None,
                 })
             }
         }

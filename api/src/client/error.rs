@@ -70,7 +70,11 @@ impl std::fmt::Display for Unavailable {
             (true, true) => write!(f, "cannot connect to {nodes}: {why}"),
             (true, false) => write!(f, "cannot connect to {nodes} (outcome unknown): {why}"),
             (false, true) => write!(f, "request to {nodes} failed (no changes made): {why}"),
-            (false, false) => write!(f, "request to {nodes} failed (outcome unknown): {why}"),
+            (false, false) => {
+                // A node knows only its own attempt, and an earlier one may have had an effect.
+                let why = why.replace("The request had no effect", "The last attempt was rejected");
+                write!(f, "request to {nodes} failed (outcome unknown): {why}")
+            }
         }
     }
 }

@@ -322,8 +322,13 @@ mod tests {
                         // Keep the backoff at its minimum.
                         retries.backoff = Backoff(Duration::ZERO);
                         let error = ClientError::Configuration("an attempt".to_owned());
-                        let failure =
-                            AttemptError { cause, elapsed: Duration::ZERO, error, status: None };
+                        let failure = AttemptError {
+                            cause,
+                            elapsed: Duration::ZERO,
+                            error,
+                            status: None,
+                            ratelimit: None,
+                        };
                         outcome = retries.wait_to_retry(&client, &call, url, failure).await;
                     }
 

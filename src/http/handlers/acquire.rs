@@ -26,9 +26,7 @@ use crate::service::{AcquireItem, Decided, RequestContext, Routed, Service};
     params(("name" = String, Path)),
     request_body = AcquireOptions,
     responses(
-        (status = 200, description = "The lease is held", body = LeaseDetail,
-         headers(("ratelimit-policy" = String, description = "The limits of the resource, without its budgets"),
-                 ("ratelimit" = String, description = "The remaining quota of each limit"))),
+        (status = 200, description = "The lease is held", body = LeaseDetail),
         (status = 202, description = "Not granted: the lease was still waiting when hold_ms ended. Retry with the same Idempotency-Key", body = LeaseDetail,
          headers(("location" = String, description = "The path of the lease"))),
         (status = 404, description = "The resource or one of its budgets does not exist, and no template matches its name"),
@@ -43,7 +41,7 @@ pub async fn acquire(
     RequestKey(key): RequestKey,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    acquire_one(&service, &mut item_of(key, resource, request)?).await
+    acquire_one(&service, &item_of(key, resource, request)?).await
 }
 
 /// Parses an acquire of one resource.
@@ -63,9 +61,7 @@ pub fn item_of(
     post, path = "/v1/acquire", tag = "leases",
     request_body = PoolRequest,
     responses(
-        (status = 200, description = "The lease is held", body = LeaseDetail,
-         headers(("ratelimit-policy" = String, description = "The limits of the resource that granted, without its budgets"),
-                 ("ratelimit" = String, description = "The remaining quota of each limit"))),
+        (status = 200, description = "The lease is held", body = LeaseDetail),
         (status = 202, description = "Not granted: the lease was still waiting when hold_ms ended. Retry with the same Idempotency-Key", body = LeaseDetail,
          headers(("location" = String, description = "The path of the lease"))),
         (status = 404, description = "One of the resources, or a budget, does not exist"),
@@ -80,11 +76,10 @@ pub async fn acquire_any(
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
     let (any_of, body) = request.json::<PoolRequest>()?.into_parts();
-    acquire_one(&service, &mut item(key, pool(&any_of)?, body, request.into_context())?).await
+    acquire_one(&service, &item(key, pool(&any_of)?, body, request.into_context())?).await
 }
 
-pub async fn acquire_one(service: &Service, item: &mut AcquireItem) -> Result<Response, Failure> {
-    item.with_limits = true;
+pub async fn acquire_one(service: &Service, item: &AcquireItem) -> Result<Response, Failure> {
     match service.acquire(item).await? {
         Routed::Local(Decided { ref value, ref group, index, ref contact }) => {
             let mut response = grant::response(value, group.name());
@@ -141,5 +136,5 @@ pub fn item(
         alternatives,
     };
     let hold_until = Instant::now() + Duration::from_millis(body.hold_ms);
-    Ok(AcquireItem { acquire, context, hold_until, with_limits: false, _key_slot: None })
+    Ok(AcquireItem { acquire, context, hold_until, _key_slot: None })
 }

@@ -13,7 +13,7 @@ use ratequeue_api::feedback::ReleaseItemOptions;
 use ratequeue_api::path::segment;
 use ratequeue_api::{LeaseDetail, ReleasedDetail};
 use ratequeue_limiter::caps::REQUEST_ID_LEN_MAX;
-use ratequeue_limiter::{RequestId, ResourceName};
+use ratequeue_limiter::{Quotas, RequestId, ResourceName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
@@ -25,7 +25,8 @@ use crate::http::extract::{BufferedRequest, Json, LeasePath, unquote};
 use crate::http::grant::status_and_body;
 use crate::http::problem::Failure;
 use crate::http::response::{self, NamedLeader, json_response};
-use crate::http::{convert, relayed};
+use crate::http::text::Text;
+use crate::http::{convert, rate_limit, relayed};
 use crate::service::{AcquireItem, Attempt, Routed, Service};
 
 /// The longest suffix that an item adds to the idempotency key of its batch.
@@ -48,7 +49,9 @@ pub async fn acquire(
     count_first_item(&service, &batch)?;
     let (slots, items) = parse(&batch, |slot, body| acquire_item(&service, &batch, slot, body))?;
     let results = service.acquire_all(items.into()).await;
-    Ok(batch_response(&service, slots, results, |it, group| status_and_body(&it, group)))
+    Ok(batch_response(&service, slots, results, |it, group| {
+        (status_and_body(&it, group), it.quotas)
+    }))
 }
 
 /// Counts a batch against its API key's rate, unless its first item polls a live lease.
@@ -134,7 +137,8 @@ pub async fn release(
     })?;
 
     let results = service.release(&items).await;
-    let render = |released, group: &str| (StatusCode::OK, convert::released(released, group));
+    let render =
+        |released, group: &str| ((StatusCode::OK, convert::released(released, group)), None);
     Ok(batch_response(&service, slots, results, render))
 }
 
@@ -187,34 +191,59 @@ fn parse<B: DeserializeOwned, T>(
 #[derive(Serialize)]
 #[serde(untagged)]
 enum ItemResponse<B> {
-    Local(Outcome<B>),
+    Local {
+        #[serde(flatten)]
+        outcome: Outcome<B>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ratelimit: Option<Arc<str>>,
+    },
     /// Kept as JSON, because the other region may run a version with more fields.
     Relayed(Map<String, Value>),
 }
 
+/// Formats the field `ratelimit`, once for consecutive items that share their quotas.
+#[derive(Default)]
+struct RateLimitField(Option<(Arc<Quotas>, Arc<str>)>);
+
+impl RateLimitField {
+    fn of(&mut self, quotas: Arc<Quotas>) -> Arc<str> {
+        self.0.take_if(|(last, _)| !Arc::ptr_eq(last, &quotas));
+        let (_, text) = self.0.get_or_insert_with(|| {
+            let header = rate_limit::remaining(&mut Text::new(), &quotas);
+            (quotas, String::from_utf8_lossy(&header).into())
+        });
+        Arc::clone(text)
+    }
+}
+
 /// Builds the response. `results` has one entry for each slot that was not rejected, and `render`
-/// builds the status and body of a local result.
+/// returns the status and body of a local result, and its remaining quota.
 fn batch_response<T, B: Serialize>(
     service: &Service,
     slots: Vec<Slot>,
     results: Vec<Attempt<T>>,
-    render: impl Fn(T, &str) -> (StatusCode, B),
+    render: impl Fn(T, &str) -> ((StatusCode, B), Option<Arc<Quotas>>),
 ) -> Response {
     let mut results = results.into_iter().map(|result| result.map_err(Failure::from));
-    let mut leaders = Vec::new();
+    let (mut leaders, mut field) = (Vec::new(), RateLimitField::default());
+    let mut local = |outcome, quotas: Option<_>| ItemResponse::Local {
+        outcome,
+        ratelimit: quotas.map(|quotas| field.of(quotas)),
+    };
     let items = slots.into_iter().map(|Slot { key, rejected, .. }| {
         let result = rejected.map(Err).or_else(|| results.next());
         let result = result.unwrap_or_else(|| Err(Failure::unknown_outcome()));
         leaders.push(leader(service, &result));
         let item = result.and_then(|routed| match routed {
             Routed::Local(decided) => {
-                let (status, answer) = render(decided.value, decided.group.name());
-                Ok(ItemResponse::Local(Outcome::Done { status: status.as_u16(), answer }))
+                let ((status, answer), quotas) = render(decided.value, decided.group.name());
+                Ok(local(Outcome::Done { status: status.as_u16(), answer }, quotas))
             }
             Routed::Relayed(reply) => relayed::batch_item(reply).map(ItemResponse::Relayed),
         });
-        item.unwrap_or_else(|failure| {
-            ItemResponse::Local(Outcome::Failed(failure.into_problem(key)))
+        item.unwrap_or_else(|mut failure| {
+            let quotas = failure.quotas.take();
+            local(Outcome::Failed(failure.into_problem(key)), quotas)
         })
     });
 

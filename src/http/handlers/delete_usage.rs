@@ -51,6 +51,12 @@ pub async fn delete(
     QueryParams(params): QueryParams<DeleteParams>,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
+    if has_fields(&request.body) {
+        return Err(Failure::bad_request(
+            "This route takes no body. Send its options, such as dry_run=true, in the query. Nothing \
+             was deleted.",
+        ));
+    }
     let (from, to) = days::open_range(params.from.as_deref(), params.to.as_deref())?;
     // An empty variable in a script must not widen the selection.
     for (field, text) in [("prefix", &params.prefix), ("lane", &params.lane)] {
@@ -70,6 +76,12 @@ pub async fn delete(
     let (is_dry_run, context) = (params.dry_run.unwrap_or_default(), request.into_context());
     let routed = service.delete_usage(&params.placement, &delete, is_dry_run, &context).await?;
     Ok(respond(routed, |deleted, _| json_response(&wire_deletion(deleted))))
+}
+
+/// Returns false for the bodies that HTTP libraries send in place of none, under any content type.
+fn has_fields(body: &[u8]) -> bool {
+    let text: Vec<u8> = body.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
+    !matches!(text.as_slice(), b"" | b"{}" | b"[]" | b"null" | b"\"\"")
 }
 
 fn wire_deletion(deleted: DeletedUsage) -> UsageDeletion {

@@ -122,6 +122,7 @@ pub async fn put_with(
         warnings.extend(warnings::dropped_settings(before.as_deref(), &put.resource));
         warnings.extend(budget_warnings::ineligible_cap(&put.resource));
         warnings.extend(unusable);
+        warnings.extend(service.unaware_regions(before.as_deref(), spec));
         let status = if put.created { StatusCode::CREATED } else { StatusCode::OK };
         (status, render(&put.resource, group, warnings)).into_response()
     }))
@@ -199,6 +200,7 @@ pub async fn patch_with(
         }
         warnings.extend(budget_warnings::ineligible_cap(&view));
         warnings.extend(unusable);
+        warnings.extend(service.unaware_regions(before.as_deref(), &view.spec));
         render(&view, group, warnings)
     }))
 }
@@ -226,7 +228,9 @@ pub async fn pause(
     let pause = Command::Pause(Pause { request: key, resource: resource.clone(), for_ms, reason });
     pause.validate()?;
     let routed = service.change(&resource, pause, None, &request.into_context()).await?;
-    Ok(respond_in(routed, |view, group| resource_response(&view, group, Vec::new())))
+    Ok(respond_in(routed, |view, group| {
+        resource_response(&view, group, service.unaware_regions(None, &view.spec))
+    }))
 }
 
 /// Resume a resource
@@ -252,7 +256,9 @@ pub async fn resume(
     let Empty {} = request.json()?;
     let resume = Command::Resume(Resume { request: key, resource: resource.clone() });
     let routed = service.change(&resource, resume, None, &request.into_context()).await?;
-    Ok(respond_in(routed, |view, group| resource_response(&view, group, Vec::new())))
+    Ok(respond_in(routed, |view, group| {
+        resource_response(&view, group, service.unaware_regions(None, &view.spec))
+    }))
 }
 
 /// Get a resource

@@ -42,7 +42,7 @@ pub async fn get(
 ) -> Result<Response, Failure> {
     let lane = convert::lanes::named(params.lane.as_deref())?;
     let routed = service.usage(&name, lane.as_ref(), &request.into_context()).await?;
-    Ok(respond(routed, |report, _| usage_response(&name, &report)))
+    Ok(respond(routed, |report, _| usage_response(&name, &report, Vec::new())))
 }
 
 /// Set the usage of a resource or a lane
@@ -71,14 +71,17 @@ pub async fn set(
     let set = SetUsage { request: key, resource, lane, used };
     Command::SetUsage(set.clone()).validate()?;
     let routed = service.set_usage(&set, &request.into_context()).await?;
-    Ok(respond(routed, |report, _| usage_response(&set.resource, &report)))
+    Ok(respond(routed, |report, _| {
+        usage_response(&set.resource, &report, service.unaware_regions(None, &report.spec))
+    }))
 }
 
-fn usage_response(name: &ResourceName, report: &UsageReport) -> Response {
+fn usage_response(name: &ResourceName, report: &UsageReport, warnings: Vec<String>) -> Response {
     let mut usage = Usage::default();
     usage.limits = wire_limits(name, &report.limits, &report.spec);
     usage.resets_in_ms = resets_in_ms(&report.limits);
     usage.regional_copies = report.spec.regional_copies;
     usage.lane = report.lane.as_ref().map(convert::lanes::limits);
+    usage.warnings = warnings;
     json_response(&usage)
 }

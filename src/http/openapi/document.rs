@@ -149,6 +149,9 @@ fn complete_operation(method: &str, path: &str, operation: &mut Value) {
     let responses = &mut operation["responses"];
     for (status, response) in entries(responses) {
         complete_response(status, is_write, response);
+        if path.ends_with("/acquire") && ["200", "429"].contains(&status.as_str()) {
+            add_quota_headers(response);
+        }
     }
     for (status, name, _, scope) in ERRORS {
         let applies = match scope {
@@ -160,6 +163,17 @@ fn complete_operation(method: &str, path: &str, operation: &mut Value) {
         if applies && responses.get(status).is_none() {
             responses[status] = json!({"$ref": format!("#/components/responses/{name}")});
         }
+    }
+}
+
+#[expect(clippy::indexing_slicing, reason = "indexing a JSON object inserts the key")]
+fn add_quota_headers(response: &mut Value) {
+    for (name, description) in [
+        (names::RATE_LIMIT_POLICY, "The limits of the resource, of the lane and of the budgets"),
+        (names::RATE_LIMIT, "The remaining quota of each limit"),
+    ] {
+        response["headers"][name] =
+            json!({"schema": {"type": "string"}, "description": description});
     }
 }
 

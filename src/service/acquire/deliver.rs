@@ -4,16 +4,17 @@ use std::mem;
 use std::time::Duration;
 
 use futures::future::join_all;
-use ratequeue_limiter::{LaneName, Load, Phase, State};
-use ratequeue_raft::SubmitError;
+use ratequeue_limiter::{Acquire, LeaseView, Load, Phase};
+use ratequeue_raft::{Group, SubmitError};
 
 use super::pending::{PendingItem, PendingLease, SEND_DELAY_MAX};
+use super::quotas::QuotaReader;
 use super::{AcquireItem, Acquired};
 use crate::node::peer_calls::Verdict;
 use crate::service::error::ServiceError;
 use crate::service::relay::RemoteLeaseGuard;
 use crate::service::router::{Attempt, local};
-use crate::service::{Decided, Routed, Service, warnings};
+use crate::service::{Decided, Routed, Service, copies, warnings};
 
 /// Number of times that one stale result is refreshed.
 pub const REFRESHES_MAX: u8 = 3;
@@ -70,11 +71,29 @@ impl Service {
     }
 
     /// Disarms the disconnect guard of a result. The caller must send it without further waiting.
-    pub(super) fn deliver(&self, item: &AcquireItem, pending: PendingItem) -> Attempt<Acquired> {
-        self.keep_in_region(self.disarm(item, pending), |_| Some(item.acquire.resource.clone()))
+    pub(super) fn deliver<'a>(
+        &self,
+        item: &'a AcquireItem,
+        pending: PendingItem,
+        reader: &mut QuotaReader<'a>,
+    ) -> Attempt<Acquired> {
+        let result = self.disarm(item, pending, reader).map_err(|mut error| {
+            if let Some(group) = error.group.as_ref().filter(|_| error.is_limited()) {
+                error.quotas = reader.of_rejection(group, &item.acquire);
+            } else if let Some(member) = self.node.member() {
+                copies::explain_missing_setting(member, &mut error);
+            }
+            error
+        });
+        self.keep_in_region(result, |_| Some(item.acquire.resource.clone()))
     }
 
-    fn disarm(&self, item: &AcquireItem, pending: PendingItem) -> Attempt<Acquired> {
+    fn disarm<'a>(
+        &self,
+        item: &'a AcquireItem,
+        pending: PendingItem,
+        reader: &mut QuotaReader<'a>,
+    ) -> Attempt<Acquired> {
         let PendingItem { result, remote, refreshes: _ } = pending;
         let Decided { mut value, group, index, .. } = match result? {
             Routed::Local(decided) => decided,
@@ -89,28 +108,31 @@ impl Service {
         };
         value.age();
         let PendingLease { guard, view: lease, .. } = value;
-        let (resource, load) = (&lease.resource, &item.acquire.load);
-
         let is_held = matches!(lease.phase, Phase::Held(_));
-        // Only a map can cause a warning.
-        let (with_limits, is_map) = (item.with_limits && is_held, matches!(load, Load::Map(_)));
-        let read = |state: &State, now| {
-            let default = LaneName::DEFAULT;
-            let lane = lease.lane.as_ref().unwrap_or(&default);
-            let limits = with_limits.then(|| state.limits_and_lane(resource, lane, now)).flatten();
-            (limits, is_map.then(|| state.resource(resource)).flatten())
-        };
-        let (limits, view) =
-            if with_limits || is_map { group.read_now(read) } else { (None, None) };
-        let warnings = view.map(|view| match warnings::uncounted(&view, "load", load) {
-            Some(warning) => vec![warning],
-            None if is_held => self.unnamed.record_load(&view, load),
-            None => Vec::new(),
-        });
-        let warnings = warnings.unwrap_or_default();
-        match self.finish(guard, &item.context.caller, Ok(Acquired { lease, limits, warnings })) {
+        let quotas =
+            is_held.then(|| reader.of_resource(&group, &lease.resource, &item.acquire)).flatten();
+        let warnings = self.warnings(&group, &item.acquire, &lease);
+        match self.finish(guard, &item.context.caller, Ok(Acquired { lease, quotas, warnings })) {
             Ok(value) => Ok(Routed::Local(Decided { value, group, index, contact: None })),
             Err(error) => Err(error.by(&group)),
         }
+    }
+
+    fn warnings(&self, group: &Group, acquire: &Acquire, lease: &LeaseView) -> Vec<String> {
+        let Acquire { load, ttl_ms, .. } = acquire;
+        let is_map = matches!(load, Load::Map(_));
+        // Most requests cannot cause a warning, and need no read.
+        let view = (is_map || ttl_ms.is_some())
+            .then(|| group.read(|state| state.resource(&lease.resource)));
+        let Some(view) = view.flatten() else { return Vec::new() };
+        let mut all = match warnings::uncounted(&view, "load", load) {
+            Some(warning) => vec![warning],
+            None if is_map && matches!(lease.phase, Phase::Held(_)) => {
+                self.unnamed.record_load(&view, load)
+            }
+            None => Vec::new(),
+        };
+        all.extend(warnings::capped_ttl(&view.spec, *ttl_ms));
+        all
     }
 }

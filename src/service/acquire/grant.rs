@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::AcquireItem;
-use super::pending::{CATCH_UP, PendingItem, PendingLease, SEND_DELAY_MAX};
+use super::pending::{PendingItem, PendingLease, SEND_DELAY_MAX};
 use crate::service::copies::{missing_copy, why_missing};
 use crate::service::disconnect::DisconnectGuard;
 use crate::service::error::{Cause, ServiceError};
@@ -146,12 +146,7 @@ impl Service {
                 return self.finish(guard, &item.context.caller, Err(error));
             }
         };
-        let pending = PendingLease { guard, view, as_of: Instant::now() };
-        if item.with_limits {
-            // A follower applies the grant a moment after the leader.
-            let _ = timeout(CATCH_UP, pending.guard.group.wait_applied(index)).await;
-        }
-        Ok((pending, Some(index)))
+        Ok((PendingLease { guard, view, as_of: Instant::now() }, Some(index)))
     }
 }
 

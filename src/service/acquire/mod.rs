@@ -5,7 +5,8 @@
 //!    travel in one frame per group.
 //! 3. **Await the grant** ([`grant`]), unless one of those steps has produced it. This step routes
 //!    the item if necessary, waits in the queue, and turns a rejection into an error.
-//! 4. **Deliver** the result ([`deliver`]), after checking it again if it has gone stale.
+//! 4. **Deliver** the result ([`deliver`]) with the remaining quota ([`quotas`]), after checking it
+//!    again if it has gone stale.
 //!
 //! For example, take a batch of three items: on a fast resource, on an idle local one, and on one in
 //! another region. The first is granted in step 1, the second in step 2, and the third is relayed in
@@ -20,13 +21,14 @@
 mod deliver;
 mod grant;
 mod pending;
+mod quotas;
 mod start;
 
 use std::slice;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use ratequeue_limiter::{Acquire, LaneLimits, LeaseView, LimitUsage};
+use ratequeue_limiter::{Acquire, LeaseView, Quotas};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -35,7 +37,8 @@ use super::router::Attempt;
 use super::{RequestContext, Service};
 use crate::auth::KeySlot;
 pub(super) use deliver::REFRESHES_MAX;
-use pending::PendingItem;
+use pending::{PendingItem, catch_up};
+use quotas::QuotaReader;
 use start::{InFlight, Start, Submitted};
 
 /// One acquire of a request.
@@ -45,8 +48,6 @@ pub struct AcquireItem {
     pub context: RequestContext,
     /// A lease that is still waiting at this time is returned as waiting.
     pub hold_until: Instant,
-    /// Report the remaining quota with a grant.
-    pub with_limits: bool,
     /// Counts the item against its API key's concurrent requests until it is dropped.
     pub _key_slot: Option<KeySlot>,
 }
@@ -55,8 +56,8 @@ pub struct AcquireItem {
 #[derive(Debug)]
 pub struct Acquired {
     pub lease: LeaseView,
-    /// The usage of the resource's limits, and of the lane's parts of them.
-    pub limits: Option<(Vec<LimitUsage>, LaneLimits)>,
+    /// The remaining quota, if the lease is held.
+    pub quotas: Option<Arc<Quotas>>,
     pub warnings: Vec<String>,
 }
 
@@ -75,8 +76,9 @@ impl Service {
             },
             Start::Unrouted => Box::pin(self.await_grant(item, None)).await,
         };
+        catch_up(slice::from_ref(&pending)).await;
         self.refresh_stale(slice::from_ref(item), slice::from_mut(&mut pending)).await;
-        self.deliver(item, pending)
+        self.deliver(item, pending, &mut QuotaReader::default())
     }
 
     /// As [`Service::acquire`] for each item. Returns the results in the same order.
@@ -109,8 +111,14 @@ impl Service {
         // A result is missing only if its task has panicked.
         let mut pending: Vec<_> =
             results.into_iter().map(|result| result.unwrap_or_else(PendingItem::unknown)).collect();
+        catch_up(&pending).await;
         self.refresh_stale(&items, &mut pending).await;
-        items.iter().zip(pending).map(|(item, pending)| self.deliver(item, pending)).collect()
+        let mut reader = QuotaReader::default();
+        items
+            .iter()
+            .zip(pending)
+            .map(|(item, pending)| self.deliver(item, pending, &mut reader))
+            .collect()
     }
 
     /// Waits for the decisions of one group, and for the grants of its unfinished items. Returns

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use ratequeue_limiter::{LeaseView, Phase};
-use ratequeue_raft::SubmitError;
-use tokio::time::Instant;
+use ratequeue_raft::{Group, SubmitError};
+use tokio::time::{Instant, timeout_at};
 
 use crate::service::disconnect::DisconnectGuard;
 use crate::service::relay::{RemoteLeaseGuard, whole_ms};
 use crate::service::router::Attempt;
 use crate::service::{Decided, Routed};
 
-/// Longest wait for this node to apply a grant, so that it can report the remaining quota.
-pub const CATCH_UP: Duration = Duration::from_millis(20);
+/// Longest wait for this node to apply a decision, so that it can report the remaining quota.
+const CATCH_UP: Duration = Duration::from_millis(20);
 /// The delay that a result may have between its last check and the response. A retried acquire does
 /// not return a lease with less time left, and an older result is checked again.
 pub const SEND_DELAY_MAX: Duration = CATCH_UP.saturating_add(Duration::from_millis(5));
@@ -71,5 +71,32 @@ impl PendingItem {
     /// The result of an item whose outcome is unknown.
     pub fn unknown() -> Self {
         Self::new(Err(SubmitError::UnknownOutcome.into()))
+    }
+
+    /// The group and the log index of a decision whose response reads the replica.
+    fn decided_at(&self) -> Option<(&Group, u64)> {
+        match &self.result {
+            Ok(Routed::Local(decided)) => Some((&decided.group, decided.index?)),
+            Err(error) if error.is_limited() => error.group.as_ref().zip(error.index),
+            Ok(Routed::Relayed(_)) | Err(_) => None,
+        }
+    }
+}
+
+/// Waits for this node to apply the decisions, which a follower does a moment after the leader.
+pub async fn catch_up(pending: &[PendingItem]) {
+    let mut deadline = None;
+    // The last item usually has the highest index, so that the others need no wait.
+    let mut applied: Option<(&str, u64)> = None;
+    for item in pending.iter().rev() {
+        let Some((group, index)) = item.decided_at() else { continue };
+        if applied.is_some_and(|(name, known)| index <= known && name == group.name()) {
+            continue;
+        }
+        if group.applied_index() < Some(index) {
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + CATCH_UP);
+            let _ = Box::pin(timeout_at(deadline, group.wait_applied(index))).await;
+        }
+        applied = Some((group.name(), index));
     }
 }

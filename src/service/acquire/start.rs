@@ -40,7 +40,6 @@ pub enum Submitted {
 pub struct InFlight {
     /// The item's position in the batch.
     at: usize,
-    with_limits: bool,
     guard: DisconnectGuard,
 }
 
@@ -81,7 +80,7 @@ impl AcquireItem {
     pub(super) async fn submit(&self, member: &Member, group: &Group) -> Submitted {
         let mut guard = self.submission(member, group);
         let decision = guard.decision().await;
-        Submitted::new(guard, decision, self.with_limits, Instant::now())
+        Submitted::new(guard, decision, Instant::now())
     }
 
     /// Returns a guard that submits the item's command when it is asked for the decision.
@@ -101,35 +100,27 @@ impl AcquireItem {
     ) {
         let guard = DisconnectGuard::new(group, self.context.can_retry);
         let command = guard.command(member, &self.acquire);
-        batcher.push(group, command, InFlight { at, with_limits: self.with_limits, guard });
+        batcher.push(group, command, InFlight { at, guard });
     }
 }
 
 impl InFlight {
     /// Takes the decision on the command, and returns the result with the item's position.
     pub fn on_decision(self, decision: Decision, as_of: Instant) -> (usize, Submitted) {
-        let Self { at, with_limits, mut guard } = self;
+        let Self { at, mut guard } = self;
         // On its own, the item falls back to a command of an older feature level.
         if matches!(decision, Err(SubmitError::FeatureNotEnabled { .. })) {
             return (at, Submitted::Unfinished(None));
         }
         guard.watch(&decision);
-        (at, Submitted::new(guard, decision, with_limits, as_of))
+        (at, Submitted::new(guard, decision, as_of))
     }
 }
 
 impl Submitted {
     /// Classifies a decision that arrived at `as_of`.
-    fn new(
-        guard: DisconnectGuard,
-        mut decision: Decision,
-        with_limits: bool,
-        as_of: Instant,
-    ) -> Self {
-        let is_ready = |view: &LeaseView, index| {
-            matches!(&view.phase, Phase::Held(grant) if grant.log_index == index && !grant.is_late())
-                && (!with_limits || guard.group.applied_index() >= Some(index))
-        };
+    fn new(guard: DisconnectGuard, mut decision: Decision, as_of: Instant) -> Self {
+        let is_ready = |view: &LeaseView, index| matches!(&view.phase, Phase::Held(grant) if grant.log_index == index && !grant.is_late());
         match decision {
             Ok(Applied { index, outcome: Ok(Reply::Acquired(view)) }) if is_ready(&view, index) => {
                 Self::Granted(PendingItem::granted(guard, view, as_of))

@@ -12,4 +12,5 @@
 pub(crate) mod blocks;
 pub(crate) mod lanes;
 pub(crate) mod leases;
+pub(crate) mod quotas;
 pub(crate) mod resources;
