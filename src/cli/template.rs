@@ -1,7 +1,5 @@
 //! `ratequeue template`.
 
-use std::collections::BTreeSet;
-
 use clap::{Args, Subcommand};
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::template::TemplateDetail;
@@ -12,14 +10,13 @@ use super::messages::failed_or_unsupported;
 use super::output::{Failures, json, print, table, warn};
 use super::resource::definition::Definition;
 use super::resource::fallback::Fallback;
+use super::resource::impact::Impact;
 use super::resource::regions::Regions;
 use super::resource::settings::Settings;
 use super::resource::view::{self, LIMIT_TITLES, limit_cells};
-use super::resource::{incomplete, print_changes, print_update, wait};
+use super::resource::{incomplete, inventory, print_changes, print_update, wait};
 use super::{Server, resource_name};
 use crate::exit::{Exit, Failed};
-
-const PAGE_ITEMS: u64 = 500;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -31,7 +28,7 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub enum Template {
     Create(Box<Create>),
-    Set(Set),
+    Set(Box<Set>),
     Get(Get),
     List(List),
     Delete(Delete),
@@ -149,13 +146,9 @@ impl Create {
         let fallback = Fallback::prepare(&client, [&config]).await.map_err(failed)?;
         let regions = Regions::fetch(&client, [&config]).await.map_err(failed)?;
         let create = async |config: &ResourceConfig| {
-            let template = TemplateConfig::new(&self.pattern, config.clone());
-            let created = client
-                .create_template(
-                    name,
-                    &TemplateConfig::new(&self.pattern, wait::extended(config, None)),
-                )
-                .await?;
+            let template = TemplateConfig::new(&self.pattern, wait::extended(config, None));
+            let created = client.create_template(name, &template).await?;
+            wait::advise(&self.pattern, config);
             let fields = regions.created_template(&template, &created.base.placement);
             Ok((created, fields))
         };
@@ -174,6 +167,9 @@ impl Create {
         } else {
             print_changes(name, "created", &fields);
         }
+        let impact = Impact::with_templates(&client).await;
+        impact.written(&self.pattern, None, &created);
+        impact.report().await;
         Ok(Exit::Done)
     }
 }
@@ -191,6 +187,9 @@ impl Set {
         } else {
             print_update(&old, &new);
         }
+        let impact = Impact::new(&client);
+        impact.written(&new.pattern, Some(&old), &new);
+        impact.report().await;
         Ok(Exit::Done)
     }
 }
@@ -222,23 +221,10 @@ fn describe(template: &TemplateDetail) -> String {
 
 impl List {
     async fn run(self) -> Result<Exit, Failed> {
-        let (templates, missing) = all(&self.server.client()?).await.map_err(failed)?;
+        let (templates, missing) =
+            inventory::templates(&self.server.client()?).await.map_err(failed)?;
         print(&if self.json { json(&templates) } else { rows(&templates) });
         incomplete(missing).map_or(Ok(Exit::Done), Err)
-    }
-}
-
-/// Reads all templates. Also returns the regions that were unreachable.
-pub async fn all(client: &Client) -> Result<(Vec<TemplateDetail>, BTreeSet<String>), ClientError> {
-    let (mut templates, mut cursor, mut unreachable) = (Vec::new(), None, BTreeSet::new());
-    loop {
-        let page = client.templates(PAGE_ITEMS, cursor.as_deref()).await?;
-        templates.extend(page.items);
-        unreachable.extend(page.unreachable);
-        cursor = page.next_cursor;
-        if cursor.is_none() {
-            return Ok((templates, unreachable));
-        }
     }
 }
 
@@ -260,14 +246,10 @@ fn rows(templates: &[TemplateDetail]) -> String {
     table(&[&["TEMPLATE", "MATCH", "PLACEMENT", "INSTANCES"], &LIMIT_TITLES[..]].concat(), &rows)
 }
 
-/// Describes the instances that are deleted with a template, if it has any and they can be read.
-async fn loss_warning(client: &Client, name: &str) -> Option<String> {
-    let template = client.template(name).await.ok()?.filter(|it| it.instances > 0)?;
-    let inherits = |other: &TemplateDetail| {
-        other.name != name && template.pattern.starts_with(other.pattern.trim_end_matches('*'))
-    };
-    let has_heir = all(client).await.is_ok_and(|(templates, _)| templates.iter().any(inherits));
-    (!has_heir).then(|| {
+/// Describes the instances that are deleted with a template, if it has any.
+fn loss_warning(template: &TemplateDetail, impact: &Impact) -> Option<String> {
+    let name = &template.name;
+    (template.instances > 0 && impact.template_above(&template.pattern).is_none()).then(|| {
         format!(
             "{name}: the usage and pauses of its instances ({}) were deleted too. `ratequeue usage --by lane` shows recorded spend, and `resource set-usage` restores it",
             template.instances
@@ -278,17 +260,22 @@ async fn loss_warning(client: &Client, name: &str) -> Option<String> {
 impl Delete {
     async fn run(self) -> Result<Exit, Failed> {
         let client = self.server.client()?;
+        let impact = Impact::with_templates(&client).await;
         let mut failures = Failures::default();
         for name in &self.names {
-            let warning = loss_warning(&client, name).await;
+            let old = client.template(name).await.ok().flatten();
             match client.delete_template(name, self.force).await {
                 Ok(()) => {
                     print(&format!("{name}: deleted\n"));
-                    warning.iter().for_each(|text| warn(text));
+                    if let Some(old) = old {
+                        loss_warning(&old, &impact).iter().for_each(|text| warn(text));
+                        impact.deleted(&old.pattern, &old);
+                    }
                 }
                 Err(error) => failures.say(name, &failed(error)),
             }
         }
+        impact.report().await;
         failures.sum_up(self.names.len(), "deleted")
     }
 }

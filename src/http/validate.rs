@@ -8,6 +8,7 @@ use ratequeue_limiter::{
 
 use super::convert;
 use super::problem::Failure;
+use crate::service::copies;
 
 /// Fields of a response that are not settings. They are ignored in a definition.
 pub const READ_ONLY: [&str; 7] =
@@ -33,6 +34,17 @@ pub fn template(name: &str, config: &TemplateConfig) -> Result<u32, Box<Problem>
     })
 }
 
+/// Validates a definition against the placement that it gets.
+///
+/// # Errors
+/// The problem that a node would respond with.
+pub fn placed(config: &ResourceConfig, placement: &str) -> Result<(), Box<Problem>> {
+    if config.regional_copies != Some(true) {
+        return Ok(());
+    }
+    copies::check_placement(placement).map_err(|refusal| problem(refusal.into()))
+}
+
 /// Returns the settings that a node would report for a definition, with all defaults filled in, or
 /// `None` if the definition is invalid.
 pub fn normalized(config: &ResourceConfig) -> Option<ResourceDetail> {
@@ -56,9 +68,11 @@ fn put(
 
 fn level(command: impl FnOnce(RequestId) -> Result<Command, Failure>) -> Result<u32, Box<Problem>> {
     let command = RequestId::new("validate").map_err(bad_request).and_then(command);
-    command.map(|command| command.level()).map_err(|failure| {
-        Box::new(Problem { request_id: None, ..failure.into_problem(String::new()) })
-    })
+    command.map(|command| command.level()).map_err(problem)
+}
+
+fn problem(failure: Failure) -> Box<Problem> {
+    Box::new(Problem { request_id: None, ..failure.into_problem(String::new()) })
 }
 
 fn bad_request(why: impl std::fmt::Display) -> Failure {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
-use crate::model::level::Level;
+use crate::model::level::{LEVEL_MAX, Level};
 use crate::model::load::{Load, find_dimension};
 use crate::model::name::{BudgetEntry, LaneName, LimitName, ResourceName};
 use crate::model::numbers::Metadata;
@@ -90,6 +90,12 @@ pub enum Unpriced {
 }
 
 impl Prices {
+    /// Returns true if a resource with these prices accepts the load, at the highest feature level.
+    #[must_use]
+    pub fn accept(&self, load: &Load) -> bool {
+        self.is_empty() || self.spend(load, Level(LEVEL_MAX)).is_ok()
+    }
+
     /// The price of one request with this load, rounded up once. It may exceed 2^53.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use super::finding::Finding;
 use crate::cli::REQUEST_TIMEOUT;
 use crate::cli::cluster::NodeReport;
 use crate::cli::connection::Access;
-use crate::cli::resource::budgets::Definitions;
+use crate::cli::resource::inventory::Definitions;
 
 /// Returns a warning for each unusable budget.
 pub async fn unusable(polled: &[NodeReport], access: &Access) -> Vec<Finding> {
@@ -26,6 +26,9 @@ async fn check(url: &str, access: &Access) -> Result<Vec<Finding>, String> {
     let definitions = Definitions::fetch(&client).await.map_err(|why| why.to_string())?;
     let advice = "create or correct the budget: in the same placement as the resource, or global with \
          regional_copies";
-    let unusable = definitions.unusable(&client, |_| true).await.map_err(|why| why.to_string())?;
+    let unusable = definitions
+        .unusable(&client, |_| true, |_, _| false)
+        .await
+        .map_err(|why| why.to_string())?;
     Ok(unusable.into_iter().map(|text| Finding::warning("budgets", text, advice)).collect())
 }

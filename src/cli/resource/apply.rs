@@ -1,11 +1,10 @@
 //! `ratequeue resource apply`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{IsTerminal, stdout};
 use std::path::PathBuf;
 
 use clap::Args;
-use futures::{Stream, StreamExt, stream};
+use futures::{StreamExt, stream};
 use ratequeue_api::caps::PAGE_ITEMS_MAX;
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::{ErrorCode, Problem, Queue, ResourceConfig, ResourceDetail, TemplateConfig};
@@ -14,12 +13,13 @@ use serde::Deserialize;
 
 use super::check::Checker;
 use super::fallback::Fallback;
-use super::order::{self, Stage};
+use super::impact::Impact;
+use super::inventory::Defined;
+use super::order::{self, Stage, Unapplied};
+use super::outcomes::{Failure, Outcome, Report};
 use super::regions::Regions;
-use super::{diff, files, print_changes, wait};
+use super::{diff, files, wait};
 use crate::cli::messages::rejection;
-use crate::cli::output::{Failures, warn};
-use crate::cli::progress::Progress;
 use crate::cli::{REQUEST_TIMEOUT, Server, failed};
 use crate::exit::{Exit, Failed};
 use crate::http::preset_burst;
@@ -35,7 +35,8 @@ const LOOKUPS_PER_PAGE: usize = 200;
 /// A `[templates.NAME]` table has the same fields and `match`. Durations may have a unit, as in
 /// `window = "1m"`. The flags of `create` work as keys, as in `preset = "openai"`. The `--json`
 /// output of `get` and `list` is accepted too. Budgets are written before the definitions that name
-/// them. If one definition fails, or its region is unreachable, the others are still applied.
+/// them. If one definition fails, or its region is unreachable, the others are still applied, except
+/// those that need it as a budget or for their placement.
 #[derive(Debug, Args)]
 pub struct Apply {
     /// Files, directories of .toml, .json and .yaml files, or - for standard input
@@ -49,21 +50,6 @@ pub struct Apply {
     dry_run: bool,
     #[command(flatten)]
     server: Server,
-}
-
-/// The effect of one definition.
-#[derive(Debug)]
-enum Outcome {
-    Unchanged,
-    Created(Vec<String>),
-    Changed(Vec<String>),
-}
-
-/// The reason why a definition was not applied.
-enum Failure {
-    Definition(ClientError),
-    /// No node responds, so that trying further definitions is pointless.
-    Cluster(ClientError),
 }
 
 impl Apply {
@@ -84,7 +70,9 @@ impl Apply {
         let configs = || resources.values().chain(&of_templates);
         let fallback = Fallback::prepare(&client, configs()).await.map_err(failed)?;
         let regions = Regions::fetch(&client, configs()).await.map_err(failed)?;
-        let applier = Applier { client, checker, regions };
+        let impact = Impact::with_templates(&client).await;
+        let mut applier =
+            Applier { client, checker, regions, impact, unapplied: Unapplied::default() };
         let mut report = Report::new(total, self.dry_run);
         let patterns = templates.values().map(|template| &template.pattern);
         let listed = resources.keys().chain(patterns).cloned().collect();
@@ -92,11 +80,11 @@ impl Apply {
         for stage in order::stages(templates, resources) {
             applier.stage(&stage, fallback, &mut report).await?;
         }
-        if let Some(checker) = applier.checker {
-            report.progress.clear();
-            for warning in checker.unusable_budgets(&listed).await {
-                warn(&warning);
-            }
+        report.progress.clear();
+        if applier.checker.is_some_and(|checker| checker.supports_budgets()) {
+            applier.impact.report_with(listed).await;
+        } else {
+            applier.impact.report().await;
         }
         report.finish()
     }
@@ -107,6 +95,8 @@ impl Apply {
 struct Named {
     name: String,
     placement: String,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 struct Applier {
@@ -114,11 +104,13 @@ struct Applier {
     /// Replaces the writes in a dry run.
     checker: Option<Checker>,
     regions: Regions,
+    impact: Impact,
+    unapplied: Unapplied,
 }
 
 impl Applier {
     async fn stage(
-        &self,
+        &mut self,
         Stage { templates, resources }: &Stage,
         fallback: Fallback,
         report: &mut Report,
@@ -132,19 +124,38 @@ impl Applier {
                     self.template(name, &TemplateConfig::new(&pattern, config.clone())).await
                 };
                 let outcome = self.attempt(&config, fallback.send(&label, &config, apply)).await;
-                (label, outcome)
+                (label, pattern, outcome)
             });
-            report.print(outcomes.buffered(CONCURRENCY)).await?;
+            let unapplied = report.print(outcomes.buffered(CONCURRENCY)).await?;
+            self.unapplied.0.extend(unapplied);
         }
 
         // A dry run has no write that would reveal an outdated list.
-        let new = if report.dry_run { BTreeSet::new() } else { self.unlisted(resources).await };
+        let new =
+            if self.checker.is_some() { BTreeSet::new() } else { self.unlisted(resources).await };
         let outcomes = stream::iter(resources).map(async |(name, wanted)| {
             let is_new = new.contains(name.as_str());
             let apply = async |config: &ResourceConfig| self.resource(name, config, is_new).await;
-            (name.clone(), self.attempt(wanted, fallback.send(name, wanted, apply)).await)
+            (
+                name.clone(),
+                name.clone(),
+                self.attempt(wanted, fallback.send(name, wanted, apply)).await,
+            )
         });
-        report.print(outcomes.buffered(CONCURRENCY)).await
+        let unapplied = report.print(outcomes.buffered(CONCURRENCY)).await?;
+        self.unapplied.0.extend(unapplied);
+        Ok(())
+    }
+
+    /// Skips a definition whose budget has failed. It also skips a new one that was to take its
+    /// placement from a failed template, because a placement cannot be corrected.
+    fn skipped(&self, key: &str, config: &ResourceConfig, is_new: bool) -> Option<Outcome> {
+        if let Some(budget) = self.unapplied.budget_of(config) {
+            return Some(Outcome::Skipped(format!("its budget {budget}")));
+        }
+        let pattern = self.unapplied.above(key)?;
+        (is_new && config.placement.is_none() && self.impact.template_above(key).is_none())
+            .then(|| Outcome::Skipped(format!("its template {pattern}")))
     }
 
     /// Applies one definition, unless its region is known to be lost.
@@ -198,31 +209,54 @@ impl Applier {
     ) -> Result<Outcome, ClientError> {
         // A name such as `..` would address another route.
         ResourceName::new(name).map_err(bad_name)?;
-        let body = without_newer_defaults(wanted);
+        let complete = |current: Option<&ResourceDetail>| {
+            wait::extended(&self.impact.inherit(name, wanted, current), current)
+        };
         let created = |placement: &str| {
             wait::advise(name, wanted);
-            Outcome::Created(self.regions.created(wanted, placement))
+            Outcome::Created(self.regions.created(&complete(None), placement))
         };
-        if is_probably_new {
-            match self.client.create_resource::<Named>(name, &wait::extended(&body, None)).await {
+        if is_probably_new && self.skipped(name, wanted, true).is_none() {
+            let body = without_newer_defaults(&complete(None));
+            match self.client.create_resource::<Named>(name, &body).await {
                 Err(error) if error.code() == Some(ErrorCode::VersionConflict) => {}
-                result => return result.map(|new| created(&new.placement)),
+                result => {
+                    let Named { placement, warnings, .. } = result?;
+                    let new = Defined::new(name, name, &placement, &body);
+                    self.impact.replaced(None, new, Some(&warnings));
+                    return Ok(created(&placement));
+                }
             }
         }
 
         let current: Option<ResourceDetail> = self.client.resource_as(name).await?;
-        let body = wait::extended(&body, current.as_ref());
-        let changes = current.as_ref().map(|current| {
+        let body = without_newer_defaults(&complete(current.as_ref()));
+        let mut changes = current.as_ref().map(|current| {
             self.regions.warn_if_elsewhere(name, wanted, &current.placement);
             diff::planned(current, &body)
         });
         if changes.as_ref().is_some_and(Vec::is_empty) {
             return Ok(Outcome::Unchanged);
         }
-        let placement = match &self.checker {
-            Some(checker) => checker.resource(name, &body, current.as_ref())?,
-            None => self.client.put_resource_as::<Named>(name, &body).await?.placement,
+        if let Some(skipped) = self.skipped(name, wanted, current.is_none()) {
+            return Ok(skipped);
+        }
+        let (placement, warnings) = match &self.checker {
+            Some(checker) => (checker.resource(name, &body, current.as_ref())?, None),
+            None => {
+                let new: Named = self.client.put_resource_as(name, &body).await?;
+                (new.placement, Some(new.warnings))
+            }
         };
+        let new = Defined::new(name, name, &placement, &body);
+        self.impact.replaced(current.as_ref(), new, warnings.as_deref());
+        // The difference from an instance does not show what the override has kept.
+        let is_inherited = wanted.regional_copies.is_none()
+            && body.regional_copies.is_some()
+            && current.is_some_and(|it| it.template.is_some() && it.regional_copies);
+        if let Some(changes) = changes.as_mut().filter(|_| is_inherited) {
+            changes.push("regional_copies: true".to_owned());
+        }
         Ok(changes.map_or_else(|| created(&placement), Outcome::Changed))
     }
 
@@ -236,9 +270,9 @@ impl Applier {
             let detail = "This server has no templates: it needs version 0.2.";
             rejection(Problem::new(ErrorCode::NotFound, detail))
         })?;
-        let body =
-            wait::extended(&without_newer_defaults(&config), current.as_ref().map(|it| &it.base));
-        let body = &TemplateConfig::new(pattern, body);
+        let old = current.as_ref().map(|it| &it.base);
+        let complete = wait::extended(&config, old);
+        let body = &TemplateConfig::new(&pattern, without_newer_defaults(&complete));
         let changes = current.as_ref().map(|current| {
             let (label, placement) = (format!("template {name}"), &current.base.placement);
             self.regions.warn_if_elsewhere(&label, &config, placement);
@@ -247,11 +281,23 @@ impl Applier {
         if changes.as_ref().is_some_and(Vec::is_empty) {
             return Ok(Outcome::Unchanged);
         }
-        let placement = match &self.checker {
-            Some(checker) => checker.template(name, body, current.as_ref()).await?,
-            None => self.client.put_template(name, body).await?.base.placement,
+        if let Some(skipped) = self.skipped(&pattern, &config, current.is_none()) {
+            return Ok(skipped);
+        }
+        let (placement, warnings) = match &self.checker {
+            Some(checker) => (checker.template(name, body, current.as_ref()).await?, None),
+            None => {
+                let new = self.client.put_template(name, body).await?.base;
+                (new.placement, Some(new.warnings))
+            }
         };
-        let created = || Outcome::Created(self.regions.created_template(wanted, &placement));
+        let new = Defined::new(&pattern, name, &placement, &complete);
+        self.impact.replaced(old, new, warnings.as_deref());
+        let created = || {
+            wait::advise(&pattern, &config);
+            let template = TemplateConfig::new(&pattern, complete);
+            Outcome::Created(self.regions.created_template(&template, &placement))
+        };
         Ok(changes.map_or_else(created, Outcome::Changed))
     }
 }
@@ -276,69 +322,6 @@ fn without_newer_defaults(config: &ResourceConfig) -> ResourceConfig {
         limit.overdraft.take_if(|overdraft| !*overdraft);
     }
     config
-}
-
-/// Prints outcomes in order, with progress and a summary of the failures.
-struct Report {
-    total: usize,
-    left: usize,
-    dry_run: bool,
-    progress: Progress,
-    /// Standard output would overwrite the progress line.
-    shares_terminal: bool,
-    failures: Failures,
-}
-
-impl Report {
-    fn new(total: usize, dry_run: bool) -> Self {
-        let progress = Progress::new(if dry_run { "checked" } else { "processed" }, total);
-        Self {
-            total,
-            left: total,
-            dry_run,
-            progress,
-            shares_terminal: stdout().is_terminal(),
-            failures: Failures::default(),
-        }
-    }
-
-    /// Prints each outcome. Stops at the first one for which no node responded.
-    async fn print(
-        &mut self,
-        outcomes: impl Stream<Item = (String, Result<Outcome, Failure>)>,
-    ) -> Result<(), Failed> {
-        let mut outcomes = std::pin::pin!(outcomes);
-        let would = if self.dry_run { "would be " } else { "" };
-        while let Some((name, outcome)) = outcomes.next().await {
-            if self.shares_terminal || outcome.is_err() {
-                self.progress.clear();
-            }
-            match outcome {
-                Ok(Outcome::Unchanged) => print_changes(&name, "unchanged", &[]),
-                Ok(Outcome::Created(fields)) => {
-                    print_changes(&name, &format!("{would}created"), &fields);
-                }
-                Ok(Outcome::Changed(changes)) => {
-                    print_changes(&name, &format!("{would}changed"), &changes);
-                }
-                Err(Failure::Cluster(error)) => return Err(self.aborted(error)),
-                Err(Failure::Definition(error)) => self.failures.say(&name, &failed(error)),
-            }
-            self.left -= 1;
-            self.progress.advance();
-        }
-        Ok(())
-    }
-
-    fn aborted(&self, error: ClientError) -> Failed {
-        let (Failed { exit, text }, Self { left, total, .. }) = (failed(error), self);
-        // Concurrent requests may have succeeded without being reported.
-        Failed::new(exit, format!("{text}; up to {left} of {total} resources were not applied"))
-    }
-
-    fn finish(self) -> Result<Exit, Failed> {
-        self.failures.sum_up(self.total, "applied")
-    }
 }
 
 /// Returns true if no node responded to a request.

@@ -1,6 +1,6 @@
 //! Predicts whether the cluster would accept a definition, for `resource apply --dry-run`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use ratequeue_api::caps::PAGE_ITEMS_MAX;
@@ -10,9 +10,8 @@ use ratequeue_api::template::TemplateDetail;
 use ratequeue_api::{ErrorCode, Problem, ResourceConfig, ResourceDetail, TemplateConfig};
 use ratequeue_limiter::{LEVEL_BUDGETS, LEVEL_FIRST};
 
-use super::budgets::Definitions;
+use super::inventory;
 use crate::cli::messages::rejection;
-use crate::cli::template;
 use crate::config::GLOBAL;
 use crate::http::validate;
 
@@ -26,8 +25,6 @@ pub struct Checker {
     level: u32,
     /// The existing templates and those that would be created, by prefix.
     templates: Mutex<BTreeMap<String, Placed>>,
-    /// The definitions that would be written.
-    planned: Mutex<Definitions>,
 }
 
 #[derive(Debug, Clone)]
@@ -51,7 +48,7 @@ impl Checker {
     pub async fn fetch(client: &Client) -> Result<Self, ClientError> {
         let ClusterView { regions, groups, .. } = client.cluster().await?;
         let level = groups.values().map(|group| group.feature_level).min().unwrap_or_default();
-        let templates = match template::all(client).await {
+        let templates = match inventory::templates(client).await {
             // The server has no templates, or the key may not list them.
             Err(ClientError::Problem(_)) => Vec::new(),
             listed => listed?.0,
@@ -64,7 +61,6 @@ impl Checker {
             region: groups.into_keys().find(|name| name != GLOBAL).unwrap_or_default(),
             level: level.max(LEVEL_FIRST),
             templates: Mutex::new(templates.collect()),
-            planned: Mutex::default(),
         })
     }
 
@@ -84,7 +80,7 @@ impl Checker {
         }
         self.supports(validate::resource(name, &config).map_err(ClientError::Problem)?)?;
         let placement = self.placement(name, config.placement.as_deref(), current)?;
-        self.planned.lock().insert(name, name, &placement, &config);
+        validate::placed(&config, &placement).map_err(ClientError::Problem)?;
         Ok(placement)
     }
 
@@ -111,6 +107,8 @@ impl Checker {
         }
         let placement =
             self.placement(prefix, config.placement.as_deref(), current.map(|view| &view.base))?;
+        validate::placed(&config.clone().into_parts().1, &placement)
+            .map_err(ClientError::Problem)?;
         if current.is_none() {
             if let Some(other) =
                 self.under(prefix).await?.iter().find(|it| it.placement != placement)
@@ -122,28 +120,11 @@ impl Checker {
                 Placed { name: name.to_owned(), placement: placement.clone() },
             );
         }
-        let (pattern, config) = config.clone().into_parts();
-        self.planned.lock().insert(&pattern, name, &placement, &config);
         Ok(placement)
     }
 
-    /// Describes the budgets that would be unusable after the checked changes. `listed` has the
-    /// resource names and template patterns of the files; problems among others are left out.
-    pub async fn unusable_budgets(self, listed: &BTreeSet<String>) -> Vec<String> {
-        if self.level < LEVEL_BUDGETS {
-            return Vec::new();
-        }
-        let planned = self.planned.into_inner();
-        // Files without budgets are checked too, because they may change another resource's budget.
-        let checked = match Definitions::fetch(&self.client).await {
-            Ok(mut all) => {
-                all.apply(planned);
-                all.unusable(&self.client, |key| listed.contains(key)).await
-            }
-            Err(why) if why.is_forbidden() && !planned.has_budgets() => Ok(Vec::new()),
-            Err(why) => Err(why),
-        };
-        checked.unwrap_or_else(|why| vec![format!("could not check the budgets: {why}")])
+    pub fn supports_budgets(&self) -> bool {
+        self.level >= LEVEL_BUDGETS
     }
 
     /// Returns the templates, and the first page of resources, whose names start with `prefix`.

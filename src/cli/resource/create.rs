@@ -5,6 +5,7 @@ use ratequeue_api::{ErrorCode, ResourceConfig, ResourceDetail};
 
 use super::definition::Definition;
 use super::fallback::Fallback;
+use super::impact::Impact;
 use super::print_changes;
 use super::regions::Regions;
 use super::wait;
@@ -48,11 +49,12 @@ impl Create {
         let client = self.server.client()?;
         let fallback = Fallback::prepare(&client, [&config]).await.map_err(failed)?;
         let regions = Regions::fetch(&client, [&config]).await.map_err(failed)?;
+        let impact = Impact::with_templates(&client).await;
         let create = async |config: &ResourceConfig| {
-            let body = wait::extended(config, None);
+            let body = wait::extended(&impact.inherit(name, config, None), None);
             let created: ResourceDetail = client.create_resource(name, &body).await?;
             wait::advise(name, config);
-            let fields = regions.created(config, &created.placement);
+            let fields = regions.created(&body, &created.placement);
             Ok((created, fields))
         };
         let (created, fields) = fallback.send(name, &config, create).await.map_err(|error| {
@@ -70,6 +72,8 @@ impl Create {
         } else {
             print_changes(name, "created", &fields);
         }
+        impact.written(name, None, &created);
+        impact.report().await;
         Ok(Exit::Done)
     }
 }

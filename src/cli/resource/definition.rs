@@ -54,12 +54,15 @@ pub struct Definition {
     #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
     tpd: Option<u64>,
     /// Maximum requests in any window, such as 100/1m, whatever their load; adds a limit named
-    /// `rate`
+    /// `rate`. For a second window, add --calendar, or list `limits` in a file
     #[arg(long, group = "limits", value_parser = parse_rate, value_name = "N/TIME")]
     rate: Option<LimitConfig>,
     /// Maximum total load in any window, such as 90k/1m; adds a limit named `load_rate`
     #[arg(long, group = "limits", value_parser = parse_load_rate, value_name = "N/TIME")]
     load_rate: Option<LimitConfig>,
+    /// Make --rate a token bucket, which refills steadily and holds up to N requests
+    #[arg(long, requires = "rate", value_parser = quota, value_name = "N")]
+    burst: Option<u64>,
     /// Maximum requests per calendar period, such as 1000/day; adds a limit named `per_day`
     /// (repeatable)
     #[arg(long, group = "limits", value_parser = parse_calendar, value_name = "N/PERIOD")]
@@ -109,7 +112,7 @@ pub struct Definition {
     #[arg(long)]
     fail_fast: bool,
     /// Region that serves the resource, or `global` [default: the region of the node]
-    #[arg(long, value_name = "REGION")]
+    #[arg(long, visible_alias = "region", value_name = "REGION")]
     placement: Option<String>,
     /// Let the resources of every region use this global budget, each through a copy in its region
     #[arg(long)]
@@ -137,7 +140,7 @@ impl From<GrantMode> for Grants {
     }
 }
 
-fn preset_names() -> PossibleValuesParser {
+pub(super) fn preset_names() -> PossibleValuesParser {
     let values = PRESETS
         .iter()
         .map(|(name, preset)| PossibleValue::new(name.as_str()).help(preset.description.as_str()));
@@ -146,21 +149,21 @@ fn preset_names() -> PossibleValuesParser {
 
 #[derive(Debug, thiserror::Error)]
 #[error("expected an integer in 1..={LOAD_MAX}, such as 90000, 90,000 or 90k")]
-struct InvalidQuota;
+pub(super) struct InvalidQuota;
 
-fn quota(text: &str) -> Result<u64, InvalidQuota> {
+pub(super) fn quota(text: &str) -> Result<u64, InvalidQuota> {
     number::amount(text).ok().filter(|quota| (1..=LOAD_MAX).contains(quota)).ok_or(InvalidQuota)
 }
 
 #[derive(Debug, thiserror::Error)]
-enum InvalidRate {
+pub(super) enum InvalidRate {
     #[error("expected a number of requests and a window of 1ms to 31d, such as 100/1m or 5/s")]
     Syntax,
     #[error("the number of requests must be an integer. For the same rate, write 1/{}", show(*.0))]
     Fraction(u64),
 }
 
-fn parse_rate(text: &str) -> Result<LimitConfig, InvalidRate> {
+pub(super) fn parse_rate(text: &str) -> Result<LimitConfig, InvalidRate> {
     let (count, window) = text.split_once('/').ok_or(InvalidRate::Syntax)?;
     let window = window.trim();
     let one = if window.starts_with(char::is_alphabetic) { "1" } else { "" };
@@ -179,7 +182,7 @@ fn parse_rate(text: &str) -> Result<LimitConfig, InvalidRate> {
     Ok(limit)
 }
 
-fn parse_load_rate(text: &str) -> Result<LimitConfig, &'static str> {
+pub(super) fn parse_load_rate(text: &str) -> Result<LimitConfig, &'static str> {
     let mut limit = parse_rate(text)
         .map_err(|_| "expected a load and a window of 1ms to 31d, such as 90k/1m or 500/s")?;
     limit.cost = Some("load".to_owned());
@@ -188,9 +191,9 @@ fn parse_load_rate(text: &str) -> Result<LimitConfig, &'static str> {
 
 #[derive(Debug, thiserror::Error)]
 #[error("expected a number of requests per minute, hour, day, week or month, such as 1000/day")]
-struct InvalidCalendar;
+pub(super) struct InvalidCalendar;
 
-fn parse_calendar(text: &str) -> Result<(String, LimitConfig), InvalidCalendar> {
+pub(super) fn parse_calendar(text: &str) -> Result<(String, LimitConfig), InvalidCalendar> {
     let (quota, period) = text.split_once('/').ok_or(InvalidCalendar)?;
     let period = period.trim().to_ascii_lowercase();
 
@@ -253,6 +256,7 @@ impl Definition {
             "rpd" => self.rpd = Some(quota(text)?),
             "tpd" => self.tpd = Some(quota(text)?),
             "rate" => self.rate = Some(parse_rate(text)?),
+            "burst" => self.burst = Some(quota(text)?),
             "load_rate" => self.load_rate = Some(parse_load_rate(text)?),
             "calendar" => self.calendar.push(parse_calendar(text)?),
             "spend" => self.spend.push(parse_spend(text)?),
@@ -311,7 +315,12 @@ impl Definition {
 
         let mut config = preset.unwrap_or_default();
         let concurrency = self.concurrency.map(|n| LimitConfig::new(Kind::Concurrency, n));
-        let (rate, load_rate) = (self.rate.clone(), self.load_rate.clone());
+        let (mut rate, load_rate) = (self.rate.clone(), self.load_rate.clone());
+        if self.burst.is_some() {
+            let rate =
+                rate.as_mut().ok_or_else(|| Failed::new(Exit::Usage, "burst needs a rate"))?;
+            (rate.algorithm, rate.burst) = (Some(RateAlgorithm::TokenBucket), self.burst);
+        }
         for (name, limit) in
             [("rate", rate), ("load_rate", load_rate), ("concurrency", concurrency)]
         {

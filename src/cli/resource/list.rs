@@ -21,6 +21,9 @@ const PAGE_ITEMS: u64 = 500;
 pub struct List {
     #[command(flatten)]
     filter: Filter,
+    /// Show only resources of this region, or `global`
+    #[arg(long, visible_alias = "region", value_name = "REGION")]
+    placement: Option<String>,
     /// Print JSON that `resource apply` accepts
     #[arg(long)]
     json: bool,
@@ -41,7 +44,8 @@ pub struct Filter {
 
 impl List {
     pub async fn run(self) -> Result<Exit, Failed> {
-        let (views, missing) = all(&self.server.client()?, &self.filter, usize::MAX).await?;
+        let (mut views, missing) = all(&self.server.client()?, &self.filter, usize::MAX).await?;
+        views.retain(|view| self.placement.as_ref().is_none_or(|wanted| view.placement == *wanted));
         print(&if self.json { json(&views) } else { rows(&views) });
         missing.map_or(Ok(Exit::Done), Err)
     }

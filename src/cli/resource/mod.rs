@@ -1,7 +1,7 @@
 //! `ratequeue resource`.
 
 mod apply;
-pub mod budgets;
+mod budgets;
 mod check;
 mod create;
 pub mod definition;
@@ -10,8 +10,13 @@ pub mod diff;
 pub mod fallback;
 mod files;
 mod get;
+pub mod impact;
+pub mod inventory;
+mod limit_flags;
 mod list;
+mod narrowed;
 mod order;
+mod outcomes;
 pub mod pace;
 mod pause;
 mod presets;
@@ -39,7 +44,7 @@ use crate::exit::{Exit, Failed};
 #[derive(Debug, Subcommand)]
 pub enum Resource {
     Create(Box<create::Create>),
-    Set(set::Set),
+    Set(Box<set::Set>),
     Apply(apply::Apply),
     Get(get::Get),
     List(list::List),

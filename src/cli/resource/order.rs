@@ -1,12 +1,14 @@
 //! The order in which `resource apply` writes definitions.
 //!
-//! A resource rejects every acquire while one of its budgets is missing, so budgets come first.
+//! A resource rejects every acquire while one of its budgets is missing, so budgets come first, and a
+//! definition is skipped if one that it depends on has failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ratequeue_api::{ResourceConfig, TemplateConfig};
 
 use super::check::prefix;
+use super::inventory::enclosing;
 
 /// Definitions that are written before those of the next stage.
 #[derive(Debug)]
@@ -77,4 +79,26 @@ pub fn rounds(
         enclosing.push(prefix);
     }
     rounds.into_values().collect()
+}
+
+/// The resource names and template patterns that could not be applied.
+#[derive(Debug, Default)]
+pub struct Unapplied(pub BTreeSet<String>);
+
+impl Unapplied {
+    /// Returns one that an enforced budget of the definition can lead to.
+    pub fn budget_of(&self, config: &ResourceConfig) -> Option<&String> {
+        config.budgets.iter().find_map(|entry| match entry.split_once('{') {
+            Some((prefix, _)) => self.above(prefix).or_else(|| {
+                let next = self.0.range(prefix.to_owned()..).find(|key| *key != prefix);
+                next.filter(|key| key.starts_with(prefix))
+            }),
+            None => self.0.get(entry).or_else(|| self.above(entry)),
+        })
+    }
+
+    /// Returns a pattern that encloses a name or another pattern.
+    pub fn above(&self, key: &str) -> Option<&String> {
+        self.0.first().and_then(|_| enclosing(key).find_map(|pattern| self.0.get(&pattern)))
+    }
 }

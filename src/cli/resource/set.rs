@@ -5,15 +5,19 @@ use ratequeue_api::ResourceDetail;
 use ratequeue_api::client::{Client, ClientError};
 
 use super::check::prefix;
+use super::impact::Impact;
 use super::settings::Settings;
-use super::{not_found, print_update};
+use super::{inventory, not_found, print_update};
 use crate::cli::completions::resource_names;
 use crate::cli::output::{json, print};
-use crate::cli::{Server, failed, resource_name, template};
+use crate::cli::{Server, failed, resource_name};
+use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 
 const EXAMPLES: &str = "\
 Examples:
+  ratequeue resource set partner-api --rate 200/1m --concurrency 16
+  ratequeue resource set openai/gpt-4o --rpm 1000
   ratequeue resource set openai/gpt-4o tpm.quota=120000
   ratequeue resource set openai/gpt-4o queue.max_wait_ms=5m feedback.max_pause_ms=30s
   ratequeue resource set openai/gpt-4o feedback.adaptive=true
@@ -64,13 +68,21 @@ impl Set {
         } else {
             print_update(&old, &new);
         }
+        // Such a resource may be an override that lacks the copies of its template.
+        let impact = if new.placement == GLOBAL && !new.regional_copies {
+            Impact::with_templates(&client).await
+        } else {
+            Impact::new(&client)
+        };
+        impact.written(&self.name, Some(&old), &new);
+        impact.report().await;
         Ok(Exit::Done)
     }
 }
 
 /// Returns the instance that a template would create for a name. A patch of the name overrides it.
 async fn future_instance(client: &Client, name: &str) -> Result<ResourceDetail, Failed> {
-    let templates = match template::all(client).await {
+    let templates = match inventory::templates(client).await {
         // The server has no templates, or the key may not list them.
         Err(ClientError::Problem(_)) => Vec::new(),
         listed => listed.map_err(failed)?.0,

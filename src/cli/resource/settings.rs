@@ -1,5 +1,7 @@
 //! The `KEY=VALUE` arguments of `resource set` and `template set`.
 
+use std::time::Duration;
+
 use clap::Args;
 use ratequeue_api::config::{Grants, LimitUpdate, RateAlgorithm};
 use ratequeue_api::detail::LimitDetail;
@@ -9,8 +11,10 @@ use ratequeue_limiter::SPEND;
 use serde_json::{Map, Value, json};
 
 use super::definition::GrantMode;
+use super::limit_flags::LimitFlags;
 use super::spend::{self, parse_budget, parse_price, parse_spend};
 use super::{presets, view};
+use crate::cli::duration;
 use crate::cli::names::name_of;
 use crate::cli::output::warn;
 use crate::document::relaxed::{self, Mismatch, Rules};
@@ -24,7 +28,11 @@ const WHOLE: [&str; 4] = ["grants", "usage_days", "prices", "regional_copies"];
 /// Top-level lists, whose items are separated by commas.
 const LISTS: [&str; 2] = ["budgets", "shadow_budgets"];
 /// Keys of a file that are written differently here.
-const FILE_KEYS: [(&str, &str); 4] = [
+const FILE_KEYS: [(&str, &str); 8] = [
+    ("rate", "--rate"),
+    ("load_rate", "--load-rate"),
+    ("calendar", "--calendar"),
+    ("max_wait", "--max-wait"),
     ("fail_fast", "queue.fail_fast"),
     ("budget", "--budget"),
     ("shadow_budget", "--shadow-budget"),
@@ -43,8 +51,13 @@ pub struct Settings {
     /// KEY may also be usage_days, regional_copies, prices.KEY, budgets or shadow_budgets. The last two
     /// take the whole list, separated by commas. Money is in millionths here, unlike in --price and
     /// --spend.
-    #[arg(required_unless_present_any = ["grants", "price", "spend", "budget", "shadow_budget", "regional_copies"], value_parser = parse_setting, value_name = "KEY=VALUE")]
+    #[arg(required_unless_present_any = ["limit_flags", "max_wait", "grants", "price", "spend", "budget", "shadow_budget", "regional_copies"], value_parser = parse_setting, value_name = "KEY=VALUE")]
     settings: Vec<Setting>,
+    #[command(flatten)]
+    limits: LimitFlags,
+    /// Maximum time that a request may wait in the queue; the same as queue.max_wait=TIME
+    #[arg(long, value_parser = duration::parse, value_name = "TIME")]
+    max_wait: Option<Duration>,
     /// How leases are granted; the same as grants=MODE
     #[arg(long, value_enum, value_name = "MODE")]
     grants: Option<GrantMode>,
@@ -79,6 +92,8 @@ enum InvalidSetting {
     Syntax,
     #[error("a limit has several fields: name one, such as {0}.quota")]
     NoField(String),
+    #[error("name the limit too, as in rate.{0}. `get` lists the limits")]
+    NoLimit(String),
     #[error("write {0}. To change a limit with that name, name a field, such as {1}.quota")]
     FileKey(&'static str, String),
     #[error(
@@ -127,6 +142,7 @@ fn parse_setting(text: &str) -> Result<Setting, InvalidSetting> {
         [section, _] if section == "limits" && !value.is_null() => {
             Err(match FILE_KEYS.iter().find(|(own, _)| *own == key) {
                 Some((_, instead)) => InvalidSetting::FileKey(instead, key.to_owned()),
+                None if is_limit_field(key) => InvalidSetting::NoLimit(key.to_owned()),
                 None => InvalidSetting::NoField(key.to_owned()),
             })
         }
@@ -178,7 +194,12 @@ impl Settings {
         };
         let prices = self.price.iter().map(|(key, price)| under("prices", key, json!(price)));
         let caps = self.spend.iter().map(|(name, limit)| under("limits", name, json!(limit)));
-        let flags: Vec<Setting> = prices.chain(caps).collect();
+        let wait = self.max_wait.map(|it| (vec!["queue", "max_wait_ms"], json!(duration::ms(it))));
+        let others = self.limits.values().chain(wait).map(|(path, value)| Setting {
+            path: path.into_iter().map(str::to_owned).collect(),
+            value,
+        });
+        let flags: Vec<Setting> = prices.chain(caps).chain(others).collect();
         for Setting { path, value } in flags.iter().chain(&self.settings) {
             insert(&mut patch, path, value).ok_or_else(|| {
                 Failed::new(Exit::Usage, format!("{} is set more than once", path.join(".")))
@@ -205,6 +226,7 @@ impl Settings {
         update: &mut ResourceUpdate,
         resource: &ResourceDetail,
     ) -> Result<(), Failed> {
+        self.limits.complete(update, resource)?;
         for (name, change) in &update.limits {
             let Some(change) = change else { continue };
             let cost = change.cost.as_ref().or(resource.limits.get(name).map(|it| &it.cost));

@@ -139,7 +139,8 @@ pub fn check(definition: &Value) -> Result<Vec<Mismatch>, Mismatch> {
             );
             return Err(at(&path, message));
         }
-        warnings.extend(warning.map(|message| at(&path, message)));
+        let advice = "or use --price (`price` in a file), which takes whole currency";
+        warnings.extend(warning.map(|message| at(&path, format!("{message}, {advice}"))));
     }
     for (name, limit) in section("limits") {
         let counts_spend = is_money(name, limit.get("cost").and_then(Value::as_str));

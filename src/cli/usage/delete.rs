@@ -9,7 +9,7 @@ use ratequeue_input::money;
 
 use crate::cli::names::{lane_or_text, prefix_of};
 use crate::cli::output::{print, table, warn};
-use crate::cli::resource::budgets::{Definitions, Unchecked};
+use crate::cli::resource::inventory::{Definitions, Unchecked};
 use crate::cli::{Server, failed};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};

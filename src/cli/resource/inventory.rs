@@ -1,0 +1,172 @@
+//! The resources and templates of a cluster, for checks that span several definitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ratequeue_api::caps::PAGE_ITEMS_MAX;
+use ratequeue_api::client::{Client, ClientError};
+use ratequeue_api::{ErrorCode, ResourceConfig, ResourceDetail, TemplateDetail};
+use ratequeue_limiter::{BudgetEntry, ResourceSpec};
+use serde_json::{Value, json};
+
+use crate::http::validate::{self, READ_ONLY};
+
+/// Maximum number of pages that are read from the resource list.
+const PAGES_MAX: usize = 20;
+const TEMPLATES_PER_PAGE: u64 = 500;
+
+/// The reason why the budgets cannot be checked.
+#[derive(Debug, thiserror::Error)]
+pub enum Unchecked {
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    #[error("region {0} is unreachable")]
+    Unreachable(String),
+    #[error("the resource list has more than {PAGES_MAX} pages")]
+    TooMany,
+}
+
+impl Unchecked {
+    /// Returns true if the API key lacks permission, so that a retry would not help.
+    pub fn is_forbidden(&self) -> bool {
+        matches!(self, Self::Request(error) if error.code() == Some(ErrorCode::Forbidden))
+    }
+}
+
+/// A valid resource or template.
+#[derive(Debug, Clone)]
+pub struct Defined {
+    /// The name of a resource, or the `match` of a template.
+    pub key: String,
+    pub name: String,
+    pub placement: String,
+    pub spec: ResourceSpec,
+    /// The command has deleted it, and no template takes its place.
+    pub is_deleted: bool,
+}
+
+impl Defined {
+    pub fn new(key: &str, name: &str, placement: &str, config: &ResourceConfig) -> Option<Self> {
+        let [key, name, placement] = [key, name, placement].map(str::to_owned);
+        Some(Self { key, name, placement, spec: validate::spec(config)?, is_deleted: false })
+    }
+
+    pub fn existing(key: &str, detail: &ResourceDetail) -> Option<Self> {
+        let Value::Object(mut fields) = json!(detail) else { return None };
+        fields.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
+        let config = serde_json::from_value(Value::Object(fields)).ok()?;
+        Self::new(key, &detail.name, &detail.placement, &config)
+    }
+
+    pub fn is_template(&self) -> bool {
+        self.key.ends_with('*')
+    }
+
+    /// The kind and the name, such as `template tenants`.
+    pub fn label(&self) -> String {
+        format!("{} {}", if self.is_template() { "template" } else { "resource" }, self.name)
+    }
+}
+
+/// Definitions by key.
+#[derive(Debug, Default)]
+pub struct Definitions(BTreeMap<String, Defined>);
+
+impl Extend<Defined> for Definitions {
+    fn extend<I: IntoIterator<Item = Defined>>(&mut self, all: I) {
+        self.0.extend(all.into_iter().map(|defined| (defined.key.clone(), defined)));
+    }
+}
+
+impl Definitions {
+    /// Reads the definitions that the client's key may list.
+    pub async fn fetch(client: &Client) -> Result<Self, Unchecked> {
+        let (templates, mut unreachable) = templates(client).await?;
+        let (mut all, mut cursor) = (Self::of_templates(&templates), None);
+        for _ in 0..PAGES_MAX {
+            let page = client
+                .resources_without_instances::<ResourceDetail>(PAGE_ITEMS_MAX, cursor.as_deref())
+                .await?;
+            all.extend(page.items.iter().filter_map(|it| Defined::existing(&it.name, it)));
+            unreachable.extend(page.unreachable);
+            if let Some(region) = unreachable.pop_first() {
+                return Err(Unchecked::Unreachable(region));
+            }
+            cursor = page.next_cursor;
+            if cursor.is_none() {
+                return Ok(all);
+            }
+        }
+        Err(Unchecked::TooMany)
+    }
+
+    pub fn of_templates(templates: &[TemplateDetail]) -> Self {
+        let mut all = Self::default();
+        all.extend(templates.iter().filter_map(|it| Defined::existing(&it.pattern, it)));
+        all
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Defined> {
+        self.0.values()
+    }
+
+    pub fn get(&self, key: &str) -> Option<&Defined> {
+        self.0.get(key)
+    }
+
+    pub fn remove(&mut self, key: &str) {
+        self.0.remove(key);
+    }
+
+    /// Returns the template that applies in the absence of the definition with this key.
+    pub fn above(&self, key: &str) -> Option<&Defined> {
+        enclosing(key).find_map(|pattern| self.0.get(&pattern))
+    }
+
+    /// Returns the definitions that a budget entry can lead to.
+    pub fn candidates(&self, entry: &BudgetEntry) -> Vec<&Defined> {
+        let Some(prefix) = entry.prefix() else {
+            return self.get(entry.as_str()).or(self.above(entry.as_str())).into_iter().collect();
+        };
+        let under = self.0.range(prefix.to_owned()..).map(|(_, defined)| defined);
+        let under = under.take_while(|it| it.key.starts_with(prefix));
+        // No value is empty, so the prefix itself is never the name.
+        let under = under.filter(|it| it.key.trim_end_matches('*') != prefix);
+        self.above(prefix).into_iter().chain(under).collect()
+    }
+
+    /// Returns the prefixes to which a tenant's name may be appended: those of templates and budgets.
+    pub fn prefixes(&self) -> BTreeSet<&str> {
+        let entries = self.0.values().flat_map(|definition| definition.spec.budget_entries());
+        let of_templates = self.0.keys().filter_map(|key| key.strip_suffix('*'));
+        entries.filter_map(|(entry, _)| entry.prefix()).chain(of_templates).collect()
+    }
+
+    /// Returns the kind and the name of each definition that has settings for a lane.
+    pub fn with_lane<'a>(&'a self, lane: &'a str) -> impl Iterator<Item = String> {
+        let found = self.0.values().filter(move |it| it.spec.lanes.contains_key(lane));
+        found.map(Defined::label)
+    }
+}
+
+/// Returns every other `match` that would cover a name or a `match`, longest first.
+pub fn enclosing(key: &str) -> impl Iterator<Item = String> {
+    let name = key.trim_end_matches('*');
+    let patterns = (0..=name.len()).rev().filter_map(|len| Some(format!("{}*", name.get(..len)?)));
+    patterns.filter(move |pattern| pattern != key)
+}
+
+/// Reads all templates. Also returns the regions that were unreachable.
+pub async fn templates(
+    client: &Client,
+) -> Result<(Vec<TemplateDetail>, BTreeSet<String>), ClientError> {
+    let (mut templates, mut cursor, mut unreachable) = (Vec::new(), None, BTreeSet::new());
+    loop {
+        let page = client.templates(TEMPLATES_PER_PAGE, cursor.as_deref()).await?;
+        templates.extend(page.items);
+        unreachable.extend(page.unreachable);
+        cursor = page.next_cursor;
+        if cursor.is_none() {
+            return Ok((templates, unreachable));
+        }
+    }
+}
