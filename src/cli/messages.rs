@@ -16,6 +16,10 @@ pub fn failed(error: ClientError) -> Failed {
     let (exit, text) = match &error {
         ClientError::Configuration(_) => (Exit::Usage, error.to_string()),
         ClientError::WaitOver(_) => (Exit::WaitRanOut, error.to_string()),
+        ClientError::Unavailable(failure) if failure.why().contains("Connection refused") => {
+            let advice = "Start a node with `ratequeue dev`, or set --url or RATEQUEUE_URL";
+            (Exit::Unavailable, format!("{error}. {advice}"))
+        }
         ClientError::Unavailable(_) | ClientError::Foreign(..) => {
             (Exit::Unavailable, error.to_string())
         }
@@ -106,7 +110,8 @@ fn advice(problem: &Problem) -> Option<&'static str> {
 
     let code = problem.code;
     if problem.budget().is_some() {
-        (code == ResourceNotFound).then_some(
+        let exists = problem.detail.contains("does not have regional_copies");
+        (code == ResourceNotFound && !exists).then_some(
             "Create the budget with `ratequeue template create` or `ratequeue resource create`.",
         )
     } else if code == ResourceNotFound {

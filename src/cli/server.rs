@@ -297,6 +297,9 @@ fn serve(
         };
         // Printed only now, because scripts send requests as soon as they read it.
         print(&text);
+        if peers > 0 && !node.founder().is_formed() {
+            tracing::info!("waiting for `ratequeue cluster init`, `cluster add-node` or a node with --form");
+        }
         bootstrap(forming, &mut node);
         let (url, key) = (scheme.url(&local), node.first_key.clone().or(admin_key));
         auth.print_keys(&mut node);

@@ -29,7 +29,7 @@ mod text;
 pub mod validate;
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{MatchedPath, Request, State};
 use axum::http::HeaderMap;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
@@ -125,6 +125,13 @@ async fn not_found(request: Request) -> Failure {
 }
 
 async fn method_not_allowed(request: Request) -> Failure {
-    let detail = format!("{} does not support {}.", request.uri().path(), request.method());
+    let (path, method) = (request.uri().path(), request.method());
+    let route = request.extensions().get::<MatchedPath>().map_or(path, MatchedPath::as_str);
+    let routes = auth::ROUTES.iter().filter(|(_, known, _)| *known == route);
+    let methods: Vec<_> = routes.map(|(method, ..)| *method).collect();
+    let mut detail = format!("{path} does not support {method}. Use {}.", methods.join(" or "));
+    if ["/v1/resources", "/v1/templates"].contains(&route) {
+        detail += &format!(" To create one, use PUT {route}/NAME.");
+    }
     Failure::new(ErrorCode::MethodNotAllowed, detail)
 }

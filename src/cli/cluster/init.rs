@@ -135,10 +135,10 @@ pub async fn init(
     }
     if let Some((first, why)) = unreachable.first() {
         let ids: Vec<_> = unreachable.iter().map(|(polled, _)| polled.node.id).collect();
-        let text = format!(
-            "nodes {ids:?} are unreachable: start them first. Node {}: {why}",
-            first.node.id
-        );
+        // A TLS error comes from a running node, and has its own advice.
+        let is_running = ["certificate", "TLS"].iter().any(|word| why.to_string().contains(word));
+        let advice = if is_running { "" } else { ": start them first" };
+        let text = format!("nodes {ids:?} are unreachable{advice}. Node {}: {why}", first.node.id);
         return Err(Failed::new(Exit::Failed, text));
     }
 

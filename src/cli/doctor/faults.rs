@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::distant::Grants;
 use super::finding::Finding;
+use crate::auth::keyring::unix_ms;
 use crate::cli::cluster::NodeReport;
 use crate::node::copies::OVERDUE;
 use crate::telemetry::metrics::table::{
@@ -38,7 +39,7 @@ pub async fn faults(polled: &[NodeReport]) -> Vec<Finding> {
         })
     });
     let found = join_all(checks).await.concat();
-    [found, grants.into_inner().findings()].concat()
+    [found, grants.into_inner().findings(unix_ms())].concat()
 }
 
 async fn scan(report: &NodeReport, grants: &Mutex<Grants>) -> Result<Vec<Finding>, String> {
@@ -46,7 +47,7 @@ async fn scan(report: &NodeReport, grants: &Mutex<Grants>) -> Result<Vec<Finding
     let text = client.metrics().await.map_err(|error| error.to_string())?;
     let lines = text.into_async_read().lines();
     let found = lines.try_filter_map(async |line| {
-        grants.lock().read(&node.region, &line);
+        grants.lock().read(node.id, &node.region, &line);
         Ok(fault(node.id, &line))
     });
     found.try_collect().await.map_err(|error| error.to_string())

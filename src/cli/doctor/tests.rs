@@ -255,17 +255,24 @@ fn the_global_voters_get_a_warning_only_if_another_set_would_tolerate_more_failu
 #[test]
 fn a_resource_gets_a_warning_if_most_of_its_grants_are_relayed() {
     // The resource is placed in eu, and has `total` grants. Nodes in us and in ap have each
-    // forwarded `relayed` of them to their own clients.
-    let finding_for = |total: u64, relayed: u64| {
+    // forwarded `relayed` of them to their own clients, and have run for 1,000 s.
+    let with_restart = |total: u64, relayed: u64, eu_started_s: u64| {
         let mut grants = Grants::default();
         let granted_metric = r#"ratequeue_acquires_total{resource="ai/*",outcome="granted"}"#;
         let relayed_metric = r#"ratequeue_relayed_grants_total{resource="ai/*",region="eu"}"#;
-        for region in ["us", "ap"] {
-            grants.read("eu", &format!("{granted_metric} {total}"));
-            grants.read(region, &format!("{relayed_metric} {relayed}"));
+        grants.read(1, "eu", &format!("{granted_metric} {total}"));
+        grants.read(1, "eu", &format!("process_start_time_seconds {eu_started_s}.5"));
+        for (node, region) in [(2, "us"), (3, "ap")] {
+            grants.read(node, region, &format!("{relayed_metric} {relayed}"));
+            grants.read(node, region, "process_start_time_seconds 0");
         }
-        grants.findings().pop().map(|finding| finding.found)
+        grants.findings(1_000_000).pop().map(|finding| finding.found)
     };
+    let finding_for = |total, relayed| with_restart(total, relayed, 0);
+    // The total of a node that started much later lacks some of the relayed grants.
+    assert!(with_restart(100, 40, 80).is_some() && with_restart(100, 40, 100).is_none());
+    // Half of the grants, and a few retries.
+    assert_eq!(finding_for(100, 29), None);
     assert_eq!(
         finding_for(100, 30).unwrap(),
         "ai/* lives in eu, but 60 % of its grants went to ap and us"

@@ -208,6 +208,11 @@ pub async fn transfer(
 ) -> Result<NodeId, ChangeError> {
     let leader = match to {
         Some(to) => group.transfer_leadership(Some(to)).await?,
+        None if group.is_leader() && group.status().voters.len() == 1 => {
+            let why =
+                format!("group {} has no other voter, so it stops with this node", group.name());
+            return Err(ChangeError::Refused(why));
+        }
         None => step_down(node, member, group).await?,
     };
     // A drain chooses no leader. It only excludes one.
