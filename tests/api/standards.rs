@@ -53,3 +53,11 @@ async fn ratelimit_headers_stay_parsable_and_name_the_unit() {
     assert_eq!(granted.header("ratelimit-policy"), Some(policy));
     assert!(granted.header("ratelimit").unwrap().starts_with(r#""tpm";r=999999999999999;"#));
 }
+
+#[tokio::test]
+async fn a_405_names_the_methods_of_its_path() {
+    let node = InProcessNode::start().await;
+    node.client.get("/v1/resources/r/acquire").await.is(405).assert_detail(&["Use POST."]);
+    let posted = node.client.post("/v1/resources", json!({})).await;
+    posted.is(405).assert_detail(&["Use GET.", "PUT /v1/resources/NAME"]);
+}

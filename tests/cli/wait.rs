@@ -19,7 +19,8 @@ async fn a_per_minute_rate_gets_a_default_max_wait_of_65_seconds() {
         ("chosen", "--rate 1/1m --max-wait 1m", 60_000),
     ] {
         let output = cli(client, &format!("resource create {name} {flags}")).await;
-        assert_exit(&output, 0);
+        let printed = assert_exit(&output, 0);
+        assert_eq!(printed.contains("queue.max_wait_ms: 65000"), max_wait_ms == 65_000);
         assert_eq!(text(&output.stderr), "");
         let resource = client.get(&format!("/v1/resources/{name}")).await;
         assert_eq!(resource.body["queue"]["max_wait_ms"], max_wait_ms, "{flags}");
@@ -62,6 +63,10 @@ async fn a_longer_window_keeps_the_default_max_wait_and_suggests_a_longer_one() 
         || run_with_stdin(client, &["resource", "apply", "-"], "resources.slow.rate = '9/2m'");
     assert_stderr(&apply().await, 0, &["queue.max_wait=3m"]);
     assert_eq!(text(&apply().await.stderr), "");
+
+    let file = "templates.t = {match = 't/*', load_rate = '900/15m'}";
+    let applied = run_with_stdin(client, &["resource", "apply", "-"], file).await;
+    assert_stderr(&applied, 0, &["t/*", "queue.max_wait=17m"]);
 }
 
 #[tokio::test]

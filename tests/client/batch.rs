@@ -100,3 +100,21 @@ async fn a_dropped_request_is_not_retried_while_its_batch_is_in_flight() {
     eventually("a retry arrives", || async { (log.lock().len() > 2).then_some(()) }).await;
     assert_eq!(log.lock()[..3], ["asked", "answered", "asked"]);
 }
+
+#[tokio::test]
+async fn leases_and_rejections_have_the_remaining_quota_alone_and_in_a_batch() {
+    let (client, proxy, _node) = start_client(3).await;
+    let acquire = async || {
+        let mut acquisition = client.request("r").start();
+        let held = acquisition.hold(|_| ()).await.ok();
+        assert!(held.as_ref().is_none_or(|held| held.detail().limits() == acquisition.limits()));
+        (held, acquisition.limits()["slots"].remaining)
+    };
+    let mut results = Vec::new();
+    for count in [1, 3, 1] {
+        results.extend(join_all((0..count).map(|_| acquire())).await);
+    }
+    let seen: Vec<_> = results.iter().map(|(held, left)| (held.is_some(), *left)).collect();
+    assert_eq!(seen, [(true, 2), (true, 0), (true, 0), (false, 0), (false, 0)]);
+    assert_eq!(proxy.calls(), 3);
+}

@@ -95,7 +95,8 @@ impl ApiResponse {
             self.body["retry_after_ms"].as_u64().map(|ms| ms.div_ceil(1_000).to_string());
         assert_eq!(retry_after.is_some(), status == 429, "{}", self.text);
         assert_eq!(self.header("retry-after"), retry_after.as_deref());
-        assert_eq!(self.header("ratelimit"), None);
+        let is_listed = self.header("ratelimit").is_some_and(|header| header.contains(budget));
+        assert_eq!(is_listed, ["limit-exceeded", "paused"].contains(&code), "{:?}", self.headers);
         assert!(!self.text.contains("wait_ms"), "{}", self.text);
         self
     }

@@ -54,7 +54,11 @@ async fn the_setting_can_be_added_to_a_budget_in_use_and_warns_when_it_is_missin
     let model = json!({"limits": concurrency(9), "budgets": ["b"]});
     let warned = client.put("/v1/resources/m", model.clone()).await;
     assert!(warned.text.contains("does not have regional_copies"), "{}", warned.text);
-    client.acquire("m", json!({})).await.is(404).assert_detail(&["regional_copies"]);
+    client
+        .acquire("m", json!({}))
+        .await
+        .is(404)
+        .assert_detail(&["b is global and does not have regional_copies"]);
 
     let patched = client.patch("/v1/resources/b", json!({"regional_copies": true})).await;
     assert_eq!(patched.is(200).body["regional_copies"], true);

@@ -1,5 +1,6 @@
 //! Deleting usage rows with `DELETE /v1/usage`, and the per-request price `prices.one`.
 
+use reqwest::Method;
 use serde_json::json;
 
 use crate::harness::{Node, concurrency, eventually};
@@ -26,6 +27,16 @@ async fn deleting_usage_reports_row_counts_and_does_not_change_budgets() {
         (lanes("month").await.len() == 2).then_some(())
     })
     .await;
+
+    // Options in a body are rejected in any encoding, and a body without any is accepted.
+    for (lane, body, status) in [
+        ("acme", r#"{"dry_run": true}"#, 400),
+        ("acme", "dry_run=true", 400),
+        ("none", "{ }\n", 200),
+    ] {
+        let path = format!("/v1/usage?placement=local&lane={lane}");
+        client.raw(Method::DELETE, &path, &[], body.into()).await.is(status);
+    }
 
     // The lane `acme` has one row of each kind, with two requests. `acme2` must not match.
     let expected = json!({"daily_rows": 1, "monthly_rows": 1, "spend": 10, "next_cursor": null});

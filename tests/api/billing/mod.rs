@@ -8,4 +8,5 @@ mod endings;
 mod keys;
 mod monitoring;
 mod prices;
+mod remaining;
 mod settings;

@@ -202,3 +202,54 @@ async fn the_usage_of_a_tenant_is_deleted_in_every_region_that_responds() {
     // Deleting usage does not change the budget.
     await_spend(cluster.at(1), 3).await;
 }
+
+#[tokio::test]
+async fn a_relayed_decision_reports_the_copy_of_the_deciding_region() {
+    let _machine = MachineLock::shared();
+    let cluster = with_tenants().await;
+    await_spend(cluster.at(2), 0).await;
+    let batch = json!({"items": [{"resource": "us", "lane": "acme"}]});
+    // The last two requests are rejected.
+    for nth in 1..=12_u64 {
+        let header = if nth % 2 == 0 {
+            json!(request(cluster.at(1), "us").await.header("ratelimit"))
+        } else {
+            cluster.at(1).post("/v1/acquire:batch", batch.clone()).await.body["items"][0]["ratelimit"].take()
+        };
+        let left = 10_u64.saturating_sub(nth) * 1_000_000;
+        let expected = format!("\"budget:tenant:acme:spend_per_month\";r={left};t=");
+        assert!(header.as_str().is_some_and(|it| it.contains(&expected)), "{nth}: {header}");
+    }
+}
+
+#[tokio::test]
+async fn every_change_of_a_budget_names_an_unreachable_region() {
+    let _machine = MachineLock::shared();
+    let mut cluster = with_tenants().await;
+    let warns = async |cluster: &Cluster, command: &str| {
+        let output = cli(cluster, 1, command).await;
+        assert_success(&output);
+        crate::cluster::stderr(&output).contains(&format!("Region {AP} is unreachable"))
+    };
+    assert!(!warns(&cluster, "resource pause tenant:acme").await);
+    cluster.node_mut(3).kill().await;
+    let is_noticed = async || warns(&cluster, "resource pause tenant:acme").await.then_some(());
+    eventually("the pause warns", is_noticed).await;
+
+    let file = cluster.file.with_file_name("plans.yaml");
+    std::fs::write(&file, "resources: {'tenant:big': {spend: 99/month}}").unwrap();
+    for command in [
+        "resource resume tenant:acme",
+        "resource set tenant:acme --spend 5/month",
+        "resource set-usage tenant:acme spend_per_month=1M",
+        "resource delete tenant:acme",
+        "resource create tenant:new --spend 5/month",
+        &format!("resource apply --dry-run {}", file.display()),
+        &format!("resource apply {}", file.display()),
+        "template set tenants --spend 5/month",
+        "template delete tenants",
+    ] {
+        assert!(warns(&cluster, command).await, "{command}");
+    }
+    assert!(!warns(&cluster, "resource pause eu").await);
+}
