@@ -370,9 +370,8 @@ async fn leases_expire_in_few_log_entries_when_there_are_no_waiters() {
 
 #[tokio::test]
 async fn only_a_ttl_above_the_maximum_gets_a_warning() {
-    let node = InProcessNode::start().await;
+    let node = node_with(concurrency(1)).await;
     let client = &node.client;
-    client.create("r", concurrency(1)).await;
     for (ttl_ms, expected) in [(900_000, &[][..]), (900_001, &["ttl_ms is capped at 900000"])] {
         let body = json!({"ttl_ms": ttl_ms});
         let held = client.granted("r", body.clone()).await.warns(expected).id();

@@ -56,7 +56,7 @@ async fn ratelimit_headers_stay_parsable_and_name_the_unit() {
 
 #[tokio::test]
 async fn a_405_names_the_methods_of_its_path() {
-    let node = InProcessNode::start().await;
+    let node = node_with(concurrency(1)).await;
     node.client.get("/v1/resources/r/acquire").await.is(405).assert_detail(&["Use POST."]);
     let posted = node.client.post("/v1/resources", json!({})).await;
     posted.is(405).assert_detail(&["Use GET.", "PUT /v1/resources/NAME"]);

@@ -186,10 +186,10 @@ async fn run_seed(seed: u64) -> u64 {
     breaking
 }
 
-/// `EDIT_SEEDS` sets the number of seeds.
+/// `RATEQUEUE_EDIT_SEEDS` sets the number of seeds.
 #[tokio::test]
 async fn a_random_edit_that_breaks_an_acquire_announces_it() {
-    let seeds = std::env::var("EDIT_SEEDS").map_or(10, |count| count.parse().unwrap());
+    let seeds = std::env::var("RATEQUEUE_EDIT_SEEDS").map_or(10, |count| count.parse().unwrap());
     let mut breaking = 0;
     for seed in 0..seeds {
         breaking += run_seed(seed).await;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ratequeue_api::caps::PAGE_ITEMS_MAX;
 use ratequeue_api::client::{Client, ClientError};
-use ratequeue_api::{ErrorCode, ResourceConfig, ResourceDetail, TemplateDetail};
+use ratequeue_api::{ResourceConfig, ResourceDetail, TemplateDetail};
 use ratequeue_limiter::{BudgetEntry, ResourceSpec};
 use serde_json::{Value, json};
 
@@ -23,13 +23,6 @@ pub enum Unchecked {
     Unreachable(String),
     #[error("the resource list has more than {PAGES_MAX} pages")]
     TooMany,
-}
-
-impl Unchecked {
-    /// Returns true if the API key lacks permission, so that a retry would not help.
-    pub fn is_forbidden(&self) -> bool {
-        matches!(self, Self::Request(error) if error.code() == Some(ErrorCode::Forbidden))
-    }
 }
 
 /// A valid resource or template.

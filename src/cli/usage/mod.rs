@@ -15,8 +15,8 @@ use self::report::{Column, Report};
 use super::names::{lane_or_text, prefix_of};
 use super::output::print;
 use super::resource::usage::limits;
-use super::resource::{incomplete, worldwide};
-use super::{Server, failed, template};
+use super::resource::{incomplete, inventory, worldwide};
+use super::{Server, failed};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 
@@ -125,7 +125,7 @@ impl Usage {
 /// Describes the budgets with regional copies that templates have for a lane, if the key may read
 /// them.
 async fn worldwide_budgets(client: &Client, lane: &str) -> String {
-    let (templates, _) = template::all(client).await.unwrap_or_default();
+    let (templates, _) = inventory::templates(client).await.unwrap_or_default();
     let shared = templates.iter().filter(|template| template.regional_copies);
     let mut text = String::new();
     for name in shared.map(|template| template.pattern.replace('*', lane)) {
