@@ -84,19 +84,20 @@ impl PendingItem {
 }
 
 /// Waits for this node to apply the decisions, which a follower does a moment after the leader.
-pub async fn catch_up(pending: &[PendingItem]) {
-    let mut deadline = None;
-    // The last item usually has the highest index, so that the others need no wait.
-    let mut applied: Option<(&str, u64)> = None;
-    for item in pending.iter().rev() {
-        let Some((group, index)) = item.decided_at() else { continue };
-        if applied.is_some_and(|(name, known)| index <= known && name == group.name()) {
-            continue;
+pub fn catch_up(pending: &[PendingItem]) -> impl Future<Output = ()> + Send + use<> {
+    // The last item usually has the highest index, so that the others need no check.
+    let (mut checked, mut behind) = (None::<(&str, u64)>, Vec::new());
+    for (group, index) in pending.iter().rev().filter_map(PendingItem::decided_at) {
+        if checked.is_none_or(|(name, highest)| index > highest || name != group.name()) {
+            checked = Some((group.name(), index));
+            behind.extend((group.applied_index() < Some(index)).then(|| (group.clone(), index)));
         }
-        if group.applied_index() < Some(index) {
+    }
+    async move {
+        let mut deadline = None;
+        for (group, index) in behind {
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + CATCH_UP);
             let _ = Box::pin(timeout_at(deadline, group.wait_applied(index))).await;
         }
-        applied = Some((group.name(), index));
     }
 }
