@@ -83,19 +83,17 @@ async fn annotate(State(service): State<Service>, mut request: Request, next: Ne
 fn finish(service: &Service, mut response: Response, request_id: &str) -> Response {
     problem::render(&mut response, request_id);
 
-    if response.headers().contains_key(SERVED_BY) {
-        // The response is from the acquire handler or from another node, and is complete.
-        return response;
+    // A response from the acquire handler or from another node has the headers already.
+    if !response.headers().contains_key(SERVED_BY) {
+        let leader = if let Some(NamedLeader(leader)) = response.extensions_mut().remove() {
+            leader
+        } else {
+            let decided_by = response.extensions().get::<DecidedBy>().map(|decided| &decided.0);
+            response::leader(service, response.status().as_u16(), decided_by)
+        };
+        name_nodes(response.headers_mut(), service.node_id(), leader);
     }
-
-    let leader = if let Some(NamedLeader(leader)) = response.extensions_mut().remove() {
-        leader
-    } else {
-        let decided_by = response.extensions().get::<DecidedBy>().map(|decided| &decided.0);
-        response::leader(service, response.status().as_u16(), decided_by)
-    };
-
-    name_nodes(response.headers_mut(), service.node_id(), leader);
+    response::name_substitute(response.headers_mut(), service);
     response
 }
 

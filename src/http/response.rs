@@ -57,3 +57,13 @@ pub fn name_nodes(headers: &mut HeaderMap, node: NodeId, leader: Option<String>)
         headers.insert(LEADER, leader);
     }
 }
+
+/// On an unhealthy node, names a healthy one of its region as the leader. Clients ignore a leader in
+/// another region, so they would otherwise stay here.
+pub fn name_substitute(headers: &mut HeaderMap, service: &Service) {
+    if let Some(url) = service.substitute_url().and_then(|url| HeaderValue::try_from(url).ok())
+        && let Some(leader) = headers.get_mut(LEADER)
+    {
+        *leader = url;
+    }
+}

@@ -126,6 +126,7 @@ impl Checkup {
         member.regions.health.retain(|node| regions.contains_key(node));
         let others = &member.regions.health.others(now);
         let diagnosis = Diagnosis { node: member.region.node(), own, others, regions: &regions };
+        *member.regions.health.substitute.write() = diagnosis.substitute();
 
         let (mut problems, mut unserved) = (diagnosis.problems(), BTreeMap::new());
         let lacks =

@@ -134,4 +134,11 @@ impl Service {
         let member = self.node.member()?;
         member.leader_url(group.unwrap_or(&member.region))
     }
+
+    /// Returns the URL of the node that clients should use while this one is unhealthy.
+    pub fn substitute_url(&self) -> Option<String> {
+        let regions = &self.node.member()?.regions;
+        let substitute = *regions.health.substitute.read();
+        regions.url_of(substitute?)
+    }
 }

@@ -268,7 +268,9 @@ impl Group {
         if let Some(to) = to
             && !answering.contains(&to)
         {
-            return Err(ChangeError::Refused(format!("node {to} is unreachable")));
+            return Err(ChangeError::Refused(format!(
+                "node {to} is unreachable, or its disk hangs"
+            )));
         }
 
         let others = status

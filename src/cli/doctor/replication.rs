@@ -25,8 +25,8 @@ pub async fn stalled(polled: &[NodeReport]) -> Vec<Finding> {
     let finding = |(group, id): (String, u64)| {
         let seconds = STALL_TIME.as_secs();
         let text = format!("{group}: node {id} is behind, and acknowledged nothing in {seconds} s");
-        let advice = "it may be receiving a snapshot; if this persists, search the leader's log \
-             for `cannot replicate`";
+        let advice = "unless its disk hangs, it may be receiving a snapshot; if this persists, \
+             search the leader's log for `cannot replicate`";
         Finding::warning("replication", text, advice)
     };
     found.into_iter().flat_map(Lagging::into_keys).map(finding).collect()

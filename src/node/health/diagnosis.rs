@@ -126,6 +126,15 @@ impl Diagnosis<'_> {
         leader(self.own).is_none() && self.neighbors().any(|vitals| leader(vitals).is_some())
     }
 
+    /// Returns the region's leader if it is healthy while this node is not. A global leader keeps its
+    /// clients, because their requests would come back to it.
+    pub fn substitute(&self) -> Option<NodeId> {
+        let is_healthy =
+            |node: &NodeId| self.others.get(node).is_some_and(|it| it.problems.is_empty());
+        let is_needed = self.own.global_leader != Some(self.node) && !self.problems().is_empty();
+        self.own.region_leader.filter(|leader| is_needed && is_healthy(leader))
+    }
+
     /// Returns true if other nodes with working disks are a majority of these voters.
     pub fn is_dispensable(&self, voters: &BTreeSet<NodeId>) -> bool {
         let others = voters.iter().filter_map(|voter| self.others.get(voter));

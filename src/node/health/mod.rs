@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use ratequeue_raft::NodeId;
 use tokio::sync::watch;
 
@@ -34,6 +34,8 @@ pub struct Health {
     pub own: Mutex<Vitals>,
     /// The groups that other nodes of this region can serve while this one cannot, with the reason.
     pub unserved: watch::Sender<BTreeMap<String, String>>,
+    /// The node that clients should use while this one is unhealthy.
+    pub substitute: RwLock<Option<NodeId>>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
 }
 

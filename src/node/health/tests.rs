@@ -161,3 +161,17 @@ fn a_node_is_left_out_only_if_its_region_does_better_without_it() {
     nodes.of(3).global_leader = None;
     assert!(!is_partitioned(&nodes), "the whole region is isolated");
 }
+
+#[test]
+fn only_a_sick_node_sends_its_clients_to_a_healthy_leader_of_its_region() {
+    let mut nodes = Nodes::new(|one, other| if one == 1 && other > 3 { 200 } else { 0 });
+    (1..=3).for_each(|node| nodes.of(node).region_leader = Some(2));
+    let substitutes = |nodes: &Nodes| [1, 2, 3].map(|node| nodes.at(node, |it| it.substitute()));
+    assert_eq!(substitutes(&nodes), [Some(2), None, None]);
+
+    nodes.of(1).global_leader = Some(1);
+    assert_eq!(substitutes(&nodes), [None; 3]);
+    nodes.of(1).global_leader = Some(4);
+    nodes.of(2).problems = nodes.at(1, |it| it.problems());
+    assert_eq!(substitutes(&nodes), [None; 3]);
+}
