@@ -38,7 +38,7 @@ pub const PRIORITY_MAX: u8 = 9;
 pub const PRIORITY_DEFAULT: u8 = 5;
 /// Largest `queue.max_waiting` of a resource.
 pub const MAX_WAITING_MAX: u32 = 1_000_000;
-/// Resources of one group.
+/// Resources of one group. From level 8, [`INSTANCES_SPARE`] is added.
 pub const RESOURCES_MAX: usize = 2_000_000;
 /// Characters of the name of a group.
 pub const PLACEMENT_LEN_MAX: usize = 63;
@@ -143,6 +143,8 @@ pub const LANE_WEIGHT_MAX: u64 = 1_000;
 pub const LANES_PER_RESOURCE_MAX: usize = 200_000;
 /// The same for all resources of a group.
 pub const LANES_MAX: usize = 2_000_000;
+/// Resources with at least this many lanes are indexed, so that the fullest is quick to find.
+pub const LANES_CROWDED: usize = LANES_PER_RESOURCE_MAX / 100;
 /// The time for which an idle lane owes the usage that it understated, in microseconds.
 pub const LANE_DEBT_US: u64 = 60_000_000;
 /// The longest window that the price of a request assumes, in milliseconds.
@@ -161,6 +163,10 @@ pub const LANE_SPARE_DIVISOR: u64 = 10;
 pub const TEMPLATES_MAX: usize = 10_000;
 /// Instances and copies of one group. The rest of [`RESOURCES_MAX`] stays free for other resources.
 pub const INSTANCES_MAX: usize = 1_500_000;
+/// Further instances of one group, which only small templates can create.
+pub const INSTANCES_SPARE: usize = 200_000;
+/// A template is small while it has fewer instances. A region's copies count as one template.
+pub const SMALL_TEMPLATE_INSTANCES: usize = 10_000;
 /// Template changes that have not been carried through to every instance's record yet.
 pub const TEMPLATE_CHANGES_MAX: usize = 256;
 /// The minimum time for which an instance outlives its last lease, in microseconds.
@@ -281,3 +287,5 @@ pub const PERIOD_OVERDUE_MS: u64 = 5_000;
 pub const RECEIPTS_MAX: usize = 512;
 /// Rows of usage that one command examines for deletion.
 pub const DELETE_ROWS_MAX: usize = 4_000;
+/// Removed regions that are recorded. Beyond it, the earliest removal is evicted.
+pub const REMOVALS_MAX: usize = 64;

@@ -56,8 +56,8 @@ pub use model::copies::{
     Amount, BudgetReport, BudgetView, ChargeBudgets, LimitView, Receipt, SyncBudgets,
 };
 pub use model::daily::{
-    DeleteUsage, DeletedUsage, GapCause, RowKind, UsageCursor, UsageFilter, UsageGap, UsageKey,
-    UsagePeriod, UsageRow, month_of,
+    DeleteUsage, DeletedUsage, GapCause, RegionRemoval, RowKind, UsageCursor, UsageFilter,
+    UsageGap, UsageKey, UsagePeriod, UsageRow, month_of,
 };
 pub use model::event::{
     BucketChange, BudgetEvent, Corrections, EndDetails, Event, EventKind, QueueCounts, Rejection,
@@ -72,7 +72,7 @@ pub use model::level::{
     Features, LEVEL_BATCH, LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_COUNTED_WINDOW,
     LEVEL_DELETE_USAGE, LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FEES,
     LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX, LEVEL_MONTHS, LEVEL_NAMES, LEVEL_NOISE, LEVEL_PACE,
-    LEVEL_REGIONS, LEVEL_RESTS, LEVEL_SHARING,
+    LEVEL_REGIONS, LEVEL_REMOVALS, LEVEL_RESTS, LEVEL_SHARING,
 };
 pub use model::load::{BadLoad, Load};
 pub use model::name::{
@@ -96,6 +96,7 @@ pub use model::spec::{
 pub use model::time::LogTime;
 pub use state::blocks::Block;
 pub use state::calendar::{Calendars, CurrentPeriod};
+pub use state::capacity::{Capacity, Table};
 pub use state::check::Broken;
 pub use state::copies::read::{LaterPeriod, QueueCursor};
 pub use state::daily::row::UsageRecord;

@@ -67,7 +67,9 @@ pub fn why_missing(member: &Member, name: &ResourceName) -> Option<ServiceError>
     if member.region.read(|state| state.copy_of(name).is_some()) {
         return None;
     }
-    if member.groups().iter().all(|group| group.read(|state| state.has_instance_space())) {
+    if member.region.read(|state| state.has_copy_space())
+        && member.global.read(|state| state.has_instance_space(name))
+    {
         // This node's replica is older than an evicted copy, so the client should try another node.
         return Some(SubmitError::NoQuorum.into());
     }

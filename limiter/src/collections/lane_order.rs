@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::caps;
 use crate::collections::reserves::Reserves;
 use crate::model::ids::{LaneId, LeaseSeq};
 use crate::model::time::LogTime;
@@ -74,6 +75,10 @@ impl LaneOrder {
             self.busiest.remove(&(Reverse(std::mem::replace(ranked, leases)), id));
             self.busiest.extend((leases > 0).then_some((Reverse(leases), id)));
         }
+    }
+
+    pub fn is_crowded(&self) -> bool {
+        self.all.len() >= caps::LANES_CROWDED
     }
 
     /// The turn of the next waiter.

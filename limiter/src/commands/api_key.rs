@@ -71,14 +71,11 @@ impl State {
         Ok(key.clone())
     }
 
-    /// Evicts expired and revoked keys. Expired administrator keys stay, because they prevent the
-    /// unauthenticated creation of a first key.
+    /// Evicts expired and revoked keys.
     fn forget_ended_keys(&mut self, now_ms: u64) {
         let keys = self.records.api_keys.iter();
-        let ended: Vec<_> = keys
-            .filter(|(_, key)| key.has_ended(now_ms) && !key.allows_on_some(Action::Cluster))
-            .map(|(id, _)| *id)
-            .collect();
+        let ended: Vec<_> =
+            keys.filter(|(_, key)| key.is_evictable(now_ms)).map(|(id, _)| *id).collect();
         for id in ended {
             if let Some(key) = self.records.api_keys.remove(&id) {
                 self.records.changes.remove(RecordKey::ApiKey(id), key);

@@ -63,7 +63,7 @@ impl State {
     fn create_copy(&mut self, entry: &Entry, view: &BudgetView) -> Option<ResourceId> {
         let is_allowed = view.spec.is_some()
             && view.index >= self.records.meta.reports.floor
-            && self.has_instance_space()
+            && self.has_copy_space()
             && !self.defines(view.name.as_str());
         let create = || self.create_resource(entry, view.name.clone(), Role::Copy(Box::default()));
         is_allowed.then(create)?.ok()

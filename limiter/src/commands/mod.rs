@@ -130,6 +130,7 @@ impl State {
             Command::SyncBudgets(sync) => self.sync_budgets(entry, sync),
             Command::ChargeBudgets(report) => self.charge_report(entry, report),
             Command::DeleteUsage(delete) => Ok(Reply::UsageDeleted(self.delete_usage(&delete))),
+            Command::RecordRemoval(removal) => Ok(self.record_removal(removal)),
         }
     }
 }

@@ -25,7 +25,7 @@ impl State {
         role: Role,
     ) -> Result<ResourceId, Refusal> {
         debug_assert!(self.find_resource(&name).is_none(), "a name belongs to one resource");
-        if self.records.resources.count() >= caps::RESOURCES_MAX {
+        if self.records.resources.count() >= self.resources_max() {
             return Err(Refusal::TooManyResources);
         }
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);

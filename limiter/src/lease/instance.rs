@@ -21,7 +21,7 @@ impl State {
         entry: &Entry,
         name: &ResourceName,
     ) -> Result<ResourceId, Refusal> {
-        if !self.has_instance_space() && self.template_for(name.as_str()).is_some() {
+        if !self.has_instance_space(name) && self.template_for(name.as_str()).is_some() {
             return Err(Refusal::TooManyInstances);
         }
         self.create_instance(entry, name)

@@ -122,6 +122,7 @@ impl State {
         self.indexes.lanes.insert(self.lane_hash(id, name), lane_id.0);
         let order = self.records.resource_mut(id)?.live.lanes.get_or_insert_default();
         order.all.insert(lane_id);
+        self.indexes.crowded.extend(order.is_crowded().then_some(id));
         order.changed.push(lane_id);
         self.recount_reserves(id, name, lane_id);
         Ok(lane_id)
@@ -278,6 +279,9 @@ impl State {
             order.relist(lane_id, &mut lane.listing, Listing::Unlisted);
             order.rerank(lane_id, &mut lane.ranked, 0);
             order.all.remove(&lane_id);
+            if !order.is_crowded() {
+                self.indexes.crowded.remove(&lane.resource);
+            }
         }
         self.recount_reserves(lane.resource, &lane.name, lane_id);
         self.indexes.lanes.remove(self.lane_hash(lane.resource, &lane.name), lane_id.0);

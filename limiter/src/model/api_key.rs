@@ -116,6 +116,12 @@ impl ApiKey {
         self.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms)
     }
 
+    /// Returns true if a new key may take its place. An expired administrator key stays, because it
+    /// prevents the unauthenticated creation of a first key.
+    pub(crate) fn is_evictable(&self, now_ms: u64) -> bool {
+        self.has_ended(now_ms) && !self.allows_on_some(Action::Cluster)
+    }
+
     /// Returns true for the tombstone of a revoked key, which has expired and allows nothing.
     #[must_use]
     pub fn is_revoked(&self) -> bool {

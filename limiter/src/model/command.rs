@@ -11,13 +11,13 @@ use crate::model::api_key::{ApiKey, KeyId, SecretDigest};
 use crate::model::block::{Adopt, SyncBlocks};
 use crate::model::calendar::BeginPeriod;
 use crate::model::copies::{BudgetView, ChargeBudgets, SyncBudgets, validate_views};
-use crate::model::daily::DeleteUsage;
+use crate::model::daily::{DeleteUsage, RegionRemoval};
 use crate::model::feedback::Feedback;
 use crate::model::lease_id::LeaseId;
 use crate::model::level::{
     LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_COUNTED_WINDOW, LEVEL_DELETE_USAGE,
     LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS,
-    LEVEL_SHARING,
+    LEVEL_REMOVALS, LEVEL_SHARING,
 };
 use crate::model::load::Load;
 use crate::model::name::{
@@ -87,6 +87,8 @@ pub enum Command {
     ChargeBudgets(ChargeBudgets),
     /// Deletes rows of usage.
     DeleteUsage(DeleteUsage),
+    /// Records that a region leaves the cluster with its rows of usage.
+    RecordRemoval(RegionRemoval),
 }
 
 impl Command {
@@ -118,6 +120,7 @@ impl Command {
             Self::ChargeBudgets(report) => report.validate(),
             Self::Resume(_)
             | Self::DeleteUsage(_)
+            | Self::RecordRemoval(_)
             | Self::Adopt(_)
             | Self::BeginPeriod(_)
             | Self::Cancel(_)
@@ -160,6 +163,7 @@ impl Command {
             Self::SetUsage(_) => LEVEL_FAIRNESS,
             Self::SyncBudgets(_) | Self::ChargeBudgets(_) => LEVEL_COPIES,
             Self::DeleteUsage(_) => LEVEL_DELETE_USAGE,
+            Self::RecordRemoval(_) => LEVEL_REMOVALS,
             Self::Keepalive(_)
             | Self::Tick
             | Self::Unclaim(_)
@@ -219,6 +223,7 @@ impl Command {
             | Self::SyncBudgets(_)
             | Self::ChargeBudgets(_)
             | Self::DeleteUsage(_)
+            | Self::RecordRemoval(_)
             | Self::Detach(_) => LEVEL_FIRST,
         }
     }
@@ -253,6 +258,7 @@ impl Command {
             | Self::SyncBudgets(_)
             | Self::ChargeBudgets(_)
             | Self::DeleteUsage(_)
+            | Self::RecordRemoval(_)
             | Self::ChangeKey(_) => None,
         }
     }

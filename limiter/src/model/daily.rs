@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::name::{LaneName, RowName};
+use crate::model::name::{LaneName, Placement, RowName};
 
 /// The identity of a row. Rows are listed in this order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -134,6 +134,15 @@ pub struct UsageGap {
     pub from: i32,
     /// The last day.
     pub to: i32,
+}
+
+/// A region that has left the cluster with its rows of usage.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionRemoval {
+    /// The region.
+    pub region: Placement,
+    /// The UTC day of its removal, counted from 1970-01-01.
+    pub day: i32,
 }
 
 /// The first and the last day of a day's month. All are counted from 1970-01-01.

@@ -13,6 +13,7 @@
 //! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names; capped blocks, early and refunded write-offs, and recalls after a rejection; lanes that share the limit that binds, and lane settings by prefix; setting usage; instances that return to an enclosing template; budgets, prices, daily usage and early rejection |
 //! | 6 | Monthly usage and estimated spend; calendars that follow a corrected clock; noise that neither pauses nor cuts; following a bucket without numbers; loans from the headroom; reserves that heed `observed`; slot time shared from the first request; `counted_window_ms`; unused and estimated leases; late reports that set the bill; claims of queued grants |
 //! | 7 | A global leader that moves; regional copies of global budgets; deleting usage; a price per request that needs no other price; headers that outweigh rejections |
+//! | 8 | Spare instances for small templates; a record of removed regions |
 
 use serde::{Deserialize, Serialize};
 
@@ -62,8 +63,10 @@ pub const LEVEL_DELETE_USAGE: u32 = 7;
 pub const LEVEL_FEES: u32 = 7;
 /// Adds headers that outweigh rejections.
 pub const LEVEL_RESTS: u32 = 7;
+/// Adds the record of removed regions.
+pub const LEVEL_REMOVALS: u32 = 8;
 /// The highest level that this version supports.
-pub const LEVEL_MAX: u32 = LEVEL_REGIONS;
+pub const LEVEL_MAX: u32 = LEVEL_REMOVALS;
 
 /// The feature level of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -163,6 +166,8 @@ rules! {
     remembers_first_date since 7;
     /// While the headers show free quota, only a limit that rests have shown cuts the pace.
     believes_headers since 7;
+    /// A small template can create instances although the table is full.
+    has_spare_instances since 8;
 }
 
 /// The record of the feature level. Absent until the level is first raised.

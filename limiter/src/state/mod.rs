@@ -20,6 +20,7 @@ pub(crate) mod admission;
 pub(crate) mod bill;
 pub(crate) mod blocks;
 pub(crate) mod calendar;
+pub(crate) mod capacity;
 pub(crate) mod check;
 pub(crate) mod copies;
 pub(crate) mod daily;

@@ -3,6 +3,7 @@
 //!
 //! This file has the helpers that they share. Some submodules add their own methods to `Group`.
 
+mod capacity;
 mod copies;
 mod daily;
 mod deletion;
@@ -10,6 +11,7 @@ mod isolation;
 mod lanes;
 mod many_lanes;
 mod months;
+mod removals;
 mod templates;
 
 use ratequeue_limiter::{

@@ -374,6 +374,7 @@ fn required_space(command: &Command) -> DiskPressure {
         | Command::Cancel(_)
         | Command::Unclaim(_)
         | Command::Fence(_)
+        | Command::RecordRemoval(_)
         | Command::Tick => DiskPressure::Scarce,
     }
 }

@@ -42,7 +42,8 @@ impl State {
         later: LaterPeriod,
     ) -> BudgetView {
         let found = self.find_current(name).map(|(_, record)| record);
-        let template = || self.template_for(name.as_str()).filter(|_| self.has_instance_space());
+        let template =
+            || self.template_for(name.as_str()).filter(|_| self.has_instance_space(name));
         let spec = found.as_ref().map(|record| &record.spec).or_else(|| Some(&template()?.spec));
         let spec = spec.filter(|spec| spec.regional_copies);
         let found = found.as_ref().filter(|_| spec.is_some());
@@ -75,12 +76,6 @@ impl State {
             paused_until: paused_until.unwrap_or_default(),
             limits: limits.collect(),
         }
-    }
-
-    /// Returns true if a template may create another instance, or a view another copy.
-    #[must_use]
-    pub fn has_instance_space(&self) -> bool {
-        self.indexes.instances_len + self.indexes.copies.names.len() < caps::INSTANCES_MAX
     }
 
     /// The number of a region's last report that has been applied, or 0.

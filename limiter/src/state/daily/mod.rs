@@ -23,5 +23,6 @@ pub(crate) mod gaps;
 pub(crate) mod index;
 pub(crate) mod months;
 pub(crate) mod read;
+mod removals;
 pub(crate) mod row;
 pub(crate) mod table;

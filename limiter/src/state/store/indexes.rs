@@ -60,6 +60,8 @@ pub(crate) struct Indexes {
     pub idle: IdSchedule<ResourceId>,
     /// Lanes by the hash of their resource and name.
     pub lanes: Index,
+    /// Resources with at least [`caps::LANES_CROWDED`] lanes.
+    pub crowded: BTreeSet<ResourceId>,
     /// Resources with a fixed window that have waiters or lanes, and so must notice a reset at once.
     pub awaiting_reset: BTreeSet<ResourceId>,
     /// Budgets and pool members that were changed on the side, and need advancing.

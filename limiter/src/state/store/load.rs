@@ -92,7 +92,9 @@ impl State {
         for (id, resource) in &lanes {
             let missing = || Inconsistent(format!("the resource of lane {id} is missing"));
             let live = &mut self.records.resources.get_mut(*resource).ok_or_else(missing)?.live;
-            live.lanes.get_or_insert_default().all.insert(*id);
+            let order = live.lanes.get_or_insert_default();
+            order.all.insert(*id);
+            self.indexes.crowded.extend(order.is_crowded().then_some(*resource));
             let lane = self.records.lanes.get(*id).ok_or_else(missing)?;
             self.indexes.lanes.insert(self.lane_hash(*resource, &lane.name), id.0);
         }

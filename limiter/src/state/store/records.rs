@@ -10,10 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::collections::paged::Paged;
 use crate::model::api_key::ApiKey;
+use crate::model::daily::RegionRemoval;
 use crate::model::ids::{BlockId, LaneId, LeaseSeq, ResourceId, RowId};
 use crate::model::level::{
     Features, LEVEL_BUDGETS, LEVEL_COPIES, LEVEL_DELETE_USAGE, LEVEL_FEEDBACK, LEVEL_MONTHS,
-    LEVEL_SHARING,
+    LEVEL_REMOVALS, LEVEL_SHARING,
 };
 use crate::model::name::RequestId;
 use crate::model::outcome::{Reply, ResourceView};
@@ -415,6 +416,8 @@ pub struct Meta {
     pub(crate) receipts: Receipts,
     /// The day to which undated usage was last moved.
     pub(crate) first_date: Option<i32>,
+    /// In the global group: the removed regions, earliest first.
+    pub(crate) removals: Vec<RegionRemoval>,
 }
 stored!(Meta: [] now [leases_made, resources_made, requests_remembered, fencing_token, forgotten_early] {
     1: lanes_made since LEVEL_SHARING,
@@ -425,6 +428,7 @@ stored!(Meta: [] now [leases_made, resources_made, requests_remembered, fencing_
     6: reports since LEVEL_COPIES,
     7: receipts since LEVEL_COPIES,
     8: first_date since LEVEL_DELETE_USAGE,
+    9: removals since LEVEL_REMOVALS,
 });
 
 /// The retained response to a change.
