@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
 use crate::lenient;
-pub use health::{HealthProblem, HealthView, NodeHealth};
+pub use health::{HealthProblem, HealthView, NodeHealth, Notice};
 pub use report::{DiskView, FilesView, GroupReport, NodeReport, NodeStanding, NodesView, RoomView};
 
 /// The cluster as this node sees it.

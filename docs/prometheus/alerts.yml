@@ -130,7 +130,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.limit }} of {{ $labels.resource }} is used to {{ $value | humanizePercentage }}"
+          summary: "{{ $labels.limit }} of {{ $labels.resource }} is at {{ $value | humanizePercentage }} of its quota"
           description: "Clients use more than they acquire, or the quota was lowered."
 
   - name: ratequeue-replication
@@ -208,6 +208,23 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has expired"
           description: "New connections fail. Replace its file; the node reloads it without a restart."
+
+      - alert: RateQueueApiKeyExpiring
+        expr: min by (job) (ratequeue_api_key_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "An API key of {{ $labels.job }} expires within 14 days, or has just expired"
+          description: "ratequeue doctor names it. Create a new key for its clients, and then revoke it."
+
+      # RateQueueUsageTableFilling covers the rows.
+      - alert: RateQueueBoundFilling
+        expr: max by (job, group, bound) (ratequeue_bound_used_ratio{bound!~"daily_rows|monthly_rows"}) >= 0.8
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} has reached {{ $value | humanizePercentage }} of its bound on {{ $labels.bound }}"
+          description: "New ones are rejected at the bound. Run ratequeue doctor for advice."
 
       - alert: RateQueueForgetsEarly
         expr: increase(ratequeue_forgotten_early_total[10m]) > 0

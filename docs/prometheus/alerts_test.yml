@@ -215,11 +215,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: ratequeue, resource: globex, limit: cap, instance: a }
             exp_annotations:
-              summary: "cap of globex is used to 150%"
+              summary: "cap of globex is at 150% of its quota"
               description: "Clients use more than they acquire, or the quota was lowered."
           - exp_labels: { severity: warning, job: ratequeue, resource: model, limit: cap, instance: a }
             exp_annotations:
-              summary: "cap of model is used to 101%"
+              summary: "cap of model is at 101% of its quota"
               description: "Clients use more than they acquire, or the quota was lowered."
 
   - name: lasting 429s on a resource and an instance, beside occasional and brief ones
@@ -256,6 +256,37 @@ tests:
             exp_annotations:
               summary: "The provider of openai/down keeps rejecting requests"
               description: "Over a quarter of the grants end in a 429. Check the provider's status, its quota, and who else uses it."
+
+  - name: a bound reaches 80 %, and a key is 14 days from its expiry
+    interval: 1m
+    input_series:
+      - series: 'ratequeue_bound_used_ratio{job="ratequeue", instance="a", group="eu", bound="instances"}'
+        values: "0.79x20 0.8x20"
+      - series: 'ratequeue_bound_used_ratio{job="ratequeue", instance="a", group="eu", bound="daily_rows"}'
+        values: "0.9x40"
+      - series: 'ratequeue_api_key_expiry_timestamp_seconds{job="ratequeue", instance="a"}'
+        values: "1210800x40"
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: RateQueueBoundFilling
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: RateQueueApiKeyExpiring
+        exp_alerts: []
+      - eval_time: 40m
+        alertname: RateQueueBoundFilling
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ratequeue, group: eu, bound: instances }
+            exp_annotations:
+              summary: "Group eu has reached 80% of its bound on instances"
+              description: "New ones are rejected at the bound. Run ratequeue doctor for advice."
+      - eval_time: 40m
+        alertname: RateQueueApiKeyExpiring
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ratequeue }
+            exp_annotations:
+              summary: "An API key of ratequeue expires within 14 days, or has just expired"
+              description: "ratequeue doctor names it. Create a new key for its clients, and then revoke it."
 
   - name: both usage tables reach 80 %
     interval: 1m

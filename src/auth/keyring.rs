@@ -44,6 +44,15 @@ impl Credentials<'_> {
         let key = global.read(|state| state.api_key(id).filter(accepted).cloned())?;
         Some(ValidKey { key: Arc::new(key), secret })
     }
+
+    /// Returns the id of the key if it has expired, and these credentials were valid until then.
+    pub fn expired_key(self, global: &Group) -> Option<KeyId> {
+        let (id, secret) = self.parse()?;
+        global.read(|state| {
+            let key = state.api_key(id).filter(|key| has_expired(key))?;
+            accepts(key, secret, key.expires_at_ms?.saturating_sub(1)).then_some(id)
+        })
+    }
 }
 
 /// An API key that was valid when a request presented it.
@@ -141,6 +150,11 @@ fn accepts(key: &ApiKey, secret: Option<SecretDigest>, now_ms: u64) -> bool {
             || key.previous.iter().any(|(stored, until_ms)| now_ms < *until_ms && equals(stored))
     });
     matches && !key.has_ended(now_ms)
+}
+
+/// Returns true if a key has reached its expiry, and was not revoked.
+pub fn has_expired(key: &ApiKey) -> bool {
+    key.has_ended(unix_ms()) && !key.is_revoked()
 }
 
 /// Returns the wall-clock time in milliseconds since the Unix epoch.

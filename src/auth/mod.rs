@@ -19,9 +19,15 @@ pub use quotas::{KeySlot, Traffic};
 /// The reason why a request was denied. The request had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// The API key is missing, malformed, unknown, expired or revoked.
+    /// The API key is missing, malformed, unknown or revoked.
     #[error("missing or invalid API key")]
     Unauthenticated,
+    /// The client has the right secret of this key, which has expired.
+    #[error("API key {0} has expired")]
+    Expired(KeyId),
+    /// This key cannot be rotated, because a rotation keeps the expiry.
+    #[error("API key {0} has expired, so a new secret would not work")]
+    RotationOfExpired(KeyId),
     /// The API key lacks this scope.
     #[error("the API key lacks the scope {0:?}")]
     Forbidden(Action),

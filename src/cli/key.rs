@@ -9,6 +9,7 @@ use ratequeue_api::key::{
 
 use super::output::{Failures, cell, json, print, table};
 use super::{Server, duration, failed};
+use crate::auth::keyring::unix_ms;
 use crate::auth::secret;
 use crate::exit::{Exit, Failed};
 
@@ -77,6 +78,8 @@ pub struct Show {
 }
 
 /// Replace the secret of an API key and print the new key once
+///
+/// The key keeps its expiry, so an expired key cannot be rotated.
 #[derive(Debug, Args)]
 pub struct Rotate {
     /// Key id, or the whole key
@@ -204,6 +207,15 @@ impl Rotate {
         let rotated =
             self.server.client()?.rotate_key(key_id(&self.id), &request).await.map_err(failed)?;
         print_key(&rotated, self.json);
+        match rotated.view.expires_at_ms {
+            Some(at_ms) => eprintln!(
+                "ratequeue: it still expires on {} UTC, in {}. A rotation does not extend a key",
+                duration::date(at_ms),
+                duration::rough(at_ms.saturating_sub(unix_ms()))
+            ),
+            None if self.json => {}
+            None => eprintln!("ratequeue: it does not expire"),
+        }
         Ok(Exit::Done)
     }
 }

@@ -571,6 +571,13 @@ impl From<Denied> for Failure {
                 "Missing or invalid API key. Send `Authorization: Bearer <API key>`; create a key \
                  with `ratequeue key create`.",
             ),
+            Denied::Expired(_) => Self::new(
+                ErrorCode::Unauthenticated,
+                format!("{denied}. Create a new one with `ratequeue key create`."),
+            ),
+            Denied::RotationOfExpired(_) => Self::bad_request(format!(
+                "{denied}. Create a new key with `ratequeue key create`."
+            )),
             Denied::Forbidden(action) => {
                 let scope = convert::key_action(action).as_str();
                 let detail = format!("The API key needs the scope `{scope}` for this request.");

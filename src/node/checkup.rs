@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ratequeue_api::cluster::HealthProblem;
+use ratequeue_api::cluster::{HealthProblem, Notice};
 use ratequeue_raft::{Group, NodeId};
 use ratequeue_storage::Fsyncs;
 
 use super::health::{Cause, Diagnosis, SLOW, Trend, Vitals};
 use super::{Member, Node};
+use crate::auth::keyring::unix_ms;
+use crate::telemetry::notices;
 
 /// The range of the time between two checkups. A fixed one could match the period of a CPU quota.
 const INTERVAL_MS: std::ops::Range<u64> = 700..1_000;
@@ -28,6 +30,7 @@ pub async fn run(node: &Node) {
     loop {
         let mut vitals = checkup.measure(member, Instant::now());
         vitals.was_slow = node.candidacy.was_slow();
+        vitals.notices = own_notices(node, &member.region);
         let unserved = checkup.diagnose(member, &mut vitals, Instant::now());
         publish(member, vitals, unserved);
 
@@ -148,6 +151,17 @@ impl Checkup {
         (own.bad_links, own.problems) = (diagnosis.bad_links().len(), problems);
         unserved
     }
+}
+
+/// Returns the notices that other nodes cannot derive from the global group.
+pub fn own_notices(node: &Node, region: &Group) -> Vec<Notice> {
+    let (now_ms, mut found) = (unix_ms(), Vec::new());
+    if region.is_leader() {
+        found = notices::of_bounds(region.name(), &region.read(|state| state.capacities(now_ms)));
+    }
+    let first = node.options.certificate_expiries().into_iter().map(|(_, at_ms)| at_ms).min();
+    found.extend(first.and_then(|at_ms| notices::of_certificate(region.node(), at_ms, now_ms)));
+    found
 }
 
 fn publish(member: &Member, vitals: Vitals, unserved: BTreeMap<String, String>) {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use ratequeue_api::cluster::{
-    AdoptAnswer, AdoptRequest, ChangeAnswer, ChangeRequest, ClusterView, FormAnswer, HealthView,
-    LinksView, NodeReport, NodeView, NodesView,
+    AdoptAnswer, AdoptRequest, ChangeAnswer, ChangeRequest, ClusterView, FormAnswer, LinksView,
+    NodeReport, NodeView, NodesView,
 };
 use ratequeue_limiter::ResourceName;
 use ratequeue_raft::caps::MEMBERS_MAX;
@@ -40,11 +40,6 @@ impl Service {
     /// Collects the report of every node.
     pub async fn nodes(&self) -> NodesView {
         cluster::view::nodes(&self.node, self.report().await).await
-    }
-
-    /// Returns the health that the nodes have reported to this one.
-    pub fn cluster_health(&self) -> HealthView {
-        cluster::view::health(&self.node)
     }
 
     /// Collects each region's view of its links to the others.

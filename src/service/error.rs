@@ -214,7 +214,11 @@ impl ServiceError {
             | Cause::Change(_)
             | Cause::InvalidNode { .. }
             | Cause::Denied(
-                Denied::Unauthenticated | Denied::Forbidden(_) | Denied::SecretAlreadyReturned(_),
+                Denied::Unauthenticated
+                | Denied::Expired(_)
+                | Denied::RotationOfExpired(_)
+                | Denied::Forbidden(_)
+                | Denied::SecretAlreadyReturned(_),
             )
             | Cause::NotForThisNode(_) => true,
             Cause::Unavailable(_)

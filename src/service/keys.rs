@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::error::{Cause, ServiceError};
 use super::router::decided;
 use super::{Decided, Service};
-use crate::auth::keyring::unix_ms;
+use crate::auth::keyring::{has_expired, unix_ms};
 use crate::auth::{Caller, Credentials, Denied, KeySlot, Traffic, secret};
 use crate::node::NodeOptions;
 
@@ -85,7 +85,10 @@ impl Service {
         let round_trip = self.options().cluster.round_trip();
         match self.node.keyring.verify(global, credentials, round_trip).await? {
             Some(key) => Ok(Caller::Key(key)),
-            None if self.has_keys() => Err(Denied::Unauthenticated.into()),
+            None if self.has_keys() => Err(credentials
+                .expired_key(global)
+                .map_or(Denied::Unauthenticated, Denied::Expired)
+                .into()),
             // A key, if one was presented, belongs to another cluster.
             None => Ok(Caller::Bootstrap),
         }
@@ -210,13 +213,21 @@ impl Service {
         with_secret(self.change_key(request, change).await?, secret, digest)
     }
 
-    /// Gives an API key a new secret. The current one stays valid for `overlap`.
+    /// Gives an API key a new secret, unless it has expired. The current one stays valid for `overlap`.
     pub async fn rotate_key(
         &self,
         request: RequestId,
         id: KeyId,
         overlap: Duration,
     ) -> Result<Decided<(Arc<ApiKey>, Secret)>, ServiceError> {
+        let global = &self.node.joined_member()?.global;
+        if global.read(|state| state.api_key(id).is_none()) {
+            // Another node may have just created it.
+            global.read_barrier().await?;
+        }
+        if global.read(|state| state.api_key(id).is_some_and(has_expired)) {
+            return Err(Denied::RotationOfExpired(id).into());
+        }
         let (secret, digest) = secret::generate(id);
         let now_ms = unix_ms();
         let previous_until_ms = after(now_ms, overlap);

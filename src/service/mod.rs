@@ -15,6 +15,7 @@ mod disconnect;
 pub mod error;
 mod events;
 mod fast;
+mod health;
 mod keys;
 mod leases;
 mod lists;

@@ -2,5 +2,6 @@
 
 pub mod fast;
 pub mod metrics;
+pub mod notices;
 pub mod relayed;
 pub mod stats;

@@ -9,6 +9,23 @@ use utoipa::ToSchema;
 pub struct HealthView {
     /// This node, and the nodes that have reported to it in the last 5 s, ordered by id.
     pub items: Vec<NodeHealth>,
+    /// The bounds that are at least 80 % used, and the API keys and certificates that expire within
+    /// 30 days. A key without `cluster`, or `read` on `*`, learns only of its own expiry.
+    #[serde(default)]
+    pub notices: Vec<Notice>,
+}
+
+/// A warning that something is about to fill or expire.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Notice {
+    /// `bound`, `usage` for the bound of a usage table, `api_key` or `certificate`. Later versions may
+    /// add kinds.
+    pub kind: String,
+    /// The observation, such as `a certificate of node 2 expires in 12 days`.
+    pub detail: String,
+    /// The suggested fix.
+    pub advice: String,
 }
 
 /// A node's report on its own health.
@@ -36,7 +53,7 @@ pub struct HealthProblem {
 
 impl FromIterator<NodeHealth> for HealthView {
     fn from_iter<I: IntoIterator<Item = NodeHealth>>(items: I) -> Self {
-        Self { items: items.into_iter().collect() }
+        Self { items: items.into_iter().collect(), notices: Vec::new() }
     }
 }
 
@@ -51,5 +68,16 @@ impl HealthProblem {
     /// Creates a problem.
     pub fn new(cause: impl Into<String>, detail: impl Into<String>) -> Self {
         Self { cause: cause.into(), detail: detail.into() }
+    }
+}
+
+impl Notice {
+    /// Creates a notice.
+    pub fn new(
+        kind: impl Into<String>,
+        detail: impl Into<String>,
+        advice: impl Into<String>,
+    ) -> Self {
+        Self { kind: kind.into(), detail: detail.into(), advice: advice.into() }
     }
 }

@@ -17,11 +17,10 @@ use crate::node::copies::OVERDUE;
 use crate::telemetry::metrics::table::{
     CHECKPOINT_READ_ERRORS, REPORT_AGE, SETTLES_FAILING, USAGE_MONTHLY_ROWS, USAGE_ROWS,
 };
+use crate::telemetry::notices::FULL_PERCENT;
 
 /// Settles fail for a shorter time during an election.
 const SETTLES_FAILING_S: f64 = 5.0;
-/// A table of usage gets a warning when it is this full.
-const TABLE_FULL_PERCENT: usize = 80;
 /// Time limit for reading a node's metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -88,6 +87,6 @@ pub(super) fn fault(id: u64, line: &str) -> Option<Finding> {
 }
 
 fn full_table(table: &str, rows: &str, max: usize, advice: &str) -> Option<Finding> {
-    let rows = rows.parse::<usize>().ok().filter(|rows| *rows >= max / 100 * TABLE_FULL_PERCENT)?;
+    let rows = rows.parse::<u64>().ok().filter(|rows| *rows >= max as u64 / 100 * FULL_PERCENT)?;
     Some(Finding::warning("usage", format!("{table} table has {rows} of {max} rows"), advice))
 }

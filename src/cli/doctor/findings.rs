@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ratequeue_api::ErrorCode;
 use ratequeue_api::client::ClientError;
 use ratequeue_api::cluster::{
-    ClusterView, GroupView, NodeHealth, NodeReport, NodeView, NodesView, RoomView,
+    ClusterView, GroupView, NodeHealth, NodeReport, NodeView, NodesView, Notice, RoomView,
 };
 
 use super::finding::Finding;
@@ -14,6 +14,7 @@ use crate::cli::backup::RECOVERY;
 use crate::cli::cluster::PollError;
 use crate::config::GLOBAL;
 use crate::node::health::Cause;
+use crate::telemetry::notices;
 
 /// Every acquire waits for an fsync, so clients notice anything slower.
 const FSYNC_SLOW_US: u64 = 5_000;
@@ -21,9 +22,6 @@ const FSYNC_SLOW_US: u64 = 5_000;
 const LAG_MAX: u64 = 10_000;
 /// A larger clock skew suggests that NTP is not running.
 const CLOCKS_MS: u64 = 5_000;
-/// Certificates that expire within this time should be renewed.
-pub(super) const RENEW_MS: u64 = 30 * DAY_MS;
-pub(super) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Everything collected about one node.
 #[derive(Debug)]
@@ -35,6 +33,8 @@ pub struct NodeProbe {
     pub seen: Result<NodesView, NoReport>,
     /// `None` if it did not respond, or runs release 0.5.0 or earlier.
     pub health: Option<NodeHealth>,
+    /// What it knows to be filling or expiring in the cluster.
+    pub notices: Vec<Notice>,
     /// When it responded, in Unix milliseconds on the local clock.
     pub polled_at_ms: u64,
 }
@@ -119,6 +119,9 @@ pub fn findings(probes: &[NodeProbe]) -> Vec<Finding> {
         }
         found.extend(of);
     }
+    // The node that reaches the most regions has the longest list.
+    let known = probes.iter().map(|probe| &probe.notices).max_by_key(|notices| notices.len());
+    found.extend(known.into_iter().flatten().filter_map(health::notice));
     found.extend(skipped(probes, &names));
     found
 }
@@ -395,20 +398,9 @@ fn certificates(views: &[&ClusterView], reports: &[(u64, &NodeReport)]) -> Vec<F
         let Some((ends_ms, now_ms)) = report.certificate_ends_ms.zip(report.now_ms) else {
             continue;
         };
-        let advice = "renew it, for example with `ratequeue cert node --force`; no restart is needed. The \
-             metric ratequeue_certificate_expiry_timestamp_seconds shows which one it is";
-        if ends_ms <= now_ms {
-            let text = format!("a certificate of node {id} has expired");
-            found.push(Finding::bad("certificates", text, advice));
-        } else if ends_ms - now_ms < RENEW_MS {
-            let left = match (ends_ms - now_ms) / DAY_MS {
-                0 => "less than a day".to_owned(),
-                1 => "1 day".to_owned(),
-                days => format!("{days} days"),
-            };
-            let text = format!("a certificate of node {id} expires in {left}");
-            found.push(Finding::warning("certificates", text, advice));
-        }
+        let finding = if ends_ms <= now_ms { Finding::bad } else { Finding::warning };
+        let notice = notices::of_certificate(*id, ends_ms, now_ms);
+        found.extend(notice.map(|it| finding("certificates", it.detail, it.advice)));
     }
 
     let open = views.iter().filter(|view| !view.insecure.is_empty()).map(|view| view.node);

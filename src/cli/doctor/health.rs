@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use ratequeue_api::cluster::{ClusterView, NodeHealth};
+use ratequeue_api::cluster::{ClusterView, NodeHealth, Notice};
 
 use super::finding::Finding;
 use crate::node::health::Cause;
+use crate::telemetry::notices;
 
 /// A round trip may exceed `round_trip_ms` by a quarter and this much, which the timeouts allow for.
 const ROUND_TRIP_MARGIN_MS: u64 = 20;
@@ -20,6 +21,17 @@ pub fn problems(health: &NodeHealth, about: &'static str) -> Vec<Finding> {
         (heading == about).then(|| Finding::warning(about, found, advice))
     });
     findings.collect()
+}
+
+/// Returns the warning for a notice. Certificates and usage tables have separate checks, which also
+/// work on nodes of earlier releases.
+pub fn notice(notice: &Notice) -> Option<Finding> {
+    let about = match notice.kind.as_str() {
+        notices::BOUND => "bounds",
+        notices::API_KEY => "API keys",
+        _ => return None,
+    };
+    Some(Finding::warning(about, notice.detail.clone(), &notice.advice))
 }
 
 /// Returns the heading and the advice for a cause.

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::{OptionFuture, join_all};
+use ratequeue_api::cluster::HealthView;
 
 use self::finding::{Finding, Verdict};
 use self::findings::{NoReport, NodeProbe, findings};
@@ -84,6 +85,7 @@ async fn probe(polled: NodeReport) -> NodeProbe {
     let asking =
         view.is_ok().then(|| tokio::time::timeout(REPORT_TIMEOUT, client.cluster_health()));
     let health = OptionFuture::from(asking).await.and_then(|result| result.ok()?.ok());
-    let health = health.and_then(|all| all.items.into_iter().find(|it| it.node == node.id));
-    NodeProbe { node, view, seen, health, polled_at_ms }
+    let HealthView { items, notices, .. } = health.unwrap_or_default();
+    let health = items.into_iter().find(|it| it.node == node.id);
+    NodeProbe { node, view, seen, health, notices, polled_at_ms }
 }

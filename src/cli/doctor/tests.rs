@@ -12,10 +12,11 @@ use serde_json::json;
 use super::distant::Grants;
 use super::faults::fault;
 use super::finding::{Finding, Verdict};
-use super::findings::{DAY_MS, NoReport, NodeProbe, RENEW_MS, findings};
+use super::findings::{NoReport, NodeProbe, findings};
 use super::voters;
 use crate::cli::cluster::PollError;
 use crate::node::health::Cause;
+use crate::telemetry::notices::{DAY_MS, RENEW_MS};
 
 /// Returns the report of a node without problems, whose clock shows 1,000,000 ms.
 fn healthy_report() -> NodeReport {
@@ -61,6 +62,7 @@ fn healthy_probes() -> Vec<NodeProbe> {
         .unwrap()),
         seen: Ok(NodesView { items: [1, 2, 3].map(standing).into() }),
         health: None,
+        notices: Vec::new(),
         polled_at_ms: 1_000_000,
     }
     };

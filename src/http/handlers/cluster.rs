@@ -14,7 +14,7 @@ use ratequeue_api::cluster::{
 };
 
 use crate::backup::framed;
-use crate::http::extract::Json;
+use crate::http::extract::{BufferedRequest, Json};
 use crate::http::problem::Failure;
 use crate::http::response::json_response;
 use crate::service::Service;
@@ -39,13 +39,14 @@ pub async fn nodes(State(service): State<Service>) -> Response {
 
 /// List the health of the nodes
 ///
-/// Names the running nodes that have a slow or hung disk, too little CPU time, or bad links.
+/// Names the running nodes that have a slow or hung disk, too little CPU time, or bad links. Also
+/// lists what is about to fill or expire.
 #[utoipa::path(
     get, path = "/v1/cluster/health", tag = "monitoring",
     responses((status = 200, description = "The health of each node that this node reaches", body = HealthView))
 )]
-pub async fn health(State(service): State<Service>) -> Response {
-    json_response(&service.cluster_health())
+pub async fn health(State(service): State<Service>, request: BufferedRequest) -> Response {
+    json_response(&service.cluster_health(&request.caller()))
 }
 
 /// List the links between the regions

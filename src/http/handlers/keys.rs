@@ -177,6 +177,7 @@ pub async fn own(Extension(caller): Extension<Caller>) -> Result<Response, Failu
 /// Rotate an API key
 ///
 /// The new secret is returned only in this response. The current one stays valid for `overlap_ms`.
+/// The key keeps its expiry, and an expired key gets 400.
 #[utoipa::path(
     post, path = "/v1/keys/{id}/rotate", tag = "keys", request_body = RotateKeyRequest,
     params(("id" = String, Path, description = "The id of the key"),

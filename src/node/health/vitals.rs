@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ratequeue_api::cluster::HealthProblem;
+use ratequeue_api::cluster::{HealthProblem, Notice};
 use ratequeue_raft::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,9 @@ pub struct Vitals {
     /// It has lately given up a leadership because it was slow.
     pub was_slow: bool,
     pub problems: Vec<HealthProblem>,
+    /// The notices about its certificates and, if it leads its region, about that group's bounds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<Notice>,
 }
 
 impl Vitals {

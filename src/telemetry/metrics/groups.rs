@@ -6,6 +6,9 @@ use ratequeue_raft::{Group, GroupStatus};
 
 use super::exposition::{Exposition, MICROS};
 use super::{RegionContact, table};
+use crate::auth::keyring::unix_ms;
+use crate::telemetry::notices;
+use crate::telemetry::stats::ratio;
 
 /// Adds the metrics of a group. Only the leader exports those derived from replicated state.
 pub(super) fn expose(out: &mut Exposition, group: &Group, leader_changes: u64, uptime: Duration) {
@@ -16,6 +19,12 @@ pub(super) fn expose(out: &mut Exposition, group: &Group, leader_changes: u64, u
     out.count(&table::LEADER_CHANGES, of, leader_changes);
     out.count(&table::TERM, of, status.term);
     out.count(&table::DEFECTS, of, group.read(|state| state.defects()));
+
+    let first_expiry =
+        group.read(|state| notices::key_expiries(state, unix_ms()).map(|(at_ms, _)| at_ms).min());
+    if let Some(at_ms) = first_expiry {
+        out.count(&table::API_KEY_EXPIRY, &[], at_ms / 1000);
+    }
 
     expose_log(out, of, &status, uptime);
     expose_measures(out, of, group);
@@ -77,6 +86,10 @@ fn expose_state(out: &mut Exposition, of: &[&str], group: &Group) {
         group.read_now(|state, now| (state.copies().len(), state.report_age_us(now)));
     out.count(&table::BUDGET_COPIES, of, copies as u64);
     out.set(&table::REPORT_AGE, of, Duration::from_micros(age_us).as_secs_f64());
+    for capacity in group.read(|state| state.capacities(unix_ms())) {
+        let (bound, ..) = notices::describe(&capacity.table);
+        out.set(&table::BOUND_USED, &[group.name(), bound], ratio(capacity.used, capacity.max));
+    }
 }
 
 /// Adds the reachability of the other regions.

@@ -150,6 +150,8 @@ table! {
         "Waiting and held leases. Leader only.";
     FORGOTTEN_EARLY: Counter "ratequeue_forgotten_early_total", "records", ["group"],
         "Ended leases and changes that were evicted before their retention ended: 60 s, or ten minutes for a late report. Leader only.";
+    BOUND_USED: Gauge "ratequeue_bound_used_ratio", "ratio", ["group", "bound"],
+        "Used share of a bound: resources, names, templates, instances, lanes, lanes_per_resource (0 below 0.01), calendars, leases, daily_rows, monthly_rows or api_keys. Leader only.";
     USAGE_ROWS: Gauge "ratequeue_usage_rows", "rows", ["group"],
         "Rows of daily usage. From 1,000,000 on, usage without a row overflows. Leader only.";
     USAGE_MONTHLY_ROWS: Gauge "ratequeue_usage_monthly_rows", "rows", ["group"],
@@ -224,6 +226,8 @@ table! {
 
     CERTIFICATE_EXPIRY: Gauge "ratequeue_certificate_expiry_timestamp_seconds", "seconds", ["certificate"],
         "Expiry of a loaded certificate in Unix seconds: http, peer, or the CA that a port trusts, http_ca or peer_ca.";
+    API_KEY_EXPIRY: Gauge "ratequeue_api_key_expiry_timestamp_seconds", "seconds", [],
+        "Earliest expiry of an API key in Unix seconds, if any. An expired key counts for seven days, or until it is revoked.";
     BUILD_INFO: Gauge "ratequeue_build_info", "boolean", ["version", "region"],
         "Always 1. The labels give the version and the region of the node.";
     CPU: Counter "process_cpu_seconds_total", "seconds", [],

@@ -61,7 +61,7 @@ fn metric_names_are_unique_and_follow_the_conventions() {
             "cause",
             "template",
             "outcome",
-            "cause",
+            "bound",
             "reason",
             "group",
             "region",
