@@ -69,6 +69,8 @@ pub struct UsageFilter {
     /// `day`, `month`, or `auto` for whole months plus the daily rows that they do not include.
     /// Needs version 0.4.0.
     pub period: Option<String>,
+    /// The only region to list, or `global`. Needs version 0.6.0.
+    pub placement: Option<String>,
 }
 
 /// The rows that one request has deleted, or that it would delete.

@@ -9,7 +9,7 @@ use super::book::{AddressBook, Change, Entry};
 use super::bootstrap;
 use super::survey::RegionReport;
 use super::votes::update_voters;
-use super::{catching_up, finish_joint};
+use super::{catching_up, finish_joint, removal};
 use crate::node::{Member, Node};
 
 /// Takes the next step in the global group, and returns what it is waiting for.
@@ -110,6 +110,7 @@ async fn leave(
     {
         return Ok(Some(progress));
     }
+    removal::record(member, id).await?;
     group.remove_learner(id).await?;
     Ok(None)
 }

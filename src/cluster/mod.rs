@@ -20,6 +20,7 @@ mod checks;
 mod global;
 pub mod leader;
 mod region;
+pub mod removal;
 mod survey;
 pub mod view;
 mod votes;

@@ -129,6 +129,15 @@ impl Service {
         Ok(admitting.await.map_err(|_ended| Cause::ShuttingDown)???)
     }
 
+    /// Returns the warning for a membership change that discards a region's usage.
+    pub fn change_warning(&self, request: &ChangeRequest) -> Option<String> {
+        let ChangeRequest::Remove { node, .. } = request else { return None };
+        let region = cluster::removal::region_closed_by(self.node.member()?, *node)?;
+        Some(format!(
+            "node {node} is the last of region {region}, so usage reports will no longer include that region's daily and monthly rows"
+        ))
+    }
+
     /// Streams a copy of a local group's state that includes every acknowledged write.
     ///
     /// # Errors

@@ -6,15 +6,16 @@
 //!
 //! Usage is billed, so a replica is read only after it has caught up with its leader.
 
+use futures::future::OptionFuture;
 use ratequeue_limiter::{
-    LEVEL_BUDGETS, LEVEL_MONTHS, NamePattern, RowKind, RowName, UsageFilter, UsageGap, UsageKey,
-    UsagePeriod, UsageRow, caps,
+    LEVEL_BUDGETS, LEVEL_MONTHS, NamePattern, RegionRemoval, RowKind, RowName, UsageFilter,
+    UsageGap, UsageKey, UsagePeriod, UsageRow, caps,
 };
 use ratequeue_raft::Group;
 
 use super::Service;
 use super::error::ServiceError;
-use super::lists::{ask_other_regions, cut};
+use super::lists::{ask_regions, cut};
 pub use crate::node::peer_calls::UsageQuery;
 use crate::node::peer_calls::{GroupUsage, PeerAnswer, PeerCall};
 use crate::node::slow_reads::PIECE;
@@ -29,40 +30,52 @@ pub struct UsagePage {
     pub unreachable: Vec<String>,
     /// The days that may lack usage, as one range for each cause.
     pub gaps: Vec<UsageGap>,
+    /// The removed regions that may have had usage in these days.
+    pub removals: Vec<RegionRemoval>,
 }
 
 impl Service {
-    /// Lists usage. `render` builds the response on the thread that reads the page.
+    /// Lists the usage of one placement, or of all. `render` builds the response on the thread that
+    /// reads the page.
     ///
     /// # Errors
-    /// This node's region is unavailable, or too many lists are queued.
+    /// The placement is unknown, this node's region is unavailable, or too many lists are queued.
     pub async fn list_usage<T: Send + 'static>(
         &self,
         period: UsagePeriod,
+        placement: Option<&str>,
         query: UsageQuery,
         render: impl FnOnce(UsagePage) -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
         let member = self.node.joined_member()?;
+        placement.map(|name| member.check_region(name)).transpose()?;
+        let is_wanted = |name: &str| placement.is_none_or(|only| only == name);
         let (region, global) = (member.region.clone(), member.global.clone());
-        let (of_region, of_global) = tokio::join!(region.read_barrier(), global.read_barrier());
+        let of_global = OptionFuture::from(is_wanted(global.name()).then(|| global.read_barrier()));
+        let (of_region, of_global) = tokio::join!(region.read_barrier(), of_global);
         of_region?;
 
         // Below these levels no such row exists, and other nodes may not know the request.
+        let others = member.regions.others().into_iter().filter(|name| is_wanted(name)).collect();
         let mut parts = Vec::new();
         if global.level() >= LEVEL_MONTHS {
             let call = PeerCall::UsageBy(period, query.clone());
-            parts = ask_other_regions(member, &call, usage_in).await;
+            parts = ask_regions(member, others, &call, usage_in).await;
         } else if global.level() >= LEVEL_BUDGETS && period != UsagePeriod::Month {
-            parts = ask_other_regions(member, &PeerCall::Usage(query.clone()), usage_in).await;
+            parts = ask_regions(member, others, &PeerCall::Usage(query.clone()), usage_in).await;
         }
+        let mut removals = global.read(|state| state.removals(period, &query.filter));
+        removals.retain(|removal| is_wanted(removal.region.as_str()));
+        let mut own = vec![(region, true), (global, matches!(of_global, Some(Ok(_))))];
+        own.retain(|(group, _)| is_wanted(group.name()));
         let read = move || {
-            for (group, is_current) in [(region, true), (global, of_global.is_ok())] {
+            for (group, is_current) in own {
                 parts.push((
                     is_current.then(|| usage_of(&group, period, &query)),
                     group.name().to_owned(),
                 ));
             }
-            render(merge(parts, query.max))
+            render(UsagePage { removals, ..merge(parts, query.max) })
         };
         Ok(self.node.lists.run(read).await?)
     }

@@ -118,11 +118,21 @@ pub(super) async fn ask_other_regions<T>(
     call: &PeerCall,
     page: fn(PeerAnswer) -> Option<T>,
 ) -> Vec<(Option<T>, String)> {
+    ask_regions(member, member.regions.others().into_iter().collect(), call, page).await
+}
+
+/// Like [`ask_other_regions`], for some of them.
+pub(super) async fn ask_regions<T>(
+    member: &Member,
+    regions: Vec<String>,
+    call: &PeerCall,
+    page: fn(PeerAnswer) -> Option<T>,
+) -> Vec<(Option<T>, String)> {
     let ask = async |region: String| {
         let answer = member.regions.call_region(&region, call, REPLY_TIMEOUT).await;
         (answer.ok().and_then(page), region)
     };
-    join_all(member.regions.others().into_iter().map(ask)).await
+    join_all(regions.into_iter().map(ask)).await
 }
 
 fn merge<T>(parts: Vec<Part<T>>, max: usize, name: fn(&T) -> &ResourceName) -> Page<T> {

@@ -55,9 +55,15 @@ impl Client {
         limit: u64,
         cursor: Option<&str>,
     ) -> Result<UsageList, ClientError> {
-        let UsageFilter { prefix, lane, from, to, period } = filter;
-        let filters =
-            [("prefix", prefix), ("lane", lane), ("from", from), ("to", to), ("period", period)];
+        let UsageFilter { prefix, lane, from, to, period, placement } = filter;
+        let filters = [
+            ("prefix", prefix),
+            ("lane", lane),
+            ("from", from),
+            ("to", to),
+            ("period", period),
+            ("placement", placement),
+        ];
         let filters = filters.map(|(name, value)| param(name, value.as_deref())).concat();
         self.get(&format!("/v1/usage?limit={limit}{filters}{}", param("cursor", cursor))).await
     }
@@ -71,7 +77,7 @@ impl Client {
         dry_run: bool,
         cursor: Option<&str>,
     ) -> Result<UsageDeletion, ClientError> {
-        let UsageFilter { prefix, lane, from, to, period: _ } = filter;
+        let UsageFilter { prefix, lane, from, to, period: _, placement: _ } = filter;
         let filters = [("prefix", prefix), ("lane", lane), ("from", from), ("to", to)];
         let filters = filters.map(|(name, value)| param(name, value.as_deref())).concat();
         let (placement, cursor) = (param("placement", Some(placement)), param("cursor", cursor));

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::caps;
 use crate::model::event::EventKind;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::name::ResourceName;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use ratequeue_api::cluster::{AdoptRequest, ChangeRequest, NodeView};
 
-use super::{ClusterArgs, Nodes, Target, check_authenticated, is_formed};
+use super::{ClusterArgs, Nodes, Target, check_authenticated, is_formed, save_usage};
 use crate::cli::{failed, print};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
@@ -30,6 +30,9 @@ pub struct AddNode {
 }
 
 /// Remove a node
+///
+/// A region's usage leaves the cluster with its last node. The command first saves it to a new JSON
+/// file in the working directory. If it cannot, it warns and proceeds.
 #[derive(Debug, Args)]
 pub struct RemoveNode {
     /// Node ID
@@ -75,6 +78,7 @@ impl RemoveNode {
     pub async fn run(self) -> Result<Exit, Failed> {
         let nodes = self.target.nodes().await?;
         nodes.region_of(self.id)?;
+        save_usage::before_removal(&nodes, self.id).await?;
         let exit =
             change(&nodes, &ChangeRequest::Remove { node: self.id, shrink: self.shrink }).await?;
         print("Stop the node and remove it from the cluster file.\n");

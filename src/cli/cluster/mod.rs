@@ -6,6 +6,7 @@ mod init;
 mod leader;
 mod members;
 mod nodes;
+mod save_usage;
 mod status;
 mod target;
 mod up;

@@ -48,6 +48,9 @@ pub struct Usage {
     /// Show only this lane
     #[arg(long, value_parser = lane_or_text, value_name = "NAME")]
     lane: Option<String>,
+    /// Show only the resources of this region, or of `global`
+    #[arg(long, alias = "region", value_name = "REGION")]
+    placement: Option<String>,
     /// First day [default: the start of the current month, or of an earlier one in --to]
     #[arg(long, value_name = "YYYY-MM-DD")]
     from: Option<String>,
@@ -82,6 +85,7 @@ impl Usage {
         let mut filter = UsageFilter::default();
         filter.prefix = self.prefix.as_deref().and_then(prefix_of);
         (filter.lane, filter.from, filter.to) = (self.lane, self.from, self.to);
+        filter.placement = self.placement;
         filter.period = (!self.by.contains(&Column::Day)).then(|| "auto".to_owned());
 
         let mut report = Report::new(self.by);

@@ -20,6 +20,7 @@ const ESTIMATED_SPEND: &str = "estimated_spend";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Column {
     Day,
+    Month,
     Resource,
     Lane,
 }
@@ -28,6 +29,7 @@ impl Column {
     fn name(self) -> &'static str {
         match self {
             Self::Day => "day",
+            Self::Month => "month",
             Self::Resource => "resource",
             Self::Lane => "lane",
         }
@@ -36,6 +38,7 @@ impl Column {
     fn of(self, row: &DailyUsage) -> &str {
         match self {
             Self::Day => &row.day,
+            Self::Month => row.day.rsplit_once('-').map_or(&row.day, |(month, _)| month),
             Self::Resource => &row.resource,
             Self::Lane => &row.lane,
         }
@@ -167,7 +170,7 @@ impl Report {
     /// Warns of a name that a spreadsheet would change. Escaping it would change it for programs.
     fn warn_of_numeric_names(&self) {
         let cells = self.sums.keys().flat_map(|key| self.by.iter().zip(key));
-        let mut names = cells.filter(|(column, _)| **column != Column::Day);
+        let mut names = cells.filter(|(column, _)| !matches!(column, Column::Day | Column::Month));
         if let Some((column, name)) = names.find(|(_, name)| is_misread(name)) {
             warn(&format!(
                 "a spreadsheet may read the {} {name} as a number or a date. Import that column as text",

@@ -121,6 +121,20 @@ pub async fn adopt(
     Ok(json_response(&service.adopt(body).await?))
 }
 
+/// The progress of a membership change.
+#[derive(Debug, serde::Serialize, utoipa::ToSchema)]
+#[schema(as = ChangeAnswer)]
+struct ChangeResponse {
+    /// True if the change is complete. Otherwise it continues automatically, and repeating the
+    /// request reports its progress.
+    done: bool,
+    /// The current step or the result.
+    progress: String,
+    /// Present while the last node of a region is being removed, which discards its rows of usage.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
 /// Change the membership
 ///
 /// Send this to the leader of the global group. The change completes automatically, and repeating
@@ -128,7 +142,7 @@ pub async fn adopt(
 #[utoipa::path(
     post, path = "/v1/cluster/changes", tag = "cluster", request_body = ChangeRequest,
     responses(
-        (status = 200, description = "The progress", body = ChangeAnswer),
+        (status = 200, description = "The progress", body = ChangeResponse),
         (status = 400, description = "The change was rejected and had no effect"),
         (status = 503, description = "This node does not lead the global group"),
     )
@@ -137,7 +151,9 @@ pub async fn change(
     State(service): State<Service>,
     Json(body): Json<ChangeRequest>,
 ) -> Result<Response, Failure> {
-    Ok(json_response(&service.change_members(body).await?))
+    let warnings = service.change_warning(&body).into_iter().collect();
+    let ChangeAnswer { done, progress } = service.change_members(body).await?;
+    Ok(json_response(&ChangeResponse { done, progress, warnings }))
 }
 
 /// Transfer leadership

@@ -4,7 +4,8 @@ use axum::extract::State;
 use axum::response::Response;
 use ratequeue_api::daily::{DailyUsage, UsageList};
 use ratequeue_limiter::{
-    GapCause, RowKind, RowName, UsageFilter, UsageGap, UsageKey, UsagePeriod, UsageRow,
+    GapCause, RegionRemoval, RowKind, RowName, UsageFilter, UsageGap, UsageKey, UsagePeriod,
+    UsageRow,
 };
 use serde::Deserialize;
 use time::{Date, OffsetDateTime};
@@ -40,6 +41,8 @@ pub struct ListParams {
     /// `day`, the default; `month`, for every month that has one of the days; or `auto`, for whole
     /// months plus the daily rows that they do not include.
     period: Option<String>,
+    /// Lists only the rows of this region, or of `global`.
+    placement: Option<String>,
 }
 
 /// List daily usage
@@ -75,7 +78,11 @@ pub async fn list(
         max: page_items(params.limit)?,
         readable: request.caller().readable(),
     };
-    Ok(service.list_usage(period, query, move |page| page_response(page, today)).await?)
+    Ok(service
+        .list_usage(period, params.placement.as_deref(), query, move |page| {
+            page_response(page, today)
+        })
+        .await?)
 }
 
 /// A cursor has the date of the first page, so that the default month cannot change between pages.
@@ -91,11 +98,16 @@ fn parse_cursor(text: &str) -> Option<(UsageKey, Date)> {
     Some((UsageKey { resource, lane, day: day.parse().ok()? }, days::parse(today)?))
 }
 
-fn page_response(UsagePage { rows, more, unreachable, gaps }: UsagePage, today: Date) -> Response {
+fn page_response(page: UsagePage, today: Date) -> Response {
+    let UsagePage { rows, more, unreachable, gaps, removals } = page;
     let mut list = UsageList::default();
     list.next_cursor = rows.last().filter(|_| more).map(|row| cursor_text(&row.key, today));
     list.items = rows.into_iter().map(wire_row).collect();
     (list.unreachable, list.warnings) = (unreachable, gaps.into_iter().map(warning).collect());
+    list.warnings.extend(removals.iter().map(|RegionRemoval { region, day }| {
+        let day = days::format(*day);
+        format!("usage up to {day} may be incomplete: region {region} was removed on that day, with its rows")
+    }));
     json_response(&list)
 }
 

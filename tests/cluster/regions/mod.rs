@@ -2,6 +2,7 @@
 //!
 //! `wan` builds the network: one namespace per region, with latency and partitions between them.
 
+mod closing;
 mod copies;
 mod creation;
 mod delivery;

@@ -1,0 +1,47 @@
+//! The loss of a region's rows of usage when its last node is removed.
+
+use std::time::Duration;
+
+use ratequeue_limiter::{
+    Command, LEVEL_REMOVALS, Placement, RegionRemoval, UsageFilter, UsagePeriod,
+};
+use ratequeue_raft::NodeId;
+
+use super::Refused;
+use super::book::AddressBook;
+use crate::auth::keyring::unix_ms;
+use crate::node::Member;
+use crate::node::peer_calls::{PeerAnswer, PeerCall, UsageQuery};
+use crate::telemetry::notices::DAY_MS;
+
+/// A region that takes longer to respond is assumed to have rows.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the region that ends if this node is removed.
+pub fn region_closed_by(member: &Member, id: NodeId) -> Option<String> {
+    let book = AddressBook::of(&member.global.members_applied());
+    let region = &book.get(id)?.node.region;
+    (book.region(region).len() == 1).then(|| region.clone())
+}
+
+/// Records the end of a node's region in the global group, unless other nodes remain in it, or it is
+/// known to have no rows.
+pub(super) async fn record(member: &Member, id: NodeId) -> Result<(), Refused> {
+    let Some(region) = region_closed_by(member, id).and_then(|name| Placement::new(&name).ok())
+    else {
+        return Ok(());
+    };
+    if member.global.level() >= LEVEL_REMOVALS && !has_no_rows(member, region.as_str()).await {
+        let day = i32::try_from(unix_ms() / DAY_MS).unwrap_or(i32::MAX);
+        member.global.submit_local(Command::RecordRemoval(RegionRemoval { region, day })).await?;
+    }
+    Ok(())
+}
+
+async fn has_no_rows(member: &Member, region: &str) -> bool {
+    let filter = UsageFilter { prefix: String::new(), lane: None, from: 0, to: i32::MAX };
+    let query = UsageQuery { filter, after: None, max: 1, readable: None };
+    let call = PeerCall::UsageBy(UsagePeriod::Auto, query);
+    let answer = member.regions.call_region(region, &call, RESPONSE_TIMEOUT).await;
+    matches!(answer, Ok(PeerAnswer::UsageBy(usage)) if usage.page.items.is_empty() && usage.gaps.is_empty())
+}
