@@ -274,3 +274,9 @@ fn level_5_replays_as_it_did_in_its_release() {
 fn level_6_replays_as_it_did_in_its_release() {
     assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_NOISE), 2_888_818_903_337_653_527);
 }
+
+/// The expected sum of state digests was computed by the rules of release 0.5.0.
+#[test]
+fn level_7_replays_as_it_did_in_its_release() {
+    assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_REGIONS), 17_186_958_073_980_594_214);
+}

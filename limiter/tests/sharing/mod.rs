@@ -33,7 +33,11 @@ struct Group {
 
 impl Group {
     fn new() -> Self {
-        Self { state: State::at_level(LEVEL_MAX), index: 0, now: LogTime(0), requests: 0 }
+        Self::empty_at(LEVEL_MAX)
+    }
+
+    fn empty_at(level: u32) -> Self {
+        Self { state: State::at_level(level), index: 0, now: LogTime(0), requests: 0 }
     }
 
     /// A group at the highest feature level, with one resource named `api`.
@@ -43,7 +47,7 @@ impl Group {
 
     /// A group at the feature level `level`, with one resource named `api`.
     fn at_level(level: u32, spec: &ResourceSpec) -> Self {
-        let mut group = Self { state: State::at_level(level), ..Self::new() };
+        let mut group = Self::empty_at(level);
         let put = group.put("api", spec);
         group.apply_one(put).unwrap();
         group

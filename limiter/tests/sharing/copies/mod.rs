@@ -59,24 +59,33 @@ fn predict_period(calendar: &Calendar, number: i64, overdue_ms: u64) -> Option<(
 }
 
 impl Region {
-    fn new(nth: usize) -> Self {
+    fn new(nth: usize, level: u32) -> Self {
         let budgets = vec![BudgetEntry::new("tenant:{lane}").unwrap()];
         Self {
             name: Placement::new(&format!("region-{nth}")).unwrap(),
-            group: Group::with_resource(&ResourceSpec {
-                budgets,
-                ..spec(slots(1 << 20, Cost::One), &[])
-            }),
-            replicas: [Group::new(), Group::new()],
+            group: Group::at_level(
+                level,
+                &ResourceSpec { budgets, ..spec(slots(1 << 20, Cost::One), &[]) },
+            ),
+            replicas: [level; 2].map(Group::empty_at),
         }
     }
 }
 
 impl World {
     fn new(period: CalendarPeriod) -> Self {
-        let regions = (0..REGIONS).map(Region::new).collect();
-        let mut world =
-            Self { global: Group::new(), log: Vec::new(), regions, period, now: LogTime(0) };
+        Self::at_level(ratequeue_limiter::LEVEL_MAX, period)
+    }
+
+    fn at_level(level: u32, period: CalendarPeriod) -> Self {
+        let regions = (0..REGIONS).map(|nth| Region::new(nth, level)).collect();
+        let mut world = Self {
+            global: Group::empty_at(level),
+            log: Vec::new(),
+            regions,
+            period,
+            now: LogTime(0),
+        };
         let put = world.global.put("tenant:*", &budget_spec(CAP, period));
         world.commit(put).unwrap();
         world.begin_period(world.period_number());

@@ -10,7 +10,7 @@ use crate::stored::hex;
 
 #[test]
 fn budget_copy_and_usage_deletion_formats_keep_their_bytes() {
-    let mut world = World::new(CalendarPeriod::Hour);
+    let mut world = World::at_level(LEVEL_COPIES, CalendarPeriod::Hour);
     // Node 0 of region 0 acquires a load of 7 in the lane `a`, which charges the region's copy of
     // that lane's budget.
     let call = world.build_call((0, 0), "a", 7);
