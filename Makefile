@@ -113,7 +113,7 @@ test-system: setup-system ## Run the slow tests and those that need root: cluste
 	$(MAKE) test-rust-timed
 	$(MAKE) test-python-timed
 	$(MAKE) test-rust-slow
-	$(MAKE) --jobs 2 --output-sync test-chaos test-full-disk test-readme test-sim lint-extra lint-dependencies
+	$(MAKE) --jobs 2 --output-sync test-chaos test-full-disk test-aging test-readme test-sim lint-extra lint-dependencies
 	$(MAKE) --jobs 2 --output-sync test-python-slow test-typescript-slow
 	$(MAKE) test-billing
 	$(MAKE) --jobs 2 --output-sync test-browser test-packages test-empty-cache
@@ -134,6 +134,10 @@ test-chaos: ## Run each short chaos scenario once
 
 test-full-disk: ## Fill the disks of running nodes
 	scripts/full-disk.sh
+
+test-aging: ## Check that the checkpoint files follow the state, in one short run
+	scripts/venv.sh
+	$(PYTEST) tests/aging -k short
 
 test-readme: ## Run the README, the quickstart and the manual's slow examples
 	scripts/readme.py
@@ -199,7 +203,7 @@ test-release: setup-system ## Test the packages, the npm tarball on Node.js, Den
 ##@ Tier 4: long runs
 
 # .github/workflows/nightly.yml runs each of these targets as a job.
-NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-workerd test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace test-distance test-availability billing sim fuzz members chaos-night mutants
+NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-workerd test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace test-distance test-availability aging billing sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -269,6 +273,10 @@ test-availability: debug-build release-build ## Simulate SEEDS=100 lasting fault
 	baseline=$$($(BASELINE)); status=0; \
 	  scripts/availability/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),100) --binary target/release/ratequeue --baseline "$$baseline" || status=1; \
 	  scripts/availability/sweep.py --real --seed 8 2 3 14 5 --baseline "$$baseline" && exit $$status
+
+aging: release-build ## Take a node through 900 days of its own clock, and check that nothing keeps growing
+	scripts/venv.sh
+	RATEQUEUE_BIN=target/release/ratequeue $(PYTEST) -rP tests/aging -k long
 
 billing: debug-build ## Compare the bill with a provider's ledger, under every ending and fault: SEEDS=20
 	sdk/python/install.sh
@@ -349,6 +357,10 @@ bench-copies: release-build ## Compare a regional budget with regional copies in
 
 bench-history: release-build ## Measure the disk, memory and chart times of 1,000 busy resources over 30 days
 	scripts/bench/time_series.py --binary target/release/ratequeue -- $(CARGO) test --locked -p ratequeue --lib --
+
+bench-storage: release-build ## Time acquires while a checkpoint is rewritten, and size 1,000 and 100,000 tenants
+	scripts/bench/rewrite.py --binary target/release/ratequeue
+	RATEQUEUE_BIN=target/release/ratequeue PYTHONPATH=tests/compat python3 -B tests/aging/sizes.py 1000 100000
 
 bench-full: ## Compare the binary of `make dist` with Redis and etcd (over half an hour)
 	scripts/setup.sh bench

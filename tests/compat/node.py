@@ -46,6 +46,7 @@ class Node:
     url: str
     api_key: str | None = None
     opener: urllib.request.OpenerDirector = _DIRECT
+    pid: int | None = None
 
     def request(self, method: str, path: str, body: Any = None, key: str | None = None) -> tuple[int, Any]:
         """Returns the status and the body, parsed if it is JSON. `key` is an idempotency key."""
@@ -73,17 +74,17 @@ class Node:
 
 
 @contextlib.contextmanager
-def serve(binary: Path, data: Path, *args: str | Path) -> Iterator[Node]:
+def serve(binary: Path, data: Path, *args: str | Path, env: dict[str, str] | None = None) -> Iterator[Node]:
     """Runs `ratequeue ARGS` (by default `dev`) until the block ends, then kills it."""
     command = [binary, *(args or ["dev"]), "--http", "127.0.0.1:0", "--data", data]
-    with subprocess.Popen(command, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(command, env=ENVIRONMENT | (env or {}), stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout
             line = process.stdout.readline()
             url = re.search(r"http://127\.0\.0\.1:\d+", line)
             if not url:
                 raise RuntimeError(f"the node did not start: {line!r}")
-            node = Node(url[0])
+            node = Node(url[0], pid=process.pid)
             deadline = time.monotonic() + TIMEOUT_S
             while node.request("GET", "/readyz")[0] != 200:
                 if time.monotonic() > deadline:
