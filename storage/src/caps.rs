@@ -75,6 +75,13 @@ pub const FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 /// Approximate disk bytes that sled uses per checkpoint byte, since it rewrites whole pages.
 pub const STATE_BYTES_FACTOR: u64 = 2;
 
+/// A slot's database is replaced once its files exceed this share of its records, plus
+/// [`STATE_BLOAT_BYTES`]. A new database takes 200 to 310 %, the most for small records.
+pub const STATE_BLOAT_PERCENT: u64 = 350;
+
+/// The allowance for sled's partly filled segments.
+pub const STATE_BLOAT_BYTES: u64 = 4 * 1024 * 1024;
+
 /// Approximate size of an empty sled database.
 pub const STATE_EMPTY_BYTES: u64 = 8 * 1024 * 1024;
 

@@ -75,7 +75,11 @@ pub(crate) fn load(
                 Outdated::check(machine.state.feature_level(), level_max)
                     .map_err(|error| OpenError::of_level(group, error))?;
                 let intact = |slot: Slot, header: &Header| {
-                    IntactSlot::of(header.clone(), &machine.state, store.layout(group, slot))
+                    let whole =
+                        IntactSlot::of(header.clone(), &machine.state, store.layout(group, slot));
+                    // A slot that has only just passed the threshold can wait for its turn.
+                    let was_bloated = store.is_bloated(group, slot, whole.bytes.saturating_mul(2));
+                    IntactSlot { was_bloated, ..whole }
                 };
                 slots.set(*slot, Content::Intact(intact(*slot, header)));
                 // The checkpoint thread verifies the older slot. The log need not connect it to a

@@ -8,7 +8,7 @@
 //!
 //! An intact slot holds exactly the checkpoint that its header describes. If the period in which it
 //! was cut is known, the next checkpoint writes only the changes since then ([`Extent::Since`]).
-//! Otherwise the slot is cleared and written in full.
+//! Otherwise the slot is cleared and written in full, as it is when its files have outgrown the state.
 //!
 //! A slot becomes unknown when it is opened for writing, and intact once its header is durable. An
 //! error, a panic or an abandoned snapshot therefore leaves it unknown without any cleanup.
@@ -227,6 +227,10 @@ impl Slots {
         }
         let guard = SlotWriteGuard(Arc::clone(self));
         let free = self.store.free_bytes().ok();
+        let Size { full, changed } = size.unwrap_or_default();
+        // Measured before the table is locked, because the proposer reads that.
+        let is_bloated = |slot: &Slot| self.store.is_bloated(&self.group, *slot, full);
+        let bloated: Vec<Slot> = Slot::ALL.into_iter().filter(is_bloated).collect();
 
         let (slot, sequence, layout, extent, replaced) = {
             let mut table = self.table();
@@ -235,12 +239,12 @@ impl Slots {
                 return Err(CheckpointError::Busy);
             }
 
-            let Size { full, changed } = size.unwrap_or_default();
             // A snapshot's size is not known in advance.
             let likely = full.max(table.newest().map_or(0, |(_, newest)| newest.bytes));
             let layout = self.layout_for(&table, slot, size.map_or(likely, |_| full), free);
-            let has_base =
-                size.is_some() && table.whole(slot).is_some_and(|old| old.layout == layout);
+            let has_base = size.is_some()
+                && !bloated.contains(&slot)
+                && table.whole(slot).is_some_and(|old| old.layout == layout);
             let extent = if has_base { table.plan(slot) } else { Extent::Full };
             let space = self.store.space(&self.group, slot, layout);
             let needed = match extent {
@@ -355,6 +359,7 @@ impl Slots {
             period,
             layout,
             is_unreadable,
+            was_bloated: false,
         })?;
         Ok(header)
     }

@@ -34,13 +34,23 @@ pub(crate) struct IntactSlot {
     /// A read has failed. The slot stays listed until it is rewritten, because openraft must always
     /// find a snapshot.
     pub is_unreadable: bool,
+    /// Its files were far too large at startup, so it is rewritten even if the state stays unchanged.
+    pub was_bloated: bool,
 }
 
 impl IntactSlot {
     /// Describes a slot that holds the current state.
     pub fn of(header: Header, state: &State, layout: Layout) -> Self {
         let (bytes, period) = (stored_bytes(state), Some(state.checkpoint_generation()));
-        Self { header, time: state.now(), bytes, period, layout, is_unreadable: false }
+        Self {
+            header,
+            time: state.now(),
+            bytes,
+            period,
+            layout,
+            is_unreadable: false,
+            was_bloated: false,
+        }
     }
 
     pub fn at(&self, slot: Slot) -> Checkpoint {

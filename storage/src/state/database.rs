@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::{Mutex, RwLock};
 
 use super::StateError;
-use super::db::{Db, FILE_DB, io_error};
+use super::db::{DIR_BLOBS, Db, FILE_DB, io_error};
 use crate::caps;
 use crate::file::{create_dir_durable, sync_dir};
 use crate::keys;
@@ -170,9 +170,17 @@ impl Database {
 
     /// Returns the disk usage of sled's main file.
     pub(super) fn disk_bytes(&self) -> u64 {
-        let file = fs::metadata(self.dir.join(FILE_DB));
-        // `st_blocks` is in 512-byte units on every file system.
-        file.map_or(0, |file| file.blocks().saturating_mul(512))
+        fs::metadata(self.dir.join(FILE_DB)).map_or(0, |file| usage_of(&file))
+    }
+
+    /// Returns the disk usage of all of sled's files. Lists two directories.
+    pub(super) fn total_bytes(&self) -> u64 {
+        let dirs = [self.dir.clone(), self.dir.join(DIR_BLOBS)].into_iter().flat_map(fs::read_dir);
+        dirs.flatten()
+            .flatten()
+            .flat_map(|entry| entry.metadata())
+            .map(|file| usage_of(&file))
+            .sum()
     }
 
     /// Estimates the bytes of the main file that the next write can reuse.
@@ -196,6 +204,11 @@ impl Database {
     }
 }
 
+fn usage_of(file: &fs::Metadata) -> u64 {
+    // `st_blocks` is in 512-byte units on every file system.
+    file.blocks().saturating_mul(512)
+}
+
 /// Calls `take` for each of sled's entries in `dir`, durably for the main file before the others.
 fn take_files(dir: &Path, take: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
     if !dir.try_exists()? {
@@ -210,7 +223,7 @@ fn take_files(dir: &Path, take: impl Fn(&Path) -> io::Result<()>) -> io::Result<
         let entry = entry?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        if name == "conf" || name == "blobs" || name.starts_with("snap.") {
+        if name == "conf" || name == DIR_BLOBS || name.starts_with("snap.") {
             take(&entry.path())?;
         }
     }

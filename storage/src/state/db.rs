@@ -19,7 +19,7 @@ use crate::keys;
 /// sled's main file, which holds the records.
 pub(super) const FILE_DB: &str = "db";
 /// sled's directory for pages that are too large for the main file.
-const DIR_BLOBS: &str = "blobs";
+pub(super) const DIR_BLOBS: &str = "blobs";
 
 /// An open sled database.
 pub(super) struct Db {

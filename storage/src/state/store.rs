@@ -148,6 +148,15 @@ impl StateStore {
         }
     }
 
+    /// Returns true if a slot's separate database is much larger than `bytes` of records need. Only a
+    /// full write returns that space. Blocks.
+    pub fn is_bloated(&self, group: &GroupName, slot: Slot, bytes: u64) -> bool {
+        let most = (bytes.saturating_mul(caps::STATE_BLOAT_PERCENT) / 100)
+            .saturating_add(caps::STATE_BLOAT_BYTES);
+        let separate = self.inner.databases.separate(&(group.clone(), slot));
+        separate.is_some_and(|database| database.total_bytes() > most)
+    }
+
     /// Starts an incremental write on top of the slot's finished checkpoint, or clears the slot if
     /// it has none. The header is durably removed before this returns.
     ///

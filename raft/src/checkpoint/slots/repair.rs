@@ -15,8 +15,8 @@ use crate::replica::Replica;
 use crate::sync::AtomicBool;
 
 impl Slots {
-    /// Returns true if a slot is unreadable, is missing although the log is purged, or can move to a
-    /// separate database now.
+    /// Returns true if a slot is unreadable, is missing although the log is purged, was bloated at
+    /// startup, or can move to a separate database now.
     pub fn needs_rewrite(&self, replica: &Replica, log: &LogStore) -> bool {
         if self.writing.load(Ordering::SeqCst) {
             return false;
@@ -34,7 +34,10 @@ impl Slots {
             || Slot::ALL.into_iter().any(|slot| {
                 let can_move = self.store.needs_migration(&self.group, slot)
                     && self.layout_for(&table, slot, bytes, free) == Layout::Separate;
-                can_move || table.whole(slot).map_or(is_purged, |whole| whole.is_unreadable)
+                can_move
+                    || table
+                        .whole(slot)
+                        .map_or(is_purged, |whole| whole.is_unreadable || whole.was_bloated)
             })
     }
 

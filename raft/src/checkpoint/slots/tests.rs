@@ -6,6 +6,7 @@
 //! from the leader is written to a slot too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
+mod bloat;
 mod node;
 mod races;
 

@@ -44,7 +44,7 @@ fn temp_data_dir() -> TempDir {
 
 /// A checkpoint store on a disk whose free space the test controls.
 pub(super) struct Disk {
-    dir: TempDir,
+    pub(super) dir: TempDir,
     pub(super) free: Arc<AtomicU64>,
     pub(super) store: StateStore,
 }
