@@ -110,7 +110,7 @@ async fn leave(
     {
         return Ok(Some(progress));
     }
-    removal::record(member, id).await?;
+    removal::record(node, member, book, id).await?;
     group.remove_learner(id).await?;
     Ok(None)
 }

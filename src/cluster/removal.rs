@@ -9,9 +9,10 @@ use ratequeue_raft::NodeId;
 
 use super::Refused;
 use super::book::AddressBook;
+use super::survey::RegionReport;
 use crate::auth::keyring::unix_ms;
-use crate::node::Member;
 use crate::node::peer_calls::{PeerAnswer, PeerCall, UsageQuery};
+use crate::node::{Member, Node};
 use crate::telemetry::notices::DAY_MS;
 
 /// A region that takes longer to respond is assumed to have rows.
@@ -26,12 +27,21 @@ pub fn region_closed_by(member: &Member, id: NodeId) -> Option<String> {
 
 /// Records the end of a node's region in the global group, unless other nodes remain in it, or it is
 /// known to have no rows.
-pub(super) async fn record(member: &Member, id: NodeId) -> Result<(), Refused> {
+pub(super) async fn record(
+    node: &Node,
+    member: &Member,
+    book: &AddressBook,
+    id: NodeId,
+) -> Result<(), Refused> {
     let Some(region) = region_closed_by(member, id).and_then(|name| Placement::new(&name).ok())
     else {
         return Ok(());
     };
-    if member.global.level() >= LEVEL_REMOVALS && !has_no_rows(member, region.as_str()).await {
+    if member.global.level() < LEVEL_REMOVALS {
+        return Ok(());
+    }
+    let report = RegionReport::of(node, book, region.as_str()).await;
+    if report.is_lost() || !(report.is_unformed() || has_no_rows(member, region.as_str()).await) {
         let day = i32::try_from(unix_ms() / DAY_MS).unwrap_or(i32::MAX);
         member.global.submit_local(Command::RecordRemoval(RegionRemoval { region, day })).await?;
     }

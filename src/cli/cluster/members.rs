@@ -8,9 +8,12 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ratequeue_api::cluster::{AdoptRequest, ChangeRequest, NodeView};
+use ratequeue_api::ErrorCode;
+use ratequeue_api::client::ClientError;
+use ratequeue_api::cluster::{AdoptRequest, ChangeAnswer, ChangeRequest, NodeView};
+use tokio::sync::OnceCell;
 
-use super::{ClusterArgs, Nodes, Target, check_authenticated, is_formed, save_usage};
+use super::{ClusterArgs, NodeReport, Nodes, Target, check_authenticated, is_formed, save_usage};
 use crate::cli::{failed, print};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
@@ -78,9 +81,22 @@ impl RemoveNode {
     pub async fn run(self) -> Result<Exit, Failed> {
         let nodes = self.target.nodes().await?;
         nodes.region_of(self.id)?;
-        save_usage::before_removal(&nodes, self.id).await?;
-        let exit =
-            change(&nodes, &ChangeRequest::Remove { node: self.id, shrink: self.shrink }).await?;
+        let request = ChangeRequest::Remove { node: self.id, shrink: self.shrink };
+        let saved = OnceCell::new();
+        let exit = watch(&nodes, async |leader| {
+            // Checked before each request, because another command may be removing the other nodes.
+            if let Some(region) = save_usage::region_closed_by(leader, self.id) {
+                saved.get_or_init(|| save_usage::save_or_warn(&nodes, leader, region)).await;
+            }
+            let response = leader.client.change_members(&request).await;
+            if response.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::BadRequest))
+                && saved.get().into_iter().flatten().any(|path| std::fs::remove_file(path).is_ok())
+            {
+                eprintln!("ratequeue: deleted that file again, because the region keeps its usage");
+            }
+            response
+        })
+        .await?;
         print("Stop the node and remove it from the cluster file.\n");
         Ok(exit)
     }
@@ -108,11 +124,17 @@ impl Rebalance {
 
 /// Requests a change and waits for it to complete.
 async fn change(nodes: &Nodes, request: &ChangeRequest) -> Result<Exit, Failed> {
+    watch(nodes, async |leader| leader.client.change_members(request).await).await
+}
+
+/// Repeats a request at the global leader until its change is complete.
+async fn watch(
+    nodes: &Nodes,
+    request: impl AsyncFn(&NodeReport) -> Result<ChangeAnswer, ClientError>,
+) -> Result<Exit, Failed> {
     let (mut shown, mut moved) = (String::new(), Instant::now());
     loop {
-        let response = nodes
-            .at_leader(GLOBAL, async |leader| leader.client.change_members(request).await)
-            .await?;
+        let response = nodes.at_leader(GLOBAL, &request).await?;
         if response.done {
             print(&format!("{}\n", response.progress));
             return Ok(Exit::Done);

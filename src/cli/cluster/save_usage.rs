@@ -3,9 +3,12 @@
 use std::error::Error;
 use std::io::Write;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
+use ratequeue_api::ErrorCode;
 use ratequeue_api::caps::PAGE_ITEMS_MAX;
 use ratequeue_api::client::Client;
+use ratequeue_api::cluster::ChangeKind;
 use ratequeue_api::daily::{DailyUsage, UsageFilter};
 use ratequeue_api::key::{KeyAction, KeyScope};
 use ratequeue_storage::AtomicFile;
@@ -14,39 +17,53 @@ use super::{NodeReport, Nodes};
 use crate::auth::keyring::unix_ms;
 use crate::cli::duration;
 use crate::cli::output::{PRIVATE, printable, warn};
-use crate::config::GLOBAL;
-use crate::exit::Failed;
 
-/// Saves the rows of a node's region if no other node remains in it. Only warns if that fails,
-/// because scripts rely on the removal.
-pub async fn before_removal(nodes: &Nodes, id: u64) -> Result<(), Failed> {
-    let leader = nodes.leader(GLOBAL).await?;
-    let Some(region) = region_closed_by(&leader, id) else { return Ok(()) };
-    // The node itself serves a page without a round trip between regions.
-    let polled = nodes.poll().await?;
-    let own = polled.iter().find(|it| it.node.id == id && it.leads(region));
-    match save(&own.unwrap_or(&leader).client, region).await {
-        Ok(None) => eprintln!("ratequeue: region {region} has no usage to save"),
-        Ok(Some(path)) => {
-            let path = printable(&path.to_string_lossy());
-            eprintln!("ratequeue: saved the daily and monthly usage of region {region} to {path}");
-        }
-        Err(why) => warn(&format!("the usage of region {region} was not saved: {why}")),
-    }
-    Ok(())
-}
+/// A region that is running gets this long to serve each page.
+const PAGE_PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Returns the region whose only member is this node, if the cluster has other regions.
-fn region_closed_by(leader: &NodeReport, id: u64) -> Option<&str> {
-    let regions = &leader.view.as_ref().ok().filter(|view| view.regions.len() > 1)?.regions;
-    regions.iter().find_map(|(name, region)| {
-        let members = region.nodes.iter().map(|node| node.id).filter(|id| leader.knows(*id));
-        members.eq([id]).then_some(name.as_str())
+/// Returns the region in which only this node remains, if the cluster has other regions.
+pub fn region_closed_by(leader: &NodeReport, id: u64) -> Option<&str> {
+    let view = leader.view.as_ref().ok().filter(|view| view.regions.len() > 1)?;
+    let is_leaving =
+        |node| view.changes.iter().any(|it| it.node == node && it.kind == ChangeKind::Remove);
+    let remains = |node: &u64| leader.knows(*node) && (*node == id || !is_leaving(*node));
+    view.regions.iter().find_map(|(name, region)| {
+        region.nodes.iter().map(|node| node.id).filter(remains).eq([id]).then_some(name.as_str())
     })
 }
 
-/// Writes `{"region": …, "daily": […], "monthly": […]}` to a new file, unless there are no rows.
-async fn save(client: &Client, region: &str) -> Result<Option<PathBuf>, Box<dyn Error>> {
+/// Saves the rows of a region, and returns the file. Only warns if that fails, because scripts rely on
+/// the removal.
+pub async fn save_or_warn(nodes: &Nodes, leader: &NodeReport, region: &str) -> Option<PathBuf> {
+    // The region's own node serves a page without a round trip between regions.
+    let polled = nodes.poll().await.unwrap_or_default();
+    let own = polled
+        .iter()
+        .find(|it| it.group(region).is_some_and(|group| group.voters.contains(&it.node.id)));
+    let is_reachable = own.is_some()
+        || leader.view.iter().any(|view| view.regions.get(region).is_some_and(|it| it.reachable));
+    let mut source = Source {
+        clients: [&own.unwrap_or(leader).client, &leader.client],
+        region,
+        patience: if is_reachable { PAGE_PATIENCE } else { Duration::ZERO },
+        has_filter: true,
+    };
+    match save(&mut source).await {
+        Ok(Some(path)) => {
+            let shown = printable(&path.to_string_lossy());
+            eprintln!("ratequeue: saved the daily and monthly usage of region {region} to {shown}");
+            return Some(path);
+        }
+        Ok(None) => eprintln!("ratequeue: region {region} has no usage to save"),
+        Err(why) => warn(&format!("the usage of region {region} was not saved: {why}")),
+    }
+    None
+}
+
+/// Writes `{"daily": […], "monthly": […], "region": …}` to a new file, unless there are no rows.
+async fn save(source: &mut Source<'_>) -> Result<Option<PathBuf>, Box<dyn Error>> {
+    let Source { clients: [client, _], region, .. } = *source;
     let reads_all = |scope: &KeyScope| {
         scope.action == KeyAction::Read && scope.resources.iter().any(|it| it == "*")
     };
@@ -58,13 +75,13 @@ async fn save(client: &Client, region: &str) -> Result<Option<PathBuf>, Box<dyn 
     let mut output = AtomicFile::create(&path, PRIVATE).map_err(unwritable)?;
     let mut write = |text: &str| output.file.write_all(text.as_bytes()).map_err(unwritable);
 
-    write(&format!("{{\"region\": {}", serde_json::to_string(region)?))?;
+    write("{")?;
     let mut has_rows = false;
     for (field, period) in [("daily", "day"), ("monthly", "month")] {
-        write(&format!(",\n\"{field}\": ["))?;
+        write(&format!("\"{field}\": ["))?;
         let (mut cursor, mut separator) = (None, "");
         loop {
-            for row in next_page(client, region, period, &mut cursor).await? {
+            for row in source.next_page(period, &mut cursor).await? {
                 write(&format!("{separator}\n{}", serde_json::to_string(&row)?))?;
                 (separator, has_rows) = (",", true);
             }
@@ -72,9 +89,9 @@ async fn save(client: &Client, region: &str) -> Result<Option<PathBuf>, Box<dyn 
                 break;
             }
         }
-        write("\n]")?;
+        write("\n],\n")?;
     }
-    write("}\n")?;
+    write(&format!("\"region\": {}}}\n", serde_json::json!(source.has_filter.then_some(region))))?;
     if !has_rows {
         return Ok(None);
     }
@@ -82,21 +99,66 @@ async fn save(client: &Client, region: &str) -> Result<Option<PathBuf>, Box<dyn 
     Ok(Some(path))
 }
 
-async fn next_page(
-    client: &Client,
-    region: &str,
-    period: &str,
-    cursor: &mut Option<String>,
-) -> Result<Vec<DailyUsage>, Box<dyn Error>> {
-    let mut filter = UsageFilter::default();
-    [filter.placement, filter.period, filter.from, filter.to] =
-        [region, period, "1970-01-01", "9999-12-31"].map(|text| Some(text.to_owned()));
-    let page = client.usage_page(&filter, PAGE_ITEMS_MAX, cursor.as_deref()).await?;
-    if !page.unreachable.is_empty() {
-        return Err("the region is unreachable".into());
+/// The nodes from which a region's rows are read.
+struct Source<'a> {
+    /// The second takes over after an error.
+    clients: [&'a Client; 2],
+    region: &'a str,
+    patience: Duration,
+    /// False once a node of an earlier release has rejected `placement`.
+    has_filter: bool,
+}
+
+impl Source<'_> {
+    async fn next_page(
+        &mut self,
+        period: &str,
+        cursor: &mut Option<String>,
+    ) -> Result<Vec<DailyUsage>, String> {
+        let (mut filter, deadline) = (UsageFilter::default(), Instant::now() + self.patience);
+        [filter.period, filter.from, filter.to] =
+            [period, "1970-01-01", "9999-12-31"].map(|text| Some(text.to_owned()));
+        loop {
+            filter.placement = self.has_filter.then(|| self.region.to_owned());
+            let why = match self.clients[0]
+                .usage_page(&filter, PAGE_ITEMS_MAX, cursor.as_deref())
+                .await
+            {
+                Ok(page) if page.unreachable.iter().any(|name| name == self.region) => {
+                    "the region is unreachable".to_owned()
+                }
+                Ok(page) => {
+                    *cursor = page.next_cursor;
+                    return Ok(page.items);
+                }
+                Err(error)
+                    if self.has_filter
+                        && error.code() == Some(ErrorCode::BadRequest)
+                        && error.to_string().contains("placement") =>
+                {
+                    warn(
+                        "this node cannot list the usage of one region, so the file has that of all",
+                    );
+                    self.has_filter = false;
+                    continue;
+                }
+                Err(error)
+                    if matches!(
+                        error.code(),
+                        Some(ErrorCode::BadRequest | ErrorCode::NotFound)
+                    ) =>
+                {
+                    return Err(error.to_string());
+                }
+                Err(error) => error.to_string(),
+            };
+            if Instant::now() >= deadline {
+                return Err(why);
+            }
+            self.clients.reverse();
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
     }
-    *cursor = page.next_cursor;
-    Ok(page.items)
 }
 
 /// Returns an unused path in the working directory. The Unix time in it tells repeated attempts apart.

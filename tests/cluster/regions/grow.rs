@@ -260,6 +260,7 @@ async fn removing_a_lost_region_frees_its_resource_names() {
     for name in ["a", "b"] {
         cluster.at(2).acquire(name, json!({})).await.problem(404, "resource-not-found");
     }
+    cluster.at(2).get("/v1/usage").await.warns(&["region ap-south-1 was removed"]);
     assert_region_is_reusable_once_names_are_free(&mut cluster, token).await;
 }
 
