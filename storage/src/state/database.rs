@@ -179,7 +179,8 @@ impl Database {
         dirs.flatten()
             .flatten()
             .flat_map(|entry| entry.metadata())
-            .map(|file| usage_of(&file))
+            // XFS preallocates blocks beyond the end of a growing file.
+            .map(|file| usage_of(&file).min(file.len()))
             .sum()
     }
 
