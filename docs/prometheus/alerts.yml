@@ -210,7 +210,7 @@ groups:
           description: "New connections fail. Replace its file; the node reloads it without a restart."
 
       - alert: RateQueueApiKeyExpiring
-        expr: min by (job) (ratequeue_api_key_expiry_timestamp_seconds) - time() < 14 * 86400
+        expr: min by (job, lifetime) (ratequeue_api_key_expiry_timestamp_seconds) - time() < 14 * 86400
         for: 15m
         labels: { severity: warning }
         annotations:

@@ -264,7 +264,7 @@ tests:
         values: "0.79x20 0.8x20"
       - series: 'ratequeue_bound_used_ratio{job="ratequeue", instance="a", group="eu", bound="daily_rows"}'
         values: "0.9x40"
-      - series: 'ratequeue_api_key_expiry_timestamp_seconds{job="ratequeue", instance="a"}'
+      - series: 'ratequeue_api_key_expiry_timestamp_seconds{job="ratequeue", instance="a", lifetime="long"}'
         values: "1210800x40"
     alert_rule_test:
       - eval_time: 20m
@@ -283,7 +283,7 @@ tests:
       - eval_time: 40m
         alertname: RateQueueApiKeyExpiring
         exp_alerts:
-          - exp_labels: { severity: warning, job: ratequeue }
+          - exp_labels: { severity: warning, job: ratequeue, lifetime: long }
             exp_annotations:
               summary: "An API key of ratequeue expires within 14 days, or has just expired"
               description: "ratequeue doctor names it. Create a new key for its clients, and then revoke it."

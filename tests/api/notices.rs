@@ -38,7 +38,7 @@ async fn an_expiry_is_announced_within_each_scope_until_the_key_is_revoked() {
     );
     assert!(seen_by(&tenant).await.is_empty());
     let gauge = format!(
-        "ratequeue_api_key_expiry_timestamp_seconds {}\n",
+        "ratequeue_api_key_expiry_timestamp_seconds{{lifetime=\"long\"}} {}\n",
         workers.u64("expires_at_ms") / 1000
     );
     assert!(admin.get("/metrics").await.text.contains(&gauge));

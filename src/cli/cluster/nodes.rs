@@ -127,7 +127,15 @@ pub fn check_authenticated(polled: &[NodeReport]) -> Result<(), Failed> {
     let needs_key =
         |polled: &&NodeReport| polled.view.as_ref().err().is_some_and(PollError::needs_key);
     let Some(polled) = polled.iter().find(needs_key) else { return Ok(()) };
-    let text = format!("node {} requires an API key: pass one with --api-key", polled.node.id);
+    let expired = polled
+        .view
+        .as_ref()
+        .err()
+        .map(ToString::to_string)
+        .filter(|why| why.contains("has expired"));
+    let text = expired.unwrap_or_else(|| {
+        format!("node {} requires an API key: pass one with --api-key", polled.node.id)
+    });
     Err(Failed::new(Exit::Failed, text))
 }
 

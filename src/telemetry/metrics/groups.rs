@@ -10,6 +10,9 @@ use crate::auth::keyring::unix_ms;
 use crate::telemetry::notices;
 use crate::telemetry::stats::ratio;
 
+/// The notice that `RateQueueApiKeyExpiring` gives.
+const SHORT_LIFETIME_MS: u64 = 14 * notices::DAY_MS;
+
 /// Adds the metrics of a group. Only the leader exports those derived from replicated state.
 pub(super) fn expose(out: &mut Exposition, group: &Group, leader_changes: u64, uptime: Duration) {
     let of = &[group.name()][..];
@@ -20,12 +23,7 @@ pub(super) fn expose(out: &mut Exposition, group: &Group, leader_changes: u64, u
     out.count(&table::TERM, of, status.term);
     out.count(&table::DEFECTS, of, group.read(|state| state.defects()));
 
-    let first_expiry =
-        group.read(|state| notices::key_expiries(state, unix_ms()).map(|(at_ms, _)| at_ms).min());
-    if let Some(at_ms) = first_expiry {
-        out.count(&table::API_KEY_EXPIRY, &[], at_ms / 1000);
-    }
-
+    expose_key_expiries(out, group);
     expose_log(out, of, &status, uptime);
     expose_measures(out, of, group);
     if is_leader {
@@ -38,6 +36,22 @@ pub(super) fn expose(out: &mut Exposition, group: &Group, leader_changes: u64, u
     if let Some(disk) = group.disk() {
         out.count(&table::DISK_FREE, of, disk.free_bytes);
         out.count(&table::DISK_RESERVE, of, disk.reserve_bytes);
+    }
+}
+
+/// Short-lived keys are always about to expire, so they get a separate series that hides no other key.
+fn expose_key_expiries(out: &mut Exposition, group: &Group) {
+    for (lifetime, is_short) in [("short", true), ("long", false)] {
+        let first = group.read(|state| {
+            let keys = notices::key_expiries(state, unix_ms());
+            let keys = keys.filter(|(at_ms, key)| {
+                (at_ms.saturating_sub(key.created_at_ms) <= SHORT_LIFETIME_MS) == is_short
+            });
+            keys.map(|(at_ms, _)| at_ms).min()
+        });
+        if let Some(at_ms) = first {
+            out.count(&table::API_KEY_EXPIRY, &[lifetime], at_ms / 1000);
+        }
     }
 }
 

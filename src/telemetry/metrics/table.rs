@@ -226,8 +226,8 @@ table! {
 
     CERTIFICATE_EXPIRY: Gauge "ratequeue_certificate_expiry_timestamp_seconds", "seconds", ["certificate"],
         "Expiry of a loaded certificate in Unix seconds: http, peer, or the CA that a port trusts, http_ca or peer_ca.";
-    API_KEY_EXPIRY: Gauge "ratequeue_api_key_expiry_timestamp_seconds", "seconds", [],
-        "Earliest expiry of an API key in Unix seconds, if any. An expired key counts for seven days, or until it is revoked.";
+    API_KEY_EXPIRY: Gauge "ratequeue_api_key_expiry_timestamp_seconds", "seconds", ["lifetime"],
+        "Earliest expiry in Unix seconds among the API keys with a short lifetime (up to 14 days) or a long one. An expired key counts for seven days, or until it is revoked.";
     BUILD_INFO: Gauge "ratequeue_build_info", "boolean", ["version", "region"],
         "Always 1. The labels give the version and the region of the node.";
     CPU: Counter "process_cpu_seconds_total", "seconds", [],

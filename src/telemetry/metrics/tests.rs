@@ -62,6 +62,7 @@ fn metric_names_are_unique_and_follow_the_conventions() {
             "template",
             "outcome",
             "bound",
+            "lifetime",
             "reason",
             "group",
             "region",
