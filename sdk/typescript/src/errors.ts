@@ -53,7 +53,7 @@ export class Blocked extends RateQueueError {
     this.#rateLimit = details.rateLimit;
   }
 
-  /** The remaining quota, as in `Lease.limits`. It is empty for a pool, and if the server reported none. */
+  /** The remaining quota, as in `Lease.limits`. For a pool, it has only budgets. Needs RateQueue 0.6.0. */
   get limits(): Readonly<Record<string, LimitStatus>> {
     return parseRemaining(this.#rateLimit);
   }
