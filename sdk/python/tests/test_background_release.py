@@ -8,7 +8,7 @@ import time
 
 import httpx
 import pytest
-from gateway import gateway
+from gateway import gateway, problem
 from waiting import eventually
 
 import ratequeue
@@ -127,6 +127,31 @@ def test_a_rejection_pauses_the_resource_before_the_retry(setup, gate, monkeypat
             http.post("/v1/chat/completions", json=CHAT)
 
 
+def test_a_stopped_loop_does_not_hold_back_a_release(ratequeue_node, client, make):
+    name, loop = make(), asyncio.new_event_loop()
+    distant = ratequeue.aio.AsyncClient(ratequeue_node.url, background_release=True)
+
+    async def job():
+        async with distant.acquire(name):
+            pass
+
+    try:
+        loop.run_until_complete(job())
+        eventually("the release", lambda: client.stats(name)["held"] == 0)
+    finally:
+        loop.run_until_complete(distant.aclose())
+        loop.close()
+
+
+def test_close_outlasts_an_outage_that_the_caller_would_have(client, make, gate):
+    name = make(**PRICED)
+    with ratequeue.Client(gate.url, background_release=True) as distant, distant.acquire(name, {"input": 9}) as lease:
+        lease.report({"input": 1})
+        until = time.monotonic() + 2.3
+        gate.intercept = lambda seen: problem(503, "no-quorum") if seen.at < until else None
+    assert spend(client, name) == 1
+
+
 def test_a_degraded_lease_sends_no_release(caplog):
     options = {"on_unavailable": "allow", "retry_timeout": 0.1, "background_release": True}
     with ratequeue.Client("127.0.0.1:1", **options) as client, client.acquire("r") as lease:
@@ -138,10 +163,11 @@ EXITS = """
 import asyncio, multiprocessing, sys
 import ratequeue, ratequeue.aio
 
-def work():
-    for _ in range(12):
+def work(calls=12):
+    for _ in range(calls):
         with ratequeue.acquire(sys.argv[1], {"input": 1000}) as lease:
             lease.report({"input": 1})
+    return lease.spend
 
 async def job():
     async with ratequeue.aio.acquire(sys.argv[1], {"input": 1000}) as lease:
@@ -153,6 +179,8 @@ async def main():
 worker = multiprocessing.get_context("fork").Process(target=work)
 worker.start()
 worker.join()
+with multiprocessing.get_context("fork").Pool(1) as pool:
+    assert pool.apply(work, [1]) == 1, "the pool may kill its worker before the release"
 asyncio.run(main())
 work()
 """
@@ -163,4 +191,4 @@ def test_the_end_of_a_worker_a_loop_and_a_process_settles_the_bill(client, make,
     monkeypatch.setenv("RATEQUEUE_URL", gate.url)
     name = make(**PRICED)
     result = subprocess.run([sys.executable, "-c", EXITS, name], capture_output=True, text=True, timeout=60)
-    assert (result.stderr, client.stats(name)["held"], spend(client, name)) == ("", 0, 36)
+    assert (result.stderr, client.stats(name)["held"], spend(client, name)) == ("", 0, 37)

@@ -22,7 +22,7 @@ import { LongPolls } from "./polls.js";
 import type { Memory } from "./pool.js";
 import { estimateBehind } from "./providers/maximum.js";
 import { Recent } from "./recent.js";
-import { Releases } from "./releases.js";
+import { BUDGET_MS, Releases } from "./releases.js";
 import { ResourceCache } from "./resource-cache.js";
 import { Resources } from "./resources.js";
 import { retryTimeoutOf, Settings } from "./settings.js";
@@ -176,7 +176,9 @@ export class RateQueue implements AsyncDisposable {
     await Promise.allSettled(this.#pending.values());
     for (const holder of holders) if (holder.cluster === this.#cluster) holder.revoke();
     this.#releases.retries.tryLast();
-    await this.#cluster.close(CLOSE_MS, this.#closed);
+    // A release gets the time for which its caller would have waited, too.
+    const extraMs = this.#cluster.settings.backgroundRelease ? BUDGET_MS : 0;
+    await this.#cluster.close(CLOSE_MS + extraMs, this.#closed);
     this.#releases.retries.giveUp(this.#closed.message);
   }
 

@@ -44,18 +44,15 @@ export class Blocked extends RateQueueError {
   readonly retryAfterMs: number | undefined;
   /** The exhausted limits (`lane:NAME` for a lane's ceiling), `pause:CAUSE`, or `queue` for other waiters. */
   readonly violated: readonly string[];
-  readonly #rateLimit: string | undefined;
+  /** The remaining quota, as in `Lease.limits`. For a pool, it has only budgets. Needs RateQueue 0.6.0. */
+  declare readonly limits: Readonly<Record<string, LimitStatus>>;
 
   constructor(message: string, details: ErrorDetails = {}) {
     super(message, details);
     this.retryAfterMs = details.retryAfterMs;
     this.violated = details.violated ?? [];
-    this.#rateLimit = details.rateLimit;
-  }
-
-  /** The remaining quota, as in `Lease.limits`. For a pool, it has only budgets. Needs RateQueue 0.6.0. */
-  get limits(): Readonly<Record<string, LimitStatus>> {
-    return parseRemaining(this.#rateLimit);
+    // A private field would make the types of the ESM and CommonJS builds incompatible.
+    Object.defineProperty(this, "limits", { get: () => parseRemaining(details.rateLimit) });
   }
 }
 

@@ -27,7 +27,7 @@ export const PENDING_MAX = 512;
 const LAG_MS_MAX = 1000;
 const INTERVAL_MS = 20;
 /** Time that a release blocks its caller. After that it continues in the background. */
-const BUDGET_MS = 3000;
+export const BUDGET_MS = 3000;
 /** Time for which a bill is retried. The server accepts it for that long after an expiry. */
 const BILL_MS = 600_000;
 

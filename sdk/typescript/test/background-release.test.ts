@@ -78,6 +78,21 @@ test("a rejection pauses the resource before the retry", async (t) => {
   assert.equal((await send()).headers.get("ratequeue-error"), "paused");
 });
 
+test("close outlasts an outage that the caller would have", async (t) => {
+  await distant(t, "outage");
+  let until = 0;
+  const { rq } = connect(t, await gateway(t, url, () => performance.now() < until && Promise.reject()), {
+    backgroundRelease: true,
+  });
+  const lease = await rq.acquire("outage", { load }, (lease) => {
+    lease.report({ input: 7 });
+    until = performance.now() + 2300;
+    return lease;
+  });
+  await rq.close();
+  assert.equal(lease.spend, 7);
+});
+
 test("a natural exit settles the bill", async (t) => {
   const { near, farUrl, held } = await distant(t, "exit");
   const script = `

@@ -49,6 +49,8 @@ class AsyncioRunner(Runner):
         self._tasks: set[asyncio.Task[Any]] = set()
         self.send = Batcher(self._send, core.batch_disabled_until).send
         self._cancelled: list[MakeFlow] = []
+        self._releaser = ThreadRunner(core) if core.settings.background_release else None
+        """Sends the background releases, because the application may stop or block its loop after a call."""
         self.closed = False
         self._until_shutdown = self._open_until_shutdown()
 
@@ -92,6 +94,7 @@ class AsyncioRunner(Runner):
             await asyncio.wait(self._tasks, timeout=CLEANUP_TIMEOUT)
             for task in self._tasks:
                 task.cancel()
+        await self._close_releaser()
         self._releases.give_up(self)
         await self._until_shutdown.aclose()
 
@@ -118,7 +121,23 @@ class AsyncioRunner(Runner):
 
     def release_in_background(self, release: Release) -> bool:
         loop = self._loop()
-        return not self.closed and loop is not None and _is_current(loop) and super().release_in_background(release)
+        if self.closed or loop is None or not _is_current(loop):
+            return False
+        if self._releaser is not None:
+            return self._releaser.release_in_background(release)
+        return super().release_in_background(release)
+
+    def disown(self) -> None:
+        super().disown()
+        if self._releaser is not None:
+            self._releaser.disown()
+
+    async def _close_releaser(self) -> None:
+        if self._releaser is not None:
+            try:
+                await self.loop.run_in_executor(None, self._releaser.close)
+            except RuntimeError:  # The process is exiting, and starts no thread.
+                self._releaser.close()
 
     def clean_up(self, until: float) -> None:
         if self.cleanups:
@@ -162,6 +181,7 @@ class AsyncioRunner(Runner):
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self.closed = True
         self.cleanups.update((object(), make) for make in self._cancelled)
+        await self._close_releaser()
         await self.loop.run_in_executor(None, self.clean_up, time.monotonic() + CLEANUP_TIMEOUT)
 
     async def _steps(self, flow: Flow[T], on_wait: Optional[OnWait]) -> T:

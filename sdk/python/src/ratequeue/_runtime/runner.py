@@ -18,7 +18,7 @@ from typing import Any, Callable, Optional, Protocol
 from .._core import descriptors, polls
 from .._core.backlog import Backlog
 from .._core.effects import MakeFlow
-from .._core.flows import CLEANUP_TIMEOUT, Core, Release
+from .._core.flows import CLEANUP_TIMEOUT, RELEASE_FOR, Core, Release
 from .._core.outbox import OUTBOX
 from .http1 import Endpoint
 from .releases import BackgroundReleases
@@ -48,6 +48,8 @@ class Runner:
         self._responses = dict.fromkeys(core.settings.urls, 0)
         """The number of responses from each node. While it grows, a request keeps waiting for a connection to that node."""
         self._releases = BackgroundReleases()
+        self.extra_wait = RELEASE_FOR if core.settings.background_release else 0.0
+        """Seconds that a close or an exit waits longer, in place of the callers that did not wait for their releases."""
         self._threads: set[threading.Thread] = set()
         self.young: dict[object, Callable[[], None]] = {}
         """The leases without timers of their own, and the functions that start those. Most end before the next sweep."""
@@ -82,6 +84,8 @@ class Runner:
 
     def release_in_background(self, release: Release) -> bool:
         """Sends a release without waiting for it. Returns False if the caller must send it instead."""
+        if not release.lease.fast and _is_daemon_worker():
+            return False
         clean_up_in_worker(os.getpid())
         return self._releases.add(self, release)
 
@@ -141,9 +145,10 @@ last_cleanups: list[Callable[[float], None]] = []
 
 @atexit.register
 def clean_up_all(seconds: float = CLEANUP_TIMEOUT) -> None:
-    """Runs the cleanups of all runners, within ``seconds`` in total."""
-    until = time.monotonic() + seconds
+    """Runs the cleanups of all runners, within ``seconds`` in total and their extra wait."""
     runners = list(_runners)
+    seconds += max((runner.extra_wait for runner in runners), default=0.0)
+    until = time.monotonic() + seconds
     # A runner sends one release at a time. If bills are at stake, it leaves half of the time to the outbox, which sends batches.
     has_bills = any(getattr(owner, "is_billed", False) for runner in runners for owner in runner.cleanups.copy())
     for runner in runners:
@@ -160,3 +165,9 @@ def clean_up_in_worker(pid: int) -> None:
 
         if parent_process() is not None:
             util.Finalize(None, clean_up_all, exitpriority=0)
+
+
+def _is_daemon_worker() -> bool:
+    """Returns True in a process that ends without a cleanup even after a success, such as a worker of ``multiprocessing.Pool``."""
+    current_process = getattr(sys.modules.get("multiprocessing"), "current_process", None)
+    return current_process is not None and bool(current_process().daemon)

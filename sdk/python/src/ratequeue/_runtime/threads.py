@@ -100,7 +100,7 @@ class ThreadRunner(Runner):
     def close(self) -> None:
         """Stops the timers, waits briefly for background work, and closes the connections."""
         self._timers.close()
-        self._join(time.monotonic() + CLEANUP_TIMEOUT)
+        self._join(time.monotonic() + CLEANUP_TIMEOUT + self.extra_wait)
         with self._lock:
             idle = self._connections.clear()
             self._timers = Timers()
