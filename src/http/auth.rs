@@ -36,6 +36,8 @@ pub enum Needs {
     ReadOrAcquire,
     /// This scope on at least one resource. The handler omits the other resources.
     Filtered(Action),
+    /// `read` on at least one resource, or `cluster`. The handler decides which rows that allows.
+    Usage,
     /// This scope on at least one resource. The handler checks it against the template's `match`.
     Template(Action),
     /// `acquire` on at least one resource. The handler checks each resource of the pool.
@@ -80,7 +82,7 @@ pub const ROUTES: &[(&str, &str, Needs)] = &[
     ("PATCH", "/v1/templates/{name}", Needs::Template(Action::Resources)),
     ("DELETE", "/v1/templates/{name}", Needs::Template(Action::Resources)),
     ("GET", "/v1/stats", Needs::Filtered(Action::Read)),
-    ("GET", "/v1/usage", Needs::Filtered(Action::Read)),
+    ("GET", "/v1/usage", Needs::Usage),
     ("DELETE", "/v1/usage", Needs::Cluster),
     ("GET", "/v1/events", Needs::Filtered(Action::Read)),
     ("GET", "/metrics", Needs::Metrics),
@@ -151,6 +153,10 @@ impl Needs {
                 )
             }
             Self::Filtered(action) | Self::Template(action) => (key.allows_on_some(action), action),
+            Self::Usage => (
+                key.allows_on_some(Action::Read) || key.allows_on_some(Action::Cluster),
+                Action::Read,
+            ),
             Self::Pool => (key.allows_on_some(Action::Acquire), Action::Acquire),
             Self::Metrics => (key.allows_on_all(Action::Read), Action::Read),
             Self::Cluster | Self::Bootstrap => {
@@ -334,6 +340,7 @@ mod tests {
                 Needs::AcquireBatch | Needs::ReleaseBatch => {
                     "any key; each item is checked separately".to_owned()
                 }
+Needs::Usage => "`read` on any resource; others are omitted. With `placement`, `cluster` reads all".to_owned(),
                 Needs::Cluster => "`cluster`".to_owned(),
                 Needs::Bootstrap => "`cluster`; nothing while there is no key".to_owned(),
             };

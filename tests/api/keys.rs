@@ -114,6 +114,7 @@ fn expected_rejection(requirement: &str, credential: &Credential) -> Option<u16>
         // The test's requests have no valid body and so name no resource. A scope with the right
         // action on any resource therefore passes the check.
         (_, " on every name that the template matches" | " on every resource of the pool")
+        | (_, " on any resource; others are omitted. With `placement`, `cluster` reads all")
         | (_, " on any resource; others are omitted") => has_scope(&["a*", "b*", "*"]),
         ("cluster", _) => has_scope(&["*"]),
         _ => panic!("unknown requirement in the table: {requirement:?}"),
@@ -405,4 +406,20 @@ async fn accepts_a_key_in_the_x_api_key_header() {
     }
     let truncated = [("X-API-Key", &key[..60])];
     client.request(Method::GET, "/v1/keys/self", &truncated, None).await.is(401);
+}
+
+#[tokio::test]
+async fn only_a_cluster_key_reads_all_usage_of_a_placement_without_the_read_scope() {
+    let node = InProcessNode::with_keys().await;
+    let admin = &node.client;
+    let limits = json!({"slots": {"kind": "concurrency", "quota": 1}});
+    admin.define("a1", json!({"limits": limits, "usage_days": 35})).await;
+    admin.release(&admin.granted("a1", json!({})).await.id()).await.is(200);
+
+    let query = "placement=local&from=2000-01-01";
+    let operator = admin.scoped("cluster", &["*"]).await;
+    eventually("the row is listed", async || operator.daily_usage(query).await.pop()).await;
+    operator.get("/v1/usage").await.is(403);
+    assert!(admin.scoped("read", &["b*"]).await.daily_usage(query).await.is_empty());
+    admin.scoped("acquire", &["*"]).await.get(&format!("/v1/usage?{query}")).await.is(403);
 }

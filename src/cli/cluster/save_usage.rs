@@ -10,7 +10,6 @@ use ratequeue_api::caps::PAGE_ITEMS_MAX;
 use ratequeue_api::client::Client;
 use ratequeue_api::cluster::ChangeKind;
 use ratequeue_api::daily::{DailyUsage, UsageFilter};
-use ratequeue_api::key::{KeyAction, KeyScope};
 use ratequeue_storage::AtomicFile;
 
 use super::{NodeReport, Nodes};
@@ -63,13 +62,7 @@ pub async fn save_or_warn(nodes: &Nodes, leader: &NodeReport, region: &str) -> O
 
 /// Writes `{"daily": […], "monthly": […], "region": …}` to a new file, unless there are no rows.
 async fn save(source: &mut Source<'_>) -> Result<Option<PathBuf>, Box<dyn Error>> {
-    let Source { clients: [client, _], region, .. } = *source;
-    let reads_all = |scope: &KeyScope| {
-        scope.action == KeyAction::Read && scope.resources.iter().any(|it| it == "*")
-    };
-    if client.own_key().await.is_ok_and(|key| !key.scopes.iter().any(reads_all)) {
-        return Err("the API key needs the scope `read` on all resources".into());
-    }
+    let region = source.region;
     let path = new_path(region)?;
     let unwritable = |error| format!("cannot write {}: {error}", path.display());
     let mut output = AtomicFile::create(&path, PRIVATE).map_err(unwritable)?;
@@ -137,7 +130,7 @@ impl Source<'_> {
                         && error.to_string().contains("placement") =>
                 {
                     warn(
-                        "this node cannot list the usage of one region, so the file has that of all",
+                        "this node cannot list the usage of one region, so the file has all rows that the API key may read",
                     );
                     self.has_filter = false;
                     continue;
@@ -145,7 +138,7 @@ impl Source<'_> {
                 Err(error)
                     if matches!(
                         error.code(),
-                        Some(ErrorCode::BadRequest | ErrorCode::NotFound)
+                        Some(ErrorCode::BadRequest | ErrorCode::Forbidden | ErrorCode::NotFound)
                     ) =>
                 {
                     return Err(error.to_string());

@@ -4,8 +4,8 @@ use axum::extract::State;
 use axum::response::Response;
 use ratequeue_api::daily::{DailyUsage, UsageList};
 use ratequeue_limiter::{
-    GapCause, RegionRemoval, RowKind, RowName, UsageFilter, UsageGap, UsageKey, UsagePeriod,
-    UsageRow,
+    Action, GapCause, NamePattern, RegionRemoval, RowKind, RowName, UsageFilter, UsageGap,
+    UsageKey, UsagePeriod, UsageRow,
 };
 use serde::Deserialize;
 use time::{Date, OffsetDateTime};
@@ -16,7 +16,7 @@ use crate::http::convert::{days, lanes};
 use crate::http::extract::{BufferedRequest, QueryParams};
 use crate::http::problem::Failure;
 use crate::http::response::json_response;
-use crate::service::{Service, UsagePage, UsageQuery};
+use crate::service::{Caller, Denied, Service, UsagePage, UsageQuery};
 
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -60,6 +60,7 @@ pub async fn list(
     QueryParams(params): QueryParams<ListParams>,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
+    let readable = readable(&request.caller(), params.placement.is_some())?;
     let cursor = params.cursor.as_deref().filter(|text| !text.is_empty());
     let (after, today) =
         cursor.map(|text| parse_cursor(text).ok_or_else(bad_cursor)).transpose()?.unzip();
@@ -76,13 +77,23 @@ pub async fn list(
         filter: UsageFilter { prefix, lane, from, to },
         after,
         max: page_items(params.limit)?,
-        readable: request.caller().readable(),
+        readable,
     };
     Ok(service
         .list_usage(period, params.placement.as_deref(), query, move |page| {
             page_response(page, today)
         })
         .await?)
+}
+
+/// Returns the patterns of the resources to list, or `None` for all. A key that may remove a region may
+/// also save its rows.
+fn readable(caller: &Caller, has_placement: bool) -> Result<Option<Vec<NamePattern>>, Denied> {
+    match caller.key() {
+        Some(key) if has_placement && key.allows_on_some(Action::Cluster) => Ok(None),
+        Some(key) if !key.allows_on_some(Action::Read) => Err(Denied::Forbidden(Action::Read)),
+        _ => Ok(caller.readable()),
+    }
 }
 
 /// A cursor has the date of the first page, so that the default month cannot change between pages.
