@@ -221,7 +221,7 @@ fn a_new_region_with_the_name_of_a_removed_one_is_not_ignored() {
     }
     // The new region numbers its reports from the start again. The global group must not take them
     // for duplicates of the three that it has applied.
-    world.regions[0] = Region::new(0);
+    world.regions[0] = Region::new(0, ratequeue_limiter::LEVEL_MAX);
     world.catch_up_all();
     world.take_exactly(EU, 70);
     world.exchange_reports();
