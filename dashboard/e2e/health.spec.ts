@@ -58,7 +58,7 @@ test("the overview and the Cluster page announce a key that is about to expire",
     for (const name of ["Overview", "Cluster"]) {
       await page.getByRole("link", { name, exact: true }).click();
       await expect(page.locator("h1")).toHaveText(name);
-      await expect(page.getByRole("region", { name: "Notices" })).toHaveText(/^API key workers .*expire/);
+      await expect(page.getByRole("region", { name: "Notices" })).toHaveText(/^API key .*workers.* expire/);
     }
   } finally {
     await cluster.end();

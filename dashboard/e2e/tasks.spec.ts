@@ -19,7 +19,7 @@ test.slow();
 
 /** Queues requests until the node has sampled them, and then ends them. */
 async function incident(worker: Worker, name: string, waiting: number): Promise<void> {
-  await worker.put(name, slots(1));
+  await worker.putTemplate(name, `${name}*`, slots(1));
   const leases = await Promise.all(Array.from({ length: waiting + 1 }, () => worker.acquire(name)));
   const sampled = (depth: number) =>
     until(async () => {
@@ -48,9 +48,12 @@ test("find last night's longest queue, after every node has restarted", async ({
       node.start();
     }
     await Promise.all(cluster.nodes.map((node) => node.ready()));
+    // An idle instance does not outlast the night.
+    await fetch(`${us.url}/v1/resources/export`, { method: "DELETE" });
+    await until(() => new Worker(eu.url).get("/v1/templates/export"));
 
     await page.goto(cluster.page(eu));
-    await expect(row(page, "export").locator('[data-figure="depth"]')).toHaveText("0");
+    await expect(page.locator(".region")).toHaveCount(4);
     await button(page, "Longest queues").click();
     const dialog = page.getByRole("dialog");
     const time = new RegExp(`${hour}:00 to ${hour}:05$`);
@@ -58,7 +61,7 @@ test("find last night's longest queue, after every node has restarted", async ({
     expect(await violations(page)).toEqual([]);
 
     await dialog.getByRole("link", { name: "export" }).click();
-    await expect(page.locator("h1")).toHaveText("export");
+    await expect(page.getByText("This instance is idle")).toBeVisible();
     const queue = page.getByRole("group", { name: "Queue" });
     await expect(queue.locator(".chart-time")).toHaveText(time);
     await expect(page.locator('[data-figure="gaps"]')).toContainText(`${hour}:05 to`);
@@ -120,7 +123,9 @@ test("find a tenant, raise its cap, pause it, and return it to the template", as
     await expect.poll(() => request({ input: 0 })).toBe("granted");
 
     await button(page, "Return to the template").click();
+    await expect(page.getByRole("dialog")).toContainText("Nothing is granted until the next month.");
     await button(page, "Remove the override").click();
+    await expect(page.locator(".done.warning")).toContainText("used 14.00, and the template allows 12.00");
     await expect(budget).toContainText("2.00 over, with a cap of 12.00");
     await expect(page.locator(".page-head button")).toHaveText(["Pause", "Change limits"]);
   } finally {

@@ -82,3 +82,19 @@ test("two operators who remove the same override do not reset the spend", async 
   expect((await deleted).status()).toBe(412);
   await expect(page.getByTestId("blocks")).toContainText("6.50 left, with a cap of 10.00");
 });
+
+test("a possible budget gets no unsafe control while other resources cannot be read", async ({
+  page,
+  worker,
+  home,
+}) => {
+  await worker.put("team", perMinute("rpm", 5, "one"));
+  await page.route(/\/v1\/resources\?/, (route) => route.abort());
+  await page.goto(resourceUrl(home, "team"));
+  await button(page, "Change limits").click();
+  await expect(page.getByRole("dialog")).toContainText("may use this one as a budget");
+  await expect(page.getByRole("dialog").locator("label")).toHaveText(["Quota", "Window"]);
+  await expect(page.locator(".head-actions > button")).toHaveText(["Pause", "Change limits"]);
+  await worker.acquire("team");
+  await expect(page.getByLabel("Grants")).toBeVisible();
+});

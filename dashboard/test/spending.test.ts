@@ -56,9 +56,9 @@ test("the period follows the limit's time zone", () => {
   const now = Date.parse("2030-06-30T20:00Z"); // A Sunday.
   const days = (limit: Partial<Limit>) => Object.values(periodDays({ ...RATE, ...limit }, now)).join(" ");
   expect(days({ period: "month" })).toBe("2030-06-01 2030-06-30");
-  expect(days({ period: "month", time_zone: "Asia/Tokyo" })).toBe("2030-07-01 2030-07-31");
+  expect(days({ period: "month", time_zone: "Asia/Tokyo" })).toBe("2030-06-30 2030-07-31");
   expect(days({ period: "week" })).toBe("2030-06-24 2030-06-30");
-  expect(days({ period: "week", time_zone: "Asia/Tokyo" })).toBe("2030-07-01 2030-07-07");
+  expect(days({ period: "week", time_zone: "Asia/Tokyo" })).toBe("2030-06-30 2030-07-07");
   expect(days({ period: "minute" })).toBe("2030-06-30 2030-06-30");
   expect(days({ window_ms: 86_400_000 })).toBe("2030-06-29 2030-06-30");
 });

@@ -3,10 +3,16 @@ import type { Column, Series } from "../src/api/types.ts";
 import { Timeline } from "../src/live/timeline.ts";
 
 /** A history from time 0, with 3 grants in each recorded second. */
-function steady(stepMs: number, recorded: Column): Timeline {
+function steady(stepMs: number, recorded: Column, sampledMs?: number): Timeline {
   const granted = recorded.map((seconds) => seconds && seconds * 3);
   const series = { granted, queue_depth: recorded.map((seconds) => seconds && 0), recorded_s: recorded };
-  return new Timeline({ stepMs, endMs: recorded.length * stepMs, sinceMs: 0, series: series as Series });
+  return new Timeline({
+    stepMs,
+    endMs: recorded.length * stepMs,
+    sinceMs: 0,
+    sampledMs,
+    series: series as Series,
+  });
 }
 
 const RANGES = [
@@ -35,10 +41,10 @@ test.each(RANGES)("steps of %i ms: a peak of one bucket keeps its height and its
   expect(timeline.gaps).toEqual([]);
 });
 
-test("gaps include partial buckets, but not the start of the history or the open bucket", () => {
-  expect(steady(10_000, [null, 4, 10, 9, null, 2, 10, 7, 10, 3]).gaps).toEqual([
+test("gaps include partial buckets, but not the start of the history or the future", () => {
+  expect(steady(10_000, [null, 4, 10, 9, null, 2, 10, 7, 10, 3], 93_000).gaps).toEqual([
     { fromMs: 30_000, toMs: 60_000 },
     { fromMs: 70_000, toMs: 80_000 },
   ]);
-  expect(steady(10_000, [10, null]).gaps).toEqual([{ fromMs: 10_000, toMs: 20_000 }]);
+  expect(steady(10_000, [10, 3], 14_000).gaps).toEqual([{ fromMs: 10_000, toMs: 20_000 }]);
 });

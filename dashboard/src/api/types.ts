@@ -33,19 +33,16 @@ export type ResourceStats = With<
 export type Lease = Schemas["Lease"];
 export type DailyUsage = Schemas["DailyUsage"];
 export type KeyView = Schemas["KeyView"];
-export type Series = Schemas["ResourceSeries"] & {
-  recorded_s?: (number | null)[];
-  quota_used?: Record<string, (number | null)[]>;
-};
+export type Series = Schemas["ResourceSeries"];
 export type Column = Series["held"];
-export type StatsRange = Schemas["StatsSeries"] & { sampled_ms?: number };
+export type StatsRange = Schemas["StatsSeries"];
 export type EventKind = Schemas["EventKind"];
 export type LogEvent = With<Schemas["Event"], { resource?: string; cause?: string }>;
 /** A group in the cluster view, or with more fields in the report of a node. */
 export type GroupView = Schemas["GroupView"] & Partial<Schemas["GroupReport"]>;
 export type NodeView = Schemas["NodeView"];
 export type NodeHealth = Schemas["NodeHealth"];
-export type Notice = { detail: string; advice: string };
+export type Notice = Schemas["Notice"];
 export type LinkView = Schemas["LinkView"];
 export type Report = Schemas["ReportView"];
 export type ClusterView = With<Schemas["ClusterView"], { groups: Record<string, GroupView> }>;

@@ -82,3 +82,8 @@ export function useTarget(): Target {
   }, [keyVersion.value]);
   return { origin: NODE_URL, view: cluster.value };
 }
+
+/** Returns the known regions, and `global`. */
+export function placements(): string[] {
+  return [...Object.keys(cluster.value?.regions ?? {}), "global"];
+}

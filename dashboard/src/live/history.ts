@@ -32,6 +32,8 @@ export interface History {
   stepMs: number;
   endMs: number;
   sinceMs: number;
+  /** The end of the last sampled second, which lies within an open bucket. */
+  sampledMs?: number | null | undefined;
   series: Series;
 }
 
@@ -140,7 +142,13 @@ class HistoryReader {
     clock.note(stats.sampled_ms ?? stats.end_ms);
     const series = stats.resources[this.name];
     if (!series) return null;
-    return { stepMs: stats.step_ms, endMs: stats.end_ms, sinceMs: stats.since_ms, series };
+    return {
+      stepMs: stats.step_ms,
+      endMs: stats.end_ms,
+      sinceMs: stats.since_ms,
+      sampledMs: stats.sampled_ms,
+      series,
+    };
   }
 }
 

@@ -15,6 +15,8 @@ import { changed } from "./ticker.ts";
 
 const POLL_MS = 2_000;
 const FIRST_POLL_MS = 300;
+/** The minimum interval between attempts to list a region that was unreachable. */
+const RELIST_MS = 15_000;
 const PAGE = 1_000;
 /** More names would make the URL too long, and no screen shows more rows. */
 const POLLED_MOST = 60;
@@ -202,6 +204,8 @@ export class Overview {
     if (document.hidden || this.link.value.state !== "live" || this.loading.value) return;
     // Retry an initial load that failed.
     if (this.error.value) return this.#read();
+    const hasReturned = this.unreachable.value.some((name) => cluster.value?.regions[name]?.reachable);
+    if (hasReturned && Date.now() - this.#readAt > RELIST_MS) return this.#read();
     try {
       if (this.#templatesChanged) await this.#readTemplates();
       await this.#readWanted();

@@ -8,17 +8,23 @@ import { type Loaded, useLoaded } from "./loaded.ts";
 
 export interface LoadedRole extends Role {
   definitions: Loaded<Definitions>;
-  /** False for a budget, and while that is not known yet. */
+  /** False for a budget, and for a resource that could be one. */
   isOrdinary: boolean;
 }
 
-export function useRole(subject: Resource, refreshes = 0): LoadedRole {
+export function useRole(subject: Resource, hasLeases = false, refreshes = 0): LoadedRole {
   // Any resource can name a budget. Other pages need only their own templates.
   const isCandidate = mayBeBudget(subject);
   const prefix = isCandidate ? "" : startOf(subject);
   const definitions = useLoaded((signal) => readDefinitions(prefix, signal), [prefix, refreshes]);
   const { value, loading } = definitions;
-  const isComplete = value?.scope === null && !value.truncated && value.unreachable.length === 0;
+  // Without copies, only resources of the same placement can use a budget.
+  const isComplete =
+    value?.scope === null &&
+    !value.truncated &&
+    !value.unreachable.some((region) => subject.regional_copies || region === subject.placement);
   const role = useMemo(() => roleOf(subject, value?.items ?? [], isComplete), [subject, value]);
-  return { ...role, definitions, isOrdinary: !role.isBudget && !(isCandidate && loading) };
+  const isAcquired = hasLeases || subject.feedback?.adaptive === true;
+  const isKnown = !isCandidate || isComplete || (!loading && isAcquired);
+  return { ...role, definitions, isOrdinary: isKnown && !role.isBudget };
 }

@@ -69,14 +69,14 @@ export class Timeline {
     return peak;
   }
 
-  /** The spans that lack any seconds. The first and the last bucket are partial by nature. */
+  /** The spans that lack any seconds. The first bucket is partial by nature. */
   get gaps(): Span[] {
     const first = this.#seconds.findIndex(Boolean);
     const gaps: Span[] = [];
     for (const [i, seconds] of this.#seconds.entries()) {
-      const isLast = i === this.#seconds.length - 1;
-      if (i <= first || (seconds && (isLast || seconds * 1_000 >= this.history.stepMs))) continue;
       const [span, before] = [this.#span(i), gaps.at(-1)];
+      const dueMs = Math.min(span.toMs, this.history.sampledMs ?? span.toMs) - span.fromMs;
+      if (i <= first || (seconds ?? 0) * 1_000 >= dueMs) continue;
       if (before?.toMs === span.fromMs) before.toMs = span.toMs;
       else gaps.push(span);
     }

@@ -73,7 +73,7 @@ export function curlAcquire(target: Target, name: string, load: Load, waitMs: nu
     "  done",
     "}",
     "# 202 means still waiting: retry with the same key.",
-    "key=$(date +%s)-$$-$RANDOM code=202",
+    "key=$(od -An -N16 -tx1 /dev/urandom | tr -d ' ') code=202",
     'while [ "$code" = 202 ]; do',
     `  post ${shellWord(`${pathOf(name)}/acquire`)} \\`,
     `    ${shellWord(json)}`,
@@ -83,7 +83,7 @@ export function curlAcquire(target: Target, name: string, load: Load, waitMs: nu
     "  echo granted  # your request",
     `  post "/v1/leases/$lease/release" '{}'`,
     "fi",
-    '[ "$code" = 200 ] || echo "$reply" >&2',
+    '[ "$code" = 200 ] || { echo "$reply" >&2; false; }',
   ].join("\n");
 }
 

@@ -63,9 +63,11 @@ export function periodDays({ period, time_zone, window_ms }: Limit, now: number)
   if (period !== "month" && period !== "week") return { from: dayOf(now - (window_ms ?? 0)), to: dayOf(now) };
   // Swedish dates have the form YYYY-MM-DD.
   const today = Date.parse(new Date(now).toLocaleDateString("sv", { timeZone: time_zone ?? "UTC" }));
-  if (period === "month") return monthOf(today);
   const monday = today - ((new Date(today).getUTCDay() + 6) % 7) * DAY_MS;
-  return { from: dayOf(monday), to: dayOf(monday + 6 * DAY_MS) };
+  const { from, to } =
+    period === "month" ? monthOf(today) : { from: dayOf(monday), to: dayOf(monday + 6 * DAY_MS) };
+  // Current usage goes to the row of the UTC day, which can lie just outside the local dates.
+  return { from: dayOf(Math.min(now, Date.parse(from))), to: dayOf(Math.max(now, Date.parse(to))) };
 }
 
 /** Returns the selectors of the rows with which a resource or template charges a budget. */

@@ -1,7 +1,7 @@
 // A budget's charges in its current period: by day against the cap, by region and by resource.
 
 import { useMemo, useState } from "preact/hooks";
-import type { Limit, Resource } from "../../api/types.ts";
+import type { Limit, Resource, ResourceStats } from "../../api/types.ts";
 import { clock } from "../../live/clock.ts";
 import { useLoaded } from "../../live/loaded.ts";
 import type { LoadedRole } from "../../live/role.ts";
@@ -99,15 +99,31 @@ function Figures({ charges, limit, range }: { charges: Charges; limit: Limit; ra
   );
 }
 
+/** Explains a sum that differs from the budget's counter, which alone decides. */
+function Difference({ charges, limit, used }: { charges: Charges; limit: Limit; used: number | undefined }) {
+  const measure = measureOf(limit);
+  if (!measure || used === undefined) return null;
+  const format = measure === "spend" ? roundedMoney : count;
+  const sum = format(sumOf(charges.totals)[measure] ?? 0n);
+  if (sum === format(used)) return null;
+  return (
+    <p class="why">
+      These rows add up to {sum}, while the budget now counts {format(used)}. The rows cover whole UTC days of
+      the resources that name the budget today, without held leases or manual corrections.
+    </p>
+  );
+}
+
 interface Props {
   budget: Resource;
+  stats: ResourceStats | undefined;
   role: LoadedRole;
   /** Reloads the definitions, and with them the charges. */
   onRefresh: () => void;
 }
 
-export function Spending({ budget, role: { sources, definitions }, onRefresh }: Props) {
-  const [, limit] = mainLimit(budget);
+export function Spending({ budget, stats, role: { sources, definitions }, onRefresh }: Props) {
+  const [name, limit] = mainLimit(budget);
   const range = periodDays(limit, clock.now());
   const { value: charges, error } = useLoaded(
     async (signal) =>
@@ -143,6 +159,7 @@ export function Spending({ budget, role: { sources, definitions }, onRefresh }: 
       {charges && charges.totals.length > 0 && (
         <Figures key={charges.readAt} charges={charges} limit={limit} range={range} />
       )}
+      {charges && <Difference charges={charges} limit={limit} used={stats?.limits[name]?.used} />}
       {charges?.gaps.map((gap) => (
         <p key={gap} class="warm break">
           {gap}

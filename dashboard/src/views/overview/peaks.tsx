@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import { failureWords, get, query } from "../../api/client.ts";
 import type { StatsRange } from "../../api/types.ts";
-import { cluster } from "../../live/cluster.ts";
+import { placements } from "../../live/cluster.ts";
 import { chartRange, LONG_RANGES, type Range } from "../../live/history.ts";
 import { useLoaded } from "../../live/loaded.ts";
 import { type Peak, Timeline } from "../../live/timeline.ts";
@@ -45,7 +45,7 @@ async function readPeaks(regions: string[], range: Range, signal: AbortSignal): 
 
 function PeaksDialog({ onClose }: { onClose: () => void }) {
   const [range, setRange] = useState<Range>("24h");
-  const regions = [...Object.keys(cluster.value?.regions ?? {}), "global"];
+  const regions = placements();
   const { value, loading } = useLoaded(
     (signal) => readPeaks(regions, range, signal),
     [range, regions.join()],

@@ -2,7 +2,7 @@
 
 import { useMemo } from "preact/hooks";
 import type { Column, Resource } from "../../api/types.ts";
-import { chartRange, type History, RANGES, startsLate, useHistory } from "../../live/history.ts";
+import { chartRange, type History, LONG_RANGES, RANGES, startsLate, useHistory } from "../../live/history.ts";
 import { Timeline } from "../../live/timeline.ts";
 import { Chart, type ChartProps, type Line } from "../../ui/chart.tsx";
 import type { ColorName } from "../../ui/palette.ts";
@@ -87,17 +87,21 @@ function budgetFigures(timeline: Timeline, budget: Resource): Figure[] {
 }
 
 interface Props {
-  resource: Resource;
-  isBudget: boolean;
+  name: string;
+  region: string | undefined;
+  /** The definition, if this is a budget. */
+  budget: Resource | undefined;
+  /** Only the long ranges include a resource that no longer exists. */
+  isGone?: boolean;
 }
 
-function Grid({ history, resource, isBudget }: Props & { history: History }) {
+function Grid({ history, budget }: Pick<Props, "budget"> & { history: History }) {
   const { times, gaps, figures } = useMemo(() => {
     const timeline = new Timeline(history);
-    const isOnlyCharged = isBudget && !history.series.granted.some(Boolean);
-    const figures = isOnlyCharged ? budgetFigures(timeline, resource) : resourceFigures(timeline);
+    const isOnlyCharged = budget && !history.series.granted.some(Boolean);
+    const figures = isOnlyCharged ? budgetFigures(timeline, budget) : resourceFigures(timeline);
     return { times: timeline.times, gaps: timeline.gaps, figures };
-  }, [history, isBudget]);
+  }, [history, budget]);
   const last = gaps.at(-1);
   return (
     <>
@@ -108,7 +112,7 @@ function Grid({ history, resource, isBudget }: Props & { history: History }) {
       </div>
       {last && (
         <p class="note" data-figure="gaps">
-          Shaded: {plural(gaps.length, "period")} that the node did not record in full, most recently{" "}
+          Shaded: {plural(gaps.length, "period")} without a complete record, most recently{" "}
           {interval(last.fromMs, last.toMs)}.
         </p>
       )}
@@ -116,8 +120,10 @@ function Grid({ history, resource, isBudget }: Props & { history: History }) {
   );
 }
 
-export function Charts({ region, ...props }: Props & { region: string | undefined }) {
-  const reader = useHistory(props.resource.name, chartRange.value, region);
+export function Charts({ name, region, budget, isGone }: Props) {
+  const choices = isGone ? LONG_RANGES : RANGES;
+  const range = choices.some(({ value }) => value === chartRange.value) ? chartRange.value : "24h";
+  const reader = useHistory(name, range, region);
   const history = reader.history.value;
   return (
     <section class="charts" aria-label="History">
@@ -130,10 +136,10 @@ export function Charts({ region, ...props }: Props & { region: string | undefine
         <Segments
           name="range"
           label="Range"
-          value={chartRange.value}
-          choices={RANGES}
-          onChange={(range) => {
-            chartRange.value = range;
+          value={range}
+          choices={choices}
+          onChange={(chosen) => {
+            chartRange.value = chosen;
           }}
         />
       </div>
@@ -144,7 +150,7 @@ export function Charts({ region, ...props }: Props & { region: string | undefine
           1,000 instances of each placement.
         </p>
       )}
-      {history && <Grid history={history} {...props} />}
+      {history && <Grid history={history} budget={budget} />}
     </section>
   );
 }

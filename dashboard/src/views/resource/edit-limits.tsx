@@ -43,6 +43,12 @@ export function EditLimits({ resource, role, stats, ...dialog }: Props) {
       lines={change.lines}
       patch={ready ? change.patch : null}
     >
+      {!isOrdinary && !role.isBudget && !role.definitions.loading && (
+        <p class="muted">
+          Some resources could not be read, and they may use this one as a budget. Change its lanes and other
+          settings with the command line.
+        </p>
+      )}
       {Object.entries(base.limits).map(([name, limit]) => (
         <LimitFields
           key={name}

@@ -9,7 +9,7 @@ import { ResourceModel } from "../../live/resource.ts";
 import { useRole } from "../../live/role.ts";
 import { templateHref } from "../../router.ts";
 import { shownLink } from "../../ui/link-badge.tsx";
-import { Empty, Problem } from "../../ui/parts.tsx";
+import { Problem } from "../../ui/parts.tsx";
 import { moment } from "../../words/format.ts";
 import { textOf } from "../../words/names.ts";
 import { templateOf } from "../../words/role.ts";
@@ -23,6 +23,7 @@ import { EditButtons } from "./edit-buttons.tsx";
 import { Holders } from "./holders.tsx";
 import { LaneList } from "./lane-list.tsx";
 import { LimitList } from "./limit-list.tsx";
+import { Missing } from "./missing.tsx";
 import { PauseButton } from "./pause.tsx";
 import { QueueList } from "./queue-list.tsx";
 import { RemoveButton } from "./remove.tsx";
@@ -46,40 +47,11 @@ function useModel(name: string): ResourceModel {
   return model;
 }
 
-function Missing({ name, template }: { name: string; template: string | undefined }) {
-  if (template) {
-    return (
-      <Empty title="The instance no longer exists">
-        <p class="break">
-          An idle instance is forgotten. The next acquire of <code>{name}</code> creates it again from the
-          template <a href={templateHref(template)}>{template}</a>.
-        </p>
-      </Empty>
-    );
-  }
-  return (
-    <Empty title="Resource not found">
-      <p class="break">
-        <code>{name}</code> does not exist, or was deleted. If a template matches, it is an idle instance, and
-        the next acquire creates it.
-      </p>
-      <p>
-        <a class="button" href="#/">
-          All resources
-        </a>{" "}
-        <a class="button primary" href="#/new">
-          Create one
-        </a>
-      </p>
-    </Empty>
-  );
-}
-
 export function ResourcePage({ name }: { name: string }) {
   const model = useModel(name);
   const resource = model.resource.value;
   const error = model.error.value;
-  if (error?.missing) return <Missing name={name} template={resource?.template} />;
+  if (error?.missing) return <Missing name={name} />;
   if (error && !resource) return <Problem text={`${error.text} Retrying.`} />;
   if (!resource) return <p class="note">Loading…</p>;
   return <Details model={model} resource={resource} />;
@@ -88,7 +60,7 @@ export function ResourcePage({ name }: { name: string }) {
 function Details({ model, resource }: { model: ResourceModel; resource: Resource }) {
   const { name } = model;
   const [refreshes, setRefreshes] = useState(0);
-  const role = useRole(resource, refreshes);
+  const role = useRole(resource, model.hasLeases.value, refreshes);
   const { isBudget } = role;
   const overridden = resource.template ? undefined : templateOf(name, role.definitions.value?.items ?? []);
   const template = resource.template ?? overridden?.name;
@@ -127,7 +99,13 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
         </p>
         <div class="head-actions">
           {!resource.template && (
-            <RemoveButton resource={resource} role={role} template={overridden} onDone={edit.onDone} />
+            <RemoveButton
+              stats={snapshot?.stats}
+              resource={resource}
+              role={role}
+              template={overridden}
+              onDone={edit.onDone}
+            />
           )}
           <PauseButton model={model} isBudget={isBudget} />
           <EditButtons edit={edit} role={role} stats={snapshot?.stats ?? null} />
@@ -141,10 +119,17 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
         )}
         <LimitList resource={resource} snapshot={snapshot} isBudget={isBudget} />
       </div>
-      {isBudget && <Spending budget={resource} role={role} onRefresh={() => setRefreshes(refreshes + 1)} />}
+      {isBudget && (
+        <Spending
+          stats={snapshot?.stats}
+          budget={resource}
+          role={role}
+          onRefresh={() => setRefreshes(refreshes + 1)}
+        />
+      )}
       <Accounting resource={resource} prefix={name} />
       <LaneList edit={edit} stats={snapshot?.stats} canChange={role.isOrdinary} />
-      <Charts key={model.region} resource={resource} region={model.region} isBudget={isBudget} />
+      <Charts key={model.region} name={name} region={model.region} budget={isBudget ? resource : undefined} />
       {(!isBudget || model.hasLeases.value) && (
         <>
           <QueueList model={model} />
