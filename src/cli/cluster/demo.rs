@@ -117,7 +117,7 @@ async fn define(clients: &[Client]) -> Result<(), ClientError> {
         "match": "tenant:*",
         "placement": GLOBAL,
         "regional_copies": true,
-        "limits": {"spend_per_minute": cap(900_000, "minute"), "spend_per_month": cap(1_000_000_000, "month")},
+        "limits": {"spend_per_minute": cap(900_000, "minute"), "spend_per_month": cap(50_000_000_000, "month")},
     });
     first.put_template("tenants", &tenants).await?;
     let shared = json!({
