@@ -16,6 +16,7 @@ async function overview(page: Page, home: string): Promise<void> {
   await live(page);
   await expect(page.locator("[data-resource]", { hasText: "budget · global" })).toHaveCount(3, SLOW);
   await expect(row(page, "openai-us").locator('[data-figure="depth"]')).toHaveText(/[1-9]/, SLOW);
+  await expect(page.locator("[data-resource]").last()).toContainText("tenant:");
   await expect(row(page, "openai-eu").locator(".place")).toContainText("tpm", SLOW);
 }
 
@@ -33,7 +34,7 @@ test("pictures", async ({ browser }) => {
     await new Promise((done) => setTimeout(done, LOAD_MS));
     for (const [name, height, show] of [
       ["overview", 740, overview],
-      ["resource", 1280, resource],
+      ["resource", 1106, resource],
     ] as const) {
       const page = await browser.newPage({ viewport: { width: 1280, height }, colorScheme: "light" });
       await show(page, demo.url);

@@ -78,6 +78,7 @@ test("usage", async ({ browser }) => {
     const path = resolve(import.meta.dirname, "../../docs/images/usage.png");
     await page.screenshot({ path, fullPage: true, animations: "disabled" });
 
+    await page.setViewportSize({ width: 1280, height: 800 });
     await page.getByRole("link", { name: "tenant:globex" }).click();
     await expect(page.getByRole("table", { name: "By resource" })).toBeVisible();
     await page.screenshot({ path: resolve(path, "../tenant.png"), animations: "disabled" });
