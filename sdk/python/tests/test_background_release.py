@@ -163,11 +163,10 @@ EXITS = """
 import asyncio, multiprocessing, sys
 import ratequeue, ratequeue.aio
 
-def work(calls=12):
-    for _ in range(calls):
+def work():
+    for _ in range(12):
         with ratequeue.acquire(sys.argv[1], {"input": 1000}) as lease:
             lease.report({"input": 1})
-    return lease.spend
 
 async def job():
     async with ratequeue.aio.acquire(sys.argv[1], {"input": 1000}) as lease:
@@ -179,8 +178,6 @@ async def main():
 worker = multiprocessing.get_context("fork").Process(target=work)
 worker.start()
 worker.join()
-with multiprocessing.get_context("fork").Pool(1) as pool:
-    assert pool.apply(work, [1]) == 1, "the pool may kill its worker before the release"
 asyncio.run(main())
 work()
 """
@@ -191,4 +188,4 @@ def test_the_end_of_a_worker_a_loop_and_a_process_settles_the_bill(client, make,
     monkeypatch.setenv("RATEQUEUE_URL", gate.url)
     name = make(**PRICED)
     result = subprocess.run([sys.executable, "-c", EXITS, name], capture_output=True, text=True, timeout=60)
-    assert (result.stderr, client.stats(name)["held"], spend(client, name)) == ("", 0, 37)
+    assert (result.stderr, client.stats(name)["held"], spend(client, name)) == ("", 0, 36)

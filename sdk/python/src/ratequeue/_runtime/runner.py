@@ -84,8 +84,6 @@ class Runner:
 
     def release_in_background(self, release: Release) -> bool:
         """Sends a release without waiting for it. Returns False if the caller must send it instead."""
-        if not release.lease.fast and _is_daemon_worker():
-            return False
         clean_up_in_worker(os.getpid())
         return self._releases.add(self, release)
 
@@ -165,9 +163,3 @@ def clean_up_in_worker(pid: int) -> None:
 
         if parent_process() is not None:
             util.Finalize(None, clean_up_all, exitpriority=0)
-
-
-def _is_daemon_worker() -> bool:
-    """Returns True in a process that ends without a cleanup even after a success, such as a worker of ``multiprocessing.Pool``."""
-    current_process = getattr(sys.modules.get("multiprocessing"), "current_process", None)
-    return current_process is not None and bool(current_process().daemon)
