@@ -8,7 +8,7 @@ use ratequeue_api::detail::SeriesDetail;
 use rustix::process::Signal;
 
 use crate::cluster::Cluster;
-use crate::harness::eventually;
+use crate::harness::{eventually, sleep_until};
 use crate::load::{Limits, Load};
 use crate::machine_lock::MachineLock;
 
@@ -20,6 +20,12 @@ type Span = RangeInclusive<u64>;
 
 fn unix_s(at: Instant) -> u64 {
     (UNIX_EPOCH.elapsed().unwrap() - at.elapsed()).as_secs()
+}
+
+/// Lets the load run for at least this time, and checks that it makes progress.
+async fn run_for(load: &Load, ms: u64) {
+    sleep_until(Instant::now() + Duration::from_millis(ms)).await;
+    load.wait_for_grants(10).await;
 }
 
 /// Returns the values of a row by the Unix second in which their bucket starts.
@@ -52,10 +58,9 @@ async fn assert_agrees(cluster: &Cluster, id: u64, grants: &[Span]) -> Vec<u64> 
         }
     }
 
-    let seconds = points(&fine, &fine.resources["work"].granted);
+    let seconds = points(&fine, &fine.total.granted);
     let sum = |row: &[Option<u32>]| points(&day, row).values().sum::<usize>();
-    let (granted, recorded) =
-        (sum(&day.resources["work"].granted), sum(&day.resources["work"].recorded_s));
+    let (granted, recorded) = (sum(&day.resources["work"].granted), sum(&day.total.recorded_s));
     // The node may have been sampling the next second.
     assert!((seconds.len()..=seconds.len() + 1).contains(&recorded), "{recorded} s: {seconds:?}");
     let is_recorded = |second| seconds.contains_key(&second);
@@ -72,25 +77,25 @@ async fn a_rolling_restart_and_a_suspension_leave_gaps_but_no_spike() {
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;
     let load = Load::start(&cluster.urls([1, 2, 3]), "work", 2);
-    load.wait_for_grants(300).await;
+    run_for(&load, 2_800).await;
     let mut stopped_s = Vec::new();
     for id in 1..=3 {
         cluster.node_mut(id).stop().await;
         stopped_s.push(unix_s(Instant::now()));
-        load.wait_for_grants(if id == 1 { 300 } else { 20 }).await;
+        run_for(&load, if id == 1 { 2_800 } else { 0 }).await;
         cluster.node_mut(id).start().await;
         cluster.node(id).ready().await;
-        load.wait_for_grants(100).await;
+        run_for(&load, 1_000).await;
     }
     let restarts = load.stop().await;
 
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let load = Load::start(&cluster.urls([leader]), "work", 2);
     cluster.node(follower).suspend();
-    load.wait_for_grants(300).await;
+    run_for(&load, 2_800).await;
     cluster.node(follower).signal(Signal::CONT);
     let resumed_s = unix_s(Instant::now());
-    load.wait_for_grants(300).await;
+    run_for(&load, 2_800).await;
 
     let history = load.stop().await.merge(restarts);
     history.assert_no_failures();

@@ -124,7 +124,7 @@ impl Counts {
 pub(super) struct Score {
     weight: u64,
     /// The half-life period in which `weight` was last updated.
-    pub(super) period: u64,
+    period: u64,
 }
 
 #[derive(Debug, Default)]

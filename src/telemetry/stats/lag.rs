@@ -4,9 +4,9 @@
 //! time, because log time pauses between leaders, and it has not sampled their queues. So those
 //! seconds are a gap in its time series.
 //!
-//! A node counts as behind when it starts, has no leader, or was suspended. It is also behind if an
-//! entry arrives much later than its timestamp predicts. It is current again after a read barrier, or
-//! once it applies an entry of its own.
+//! A node counts as behind when it starts, has no leader, was suspended, or follows with a hung
+//! disk. It is also behind if an entry arrives much later than its timestamp predicts. It is current
+//! again after a read barrier, or once it applies an entry of its own.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use ratequeue_limiter::LogTime;
 use ratequeue_raft::{EntrySource, EventBatch};
 
 /// The delay from which an entry is late.
-const LATE: Duration = Duration::from_secs(1);
+pub(super) const LATE: Duration = Duration::from_secs(1);
 /// The clocks of two nodes may drift apart by one part in this many.
 const DRIFT_DIVISOR: u32 = 2_000;
 

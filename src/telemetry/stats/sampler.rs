@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use ratequeue_limiter::ResourceUsage;
 use ratequeue_raft::Group;
 
+use super::lag::LATE;
 use super::{CHUNK, Stats};
 
 /// Delay before a finished second is sampled, so that its events have been counted.
@@ -92,10 +93,12 @@ impl Stats {
     }
 
     fn sample_group(&self, group: &Group, second: u64) {
-        let has_leader = group.leader().is_some();
+        // A leader stops sending entries to a follower that acknowledges none.
+        let is_stuck = !group.is_leader() && group.fsyncs().pending() >= LATE;
+        let may_miss_entries = is_stuck || group.leader().is_none();
         let names = self.of(group.name(), |activities| {
             activities.maintain_history(second, self.start_s);
-            if !has_leader {
+            if may_miss_entries {
                 activities.lag.fall_behind();
             }
             let is_gap = activities.lag.is_behind() || second < activities.gap_until;

@@ -37,8 +37,8 @@ const COLUMNS: usize = Column::LoadUsed as usize + 1;
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Fill {
     /// In thousandths, like `of_quota`.
-    pub of_capacity: u16,
-    pub of_quota: u16,
+    pub of_capacity: u32,
+    pub of_quota: u32,
     pub units: u64,
 }
 
@@ -58,10 +58,10 @@ impl Fill {
     }
 }
 
-/// Divides in thousandths, rounding up and saturating at about 65.
-fn thousandths(part: u64, whole: u64) -> u16 {
+/// Divides in thousandths, rounding up.
+fn thousandths(part: u64, whole: u64) -> u32 {
     let quotient = (u128::from(part) * 1_000).div_ceil(u128::from(whole.max(1)));
-    u16::try_from(quotient).unwrap_or(u16::MAX)
+    u32::try_from(quotient).unwrap_or(u32::MAX)
 }
 
 /// The counts within an interval, and the peaks of its gauges.
@@ -81,7 +81,7 @@ impl Index<Column> for Bucket {
 }
 
 impl Bucket {
-    fn set(&mut self, column: Column, to: u64) {
+    pub fn set(&mut self, column: Column, to: u64) {
         if let Some(value) = self.values.get_mut(column as usize) {
             *value = to;
         }
@@ -154,6 +154,6 @@ mod tests {
 
     #[test]
     fn utilization_rounds_up_and_saturates() {
-        assert_eq!([thousandths(1, 3), thousandths(u64::MAX, 1)], [334, u16::MAX]);
+        assert_eq!([thousandths(1, 3), thousandths(u64::MAX, 1)], [334, u32::MAX]);
     }
 }

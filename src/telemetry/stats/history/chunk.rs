@@ -51,6 +51,10 @@ pub(super) fn append(chunks: &mut Vec<Chunk>, number: u64, bucket: &Bucket) {
 }
 
 impl Chunk {
+    pub fn bytes(&self) -> usize {
+        self.runs.len()
+    }
+
     fn push(&mut self, slot: u8, bucket: &Bucket) {
         let start = self.runs.len();
         self.runs.extend([slot, 1]);

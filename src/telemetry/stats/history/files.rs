@@ -70,8 +70,10 @@ impl Files {
             let entries = self.read(file).unwrap_or_else(|error| {
                 let path = self.dir.join(&file.name);
                 tracing::warn!(path = %path.display(), %error, "discarded a history file");
-                // If this fails, the file is overwritten or expires.
-                let _ = fs::remove_file(path);
+                // An error of the system may pass. A file that stays is overwritten or expires.
+                if error.raw_os_error().is_none() {
+                    let _ = fs::remove_file(path);
+                }
                 Vec::new()
             });
             for entry in entries {
@@ -89,7 +91,8 @@ impl Files {
         let is_full = self.free_bytes()? < reserve_bytes;
         for name in &present {
             if is_full || files.iter().all(|file| file.name != *name) {
-                fs::remove_file(self.dir.join(name))?;
+                // The next save tries again.
+                let _ = fs::remove_file(self.dir.join(name));
             }
         }
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use ratequeue_api::detail::ResourceSeriesDetail;
 use ratequeue_api::series::ResourceSeries;
-use ratequeue_limiter::{NamePattern, ResourceName};
+use ratequeue_limiter::{NamePattern, ResourceName, caps};
 
 use super::bucket::{Bucket, Column, Fill};
 use super::chunk::{Chunk, PAGE_BUCKETS};
@@ -147,8 +147,14 @@ impl Stats {
         }
         chosen.sort_unstable();
 
+        let total = tier
+            .is_long()
+            .then(|| self.of(group, |group| copy(&group.history.total, tier, &numbers)));
+        let total = total.map(|chunks| buckets(&chunks, &numbers)).unwrap_or_default();
         let shown = chosen.into_iter().take(query.max).map(|(rank, name, duplicates)| {
-            let mut series = render(query, &buckets(&chunks(&name, tier, &numbers), &numbers));
+            let mut buckets = buckets(&chunks(&name, tier, &numbers), &numbers);
+            fill_absences(&mut buckets, &total);
+            let mut series = render(query, &buckets);
             series.group = Some(group.to_owned());
             series.queue_duplicates = duplicates;
             RankedSeries { rank, name, series }
@@ -184,6 +190,16 @@ fn copy(series: &Series, tier: Tier, numbers: &Range<u64>) -> Vec<Chunk> {
     series.copy(tier, &(numbers.start / PAGE_BUCKETS..=numbers.end / PAGE_BUCKETS))
 }
 
+/// Counts the time in which a resource was evicted or deleted as idle, if its group was recorded then.
+fn fill_absences(buckets: &mut [Option<Bucket>], total: &[Option<Bucket>]) {
+    for (bucket, total) in buckets.iter_mut().zip(total).skip_while(|(bucket, _)| bucket.is_none())
+    {
+        if let Some(total) = total {
+            bucket.get_or_insert_default().set(Column::Recorded, total[Column::Recorded]);
+        }
+    }
+}
+
 fn render(query: &RangeQuery, buckets: &[Option<Bucket>]) -> ResourceSeriesDetail {
     let wide = |column: Column| buckets.iter().map(move |bucket| Some(bucket.as_ref()?[column]));
     let narrow = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
@@ -200,9 +216,10 @@ fn render(query: &RangeQuery, buckets: &[Option<Bucket>]) -> ResourceSeriesDetai
         expired: column(Column::Expired),
         wait_p50_ms: wait(Column::WaitP50),
         wait_p99_ms: wait(Column::WaitP99),
-        utilization: by_limit(buckets, |fill| f64::from(fill.of_capacity) / 1_000.0),
+        utilization: by_limit(query.tier, buckets, |fill| f64::from(fill.of_capacity) / 1_000.0),
     });
-    detail.quota_utilization = by_limit(buckets, |fill| f64::from(fill.of_quota) / 1_000.0);
+    detail.quota_utilization =
+        by_limit(query.tier, buckets, |fill| f64::from(fill.of_quota) / 1_000.0);
     detail.timed_out = column(Column::TimedOut);
     detail.rejected_as_budget = column(Column::RejectedAsBudget);
     detail.throttled = column(Column::Throttled);
@@ -210,7 +227,7 @@ fn render(query: &RangeQuery, buckets: &[Option<Bucket>]) -> ResourceSeriesDetai
     detail.load_reserved = wide(Column::LoadReserved).collect();
     detail.load_used = wide(Column::LoadUsed).collect();
     if !query.names.is_empty() {
-        detail.quota_used = by_limit(buckets, |fill| fill.units);
+        detail.quota_used = by_limit(query.tier, buckets, |fill| fill.units);
     }
     if query.tier != Tier::SECONDS {
         // After a quick restart, two processes have each recorded a part of the same second.
@@ -220,9 +237,19 @@ fn render(query: &RangeQuery, buckets: &[Option<Bucket>]) -> ResourceSeriesDetai
     detail
 }
 
-/// Returns a row for each limit of the newest bucket.
-fn by_limit<T>(buckets: &[Option<Bucket>], of: fn(Fill) -> T) -> BTreeMap<String, Vec<Option<T>>> {
-    let limits = buckets.iter().flatten().next_back().into_iter().flat_map(|it| it.limits.iter());
+/// Returns a row for each limit of the newest bucket. A long tier adds limits that were removed.
+fn by_limit<T>(
+    tier: Tier,
+    buckets: &[Option<Bucket>],
+    of: fn(Fill) -> T,
+) -> BTreeMap<String, Vec<Option<T>>> {
+    let mut limits = BTreeSet::new();
+    for bucket in buckets.iter().flatten().rev() {
+        limits.extend(bucket.limits.iter());
+        if !tier.is_long() || limits.len() >= caps::LIMITS_PER_RESOURCE_MAX {
+            break;
+        }
+    }
     let row = |limit| buckets.iter().map(|bucket| bucket.as_ref()?.fill(limit).map(of)).collect();
-    limits.map(|limit| (limit.to_string(), row(limit))).collect()
+    limits.into_iter().map(|limit| (limit.to_string(), row(limit))).collect()
 }

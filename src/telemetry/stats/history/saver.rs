@@ -14,6 +14,8 @@ use crate::telemetry::stats::Stats;
 
 /// The pause between saves, which is about the most that a crash loses.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+/// No save starts while a sync of the log has been pending for this long.
+const SLOW_SYNC: Duration = Duration::from_secs(1);
 /// The time that a shutdown waits for the last save.
 const LAST_SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -47,9 +49,6 @@ impl HistorySaver {
 
     /// Saves the history of a node that has stopped serving. Gives up on a slow disk.
     pub async fn finish(&self, groups: [&Group; 2]) {
-        if groups.iter().any(|group| group.fsyncs().pending() >= LAST_SAVE_TIMEOUT) {
-            return;
-        }
         let saved = tokio::time::timeout(LAST_SAVE_TIMEOUT, self.save(groups)).await;
         if let Err(error) = saved.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             tracing::info!(%error, "the newest history was not saved");
@@ -57,6 +56,9 @@ impl HistorySaver {
     }
 
     async fn save(&self, groups: [&Group; 2]) -> io::Result<()> {
+        if groups.iter().any(|group| group.fsyncs().pending() >= SLOW_SYNC) {
+            return Err(io::Error::other("the log is waiting for the disk"));
+        }
         let (names, groups) =
             (groups.map(|group| group.name().to_owned()), groups.map(Group::clone));
         let save = move |files: &mut Files, stats: &Stats| {

@@ -122,6 +122,13 @@ impl Series {
         }
     }
 
+    /// Returns the encoded size of the long tiers. Equal buckets are stored once, so this measures how
+    /// much has happened in the last days, and it survives a restart.
+    pub fn weight(&self) -> usize {
+        let long = Tier::ALL.iter().zip(&self.tracks).filter(|(tier, _)| tier.is_long());
+        long.flat_map(|(_, track)| &track.chunks).map(Chunk::bytes).sum()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.tracks.iter().all(|track| track.chunks.is_empty() && track.open.is_none())
     }

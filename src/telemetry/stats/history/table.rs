@@ -32,8 +32,22 @@ struct Claim {
     is_gone: bool,
     score: Reverse<u64>,
     is_new: bool,
-    last_active: Reverse<Option<u64>>,
+    weight: Reverse<usize>,
     name: ResourceName,
+}
+
+/// Orders claims so that the busiest resources and those with the most history take turns. Otherwise
+/// single requests of new users would erase the history of a batch that runs only at night.
+fn interleave(mut claims: Vec<Claim>) -> impl Iterator<Item = Claim> {
+    claims.sort_unstable();
+    let mut turns: Vec<_> = claims.into_iter().enumerate().collect();
+    turns.sort_by_key(|(_, claim)| claim.weight);
+    let with_history = turns.iter_mut().take_while(|(_, claim)| claim.weight.0 > 0);
+    for (by_weight, (turn, _)) in with_history.enumerate() {
+        *turn = by_weight.min(*turn);
+    }
+    turns.sort_unstable();
+    turns.into_iter().map(|(_, claim)| claim)
 }
 
 /// The time series of a group. Times are Unix seconds, unless stated otherwise.
@@ -102,13 +116,12 @@ impl History {
         });
     }
 
-    /// Gives the places to the busiest resources. Templates take turns, so that one with many users
+    /// Gives the places to the best claims. Templates take turns, so that one with many users
     /// does not displace one with a few models. `uptime_s` is the clock of the activity scores.
     pub fn reassign(&mut self, tracked: &BTreeMap<ResourceName, Activity>, uptime_s: u64) {
         let mut ranked = Vec::new();
-        for (template, mut claims) in self.claims(tracked, uptime_s) {
-            claims.sort_unstable();
-            ranked.extend(claims.into_iter().enumerate().map(|rank| (rank, template.clone())));
+        for (template, claims) in self.claims(tracked, uptime_s) {
+            ranked.extend(interleave(claims).enumerate().map(|rank| (rank, template.clone())));
         }
         ranked.sort_unstable();
 
@@ -144,7 +157,7 @@ impl History {
                 is_gone: series.is_some_and(|series| series.is_gone),
                 score: Reverse(score.saturating_mul(factor)),
                 is_new: series.is_none(),
-                last_active: Reverse(activity.map(|activity| activity.busy.period)),
+                weight: Reverse(series.map_or(0, |series| series.weight())),
                 name: name.clone(),
             });
         }

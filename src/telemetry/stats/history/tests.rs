@@ -294,6 +294,43 @@ fn a_crowd_of_instances_displaces_no_named_resource_and_no_small_template() {
 }
 
 #[test]
+fn new_resources_do_not_erase_last_nights_batch_even_after_a_restart() {
+    let data = tempfile::tempdir().unwrap();
+    let mut process = Process::start(data.path(), START_S);
+    (0..24).for_each(|step| process.record("r", START_S + step * 300, step));
+    process.save();
+    let mut process = Process::start(data.path(), START_S + DAY_S / 2);
+    process.save();
+    process.stats.of(GROUP, |group| {
+        for second in [600, 1_200, 1_800] {
+            for new in (0..SERIES_MAX).map(|n| name(&format!("a{second}-{n}"))) {
+                group.add(&new, None, second);
+                group.busy(&new, second);
+                group.sample(Some(&new), second, process.stats.start_s, &ResourceUsage::default());
+            }
+            group.maintain_history(second, process.stats.start_s);
+        }
+        assert!(group.history.contains(&name("a1800-0")));
+    });
+    assert_eq!(process.granted(Tier::FIVE_MINUTES), (0..24).collect::<Vec<_>>());
+}
+
+#[test]
+fn an_evicted_instance_is_idle_in_a_long_range_and_an_outage_is_a_gap() {
+    let process = Process::start(Path::new("unused"), START_S);
+    process.record("r", START_S + 300, 9);
+    for second in (0..900).chain(1_200..1_250) {
+        let usage = ResourceUsage::default();
+        process.stats.of(GROUP, |group| group.sample(None, second, START_S, &usage));
+    }
+    process.stats.sampled.store(1_250, Ordering::Relaxed);
+    let series = process.series(Tier::FIVE_MINUTES);
+    assert!(series.granted.ends_with(&[None, Some(9), Some(0), None, Some(0)]));
+    assert!(series.recorded_s.ends_with(&[None, Some(300), Some(300), None, Some(50)]));
+    assert!(series.quota_used["tpm"].ends_with(&[Some(9), None, None, None]));
+}
+
+#[test]
 fn resources_without_a_series_get_one_when_others_are_deleted() {
     let mut group = Activities::default();
     let names: Vec<_> = (0..SERIES_MAX + 500).map(|n| name(&format!("n{n:04}"))).collect();
