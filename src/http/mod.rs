@@ -81,6 +81,9 @@ async fn annotate(State(service): State<Service>, mut request: Request, next: Ne
 
 /// Renders a failure as a problem, and adds the headers that name this node and the leader.
 fn finish(service: &Service, mut response: Response, request_id: &str) -> Response {
+    if let Some(quotas) = response.extensions().get::<Failure>().and_then(|it| it.quotas.clone()) {
+        rate_limit::insert(response.headers_mut(), &mut text::Text::new(), &quotas);
+    }
     problem::render(&mut response, request_id);
 
     // A response from the acquire handler or from another node has the headers already.

@@ -12,8 +12,7 @@ use ratequeue_limiter::{
 use ratequeue_raft::{ChangeError, Group, SubmitError};
 
 use super::response::{DecidedBy, log_index};
-use super::text::Text;
-use super::{convert, money, rate_limit};
+use super::{convert, money};
 use crate::auth::NotAdmitted;
 use crate::cluster::Refused;
 use crate::node::EVENT_STREAMS_MAX;
@@ -646,9 +645,6 @@ impl IntoResponse for Failure {
 /// Writes the body of an error response, now that the request id is known.
 pub fn render(response: &mut Response, request_id: &str) {
     let Some(failure) = response.extensions_mut().remove::<Failure>() else { return };
-    if let Some(quotas) = &failure.quotas {
-        rate_limit::insert(response.headers_mut(), &mut Text::new(), quotas);
-    }
     let index = failure.index;
     let problem = failure.into_problem(request_id.to_owned());
 

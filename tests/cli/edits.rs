@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::{assert_exit, assert_stderr, cli, run_with_stdin, text};
-use crate::harness::{Client, Node};
+use crate::harness::{Client, InProcessNode, Node};
 
 /// A working setup. Its regional resources have a global budget for each tenant.
 fn setup() -> Value {
@@ -234,6 +234,11 @@ async fn a_failed_budget_skips_only_the_definitions_that_depend_on_it() {
             &["placement global", "skipped, because its budget org:*", summary],
         );
     }
+    // A resource that has the budget already does not depend on one tenant's override.
+    let mut file = setup();
+    file["resources"]["tenant:acme"]["placement"] = json!("local");
+    file["resources"]["chat"]["rate"] = json!("8k/1s");
+    assert!(assert_exit(&apply(&node.client, &file).await[1], 1).contains("chat: changed"));
     assert!(failures(&node.client).await.iter().all(Option::is_none));
 }
 
@@ -267,4 +272,21 @@ async fn an_override_inherits_regional_copies_only_if_it_is_new_and_omits_the_se
     }
     let changed = cli(client, "resource set tenant:stored --spend 70/month").await;
     assert_stderr(&changed, 0, &["not have regional_copies"]);
+}
+
+#[tokio::test]
+async fn an_override_inherits_from_a_template_that_its_key_cannot_read() {
+    let node = InProcessNode::with_keys().await;
+    let client = &node.client;
+    let limits = json!({"cap": {"kind": "rate", "quota": 9, "period": "day"}});
+    client.define("t", json!({"match": "t:*", "limits": limits, "placement": "global", "regional_copies": true})).await;
+    let scopes =
+        ["read", "resources"].map(|action| json!({"action": action, "resources": ["t:a"]}));
+    let key = client.post("/v1/keys", json!({"name": "a", "scopes": scopes})).await;
+    for cap in ["50/day", "60/day"] {
+        let file = json!({"resources": {"t:a": {"calendar": cap}}}).to_string();
+        let args = ["resource", "apply", "--api-key", key.str("key"), "-"];
+        assert_exit(&run_with_stdin(client, &args, &file).await, 0);
+        assert_eq!(client.get("/v1/resources/t:a").await.body["regional_copies"], true);
+    }
 }

@@ -36,7 +36,7 @@ const LOOKUPS_PER_PAGE: usize = 200;
 /// `window = "1m"`. The flags of `create` work as keys, as in `preset = "openai"`. The `--json`
 /// output of `get` and `list` is accepted too. Budgets are written before the definitions that name
 /// them. If one definition fails, or its region is unreachable, the others are still applied, except
-/// those that need it as a budget or for their placement.
+/// those that would gain it as a budget, or take their placement from it.
 #[derive(Debug, Args)]
 pub struct Apply {
     /// Files, directories of .toml, .json and .yaml files, or - for standard input
@@ -149,13 +149,20 @@ impl Applier {
 
     /// Skips a definition whose budget has failed. It also skips a new one that was to take its
     /// placement from a failed template, because a placement cannot be corrected.
-    fn skipped(&self, key: &str, config: &ResourceConfig, is_new: bool) -> Option<Outcome> {
-        if let Some(budget) = self.unapplied.budget_of(config) {
+    fn skipped(
+        &self,
+        key: &str,
+        config: &ResourceConfig,
+        current: Option<&ResourceDetail>,
+    ) -> Option<Outcome> {
+        if let Some(budget) = self.unapplied.budget_of(config, current) {
             return Some(Outcome::Skipped(format!("its budget {budget}")));
         }
         let pattern = self.unapplied.above(key)?;
-        (is_new && config.placement.is_none() && self.impact.template_above(key).is_none())
-            .then(|| Outcome::Skipped(format!("its template {pattern}")))
+        (current.is_none()
+            && config.placement.is_none()
+            && self.impact.template_above(key).is_none())
+        .then(|| Outcome::Skipped(format!("its template {pattern}")))
     }
 
     /// Applies one definition, unless its region is known to be lost.
@@ -209,28 +216,30 @@ impl Applier {
     ) -> Result<Outcome, ClientError> {
         // A name such as `..` would address another route.
         ResourceName::new(name).map_err(bad_name)?;
-        let complete = |current: Option<&ResourceDetail>| {
-            wait::extended(&self.impact.inherit(name, wanted, current), current)
+        let complete = async |current: Option<&ResourceDetail>| {
+            wait::extended(&self.impact.inherit(name, wanted, current).await, current)
         };
-        let created = |placement: &str| {
+        let created = |config: &ResourceConfig, placement: &str| {
             wait::advise(name, wanted);
-            Outcome::Created(self.regions.created(&complete(None), placement))
+            Outcome::Created(self.regions.created(config, placement))
         };
-        if is_probably_new && self.skipped(name, wanted, true).is_none() {
-            let body = without_newer_defaults(&complete(None));
+        if is_probably_new && self.skipped(name, wanted, None).is_none() {
+            let config = complete(None).await;
+            let body = without_newer_defaults(&config);
             match self.client.create_resource::<Named>(name, &body).await {
                 Err(error) if error.code() == Some(ErrorCode::VersionConflict) => {}
                 result => {
                     let Named { placement, warnings, .. } = result?;
                     let new = Defined::new(name, name, &placement, &body);
                     self.impact.replaced(None, new, Some(&warnings));
-                    return Ok(created(&placement));
+                    return Ok(created(&config, &placement));
                 }
             }
         }
 
         let current: Option<ResourceDetail> = self.client.resource_as(name).await?;
-        let body = without_newer_defaults(&complete(current.as_ref()));
+        let config = complete(current.as_ref()).await;
+        let body = without_newer_defaults(&config);
         let mut changes = current.as_ref().map(|current| {
             self.regions.warn_if_elsewhere(name, wanted, &current.placement);
             diff::planned(current, &body)
@@ -238,7 +247,7 @@ impl Applier {
         if changes.as_ref().is_some_and(Vec::is_empty) {
             return Ok(Outcome::Unchanged);
         }
-        if let Some(skipped) = self.skipped(name, wanted, current.is_none()) {
+        if let Some(skipped) = self.skipped(name, wanted, current.as_ref()) {
             return Ok(skipped);
         }
         let (placement, warnings) = match &self.checker {
@@ -257,7 +266,7 @@ impl Applier {
         if let Some(changes) = changes.as_mut().filter(|_| is_inherited) {
             changes.push("regional_copies: true".to_owned());
         }
-        Ok(changes.map_or_else(|| created(&placement), Outcome::Changed))
+        Ok(changes.map_or_else(|| created(&config, &placement), Outcome::Changed))
     }
 
     async fn template(&self, name: &str, wanted: &TemplateConfig) -> Result<Outcome, ClientError> {
@@ -281,7 +290,7 @@ impl Applier {
         if changes.as_ref().is_some_and(Vec::is_empty) {
             return Ok(Outcome::Unchanged);
         }
-        if let Some(skipped) = self.skipped(&pattern, &config, current.is_none()) {
+        if let Some(skipped) = self.skipped(&pattern, &config, old) {
             return Ok(skipped);
         }
         let (placement, warnings) = match &self.checker {

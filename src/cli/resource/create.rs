@@ -51,7 +51,7 @@ impl Create {
         let regions = Regions::fetch(&client, [&config]).await.map_err(failed)?;
         let impact = Impact::with_templates(&client).await;
         let create = async |config: &ResourceConfig| {
-            let body = wait::extended(&impact.inherit(name, config, None), None);
+            let body = wait::extended(&impact.inherit(name, config, None).await, None);
             let created: ResourceDetail = client.create_resource(name, &body).await?;
             wait::advise(name, config);
             let fields = regions.created(&body, &created.placement);

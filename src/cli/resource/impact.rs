@@ -10,13 +10,16 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ratequeue_api::client::{Client, ClientError};
-use ratequeue_api::{ResourceConfig, ResourceDetail};
+use ratequeue_api::key::{KeyAction, KeyScope};
+use ratequeue_api::{ErrorCode, ResourceConfig, ResourceDetail};
 use ratequeue_limiter::{BudgetEntry, ResourceSpec, SPEND};
+use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 use super::inventory::{self, Defined, Definitions, Unchecked};
 use super::narrowed;
 use crate::cli::output::warn;
+use crate::config::GLOBAL;
 use crate::http::validate;
 use crate::service::copies::unaware_region;
 
@@ -31,6 +34,8 @@ pub struct Impact {
     client: Client,
     /// The templates, with the changes so far. `None` if they have not been read.
     templates: Mutex<Option<Definitions>>,
+    /// True if the API key may read every name.
+    reads_all: OnceCell<bool>,
     changes: Mutex<Changes>,
 }
 
@@ -52,7 +57,12 @@ struct Changes {
 impl Impact {
     /// Starts without the templates, which only creating and deleting need.
     pub fn new(client: &Client) -> Self {
-        Self { client: client.clone(), templates: Mutex::default(), changes: Mutex::default() }
+        Self {
+            client: client.clone(),
+            templates: Mutex::default(),
+            reads_all: OnceCell::new(),
+            changes: Mutex::default(),
+        }
     }
 
     /// Starts with the templates, if the server has any and the key may list them.
@@ -70,25 +80,43 @@ impl Impact {
 
     /// Gives an override that omits `regional_copies` the setting of its template, if its limits allow
     /// that. An override that is stored without the setting does not gain it.
-    pub fn inherit(
+    pub async fn inherit(
         &self,
         name: &str,
         config: &ResourceConfig,
         current: Option<&ResourceDetail>,
     ) -> ResourceConfig {
-        let has_copies = current.is_some_and(|it| it.regional_copies);
-        let is_stored = current.is_some_and(|it| it.template.is_none());
-        let inherits = match self.template_above(name) {
-            Some(template) => template.spec.regional_copies && (has_copies || !is_stored),
-            // The key may be unable to read the template.
-            None => has_copies && (!is_stored || self.templates.lock().is_none()),
-        };
-        let mut config = config.clone();
-        if inherits && config.regional_copies.is_none() {
-            config.regional_copies = Some(true);
-            config.regional_copies = validate::spec(&config).map(|_| true);
+        let mut copied = config.clone();
+        copied.regional_copies = Some(true);
+        let is_stored_without =
+            current.is_some_and(|it| it.template.is_none() && !it.regional_copies);
+        if config.regional_copies.is_some()
+            || is_stored_without
+            || validate::spec(&copied).is_none()
+        {
+            return config.clone();
         }
-        config
+        let inherits = match (self.template_above(name), current) {
+            (Some(template), _) => template.spec.regional_copies,
+            (None, _) if self.sees_all_templates().await => false,
+            (None, Some(current)) => current.regional_copies,
+            // The usage of a name has the setting of its template.
+            (None, None) => self.client.usage(name, None).await.is_ok_and(|it| it.regional_copies),
+        };
+        if inherits { copied } else { config.clone() }
+    }
+
+    /// Returns false if the list has failed, or may have been filtered for the API key.
+    async fn sees_all_templates(&self) -> bool {
+        let is_full =
+            |it: &KeyScope| it.action == KeyAction::Read && it.resources.iter().any(|it| it == "*");
+        let reads_all = async || match self.client.own_key().await {
+            Ok(key) => key.scopes.iter().any(is_full),
+            // The node requires no key.
+            Err(error) => error.code() == Some(ErrorCode::NotFound),
+        };
+        let is_listed = self.templates.lock().is_some();
+        is_listed && *self.reads_all.get_or_init(reads_all).await
     }
 
     /// Records a node's response to a write. `key` is a resource's name or a template's `match`.
@@ -190,7 +218,15 @@ impl Changes {
         client: &Client,
         wanted: &BTreeSet<String>,
     ) -> Result<(), Unchecked> {
-        let mut all = Definitions::fetch(client).await?;
+        let (mut all, unreachable) = Definitions::fetch_reachable(client).await?;
+        // Another region's resources can use only a budget with copies.
+        let had_copies = self.suspect.iter().any(|(_, before)| before.regional_copies);
+        let matters = |region: &String| {
+            had_copies || region == GLOBAL || self.written.iter().any(|it| it.placement == *region)
+        };
+        if let Some(region) = unreachable.into_iter().find(matters) {
+            return Err(Unchecked::Unreachable(region));
+        }
         all.extend(self.written);
         self.returned.iter().for_each(|key| all.remove(key));
 

@@ -73,6 +73,12 @@ impl Extend<Defined> for Definitions {
 impl Definitions {
     /// Reads the definitions that the client's key may list.
     pub async fn fetch(client: &Client) -> Result<Self, Unchecked> {
+        let (all, mut unreachable) = Self::fetch_reachable(client).await?;
+        unreachable.pop_first().map_or(Ok(all), |region| Err(Unchecked::Unreachable(region)))
+    }
+
+    /// Like [`Definitions::fetch`], but returns the unreachable regions instead of failing.
+    pub async fn fetch_reachable(client: &Client) -> Result<(Self, BTreeSet<String>), Unchecked> {
         let (templates, mut unreachable) = templates(client).await?;
         let (mut all, mut cursor) = (Self::of_templates(&templates), None);
         for _ in 0..PAGES_MAX {
@@ -81,12 +87,9 @@ impl Definitions {
                 .await?;
             all.extend(page.items.iter().filter_map(|it| Defined::existing(&it.name, it)));
             unreachable.extend(page.unreachable);
-            if let Some(region) = unreachable.pop_first() {
-                return Err(Unchecked::Unreachable(region));
-            }
             cursor = page.next_cursor;
             if cursor.is_none() {
-                return Ok(all);
+                return Ok((all, unreachable));
             }
         }
         Err(Unchecked::TooMany)

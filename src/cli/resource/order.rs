@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratequeue_api::{ResourceConfig, TemplateConfig};
+use ratequeue_api::{ResourceConfig, ResourceDetail, TemplateConfig};
 
 use super::check::prefix;
 use super::inventory::enclosing;
@@ -86,9 +86,19 @@ pub fn rounds(
 pub struct Unapplied(pub BTreeSet<String>);
 
 impl Unapplied {
-    /// Returns one that an enforced budget of the definition can lead to.
-    pub fn budget_of(&self, config: &ResourceConfig) -> Option<&String> {
-        config.budgets.iter().find_map(|entry| match entry.split_once('{') {
+    /// Returns one that a change needs as an enforced budget. A budget that is in use still works as
+    /// it is, unless the change drops the prices, so one tenant's typo does not block the models.
+    pub fn budget_of(
+        &self,
+        config: &ResourceConfig,
+        current: Option<&ResourceDetail>,
+    ) -> Option<&String> {
+        let current = current.filter(|it| it.prices.is_empty() || !config.prices.is_empty());
+        let mut needed = config
+            .budgets
+            .iter()
+            .filter(|entry| current.is_none_or(|it| !it.budgets.contains(entry)));
+        needed.find_map(|entry| match entry.split_once('{') {
             Some((prefix, _)) => self.above(prefix).or_else(|| {
                 let next = self.0.range(prefix.to_owned()..).find(|key| *key != prefix);
                 next.filter(|key| key.starts_with(prefix))
