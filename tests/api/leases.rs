@@ -252,7 +252,8 @@ async fn extend_sets_a_new_deadline() {
         (json!({}), 20000),
     ] {
         let extended = client.extend(&lease.id(), body.clone()).await;
-        extended.is(200).has_fields(&[&GRANTED[..], &VIEW].concat());
+        let of_cap: &[&str] = if expires_in_ms == 40000 { &["warnings"] } else { &[] };
+        extended.is(200).has_fields(&[&GRANTED[..], &VIEW, of_cap].concat());
         assert!(just_under(extended.u64("expires_in_ms"), expires_in_ms), "{body}: {extended:?}");
         assert_eq!(extended.body["fencing_token"], lease.body["fencing_token"]);
         assert!(extended.log_index() > lease.log_index());

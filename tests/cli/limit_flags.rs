@@ -49,6 +49,7 @@ async fn a_change_that_misses_its_limit_gets_advice() {
         ("quota=7", 2, "rate.quota"),
         ("placement=global", 1, "new name"),
         ("--concurrency 3", 0, "set slots.quota"),
+        ("--rate 2/1m", 0, "queue.max_wait=65s"),
         ("prices.input=3", 0, "--price"),
     ] {
         assert_stderr(

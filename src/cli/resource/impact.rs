@@ -224,9 +224,7 @@ impl Changes {
         let matters = |region: &String| {
             had_copies || region == GLOBAL || self.written.iter().any(|it| it.placement == *region)
         };
-        if let Some(region) = unreachable.into_iter().find(matters) {
-            return Err(Unchecked::Unreachable(region));
-        }
+        let unchecked = unreachable.into_iter().find(matters);
         all.extend(self.written);
         self.returned.iter().for_each(|key| all.remove(key));
 
@@ -238,7 +236,7 @@ impl Changes {
         };
         let unusable = all.unusable(client, |key| wanted.contains(key), is_reported).await?;
         unusable.iter().for_each(|text| warn(text));
-        Ok(())
+        unchecked.map_or(Ok(()), |region| Err(Unchecked::Unreachable(region)))
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::definition::{parse_calendar, parse_load_rate, parse_rate, preset_names, quota};
 use super::presets::{self, Older};
-use super::view;
+use super::{view, wait};
 use crate::cli::output::warn;
 use crate::exit::{Exit, Failed};
 
@@ -103,6 +103,15 @@ impl LimitFlags {
                 fields.extend(own);
             }
             *change = serde_json::from_value(fields).map_err(usage_error)?;
+        }
+        let new_windows = self.limits().filter_map(|(name, limit)| {
+            let old = resource.limits.get(name);
+            let is_bucket = old.is_some_and(|it| it.burst.is_some())
+                || (name == "rate" && self.burst.is_some());
+            limit.window_ms.filter(|ms| !is_bucket && old.and_then(|it| it.window_ms) != Some(*ms))
+        });
+        if let Some(window_ms) = new_windows.max().filter(|_| update.queue.is_none()) {
+            wait::advise_change(resource, window_ms);
         }
         let zone = resource.limits.values().find_map(|limit| limit.time_zone.clone());
         for (name, limit) in self.limits().filter(|(name, _)| !resource.limits.contains_key(*name))

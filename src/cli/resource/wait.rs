@@ -45,3 +45,17 @@ pub fn advise(name: &str, config: &ResourceConfig) {
         ));
     }
 }
+
+/// Prints the wait that a new window of an existing resource needs, if its own is too short.
+pub fn advise_change(resource: &ResourceDetail, window_ms: u64) {
+    let (needed_ms, own_ms) =
+        (needed_ms(window_ms).min(DURATION_MS_MAX), resource.queue.max_wait_ms);
+    if (1..needed_ms).contains(&own_ms) && !resource.fail_fast {
+        warn(&format!(
+            "a request above the quota of {} times out before the next window. To let it wait, set \
+             queue.max_wait={}s",
+            resource.name,
+            needed_ms.div_ceil(1000)
+        ));
+    }
+}

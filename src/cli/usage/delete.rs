@@ -109,6 +109,7 @@ async fn in_each(
                 let text = "this server cannot delete usage: it needs version 0.5";
                 return Err(Failed::new(Exit::Refused, text));
             }
+            Err(error @ ClientError::Configuration(_)) => return Err(failed(error)),
             Err(ClientError::Problem(problem)) if problem.status < 500 => {
                 return Err(failed(ClientError::Problem(problem)));
             }
