@@ -45,5 +45,8 @@ fn a_removal_keeps_its_bytes() {
     assert_eq!(command.level(), LEVEL_REMOVALS);
     group.apply_one(command.clone()).unwrap();
     let meta = group.state.to_records().next().unwrap();
-    assert_eq!([hex(&command), hex(&meta)], ["", ""]);
+    assert_eq!(
+        [hex(&command), hex(&meta)],
+        ["1c02617050", "0000ffffffffffffffffff0109010261705000000000000000"]
+    );
 }
