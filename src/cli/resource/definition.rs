@@ -16,7 +16,6 @@ use ratequeue_limiter::caps::LOAD_MAX;
 use serde_json::{Map, Value};
 
 use super::presets::{self, PRESETS};
-use super::settings::insert;
 use super::spend::{
     NEEDS_BUDGET, parse_budget, parse_price, parse_spend, unit_price, unused_price,
 };
@@ -228,6 +227,17 @@ fn parse_lane(text: &str) -> Result<(String, LaneConfig), InvalidLane> {
             .ok_or_else(|| InvalidLane::Twice(key.to_owned()))?;
     }
     Ok((name_of(name.trim()), relaxed::convert(&Value::Object(fields), Rules::BODY)?))
+}
+
+/// Adds a value to a merge patch. Returns `None` if the path, or a part of it, is already set.
+pub(super) fn insert(patch: &mut Map<String, Value>, path: &[String], value: &Value) -> Option<()> {
+    match path.split_first()? {
+        (key, []) => patch.insert(key.clone(), value.clone()).is_none().then_some(()),
+        (key, rest) => {
+            let inner = patch.entry(key).or_insert_with(|| Map::new().into());
+            insert(inner.as_object_mut()?, rest, value)
+        }
+    }
 }
 
 fn add_all<T: Clone>(

@@ -10,7 +10,7 @@ use ratequeue_input::number;
 use ratequeue_limiter::SPEND;
 use serde_json::{Map, Value, json};
 
-use super::definition::GrantMode;
+use super::definition::{GrantMode, insert};
 use super::limit_flags::LimitFlags;
 use super::spend::{self, parse_budget, parse_price, parse_spend};
 use super::{presets, view};
@@ -166,17 +166,6 @@ fn lane_path(key: &str) -> Vec<String> {
     let (lane, field) = parts.split_at(parts.len() - field_parts);
     let field = field.iter().map(|part| (*part).to_owned());
     ["lanes".to_owned(), name_of(&lane.join("."))].into_iter().chain(field).collect()
-}
-
-/// Adds a value to a merge patch. Returns `None` if the path, or a part of it, is already set.
-pub(super) fn insert(patch: &mut Map<String, Value>, path: &[String], value: &Value) -> Option<()> {
-    match path.split_first()? {
-        (key, []) => patch.insert(key.clone(), value.clone()).is_none().then_some(()),
-        (key, rest) => {
-            let inner = patch.entry(key).or_insert_with(|| Map::new().into());
-            insert(inner.as_object_mut()?, rest, value)
-        }
-    }
 }
 
 impl Settings {
