@@ -68,6 +68,15 @@ class AgedNode:
     def skip(self, duration: timedelta) -> None:
         self._offset_s.value += max(0, int(duration.total_seconds()))
 
+    def live(self, seconds: int) -> None:
+        """Like `skip`, in steps that the time series record. They treat a longer jump as a gap."""
+        for _ in range(seconds // 2):
+            self.skip(timedelta(seconds=2))
+            due_ms, deadline = int(self.now().timestamp() * 1000) - 1_300, time.monotonic() + TIMEOUT_S
+            while self.api.ok("GET", f"/v1/stats?range=1m&resource=none&after_ms={due_ms}")["end_ms"] < due_ms:
+                assert time.monotonic() < deadline, "the node takes no samples"
+                time.sleep(0.002)
+
     def metrics(self) -> dict[str, float]:
         # The node reuses a scrape for a second.
         self.skip(timedelta(seconds=1))

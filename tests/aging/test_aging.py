@@ -2,7 +2,6 @@
 
 import contextlib
 import signal
-import time
 from collections import defaultdict
 from datetime import timedelta
 from statistics import mean
@@ -56,11 +55,11 @@ def test_short_checkpoint_files_follow_the_state(node):
 def test_long_idle_tenants_take_no_more_memory_after_twelve_hours(node):
     use_once(node.api, TENANTS)
     memory = []
-    for _ in range(12 * 60):
-        node.skip(timedelta(minutes=1))
-        node.api.ok("GET", "/v1/stats?range=1m&resource=chat")
-        time.sleep(0.1)
+    for seconds in (60, 12 * 3600 - 60):
+        node.live(seconds)
         memory.append(node.memory_bytes() / MIB)
+    series = node.api.ok("GET", "/v1/stats?range=24h&resource=chat")["resources"]["chat"]
+    assert sum(filter(None, series["recorded_s"])) > 11 * 3600
     print(f"{memory[0]:.1f} MiB after a minute, {memory[-1]:.1f} MiB after twelve hours")
     assert node.api.ok("GET", "/v1/templates/tenants")["instances"] == TENANTS
     assert memory[-1] <= memory[0] + 20
@@ -72,7 +71,9 @@ def test_long_nothing_grows_in_900_days(node):
     series = [set() for _ in range(4)]
     for turn in range(TURNS):
         today, quarter = node.now(), turn * 4 // TURNS
+        node.live(4)
         population.turn(node.api, today.date())
+        node.live(2)
         # A restart would hide a leak, so the half that is compared has none.
         if quarter < 2 and turn % 60 == 30:
             node.restart(signal.SIGKILL if turn % 120 == 30 else signal.SIGTERM)
@@ -81,6 +82,7 @@ def test_long_nothing_grows_in_900_days(node):
 
         samples = quarters[quarter]
         sizes = {"records": records, "state": files, "disk": disk_bytes(node.data), "memory": node.memory_bytes()}
+        sizes["history"] = disk_bytes(node.data / "history")
         for name, size in sizes.items():
             samples[f"{name} (MiB)"].append(size / MIB)
         samples["state, of its limit"].append(files / (8 * records + 32 * MIB))
