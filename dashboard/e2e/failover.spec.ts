@@ -43,7 +43,7 @@ test("a leader dies, and the page goes on by itself; its own node dies and comes
     await until(() => worker.acquire("render"));
     await expect(depth).toHaveText(/^[3-9]$/);
     await live(page);
-    await expect(page.getByRole("button", { name: "eu" })).not.toContainText(`led by node ${leader}`);
+    await expect(page.getByRole("button", { name: /^eu / })).not.toContainText(`led by node ${leader}`);
 
     await page.getByRole("link", { name: "Cluster" }).click();
     await expect(page.locator(`[data-node="${leader}"]`)).toContainText("Unreachable");
