@@ -115,6 +115,8 @@ async fn busy_nodes_export_exactly_the_documented_metrics() {
 
     client.define("far", json!({"placement": "us", "limits": concurrency(1)})).await;
     client.granted("far", json!({})).await;
+    let key = json!({"name": "k", "scopes": [{"action": "cluster"}], "expires_in_ms": 3_600_000});
+    client.post("/v1/keys", key).await.is(201);
 
     let documented = documented();
     assert!(documented.len() > 40, "{documented:?}");
