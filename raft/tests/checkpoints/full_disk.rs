@@ -64,7 +64,9 @@ async fn a_full_disk_triggers_checkpoints_until_the_log_is_purged() {
         (group.status().log_bytes <= FILE_BYTES).then_some(())
     })
     .await;
-    assert_eq!(group.status().purged, group.status().applied);
+    // openraft reports the purge only after the files are gone.
+    let purged = eventually("the purge is reported", || group.status().purged).await;
+    assert_eq!(Some(purged), group.status().applied);
 
     let digest = group.digest().await.1;
     drop(group);

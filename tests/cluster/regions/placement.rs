@@ -247,7 +247,7 @@ async fn a_name_has_one_placement_and_conflicts_report_it() {
         let rejected = cluster.at(node).put("/v1/resources/r", body).await;
         rejected.problem(409, "placement-conflict").assert_detail(&[
             "lives in us-east-1",
-            "Delete it",
+            "Create one with a new name",
             placement,
         ]);
         let rejected =
