@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 seconds=${1:-10}
 shift || true
 targets=("$@")
-[ ${#targets[@]} -gt 0 ] || mapfile -t targets < <(basename -s .rs -a fuzz/targets/*.rs)
+[ ${#targets[@]} -gt 0 ] || mapfile -t targets < <(basename -s .rs -a tests/fuzz/targets/*.rs)
 
 # Only our own crates are watched, so that all others are as the tests have built them: that is why the whole workspace is named.
 RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/fuzz/rustc.sh "${CARGO:-cargo}" build --locked --workspace --features ratequeue-fuzz/libfuzzer \
@@ -19,7 +19,7 @@ for target in "${targets[@]}"; do
   folder=target/fuzz/$target
   mkdir -p "$folder"
   printf '%s: ' "$target"
-  "${CARGO_TARGET_DIR:-target}/debug/$target" "$folder" "fuzz/seeds/$target" -max_total_time="$seconds" -max_len=4096 -timeout=5 -rss_limit_mb=1024 \
+  "${CARGO_TARGET_DIR:-target}/debug/$target" "$folder" "tests/fuzz/seeds/$target" -max_total_time="$seconds" -max_len=4096 -timeout=5 -rss_limit_mb=1024 \
     -artifact_prefix="$folder-panic-" -print_final_stats=1 2>"$folder.log" || { tail -n 40 "$folder.log"; exit 1; }
   grep -oE 'number_of_executed_units: [0-9]+' "$folder.log"
 done

@@ -1,4 +1,4 @@
-//! Decoders of what comes from outside, for `fuzz/`.
+//! Decoders of what comes from outside, for `tests/fuzz/`.
 
 pub use crate::http::fuzz::{bodies, texts};
 

@@ -3,7 +3,7 @@
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 
-/** The offset of the caller's node id in the first message of a peer connection. See link/src/hello.rs. */
+/** The offset of the caller's node id in the first message of a peer connection. See crates/link/src/hello.rs. */
 const CALLER_OFFSET = 17;
 
 const pairOf = (a: number, b: number): string => [a, b].sort().join();

@@ -95,7 +95,7 @@ def main():
     sys.setrecursionlimit(10_000)
 
     failed = False
-    crates = [manifest.parent / "src" for manifest in sorted(pathlib.Path().glob("*/Cargo.toml"))]
+    crates = [manifest.parent / "src" for manifest in sorted([*pathlib.Path().glob("*/Cargo.toml"), *pathlib.Path().glob("crates/*/Cargo.toml")])]
     for root in options.folders or [*filter(pathlib.Path.is_dir, crates), pathlib.Path("src")]:
         graph = imports_of(root)
         largest = max(circles(graph), key=len)

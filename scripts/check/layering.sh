@@ -11,20 +11,20 @@ allowed() {
     case " $* " in *" $crate "*) ;; *) echo "layering: $folder/ may not depend on ratequeue-$crate"; fail=1 ;; esac
   done < <(sed -n '/^\[dev-dependencies\]/q; s/^ratequeue-\([a-z]*\).*/\1/p' "$folder/Cargo.toml")
 }
-allowed codec
-allowed input
+allowed crates/codec
+allowed crates/input
 allowed limiter
 allowed storage codec
 allowed api input limiter
-allowed tls input
-allowed link tls
+allowed crates/tls input
+allowed crates/link tls
 allowed proxy api input
 allowed raft codec limiter link storage
 
 # only_in CRATE FOLDER: a third-party crate that one folder alone may name.
 only_in() {
   local hits
-  hits=$(for file in ./*/Cargo.toml; do
+  hits=$(for file in ./*/Cargo.toml ./crates/*/Cargo.toml ./tests/fuzz/Cargo.toml; do
     sed "/^\[dev-dependencies\]/,\$d" "$file" | grep -qE "^$1( |\.|=)" && echo "$file"
   done | grep -v "^./$2/" || true)
   hits+=$(sed -n '/^\[dependencies\]/,/^\[profile/p' Cargo.toml | grep -E "^$1( |\.|=)" || true)
@@ -32,9 +32,9 @@ only_in() {
 }
 only_in openraft raft
 only_in sled storage
-only_in bincode codec
+only_in bincode crates/codec
 only_in raft-log storage
-only_in rcgen tls
-only_in tokio-rustls tls
+only_in rcgen crates/tls
+only_in tokio-rustls crates/tls
 
 exit $fail

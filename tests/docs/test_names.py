@@ -13,7 +13,7 @@ def repository():
 @pytest.mark.parametrize(
     ("real", "mistaken"),
     [
-        ("codec/src/envelope.rs", "storage/src/envelope.rs"),
+        ("crates/codec/src/envelope.rs", "storage/src/envelope.rs"),
         ("envelope.rs", f"{ABSENT}.rs"),
         ("ratequeue cluster status --json", f"ratequeue cluster {ABSENT}"),
         ("ratequeue acquire x --wait 5s -- curl --fail", "ratequeue cluster status --wait 5s"),

@@ -46,7 +46,7 @@ async fn forwards_messages_unchanged_and_charges_the_usage() {
 async fn reads_usage_from_a_compressed_response_or_keeps_the_estimate() {
     let setup = Setup::start(&[]).await;
     // After its first blank line, this fuzzing seed has a real Brotli body with 15 tokens of usage.
-    let seed = include_bytes!("../../fuzz/seeds/proxy_parsers/brotli");
+    let seed = include_bytes!("../fuzz/seeds/proxy_parsers/brotli");
     let body = &seed[seed.windows(2).position(|pair| pair == b"\n\n").unwrap() + 2..];
     let response = setup.exchange(200, "content-encoding: br\r\n", body).await;
     assert_eq!(response.bytes().await.unwrap(), body);

@@ -355,7 +355,7 @@ fn usage_is_found_after_a_member_of_any_size() {
 
 #[test]
 fn the_fuzz_seeds_and_their_prefixes_pass() {
-    let seeds = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz/seeds/proxy_parsers");
+    let seeds = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fuzz/seeds/proxy_parsers");
     for entry in std::fs::read_dir(seeds).unwrap() {
         let seed = std::fs::read(entry.unwrap().path()).unwrap();
         (0..=seed.len()).for_each(|length| crate::fuzz(&seed[..length]));

@@ -102,7 +102,7 @@ mod tests {
         };
         let bytes = encode(schema::CHECKPOINT, &header).unwrap();
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        // The same as in `codec/tests/golden`.
+        // The same as in `crates/codec/tests/golden`.
         assert_eq!(hex, "52510101180000000064b808010302fbe80303010203fb6712fdfecaad0befbeadde0700");
         assert_eq!(decode::<Header>(schema::CHECKPOINT, &bytes).unwrap(), header);
     }
