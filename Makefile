@@ -1,4 +1,4 @@
-# `make help` lists the targets. They do the same locally and in CI.
+# `make help` lists the common targets, and `make help-all` all of them. They do the same locally and in CI.
 
 MAKEFLAGS += --no-print-directory
 
@@ -15,7 +15,12 @@ PYTEST_BILLING = RATEQUEUE_BIN=$${RATEQUEUE_BIN:-target/debug/ratequeue} sdk/pyt
 
 ##@ Build and run
 
-help: ## List the targets
+COMMON = run demo cluster release-build lint test check fix dashboard bench dist help-all
+
+help: ## List the common targets
+	@for target in $(COMMON); do sed -nE "s/^($$target):.*## /  \1\t/p" $(MAKEFILE_LIST); done | expand -t 18
+
+help-all: ## List all targets, including the stages of CI, the nightly suites and the benchmarks
 	@sed -nE -e 's/^([a-z-]+):.*## /  \1\t/p' -e 's/^##@ /\n/p' $(MAKEFILE_LIST) | expand -t 25
 
 setup: ## Check the prerequisites of a build
@@ -274,7 +279,7 @@ test-availability: debug-build release-build ## Simulate SEEDS=100 lasting fault
 	  scripts/availability/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),100) --binary target/release/ratequeue --baseline "$$baseline" || status=1; \
 	  scripts/availability/sweep.py --real --seed 8 2 3 14 5 --baseline "$$baseline" && exit $$status
 
-aging: release-build ## Take a node through 900 days of its own clock, and check that nothing keeps growing
+aging: release-build ## Take a node through 900 simulated days, and check that nothing keeps growing
 	scripts/venv.sh
 	RATEQUEUE_BIN=target/release/ratequeue $(PYTEST) -rP tests/aging -k long
 

@@ -85,7 +85,12 @@ def test_the_tests_reuse_every_library_of_the_server():
     assert server - libraries("test", "--workspace", "--no-run", "--test", "compat") == set()
 
 
-def test_help_lists_every_target_that_a_person_runs():
+def listed_by(target):
+    return set(re.findall(r"^  ([a-z-]+) +\S", run("make", target).stdout, re.M))
+
+
+def test_help_lists_a_dozen_targets_and_leads_to_the_rest():
     targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
-    listed = set(re.findall(r"^  ([a-z-]+) +\S", run("make", "help").stdout, re.M))
-    assert targets - listed == {"setup-sdk", "nightly-targets"}
+    assert len(listed_by("help")) == 12
+    assert {"run", "test", "help-all"} < listed_by("help")
+    assert targets - listed_by("help-all") == {"setup-sdk", "nightly-targets"}
