@@ -4,10 +4,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
+use futures::future::join_all;
 use serde_json::json;
 
-use crate::harness::{Start, TestDir, concurrency, eventually};
+use crate::harness::{Client, Start, TestDir, concurrency, eventually};
 
 const MIB: u64 = 1024 * 1024;
 /// The disk reserve of a node with little data: the free space below which it rejects new work.
@@ -195,4 +197,91 @@ async fn waiters_are_granted_below_the_disk_reserve_and_reads_fail_on_a_full_dis
     // until its TTL of 4 s has passed, and then fail.
     let failed_read = async || Some(client.lease(&waiter).await).filter(|read| read.status != 200);
     eventually("a read of the lease fails", failed_read).await.problem(507, "storage-full");
+}
+
+/// Adds files to the directory `fillers` until at most `left` bytes are free. It takes small steps,
+/// because a node checks its disk only five times a second.
+async fn fill_gradually(fillers: &Path, left: u64) {
+    while let excess @ 1.. = free_bytes(fillers).saturating_sub(left) {
+        let file = fillers.join(fs::read_dir(fillers).unwrap().count().to_string());
+        fs::write(file, vec![0_u8; usize::try_from(excess.min(4 * MIB)).unwrap()]).unwrap();
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+}
+
+/// Acquires leases with large metadata until the disk is full, and returns their ids.
+async fn acquire_until_full(client: &Client) -> Vec<String> {
+    let body = json!({"ttl_ms": 900_000, "metadata": {"job": "x".repeat(900)}});
+    let mut held = Vec::new();
+    loop {
+        let response = client.acquire("r", body.clone()).await;
+        if response.status != 200 {
+            response.problem(507, "storage-full");
+            return held;
+        }
+        held.push(response.id());
+    }
+}
+
+/// Asserts that five leases are released and three expire on time, while acquires are rejected.
+/// Takes the leases from the end of each list.
+async fn assert_leases_end(client: &Client, held: &mut Vec<String>, expiring: &mut Vec<String>) {
+    for _ in 0..5 {
+        client.acquire("r", json!({})).await.problem(507, "storage-full");
+        client.release(&held.pop().unwrap()).await.is(200);
+    }
+    let (mut due, mut wait_ms) = (Vec::new(), 0_u64);
+    while due.len() < 3 {
+        let lease = client.lease(&expiring.pop().unwrap()).await;
+        if lease.body["state"] == "held" {
+            wait_ms = wait_ms.max(lease.u64("expires_in_ms"));
+            due.push(lease.id());
+        }
+    }
+    tokio::time::sleep(Duration::from_millis(wait_ms + 1_500)).await;
+    for id in &due {
+        assert_eq!(client.lease(id).await.is(200).str("state"), "expired");
+    }
+    client.acquire("r", json!({})).await.problem(507, "storage-full");
+}
+
+#[tokio::test]
+async fn traffic_fills_the_disk_and_the_node_restarts_while_it_is_full() {
+    let Some(disk) = SmallDisk::mount() else { return };
+    let fillers = disk.path.join("fillers");
+    fs::create_dir(&fillers).unwrap();
+    // Each phase below lasts for longer than this interval.
+    let start = Start::with(&["dev", "--checkpoint-interval", "2s"]);
+    let mut node = start.data(&disk.path.join("data")).run().await;
+    let client = node.client.clone();
+    client.create("r", concurrency(100_000)).await;
+    let mut expiring = Vec::new();
+    for seconds in (1..=300_u64).rev() {
+        expiring.push(client.granted("r", json!({"ttl_ms": seconds * 1_000})).await.id());
+    }
+
+    fill_gradually(&fillers, DISK_RESERVE + 12 * MIB).await;
+    let mut held = join_all((0..16).map(|_| acquire_until_full(&client))).await.concat();
+    assert!(held.len() >= 1_000, "the disk was full after only {} grants", held.len());
+
+    // A checkpoint must leave 24 MiB to the log. Below 8 MiB, the log only ends leases.
+    for left in [32 * MIB, 6 * MIB] {
+        fill_gradually(&fillers, left).await;
+        assert_leases_end(&client, &mut held, &mut expiring).await;
+    }
+    for is_graceful in [true, false] {
+        if is_graceful {
+            node.stop().await;
+        } else {
+            node.kill().await;
+        }
+        fill_gradually(&fillers, 6 * MIB).await;
+        node.start_again().await;
+        assert_leases_end(&client, &mut held, &mut expiring).await;
+    }
+
+    fs::remove_dir_all(&fillers).unwrap();
+    let accepted = async || Some(client.acquire("r", json!({})).await).filter(|r| r.status != 507);
+    eventually("the node accepts acquires again", accepted).await.is(200);
+    node.stop().await;
 }
