@@ -118,7 +118,7 @@ test-system: setup-system ## Run the slow tests and those that need root: cluste
 	$(MAKE) test-rust-timed
 	$(MAKE) test-python-timed
 	$(MAKE) test-rust-slow
-	$(MAKE) --jobs 2 --output-sync test-chaos test-full-disk test-aging test-readme test-sim lint-extra lint-dependencies
+	$(MAKE) --jobs 2 --output-sync test-chaos test-aging test-readme test-sim lint-extra lint-dependencies
 	$(MAKE) --jobs 2 --output-sync test-python-slow test-typescript-slow
 	$(MAKE) test-billing
 	$(MAKE) --jobs 2 --output-sync test-browser test-packages test-empty-cache
@@ -137,8 +137,8 @@ test-rust-slow: ## Run the slow Rust tests: clusters, crashes, the limiter's mod
 test-chaos: ## Run each short chaos scenario once
 	scripts/chaos/run --short --seed 1 --seconds 12 --binary target/debug/ratequeue
 
-test-full-disk: ## Fill the disks of running nodes
-	scripts/full-disk.sh
+test-full-disk: ## Fill the disks of running nodes; part of test-rust-slow
+	$(CARGO) test --workspace --locked --test server bad_input::disk::
 
 test-aging: ## Check that the checkpoint files follow the state, in one short run
 	scripts/venv.sh

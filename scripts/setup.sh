@@ -45,7 +45,7 @@ need_regions() {
   command -v python3 >/dev/null || install python3 python3
 }
 
-# A small disk of its own, scripts/full-disk.sh; and python3, which need_regions has.
+# A small disk of its own, tests/bad_input/disk.rs.
 need_mount() {
   command -v mount >/dev/null || install mount mount
   command -v unshare >/dev/null || install unshare util-linux

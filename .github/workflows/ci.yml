@@ -28,7 +28,7 @@ jobs:
               test-compat test-docs test-readme test-billing test-aging
           - name: system
             targets: >-
-              debug-build test-chaos test-sim test-full-disk test-dashboard test-browser test-packages
+              debug-build test-chaos test-sim test-dashboard test-browser test-packages
               test-empty-cache
     runs-on: ubuntu-24.04
     timeout-minutes: 45
