@@ -2,8 +2,8 @@
 
 import { violations } from "./axe.ts";
 import { perMinute, slots } from "./client.ts";
-import { button, expect, resourceUrl, test } from "./fixtures.ts";
-import { seedModels, spend, spendPerMonth } from "./tenants.ts";
+import { button, expect, live, resourceUrl, test } from "./fixtures.ts";
+import { MODEL_LIMITS, MODEL_SETTINGS, seedModels, spend, spendPerMonth } from "./tenants.ts";
 
 test("a write shows the server's warnings, until another page opens", async ({ page, worker, home }) => {
   await worker.put("llm", slots(1), { budgets: ["missing"] });
@@ -67,20 +67,94 @@ test("a budget's lane settings can be removed, but not added, also in its templa
   await expect(page.getByText("usage is not recorded by metadata")).toBeVisible();
 });
 
-test("two operators who remove the same override do not reset the spend", async ({ page, worker, home }) => {
+// An override from before the first request has version 1, like its template and so like its instance.
+for (const [version, overtaken] of [
+  [2, "DELETE"],
+  [1, "DELETE"],
+  [1, "PATCH"],
+] as const) {
+  test(`the spend is kept if another operator removes an override of version ${version} before the ${overtaken}`, async ({
+    page,
+    worker,
+    home,
+  }) => {
+    const models = await seedModels(worker);
+    for (let n = 1; n <= version; n++) await worker.put("tenant:acme", spendPerMonth(50 * n));
+    await spend(worker, `${models}a`, "acme");
+    await page.goto(resourceUrl(home, "tenant:acme"));
+    await page.route("**/v1/resources/tenant%3Aacme", async (route) => {
+      if (route.request().method() === overtaken)
+        await fetch(`${worker.url}/v1/resources/tenant:acme`, { method: "DELETE" });
+      await route.continue();
+    });
+    const deleted = page.waitForResponse((response) => response.request().method() === "DELETE");
+    await button(page, "Return to the template").click();
+    await button(page, "Remove the override").click();
+    const status = (await deleted).status();
+    expect(await worker.get("/v1/resources/tenant:acme/stats")).toMatchObject({
+      limits: { spend_per_month: { used: 3_500_000 } },
+    });
+    expect(status).toBe(overtaken === "DELETE" ? 412 : 204);
+    await expect(page.getByTestId("blocks")).toContainText("6.50 left, with a cap of 10.00");
+  });
+}
+
+test("an override returns only to the template that the dialog shows", async ({ page, worker, home }) => {
   await spend(worker, `${await seedModels(worker)}a`, "acme");
   await worker.put("tenant:acme", spendPerMonth(50));
   await page.goto(resourceUrl(home, "tenant:acme"));
-  await page.route("**/v1/resources/tenant%3Aacme", async (route) => {
-    if (route.request().method() === "DELETE")
-      await fetch(`${worker.url}/v1/resources/tenant:acme`, { method: "DELETE" });
-    await route.continue();
-  });
-  const deleted = page.waitForResponse((response) => response.request().method() === "DELETE");
   await button(page, "Return to the template").click();
+  await worker.putTemplate("tenants", "tenant:*", spendPerMonth(2));
   await button(page, "Remove the override").click();
-  expect((await deleted).status()).toBe(412);
-  await expect(page.getByTestId("blocks")).toContainText("6.50 left, with a cap of 10.00");
+  await expect(page.getByRole("dialog")).toContainText(/template allows 2.00.*changed in the meantime/);
+  await button(page, "Remove the override").click();
+  await expect(page.getByTestId("blocks")).toContainText("1.50 over, with a cap of 2.00");
+});
+
+test("a tenant without an instance can be found, and get a higher cap", async ({ page, worker, home }) => {
+  const copies = { placement: "global", regional_copies: true };
+  await worker.putTemplate("tenants", "tenant:*", spendPerMonth(1), copies);
+  await worker.put("llm", MODEL_LIMITS, MODEL_SETTINGS);
+  await page.goto(home);
+  await page.getByRole("searchbox").fill("new|1");
+  const link = page.getByRole("link", { name: "tenant:new|1" });
+  await link.waitFor();
+  expect(await violations(page, "aria-required-children")).toEqual([]);
+  await link.click();
+  await button(page, "Change limits").click();
+  await expect(page.getByText("Connecting")).toHaveCount(0);
+  await expect(page.getByRole("dialog").locator("label")).toHaveText(["Quota", "Period", "Time zone"]);
+  await page.getByLabel("Quota").fill("50");
+  await worker.putTemplate("tenants", "tenant:*", spendPerMonth(2), copies);
+  await button(page, "Apply").click();
+  await expect(page.getByRole("dialog")).toContainText(/: 2.00 a month.* → 50.00.*changed in the meantime/);
+  await button(page, "Apply").click();
+  await expect(page.locator(".facts")).toContainText(/regional copies.*overrides tenants/);
+  await live(page);
+  await spend(worker, "llm", "new%7C1");
+  await expect(page.getByTestId("blocks")).toContainText("46.50 left, with a cap of 50.00");
+});
+
+test("a tenant without an instance can be paused", async ({ page, worker, home }) => {
+  const model = `${await seedModels(worker)}a`;
+  await spend(worker, model, "newer");
+  await page.goto(`${home}/#/t/tenants`);
+  await page.getByRole("searchbox").fill("new");
+  await page.getByRole("link", { name: "tenant:new", exact: true }).click();
+  await button(page, "Pause").click();
+  await button(page, "Pause the budget").click();
+  await expect(button(page, "Resume")).toBeVisible();
+  await expect(spend(worker, model, "new")).rejects.toThrow("paused");
+});
+
+test("a missing name is not offered for creation while the templates cannot be read", async ({
+  page,
+  home,
+}) => {
+  await page.route(/\/v1\/templates\?/, (route) => route.abort());
+  await page.goto(resourceUrl(home, "tenant:new"));
+  await expect(page.getByRole("alert")).toContainText("the templates could not be read");
+  await expect(page.getByRole("link", { name: "Create one" })).toHaveCount(0);
 });
 
 test("a possible budget gets no unsafe control while other resources cannot be read", async ({

@@ -37,6 +37,11 @@ export interface History {
   series: Series;
 }
 
+export function historyOf(stats: StatsRange, series: Series): History {
+  const { step_ms: stepMs, end_ms: endMs, since_ms: sinceMs, sampled_ms: sampledMs } = stats;
+  return { stepMs, endMs, sinceMs, sampledMs, series };
+}
+
 /** Returns true if the node's history starts within the range. */
 export function startsLate({ series, stepMs, endMs, sinceMs }: History): boolean {
   return sinceMs > endMs - series.queue_depth.length * stepMs;
@@ -141,14 +146,7 @@ class HistoryReader {
     const stats = await get<StatsRange>(path, this.#stop.signal);
     clock.note(stats.sampled_ms ?? stats.end_ms);
     const series = stats.resources[this.name];
-    if (!series) return null;
-    return {
-      stepMs: stats.step_ms,
-      endMs: stats.end_ms,
-      sinceMs: stats.since_ms,
-      sampledMs: stats.sampled_ms,
-      series,
-    };
+    return series ? historyOf(stats, series) : null;
   }
 }
 

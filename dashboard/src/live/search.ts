@@ -9,20 +9,25 @@ export const FOUND_MAX = 50;
 /** Each prefix costs a request. */
 const PREFIXES_MAX = 32;
 
-/** Lists the instances whose name starts with `text`, with or without the prefix of its template. */
-export async function findInstances(
-  prefixes: Set<string>,
-  text: string,
-  signal: AbortSignal,
-): Promise<Resource[]> {
+/** Returns the starts of the names that a search text can mean: `acme` and `tenant:` give `tenant:acme`. */
+export function searchedStarts(prefixes: Set<string>, text: string): string[] {
   const name = nameOf(text);
   const starts = [...prefixes]
     .flatMap((start) => rangesToList([{ start, isPrefix: true }], name))
     .map(({ start }) => start)
     // A full name is found with any number of templates.
     .sort((a, b) => Number(b === name) - Number(a === name));
+  return [...new Set(starts)];
+}
+
+/** Lists the instances whose name starts with `text`, with or without the prefix of its template. */
+export async function findInstances(
+  prefixes: Set<string>,
+  text: string,
+  signal: AbortSignal,
+): Promise<Resource[]> {
   const found: Resource[] = [];
-  for (const prefix of [...new Set(starts)].slice(0, PREFIXES_MAX)) {
+  for (const prefix of searchedStarts(prefixes, text).slice(0, PREFIXES_MAX)) {
     const limit = FOUND_MAX - found.length;
     if (limit <= 0) break;
     const page = await get<Page<Resource>>(`/v1/resources${query({ prefix, limit })}`, signal);

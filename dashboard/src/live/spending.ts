@@ -5,6 +5,7 @@ import type { DailyUsage, Resource } from "../api/types.ts";
 import type { DayRange } from "../words/days.ts";
 import { plural } from "../words/format.ts";
 import { textOf } from "../words/names.ts";
+import { recordsUsage } from "../words/role.ts";
 import { type Charge, chargesOf, type Selector, selectorsOf } from "../words/spending.ts";
 import type { Definitions } from "./budgets.ts";
 
@@ -13,7 +14,7 @@ const SELECTORS_MAX = 16;
 const PAGES_MAX = 10;
 
 export interface Charges {
-  /** Whole months, and the days that they do not include. */
+  /** Monthly rows where the range covers a whole month, and daily rows for the remaining days. */
   totals: Charge[];
   daily: Charge[];
   selectors: Selector[];
@@ -68,7 +69,7 @@ export async function readCharges(
       "usage is not recorded by metadata",
     ),
     omitted(
-      sources.filter((source) => !source.usage_days && !source.prices),
+      sources.filter((source) => !recordsUsage(source)),
       "set usage_days to record them",
     ),
     definitions.scope ? "Resources that this API key cannot read are not included." : "",

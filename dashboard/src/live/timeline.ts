@@ -52,7 +52,7 @@ export class Timeline {
     return bins(column.slice(-this.#length), this.#size, this.#start, how);
   }
 
-  /** Divides counts by the recorded time, so that a partly recorded bucket is no dip. */
+  /** Divides counts by the recorded time, so that a partly recorded bucket does not look like a dip. */
   rates(counts: Column, perSeconds = 1): Column {
     const seconds = this.points(this.#seconds, "sum");
     const sums = this.points(trailing(counts, Math.ceil(RATE_MS / this.history.stepMs)), "sum");
@@ -69,7 +69,7 @@ export class Timeline {
     return peak;
   }
 
-  /** The spans that lack any seconds. The first bucket is partial by nature. */
+  /** The spans that were not recorded in full, apart from the bucket in which the recording began. */
   get gaps(): Span[] {
     const first = this.#seconds.findIndex(Boolean);
     const gaps: Span[] = [];

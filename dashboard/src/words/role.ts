@@ -29,7 +29,15 @@ export function templateOf(name: string, definitions: Resource[]): Template | un
     .sort((a, b) => b.match.length - a.match.length)[0];
 }
 
-/** Ignores lane settings and fast grants, so that a budget's page can remove them. */
+/** Returns the definition that a template gives to a name. */
+export function instanceOf({ match: _, ...template }: Template, name: string): Resource {
+  return { ...template, name, template: template.name };
+}
+
+/**
+ * Returns true if the definition has only rate limits, and no budgets. Lane settings and fast grants also
+ * disqualify a budget, but are ignored here, so that the budget's page can offer to remove them.
+ */
 export function mayBeBudget(definition: Resource): boolean {
   const hasOnlyRates = Object.values(definition.limits).every((limit) => limit.kind === "rate");
   return hasOnlyRates && budgetRanges(definition, "").length === 0;
@@ -63,8 +71,12 @@ export function keepsBudget(template: Resource, { needsCopies, sources }: Role):
   );
 }
 
-/** Returns the definitions that record no usage, apart from budgets, whose charges others record. */
+export function recordsUsage({ usage_days, prices }: Resource): boolean {
+  return Boolean(usage_days || prices);
+}
+
+/** Returns the definitions that record no usage. It omits budgets, because their resources record it. */
 export function withoutUsage(definitions: Resource[]): Resource[] {
   const isBudget = budgetMatcher(definitions);
-  return definitions.filter((each) => !each.usage_days && !each.prices && !isBudget(startOf(each)));
+  return definitions.filter((each) => !recordsUsage(each) && !isBudget(startOf(each)));
 }

@@ -1,8 +1,11 @@
 // Attributes daily usage to a budget.
 //
-// A budget has a counter, but no rows of its own. Its breakdown comes from the rows of the resources that
-// name it: `tenant:{lane}` charges `tenant:acme` with the lane `acme`, and `team` is charged with every lane.
-// Rows have no metadata, so the charges of `user:{metadata.id}` cannot be broken down.
+// The server records daily usage by resource and lane, and not by budget. So a budget's breakdown is built
+// from the usage of the resources that charge it. For a resource whose `budgets` has:
+//
+// - `team`, all of its usage counts for the budget `team`.
+// - `tenant:{lane}`, the usage of its lane `acme` counts for the budget `tenant:acme`.
+// - `user:{metadata.id}`, no breakdown is possible, because daily usage does not record metadata.
 
 import type { DailyUsage, Limit, LimitStats, Period, Resource, ResourceStats } from "../api/types.ts";
 import { budgetRanges, entryRange } from "./budgets.ts";

@@ -99,7 +99,7 @@ function Figures({ charges, limit, range }: { charges: Charges; limit: Limit; ra
   );
 }
 
-/** Explains a sum that differs from the budget's counter, which alone decides. */
+/** Explains why the sum of the rows differs from the counter that the budget enforces. */
 function Difference({ charges, limit, used }: { charges: Charges; limit: Limit; used: number | undefined }) {
   const measure = measureOf(limit);
   if (!measure || used === undefined) return null;

@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import { failureWords, get, query } from "../../api/client.ts";
 import type { StatsRange } from "../../api/types.ts";
 import { placements } from "../../live/cluster.ts";
-import { chartRange, LONG_RANGES, type Range } from "../../live/history.ts";
+import { chartRange, historyOf, LONG_RANGES, type Range } from "../../live/history.ts";
 import { useLoaded } from "../../live/loaded.ts";
 import { type Peak, Timeline } from "../../live/timeline.ts";
 import { resourceHref } from "../../router.ts";
@@ -28,8 +28,7 @@ async function readPeaks(regions: string[], range: Range, signal: AbortSignal): 
       signal,
     );
     for (const [name, series] of Object.entries(stats.resources)) {
-      const history = { stepMs: stats.step_ms, endMs: stats.end_ms, sinceMs: stats.since_ms, series };
-      const peak = new Timeline(history).peak(series.queue_depth);
+      const peak = new Timeline(historyOf(stats, series)).peak(series.queue_depth);
       if (peak) rows.push({ ...peak, name, region });
     }
   };

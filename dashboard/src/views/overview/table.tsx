@@ -16,6 +16,7 @@ import { useMedia, useWindowRange } from "../../ui/virtual.ts";
 import { briefly, pauseWords } from "../../words/blocks.ts";
 import { compact, count, duration, rate } from "../../words/format.ts";
 import { textOf } from "../../words/names.ts";
+import { IdleLinks } from "../templates/idle-links.tsx";
 
 /** Must match the style sheet. */
 const ROW = 56;
@@ -238,17 +239,18 @@ export function Table({ overview, filter, sort, loading }: Props) {
               <span role="columnheader">Fullest limit</span>
             </div>
           </div>
-          {rows.length === 0 && (
-            <Empty title="No resource matches">
-              <p>Search for something else, or show all regions and states.</p>
-            </Empty>
-          )}
           <div role="rowgroup" ref={body} class="rows" style={{ height: `${rows.length * height}px` }}>
             {shown.map((row, i) => (
               <ResourceRow key={i} row={row} index={first + i} height={height} placed={placed} />
             ))}
           </div>
         </div>
+        {rows.length === 0 && (
+          <Empty title="No resource matches">
+            <p>Search for something else, or show all regions and states.</p>
+            <IdleLinks prefixes={overview.board.prefixes} text={filter.text} />
+          </Empty>
+        )}
         <p class="note table-foot">
           {count(rows.length)} of {count(overview.board.rows.size)} shown. Wait (the highest p99, or the
           oldest waiter), rejections, timeouts and the provider's 429s cover the last minute.

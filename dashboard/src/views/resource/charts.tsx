@@ -54,7 +54,7 @@ function resourceFigures(timeline: Timeline): Figure[] {
     filled("used", "accent", rates(series.load_used, 60)),
   ];
   const throttled = [line("429s", "red", rates(series.throttled))];
-  // A few events stay visible in a long bucket.
+  // The axis shrinks for long buckets, in which a few events are a very low rate.
   const floor = Math.min(2, 20_000 / timeline.history.stepMs);
   return [
     { title: "Queue", lines: queue, format: compact, floor: 4, peak: timeline.peak(series.queue_depth) },

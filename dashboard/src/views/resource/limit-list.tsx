@@ -79,7 +79,7 @@ function NextReset({ at }: { at: number }) {
 
 interface Props {
   resource: Resource;
-  /** Undefined for a template, and null until a resource's usage is read. */
+  /** Undefined for a template or an idle instance, and null until a resource's usage is read. */
   snapshot?: Snapshot | null;
   isBudget: boolean;
 }

@@ -1,15 +1,22 @@
 // The page of a name without a resource. An evicted instance or a deleted resource can still have history.
 
+import { useMemo } from "preact/hooks";
 import { get, query } from "../../api/client.ts";
-import type { StatsRange } from "../../api/types.ts";
+import type { Resource, StatsRange, Template } from "../../api/types.ts";
 import { readDefinitions } from "../../live/budgets.ts";
 import { placements } from "../../live/cluster.ts";
 import { useLoaded } from "../../live/loaded.ts";
+import type { ResourceModel } from "../../live/resource.ts";
+import { useRole } from "../../live/role.ts";
 import { templateHref } from "../../router.ts";
-import { Empty } from "../../ui/parts.tsx";
+import { Empty, Problem } from "../../ui/parts.tsx";
 import { textOf } from "../../words/names.ts";
-import { roleOf, templateOf } from "../../words/role.ts";
+import { instanceOf, templateOf } from "../../words/role.ts";
 import { Charts } from "./charts.tsx";
+import { EditButtons } from "./edit-buttons.tsx";
+import { LimitList } from "./limit-list.tsx";
+import { resourceEdit } from "./patch-dialog.tsx";
+import { PauseButton } from "./pause.tsx";
 
 /** Returns a placement that has history for the name, and rejects if there is none. */
 function findHistory(name: string, signal: AbortSignal): Promise<string> {
@@ -24,25 +31,61 @@ function findHistory(name: string, signal: AbortSignal): Promise<string> {
   return Promise.any(placements().map(probe));
 }
 
-export function Missing({ name }: { name: string }) {
-  const definitions = useLoaded((signal) => readDefinitions(name, signal), [name]);
+function PastCharts({ name, budget }: { name: string; budget?: Resource | undefined }) {
   const region = useLoaded((signal) => findHistory(name, signal), [name]).value;
+  return region ? <Charts name={name} region={region} budget={budget} isGone /> : null;
+}
+
+interface Props {
+  model: ResourceModel;
+  /** Called after a change or a pause, either of which creates the resource. */
+  onCreated: () => void;
+}
+
+function IdleInstance({ model, template, onCreated }: Props & { template: Template }) {
+  const { name } = model;
+  const resource = useMemo(() => instanceOf(template, name), [template, name]);
+  const role = useRole(resource);
+  return (
+    <>
+      <div class="page-head">
+        <h1 class="break">{textOf(name)}</h1>
+        <div class="head-actions">
+          <PauseButton model={model} isBudget={role.isBudget} onDone={onCreated} />
+          <EditButtons edit={resourceEdit(resource, onCreated)} role={role} stats={null} />
+        </div>
+      </div>
+      <div class="hero">
+        <section class="card list">
+          <h2>This instance is idle</h2>
+          <p class="break">
+            The next request creates it from the template{" "}
+            <a href={templateHref(template.name)}>{textOf(template.name)}</a>. You can change its limits or
+            pause it before that.
+          </p>
+        </section>
+        <LimitList resource={resource} isBudget={role.isBudget} />
+      </div>
+      <PastCharts name={name} budget={role.isBudget ? resource : undefined} />
+    </>
+  );
+}
+
+export function Missing(props: Props) {
+  const { name } = props.model;
+  const definitions = useLoaded((signal) => readDefinitions(name, signal), [name]);
   if (definitions.loading) return <p class="note">Loading…</p>;
   const template = templateOf(name, definitions.value?.items ?? []);
-  const budget = template && roleOf(template, [], false).isBudget ? template : undefined;
+  if (template) return <IdleInstance {...props} template={template} />;
   return (
     <>
       <div class="page-head">
         <h1 class="break">{textOf(name)}</h1>
       </div>
-      {template ? (
-        <Empty title="This instance is idle">
-          <p class="break">
-            The next request creates it from the template{" "}
-            <a href={templateHref(template.name)}>{textOf(template.name)}</a>. To give it its own limits
-            before that, use <code>ratequeue resource set</code>.
-          </p>
-        </Empty>
+      {definitions.error ? (
+        <Problem
+          text={`This may be an idle instance, but the templates could not be read. ${definitions.error}`}
+        />
       ) : (
         <Empty title="Resource not found">
           <p>
@@ -59,7 +102,7 @@ export function Missing({ name }: { name: string }) {
           </p>
         </Empty>
       )}
-      {region && <Charts name={name} region={region} budget={budget} isGone />}
+      <PastCharts name={name} />
     </>
   );
 }

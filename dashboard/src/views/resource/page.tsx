@@ -1,8 +1,8 @@
 // The page of one resource: why requests wait, its usage, its held and waiting leases, and its recent events.
 // A budget shows its spend and its rejections instead, and leases only if it has any.
 
+import { effect } from "@preact/signals";
 import { useEffect, useMemo, useState } from "preact/hooks";
-import { resourcePath } from "../../api/client.ts";
 import type { Resource } from "../../api/types.ts";
 import { cluster, readCluster } from "../../live/cluster.ts";
 import { ResourceModel } from "../../live/resource.ts";
@@ -24,19 +24,21 @@ import { Holders } from "./holders.tsx";
 import { LaneList } from "./lane-list.tsx";
 import { LimitList } from "./limit-list.tsx";
 import { Missing } from "./missing.tsx";
+import { resourceEdit } from "./patch-dialog.tsx";
 import { PauseButton } from "./pause.tsx";
 import { QueueList } from "./queue-list.tsx";
 import { RemoveButton } from "./remove.tsx";
 import { UseIt } from "./use-it.tsx";
 
-function useModel(name: string): ResourceModel {
-  const model = useMemo(() => new ResourceModel(name), [name]);
+/** A model stops once its resource is missing or deleted. A new `generation` starts another. */
+function useModel(name: string, generation: number): ResourceModel {
+  const model = useMemo(() => new ResourceModel(name), [name, generation]);
 
   useEffect(() => {
     // The requests depend on whether the serving node hosts the resource's group.
     void (cluster.value ? Promise.resolve() : readCluster()).then(() => model.start());
-    const follow = model.link.subscribe((link) => {
-      shownLink.value = link;
+    const follow = effect(() => {
+      shownLink.value = model.error.value?.missing ? null : model.link.value;
     });
     return () => {
       follow();
@@ -48,10 +50,11 @@ function useModel(name: string): ResourceModel {
 }
 
 export function ResourcePage({ name }: { name: string }) {
-  const model = useModel(name);
+  const [generation, setGeneration] = useState(0);
+  const model = useModel(name, generation);
   const resource = model.resource.value;
   const error = model.error.value;
-  if (error?.missing) return <Missing name={name} />;
+  if (error?.missing) return <Missing model={model} onCreated={() => setGeneration(generation + 1)} />;
   if (error && !resource) return <Problem text={`${error.text} Retrying.`} />;
   if (!resource) return <p class="note">Loading…</p>;
   return <Details model={model} resource={resource} />;
@@ -66,14 +69,8 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
   const template = resource.template ?? overridden?.name;
   const snapshot = model.snapshot.value;
   const changedAt = model.changedAt.value;
-  const edit = {
-    path: resourcePath(name),
-    resource,
-    note:
-      resource.template &&
-      `This creates an override: later changes of the template ${resource.template} no longer apply to it.`,
-    onDone: () => model.refresh(),
-  };
+  const edit = resourceEdit(resource, () => model.refresh());
+  const reloadRole = () => setRefreshes(refreshes + 1);
 
   return (
     <>
@@ -104,6 +101,7 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
               resource={resource}
               role={role}
               template={overridden}
+              onStale={reloadRole}
               onDone={edit.onDone}
             />
           )}
@@ -119,14 +117,7 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
         )}
         <LimitList resource={resource} snapshot={snapshot} isBudget={isBudget} />
       </div>
-      {isBudget && (
-        <Spending
-          stats={snapshot?.stats}
-          budget={resource}
-          role={role}
-          onRefresh={() => setRefreshes(refreshes + 1)}
-        />
-      )}
+      {isBudget && <Spending stats={snapshot?.stats} budget={resource} role={role} onRefresh={reloadRole} />}
       <Accounting resource={resource} prefix={name} />
       <LaneList edit={edit} stats={snapshot?.stats} canChange={role.isOrdinary} />
       <Charts key={model.region} name={name} region={model.region} budget={isBudget ? resource : undefined} />

@@ -2,12 +2,14 @@
 
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { ApiError, failureWords, get } from "../../api/client.ts";
-import type { Resource } from "../../api/types.ts";
+import { ApiError, failureWords, get, resourcePath, templatePath } from "../../api/client.ts";
+import type { Resource, Template } from "../../api/types.ts";
 import { write } from "../../live/outcome.ts";
 import { Dialog } from "../../ui/dialog.tsx";
 import { Problem } from "../../ui/parts.tsx";
 import { count } from "../../words/format.ts";
+import { textOf } from "../../words/names.ts";
+import { instanceOf } from "../../words/role.ts";
 
 export interface EditProps {
   /** The API path of the resource or template. */
@@ -17,6 +19,24 @@ export interface EditProps {
   note: string | undefined;
   onClose: () => void;
   onDone: () => void;
+}
+
+/** Returns the props that the dialogs of a resource share. */
+export function resourceEdit(resource: Resource, onDone: () => void): Omit<EditProps, "onClose"> {
+  const note =
+    resource.template &&
+    `This creates an override: later changes of the template ${textOf(resource.template)} no longer apply to it.`;
+  return { path: resourcePath(resource.name), resource, note, onDone };
+}
+
+/** Reads the current definition, which for an idle instance is its template's. */
+async function readLatest(path: string, { name, template }: Resource): Promise<Resource> {
+  try {
+    return await get<Resource>(path);
+  } catch (failure) {
+    if (!(template && failure instanceof ApiError && failure.status === 404)) throw failure;
+    return instanceOf(await get<Template>(templatePath(template)), name);
+  }
 }
 
 interface Props extends Omit<EditProps, "resource"> {
@@ -53,7 +73,7 @@ export function PatchDialog(props: Props) {
       onClose();
     } catch (failure) {
       const conflict = failure instanceof ApiError && failure.status === 412;
-      const latest = conflict ? await get<Resource>(path).catch(() => null) : null;
+      const latest = conflict ? await readLatest(path, base).catch(() => null) : null;
       if (latest) onRebase(latest);
       setError(
         latest

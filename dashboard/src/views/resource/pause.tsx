@@ -18,12 +18,13 @@ const DURATIONS = [
 interface Props {
   model: ResourceModel;
   isBudget: boolean;
+  onDone?: (() => void) | undefined;
 }
 
-function PauseDialog({ model, isBudget, onClose }: Props & { onClose: () => void }) {
+function PauseDialog({ model, isBudget, onDone, onClose }: Props & { onClose: () => void }) {
   const [forMs, setForMs] = useState("");
   const [reason, setReason] = useState("");
-  const run = () => model.pause(Number(forMs) || undefined, reason.trim() || undefined);
+  const run = () => model.pause(Number(forMs) || undefined, reason.trim() || undefined).then(onDone);
   return (
     <Confirm
       title={`Pause ${textOf(model.name)}?`}
@@ -55,7 +56,7 @@ function PauseDialog({ model, isBudget, onClose }: Props & { onClose: () => void
   );
 }
 
-export function PauseButton({ model, isBudget }: Props) {
+export function PauseButton({ model, isBudget, onDone }: Props) {
   const [asking, setAsking] = useState(false);
   const [error, setError] = useState("");
   const stats = model.snapshot.value?.stats;
@@ -63,7 +64,10 @@ export function PauseButton({ model, isBudget }: Props) {
   const clears = stats ? resumeWords(stats) : "";
   const resume = () => {
     setError("");
-    model.resume().catch((failure: unknown) => setError(failureWords(failure)));
+    model
+      .resume()
+      .then(onDone)
+      .catch((failure: unknown) => setError(failureWords(failure)));
   };
 
   return (
@@ -80,7 +84,9 @@ export function PauseButton({ model, isBudget }: Props) {
           Pause
         </button>
       )}
-      {asking && <PauseDialog model={model} isBudget={isBudget} onClose={() => setAsking(false)} />}
+      {asking && (
+        <PauseDialog model={model} isBudget={isBudget} onDone={onDone} onClose={() => setAsking(false)} />
+      )}
     </>
   );
 }

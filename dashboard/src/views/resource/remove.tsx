@@ -1,7 +1,7 @@
 // The button that deletes a resource, or returns an override to its template.
 
 import { useState } from "preact/hooks";
-import { get, resourcePath, templatePath } from "../../api/client.ts";
+import { call, get, resourcePath, templatePath } from "../../api/client.ts";
 import type { Resource, ResourceStats, Template } from "../../api/types.ts";
 import { write } from "../../live/outcome.ts";
 import type { LoadedRole } from "../../live/role.ts";
@@ -17,16 +17,25 @@ interface Props {
   role: LoadedRole;
   /** The template that the resource overrides. */
   template: Template | undefined;
+  /** Reloads the template. */
+  onStale: () => void;
   onDone: () => void;
 }
 
-/** The same DELETE resets the usage of an instance, and deletes an override whose template is gone. */
-async function removeOverride(name: string, template: string, warning: string): Promise<void> {
-  await get(templatePath(template));
-  const latest = await get<Resource>(resourcePath(name));
-  if (latest.template) throw new Error(`${textOf(name)} already follows its template.`);
-  const message = `${textOf(name)} follows the template ${textOf(template)} again.`;
-  await write(resourcePath(name), { method: "DELETE", version: latest.version, message, warning });
+/**
+ * Returns a version of the override that its instance will not have.
+ *
+ * A DELETE of an instance resets its usage, so If-Match must fail if another client removes the override
+ * first. An instance has its template's version. If the override has that version too, an empty patch
+ * increments it.
+ */
+async function distinctVersion(name: string, template: Template): Promise<number> {
+  const path = resourcePath(name);
+  const { version, template: followed } = await get<Resource>(path);
+  if (followed) throw new Error(`${textOf(name)} already follows its template.`);
+  if (version !== template.version) return version;
+  const headers = { "If-Match": `"${version}"` };
+  return (await call<Resource>(path, { method: "PATCH", body: {}, headers })).version;
 }
 
 /** Describes the template's limits that the current usage would exhaust. */
@@ -40,7 +49,7 @@ function exhaustedWords(template: Template, stats: ResourceStats | undefined): s
   return sentences.join(" ");
 }
 
-export function RemoveButton({ resource, stats, role, template, onDone }: Props) {
+export function RemoveButton({ resource, stats, role, template, onStale, onDone }: Props) {
   const [asking, setAsking] = useState(false);
   const { name, version } = resource;
   const isSafe = role.isOrdinary || (template && keepsBudget(template, role));
@@ -54,6 +63,21 @@ export function RemoveButton({ resource, stats, role, template, onDone }: Props)
       message: `${textOf(name)} was deleted.`,
       href: "#/",
     });
+  const removeOverride = async (shown: Template) => {
+    // This read also fails if the template is gone, in which case the DELETE would remove the resource.
+    const latest = await get<Template>(templatePath(shown.name));
+    if (latest.effective_index !== shown.effective_index) {
+      onStale();
+      throw new Error("The template was changed in the meantime. Check its limits, and try again.");
+    }
+    await write(resourcePath(name), {
+      method: "DELETE",
+      version: await distinctVersion(name, latest),
+      message: `${textOf(name)} follows the template ${textOf(shown.name)} again.`,
+      warning,
+    });
+    onDone();
+  };
 
   return (
     <>
@@ -65,7 +89,7 @@ export function RemoveButton({ resource, stats, role, template, onDone }: Props)
           title={`Return ${textOf(name)} to its template?`}
           action="Remove the override"
           onClose={onClose}
-          run={() => removeOverride(name, template.name, warning).then(onDone)}
+          run={() => removeOverride(template)}
         >
           <p class="break">
             It keeps its usage, and gets the limits of the template {textOf(template.name)}:

@@ -9,7 +9,9 @@ import { Pager } from "../../ui/pager.tsx";
 import { Empty, Figure, Meter, Problem } from "../../ui/parts.tsx";
 import { compact, count } from "../../words/format.ts";
 import { isEncoded, nameOf, textOf } from "../../words/names.ts";
+import { startOf } from "../../words/role.ts";
 import { fullness } from "../../words/usage.ts";
+import { IdleLinks } from "./idle-links.tsx";
 
 /** Each row costs a request, because the time series cover only the busiest resources. */
 const PAGE = 15;
@@ -57,7 +59,7 @@ function InstanceRow({ resource, stats, template }: Instance & { template: strin
 export function Instances({ template }: { template: Template }) {
   const [text, setText] = useState("");
   const [cursors, setCursors] = useState<string[]>([]);
-  const own = template.match.slice(0, -1);
+  const own = startOf(template);
   const typed = nameOf(text);
   const prefix = typed.startsWith(own) ? typed : own + typed;
   const cursor = cursors.at(-1);
@@ -103,6 +105,9 @@ export function Instances({ template }: { template: Template }) {
             ))}
           </tbody>
         </table>
+      )}
+      {page && !cursor && page.items[0]?.resource.name !== prefix && (
+        <IdleLinks prefixes={new Set([own])} text={prefix} />
       )}
       {page && <Pager cursors={cursors} next={page.next_cursor} onChange={setCursors} />}
     </section>

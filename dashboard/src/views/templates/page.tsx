@@ -7,6 +7,7 @@ import { usePolled } from "../../live/polled.ts";
 import { useRole } from "../../live/role.ts";
 import { Empty, Problem } from "../../ui/parts.tsx";
 import { textOf } from "../../words/names.ts";
+import { startOf } from "../../words/role.ts";
 import { Accounting } from "../resource/accounting.tsx";
 import { EditButtons } from "../resource/edit-buttons.tsx";
 import { LaneList } from "../resource/lane-list.tsx";
@@ -63,7 +64,7 @@ function Details({ template, error, onDone }: Props) {
         <LimitList resource={template} isBudget={role.isBudget} />
         <LaneList edit={edit} canChange={role.isOrdinary} />
       </div>
-      <Accounting resource={template} prefix={template.match.slice(0, -1)} />
+      <Accounting resource={template} prefix={startOf(template)} />
       <Instances template={template} />
     </>
   );
