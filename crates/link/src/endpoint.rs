@@ -118,15 +118,6 @@ impl Link {
         }
     }
 
-    /// Removes a peer and fails its outstanding calls, as in [`Link::set_peer`]. Its inbound
-    /// requests are still served, because the link does not decide membership.
-    pub fn remove_peer(&self, node: NodeId) {
-        let old = self.shared.peers.write().remove(&node);
-        if let Some(old) = old {
-            self.shared.close(&old);
-        }
-    }
-
     /// Sends a request with a timeout of at most [`caps::CALL_TIME_MAX`]. The request is queued
     /// before this returns, so calls on one channel and connection arrive in order. Dropping the
     /// future cancels the call on both nodes.

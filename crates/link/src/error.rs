@@ -30,7 +30,7 @@ pub struct CallRefused(pub String);
 /// The reason why a request was not sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotSent {
-    /// The node is not a peer, or has just been removed.
+    /// The node is not a peer, or has just moved.
     #[error("no such peer")]
     NoPeer,
     /// There is no connection, and none could be made.
@@ -67,8 +67,8 @@ pub enum Lost {
     /// The connection broke.
     #[error("the connection broke: {0}")]
     Broken(String),
-    /// The peer was removed, or its address changed.
-    #[error("the peer was removed or has moved")]
+    /// The peer was replaced, because its address changed.
+    #[error("the peer has moved")]
     Removed,
     /// This node is shutting down.
     #[error("this node is shutting down")]

@@ -1,4 +1,4 @@
-//! The outcome of requests when a peer restarts, fails, moves or is removed, and at shutdown.
+//! The outcome of requests when a peer restarts, fails or moves, and at shutdown.
 
 use futures::future::join_all;
 
@@ -89,31 +89,20 @@ async fn an_unknown_peer_is_not_called() {
     let (node1, _node2) = start_pair(echo()).await;
     let unknown = node1.call(3, Channel::Log, GROUP, "x".into(), DEADLINE);
     assert_eq!(within_deadline(unknown).await, Err(CallError::NotSent(NotSent::NoPeer)));
-    node1.remove_peer(2);
-    assert_eq!(call(&node1, Channel::Log, "x").await, Err(CallError::NotSent(NotSent::NoPeer)));
 }
 
 #[tokio::test]
-async fn requests_to_a_removed_or_moved_peer_fail() {
+async fn requests_to_a_moved_peer_fail() {
     let (silent, mut arrivals, mut cancellations) = silent();
-    let (node1, node2) = start_pair(silent).await;
+    let (node1, _node2) = start_pair(silent).await;
     let moved_node2 = start(2, echo()).await;
 
-    for moved in [true, false] {
-        node1.set_peer(2, node2.address().to_string());
-        let pending = tokio::spawn(node1.call(2, Channel::Forward, GROUP, "x".into(), DEADLINE));
-        within_deadline(arrivals.recv()).await.unwrap();
-        if moved {
-            node1.set_peer(2, moved_node2.address().to_string());
-            assert_eq!(call(&node1, Channel::Forward, "moved").await.unwrap(), "moved");
-        } else {
-            node1.remove_peer(2);
-        }
-        assert_eq!(lost_reason(within_deadline(pending).await.unwrap()), Lost::Removed);
-        within_deadline(cancellations.recv()).await.unwrap();
-    }
-
-    assert!(node1.peers().is_empty());
+    let pending = tokio::spawn(node1.call(2, Channel::Forward, GROUP, "x".into(), DEADLINE));
+    within_deadline(arrivals.recv()).await.unwrap();
+    node1.set_peer(2, moved_node2.address().to_string());
+    assert_eq!(call(&node1, Channel::Forward, "moved").await.unwrap(), "moved");
+    assert_eq!(lost_reason(within_deadline(pending).await.unwrap()), Lost::Removed);
+    within_deadline(cancellations.recv()).await.unwrap();
 }
 
 #[tokio::test]

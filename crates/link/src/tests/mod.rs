@@ -7,7 +7,7 @@
 //!
 //! - `calls`: ordering, concurrency, cancellation and size of requests.
 //! - `damage`: corrupt, replayed and invalid frames.
-//! - `ends`: peers that restart, fail, move or are removed, and shutdown.
+//! - `ends`: peers that restart, fail or move, and shutdown.
 //! - `limits`: bounds on frames, queues, connections and handshake time.
 //! - `names`: host names, IPv6, and peers with several addresses.
 //! - `raw`: a helper, the peer that writes and reads frames by hand.
