@@ -17,9 +17,9 @@ pub enum Target {
     #[allow(dead_code, reason = "only the proxy's sweep uses it")]
     AtLeast(f64),
     AtMost(f64),
-    /// The completed jobs as a percentage of those at feature level 6. A seed below 90 is printed,
-    /// but does not count as a miss.
-    WarnBelow90,
+    /// The completed jobs as a percentage of those at feature level 6. The median of 20 or more seeds
+    /// must reach 95. A seed below 90 is printed, but does not count as a miss.
+    LikeLevel6,
     /// The metric is printed, but not checked.
     ReportOnly,
 }
@@ -52,6 +52,7 @@ pub fn check_seeds<Scenario: Display>(
     let count = env_number("RATEQUEUE_PACE_SEEDS").unwrap_or(count);
     let (mut seeds_missed, mut severe_misses, mut values_by_metric) =
         (0, 0, BTreeMap::<_, Vec<_>>::new());
+    let mut versus_level_6 = Vec::new();
     for seed in first..first + count {
         let mut dice = Dice::new(seed.into());
         let (scenario, metrics) = (0..).find_map(|_| trial(&mut dice)).unwrap();
@@ -61,10 +62,13 @@ pub fn check_seeds<Scenario: Display>(
             let is_met = match target {
                 Target::Throughput(min) | Target::AtLeast(min) => value >= min,
                 Target::AtMost(max) => value <= max,
-                Target::WarnBelow90 | Target::ReportOnly => true,
+                Target::LikeLevel6 | Target::ReportOnly => true,
             };
-            if matches!(target, Target::WarnBelow90) && value < 90.0 {
-                println!("seed {seed} has {value:.1} % of the jobs of level 6; {scenario}");
+            if matches!(target, Target::LikeLevel6) {
+                versus_level_6.push(value);
+                if value < 90.0 {
+                    println!("seed {seed} has {value:.1} % of the jobs of level 6; {scenario}");
+                }
             }
             severe_misses +=
                 u32::from(matches!(target, Target::Throughput(min) if value < min / 2.0));
@@ -85,4 +89,8 @@ pub fn check_seeds<Scenario: Display>(
         seeds_missed * 20 <= count && severe_misses == 0,
         "{seeds_missed} seeds missed a target; {severe_misses} throughputs were below half of it"
     );
+    if versus_level_6.len() >= 20 {
+        let median = quantile(versus_level_6, 0.5);
+        assert!(median >= 95.0, "the median seed has {median:.1} % of the jobs of level 6");
+    }
 }

@@ -81,7 +81,7 @@ fn compare_with_level_6(scenario: &Scenario, failure_target: Target) -> Metrics 
             failed.into_iter().fold(f64::MAX, f64::min),
             failure_target,
         ),
-        ("% of the jobs of level 6", jobs[0], Target::WarnBelow90),
+        ("% of the jobs of level 6", jobs[0], Target::LikeLevel6),
         ("% more failed", failed[0], Target::ReportOnly),
         (
             "% more rejected",

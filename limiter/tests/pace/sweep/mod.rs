@@ -50,7 +50,7 @@ fn jobs_versus_level_6(run: &History, scenario: &Scenario) -> Metric {
     (
         "% of the jobs of level 6",
         percent_of_jobs(run, &level_6_run, &ALL_MINUTES),
-        Target::WarnBelow90,
+        Target::LikeLevel6,
     )
 }
 
