@@ -43,6 +43,8 @@ pub(super) struct Fill {
 }
 
 impl Fill {
+    pub const FIELDS: usize = 3;
+
     fn new(limit: &LimitUsage) -> Self {
         Self {
             of_capacity: thousandths(limit.used, limit.capacity),

@@ -17,7 +17,7 @@ use postcard::take_from_bytes;
 use ratequeue_limiter::LimitName;
 use serde::{Deserialize, Serialize};
 
-use super::bucket::{Bucket, Fill};
+use super::bucket::{Bucket, Column, Fill};
 
 /// Number of buckets in a page.
 pub(super) const PAGE_BUCKETS: u64 = 120;
@@ -88,11 +88,44 @@ impl Chunk {
         while let [first, length, values @ ..] = rest
             && let Ok(after) = decode(values, &mut bucket)
         {
-            let first = self.page * PAGE_BUCKETS + u64::from(*first);
-            visit(first..first + u64::from(*length), &bucket);
+            visit(self.numbers(*first, *length), &bucket);
             rest = after;
         }
     }
+
+    /// Like [`Self::for_each_run`], but faster, because it decodes only one column.
+    pub fn for_each_value(&self, column: Column, mut visit: impl FnMut(Range<u64>, u64)) {
+        let mut rest = &*self.runs;
+        while let [first, length, values @ ..] = rest
+            && let Some((value, after)) = decode_column(values, column, self.limits.len())
+        {
+            visit(self.numbers(*first, *length), value);
+            rest = after;
+        }
+    }
+
+    fn numbers(&self, first: u8, length: u8) -> Range<u64> {
+        let first = self.page * PAGE_BUCKETS + u64::from(first);
+        first..first + u64::from(length)
+    }
+}
+
+/// Returns one value of a run, and the bytes after the run.
+fn decode_column(bytes: &[u8], column: Column, limits: usize) -> Option<(u64, &[u8])> {
+    let (mask, values) = take_from_bytes::<u16>(bytes).ok()?;
+    let from_column = mask >> column as usize;
+    let left = from_column.count_ones() as usize;
+    let rest = skip_varints(values, mask.count_ones() as usize - left)?;
+    let value = if from_column & 1 == 1 { take_from_bytes(rest).ok()?.0 } else { 0 };
+    Some((value, skip_varints(rest, left + limits * Fill::FIELDS)?))
+}
+
+fn skip_varints(mut bytes: &[u8], mut count: usize) -> Option<&[u8]> {
+    while count > 0 {
+        // Only the last byte of a varint has its high bit clear.
+        count -= usize::from(*bytes.split_off_first()? < 0x80);
+    }
+    Some(bytes)
 }
 
 /// Reads the values of a run, and returns the bytes after them.
@@ -105,4 +138,34 @@ fn decode<'a>(bytes: &'a [u8], bucket: &mut Bucket) -> postcard::Result<&'a [u8]
         (*fill, rest) = take_from_bytes(rest)?;
     }
     Ok(rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn a_single_column_has_the_values_that_were_appended() {
+        let mut random = StdRng::seed_from_u64(1);
+        let mut draw = || random.random::<u64>().unbounded_shr(random.random_range(0..128));
+        for limits in 0..4 {
+            let names: Arc<[_]> = vec![LimitName::new("rpm").unwrap(); limits].into();
+            let (mut chunks, mut appended) = (Vec::new(), Vec::new());
+            for number in 0..PAGE_BUCKETS {
+                let fills = vec![Fill { of_capacity: 300, of_quota: 0, units: draw() }; limits];
+                let values = std::array::from_fn(|_| draw());
+                let bucket = Bucket { values, limits: Arc::clone(&names), fills };
+                append(&mut chunks, number, &bucket);
+                appended.push(bucket);
+            }
+            for column in [Column::QueueDepth, Column::Granted, Column::LoadUsed] {
+                let mut read = Vec::new();
+                chunks[0].for_each_value(column, |run, value| read.extend(run.map(|_| value)));
+                assert_eq!(read, appended.iter().map(|it| it[column]).collect::<Vec<_>>());
+            }
+        }
+    }
 }

@@ -64,31 +64,37 @@ impl SortBy {
         matches!(self, Self::Granted | Self::Rejected)
     }
 
-    fn value(self, bucket: &Bucket) -> u64 {
+    fn column(self) -> Option<Column> {
         match self {
-            Self::QueueDepth => bucket[Column::QueueDepth],
-            Self::Held => bucket[Column::Held],
-            Self::Granted => bucket[Column::Granted],
-            Self::Rejected => bucket[Column::Rejected],
-            Self::Utilization => {
-                bucket.fills.iter().map(|fill| fill.of_capacity).max().map_or(0, u64::from)
-            }
-            Self::Name => 0,
+            Self::QueueDepth => Some(Column::QueueDepth),
+            Self::Held => Some(Column::Held),
+            Self::Granted => Some(Column::Granted),
+            Self::Rejected => Some(Column::Rejected),
+            Self::Utilization | Self::Name => None,
         }
+    }
+
+    fn value(self, bucket: &Bucket) -> u64 {
+        if self == Self::Utilization {
+            return bucket.fills.iter().map(|fill| fill.of_capacity).max().map_or(0, u64::from);
+        }
+        self.column().map_or(0, |column| bucket[column])
     }
 
     /// Returns the sum of a count, or the peak of a gauge, over some buckets.
     fn over(self, chunks: &[Chunk], numbers: &Range<u64>) -> u64 {
         let (mut sum, mut peak) = (0_u64, 0);
+        let mut add = |run: Range<u64>, value: u64| {
+            let length = run.end.min(numbers.end).saturating_sub(run.start.max(numbers.start));
+            if length > 0 {
+                (sum, peak) = (sum.saturating_add(value.saturating_mul(length)), value.max(peak));
+            }
+        };
         for chunk in chunks {
-            chunk.for_each_run(|run, bucket| {
-                let length = run.end.min(numbers.end).saturating_sub(run.start.max(numbers.start));
-                if length > 0 {
-                    let value = self.value(bucket);
-                    (sum, peak) =
-                        (sum.saturating_add(value.saturating_mul(length)), value.max(peak));
-                }
-            });
+            match self.column() {
+                Some(column) => chunk.for_each_value(column, &mut add),
+                None => chunk.for_each_run(|run, bucket| add(run, self.value(bucket))),
+            }
         }
         if self.is_count() { sum } else { peak }
     }
