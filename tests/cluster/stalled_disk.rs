@@ -205,6 +205,31 @@ async fn a_leader_with_a_hung_disk_steps_aside_and_recovers_with_its_disk() {
 }
 
 #[tokio::test]
+async fn a_follower_with_a_hung_disk_records_a_gap_instead_of_zeros() {
+    let _machine = MachineLock::shared();
+    let (cluster, disks) = cluster_with_disks().await;
+    let last_seconds = async |id, count| -> Vec<bool> {
+        let stats = cluster.at(id).get("/v1/stats?range=1m&resource=r").await;
+        let granted = stats.is(200).body["resources"]["r"]["granted"].as_array();
+        granted.into_iter().flatten().rev().take(count).map(|point| point.is_u64()).collect()
+    };
+    let is_recording = async |id| (last_seconds(id, 1).await == [true]).then_some(());
+    eventually("the follower records", || is_recording(3)).await;
+
+    let stall = disks[2].file(STALL_FILE, "");
+    let end = Instant::now() + Duration::from_secs(8);
+    while Instant::now() < end {
+        wait_for_grant(cluster.at(1)).await;
+        sleep_until(Instant::now() + Duration::from_millis(100)).await;
+    }
+    assert_eq!(last_seconds(3, 4).await, [false; 4]);
+    eventually("the leader records", || is_recording(1)).await;
+
+    fs::remove_file(stall).unwrap();
+    eventually("the follower records again", || is_recording(3)).await;
+}
+
+#[tokio::test]
 async fn nodes_stay_ready_when_all_disks_hang_and_one_can_still_be_stopped() {
     let _machine = MachineLock::shared();
     let (mut cluster, disks) = cluster_with_disks().await;

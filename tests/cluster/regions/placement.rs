@@ -105,7 +105,7 @@ async fn responses_name_the_serving_node_and_the_leader() {
         create_in(&cluster, 1, placement, placement).await;
         let leader = cluster.leader_of(placement).await;
         for node in ENTRY_NODES {
-            let response = cluster.at(node).granted(placement, json!({"ttl_ms": 1})).await;
+            let response = cluster.at(node).granted(placement, json!({})).await;
             let served: u64 = response.header("ratequeue-served-by").unwrap().parse().unwrap();
             // Every node belongs to the global group, so only a regional request is relayed.
             let expected = if placement == GLOBAL { cluster.region_of(node) } else { US };
@@ -117,7 +117,10 @@ async fn responses_name_the_serving_node_and_the_leader() {
                 response.request
             );
             // Follow the header to the leader, as a client library would.
-            cluster.at(leader).granted(placement, json!({"ttl_ms": 1})).await;
+            let second = cluster.at(leader).granted(placement, json!({})).await;
+            for lease in [response, second] {
+                cluster.at(leader).release(&lease.id()).await.is(200);
+            }
         }
     }
 }
