@@ -58,6 +58,11 @@ impl Caller {
         if allowed { Ok(()) } else { Err(Denied::Forbidden(action)) }
     }
 
+    /// Returns true if `action` is allowed on at least one resource, or on the cluster.
+    pub fn allows_somewhere(&self, action: Action) -> bool {
+        self.is_unrestricted() || self.key().is_some_and(|key| key.allows_on_some(action))
+    }
+
     /// Returns true if `action` is allowed on every possible resource.
     pub fn allows_everywhere(&self, action: Action) -> bool {
         self.is_unrestricted() || self.key().is_some_and(|key| key.allows_on_all(action))

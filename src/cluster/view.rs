@@ -141,7 +141,7 @@ pub async fn report(node: &Node, is_ready: bool) -> NodeReport {
         disk,
         groups,
         now_ms: Some(unix_ms()),
-        certificate_ends_ms: node.options.certificate_expiries().iter().map(|(_, ms)| *ms).min(),
+        certificate_ends_ms: node.options.first_certificate_expiry(),
         files: open_files().map(|(open, max)| FilesView { open, max }),
     }
 }

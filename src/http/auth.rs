@@ -340,7 +340,9 @@ mod tests {
                 Needs::AcquireBatch | Needs::ReleaseBatch => {
                     "any key; each item is checked separately".to_owned()
                 }
-Needs::Usage => "`read` on any resource; others are omitted. With `placement`, `cluster` reads all".to_owned(),
+                Needs::Usage => "`read` on any resource; others are omitted. With `placement`, \
+                    `cluster` reads all"
+                    .to_owned(),
                 Needs::Cluster => "`cluster`".to_owned(),
                 Needs::Bootstrap => "`cluster`; nothing while there is no key".to_owned(),
             };

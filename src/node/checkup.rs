@@ -129,9 +129,9 @@ impl Checkup {
         member.regions.health.retain(|node| regions.contains_key(node));
         let others = &member.regions.health.others(now);
         let diagnosis = Diagnosis { node: member.region.node(), own, others, regions: &regions };
-        *member.regions.health.substitute.write() = diagnosis.substitute();
 
         let (mut problems, mut unserved) = (diagnosis.problems(), BTreeMap::new());
+        *member.regions.health.substitute.write() = diagnosis.substitute(&problems);
         let lacks =
             [diagnosis.lacks(|it| it.region_leader), diagnosis.lacks(|it| it.global_leader)];
         for ((group, history), lacks) in member.groups().iter().zip(&mut self.groups).zip(lacks) {
@@ -159,7 +159,7 @@ pub fn own_notices(node: &Node, region: &Group) -> Vec<Notice> {
     if region.is_leader() {
         found = notices::of_bounds(region.name(), &region.read(|state| state.capacities(now_ms)));
     }
-    let first = node.options.certificate_expiries().into_iter().map(|(_, at_ms)| at_ms).min();
+    let first = node.options.first_certificate_expiry();
     found.extend(first.and_then(|at_ms| notices::of_certificate(region.node(), at_ms, now_ms)));
     found
 }

@@ -140,6 +140,11 @@ impl NodeOptions {
         }
     }
 
+    /// Returns the earliest of the [`Self::certificate_expiries`].
+    pub fn first_certificate_expiry(&self) -> Option<u64> {
+        self.certificate_expiries().into_iter().map(|(_, at_ms)| at_ms).min()
+    }
+
     /// Returns the role and the expiry, in Unix milliseconds, of each loaded certificate.
     pub fn certificate_expiries(&self) -> Vec<(&'static str, u64)> {
         let peer = self.tls.as_ref().map(|tls| &tls.certificates);

@@ -16,8 +16,7 @@ impl Service {
     pub fn cluster_health(&self, caller: &Caller) -> HealthView {
         let (mut view, now_ms) = (cluster::view::health(&self.node), unix_ms());
         let Some(member) = self.node.member() else { return view };
-        let is_administrator = caller.is_unrestricted()
-            || caller.key().is_some_and(|key| key.allows_on_some(Action::Cluster));
+        let is_administrator = caller.allows_somewhere(Action::Cluster);
         let sees_all = is_administrator || caller.allows_everywhere(Action::Read);
 
         let is_own = |key: &ApiKey| caller.key_id() == Some(key.id);

@@ -13,6 +13,7 @@
 //! | `state/slots/lock` | advisory lock of the checkpoints |
 //! | `state/` | the sled database that all slots share in [`crate::Layout::Shared`] |
 //! | `state.damaged-<n>/` | a corrupt database, quarantined |
+//! | `history/` | the time series, which are disposable |
 //! | `restored.rqb` | a backup that has not been applied yet |
 //!
 //! # Trees and keys in sled

@@ -2,8 +2,8 @@
 //!
 //! Each priority has its own queue, ordered by lease number. A Fenwick tree (P. Fenwick, "A new
 //! data structure for cumulative frequency tables", 1994) of counts and loads over its slots gives
-//! the totals ahead of a waiter, and finds the k-th waiter. Removed slots stay in slot until they
-//! make up half of the queue, which is then compacted.
+//! the totals ahead of a waiter, and finds the k-th waiter. A removed waiter leaves an empty slot.
+//! The queue is compacted when half of its slots are empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -124,19 +124,16 @@ fn has_agreed_leader(polled: &[NodeReport], group: &str) -> bool {
 
 /// Fails if any node rejected the request for a missing or invalid API key.
 pub fn check_authenticated(polled: &[NodeReport]) -> Result<(), Failed> {
-    let needs_key =
-        |polled: &&NodeReport| polled.view.as_ref().err().is_some_and(PollError::needs_key);
-    let Some(polled) = polled.iter().find(needs_key) else { return Ok(()) };
-    let expired = polled
-        .view
-        .as_ref()
-        .err()
-        .map(ToString::to_string)
-        .filter(|why| why.contains("has expired"));
-    let text = expired.unwrap_or_else(|| {
-        format!("node {} requires an API key: pass one with --api-key", polled.node.id)
-    });
-    Err(Failed::new(Exit::Failed, text))
+    for NodeReport { node, view, .. } in polled {
+        if let Some(why) = view.as_ref().err().filter(|why| why.needs_key()) {
+            let text = format!(
+                "node {} requires an API key: pass one with --api-key. Its response was: {why}",
+                node.id
+            );
+            return Err(Failed::new(Exit::Failed, text));
+        }
+    }
+    Ok(())
 }
 
 impl Nodes {

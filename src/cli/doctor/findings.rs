@@ -33,7 +33,7 @@ pub struct NodeProbe {
     pub seen: Result<NodesView, NoReport>,
     /// `None` if it did not respond, or runs release 0.5.0 or earlier.
     pub health: Option<NodeHealth>,
-    /// What it knows to be filling or expiring in the cluster.
+    /// Its warnings about bounds and expiries in the cluster.
     pub notices: Vec<Notice>,
     /// When it responded, in Unix milliseconds on the local clock.
     pub polled_at_ms: u64,

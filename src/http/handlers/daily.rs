@@ -89,10 +89,12 @@ pub async fn list(
 /// Returns the patterns of the resources to list, or `None` for all. A key that may remove a region may
 /// also save its rows.
 fn readable(caller: &Caller, has_placement: bool) -> Result<Option<Vec<NamePattern>>, Denied> {
-    match caller.key() {
-        Some(key) if has_placement && key.allows_on_some(Action::Cluster) => Ok(None),
-        Some(key) if !key.allows_on_some(Action::Read) => Err(Denied::Forbidden(Action::Read)),
-        _ => Ok(caller.readable()),
+    if has_placement && caller.allows_somewhere(Action::Cluster) {
+        Ok(None)
+    } else if caller.allows_somewhere(Action::Read) {
+        Ok(caller.readable())
+    } else {
+        Err(Denied::Forbidden(Action::Read))
     }
 }
 

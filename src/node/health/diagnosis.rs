@@ -128,10 +128,10 @@ impl Diagnosis<'_> {
 
     /// Returns the region's leader if it is healthy while this node is not. A global leader keeps its
     /// clients, because their requests would come back to it.
-    pub fn substitute(&self) -> Option<NodeId> {
+    pub fn substitute(&self, own_problems: &[HealthProblem]) -> Option<NodeId> {
         let is_healthy =
             |node: &NodeId| self.others.get(node).is_some_and(|it| it.problems.is_empty());
-        let is_needed = self.own.global_leader != Some(self.node) && !self.problems().is_empty();
+        let is_needed = self.own.global_leader != Some(self.node) && !own_problems.is_empty();
         self.own.region_leader.filter(|leader| is_needed && is_healthy(leader))
     }
 

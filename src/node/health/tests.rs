@@ -166,7 +166,8 @@ fn a_node_is_left_out_only_if_its_region_does_better_without_it() {
 fn only_a_sick_node_sends_its_clients_to_a_healthy_leader_of_its_region() {
     let mut nodes = Nodes::new(|one, other| if one == 1 && other > 3 { 200 } else { 0 });
     (1..=3).for_each(|node| nodes.of(node).region_leader = Some(2));
-    let substitutes = |nodes: &Nodes| [1, 2, 3].map(|node| nodes.at(node, |it| it.substitute()));
+    let substitutes =
+        |nodes: &Nodes| [1, 2, 3].map(|node| nodes.at(node, |it| it.substitute(&it.problems())));
     assert_eq!(substitutes(&nodes), [Some(2), None, None]);
 
     nodes.of(1).global_leader = Some(1);

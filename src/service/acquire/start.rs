@@ -120,7 +120,10 @@ impl InFlight {
 impl Submitted {
     /// Classifies a decision that arrived at `as_of`.
     fn new(guard: DisconnectGuard, mut decision: Decision, as_of: Instant) -> Self {
-        let is_ready = |view: &LeaseView, index| matches!(&view.phase, Phase::Held(grant) if grant.log_index == index && !grant.is_late());
+        let is_ready = |view: &LeaseView, index| {
+            let Phase::Held(grant) = &view.phase else { return false };
+            grant.log_index == index && !grant.is_late()
+        };
         match decision {
             Ok(Applied { index, outcome: Ok(Reply::Acquired(view)) }) if is_ready(&view, index) => {
                 Self::Granted(PendingItem::granted(guard, view, as_of))

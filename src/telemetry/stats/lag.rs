@@ -6,7 +6,7 @@
 //!
 //! A node counts as behind when it starts, has no leader, was suspended, or follows with a hung
 //! disk. It is also behind if an entry arrives much later than its timestamp predicts. It is current
-//! again after a read barrier, or once it applies an entry of its own.
+//! again after a read barrier, or once it applies an entry that it proposed.
 
 use std::time::{Duration, Instant};
 
