@@ -14,6 +14,9 @@ from population import TENANTS, Population, acquire, define, invoices, use_once
 TURN = timedelta(hours=20)
 # 900 days, twice the longest retention.
 TURNS = 1_080
+# The log is freed in chunks of 16 MiB. At this load, one takes half of the run to fill, so the log has a
+# fixed bound instead of a comparison between quarters.
+LOG_BYTES_MAX = 20 * MIB
 
 
 @pytest.fixture
@@ -81,8 +84,10 @@ def test_long_nothing_grows_in_900_days(node):
         acquire(node.api, [{"resource": "user:last"}])
 
         samples = quarters[quarter]
-        sizes = {"records": records, "state": files, "disk": disk_bytes(node.data), "memory": node.memory_bytes()}
-        sizes["history"] = disk_bytes(node.data / "history")
+        log = disk_bytes(node.data / "log")
+        assert log <= LOG_BYTES_MAX
+        sizes = {"records": records, "state": files, "history": disk_bytes(node.data / "history"), "log": log}
+        sizes |= {"all but log": disk_bytes(node.data) - log, "memory": node.memory_bytes()}
         for name, size in sizes.items():
             samples[f"{name} (MiB)"].append(size / MIB)
         samples["state, of its limit"].append(files / (8 * records + 32 * MIB))
@@ -103,4 +108,5 @@ def test_long_nothing_grows_in_900_days(node):
     for name in quarters[3]:
         cells = [f"{mean(each[name]):9.2f} {max(each[name]):9.2f}" if each[name] else " " * 19 for each in quarters]
         print(f"{name:20}", " | ".join(cells))
-    assert not [name for name, last in quarters[3].items() if mean(last) > 1.1 * mean(quarters[2][name])]
+    grown = {name for name, last in quarters[3].items() if mean(last) > 1.1 * mean(quarters[2][name])}
+    assert grown <= {"log (MiB)"}
