@@ -257,11 +257,11 @@ test-monitoring: debug-build ## Test the alerts and panels with Prometheus, and 
 	scripts/setup.sh monitoring
 	sdk/python/install.sh
 	sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider tests/monitoring
-	PYTHONPATH=tests/compat:scripts/members python3 -B tests/monitoring/scrape_cost.py
+	PYTHONPATH=tests/testnet:scripts/members python3 -B tests/monitoring/scrape_cost.py
 
 test-released-clients: debug-build ## Run each release's client tests against the current clients and server
 	tests/compat/released_suites.py
-	sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider -o pythonpath=$(CURDIR)/sdk/python/tests tests/compat/released_budgets.py
+	sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider -o 'pythonpath=../../sdk/python/tests ../testnet' tests/compat/released_budgets.py
 
 test-pace: setup-test ## Run the pace beside no limiter, against SEEDS=500 simulated providers and workloads
 	RATEQUEUE_PACE_SEED=$(or $(SEED),10000) RATEQUEUE_PACE_SEEDS=$(or $(SEEDS),500) $(CARGO) test --workspace --locked --test simulations --lib ::sweep:: -- --show-output
@@ -365,7 +365,7 @@ bench-history: release-build ## Measure the disk, memory and chart times of 1,00
 
 bench-storage: release-build ## Time acquires while a checkpoint is rewritten, and size 1,000 and 100,000 tenants
 	scripts/bench/rewrite.py --binary target/release/ratequeue
-	RATEQUEUE_BIN=target/release/ratequeue PYTHONPATH=tests/compat python3 -B tests/aging/sizes.py 1000 100000
+	RATEQUEUE_BIN=target/release/ratequeue PYTHONPATH=tests/testnet python3 -B tests/aging/sizes.py 1000 100000
 
 bench-full: ## Compare the binary of `make dist` with Redis and etcd (over half an hour)
 	scripts/setup.sh bench

@@ -15,15 +15,18 @@ import argparse
 import asyncio
 import contextlib
 import json
-import os
 import re
 import resource
+import signal
 import statistics
-import subprocess
+import sys
 import tempfile
 import time
-from collections.abc import Iterator
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/testnet"))
+
+from launcher import running, serve
 
 PATH = "/v1/chat/completions"
 CHAT = {"model": "m", "max_tokens": 500, "messages": [{"role": "user", "content": "abcd" * 500}]}
@@ -92,20 +95,6 @@ async def chunk_delay(client: Connection, source: asyncio.StreamWriter) -> float
     return (time.perf_counter() - began) * 1000
 
 
-@contextlib.contextmanager
-def running(command: list[str], **variables: str) -> Iterator[tuple[int, int]]:
-    """Runs a server, and yields its port and process id."""
-    env = {name: value for name, value in os.environ.items() if not name.startswith("RATEQUEUE_")}
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env={**env, **variables}) as process:
-        try:
-            port = re.search(r"127\.0\.0\.1:(\d+)", process.stdout.readline() if process.stdout else "")
-            if not port:
-                raise SystemExit(f"{' '.join(command)} did not start")
-            yield int(port[1]), process.pid
-        finally:
-            process.kill()
-
-
 def peak_memory(pid: int) -> int:
     return int(re.findall(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())[0]) * 1024
 
@@ -154,13 +143,13 @@ async def main(options: argparse.Namespace) -> None:
     port = server.sockets[0].getsockname()[1]
     with contextlib.ExitStack() as stack:
         data = stack.enter_context(tempfile.TemporaryDirectory())
-        command = [options.binary, "dev", "--http", "127.0.0.1:0", "--data", data]
-        node_port, _ = stack.enter_context(running(command, RATEQUEUE_LOG="warn"))
+        node_port = stack.enter_context(serve(options.binary, Path(data), env={"RATEQUEUE_LOG": "warn"})).port
         node = await Connection.open(node_port)
         await node.request("/v1/resources/r", {"limits": LIMITS}, "PUT")
         flags = f"proxy --listen 127.0.0.1:0 --upstream http://127.0.0.1:{port} --resource r".split()
-        proxy = running([options.binary, *flags], RATEQUEUE_URL=f"http://127.0.0.1:{node_port}")
-        proxy_port, pid = stack.enter_context(proxy)
+        env = {"RATEQUEUE_URL": f"http://127.0.0.1:{node_port}"}
+        pid, line = stack.enter_context(running([options.binary, *flags], until="\n", env=env, stop=signal.SIGKILL))
+        proxy_port = int(re.findall(r"127\.0\.0\.1:(\d+)", line)[0])
 
         await measure_latency(node, await Connection.open(port), await Connection.open(proxy_port), options.samples)
         await measure_streams(upstream, {"direct": port, "through the proxy": proxy_port}, pid, options)

@@ -17,10 +17,9 @@ from pathlib import Path
 
 import lan
 import mesh
+from launcher import end_on_signals
 from layout import Failed, Layout
 from stage import Nodes, Stage
-
-from cluster import end_on_signals
 
 from . import leaders
 from .cases import Case

@@ -45,6 +45,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import clusters
 import fast_share
 import peers
 import servers
@@ -53,7 +54,7 @@ from targets import Target, print_table, print_targets
 
 sys.path.insert(0, str(servers.ROOT / "tests" / "testnet"))
 
-import cluster as testnet
+from launcher.namespaced import across_regions
 
 PYTHON_SDK, TYPESCRIPT_SDK = (
     servers.ROOT / "sdk" / "python",
@@ -191,7 +192,7 @@ def create_preset(binary: Path, url: str, name: str, *flags: str) -> None:
 def measure_latency(binary: Path, rounds: int) -> Samples:
     samples: Samples = defaultdict(list)
     with contextlib.ExitStack() as stack:
-        cluster = stack.enter_context(servers.cluster(binary))
+        cluster = stack.enter_context(clusters.cluster(binary))
         urls = [f"http://{place}" for place in cluster.places]
         for mode in MODES:
             create_preset(binary, urls[0], mode, *HIGH_QUOTAS, "--grants", "fast" if mode == "fast" else "committed")
@@ -263,7 +264,7 @@ def latency_targets(samples: Samples) -> Iterator[Target]:
 
 
 def distance_targets(binary: Path, rounds: int) -> Iterator[Target]:
-    with testnet.running(binary, f"bn{os.getpid() % 10_000_000}", 3, 3, DISTANCE_MS) as cluster:
+    with across_regions(binary, 3, 3, DISTANCE_MS) as cluster:
         home = f"http://{cluster.nodes()[0].http}"
         create_preset(binary, home, "regional", *HIGH_QUOTAS)
         create_preset(binary, home, "global", *HIGH_QUOTAS, "--placement", "global")
@@ -312,7 +313,7 @@ def stream_reply() -> dict[str, object]:
 
 
 def stream_targets(binary: Path, rounds: int) -> Iterator[Target]:
-    with servers.cluster(binary) as cluster, provider["serving"]() as mock:
+    with clusters.cluster(binary) as cluster, provider["serving"]() as mock:
         url, account = f"http://{cluster.places[0]}", provider["Account"](mock)
         create_preset(binary, url, "priced", "--price", "input=2.50,output=10")
 
@@ -351,7 +352,7 @@ def is_filled(url: str, waiters: int, totals: dict[str, Any]) -> bool:
 
 def backlog_targets(binary: Path, caller: Caller, waiters: int) -> Iterator[Target]:
     print(f"backlog: {caller.name}", file=sys.stderr)
-    with servers.cluster(binary) as cluster:
+    with clusters.cluster(binary) as cluster:
         # A sliding window would grant a whole second at once, which is 5 % of the measurement.
         rate = {
             "kind": "rate",

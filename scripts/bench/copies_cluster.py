@@ -20,9 +20,9 @@ import servers
 sys.path.insert(0, str(servers.ROOT / "tests" / "testnet"))
 
 from call import Caller
+from launcher import eventually
+from launcher.namespaced import NamespacedCluster
 from layout import Failed, Node
-
-from cluster import Cluster
 
 # The two kinds of budget. Each is also the prefix of its tenants' budgets, and the name of its model.
 REGIONAL, COPIES = "regional", "copies"
@@ -42,10 +42,7 @@ _METRICS_CACHED_S = 1.1
 def wait_until(description: str, condition: Callable[[], object], within_s: float) -> float:
     """Returns the seconds until a condition held."""
     began = time.monotonic()
-    while not condition():
-        if time.monotonic() > began + within_s:
-            raise Failed(f"timed out after {within_s:.0f} s waiting until {description}")
-        time.sleep(0.2)
+    eventually(description, condition, within_s, every_s=0.2)
     return time.monotonic() - began
 
 
@@ -66,13 +63,12 @@ def _post(client: Caller, path: str, body: dict[str, Any]) -> Any:
 class Region:
     """One region. Its clients contact a follower, as two in three clients do."""
 
-    def __init__(self, cluster: Cluster, number: int) -> None:
+    def __init__(self, cluster: NamespacedCluster, number: int) -> None:
         self._cluster, self.number = cluster, number
         self.name: str = cluster.region_name(number)
 
     def leader(self, group: str) -> Node:
-        wait_until(f"{group} has a leader", lambda: self._cluster.leader(group, self.number), _TIMEOUT_S)
-        return self._cluster.leader(group, self.number)
+        return eventually(f"{group} has a leader", lambda: self._cluster.leader(group, self.number), _TIMEOUT_S)
 
     def _connect(self) -> contextlib.closing[Caller]:
         leader = self.leader(self.name)
@@ -99,7 +95,7 @@ class Region:
     def _apply(self, definitions: dict[str, Any]) -> None:
         path, url = self._cluster.folder / "budgets.json", f"http://{self.leader(self.name).http}"
         path.write_text(json.dumps(definitions))
-        command = [self._cluster.binary, "resource", "apply", "--url", url, path]
+        command = [str(self._cluster.binary), "resource", "apply", "--url", url, str(path)]
         done = subprocess.run(command, capture_output=True, text=True, env={}, timeout=_TIMEOUT_S)
         if done.returncode:
             raise Failed(f"resource apply failed: {done.stderr}")

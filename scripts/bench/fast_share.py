@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-import servers
+import clusters
 import systems
 from targets import Target
 
@@ -64,7 +64,7 @@ def _run(url: str, workload: Workload) -> list[bool]:
 
 
 def targets(binary: Path) -> Iterator[Target]:
-    with servers.cluster(binary) as cluster, ThreadPoolExecutor(len(WORKLOADS)) as pool:
+    with clusters.cluster(binary) as cluster, ThreadPoolExecutor(len(WORKLOADS)) as pool:
         # This waits for the feature level, without which the preset would take an older form.
         limits = {"rpm": {"kind": "rate", "quota": RPM, "window_ms": 60_000}}
         systems.put_resource(f"http://{cluster.places[0]}", "ready", {"limits": limits, "feedback": {"adaptive": True}})

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import statistics
 import sys
@@ -16,7 +15,7 @@ import systems
 
 sys.path.insert(0, str(servers.ROOT / "tests" / "testnet"))
 
-import cluster as testnet
+from launcher.namespaced import across_regions
 
 REGIONS = 3
 NODES_PER_REGION = 3
@@ -77,8 +76,7 @@ def measure(binary: Path) -> list[Region]:
     """Acquires at half the quota, spread evenly over the regions. The warm-up fills one window."""
     limit = {"kind": "rate", "quota": 2 * REGIONS * RATE_PER_REGION * WINDOW_S, "window_ms": WINDOW_S * 1000}
     body: dict[str, object] = {"placement": "global", "grants": "fast", "limits": {"requests": limit}}
-    tag = f"bn{os.getpid() % 10_000_000}"
-    with testnet.running(binary, tag, REGIONS, NODES_PER_REGION, ROUND_TRIP_MS) as cluster:
+    with across_regions(binary, REGIONS, NODES_PER_REGION, ROUND_TRIP_MS) as cluster:
         systems.put_resource(f"http://{cluster.nodes()[0].http}", "bench", body)
 
         names = {region: cluster.region_name(region) for region in cluster.plan.region_numbers()}

@@ -12,14 +12,12 @@ import argparse
 import http.client
 import json
 import multiprocessing
-import os
 import pathlib
-import subprocess
 import sys
 import tempfile
 import time
 
-from servers import free_ports
+from clusters import start
 
 SCRAPERS = 8
 LISTERS = 8
@@ -41,30 +39,6 @@ def call(connection, method, path, body=None):
 
 def connect(port):
     return http.client.HTTPConnection("127.0.0.1", port, timeout=30)
-
-
-def start(binary, folder, share_processor):
-    ports = free_ports(6)
-    nodes = ", ".join(
-        f'{{ id = {n + 1}, http = "127.0.0.1:{ports[n]}", peer = "127.0.0.1:{ports[n + 3]}" }}' for n in range(3)
-    )
-    file = folder / "cluster.toml"
-    file.write_text(f'name = "heavy-reads"\n[regions.local]\nnodes = [ {nodes} ]\n')
-    # Those that are started take over where this process may run.
-    allowed = os.sched_getaffinity(0)
-    os.sched_setaffinity(0, {min(allowed)} if share_processor else allowed)
-    processes = []
-    for n in range(3):
-        log = (folder / f"node-{n + 1}.log").open("w")
-        line = [binary, "node", "--cluster", file, "--id", str(n + 1), "--data", folder / f"data-{n + 1}"]
-        processes.append(subprocess.Popen(line, stdout=log, stderr=log))
-    os.sched_setaffinity(0, allowed)
-    deadline = time.monotonic() + START_S
-    while subprocess.run([binary, "cluster", "init", "--cluster", file], capture_output=True, check=False).returncode:
-        if time.monotonic() > deadline:
-            sys.exit("the cluster was not formed")
-        time.sleep(0.2)
-    return processes, ports[:3]
 
 
 def groups(port):

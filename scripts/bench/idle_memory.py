@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+import signal
 import socket
 import sys
 import time
@@ -12,8 +13,8 @@ from collections.abc import Iterator
 from io import BufferedReader
 from pathlib import Path
 
-import memory
-import servers
+import clusters
+from launcher import Node, serve
 
 RESOURCES = 200_000
 CONNECTIONS = 100
@@ -60,23 +61,19 @@ class IdleNode:
     """A node with many resources, which becomes idle while other measurements run."""
 
     def __init__(self, binary: Path, directory: Path, stack: contextlib.ExitStack) -> None:
-        [self._port] = servers.free_ports(1)
-        self._command = [binary, "dev", "--http", f"127.0.0.1:{self._port}", "--data", "data"]
-        self._command += ["--checkpoint-interval", f"{CHECKPOINT_S}s"]
-        self._directory, self._stack = directory, stack
-        self._pid = self._start()
-        self._empty_bytes = anonymous_bytes(self._pid)
-        create_resources(self._port)
+        self._binary, self._data, self._stack = binary, directory / "data", stack
+        self._node = self._start()
+        self._empty_bytes = anonymous_bytes(self._node.pid)
+        create_resources(self._node.port)
         self._idle_at = time.monotonic() + IDLE_S
 
-    def _start(self) -> int:
-        pid, _ = self._stack.enter_context(servers.running(self._command, self._directory))
-        memory.Node(f"http://127.0.0.1:{self._port}", pid).until_ready()
-        return int(pid)
+    def _start(self) -> Node:
+        env = {"RATEQUEUE_CHECKPOINT_INTERVAL": f"{CHECKPOINT_S}s", "RATEQUEUE_LOG": "error"}
+        return self._stack.enter_context(serve(self._binary, self._data, env=env, stop=signal.SIGTERM))
 
     def _bytes_each(self) -> float:
-        used = anonymous_bytes(self._pid) - self._empty_bytes
-        count = memory.Node(f"http://127.0.0.1:{self._port}", self._pid).count("ratequeue_resources")
+        used = anonymous_bytes(self._node.pid) - self._empty_bytes
+        count = int(re.findall(r'\nratequeue_resources{group="local"} (\d+)', self._node.ok("GET", "/metrics"))[0])
         if count != RESOURCES:
             sys.exit(f"the node has {count} resources instead of {RESOURCES}")
         return used / RESOURCES
@@ -86,12 +83,12 @@ class IdleNode:
         time.sleep(max(0.0, self._idle_at - time.monotonic()))
         idle = self._bytes_each()
         self._stack.close()
-        self._pid = self._start()
+        self._node = self._start()
         time.sleep(SETTLE_S)
         return idle, self._bytes_each()
 
 
 @contextlib.contextmanager
 def idle_node(binary: Path) -> Iterator[IdleNode]:
-    with servers.scratch() as directory, contextlib.ExitStack() as stack:
+    with clusters.scratch() as directory, contextlib.ExitStack() as stack:
         yield IdleNode(binary, directory, stack)

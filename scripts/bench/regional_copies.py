@@ -9,7 +9,6 @@ copies only for the tenants that it serves. Exits with 1 if a target is missed.
 from __future__ import annotations
 
 import argparse
-import os
 import statistics
 import sys
 import time
@@ -22,9 +21,9 @@ from copies_cluster import CAP_DOLLARS, COPIES, REGIONAL, Region, wait_until
 sys.path.insert(0, str(servers.ROOT / "tests" / "testnet"))
 
 import net
+from launcher import end_on_signals
+from launcher.namespaced import NamespacedCluster, across_regions
 from layout import Failed, Usage
-
-import cluster as testnet
 
 RATIO_MAX = 1.25
 ROUND_TRIP_MS = 80
@@ -48,7 +47,7 @@ TEN_DOLLARS = {"input": 0, "output": 1_000_000}
 class Benchmark:
     """The steps of one run, which depend on each other's order."""
 
-    def __init__(self, cluster: testnet.Cluster, tenants: int) -> None:
+    def __init__(self, cluster: NamespacedCluster, tenants: int) -> None:
         self._tag = cluster.plan.tag
         self._pids = [process.pid for process in cluster.processes.values()]
         regions = [Region(cluster, number) for number in cluster.plan.region_numbers()]
@@ -211,9 +210,9 @@ def main() -> int:
     args = parser.parse_args()
     if not 100 <= args.tenants <= 500_000:
         parser.error("--tenants must be from 100 to 500,000")
-    testnet.end_on_signals()
+    end_on_signals()
     try:
-        with testnet.running(args.binary, f"bn{os.getpid() % 10_000_000}", 3, 3, ROUND_TRIP_MS) as cluster:
+        with across_regions(args.binary, 3, 3, ROUND_TRIP_MS) as cluster:
             benchmark = Benchmark(cluster, args.tenants)
             benchmark.run()
     except (Failed, Usage, OSError) as error:

@@ -20,8 +20,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import clusters
 import idle_memory
-import servers
 from targets import Target, print_table, print_targets
 
 PADDING_BYTES = 512 * 2**20
@@ -108,8 +108,7 @@ def main() -> None:
     parser.add_argument("--binary", type=Path, required=True, help="a release build")
     parser.add_argument("--rounds", type=int, default=5)
     args = parser.parse_args()
-    os.environ["RATEQUEUE_CHECKPOINT_INTERVAL"] = "1h"
-    with servers.cluster(args.binary.resolve()) as cluster:
+    with clusters.cluster(args.binary.resolve(), RATEQUEUE_CHECKPOINT_INTERVAL="1h") as cluster:
         measure(str(cluster.leader()[1]).removeprefix("http://"), cluster.file.parent, args.rounds)
 
 

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from unittest import mock
 
+import clusters
 import peers
 import servers
 
@@ -52,7 +53,7 @@ def put_resource(url: str, name: str, body: dict[str, object]) -> None:
 @contextlib.contextmanager
 def slower_fsync() -> Iterator[None]:
     """Adds 2 ms to every fsync of the processes that are started within."""
-    with servers.scratch() as directory:
+    with clusters.scratch() as directory:
         library = directory / "slow_fsync.so"
         source = Path(__file__).with_name("slow_fsync.c")
         subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, source], check=True)
@@ -69,7 +70,7 @@ def null(binary: Path) -> Iterator[Server]:
 @contextlib.contextmanager
 def ratequeue(binary: Path, grants: str) -> Iterator[Server]:
     """Runs three nodes with the resource `bench`, whose rate limit is never reached. Yields the leader."""
-    with servers.cluster(binary) as cluster:
+    with clusters.cluster(binary) as cluster:
         limits = {"rate": {"kind": "rate", "algorithm": "token_bucket", "quota": 10**9, "window_ms": 1_000}}
         put_resource(f"http://{cluster.places[0]}", "bench", {"limits": limits, "grants": grants})
         yield Server(str(cluster.leader()[1]), [cluster.pid])

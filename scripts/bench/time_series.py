@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import json
 import os
+import signal
 import statistics
 import subprocess
 import sys
@@ -17,9 +17,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-import memory
-import servers
+import clusters
 from idle_memory import anonymous_bytes
+from launcher import Node, serve
 
 RESOURCES = 1_000
 MIB = 1 << 20
@@ -36,28 +36,28 @@ QUERIES = [*(f"range={span}&resource=r500" for span in ("6h", "24h", "7d", "30d"
 
 
 @contextlib.contextmanager
-def running(binary: Path, directory: Path) -> Iterator[memory.Node]:
-    [port] = servers.free_ports(1)
-    with servers.running([binary, "dev", "--http", f"127.0.0.1:{port}", "--data", "data"], directory) as (pid, _):
-        node = memory.Node(f"http://127.0.0.1:{port}", pid)
-        print(f"ready after {node.until_ready():.2f} s")
+def running(binary: Path, directory: Path) -> Iterator[Node]:
+    start = time.monotonic()
+    with serve(binary, directory / "data", env={"RATEQUEUE_LOG": "error"}, stop=signal.SIGTERM) as node:
+        print(f"ready after {time.monotonic() - start:.2f} s")
         yield node
 
 
-def wait_until_loaded(node: memory.Node) -> float:
+def wait_until_loaded(node: Node) -> float:
     """Returns the seconds until the last resource has its oldest hour."""
     start = time.monotonic()
     while time.monotonic() < start + LOAD_TIMEOUT_S:
-        series = json.loads(node.call("GET", "/v1/stats?range=30d&resource=r999"))["resources"]
+        series = node.ok("GET", "/v1/stats?range=30d&resource=r999")["resources"]
         if series and all(series["r999"]["granted"][:-1]):
             return time.monotonic() - start
         time.sleep(0.1)
     sys.exit(f"the node did not load its history within {LOAD_TIMEOUT_S} s")
 
 
-def request_ms(node: memory.Node, query: str) -> float:
+def request_ms(node: Node, query: str) -> float:
     start = time.monotonic()
-    node.call("GET", f"/v1/stats?{query}")
+    response, text = node.send("GET", f"/v1/stats?{query}")
+    assert response.status == 200, text
     elapsed = time.monotonic() - start
     # A node pauses after each slow read, for three times its duration.
     time.sleep(3 * elapsed)
@@ -69,10 +69,10 @@ def main() -> None:
     parser.add_argument("--binary", type=Path, required=True)
     parser.add_argument("tests", nargs="+", help="the command that runs the server's unit tests")
     args = parser.parse_args()
-    with servers.scratch() as directory:
+    with clusters.scratch() as directory:
         with running(args.binary.resolve(), directory) as node:
             for number in range(RESOURCES):
-                node.call("PUT", f"/v1/resources/r{number}", {"limits": LIMITS})
+                node.ok("PUT", f"/v1/resources/r{number}", {"limits": LIMITS})
             before = anonymous_bytes(node.pid)
         environment = os.environ | {"RATEQUEUE_DATA": str(directory / "data")}
         subprocess.run([*args.tests, "--ignored", "a_month_of_busy_resources"], env=environment, check=True)

@@ -21,6 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import clusters
 import idle_memory
 import servers
 
@@ -106,7 +107,7 @@ def read(url: str, **filters: str) -> Counter[str]:
     return sums
 
 
-def measure(cluster: servers.Cluster, leases: int, settle_s: int) -> None:
+def measure(cluster: clusters.BenchCluster, leases: int, settle_s: int) -> None:
     urls = [f"http://{place}" for place in cluster.places]
 
     def report(stage: str) -> dict[str, int]:
@@ -140,7 +141,7 @@ def main() -> None:
     parser.add_argument("--leases", type=int, default=ROWS_MAX + 5_000)
     parser.add_argument("--settle", type=int, default=130, help="seconds in which the nodes evict the ended leases")
     args = parser.parse_args()
-    with servers.cluster(args.binary.resolve()) as cluster:
+    with clusters.cluster(args.binary.resolve()) as cluster:
         measure(cluster, args.leases, args.settle)
 
 

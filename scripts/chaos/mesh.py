@@ -32,7 +32,7 @@ table ip clients {
 
 
 @dataclass(frozen=True)
-class Mesh(Layout):  # type: ignore[misc]  # Layout is not type-checked.
+class Mesh(Layout):
     namespaces: dict[Node, str]
     switch: IO[bytes]
 

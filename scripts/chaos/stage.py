@@ -20,9 +20,9 @@ import lan
 import net
 import system
 from call import Caller
-from cluster import Cluster
 from disks import Disk
 from history import History
+from launcher.namespaced import NamespacedCluster as Cluster
 from layout import Failed, Layout, Node
 from workload import FRESH, Resource, Workload, write
 

@@ -5,7 +5,7 @@ import json
 import time
 from typing import Any
 
-from nodes import GLOBAL, Breach, Cluster, View, eventually
+from launcher import GLOBAL, Failed as Breach, LocalCluster as Cluster, View, eventually
 from procedures import global_voters, losses
 
 # Long: a machine that is busy elects late. What is stuck stays so.

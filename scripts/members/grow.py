@@ -20,9 +20,11 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
+
 import checks
 from load import QUOTA, Load
-from nodes import GLOBAL, Breach, Cluster, end_on_signals
+from launcher import GLOBAL, Failed as Breach, LocalCluster as Cluster, end_on_signals
 from procedures import losses
 
 FIRST = "eu"

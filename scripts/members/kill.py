@@ -28,8 +28,10 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
+
 import checks
-from nodes import GLOBAL, Breach, Cluster, Command, end_on_signals
+from launcher import GLOBAL, Failed as Breach, LocalCluster as Cluster, Command, end_on_signals
 from procedures import PROCEDURES, Procedure
 from watch import COMMAND, LEADER, Strike, Watch
 

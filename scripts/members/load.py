@@ -8,7 +8,8 @@ import uuid
 from collections import Counter
 from typing import Any
 
-from nodes import Breach, Caller, Cluster, eventually
+from call import Caller
+from launcher import Failed as Breach, LocalCluster as Cluster, eventually
 
 QUOTA = 3
 CALLERS = 5

@@ -4,7 +4,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from nodes import GLOBAL, View, leader_of
+from launcher import GLOBAL, View, leader_of
 
 Views = dict[int, View]
 Regions = dict[str, tuple[int, ...]]

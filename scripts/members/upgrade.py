@@ -23,9 +23,11 @@ import tempfile
 import time
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
+
 import checks
 from load import QUOTA, Load
-from nodes import GLOBAL, Breach, Cluster, end_on_signals, eventually
+from launcher import GLOBAL, Failed as Breach, LocalCluster as Cluster, end_on_signals, eventually
 
 ROOT = Path(__file__).resolve().parents[2]
 REGION = "eu"

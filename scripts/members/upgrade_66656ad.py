@@ -20,9 +20,11 @@ import sys
 import tempfile
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
+
 import checks
+from launcher import GLOBAL, Failed, LocalCluster, clean_environment, end_on_signals, eventually
 from load import QUOTA, Load
-from nodes import GLOBAL, Breach, Cluster, clean_environment, end_on_signals, eventually
 from upgrade import NODES, REGION, ROOT, build
 
 # From the range that RFC 2544 reserves for tests. It exists only in the namespace.
@@ -36,11 +38,11 @@ LIMITS_FILE = '[resources.applied.limits.slots]\nkind = "concurrency"\nquota = {
 
 def expect(condition: object, what: str) -> None:
     if not condition:
-        raise Breach(f"expected: {what}")
+        raise Failed(f"expected: {what}")
 
 
 class Upgrade:
-    def __init__(self, cluster: Cluster, old: Path, new: Path) -> None:
+    def __init__(self, cluster: LocalCluster, old: Path, new: Path) -> None:
         self.cluster, self.old, self.new = cluster, old, new
         self.load = Load(cluster, 1)
         self.leases: checks.Leases = {}
@@ -83,7 +85,7 @@ class Upgrade:
     def back_up(self) -> None:
         self.cli(self.new, "backup", "--to", self.backup, code=1, prints="--data")
         self.cluster.stop(3)
-        self.cli(self.new, "backup", "--data", self.data(3), "--to", self.backup)
+        self.cli(self.new, "backup", "--data", self.cluster.data_of(3), "--to", self.backup)
         self.cli(self.new, "verify", "--backup", self.backup)
         self.resume(3, self.old)
 
@@ -114,7 +116,7 @@ class Upgrade:
         highest = nodes["items"][0]["report"]["feature_level_max"]
         eventually("the level rises", lambda: self.levels() == {highest}, TIMEOUT_S)
         self.cluster.stop(3)
-        identity = json.loads((self.data(3) / "identity.json").read_text())["identity"]
+        identity = json.loads((self.cluster.data_of(3) / "identity.json").read_text())["identity"]
         self.fails_to_start(3, self.old, 78, f"has format {identity['format']}")
         self.resume(3, self.new, *COMPATIBLE)
         self.load.stop()
@@ -140,7 +142,7 @@ class Upgrade:
     def enable_keys_and_tls(self) -> None:
         created = re.search(r"rq_\w+", self.cli(self.new, "key", "create", "operator", "--admin"))
         if not created:
-            raise Breach("`key create` printed no key")
+            raise Failed("`key create` printed no key")
         self.environment["RATEQUEUE_API_KEY"] = created[0]
         self.restart_all("--insecure")
         expect(self.cluster.get(1, "/v1/resources")[0] == 401, "a request needs a key")
@@ -160,8 +162,8 @@ class Upgrade:
         self.environment = {"RATEQUEUE_URL": f"http://{self.cluster.place(1)}"}
         for node in NODES:
             self.cluster.stop(node)
-            shutil.rmtree(self.data(node))
-            this_node = [*self.file, "--id", str(node), "--data", str(self.data(node))]
+            shutil.rmtree(self.cluster.data_of(node))
+            this_node = [*self.file, "--id", str(node), "--data", str(self.cluster.data_of(node))]
             self.cli(self.new, "restore", "--from", self.backup, *this_node)
             self.configure(node, self.new, *COMPATIBLE, *HOLD_LEVEL)
         self.cluster.start(*NODES)
@@ -201,7 +203,7 @@ class Upgrade:
 
     def fails_to_start(self, node: int, binary: Path, code: int, words: str) -> None:
         self.configure(node, binary)
-        this_node = [*self.file, "--id", str(node), "--data", str(self.data(node))]
+        this_node = [*self.file, "--id", str(node), "--data", str(self.cluster.data_of(node))]
         self.cli(binary, "node", *this_node, *self.cluster.flags[node], code=code, prints=words)
 
     def wait_until_healthy(self) -> None:
@@ -242,9 +244,6 @@ class Upgrade:
         views = self.cluster.views(NODES).values()
         return {group["feature_level"] for view in views for group in view["groups"].values()}
 
-    def data(self, node: int) -> Path:
-        return Path(self.cluster.folder) / f"node-{node}"
-
     def execute(self, *command: str | Path) -> subprocess.CompletedProcess[str]:
         environment = {**clean_environment(), **self.environment}
         return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=TIMEOUT_S)
@@ -255,7 +254,7 @@ class Upgrade:
         output = done.stdout + done.stderr
         if done.returncode != code or prints not in output:
             line = " ".join(map(str, command))
-            raise Breach(f"`{line}` should exit with {code} and print {prints!r}, not {done.returncode}:\n{output}")
+            raise Failed(f"`{line}` should exit with {code} and print {prints!r}, not {done.returncode}:\n{output}")
         return done.stdout
 
 
@@ -282,12 +281,12 @@ def main() -> int:
     end_on_signals()
     with (
         tempfile.TemporaryDirectory(prefix="ratequeue-upgrade-") as directory,
-        Cluster(new, Path(directory), HOST) as cluster,
+        LocalCluster(new, Path(directory), HOST) as cluster,
     ):
         upgrade = Upgrade(cluster, old, new)
         try:
             upgrade.run()
-        except Breach as breach:
+        except Failed as breach:
             print(f"BREACH {breach}")
             return 1
     print(f"upgrade: {sum(upgrade.load.granted.values())} grants, no breach")

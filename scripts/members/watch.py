@@ -5,7 +5,8 @@ import threading
 import time
 from collections.abc import Callable
 
-from nodes import GLOBAL, Caller, Cluster, Command, View, leader_of
+from call import Caller
+from launcher import GLOBAL, LocalCluster as Cluster, Command, View, leader_of
 from procedures import Views
 
 COMMAND, LEADER = "command", "leader"

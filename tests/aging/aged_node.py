@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from node import BINARY, TIMEOUT_S, Node, serve
+from launcher import BINARY, TIMEOUT_S, Node, serve
 
 MIB = 2**20
 CHECKPOINT_INTERVAL = timedelta(minutes=5)
@@ -53,7 +53,6 @@ class AgedNode:
 
     @property
     def pid(self) -> int:
-        assert self.api.pid
         return self.api.pid
 
     def restart(self, how: signal.Signals) -> None:

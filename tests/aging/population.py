@@ -8,7 +8,7 @@ from datetime import date
 from typing import Any
 from urllib.parse import quote
 
-from node import Node
+from launcher import Node
 
 TENANTS = 1_000
 NEW_TENANTS = 5

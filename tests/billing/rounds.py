@@ -163,12 +163,12 @@ class Run:
             node = await asyncio.to_thread(self._cluster.kill_leader, "gpt")
             await self._unpark(unfinished)
             await self._api("GET", "resources/gpt/stats")
-            self._cluster.start_node(node)
+            self._cluster.spawn(node)
         elif fault == "outage":
-            self._cluster.stop()
+            self._cluster.kill(*self._cluster.urls)
             await asyncio.gather(self._unpark(unfinished), asyncio.sleep(OUTAGE_S))
             for node in self._cluster.urls:
-                self._cluster.start_node(node)
+                self._cluster.spawn(node)
         else:
             await self._freeze_workers()
             await self._unpark(unfinished)

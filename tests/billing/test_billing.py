@@ -70,12 +70,12 @@ def check(seed, faults, script, directory):
         cluster.start()
         run = asyncio.run(play())
     finally:
-        cluster.stop()
+        cluster.kill(*cluster.urls)
     print(f"seed {seed}, background release {in_background}: {figures(workload.requests.values(), run.rows)}")
     if run.violations:
         pytest.fail(f"seed {seed} has {len(run.violations)} violations; the logs are in {directory}", pytrace=False)
     check_coverage(workload.requests.values())
-    subprocess.run([find_binary(), "verify-log", "--data", directory / "data-1"], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run([find_binary(), "verify-log", "--data", cluster.data_of(1)], check=True, stdout=subprocess.DEVNULL)
 
 
 def check_coverage(requests):

@@ -3,8 +3,8 @@ import tarfile
 
 import pytest
 from features import PLACES, Resources, wait_for_highest_level
-
-from node import BINARY, RECORDED, RELEASES, serve
+from launcher import BINARY, serve
+from recorded import RECORDED, RELEASES
 
 
 class Release:

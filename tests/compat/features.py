@@ -6,13 +6,12 @@ while a node is down, so limits with a window of a day keep their usage in the a
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from node import TIMEOUT_S, Node, run
+from launcher import Node, eventually, run
 
 DAY_MS = 86_400_000
 USAGE_DAYS = 400
@@ -69,11 +68,7 @@ class Resources:
 
 
 def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError("the condition did not become true")
-        time.sleep(0.02)
+    eventually("the condition holds", condition, every_s=0.02)
 
 
 def wait_for_highest_level(node: Node) -> None:

@@ -17,13 +17,15 @@ import time
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
+
 import features
 import replay
 import state
 import surface
 import traffic
-
-from node import RELEASES, Node, run, serve
+from launcher import Node, run, serve
+from recorded import RELEASES
 
 # Before and after the checkpoint. The longest windows last a minute.
 TRAFFIC_S = (10, 75)

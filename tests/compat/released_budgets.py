@@ -17,10 +17,10 @@ from typing import IO, Any
 
 import pytest
 import ratequeue
+from launcher import ROOT, Node, clean_environment
 from waiting import eventually
 
 from cluster import Cluster
-from node import ENVIRONMENT, ROOT, Node
 
 RELEASE = "794779a"
 
@@ -85,7 +85,7 @@ def program(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 def workers(program: list[str], url: str, resources: list[str], **settings: Any) -> Iterator[IO[str]]:
     """Runs one worker for each entry of `resources`, and yields their output."""
     job = json.dumps({"url": url, "resources": resources, "lane": "acme", "turns": 1, "timeout": 60, **settings})
-    with subprocess.Popen([*program, job], env=ENVIRONMENT, stdout=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen([*program, job], env=clean_environment(), stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout
             yield process.stdout
@@ -110,8 +110,7 @@ def used(client: ratequeue.Client, tenant: str) -> int:
 
 
 def test_exactly_the_budget_is_delivered_through_a_failover(program: list[str], tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path)
-    try:
+    with Cluster(tmp_path) as cluster:
         cluster.start()
         with two_models(cluster.url) as client, workers(program, cluster.url, ["a", "b"] * 25, turns=101) as output:
             lines = [output.readline() for _ in range(20)]
@@ -119,8 +118,6 @@ def test_exactly_the_budget_is_delivered_through_a_failover(program: list[str], 
             lines += output
             assert Counter(line.split()[0] for line in lines) == {"granted": 100, "limit-exceeded": 50}
             assert len({line for line in lines if line.startswith("granted")}) == used(client, "acme") == 100
-    finally:
-        cluster.stop()
 
 
 def test_the_waiters_of_an_exhausted_tenant_block_no_other(program: list[str], node: Node) -> None:

@@ -27,7 +27,10 @@ import tomllib
 from fnmatch import fnmatchcase
 from pathlib import Path
 
-from node import BINARY, ENVIRONMENT, RELEASES, ROOT
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
+
+from launcher import BINARY, ROOT, clean_environment
+from recorded import RELEASES
 
 SUFFIX = ".excluded.toml"
 
@@ -98,7 +101,10 @@ def run_suite(release: str, suite: str) -> list[str]:
     with tempfile.TemporaryDirectory(prefix="ratequeue-released-") as directory:
         subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
         # A copy, so that a concurrent build cannot replace it.
-        environment = ENVIRONMENT | {"RATEQUEUE_BIN": shutil.copy(BINARY, directory), "LANGSMITH_TRACING": "false"}
+        environment = clean_environment() | {
+            "RATEQUEUE_BIN": shutil.copy(BINARY, directory),
+            "LANGSMITH_TRACING": "false",
+        }
         package = Path(directory, "sdk", suite)
         if suite == "python":
             failures = python(package, environment, skipped, excluded.get("separate", []))

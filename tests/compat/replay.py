@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-from node import run
+from launcher import run
 
 
 def _output(binary: Path, data: Path, *command: str) -> str:

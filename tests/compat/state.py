@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from node import Node
+from launcher import Node
 
 DAY_MS = 86_400_000
 RESOURCES = {"regional": "local", "everywhere": "global"}

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from node import run
+from launcher import run
 
 Json = dict[str, Any]
 

@@ -4,8 +4,7 @@ import time
 
 import pytest
 from features import global_usage, until
-
-from node import since
+from recorded import since
 
 pytestmark = pytest.mark.parametrize("release", since("0.5.0"), indirect=True)
 

@@ -3,8 +3,8 @@
 import features
 import pytest
 import state
-
-from node import BINARY, ROOT, run, serve, since
+from launcher import BINARY, ROOT, run, serve
+from recorded import since
 
 
 def assert_contains(actual, expected, path="state"):

@@ -4,9 +4,8 @@ import time
 
 import pytest
 from features import DAY_MS, EXPIRING
+from recorded import since
 from test_data import assert_contains
-
-from node import since
 
 pytestmark = pytest.mark.parametrize("release", since("0.4.0"), indirect=True)
 

@@ -4,8 +4,8 @@ import time
 
 import pytest
 from features import DAY_MS, until
-
-from node import BINARY, run, since
+from launcher import BINARY, run
+from recorded import since
 
 pytestmark = pytest.mark.parametrize("release", since("0.2.0"), indirect=True)
 

@@ -6,8 +6,7 @@ import subprocess
 import sys
 
 import openapi_spec_validator
-
-from node import BINARY, run
+from launcher import BINARY, run
 
 
 def test_the_document_is_valid():

@@ -4,8 +4,8 @@ import subprocess
 import sys
 
 import pytest
-
-from node import ENVIRONMENT, ROOT, since
+from launcher import ROOT, clean_environment
+from recorded import since
 
 PROGRAM = """
 import asyncio
@@ -75,7 +75,7 @@ CURRENT = ROOT / "sdk/python/src"
 
 
 def python(source, package, url="http://127.0.0.1:1"):
-    environment = {**ENVIRONMENT, "PYTHONPATH": str(package), "RATEQUEUE_URL": url}
+    environment = {**clean_environment(), "PYTHONPATH": str(package), "RATEQUEUE_URL": url}
     done = subprocess.run(
         [sys.executable, "-B", "-c", source], env=environment, capture_output=True, text=True, timeout=120
     )

@@ -6,9 +6,9 @@ import pytest
 import replay
 import traffic
 from features import until, wait_for_highest_level
+from launcher import BINARY, run, serve
+from recorded import since
 from test_data import assert_contains
-
-from node import BINARY, run, serve, since
 
 pytestmark = pytest.mark.parametrize("release", since("0.3.0"), indirect=True)
 

@@ -7,8 +7,8 @@ import features
 import pytest
 import state
 import surface
-
-from node import BINARY, ROOT, run, serve, since
+from launcher import BINARY, ROOT, run, serve
+from recorded import since
 
 every_release = pytest.mark.parametrize("release", since("082aae7"), indirect=True)
 

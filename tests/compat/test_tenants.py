@@ -4,10 +4,10 @@ import time
 
 import pytest
 from features import USAGE_DAYS, wait_for_highest_level
+from launcher import BINARY, ROOT, run, serve
+from recorded import since
 from test_data import assert_contains
 from test_features import assert_free
-
-from node import BINARY, ROOT, run, serve, since
 
 pytestmark = pytest.mark.parametrize("release", since("0.3.0"), indirect=True)
 

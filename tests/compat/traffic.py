@@ -15,9 +15,12 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
-from node import Node
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
+
+from launcher import Client
 
 Json = dict[str, Any]
 OPEN = 10**12
@@ -128,7 +131,7 @@ def reports(load: Json, used: Json, level: int) -> list[Json]:
 
 
 def job(
-    node: Node, level: int, resource: str, lane: str, provider: Provider | None, chance: random.Random, began: float
+    node: Client, level: int, resource: str, lane: str, provider: Provider | None, chance: random.Random, began: float
 ) -> None:
     load = {"input": chance.randint(20, 200), "output": 50}
     wait_ms = chance.choice((0, 300, 5000, 5000, 5000))
@@ -160,7 +163,7 @@ def job(
             raise RuntimeError(f"{action} on {resource} returned {status}: {result}")
 
 
-def send(node: Node, seconds: float) -> None:
+def send(node: Client, seconds: float) -> None:
     """Puts the resources, and keeps them busy. The last jobs can take eight seconds longer."""
     level = min(group["feature_level"] for group in node.ok("GET", "/v1/cluster")["groups"].values())
     caps = {"spend_per_window": rate(2500, cost="spend", algorithm="sliding_window")}
@@ -188,4 +191,4 @@ def send(node: Node, seconds: float) -> None:
 if __name__ == "__main__":
     if len(sys.argv) != 3:
         sys.exit(__doc__)
-    send(Node(sys.argv[1]), float(sys.argv[2]))
+    send(Client(sys.argv[1]), float(sys.argv[2]))

@@ -14,9 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from pathlib import Path
 
+from launcher import BINARY, Node, serve
 from upgrade import build
-
-from node import BINARY, Node, serve
 
 TENANTS, BATCH, SCRAPES, LISTED_MAX = 100_000, 250, 21, 200
 INTERVAL_S = 1.1

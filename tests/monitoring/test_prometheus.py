@@ -10,9 +10,8 @@ from urllib.parse import quote
 from uuid import uuid4
 
 import pytest
+from launcher import ROOT
 from monitored import SPEEDUP, TIMEOUT_S, Monitored, wait_until
-
-from node import ROOT
 
 LOAD = {"input": 1_000, "output": 50}
 USED = {"used": {"input": 1_000, "output": 20}}
@@ -22,21 +21,17 @@ MACHINE = {"RateQueueDiskLow", "RateQueueNodeUnhealthy", "RateQueueSlowDisk", "R
 
 @pytest.fixture
 def cluster(tmp_path):
-    cluster = Monitored(tmp_path)
-    try:
-        cluster.start()
+    with Monitored(tmp_path) as cluster, cluster.started():
         cluster.shell(re.search(r"^ratequeue template create .*", (ROOT / "README.md").read_text(), re.M)[0])
         cluster.shell(re.search(r"```sh\n(.*?)```", (ROOT / "docs/budgets.md").read_text(), re.S)[1])
         yield cluster
-    finally:
-        cluster.kill(*cluster.processes)
 
 
 def post(cluster, path, body, key):
     """Retries a 503 as the clients do, because a busy machine can cause an election."""
     deadline = time.monotonic() + TIMEOUT_S
     while True:
-        status, result = cluster.client.request("POST", path, body, key)
+        status, result = cluster.worker.request("POST", path, body, key)
         if status < 300:
             return result
         assert status == 503 and time.monotonic() < deadline, result
@@ -110,13 +105,13 @@ def test_budgets_that_run_out_and_a_provider_that_keeps_rejecting(cluster):
 
 
 def test_a_lost_volume_and_a_total_outage(cluster):
-    cluster.kill("3")
-    shutil.rmtree(cluster.directory / "data-3")
-    cluster.start_node("3")
+    cluster.kill(3)
+    shutil.rmtree(cluster.data_of(3))
+    cluster.spawn(3)
     wait_until(lambda: cluster.fired("NodeOutsideCluster", "instance"))
-    assert cluster.fired("NodeOutsideCluster", "instance") == {cluster.http["3"]}
+    assert cluster.fired("NodeOutsideCluster", "instance") == {cluster.addresses[3]}
     assert not cluster.fired("ClusterDown", "job")
 
-    cluster.kill(*cluster.http)
+    cluster.kill(*cluster.addresses)
     wait_until(lambda: cluster.fired("ClusterDown", "severity") == {"critical"})
     assert not cluster.panels()["Groups without a leader"]

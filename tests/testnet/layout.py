@@ -17,6 +17,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from launcher import Failed as Failed
+
 HTTP_PORT = 7600
 PEER_PORT = 7700
 RELAY_PORT = 7999
@@ -31,10 +33,6 @@ _TAG = re.compile(r"[a-z][a-z0-9]{0,11}")
 
 class Usage(Exception):
     """What the caller asked for makes no sense. The text says what would."""
-
-
-class Failed(Exception):
-    """It could not be done. The text says what to do about it."""
 
 
 @dataclass(frozen=True)

@@ -17,7 +17,7 @@ def cluster(tmp_path):
 
 
 def interrupt(cluster, line, has_begun):
-    process = cluster.spawn("office", "ratequeue", *line.split())
+    process = cluster.popen("office", "ratequeue", *line.split())
     try:
         wait_until(lambda: has_begun() or process.poll() is not None)
     finally:
@@ -33,10 +33,10 @@ def check_health(cluster):
 
 def back_up_and_restore(cluster):
     cluster.cli("backup --to backup")
-    cluster.kill(*cluster.nodes)
+    cluster.kill(*cluster.processes)
     for node in cluster.regions:
-        shutil.rmtree(cluster.directory / f"data-{node}")
-        cluster.cli(f"restore --from backup {FILE} --id {node} --data data-{node}")
+        shutil.rmtree(cluster.data_of(node))
+        cluster.cli(f"restore --from backup {FILE} --id {node} --data node-{node}")
     cluster.start_all()
     cluster.cli(f"cluster init {FILE}")
 
@@ -74,8 +74,8 @@ def test_bootstrap_keys_backup_and_restore(cluster):
 
 def test_bootstrap_by_the_nodes(cluster):
     cluster.start_all("--form")
-    wait_until(lambda: list(cluster.directory.glob("data-*/admin-key")))
-    [key] = cluster.directory.glob("data-*/admin-key")
+    wait_until(lambda: list(cluster.folder.glob("node-*/admin-key")))
+    [key] = cluster.folder.glob("node-*/admin-key")
     cluster.use_key(key.read_text())
     check_health(cluster)
 
@@ -93,7 +93,7 @@ def test_membership_changes_can_be_run_again(cluster):
             cluster.cli(f"cluster {line} {FILE}")
 
     # A hung node costs every timeout in full, unlike one that refuses connections.
-    cluster.nodes[1].send_signal(signal.SIGSTOP)
+    cluster.processes[1].send_signal(signal.SIGSTOP)
     diagnosis = cluster.cli("doctor", status=1)
     assert "replace-node --id 1" in diagnosis and diagnosis.count("BAD") == 1, diagnosis
     assert "could not check" not in diagnosis, diagnosis

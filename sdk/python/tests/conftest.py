@@ -110,9 +110,6 @@ def auth_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AuthNode]:
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     """Three nodes in one region."""
-    cluster = Cluster(tmp_path)
-    try:
+    with Cluster(tmp_path) as cluster:
         cluster.start()
         yield cluster
-    finally:
-        cluster.stop()

@@ -146,13 +146,10 @@ def released(
 @pytest.fixture
 def level_4(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
     monkeypatch.setattr(_definitions, "FEATURE_WAIT", 1.0)
-    monkeypatch.setenv("RATEQUEUE_FEATURE_LEVEL_MAX", "4")
-    cluster = Cluster(tmp_path, {"eu": 1})
-    try:
+    with Cluster(tmp_path, {"eu": 1}) as cluster:
+        cluster.environment["RATEQUEUE_FEATURE_LEVEL_MAX"] = "4"
         cluster.start()
         yield cluster
-    finally:
-        cluster.stop()
 
 
 @pytest.mark.parametrize("older", ["released", "level_4"])

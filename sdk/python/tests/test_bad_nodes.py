@@ -63,7 +63,7 @@ def test_a_silent_leader_is_avoided_until_it_recovers(cluster: Cluster, monkeypa
         # Opens the connections on which the followers forward requests.
         with ratequeue.Client(url) as direct, direct.acquire("r"):
             pass
-    leader = cluster._found("r")
+    leader = cluster.await_leader("r")
     urls = [cluster.urls[leader], *cluster.urls.values()]
     blocking, asynchronous = ratequeue.Client(urls, retry_timeout=2), AsyncClient(urls, retry_timeout=2)
 
@@ -78,7 +78,7 @@ def test_a_silent_leader_is_avoided_until_it_recovers(cluster: Cluster, monkeypa
 
     spy = mock.patch.object(nodes.Nodes, "unresponsive", autospec=True, side_effect=nodes.Nodes.unresponsive)
     with blocking, spy as timeouts:
-        with accepting_no_connections(cluster._processes[leader].pid):
+        with accepting_no_connections(cluster.processes[leader].pid):
             for _ in range(8):
                 assert not any(use_the_leader())
                 time.sleep(0.2)
@@ -160,17 +160,14 @@ def test_probes_allow_for_slow_connections(own_node: Node, kind: type[ratequeue.
 
 
 def test_a_lost_region_does_not_open_local_limits(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, {"eu": 1, "us": 1})
-    try:
+    with Cluster(tmp_path, {"eu": 1, "us": 1}) as cluster:
         cluster.start()
         with ratequeue.Client(cluster.url, on_unavailable="allow") as client:
             for name in ("eu", "us"):
                 client.resources.put(name, {**RATE, "placement": name})
                 client.acquire(name).open().release()
-            cluster._processes[2].suspend()
+            cluster.suspend(2)
             for name in ("us", "eu", "us"):
                 with client.acquire(name, retry_timeout=2.5) as lease:
                     assert lease.degraded == (name == "us")
-            cluster._processes[2].resume()
-    finally:
-        cluster.stop()
+            cluster.resume(2)

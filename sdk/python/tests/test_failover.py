@@ -149,7 +149,7 @@ async def kill_leaders(cluster: Cluster, provider: Provider) -> list[int]:
         node = await asyncio.to_thread(cluster.kill_leader, "shared")
         killed.append(node)
         await asyncio.sleep(2)
-        cluster.start_node(node)
+        cluster.spawn(node)
     return killed
 
 

@@ -290,8 +290,7 @@ def test_a_wrapped_client_returns_before_its_release(ratequeue_node: Node, gate:
 
 
 def test_a_global_resource_is_acquired_at_one_node_of_each_region(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, {"eu": 1, "us": 1})
-    try:
+    with Cluster(tmp_path, {"eu": 1, "us": 1}) as cluster:
         cluster.start()
         # One of the two nodes does not lead the global group.
         for home, other in itertools.permutations(cluster.urls.values()):
@@ -304,8 +303,6 @@ def test_a_global_resource_is_acquired_at_one_node_of_each_region(tmp_path: Path
                     with pytest.raises(ratequeue.LoadTooLarge):
                         client.acquire("shared", 10**10).open()
                 assert {url for url, action in client.asked if action.startswith(("acquire", "release"))} == {home}
-    finally:
-        cluster.stop()
 
 
 @pytest.mark.usefixtures("no_lag_bound")

@@ -16,12 +16,9 @@ RESOURCE: ratequeue.ResourceSettings = {"limits": {"slots": {"kind": "concurrenc
 @pytest.fixture
 def named(tmp_path: Path) -> Iterator[Cluster]:
     """Three nodes at the name of this machine."""
-    cluster = Cluster(tmp_path, named=True)
-    try:
+    with Cluster(tmp_path, named=True) as cluster:
         cluster.start()
         yield cluster
-    finally:
-        cluster.stop()
 
 
 def test_nodes_are_reached_by_name(named: Cluster) -> None:

@@ -55,7 +55,7 @@ def test_a_hung_leader_costs_nobody_a_place(cluster: Cluster) -> None:
             waiter = Waiter(client, timeout=300)
             # The call that is held open is at the leader then.
             time.sleep(1)
-            cluster.hang_leader("r")
+            cluster.suspend(cluster.await_leader("r"))
             # A caller that was silent for 15 s has lost its place 20 s after at the latest.
             waiter.join(22)
             assert waiter.outcome is None

@@ -32,8 +32,7 @@ class Watched(ratequeue.Client):
 
 
 def test_calls_go_to_the_region_of_the_resource(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, {"eu": 1, "us": 1})
-    try:
+    with Cluster(tmp_path, {"eu": 1, "us": 1}) as cluster:
         cluster.start()
         client = Watched(cluster.url)
         with client:
@@ -54,8 +53,6 @@ def test_calls_go_to_the_region_of_the_resource(tmp_path: Path) -> None:
                     (home["far"], "release"),
                     (home["near"], "release"),
                 ]
-    finally:
-        cluster.stop()
 
 
 def test_a_client_returns_to_its_first_url(
