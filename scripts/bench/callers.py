@@ -60,7 +60,6 @@ PYTHON_SDK, TYPESCRIPT_SDK = (
     servers.ROOT / "sdk" / "python",
     servers.ROOT / "sdk" / "typescript",
 )
-# Loaded by its path, because tests/testnet has a module of the same name.
 Relay = runpy.run_path(str(PYTHON_SDK / "tests" / "relay.py"))["Relay"]
 provider = runpy.run_path(str(PYTHON_SDK / "examples" / "provider.py"))
 PYTHON = (PYTHON_SDK / ".venv" / "bin" / "python", PYTHON_SDK / "bench" / "caller.py")

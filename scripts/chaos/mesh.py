@@ -6,23 +6,18 @@ As in tests/testnet/lan.py, each node has a namespace. Peer traffic passes throu
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
-import struct
 import subprocess
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
-from pathlib import Path
 from typing import IO
 
 import lan
+import switch
 import system
 from layout import Layout, Node
 
-# From linux/if_tun.h.
-_TUNSETIFF = 0x400454CA
-_IFF_TUN_NO_PI = 0x1001
 _CUT_CLIENTS = """
 table ip clients {
   chain in { type filter hook input priority filter; iifname "http" drop; }
@@ -46,17 +41,6 @@ class Mesh(Layout):
         system.nft(self.namespace_of(node), _CUT_CLIENTS if is_cut else "delete table ip clients")
 
 
-def _replace_peer_device(namespace: str, node: Node) -> int:
-    """Replaces a node's link to the bridge with a TUN device, and returns its descriptor."""
-    system.ip(f"-n {namespace} link del peer")
-    with system.inside(namespace):
-        device = os.open("/dev/net/tun", os.O_RDWR)
-        fcntl.ioctl(device, _TUNSETIFF, struct.pack("16sH22x", b"peer", _IFF_TUN_NO_PI))
-    system.ip(f"-n {namespace} addr add {node.peer_ip}/16 dev peer")
-    system.ip(f"-n {namespace} link set peer up")
-    return device
-
-
 @contextlib.contextmanager
 def running(tag: str, regions: int, nodes: int) -> Iterator[Mesh]:
     """Creates a network with `nodes` in each region. Leaving the block removes it, and kills the processes in it."""
@@ -68,10 +52,11 @@ def running(tag: str, regions: int, nodes: int) -> Iterator[Mesh]:
         namespaces = dict(zip(members, map(flat.namespace_of, flat.nodes_of()), strict=True))
         devices: dict[str, int] = {}
         for node, namespace in namespaces.items():
-            devices[node.peer_ip] = _replace_peer_device(namespace, node)
+            system.ip(f"-n {namespace} link del peer")
+            devices[node.peer_ip] = switch.open_device(namespace, node.peer_ip)
             stack.callback(os.close, devices[node.peer_ip])
-        command = [sys.executable, str(Path(__file__).with_name("switch.py"))]
+        command = [sys.executable, switch.__file__]
         command += [f"{address}={device}" for address, device in devices.items()]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, pass_fds=list(devices.values())) as switch:
-            assert switch.stdin is not None
-            yield Mesh(tag, regions, nodes, flat.subnet, namespaces, switch.stdin)
+        with subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, pass_fds=list(devices.values())) as process:
+            assert process.stdin is not None
+            yield Mesh(tag, regions, nodes, flat.subnet, namespaces, process.stdin)

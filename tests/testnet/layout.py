@@ -1,32 +1,22 @@
-"""Names and addresses of a network with several regions. Nothing here touches the system.
-
-    root namespace            TAGwan (router)              TAGrR (region R, all its nodes)
-      TAG  198.19.x.y+30 ------ http (bridge) --- hR ------- http  198.19.x.y+k : 7600
-                                relay :7999 ----- pR ------- peer  198.18.R.I   : 7700
-                                           198.18.R.254
-"""
+"""Names and addresses of a network with several regions. Nothing here touches the system."""
 from __future__ import annotations
 
 import functools
 import ipaddress
 import re
-import tempfile
 import zlib
 from collections.abc import Iterable
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 from launcher import Failed as Failed
 
 HTTP_PORT = 7600
 PEER_PORT = 7700
-RELAY_PORT = 7999
 REGIONS_MAX = 16
 # An HTTP subnet has 30 hosts, and the last one is the root namespace's.
 NODES_MAX = 29
 RTT_MAX_MS = 10_000
-PEERS = "198.18.0.0/16"
 # An interface has at most 15 characters; namespaces add "wan" or "r" and a number.
 _TAG = re.compile(r"[a-z][a-z0-9]{0,11}")
 
@@ -93,12 +83,11 @@ class Layout:
     def region_numbers(self) -> range:
         return range(1, self.regions + 1)
 
-    def as_json(self, relay_pid: int) -> dict[str, Any]:
+    def as_json(self) -> dict[str, Any]:
         """What `up` prints: all a test has to know."""
         return {
             "tag": self.tag,
             "router": self.router,
-            "relay_pid": relay_pid,
             "subnet": self.subnet,
             "regions": [
                 {
@@ -137,19 +126,6 @@ def is_namespace_of(tag: str, name: str) -> bool:
     return re.fullmatch(re.escape(tag) + r"(wan|r\d+)", name) is not None
 
 
-def gateway(region: int) -> str:
-    """The router's address in a region; also where its connections from that region seem to come from."""
-    return f"198.18.{region}.254"
-
-
-def peers_of(region: int) -> str:
-    return f"198.18.{region}.0/24"
-
-
-def region_of(address: str) -> int:
-    return int(address.split(".")[2])
-
-
 def choose_subnet(tag: str, taken: Iterable[str]) -> str:
     """32 addresses of 198.19.0.0/16 that no interface has yet. Tags that differ in a pid at their end differ here."""
     used = [ipaddress.IPv4Network(network, strict=False) for network in taken]
@@ -161,7 +137,3 @@ def choose_subnet(tag: str, taken: Iterable[str]) -> str:
         if not any(block.overlaps(network) for network in used):
             return str(block)
     raise Failed("no subnet of 198.19.0.0/16 is free: take networks down that are not used any more")
-
-
-def state_folder(tag: str) -> Path:
-    return Path(tempfile.gettempdir()) / f"ratequeue-net-{tag}"

@@ -1,154 +1,135 @@
 #!/usr/bin/env python3
-"""A network with several regions on this machine, whose round trip is chosen and whose regions can be cut off.
+"""Builds regions from network namespaces, with a delay and partitions between them. Needs root and /dev/net/tun.
 
-    net.py up --tag demo --regions 3 --nodes 3 --rtt-ms 80     makes it, prints where everything is (JSON)
-    net.py cut --tag demo 3                                     region 3 is alone from now on; nobody is told
-    net.py cut-link --tag demo 1 2                              regions 1 and 2 lose only each other
-    net.py heal --tag demo                                      all reach each other again
-    net.py rtt --tag demo 150                                   another round trip between regions
-    net.py status --tag demo                                    what the relay does
-    net.py down --tag demo                                      leaves nothing behind
+    net.py up --tag demo --regions 3 --nodes 3 --rtt-ms 80   prints the addresses as JSON
+    net.py cut --tag demo 3                                  partitions region 3, or `all`, from every other
+    net.py cut-link --tag demo 1 2                           partitions two regions from each other
+    net.py heal --tag demo                                   ends all partitions
+    net.py rtt --tag demo 150                                changes the round trip
+    net.py status --tag demo
+    net.py down --tag demo
 
-Run as root. A node is started inside its region with `ip netns exec NAMESPACE PROGRAM`. Nodes of one region reach
-each other at once, those of different regions through the relay; from outside, their HTTP is always reachable.
-Exit codes: 0 done, 1 failed, 2 wrong usage.
+Start a node with `ip netns exec NAMESPACE`. Its HTTP address is always reachable from outside, without a delay.
 """
-from __future__ import annotations
 
 import argparse
 import json
+import socket
+import subprocess
 import sys
+from contextlib import suppress
 from typing import Any
 
-import control
-import layout as names
-import network
+import layout
+import router
 import system
-from layout import Failed, Usage
+from launcher import Failed
+from layout import Layout, Usage
+
+State = dict[str, Any]
 
 
-def up(tag: str, regions: int, nodes: int, rtt_ms: float, until_pid: int = 0) -> dict[str, Any]:
-    """Makes a network and gives what `up` prints. A network that fails half way is taken down again."""
-    check_rtt(rtt_ms)
+def up(tag: str, regions: int, nodes: int, rtt_ms: float, until_pid: int = 0) -> State:
+    """Creates a network, which lasts until `down` or until the process `until_pid` exits."""
+    _check_rtt(rtt_ms)
     system.check_able()
-    plan = network.plan(tag, regions, nodes)
-    network.claim(tag)
-    try:
-        network.make(plan)
-        pid = control.start(tag, until_pid)
-        control.ask(tag, do="rtt", ms=rtt_ms)
-        return control.remember(plan, pid)
-    except BaseException:
-        down(tag)
-        raise
+    plan: State = Layout(tag, regions, nodes, layout.choose_subnet(tag, system.addresses())).as_json()
+    if any(layout.is_namespace_of(tag, name) for name in system.namespaces()):
+        raise Failed(f"the tag {tag} is in use: choose another, or run net.py down --tag {tag}")
+    command = ["setsid", "--fork", sys.executable, router.__file__, json.dumps(plan), str(until_pid)]
+    if error := subprocess.check_output(command, stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT, text=True):
+        raise Failed(f"cannot create the network: {error}")
+    set_rtt(tag, rtt_ms)
+    return plan
 
 
 def down(tag: str) -> None:
-    """Takes a network down, whole or half-made; nothing happens when there is none."""
-    names.check_tag(tag)
-    system.check_able()
-    control.stop(tag)
-    network.take_down(tag)
+    layout.check_tag(tag)
+    with suppress(Failed):
+        system.end_process(status(tag)["pid"])
+    # The router does this too, unless it was killed.
+    router.remove(tag)
 
 
-def cut(tag: str, regions: list[int]) -> dict[str, Any]:
-    """Cuts each of these regions off from every other."""
-    plan = control.recall(tag)
-    unknown = [region for region in regions if region not in plan.region_numbers()]
-    if unknown or not regions:
-        raise Usage(f"region {unknown[0] if unknown else ''}: this network has the regions 1 to {plan.regions}")
-    network.cut(plan, regions)
-    return control.ask(tag, do="cut", regions=regions)
+def cut(tag: str, regions: list[int]) -> State:
+    return _update(tag, cut=sorted({*_with_regions(tag, regions)["cut"], *regions}))
 
 
-def cut_link(tag: str, one: int, other: int) -> dict[str, Any]:
-    """Cuts the link between two regions."""
-    plan = control.recall(tag)
-    if one == other or not {one, other} <= set(plan.region_numbers()):
-        raise Usage(f"a link joins two of the regions 1 to {plan.regions}")
-    network.cut_link(plan, one, other)
-    return control.ask(tag, do="cut", links=[[one, other]])
+def cut_link(tag: str, one: int, other: int) -> State:
+    return _update(tag, cut_links=[*_with_regions(tag, [one, other])["cut_links"], sorted((one, other))])
 
 
-def cut_all(tag: str) -> dict[str, Any]:
-    """Cuts every region off from every other."""
-    return cut(tag, list(control.recall(tag).region_numbers()))
+def heal(tag: str) -> State:
+    return _update(tag, cut=[], cut_links=[])
 
 
-def heal(tag: str) -> dict[str, Any]:
-    """Lets all regions reach each other. Connections that were cut are reset: their ends connect anew."""
-    # First the packets, then the relay: its resets must arrive.
-    network.heal(control.recall(tag))
-    return control.ask(tag, do="heal")
+def set_rtt(tag: str, rtt_ms: float) -> State:
+    _check_rtt(rtt_ms)
+    return _update(tag, rtt_ms=rtt_ms)
 
 
-def set_rtt(tag: str, rtt_ms: float) -> dict[str, Any]:
-    """Changes the round trip between regions for what is sent from now on."""
-    check_rtt(rtt_ms)
-    control.recall(tag)
-    return control.ask(tag, do="rtt", ms=rtt_ms)
+def status(tag: str) -> State:
+    return _update(tag)
 
 
-def status(tag: str) -> dict[str, Any]:
-    control.recall(tag)
-    return control.ask(tag, do="status")
+def _update(tag: str, **changes: object) -> State:
+    """Returns the router's state, once the changes are in effect."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
+        connection.settimeout(10)
+        try:
+            connection.connect(router.socket_address(tag))
+            connection.send(json.dumps(changes).encode())
+            return dict(json.loads(connection.recv(65_536)))
+        except (OSError, ValueError) as error:
+            raise Failed(f"the network {tag} is not up: {error}") from error
 
 
-def check_rtt(rtt_ms: float) -> None:
-    if not 0 <= rtt_ms <= names.RTT_MAX_MS:
-        raise Usage(f"a round trip of {rtt_ms} ms: it must be 0 to {names.RTT_MAX_MS}")
+def _with_regions(tag: str, regions: list[int]) -> State:
+    """Returns the state of a network that must have these regions."""
+    state = status(tag)
+    if len(set(regions) & set(range(1, state["regions"] + 1))) != len(regions):
+        raise Usage(f"name different regions from 1 to {state['regions']}")
+    return state
 
 
-def _parser() -> argparse.ArgumentParser:
+def _check_rtt(rtt_ms: float) -> None:
+    if not 0 <= rtt_ms <= layout.RTT_MAX_MS:
+        raise Usage(f"the round trip must be 0 to {layout.RTT_MAX_MS} ms, not {rtt_ms}")
+
+
+def _run(args: argparse.Namespace) -> State | None:
+    match args.command:
+        case ["up"]:
+            return up(args.tag, args.regions, args.nodes, args.rtt_ms, args.until_pid)
+        case ["cut", "all"]:
+            return cut(args.tag, list(range(1, status(args.tag)["regions"] + 1)))
+        case ["cut", *regions] if regions:
+            return cut(args.tag, list(map(int, regions)))
+        case ["cut-link", one, other]:
+            return cut_link(args.tag, int(one), int(other))
+        case ["rtt", rtt_ms]:
+            return set_rtt(args.tag, float(rtt_ms))
+        case ["heal" | "status" | "down" as name]:
+            return {"heal": heal, "status": status, "down": down}[name](args.tag)
+    raise Usage(f"`{' '.join(args.command)}` is not a command: see --help")
+
+
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
-    options = {}
-    for name, text in (("up", "make a network"), ("cut", "cut regions off, silently"), ("heal", "end all cuts"),
-                       ("rtt", "change the round trip"), ("status", "say what the relay does"),
-                       ("cut-link", "cut the link between two regions, silently"), ("down", "take a network down")):
-        options[name] = commands.add_parser(name, help=text)
-        options[name].add_argument("--tag", required=True, help="name of the network: letters and digits, at most 12")
-    options["up"].add_argument("--regions", type=int, default=3)
-    options["up"].add_argument("--nodes", type=int, default=3, help="nodes in each region")
-    options["up"].add_argument("--rtt-ms", type=float, default=80, help="round trip between any two regions")
-    options["up"].add_argument("--until-pid", type=int, default=0, metavar="PID",
-                               help="take the network down by itself when this process is gone")
-    options["cut"].add_argument("regions", nargs="+", metavar="REGION", help="numbers from 1, or: all")
-    options["cut-link"].add_argument("regions", nargs=2, type=int, metavar="REGION")
-    options["rtt"].add_argument("ms", type=float)
-    return parser
-
-
-def _do(wish: argparse.Namespace) -> Any:
-    if wish.command == "up":
-        return up(wish.tag, wish.regions, wish.nodes, wish.rtt_ms, wish.until_pid)
-    if wish.command == "cut":
-        if wish.regions == ["all"]:
-            return cut_all(wish.tag)
-        if not all(region.isdecimal() for region in wish.regions):
-            raise Usage("regions are numbers from 1, or the one word: all")
-        return cut(wish.tag, [int(region) for region in wish.regions])
-    if wish.command == "cut-link":
-        return cut_link(wish.tag, *wish.regions)
-    if wish.command == "rtt":
-        return set_rtt(wish.tag, wish.ms)
-    return {"heal": heal, "status": status, "down": down}[wish.command](wish.tag)
-
-
-def main() -> int:
-    wish = _parser().parse_args()
+    parser.add_argument("command", nargs="+")
+    parser.add_argument("--tag", required=True, help="the network's name: at most 12 letters and digits")
+    parser.add_argument("--regions", type=int, default=3)
+    parser.add_argument("--nodes", type=int, default=3, help="nodes in each region")
+    parser.add_argument("--rtt-ms", type=float, default=80, help="the round trip between any two regions")
+    parser.add_argument("--until-pid", type=int, default=0, help="remove the network when this process exits")
     try:
-        answer = _do(wish)
-    except Usage as error:
-        print(f"net.py: {error}", file=sys.stderr)
-        return 2
+        if state := _run(parser.parse_intermixed_args()):
+            print(json.dumps(state))
+    except (Usage, ValueError) as error:
+        parser.error(str(error))
     except Failed as error:
-        print(f"net.py: {error}", file=sys.stderr)
-        return 1
-    if answer is not None:
-        print(json.dumps(answer))
-    return 0
+        sys.exit(f"net.py: {error}")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -102,11 +102,3 @@ def end_process(pid: int, number: int = signal.SIGTERM, patience_s: float = 5.0)
         raise Failed(f"process {pid} does not end")
     finally:
         os.close(handle)
-
-
-def command_line(pid: int) -> list[str]:
-    """The command line of a process; empty when there is none."""
-    try:
-        return Path(f"/proc/{pid}/cmdline").read_bytes().decode(errors="replace").split("\0")
-    except OSError:
-        return []

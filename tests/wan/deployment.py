@@ -9,11 +9,13 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import net
 import system
-from delayed_network import address, connected, namespace
 from launcher import BINARY, ROOT, Cluster, Member, eventually
+from layout import Layout
 
 TIMEOUT_S = 150
+SITES = {"eu": 1, "us": 2, "ap": 3, "office": 4}
 
 
 def wait_until(condition: Callable[[], object]) -> None:
@@ -23,9 +25,11 @@ def wait_until(condition: Callable[[], object]) -> None:
 class Deployment(Cluster):
     """Commands run in the office by default, which is a full round trip from every region."""
 
-    def __init__(self, directory: Path, regions: list[str], round_trip_ms: int) -> None:
+    def __init__(self, directory: Path, plan: Layout, regions: list[str], round_trip_ms: int) -> None:
         super().__init__(BINARY, directory, "wan", round_trip_ms)
         self.regions = dict(enumerate(regions, 1))
+        self.namespaces = {site: plan.namespace(number) for site, number in SITES.items()}
+        self.hosts = {site: plan.nodes_of(number)[0].peer_ip for site, number in SITES.items()}
         self.ca = directory / "certs/ca.crt"
         (directory / "ratequeue").symlink_to(BINARY)
         self.environment = {
@@ -41,7 +45,7 @@ class Deployment(Cluster):
             self.cli(f"cert {kind} --cluster cluster.toml")
 
     def describe(self) -> None:
-        hosts = [(node, region, address(region)) for node, region in self.regions.items()]
+        hosts = [(node, region, self.hosts[region]) for node, region in self.regions.items()]
         self.write_file([Member(n, region, f"{host}:{7600 + n}", f"{host}:{7700 + n}") for n, region, host in hosts])
 
     def url(self, node: int) -> str:
@@ -51,7 +55,9 @@ class Deployment(Cluster):
         """Starts a process with the URLs of its own region, or in the office with all."""
         urls = ",".join(self.url(node) for node, region in self.regions.items() if site in (region, "office"))
         env = {**self.environment, "RATEQUEUE_URL": urls}
-        return subprocess.Popen(["ip", "netns", "exec", namespace(site), *command], cwd=self.folder, env=env, **options)
+        return subprocess.Popen(
+            ["ip", "netns", "exec", self.namespaces[site], *command], cwd=self.folder, env=env, **options
+        )
 
     def run(self, site: str, *command: str, status: int | None = 0) -> str:
         """Returns the output of a command, and checks its exit status unless `status` is None."""
@@ -70,12 +76,12 @@ class Deployment(Cluster):
 
     def call(self, node: int, method: str, path: str, body: Any = None) -> tuple[int, Any]:
         """Sends a request from the node's own region, without any delay."""
-        with system.inside(namespace(self.regions[node])):
+        with system.inside(self.namespaces[self.regions[node]]):
             return super().call(node, method, path, body)
 
     def start(self, node: int, *flags: str) -> None:
         self.flags[node] = ["--certs", str(self.folder / "certs"), *flags]
-        self.spawn(node, ["ip", "netns", "exec", namespace(self.regions[node])])
+        self.spawn(node, ["ip", "netns", "exec", self.namespaces[self.regions[node]]])
         self.wait_for("/v1/cluster", [node])
 
     def start_all(self, *flags: str) -> None:
@@ -98,5 +104,9 @@ class Deployment(Cluster):
 @contextmanager
 def deployed(directory: Path, regions: list[str], round_trip_ms: int) -> Iterator[Deployment]:
     """Yields a deployment with one node for each item of `regions`. None is started yet."""
-    with connected(round_trip_ms), Deployment(directory, regions, round_trip_ms) as deployment:
-        yield deployment
+    plan = Layout.from_json(net.up(f"op{os.getpid()}", len(SITES), 1, round_trip_ms, os.getpid()))
+    try:
+        with Deployment(directory, plan, regions, round_trip_ms) as deployment:
+            yield deployment
+    finally:
+        net.down(plan.tag)
