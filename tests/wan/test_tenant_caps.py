@@ -57,5 +57,7 @@ def test_a_cap_holds_across_regions_and_through_the_loss_of_one(tmp_path):
 
         cluster.cli("cluster remove-node --id 1 --shrink", site="us")
         assert not grants("us", "acme", 1)
-        [usage] = json.loads(cluster.cli("usage --lane acme --by lane --json", site="us"))
+        warning, rows = cluster.cli("usage --lane acme --by lane --json", site="us").split("\n", 1)
+        assert "region eu was removed" in warning
+        [usage] = json.loads(rows)
         assert (usage["leases"], usage["spend"]) == (40, 100_000_000)
