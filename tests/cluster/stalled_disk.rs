@@ -214,6 +214,8 @@ async fn a_follower_with_a_hung_disk_records_a_gap_instead_of_zeros() {
         granted.into_iter().flatten().rev().take(count).map(|point| point.is_u64()).collect()
     };
     let is_recording = async |id| (last_seconds(id, 1).await == [true]).then_some(());
+    // A series begins with the first request.
+    wait_for_grant(cluster.at(1)).await;
     eventually("the follower records", || is_recording(3)).await;
 
     let stall = disks[2].file(STALL_FILE, "");
