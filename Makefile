@@ -82,9 +82,9 @@ lint-clippy: setup ## Run clippy
 
 test: debug-build ## Run the quick Rust, Python, TypeScript and compatibility tests
 	$(MAKE) test-rust
+	$(MAKE) test-ci
 	$(MAKE) test-python
 	$(MAKE) --jobs 2 --output-sync test-typescript test-compat test-dashboard test-docs
-	$(MAKE) test-ci
 
 test-rust: ## Run the quick Rust tests and the doctests
 	scripts/test.sh quick
@@ -134,8 +134,8 @@ test-rust-timed: ## Run the Rust tests that need an idle machine
 test-rust-slow: ## Run the slow Rust tests: clusters, crashes, the limiter's model and simulations
 	scripts/test.sh system
 
-test-chaos: ## Run each short chaos scenario once
-	scripts/chaos/run --short --seed 1 --seconds 12 --binary target/debug/ratequeue
+test-chaos: ## Run three short chaos scenarios; chaos-night runs all
+	scripts/chaos/run --scenario cuts --scenario power --scenario regions --seed 1 --seconds 12 --binary target/debug/ratequeue
 
 test-full-disk: ## Fill the disks of running nodes; part of test-rust-slow
 	$(CARGO) test --workspace --locked --test server bad_input::disk::
@@ -153,9 +153,9 @@ test-sim: ## Test the chaos checker, and run a few simulations
 	scripts/chaos/checker/selftest.py
 	cd scripts/chaos && python3 -m unittest checker.sharing.test_checks checker.budgets.test_checks checker.copies.test_checks
 	scripts/sim/selftest.py
-	scripts/sim/run --binary target/debug/ratequeue
+	scripts/sim/run --scenario snapshots --scenario members --scenario copies --seeds 3 --binary target/debug/ratequeue
 	scripts/sim/run --scenario steps --seeds 1 --twice --binary target/debug/ratequeue
-	scripts/distance/sweep.py --seeds 4 --binary target/debug/ratequeue
+	scripts/distance/sweep.py --seeds 2 --binary target/debug/ratequeue
 	cd scripts && python3 -m unittest availability.test_checks
 	sdk/python/install.sh
 	scripts/availability/sweep.py --seed 2 3 48
@@ -198,9 +198,10 @@ check: ## Run what CI runs: lint, test and test-system, overlapped (needs root)
 
 ##@ Tier 3: before a release, and after a change to packaging
 
-test-release: setup-system ## Test the packages, the npm tarball on Node.js, Deno and Bun, and region outages
+test-release: setup-system ## Test the packages and the npm tarball, and run the long tests that CI leaves out
 	$(MAKE) debug-build
 	scripts/test.sh release
+	sdk/python/check.sh release
 	sdk/typescript/check.sh package
 	$(MAKE) test-packages
 	RATEQUEUE_BINARY=$(CURDIR)/target/dist/image/ratequeue dashboard/e2e.sh

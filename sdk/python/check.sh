@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Checks the Python package. Without an argument, runs the first four stages.
+# Checks the Python package. Without an argument, runs the first five stages.
 #
 #   check.sh lint    formatting, lints, types and generated code; needs no server
 #   check.sh test    the quick tests; needs no privileges
 #   check.sh slow    the tests marked slow; also needs redis-server, and Node.js for pyright
 #   check.sh timed   the tests marked timed; needs an otherwise idle machine
+#   check.sh release the long tests that CI leaves out; also needs an idle machine
 #   check.sh order reverse|SEED  the quick tests in one process, in reverse or shuffled by a number
 #   check.sh frameworks    install() with the real frameworks, which it installs into .venv-frameworks
 #   check.sh differential  programs with and without install(), on the oldest and newest libraries and with OpenTelemetry
@@ -44,12 +45,16 @@ quick_tests() {
 }
 
 slow_tests() {
-  .venv/bin/python -m pytest -p no:cacheprovider -m "slow and not timed" --numprocesses 3 --dist loadgroup "$@"
+  .venv/bin/python -m pytest -p no:cacheprovider -m "slow and not timed and not release" --numprocesses 3 --dist loadgroup "$@"
 }
 
 # Those that use much CPU time form one xdist_group, so that they do not compete with each other. The others only wait.
 timed_tests() {
-  .venv/bin/python -m pytest -p no:cacheprovider -m timed --numprocesses 2 --dist loadgroup "$@"
+  .venv/bin/python -m pytest -p no:cacheprovider -m "timed and not release" --numprocesses 2 --dist loadgroup "$@"
+}
+
+release_tests() {
+  .venv/bin/python -m pytest -p no:cacheprovider -m release "$@"
 }
 
 # One process, so that every file meets the state that the files before it leave behind. Files stay in one piece.
@@ -79,7 +84,7 @@ differential_tests() {
 }
 
 usage() {
-  echo "usage: check.sh [lint | test | slow | timed | order reverse|SEED | frameworks | differential] [pytest arguments]" >&2
+  echo "usage: check.sh [lint | test | slow | timed | release | order reverse|SEED | frameworks | differential] [pytest arguments]" >&2
   exit 2
 }
 
@@ -90,9 +95,10 @@ case $stage in
   test) copy_server; ./install.sh; quick_tests "$@" ;;
   slow) copy_server; ./install.sh; slow_tests "$@" ;;
   timed) copy_server; ./install.sh; timed_tests "$@" ;;
+  release) copy_server; ./install.sh; release_tests "$@" ;;
   order) [[ ${1:-} =~ ^(reverse|[0-9]+)$ ]] || usage; copy_server; ./install.sh; reordered_tests "$@" ;;
   frameworks) copy_server; ./install.sh; framework_tests "$@" ;;
   differential) copy_server; ./install.sh; differential_tests "$@" ;;
-  all) copy_server; ./install.sh; lint; quick_tests; slow_tests; timed_tests ;;
+  all) copy_server; ./install.sh; lint; quick_tests; slow_tests; timed_tests; release_tests ;;
   *) usage ;;
 esac

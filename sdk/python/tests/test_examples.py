@@ -17,6 +17,7 @@ from ratequeue.testing import Node
 # One group, so that only one process builds the second environment.
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("examples")]
 PACKAGE = Path(__file__).parents[1]
+EXAMPLES = sorted(path.stem.removeprefix("with_") for path in PACKAGE.glob("examples/with_*.py"))
 
 
 def run(*command: Any, **environment: str) -> str:
@@ -36,7 +37,9 @@ def older_python() -> Path:
     return venv / "bin" / "python"
 
 
-@pytest.mark.parametrize("name", sorted(path.stem.removeprefix("with_") for path in PACKAGE.glob("examples/with_*.py")))
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=pytest.mark.release if name == "litellm" else ()) for name in EXAMPLES]
+)
 def test_an_example_takes_a_lease_for_each_request(
     name: str, ratequeue_node: Node, request: pytest.FixtureRequest
 ) -> None:
@@ -46,5 +49,6 @@ def test_an_example_takes_a_lease_for_each_request(
     eventually("12 grants are counted", lambda: provider.grants(ratequeue_node.url, resource) == 12)
 
 
+@pytest.mark.release
 def test_wrap_with_older_sdks(older_python: Path) -> None:
     run(older_python, "-m", "pytest", "-p", "no:cacheprovider", "tests/test_wrap.py", "tests/test_wrap_pool.py")
