@@ -66,11 +66,9 @@ def check(seed, faults, script, directory):
             print_violations(run.violations, directory)
         return run
 
-    try:
+    with cluster:
         cluster.start()
         run = asyncio.run(play())
-    finally:
-        cluster.kill(*cluster.urls)
     print(f"seed {seed}, background release {in_background}: {figures(workload.requests.values(), run.rows)}")
     if run.violations:
         pytest.fail(f"seed {seed} has {len(run.violations)} violations; the logs are in {directory}", pytrace=False)
