@@ -154,6 +154,7 @@ test-sim: ## Test the chaos checker, and run a few simulations
 	cd scripts/chaos && python3 -m unittest checker.sharing.test_checks checker.budgets.test_checks checker.copies.test_checks
 	scripts/sim/selftest.py
 	scripts/sim/run --scenario snapshots --scenario members --scenario copies --seeds 3 --binary target/debug/ratequeue
+	scripts/sim/run --scenario founding --scenario names --scenario clients --seeds 3 --binary target/debug/ratequeue
 	scripts/sim/run --scenario steps --seeds 1 --twice --binary target/debug/ratequeue
 	scripts/distance/sweep.py --seeds 2 --binary target/debug/ratequeue
 	cd scripts && python3 -m unittest availability.test_checks
