@@ -96,7 +96,7 @@ def run_suite(release: str, suite: str) -> list[str]:
     print(f"Running the {suite} tests of {release}", flush=True)
     excluded = tomllib.loads((RELEASES / f"{release}{SUFFIX}").read_text())
     skipped = [test for group in excluded.get(suite, []) for test in group["tests"]]
-    git = ["git", "archive", excluded["release"], "sdk", "docs", "LICENSE"]
+    git = ["git", "archive", excluded["release"], "sdk", "docs", "tests/testnet", "LICENSE"]
     archive = subprocess.run(git, cwd=ROOT, stdout=subprocess.PIPE, check=True)
     with tempfile.TemporaryDirectory(prefix="ratequeue-released-") as directory:
         subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
