@@ -22,6 +22,7 @@ from typing import Any
 
 import clusters
 import idle_memory
+from launcher import end_on_signals
 from targets import Target, print_table, print_targets
 
 PADDING_BYTES = 512 * 2**20
@@ -108,6 +109,7 @@ def main() -> None:
     parser.add_argument("--binary", type=Path, required=True, help="a release build")
     parser.add_argument("--rounds", type=int, default=5)
     args = parser.parse_args()
+    end_on_signals()
     with clusters.cluster(args.binary.resolve(), RATEQUEUE_CHECKPOINT_INTERVAL="1h") as cluster:
         measure(str(cluster.leader()[1]).removeprefix("http://"), cluster.file.parent, args.rounds)
 

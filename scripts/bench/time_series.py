@@ -19,7 +19,7 @@ from pathlib import Path
 
 import clusters
 from idle_memory import anonymous_bytes
-from launcher import Node, serve
+from launcher import Node, end_on_signals, serve
 
 RESOURCES = 1_000
 MIB = 1 << 20
@@ -69,6 +69,7 @@ def main() -> None:
     parser.add_argument("--binary", type=Path, required=True)
     parser.add_argument("tests", nargs="+", help="the command that runs the server's unit tests")
     args = parser.parse_args()
+    end_on_signals()
     with clusters.scratch() as directory:
         with running(args.binary.resolve(), directory) as node:
             for number in range(RESOURCES):

@@ -24,6 +24,7 @@ from typing import Any
 import clusters
 import idle_memory
 import servers
+from launcher import end_on_signals
 
 ROWS_MAX = 1_000_000
 LANES = 1_000
@@ -141,6 +142,7 @@ def main() -> None:
     parser.add_argument("--leases", type=int, default=ROWS_MAX + 5_000)
     parser.add_argument("--settle", type=int, default=130, help="seconds in which the nodes evict the ended leases")
     args = parser.parse_args()
+    end_on_signals()
     with clusters.cluster(args.binary.resolve()) as cluster:
         measure(cluster, args.leases, args.settle)
 
