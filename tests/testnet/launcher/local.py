@@ -37,10 +37,16 @@ def leader_of(views: dict[int, View], group: str) -> int | None:
 class Command:
     """A command that runs in the background."""
 
-    def __init__(self, args: list[str]) -> None:
-        self.line, env = " ".join(args[1:]), clean_environment()
+    def __init__(self, args: list[str], directory: Path) -> None:
+        self.line = " ".join(args[1:])
         self._process = subprocess.Popen(
-            args, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=env, text=True
+            args,
+            cwd=directory,
+            env=clean_environment(),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
         )
 
     def kill(self) -> None:
@@ -110,7 +116,8 @@ class LocalCluster(Cluster):
         return sorted(self.processes)
 
     def command(self, *args: str) -> Command:
-        return Command([str(self.binary), "cluster", *args, "--cluster", str(self.file)])
+        # `remove-node` saves a region's usage in its working directory.
+        return Command([str(self.binary.resolve()), "cluster", *args, "--cluster", str(self.file)], self.folder)
 
     def get(self, node: int, path: str) -> tuple[int, Any]:
         return self.call(node, "GET", path)
