@@ -32,6 +32,8 @@ _POLL_EVERY_S = 0.05
 _MEMBERS_MAX_S = 60.0
 # A fresh acquire and release has to come through a node that has a majority within this.
 _WORKS_WITHIN_S = 10.0
+# That lease must last until its release. On the slowest disks, that takes up to four syncs of 800 ms.
+_PROBE_TTL_MS = 4_000
 # A client that is told to end finds out what is unknown first.
 _CLIENTS_END_S = 75.0
 # What earlier ones left open is too old to be repeated.
@@ -281,7 +283,7 @@ class Stage:
         end = time.monotonic() + _WORKS_WITHIN_S
         with contextlib.closing(Caller(self.node(number).http, _WORKS_WITHIN_S)) as caller:
             while time.monotonic() < end:
-                lease = caller.said("POST", f"/v1/resources/{FRESH.name}/acquire", {})
+                lease = caller.said("POST", f"/v1/resources/{FRESH.name}/acquire", {"ttl_ms": _PROBE_TTL_MS})
                 if lease and caller.said("POST", f"/v1/leases/{lease['id']}/release", {}):
                     return True
                 time.sleep(0.2)
