@@ -45,7 +45,7 @@ cut_power() {
   exec 9<>"$work/in"
   "$examples/powercut_writer" "$1" "$work/before/data" <"$work/in" >"$work/out" 2>"$work/err" &
   writer=$!
-  until grep -q acked "$work/out"; do
+  until grep -qs acked "$work/out"; do
     kill -0 "$writer" 2>/dev/null || { cat "$work/err" >&2; exit 1; }
     sleep 0.005
   done
