@@ -133,31 +133,6 @@ describe("backlog", { concurrency: 3 }, () => {
     assert.deepEqual(new Set(granted), new Set(["granted"]));
   });
 
-  test("there is no outage while other acquires of the resource are decided", async (t) => {
-    await occupy(t, "unlucky");
-    const { front, seen } = await gateway(t, ({ key }) => (key.startsWith("unlucky") ? 502 : undefined));
-    const { rq } = connect(t, front, { retryTimeoutMs: 1500 });
-    let isBusy = true;
-    const others = (async () => {
-      while (isBusy) await rq.tryAcquire("unlucky").then(() => sleep(20));
-    })();
-    const allow = { onUnavailable: "allow" } as const;
-    const [, tried] = await Promise.all([
-      assert.rejects(rq.acquire("unlucky", { ...allow, timeoutMs: 100, idempotencyKey: "unlucky-1" }), {
-        name: "WaitTimeout",
-        message: /completing other acquires/,
-      }),
-      rq.tryAcquire("unlucky", { ...allow, retryTimeoutMs: 1500, idempotencyKey: "unlucky-2" }),
-    ]).finally(() => {
-      isBusy = false;
-    });
-    await others;
-    assert.equal(tried, null);
-    assert.ok(seen.some(({ key }) => key === "unlucky-1"));
-    // An earlier success does not hide an outage.
-    await assert.rejects(rq.acquire("unlucky", { idempotencyKey: "unlucky-3" }), Unavailable);
-  });
-
   test("without a batch route, requests are sent alone", async (t) => {
     await connect(t, url).rq.resources.put("alone", {
       limits: { slots: { kind: "concurrency", quota: 300 } },
@@ -216,6 +191,31 @@ describe("backlog", { concurrency: 3 }, () => {
 });
 
 // Not beside the bursts, which can keep the node from responding within a timeout.
+test("there is no outage while other acquires of the resource are decided", async (t) => {
+  await occupy(t, "unlucky");
+  const { front, seen } = await gateway(t, ({ key }) => (key.startsWith("unlucky") ? 502 : undefined));
+  const { rq } = connect(t, front, { retryTimeoutMs: 1500 });
+  let isBusy = true;
+  const others = (async () => {
+    while (isBusy) await rq.tryAcquire("unlucky").then(() => sleep(20));
+  })();
+  const allow = { onUnavailable: "allow" } as const;
+  const [, tried] = await Promise.all([
+    assert.rejects(rq.acquire("unlucky", { ...allow, timeoutMs: 100, idempotencyKey: "unlucky-1" }), {
+      name: "WaitTimeout",
+      message: /completing other acquires/,
+    }),
+    rq.tryAcquire("unlucky", { ...allow, retryTimeoutMs: 1500, idempotencyKey: "unlucky-2" }),
+  ]).finally(() => {
+    isBusy = false;
+  });
+  await others;
+  assert.equal(tried, null);
+  assert.ok(seen.some(({ key }) => key === "unlucky-1"));
+  // An earlier success does not hide an outage.
+  await assert.rejects(rq.acquire("unlucky", { idempotencyKey: "unlucky-3" }), Unavailable);
+});
+
 test("waiting for a socket is not a failure", async (t) => {
   await connect(t, url).rq.templates.put("each", { ...ONE_SLOT, match: "each:*" });
   const { front } = await gateway(t, () => sleep(400, undefined));
