@@ -44,6 +44,8 @@ const TRAITS = ["fetch", ...("zstdDecompressSync" in zlib ? [] : ["no-zstd"])];
 const ERRORS: Record<number, string> = { 429: "blocked", 500: "not-found", 503: "unavailable" };
 /** A closed port that `fetch` allows. */
 const REFUSED = "http://127.0.0.1:2";
+/** Keeps unread responses alive. A collected one would release its lease before the idle timer warns. */
+const abandoned: Response[] = [];
 
 function contentOf({ body }: Case) {
   return body && (body.base64 ? Buffer.from(body.base64, "base64") : Buffer.from(body.text ?? ""));
@@ -65,6 +67,7 @@ async function send(fetch: Fetch, upstream: string, each: Case): Promise<number 
     if (read === undefined) await response.arrayBuffer();
     else if (read === "close")
       await (stream instanceof Readable ? stream.destroy() : response.body?.cancel());
+    else abandoned.push(response);
     return response.status;
   } catch {
     return "failed";
