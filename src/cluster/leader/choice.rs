@@ -205,15 +205,17 @@ impl Survey {
     }
 
     /// Returns how much longer a region's node takes to the global leader than the quickest one, or
-    /// `None` if it has no reliable link to that leader.
+    /// `None` if it has no reliable link to that leader, or that leader has lost its majority.
     fn detour_to_global_leader(&self, node: NodeId, measure: Measure) -> Option<Duration> {
         // A node without vitals counts as no better and no worse than the leader.
         let vitals = self.vitals.get(&node).or(self.vitals.get(&self.leader));
         let Some(vitals) = vitals.filter(|_| self.is_regional) else { return Some(Duration::ZERO) };
         let round_trip = measure(vitals.to_global_leader()?);
+        let leader = vitals.global_leader?;
         // Clients contact a global leader in their own region directly.
-        if self.regions.contains_key(&vitals.global_leader?) {
-            return Some(Duration::ZERO);
+        if self.regions.contains_key(&leader) {
+            let has_majority = self.vitals.get(&leader).is_none_or(|it| it.global_leader.is_some());
+            return has_majority.then_some(Duration::ZERO);
         }
         let is_measured = |it: &&Vitals| {
             it.global_leader.is_some_and(|to| it.links.get(&to).is_none_or(Link::is_measured))

@@ -302,6 +302,16 @@ fn a_regional_leader_moves_to_a_voter_that_reaches_the_global_leader() {
 }
 
 #[test]
+fn a_regional_leader_does_not_move_for_a_global_leader_without_a_majority() {
+    for leader in 4..=6 {
+        let mut survey = measured_survey(leader, true, |_| steady(1), |_| 0);
+        // Node 5 has lost its majority, but nodes 4 and 6 still receive its heartbeats.
+        survey.vitals.get_mut(&5).unwrap().global_leader = None;
+        assert_eq!(survey.advice(false), None, "node {leader} leads the region");
+    }
+}
+
+#[test]
 fn the_global_leader_is_no_place_for_its_region_if_its_links_are_bad() {
     let delayed = measured_survey(5, true, |_| steady(1), |ends| 50 * u64::from(ends.contains(&5)));
     assert_eq!(delayed.advice(false), Some((4, Reason::Slow)));

@@ -122,8 +122,14 @@ impl Diagnosis<'_> {
     }
 
     /// Returns true if this node lacks a leader that another node of its region has.
+    ///
+    /// A leader that has lost its majority does not count. It still sends heartbeats, so its
+    /// followers name it, but its own vitals name no leader.
     pub fn lacks(&self, leader: impl Fn(&Vitals) -> Option<NodeId>) -> bool {
-        leader(self.own).is_none() && self.neighbors().any(|vitals| leader(vitals).is_some())
+        let has_majority = |node: NodeId| {
+            node != self.node && self.others.get(&node).is_none_or(|it| leader(it).is_some())
+        };
+        leader(self.own).is_none() && self.neighbors().filter_map(&leader).any(has_majority)
     }
 
     /// Returns the region's leader if it is healthy while this node is not. A global leader keeps its

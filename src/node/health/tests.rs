@@ -163,6 +163,25 @@ fn a_node_is_left_out_only_if_its_region_does_better_without_it() {
 }
 
 #[test]
+fn no_node_lacks_a_leader_that_has_lost_its_majority() {
+    let partitioned =
+        |nodes: &Nodes| [1, 2, 3].map(|node| nodes.at(node, |it| it.lacks(|of| of.global_leader)));
+    let mut nodes = Nodes::new(|_, _| 0);
+    // Node 1 leads, and only node 2 receives its heartbeats.
+    (nodes.of(1).global_leader, nodes.of(2).global_leader) = (Some(1), Some(1));
+    nodes.of(3).global_leader = None;
+    assert_eq!(partitioned(&nodes), [false, false, true]);
+
+    nodes.of(1).global_leader = None;
+    assert_eq!(partitioned(&nodes), [false; 3]);
+
+    // Node 2 follows a new leader, whose vitals do not reach the other two.
+    nodes.of(2).global_leader = Some(4);
+    nodes.0.remove(&4);
+    assert_eq!(partitioned(&nodes), [true, false, true]);
+}
+
+#[test]
 fn only_a_sick_node_sends_its_clients_to_a_healthy_leader_of_its_region() {
     let mut nodes = Nodes::new(|one, other| if one == 1 && other > 3 { 200 } else { 0 });
     (1..=3).for_each(|node| nodes.of(node).region_leader = Some(2));

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::wan::{GLOBAL_ELECTION_MAX_MS, ROUND_TRIP_MS, Wan};
 use super::{ENTRY_NODES, REGIONS};
-use crate::cluster::{Cluster, GLOBAL};
+use crate::cluster::{Cluster, GLOBAL, assert_success};
 use crate::harness::{ApiResponse, concurrency, eventually};
 use crate::load::{History, Limits, Load, median};
 use crate::machine_lock::MachineLock;
@@ -236,4 +236,28 @@ async fn timed_global_resources_stay_available_on_the_majority_side() {
     assert_only_expected_failures(&history);
     history.merge(majority_history).assert_within_limits(GLOBAL_LIMITS);
     assert_recovered(&cluster).await;
+}
+
+/// The old global leader keeps sending heartbeats within its region. Its neighbors must not
+/// conclude that they can serve more than it can.
+#[tokio::test]
+async fn timed_an_isolated_global_leader_keeps_serving_its_region() {
+    let _machine = MachineLock::alone();
+    let Some((wan, cluster)) = Wan::with_cluster().await else { return };
+    let region = cluster.region_of(1);
+    for group in [GLOBAL, region] {
+        assert_success(&cluster.cli(&["transfer-leader", "--group", group, "--to", "1"]).await);
+    }
+
+    wan.cut(region);
+    // A node that is really partitioned steps aside after about 10 s.
+    for second in 1..=25 {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let mut statuses = Vec::new();
+        for id in cluster.ids_in(region) {
+            statuses.push(cluster.at(id).get("/readyz").await.status);
+        }
+        let leader = cluster.leader_of(region).await;
+        assert_eq!((statuses, leader), (vec![200; 3], 1), "after {second} s");
+    }
 }
