@@ -1,7 +1,7 @@
 //! The cluster status as one node sees it: regions, nodes, groups and changes in progress.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use ratequeue_api::cluster::{
@@ -14,8 +14,8 @@ use ratequeue_raft::{DiskPressure, Group, NodeId, NodeRole};
 use super::book::{AddressBook, Change};
 use super::survey::response_timeout;
 use crate::auth::keyring::unix_ms;
-use crate::node::Node;
 use crate::node::peer_calls::{PeerAnswer, PeerCall, PeerError};
+use crate::node::{Member, Node};
 use crate::telemetry::metrics::open_files;
 
 /// Returns this node's view of the cluster.
@@ -24,7 +24,7 @@ pub async fn of(node: &Node) -> ClusterView {
     let mut groups = BTreeMap::new();
     if let Some(member) = node.member() {
         for group in member.groups() {
-            groups.insert(group.name().to_owned(), group_view(group).await);
+            groups.insert(group.name().to_owned(), group_view(member, group).await);
         }
     }
 
@@ -62,7 +62,7 @@ fn regions(node: &Node) -> BTreeMap<String, RegionView> {
     let Some(member) = node.member() else { return regions };
     for (name, region) in &mut regions {
         if *name == node.options.region {
-            region.reachable = member.region.leader().is_some();
+            region.reachable = working_leader(member, &member.region).is_some();
         } else {
             let contact = member.regions.contact(name);
             region.reachable = contact.via.is_some();
@@ -76,7 +76,13 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-async fn group_view(group: &Group) -> GroupView {
+/// Returns a group's leader, unless it has lost its majority. Such a leader still sends heartbeats.
+fn working_leader(member: &Member, group: &Group) -> Option<NodeId> {
+    let (health, term) = (&member.regions.health, group.status().term);
+    group.leader().filter(|id| !health.lacks_majority(*id, group.name(), term, Instant::now()))
+}
+
+async fn group_view(member: &Member, group: &Group) -> GroupView {
     let status = group.status();
     let (applied_index, digest) = group.digest().await;
     let followers = status.progress.iter().map(|(id, progress)| {
@@ -91,7 +97,7 @@ async fn group_view(group: &Group) -> GroupView {
             NodeRole::Learner => Role::Learner,
             NodeRole::Stopped => Role::Stopped,
         },
-        leader: group.leader(),
+        leader: working_leader(member, group),
         term: status.term,
         settled: status.is_settled(),
         followers: followers.collect(),
@@ -113,7 +119,7 @@ pub async fn report(node: &Node, is_ready: bool) -> NodeReport {
         for group in member.groups() {
             let (status, fsyncs) = (group.status(), group.fsyncs());
             let report = GroupReport {
-                view: group_view(group).await,
+                view: group_view(member, group).await,
                 leader_changes: node.stats.leader_changes(group.name()),
                 log_bytes: status.log_bytes,
                 checkpoint_bytes: group.read(|state| state.bytes()),

@@ -112,6 +112,7 @@ impl Checkup {
             stall: self.stalls.delay(now),
             region_leader: region.leader(&member.region, now).filter(responds),
             global_leader: global.leader(&member.global, now).filter(responds),
+            without_majority: without_majority(member),
             links,
             ..Vitals::default()
         }
@@ -151,6 +152,15 @@ impl Checkup {
         (own.bad_links, own.problems) = (diagnosis.bad_links().len(), problems);
         unserved
     }
+}
+
+/// Returns the term of each group that this node has led for some time without a majority.
+fn without_majority(member: &Member) -> BTreeMap<String, u64> {
+    let is_lost = |group: &&Group| {
+        group.is_leader() && group.leader().is_none() && group.leaderless_for() >= LEADER_LOST_AFTER
+    };
+    let lost = member.groups().into_iter().filter(is_lost);
+    lost.map(|group| (group.name().to_owned(), group.status().term)).collect()
 }
 
 /// Returns the notices that other nodes cannot derive from the global group.

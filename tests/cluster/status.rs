@@ -1,5 +1,7 @@
 //! The output of `ratequeue cluster status`.
 
+use std::time::Duration;
+
 use serde_json::Value;
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success, stdout};
@@ -127,4 +129,39 @@ async fn doctor_reports_a_lost_node() {
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(text.contains(&format!("replace-node --id {lost}")), "{text}");
     assert!(text.contains("2 of 3 voters reachable"), "{text}");
+}
+
+/// Such a leader keeps sending heartbeats, with pauses, so the test takes several samples.
+#[tokio::test]
+async fn no_node_names_a_leader_that_has_lost_its_majority() {
+    let _machine = MachineLock::shared();
+    let mut cluster = Cluster::formed(5).await;
+    for group in [REGION, GLOBAL] {
+        assert_success(&cluster.cli(&["transfer-leader", "--group", group, "--to", "1"]).await);
+    }
+    for id in 3..=5 {
+        cluster.node_mut(id).kill().await;
+    }
+    let leaders = async |cluster: &Cluster| {
+        let view = cluster.at(2).get("/v1/cluster").await.is(200).body.clone();
+        [REGION, GLOBAL].map(|group| view["groups"][group]["leader"].as_u64())
+    };
+    eventually("the follower names no leader for 2 s", async || {
+        for _ in 0..20 {
+            (leaders(&cluster).await == [None; 2]).then_some(())?;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Some(())
+    })
+    .await;
+
+    let table = stdout(&cluster.cli(&["status"]).await);
+    let rows = rows_of(&table);
+    assert_eq!([&rows[1][..2], &rows[2][..2]], [[REGION, "-"], [GLOBAL, "-"]], "{table}");
+    let backup = run(&["backup", "--to", "-"], &[("RATEQUEUE_URL", &cluster.node(2).url())]).await;
+    assert_failure(&backup, 1, &["no quorum", "--data DIR"]);
+
+    cluster.node_mut(3).start().await;
+    let has_leaders = async || leaders(&cluster).await.iter().all(Option::is_some).then_some(());
+    eventually("the follower names both leaders again", has_leaders).await;
 }

@@ -205,7 +205,8 @@ impl Survey {
     }
 
     /// Returns how much longer a region's node takes to the global leader than the quickest one, or
-    /// `None` if it has no reliable link to that leader, or that leader has lost its majority.
+    /// `None` if it has no reliable link to that leader, or that leader is in this region and has
+    /// lost its majority.
     fn detour_to_global_leader(&self, node: NodeId, measure: Measure) -> Option<Duration> {
         // A node without vitals counts as no better and no worse than the leader.
         let vitals = self.vitals.get(&node).or(self.vitals.get(&self.leader));

@@ -108,6 +108,13 @@ impl Health {
         all
     }
 
+    /// Returns true if another node reports that it leads this term of a group without a majority.
+    pub fn lacks_majority(&self, leader: NodeId, group: &str, term: u64, now: Instant) -> bool {
+        let peers = self.peers.lock();
+        let vitals = peers.get(&leader).and_then(|peer| peer.vitals(now));
+        vitals.is_some_and(|vitals| vitals.without_majority.get(group) == Some(&term))
+    }
+
     /// Returns those of a region's nodes through which a request takes clearly longer than necessary.
     pub fn slow_relays(&self, nodes: &[NodeId], now: Instant) -> BTreeSet<NodeId> {
         let peers = self.peers.lock();

@@ -87,6 +87,18 @@ fn relayed_requests_avoid_only_the_sick_node_of_a_region() {
     }
 }
 
+#[test]
+fn a_lost_majority_applies_only_to_its_leader_group_and_term() {
+    let (health, now) = (Health::default(), Instant::now());
+    let vitals = Vitals { without_majority: [("eu".to_owned(), 7)].into(), ..Vitals::default() };
+    health.record_ping(1, Some(&(ms(1), serde_json::to_vec(&vitals).unwrap().into())), now);
+
+    let cases = [(1, "eu", 7), (2, "eu", 7), (1, "global", 7), (1, "eu", 8)];
+    let found = cases.map(|(leader, group, term)| health.lacks_majority(leader, group, term, now));
+    assert_eq!(found, [true, false, false, false]);
+    assert!(!health.lacks_majority(1, "eu", 7, now + ms(6_000)), "the report is stale");
+}
+
 /// Nodes 1 to 3 in one region, and 4 to 6 in another that is 80 ms away.
 struct Nodes(BTreeMap<NodeId, Vitals>);
 

@@ -35,6 +35,9 @@ pub struct Vitals {
     pub region_leader: Option<NodeId>,
     /// The global leader, if it is in contact with one.
     pub global_leader: Option<NodeId>,
+    /// The term of each group that it leads without a majority.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub without_majority: BTreeMap<String, u64>,
     /// It has lately given up a leadership because it was slow.
     pub was_slow: bool,
     pub problems: Vec<HealthProblem>,
