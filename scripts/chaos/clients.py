@@ -45,6 +45,8 @@ _BURST_CALLERS = 44
 _BURST_S = 0.2
 _FIRST_BURST_S = 0.9
 _BURST_EVERY_S = 7.0
+# The time in which the first burst is granted, also if the cluster is slow or other clients start later.
+_FIRST_BURST_DRAINS_S = 1.5
 _FOR_THE_MOMENT = ("no-quorum", "shutting-down", "storage-full", "too-many-requests")
 
 
@@ -59,7 +61,7 @@ class Client:
         self.caller = Caller(self.load.places, History(folder / f"history-{number}.jsonl"))
         self.is_ending = asyncio.Event()
         self._born = 0
-        self._has_burst = False
+        self._first_burst_ended = math.inf
         self._alive: set[asyncio.Task[None]] = set()
 
     async def live(self, dead: list[int]) -> None:
@@ -94,7 +96,7 @@ class Client:
             for _ in range(callers):
                 self._start_caller(resource, {self.hold: 4, self.poll: 1})
                 await asyncio.sleep(_BURST_S / callers)
-            self._has_burst = True
+            self._first_burst_ended = min(self._first_burst_ended, time.monotonic())
 
     async def _continues_after(self, seconds: float) -> bool:
         with contextlib.suppress(asyncio.TimeoutError):
@@ -262,14 +264,17 @@ class Client:
         if is_late:
             await asyncio.sleep(answer.body["expires_in_ms"] / 1000)
         asked = max(load.values(), default=0)
+        # Refunds and feedback can keep every burst of an adaptive resource below its quota, so its first burst has neither.
+        is_filling = resource.is_fast and resource.is_adaptive and time.monotonic() < self._first_burst_ended + _FIRST_BURST_DRAINS_S
+        is_corrected = resource.is_corrected and not is_filling
         # Only groups of feature level 4 report the age of a grant, and only they take feedback.
-        gives_feedback = resource.is_corrected and "granted_ago_ms" in answer.body
+        gives_feedback = is_corrected and "granted_ago_ms" in answer.body
         if self.random.random() < (0.5 if is_late else 0.15):
             extend = {"ttl_ms": self.draw(resource.ttl_ms)} | ({"used": self.random.randint(0, asked + 1)} if gives_feedback else {})
             await self.caller.call(self.node(resource), "POST", f"/v1/leases/{lease}/extend", extend, _CALL_S,
                                    do="extend", lease=lease, resource=resource.name, **extend)
             await asyncio.sleep(self.draw(resource.hold_ms) / 1000)
-        used = {"used": self.random.randint(0, asked)} if resource.is_corrected and asked else {}
+        used = {"used": self.random.randint(0, asked)} if is_corrected and asked else {}
         await self.release(resource, lease, used | (self.feedback(resource, asked) if gives_feedback else {}))
         if gives_feedback and self.random.random() < 0.02:
             await self.pause_for(resource, self.random.randint(20, 300))
@@ -277,8 +282,7 @@ class Client:
     def feedback(self, resource: Resource, asked: int) -> dict[str, Any]:
         """Draws a release's report: usage by dimension, a debt, a provider's 429, or the provider's remaining quota."""
         if resource.is_adaptive:
-            # Feedback can keep a burst below the quota, so it starts once the first burst has arrived.
-            return adaptive_workload.report(self.random, resource, asked) if self._has_burst or not resource.is_fast else {}
+            return adaptive_workload.report(self.random, resource, asked)
         dimensions = self.random.sample(("input", "output"), self.random.randint(0, 2))
         reports: list[dict[str, Any]] = [
             {},
