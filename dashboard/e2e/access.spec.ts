@@ -145,7 +145,11 @@ test("a late 401 from before the key was entered does not reopen the dialog", as
     const [node] = cluster.nodes as [Node];
     const [key] = await node.says(/rq_[\w-]+/);
     // Hold back one request without a key, while the event stream's 401 opens the dialog.
-    const held = new Promise<Route>((hold) => void page.route("**/v1/cluster", hold, { times: 1 }));
+    let requests = 0;
+    const held = new Promise<Route>(
+      (hold) =>
+        void page.route("**/v1/cluster", (route) => (++requests === 1 ? hold(route) : route.continue())),
+    );
     await page.goto(cluster.page(node));
     await page.getByRole("textbox", { name: "Key" }).fill(key);
     await page.getByRole("button", { name: "Use this key" }).click();

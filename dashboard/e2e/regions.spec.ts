@@ -36,12 +36,13 @@ test("distant regions: rates, round trips, the leader, a broken link and a lost 
       await worker.consume("far", Array(50).fill({ load: 1 }));
       await expect(rate).toHaveText("5.0/s");
       // Let more than the rate's window pass in the page, while no poll completes.
-      await page.route("**/v1/stats?*", () => {});
+      let isHeld = true;
+      await page.route("**/v1/stats?*", (route) => (isHeld ? undefined : route.continue()));
       await page.clock.runFor(12_000);
       expect(await rate.textContent()).toBe("5.0/s");
       await expect(page.locator('[data-total="granted"]')).toHaveText("5.0/s");
       await page.getByRole("link", { name: "Cluster" }).click();
-      await page.unroute("**/v1/stats?*");
+      isHeld = false;
     });
 
     await test.step("nodes are grouped, and the round trips and the leader are shown", async () => {
@@ -60,14 +61,17 @@ test("distant regions: rates, round trips, the leader, a broken link and a lost 
     });
 
     await test.step("a node that does not list the links shows its own", async () => {
-      for (const status of [403, 404]) {
-        await page.route("**/v1/cluster/links", (route) => route.fulfill({ status }));
+      let status = 0;
+      await page.route("**/v1/cluster/links", (route) =>
+        status ? route.fulfill({ status }) : route.continue(),
+      );
+      for (status of [403, 404]) {
         await Promise.all([page.waitForResponse("**/v1/cluster/links"), page.reload()]);
         await expect(cell(page, 1, 2)).toHaveText(/ms$/);
         await expect(cell(page, 2, 3)).toHaveText("–");
         await expect(page.locator(".problem, .banner, dialog")).toHaveCount(0);
-        await page.unroute("**/v1/cluster/links");
       }
+      status = 0;
     });
 
     await test.step("a broken link is named, accessibly and on a narrow screen", async () => {
