@@ -435,7 +435,10 @@ impl Group {
     #[must_use]
     pub fn leaderless_for(&self) -> Duration {
         if self.is_leader() {
-            return proposer::time_since_quorum_ack(&self.inner.raft).unwrap_or_default();
+            // A leader can be partitioned between its election and its first acknowledgement.
+            let since_election = || self.inner.replica.roles.age();
+            return proposer::time_since_quorum_ack(&self.inner.raft)
+                .unwrap_or_else(since_election);
         }
         let contact = &self.inner.replica.leader_contact;
         contact.silence().max(contact.without_quorum())

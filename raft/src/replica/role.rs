@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::format::types::LeaderId;
@@ -19,31 +20,41 @@ pub(crate) struct Role {
 
 /// Broadcasts changes of this node's role.
 #[derive(Debug)]
-pub(crate) struct RoleWatch(watch::Sender<Role>);
+pub(crate) struct RoleWatch {
+    role: watch::Sender<Role>,
+    set_at: Mutex<Instant>,
+}
 
 impl Default for RoleWatch {
     fn default() -> Self {
-        Self(watch::Sender::new(Role::default()))
+        Self { role: watch::Sender::new(Role::default()), set_at: Mutex::new(Instant::now()) }
     }
 }
 
 impl RoleWatch {
     pub fn get(&self) -> Role {
-        *self.0.borrow()
+        *self.role.borrow()
     }
 
     pub fn leading(&self) -> bool {
-        self.0.borrow().leading.is_some()
+        self.role.borrow().leading.is_some()
     }
 
     pub fn subscribe(&self) -> watch::Receiver<Role> {
-        self.0.subscribe()
+        self.role.subscribe()
+    }
+
+    /// Returns the time since the role was set, which follows every election and membership change.
+    pub fn age(&self) -> Duration {
+        self.set_at.lock().elapsed()
     }
 
     /// Sets the role and returns the previous one.
     pub fn set(&self, role: Role) -> Role {
+        // This comes first, so that no reader sees the new role with the previous role's age.
+        *self.set_at.lock() = Instant::now();
         let mut before = role;
-        self.0.send_if_modified(|current| {
+        self.role.send_if_modified(|current| {
             before = std::mem::replace(current, role);
             before != role
         });

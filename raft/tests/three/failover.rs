@@ -120,6 +120,25 @@ async fn timed_an_isolated_leader_fails_requests_promptly_and_keeps_its_waiters(
     assert_eq!(depth, 1);
 }
 
+/// The partition begins after the election, while the leader's first frames are still in transit.
+#[tokio::test]
+async fn a_leader_that_no_majority_has_acknowledged_notices_its_partition() {
+    let mut cluster = start_three_nodes().await;
+    cluster.network.set_delay(Duration::from_millis(40));
+    cluster.kill(cluster.leader().await);
+    let elected = || cluster.nodes().into_iter().find(|node| cluster.group(*node).is_leader());
+    let leader = eventually("a node is elected", elected).await;
+    cluster.network.isolate(leader, cluster.followers(leader));
+
+    let group = cluster.group(leader);
+    let is_leaderless = || (group.leaderless_for() > Duration::from_secs(1)).then_some(());
+    eventually("the leader counts its time without a majority", is_leaderless).await;
+    assert_eq!(group.leader(), None);
+
+    cluster.network.heal();
+    cluster.submit(put("api", 1)).await.outcome.unwrap();
+}
+
 #[tokio::test]
 async fn a_node_that_returns_does_not_depose_the_leader() {
     let cluster = start_three_nodes().await;
