@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
 import type { ClusterView, GroupView, LinkView, NodeItem } from "../src/api/types.ts";
+import { cards } from "../src/views/overview/regions.tsx";
 import { linkWords, problemsOf, type Topology, topologyOf } from "../src/words/regions.ts";
 
 const global = (leader: number | null, term: number) => ({ global: { leader, term } as GroupView });
@@ -65,4 +66,10 @@ test("each of the 64 regions that a cluster may have gets its own letter", () =>
   const many = Object.fromEntries(Array.from({ length: 64 }, (_, i) => [`r${i}`, 10]));
   const letters = topologyOf(view(many), [], []).regions.map(({ letter }) => letter);
   expect([letters[0], letters[25], letters[26], new Set(letters).size]).toEqual(["A", "Z", "AA", 64]);
+});
+
+test("the voters of the serving node's region are not down because it has no leader", () => {
+  const groups = { global: { leader: 3, voters: [1, 2, 3] } as GroupView };
+  const all = cards({ ...view({ eu: null, us: null, ap: 120 }), groups }, []);
+  expect(all.at(-1)).toMatchObject({ name: "global", lines: ["1 of 3 voters down", "led by node 3"] });
 });

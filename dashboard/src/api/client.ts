@@ -6,6 +6,11 @@ import type { Problem } from "./types.ts";
 
 const KEY = "ratequeue-key";
 
+/** The time for a response to begin. A node gives up sooner, so that its own error arrives first. */
+export const HEADERS_MS = 20_000;
+/** The time for the body, which can be large on a slow link. A node has the same bound. */
+const BODY_MS = 120_000;
+
 /** The node's base path, which is not the root if a reverse proxy serves the node under a prefix. */
 const BASE = globalThis.location?.pathname.replace(/\/[^/]*$/, "") ?? "";
 
@@ -110,7 +115,23 @@ interface Options {
   signal?: AbortSignal;
 }
 
-/** Sends a request, and returns the body of its response. */
+/** Waits for one step of a request, and calls `abort` if that takes longer than `ms`. */
+export function within<T>(ms: number, step: Promise<T>, abort: () => void): Promise<T> {
+  const timer = setTimeout(abort, ms);
+  return step.finally(() => clearTimeout(timer));
+}
+
+async function bodyOf<T>(response: Response): Promise<T> {
+  if (!response.ok) return refuse(response);
+  return (response.status === 204 ? undefined : parseEscaped(await response.text())) as T;
+}
+
+/**
+ * Sends a request, and returns the body of its response.
+ *
+ * Every polling loop waits for its request before it schedules the next one, so a request must end
+ * even if its connection hangs.
+ */
 export async function call<T>(path: string, options: Options = {}): Promise<T> {
   const more: Record<string, string> = { Accept: "application/json", ...options.headers };
   const init: RequestInit = { method: options.method ?? "GET" };
@@ -118,12 +139,18 @@ export async function call<T>(path: string, options: Options = {}): Promise<T> {
     more["Content-Type"] = "application/json";
     init.body = JSON.stringify(options.body);
   }
-  if (options.signal) init.signal = options.signal;
+  const late = new AbortController();
+  const abort = () => late.abort();
+  init.signal = options.signal ? AbortSignal.any([options.signal, late.signal]) : late.signal;
 
-  const response = await send(path, { ...init, headers: more });
-  if (!response.ok) return refuse(response);
-
-  return (response.status === 204 ? undefined : parseEscaped(await response.text())) as T;
+  try {
+    const response = await within(HEADERS_MS, send(path, { ...init, headers: more }), abort);
+    return await within(BODY_MS, bodyOf<T>(response), abort);
+  } catch (failure) {
+    if (!late.signal.aborted) throw failure;
+    const effect = init.method === "GET" ? "" : " The change may have taken effect.";
+    throw new Error(`The node did not respond in time.${effect}`);
+  }
 }
 
 export function get<T>(path: string, signal?: AbortSignal): Promise<T> {

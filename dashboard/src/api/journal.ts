@@ -1,7 +1,7 @@
 // Reads past events from a node's journal, by resuming the event stream at an earlier log index.
 
 import { createParser } from "eventsource-parser";
-import { query, send } from "./client.ts";
+import { HEADERS_MS, query, send, within } from "./client.ts";
 import { parse } from "./events.ts";
 import type { EventKind, LogEvent } from "./types.ts";
 
@@ -37,17 +37,17 @@ export async function readJournal(
     },
   });
 
-  const response = await send(`/v1/events${query({ resource, kinds, region: group })}`, {
+  const request = send(`/v1/events${query({ resource, kinds, region: group })}`, {
     headers: { Accept: "text/event-stream", "Last-Event-ID": `${group}:${Math.max(1, from)}:0` },
     signal: AbortSignal.any([signal, done.signal]),
   });
+  const response = await within(HEADERS_MS, request, () => done.abort());
   if (!response.ok || !response.body) return true;
 
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   while (!done.signal.aborted) {
-    const quiet = setTimeout(() => done.abort(), QUIET_MS);
-    const { value } = await reader.read().catch(() => ({ value: undefined }));
-    clearTimeout(quiet);
+    const read = reader.read().catch(() => ({ value: undefined }));
+    const { value } = await within(QUIET_MS, read, () => done.abort());
     if (value === undefined) break;
     parser.feed(value);
     // A message without data reports progress while only other resources have events.

@@ -4,6 +4,7 @@ import type { ClusterView, NodeItem } from "../../api/types.ts";
 import { cluster, nodes } from "../../live/cluster.ts";
 import type { Overview } from "../../live/overview.ts";
 import { duration, plural } from "../../words/format.ts";
+import { ownRegion } from "../../words/regions.ts";
 
 interface Card {
   name: string;
@@ -24,7 +25,7 @@ function leaderWords(leader: number | null | undefined): string {
   return leader === null ? "no leader" : `led by node ${leader}`;
 }
 
-function cards(view: ClusterView, items: NodeItem[]): Card[] {
+export function cards(view: ClusterView, items: NodeItem[]): Card[] {
   const regions = Object.entries(view.regions).map(([name, region]): Card => {
     const far = region.round_trip_ms == null ? "" : `${duration(region.round_trip_ms)} away`;
     const leader = leaderOf(view, items, name);
@@ -38,8 +39,9 @@ function cards(view: ClusterView, items: NodeItem[]): Card[] {
   if (!global || regions.length < 2) return regions;
   const unreachable = new Set([
     ...items.filter((item) => !item.reachable).map((item) => item.node),
-    ...Object.values(view.regions).flatMap((region) =>
-      region.reachable ? [] : region.nodes.map(({ id }) => id),
+    // The serving node's own region counts as unreachable without a leader, although its nodes may run.
+    ...Object.entries(view.regions).flatMap(([name, region]) =>
+      region.reachable || name === ownRegion(view) ? [] : region.nodes.map(({ id }) => id),
     ),
   ]);
   const down = global.voters.filter((id) => unreachable.has(id)).length;
