@@ -1,7 +1,7 @@
 import { createServer, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import { get, giveKey, keyRefused, keyWanted } from "../src/api/client.ts";
+import { call, failureWords, get, giveKey, keyRefused, keyWanted } from "../src/api/client.ts";
 
 /** A server whose responses the tests complete, in the order that they choose. */
 const server = createServer();
@@ -45,4 +45,20 @@ test("the prompt closes when a retry with the same key succeeds", async () => {
   await (await pending())(401);
   await (await pending())(200);
   expect(prompt()).toEqual({ refused: false, open: false });
+});
+
+test("only a write whose connection breaks may have taken effect", async () => {
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`;
+  const fail = (method: string, end: (response: ServerResponse) => void) => {
+    server.once("request", (_, response) => end(response));
+    return call(url, { method }).catch(failureWords);
+  };
+  const unreachable = "The node is unreachable.";
+  expect(await fail("POST", (to) => to.destroy())).toBe(`${unreachable} The change may have taken effect.`);
+  expect(await fail("GET", (to) => to.destroy())).toBe(unreachable);
+  expect(await fail("POST", (to) => to.writeHead(400).end('{"detail": "Invalid."}'))).toBe("Invalid.");
+});
+
+test("a stream that is aborted for its silence is not described in the browser's words", () => {
+  expect(failureWords(AbortSignal.abort().reason)).toBe("The node did not respond in time.");
 });

@@ -62,10 +62,21 @@ export class ApiError extends Error {
   }
 }
 
+const TOO_LATE = "The node did not respond in time.";
+
+export class TimeoutError extends Error {
+  constructor() {
+    super(TOO_LATE);
+    this.name = "TimeoutError";
+  }
+}
+
 /** Returns the user-facing message for an error. */
 export function failureWords(error: unknown): string {
   if (error instanceof ApiError) return error.message;
   if (error instanceof TypeError) return "The node is unreachable.";
+  // The only aborted request that is reported is a silent event stream.
+  if (error instanceof DOMException && error.name === "AbortError") return TOO_LATE;
   return error instanceof Error ? error.message : String(error);
 }
 
@@ -147,9 +158,9 @@ export async function call<T>(path: string, options: Options = {}): Promise<T> {
     const response = await within(HEADERS_MS, send(path, { ...init, headers: more }), abort);
     return await within(BODY_MS, bodyOf<T>(response), abort);
   } catch (failure) {
-    if (!late.signal.aborted) throw failure;
-    const effect = init.method === "GET" ? "" : " The change may have taken effect.";
-    throw new Error(`The node did not respond in time.${effect}`);
+    const error = late.signal.aborted ? new TimeoutError() : failure;
+    if (init.method === "GET" || error instanceof ApiError) throw error;
+    throw new Error(`${failureWords(error)} The change may have taken effect.`);
   }
 }
 

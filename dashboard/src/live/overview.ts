@@ -1,7 +1,7 @@
 // Keeps the board up to date with one list, one series, one stream, and a slow poll of the visible rows.
 
 import { signal } from "@preact/signals";
-import { ApiError, failureWords, get, query, resourcePath } from "../api/client.ts";
+import { ApiError, failureWords, get, query, resourcePath, TimeoutError } from "../api/client.ts";
 import { EventStream, type Link } from "../api/events.ts";
 import { readJournal } from "../api/journal.ts";
 import type { LogEvent, Page, Resource, ResourceStats, StatsRange, Template } from "../api/types.ts";
@@ -202,7 +202,7 @@ export class Overview {
   /** Polls the visible rows and one other region, unless the tab is hidden or the stream is down. */
   async #refresh(): Promise<void> {
     if (document.hidden || this.link.value.state !== "live" || this.loading.value) return;
-    // Retry an initial load that failed.
+    // Load everything again after a failed load or a timeout.
     if (this.error.value) return this.#read();
     const hasReturned = this.unreachable.value.some((name) => cluster.value?.regions[name]?.reachable);
     if (hasReturned && Date.now() - this.#readAt > RELIST_MS) return this.#read();
@@ -220,8 +220,9 @@ export class Overview {
         this.#settled = true;
         await this.#readSeries(this.#seriesEnd - 1_000);
       }
-    } catch {
-      // The next poll retries, and the stream reports an unreachable node.
+    } catch (error) {
+      // The next poll retries. The stream reports an unreachable node, but not a single request that hangs.
+      if (error instanceof TimeoutError) this.error.value = failureWords(error);
     }
     changed();
   }

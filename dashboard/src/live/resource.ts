@@ -1,7 +1,7 @@
 // The state of a resource's page: its limits, its waiting and held leases, and its recent events.
 
 import { batch, signal } from "@preact/signals";
-import { ApiError, failureWords, get, leasePath, query, resourcePath } from "../api/client.ts";
+import { ApiError, failureWords, get, leasePath, query, resourcePath, TimeoutError } from "../api/client.ts";
 import { EventStream, type Link } from "../api/events.ts";
 import { readJournal } from "../api/journal.ts";
 import type { Lease, LogEvent, Page, Resource, ResourceStats } from "../api/types.ts";
@@ -200,8 +200,10 @@ export class ResourceModel {
   #fail(error: unknown): void {
     if (this.#stop.signal.aborted) return;
     const missing = error instanceof ApiError && error.problem.code === "resource-not-found";
-    // Keep the last data. The banner reports an unreachable node.
-    if (missing || this.snapshot.value === null) this.error.value = { text: failureWords(error), missing };
+    // Keep the last data. The banner reports an unreachable node, but not a single request that hangs.
+    const isLate = error instanceof TimeoutError;
+    if (missing || isLate || this.snapshot.value === null)
+      this.error.value = { text: failureWords(error), missing };
   }
 
   /** Sets the number of leases to list. */

@@ -77,6 +77,7 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
       <nav class="crumbs" aria-label="Breadcrumb">
         <a href="#/">Overview</a>
       </nav>
+      {model.error.value && <Problem text={`${model.error.value.text} Retrying.`} />}
       <div class="page-head">
         <h1 class="break">{textOf(resource.name)}</h1>
         <p class="facts break">
