@@ -225,7 +225,9 @@ fn a_purge() {
             log.purge(upto).unwrap();
             log.sync().unwrap();
             report("purged it");
-            wait_for_file_removal(&dir, files).await;
+            // This waits for the thread that removes the files, however long it is delayed.
+            log.close().unwrap();
+            assert!(count_log_files(&dir) < files, "no file was removed");
             end()
         });
     }
