@@ -197,6 +197,6 @@ async fn install_snapshot(dir: &Path) {
     let installed = eventually("installed", newer).await;
     report("acked it");
     eventually("purged", || (group.status().purged == installed.applied).then_some(())).await;
-    wait_for_file_removal(dir, files).await;
+    wait_for_file_removal(&group, dir, files).await;
     end()
 }

@@ -8,7 +8,6 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use ratequeue_limiter::LeaseId;
 use ratequeue_raft::Group;
@@ -106,16 +105,12 @@ pub fn count_log_files(dir: &Path) -> usize {
 }
 
 /// Waits until the log's background thread has removed the files that a purge made obsolete.
-pub async fn wait_for_file_removal(dir: &Path, before: usize) {
-    eventually("files are removed", || (count_log_files(dir) < before).then_some(())).await;
-    let mut count = count_log_files(dir);
-    loop {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-        let previous = std::mem::replace(&mut count, count_log_files(dir));
-        if previous == count {
-            return;
-        }
-    }
+pub async fn wait_for_file_removal(group: &Group, dir: &Path, before: usize) {
+    eventually("a file is removed", || (count_log_files(dir) < before).then_some(())).await;
+    // The same thread syncs the log, so this sync ends only after the last removal.
+    let syncs = group.fsyncs().count;
+    group.probe_disk();
+    eventually("the log is synced", || (group.fsyncs().count > syncs).then_some(())).await;
 }
 
 /// A node crashes while it writes a checkpoint, grants leases, and purges its log.
@@ -139,7 +134,7 @@ fn a_checkpoint() {
             eventually("purged", || (group.status().purged > older).then_some(())).await;
             // The log is purged up to the checkpoint that was the newest before this one.
             assert_eq!(group.status().purged, newest.applied);
-            wait_for_file_removal(&dir, files).await;
+            wait_for_file_removal(&group, &dir, files).await;
             end()
         });
     }
