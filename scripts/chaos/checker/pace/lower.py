@@ -91,6 +91,8 @@ class _Limit:
         self._reset_us: float = max(replay.reported(name, "reset_ms", math.inf), default=0) * 1_000
         self._debited_until_us = 0.0
         self._late_renewals = 0
+        # For each release that returned 410: the lease's expiry, and the latest end of a debit that it renewed.
+        self._expired_renewals: list[tuple[int, float]] = []
         self._deferred: set[str] = set()
 
     def apply(self, decision: Decision) -> None:
@@ -116,7 +118,11 @@ class _Limit:
             self._debt += units
             self._charges.append((now_us, units))
 
-        # An observation can renew a debit without an event. That of an expired lease has no known time.
+        # An observation can renew a debit without an event. For an expired lease, only the response gives its time.
+        if (kind, decision.said) == ("ended", "expired"):
+            observed_us = self._replay.late_observation_us(decision.lease, self._name)
+            if observed_us is not None:
+                self._expired_renewals.append((now_us, observed_us + self._reset_us))
         release = self._replay.release(decision.lease) if kind == "ended" else None
         if release and self._name in (release.observed or {}):
             if decision.said == "expired":
@@ -126,7 +132,11 @@ class _Limit:
 
     def _debit_ends_us(self) -> float:
         renewals_us = self._late_renewals * self._reset_us if self._late_renewals else 0
-        return self._debited_until_us + renewals_us + _ROUNDING_US
+        ends_us = self._debited_until_us
+        for expired_us, renewed_until_us in self._expired_renewals:
+            if expired_us < ends_us + renewals_us + _ROUNDING_US:
+                ends_us = max(ends_us, renewed_until_us)
+        return ends_us + renewals_us + _ROUNDING_US
 
     def may_block(self, now_us: int, quiet_us: float) -> bool:
         """Returns true if the limit can lack space for a waiter, `quiet_us` after the last use of the resource."""

@@ -37,10 +37,10 @@ class _Story:
         self._leases += 1
         return {"decision": decision, "lease": f"eu.hand-{self._leases}", "request": f"key-{self._leases}"}
 
-    def grant(self, after_ms: int, load: int) -> None:
+    def grant(self, after_ms: int, load: int, ttl_ms: int = 60_000) -> None:
         self.entry(after_ms, self._arrive("granted") | {"load": load, "fencing_token": 10**6 + self._leases})
         at = self._leases * 2_000
-        self.hand.held(at, at + 1, str(self._leases), 10**6 + self._leases, load=load)
+        self.hand.held(at, at + 1, str(self._leases), 10**6 + self._leases, ttl_ms, load=load)
 
     def queue(self, after_ms: int) -> None:
         self.entry(after_ms, self._arrive("queued"))
@@ -52,6 +52,11 @@ class _Story:
         rejection = [{"decision": "reported", "outcome": "throttled"}] * is_rejected
         decisions = [*rejection, {"decision": "ended", "state": "released"}, *then]
         self.entry(after_ms, *(each if each["decision"] == "paced" else each | lease for each in decisions))
+
+    def release_expired(self, lease: int, **report: Any) -> None:
+        """Releases an expired lease in the latest entry, which logs no decision for it."""
+        response = {"status": 410, "code": "lease-expired", "state": "expired", "index": self._index}
+        self.hand.of_lease(10_000, 10_001, "release", str(lease), response, "refused", resource="by-hand", **report)
 
     def exhaust(self, **observation: int) -> None:
         """Reports that the provider has 5 units of the hourly limit left."""
@@ -150,4 +155,14 @@ def stalled(story: _Story, bug: bool) -> None:
 @_twins("pace-idle", "a debit that outlasts the provider's reset")
 def late_end(story: _Story, bug: bool) -> None:
     story.exhaust(reset_ms=500)
+    story.queue(510 if bug else 490)
+
+
+@_twins("pace-idle", "a debit that outlasts the reset in the release of an expired lease")
+def late_renewal(story: _Story, bug: bool) -> None:
+    story.grant(0, 1, ttl_ms=100)
+    story.entry(100, {"decision": "ended", "state": "expired", "lease": "eu.hand-1"})
+    story.exhaust(reset_ms=500)
+    story.queue(100)
+    story.release_expired(1, observed={"tph": {"remaining": 5, "reset_ms": 500}})
     story.queue(510 if bug else 490)

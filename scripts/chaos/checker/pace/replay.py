@@ -41,6 +41,7 @@ class Replay:
 
     def __init__(self, world: World, group: Group, resource: str, decisions: list[Decision]) -> None:
         self.world, self.resource, self.decisions = world, resource, decisions
+        self._entries = group.entries
         self.name = f"{group.name}: {resource}"
         self.rules: dict[str, Rule] = world.limits.steady[resource]
         self.metered = {limit: rule for limit, rule in self.rules.items() if is_metered(rule)}
@@ -92,6 +93,16 @@ class Replay:
         """Returns a release of a lease. Its retries have the same body."""
         known = self.world.leases.get(lease)
         return next(iter(known.releases), None) if known else None
+
+    def late_observation_us(self, lease: str, limit: str) -> float | None:
+        """Returns the latest time at which a release that returned 410 can have reported on a limit, if one did."""
+        known = self.world.leases.get(lease)
+        for call in known.calls if known else ():
+            if call.state == "expired" and limit in (call.observed or {}) and call.index is not None:
+                # An entry without decisions is not in the dump, so the next one bounds its time.
+                later = (entry[0].time_us for index, entry in self._entries.items() if entry and index >= call.index)
+                return min(later, default=math.inf)
+        return None
 
     def cost(self, lease: str, limit: str) -> int:
         """Returns the cost of a lease, or 0 if it was granted before this part of the log."""
