@@ -205,8 +205,9 @@ async fn a_timed_out_request_is_reported_as_lost_and_cancelled_at_the_peer() {
     let (silent, mut arrivals, mut cancellations) = silent();
     let (node1, _node2) = start_pair(silent).await;
     let request = node1.call(2, Channel::Forward, GROUP, "x".into(), Duration::from_millis(50));
-    assert_eq!(within_deadline(request).await.unwrap_err(), CallError::Lost(crate::Lost::TimedOut));
+    // A call times out only when it is polled, so it arrives even if connecting takes over 50 ms.
     within_deadline(arrivals.recv()).await.unwrap();
+    assert_eq!(within_deadline(request).await.unwrap_err(), CallError::Lost(crate::Lost::TimedOut));
     within_deadline(cancellations.recv()).await.unwrap();
 }
 
