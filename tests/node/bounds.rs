@@ -128,20 +128,22 @@ async fn health_checks_succeed_while_all_connections_are_busy() {
         }
         waiting.spawn(wait_in_queue(new_client(&node)));
     }
+    // Until that waiter is connected, it may also evict this probe's connection.
     let rejected = eventually("the node is at its connection limit", || async {
         let client = new_client(&node);
-        timeout(DEADLINE, client.get("/healthz"))
-            .await
-            .expect("health checks must get a response")
-            .is(200);
-        timeout(DEADLINE, client.get("/readyz"))
-            .await
-            .expect("health checks must get a response")
-            .is(200);
-        let response = client.get("/v1/resources/r").await;
-        (response.status != 200).then_some(response)
+        let response = client.try_request(Method::GET, "/v1/resources/r", &[], None).await;
+        response.ok().filter(|response| response.status != 200)
     })
     .await;
+    let client = new_client(&node);
+    for path in ["/healthz", "/readyz"] {
+        timeout(DEADLINE, client.get(path))
+            .await
+            .expect("health checks must get a response")
+            .is(200);
+    }
+    // The node is still at its limit.
+    client.get("/v1/resources/r").await.is(429);
     rejected.problem(429, "too-many-requests").assert_detail(&["connection limit"]);
     assert_eq!(rejected.header("retry-after"), Some("1"));
     assert_eq!(rejected.header("ratequeue-served-by"), Some("1"));
