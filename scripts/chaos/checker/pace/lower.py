@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from bisect import insort
 from collections import deque
 
 from ..logs import Decision
@@ -91,7 +92,7 @@ class _Limit:
         self._reset_us: float = max(replay.reported(name, "reset_ms", math.inf), default=0) * 1_000
         self._debited_until_us = 0.0
         self._late_renewals = 0
-        # For each release that returned 410: the lease's expiry, and the latest end of a debit that it renewed.
+        # For each release that returned 410: its earliest time, and the latest end of a debit that it renewed.
         self._expired_renewals: list[tuple[int, float]] = []
         self._deferred: set[str] = set()
 
@@ -119,13 +120,13 @@ class _Limit:
             self._charges.append((now_us, units))
 
         # An observation can renew a debit without an event. For an expired lease, only the response gives its time.
-        if (kind, decision.said) == ("ended", "expired"):
-            observed_us = self._replay.late_observation_us(decision.lease, self._name)
-            if observed_us is not None:
-                self._expired_renewals.append((now_us, observed_us + self._reset_us))
+        is_expiry = (kind, decision.said) == ("ended", "expired")
         release = self._replay.release(decision.lease) if kind == "ended" else None
-        if release and self._name in (release.observed or {}):
-            if decision.said == "expired":
+        if is_expiry and (bounds := self._replay.late_observation_us(decision.lease, self._name)):
+            earliest_us, latest_us = bounds
+            insort(self._expired_renewals, (max(now_us, earliest_us), latest_us + self._reset_us))
+        elif release and self._name in (release.observed or {}):
+            if is_expiry:
                 self._late_renewals += 1
             elif now_us < self._debit_ends_us():
                 self._debited_until_us = now_us + self._reset_us
@@ -133,8 +134,8 @@ class _Limit:
     def _debit_ends_us(self) -> float:
         renewals_us = self._late_renewals * self._reset_us if self._late_renewals else 0
         ends_us = self._debited_until_us
-        for expired_us, renewed_until_us in self._expired_renewals:
-            if expired_us < ends_us + renewals_us + _ROUNDING_US:
+        for released_us, renewed_until_us in self._expired_renewals:
+            if released_us < ends_us + renewals_us + _ROUNDING_US:
                 ends_us = max(ends_us, renewed_until_us)
         return ends_us + renewals_us + _ROUNDING_US
 

@@ -14,6 +14,7 @@ _LIMITS = {
     "tpm": {"kind": "rate", "algorithm": "token_bucket", "quota": 100, "window_ms": 1_000},
     "tph": {"kind": "rate", "quota": 10_000, "window_ms": 3_600_000},
 }
+_RENEWAL = {"tph": {"remaining": 5, "reset_ms": 500}}
 TWINS: dict[str, Callable[[Run], None]] = {}
 
 
@@ -53,10 +54,15 @@ class _Story:
         decisions = [*rejection, {"decision": "ended", "state": "released"}, *then]
         self.entry(after_ms, *(each if each["decision"] == "paced" else each | lease for each in decisions))
 
-    def release_expired(self, lease: int, **report: Any) -> None:
-        """Releases an expired lease in the latest entry, which logs no decision for it."""
+    def expire(self) -> None:
+        """Grants the first lease, and lets it expire."""
+        self.grant(0, 1, ttl_ms=100)
+        self.entry(100, {"decision": "ended", "state": "expired", "lease": "eu.hand-1"})
+
+    def call_expired(self, at: int, action: str, **body: Any) -> None:
+        """Makes a request for the expired lease in the latest entry, which logs no decision for it."""
         response = {"status": 410, "code": "lease-expired", "state": "expired", "index": self._index}
-        self.hand.of_lease(10_000, 10_001, "release", str(lease), response, "refused", resource="by-hand", **report)
+        self.hand.of_lease(at, at + 1, action, "1", response, "refused", resource="by-hand", **body)
 
     def exhaust(self, **observation: int) -> None:
         """Reports that the provider has 5 units of the hourly limit left."""
@@ -160,9 +166,21 @@ def late_end(story: _Story, bug: bool) -> None:
 
 @_twins("pace-idle", "a debit that outlasts the reset in the release of an expired lease")
 def late_renewal(story: _Story, bug: bool) -> None:
-    story.grant(0, 1, ttl_ms=100)
-    story.entry(100, {"decision": "ended", "state": "expired", "lease": "eu.hand-1"})
+    story.expire()
     story.exhaust(reset_ms=500)
     story.queue(100)
-    story.release_expired(1, observed={"tph": {"remaining": 5, "reset_ms": 500}})
+    # The feedback applies once, although the release is retried.
+    story.hand.of_lease(9_000, 9_001, "release", "1", {}, "unknown", resource="by-hand", observed=_RENEWAL)
+    story.call_expired(10_000, "release", observed=_RENEWAL)
     story.queue(510 if bug else 490)
+
+
+@_twins("pace-idle", "a debit that is overdue before the release of an expired lease")
+def overdue_renewal(story: _Story, bug: bool) -> None:
+    story.expire()
+    story.exhaust(reset_ms=500)
+    story.queue(510 if bug else 490)
+    story.call_expired(9_000, "extend", ttl_ms=100)
+    story.queue(5)
+    story.call_expired(10_000, "release", observed=_RENEWAL)
+    story.queue(400)

@@ -50,8 +50,9 @@ class Replay:
         self._headroom_percent = int((self._changes[0].spec or {})["feedback"].get("headroom_percent", 0))
         self._loads = {decision.lease: decision.amount for decision in decisions if decision.kind == "granted"}
         leases = [lease for lease in world.leases.values() if lease.resource == resource]
+        self._calls = [call for lease in leases for call in lease.calls]
         # The observations that may have reached the resource.
-        self._observed = [call.observed for lease in leases for call in lease.calls if call.observed]
+        self._observed = [call.observed for call in self._calls if call.observed]
         # The paces after the decision that `steps` has yielded last.
         self.paces: dict[str, Pace] = {}
 
@@ -94,15 +95,22 @@ class Replay:
         known = self.world.leases.get(lease)
         return next(iter(known.releases), None) if known else None
 
-    def late_observation_us(self, lease: str, limit: str) -> float | None:
-        """Returns the latest time at which a release that returned 410 can have reported on a limit, if one did."""
+    def late_observation_us(self, lease: str, limit: str) -> tuple[int, float] | None:
+        """Returns the earliest and the latest time at which a release that returned 410 reported on a limit."""
         known = self.world.leases.get(lease)
-        for call in known.calls if known else ():
-            if call.state == "expired" and limit in (call.observed or {}) and call.index is not None:
-                # An entry without decisions is not in the dump, so the next one bounds its time.
-                later = (entry[0].time_us for index, entry in self._entries.items() if entry and index >= call.index)
-                return min(later, default=math.inf)
-        return None
+        attempts = [call for call in (known.calls if known else ()) if limit in (call.observed or {})]
+        indexes = [call.index for call in attempts if call.state == "expired" and call.index is not None]
+        if not indexes:
+            return None
+        # The response may be to a retry. The first attempt follows every entry that a client had seen by then.
+        sent = min(call.at for call in attempts)
+        seen = max((call.index or 0 for call in self._calls if call.decided_by < sent), default=0)
+        # An entry without decisions is not in the dump, so its neighbors bound its time.
+        times = {index: entry[0].time_us for index, entry in self._entries.items() if entry}
+        return (
+            max((time_us for index, time_us in times.items() if index <= seen), default=0),
+            min((time_us for index, time_us in times.items() if index >= min(indexes)), default=math.inf),
+        )
 
     def cost(self, lease: str, limit: str) -> int:
         """Returns the cost of a lease, or 0 if it was granted before this part of the log."""
