@@ -260,8 +260,8 @@ async fn extend_sets_a_new_deadline() {
     }
 
     // An extended lease outlives its first deadline, which has passed once `other` has expired.
-    let short = client.granted("r", json!({"ttl_ms": 500})).await;
-    let other = client.granted("r", json!({"ttl_ms": 1000})).await;
+    let short = client.granted("r", json!({"ttl_ms": 3000})).await;
+    let other = client.granted("r", json!({"ttl_ms": 3500})).await;
     client.extend(&short.id(), json!({"ttl_ms": 30000})).await.is(200);
     wait_for_state(client, &other.id(), "expired").await;
     assert_eq!(client.lease(&short.id()).await.str("state"), "held");
@@ -355,7 +355,7 @@ async fn leases_expire_in_few_log_entries_when_there_are_no_waiters() {
     let node = node_with(concurrency(LEASES)).await;
     let client = &node.client;
     // The leases expire 10 ms apart.
-    let item = |nth| json!({"resource": "r", "ttl_ms": 500 + 10 * nth});
+    let item = |nth| json!({"resource": "r", "ttl_ms": 3000 + 10 * nth});
     let items: Vec<_> = (0..LEASES).map(item).collect();
     client.post("/v1/acquire:batch", json!({"items": items})).await.is(200);
     assert_eq!(client.stats("r").await["held"], LEASES);

@@ -23,7 +23,7 @@ fn parse_report(text: &str) -> Value {
 }
 
 #[tokio::test]
-async fn measures_every_kind_of_request_and_deletes_its_resource() {
+async fn timed_measures_every_kind_of_request_and_deletes_its_resource() {
     let node = Node::start().await;
     for call in ["acquire", "release", "wait"] {
         let args = [&SHORT_RUN[..], &["--json", "--call", call]].concat();
@@ -55,7 +55,7 @@ async fn sends_distinct_keys_to_an_existing_resource() {
 
 /// `bench null` starts a server that responds without doing any work.
 #[tokio::test]
-async fn measures_the_null_server_as_a_baseline() {
+async fn timed_measures_the_null_server_as_a_baseline() {
     let mut null_server =
         ratequeue_command().args(["bench", "null"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(null_server.stdout.take().unwrap()).lines();
