@@ -127,6 +127,9 @@ async fn rejects_the_directory_of_another_node() {
         file.to_str().unwrap(),
         "--id",
         "1",
+        // The node binds before it opens the directory, and `make run` may be using port 7600.
+        "--http",
+        "127.0.0.1:0",
         "--data",
         node.data().to_str().unwrap(),
     ];
