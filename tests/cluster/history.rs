@@ -1,4 +1,4 @@
-//! Each node's time series agree with the clients after a rolling restart under steady load.
+//! Each node's time series agree with the clients after restarts and suspensions under steady load.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -6,8 +6,9 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use ratequeue_api::detail::SeriesDetail;
 use rustix::process::Signal;
+use serde_json::json;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, GLOBAL};
 use crate::harness::{eventually, sleep_until};
 use crate::load::{Limits, Load};
 use crate::machine_lock::MachineLock;
@@ -66,8 +67,10 @@ async fn assert_agrees(cluster: &Cluster, id: u64, grants: &[Span]) -> Vec<u64> 
     let is_recorded = |second| seconds.contains_key(&second);
     let least = grants.iter().filter(|&span| span.clone().all(is_recorded)).count();
     let most = grants.iter().filter(|&span| span.clone().any(is_recorded)).count();
-    println!("node {id}: {granted} grants; the clients count {least} to {most}; {seconds:?}");
-    assert!((least * 98..=most * 102).contains(&(granted * 100)));
+    assert!(
+        (least * 98..=most * 102).contains(&(granted * 100)),
+        "node {id}: {granted} grants; the clients count {least} to {most}; {seconds:?}"
+    );
     seconds.into_keys().collect()
 }
 
@@ -107,4 +110,40 @@ async fn a_rolling_restart_and_a_suspension_leave_gaps_but_no_spike() {
         assert!(!seconds.contains(&stopped_s), "node {id} has no gap");
         assert!(seconds.last() > Some(&resumed_s), "node {id} has stopped recording");
     }
+}
+
+/// Runs without load, because a late entry could reveal the suspension before the next sample.
+#[tokio::test]
+async fn a_suspension_shorter_than_the_election_timeout_leaves_a_gap_instead_of_zeros() {
+    let _machine = MachineLock::shared();
+    let mut cluster = Cluster::configured(3);
+    // The follower then keeps its leader through 3.3 s of silence.
+    cluster.global = "[global]\nround_trip_ms = 500\n".to_owned();
+    cluster.write();
+    cluster.start().await;
+    cluster.init().await;
+    let leader = cluster.leader_of(GLOBAL).await;
+    let follower = leader % 3 + 1;
+    let body = json!({"placement": GLOBAL, "limits": LIMITS.json()});
+    cluster.at(leader).put("/v1/resources/work", body).await.is(201);
+    // A series begins with the first request.
+    cluster.at(leader).granted("work", json!({})).await;
+    let recorded_from = async |second: u64| {
+        eventually("the follower records", || async {
+            let body = cluster.at(follower).get("/v1/stats?range=15m").await.body;
+            let all: SeriesDetail = serde_json::from_value(body).unwrap();
+            let seconds = points(&all, &all.resources.get("work")?.granted);
+            seconds.range(second..).next().is_some().then_some(seconds)
+        })
+        .await
+    };
+    recorded_from(0).await;
+
+    cluster.node(follower).suspend();
+    let missed_s = unix_s(Instant::now()) + 1;
+    sleep_until(Instant::now() + Duration::from_millis(2_100)).await;
+    cluster.node(follower).signal(Signal::CONT);
+
+    let seconds = recorded_from(missed_s + 1).await;
+    assert!(!seconds.contains_key(&missed_s), "{missed_s} is no gap: {seconds:?}");
 }

@@ -11,7 +11,7 @@ use super::{CHUNK, Stats};
 
 /// Delay before a finished second is sampled, so that its events have been counted.
 const SAMPLED_AFTER: Duration = Duration::from_millis(250);
-/// Maximum number of finished seconds that are sampled late. A longer stall is a gap.
+/// Maximum number of finished seconds that a single node samples late. A longer stall is a gap.
 const OVERDUE_MAX_S: u64 = 3;
 /// The pause after a failed read barrier.
 const BARRIER_PAUSE: Duration = Duration::from_millis(50);
@@ -35,7 +35,12 @@ impl Stats {
                 let next = self.sampled.load(Ordering::Relaxed) + 1;
                 let due = self.start + Duration::from_secs(next) + SAMPLED_AFTER;
                 tokio::time::sleep_until(due.into()).await;
-                self.sample_until(groups, next);
+                // After a stall, a sample would run before the entries that the node missed.
+                if due.elapsed() >= LATE && !is_alone(groups) {
+                    self.skip_to_now(groups);
+                } else {
+                    self.sample_until(groups, next);
+                }
             }
         };
         tokio::join!(sampling, self.catch_up(region), self.catch_up(global));
