@@ -209,14 +209,11 @@ impl Stats {
             return self.take_late(group, events, decided);
         }
 
-        // An event that arrives after its second was sampled counts in the next one.
-        let second = self.second_of(batch.at).max(self.sampled.load(Ordering::Relaxed));
+        let unsampled = self.sampled.load(Ordering::Relaxed);
         let (specs, at_ms) = (specs_of_lanes(group, events), self.ms_of(batch.at));
         let rejecting = over_budget::rejecting(group, events);
         self.of(group.name(), |activities| {
-            if self.second_of(batch.at) < activities.skipped_until {
-                activities.gap_until = activities.gap_until.max(second + 1);
-            }
+            let second = activities.counted_in(self.second_of(batch.at), unsampled);
             for Rejecting { budget, template, requests } in &rejecting {
                 let add = |counts: &mut Counts| counts.rejected_as_budget += requests;
                 activities.add(budget, template.as_ref(), second);
