@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::cluster::{Cluster, GLOBAL};
 use crate::harness::{eventually, sleep_until};
-use crate::load::{Limits, Load};
+use crate::load::{History, Limits, Load};
 use crate::machine_lock::MachineLock;
 
 /// At most 100 grants a second.
@@ -21,6 +21,10 @@ type Span = RangeInclusive<u64>;
 
 fn unix_s(at: Instant) -> u64 {
     (UNIX_EPOCH.elapsed().unwrap() - at.elapsed()).as_secs()
+}
+
+fn spans(history: &History) -> Vec<Span> {
+    history.grants.iter().map(|it| unix_s(it.sent)..=unix_s(it.received)).collect()
 }
 
 /// Lets the load run for at least this time, and checks that it makes progress.
@@ -102,8 +106,7 @@ async fn a_rolling_restart_and_a_suspension_leave_gaps_but_no_spike() {
 
     let history = load.stop().await.merge(restarts);
     history.assert_no_failures();
-    let grants: Vec<_> =
-        history.grants.iter().map(|it| unix_s(it.sent)..=unix_s(it.received)).collect();
+    let grants = spans(&history);
     for (id, stopped_s) in (1..=3).zip(stopped_s) {
         let seconds = assert_agrees(&cluster, id, &grants).await;
         assert!(seconds[0] < stopped_s, "node {id} has lost its earlier history");
@@ -146,4 +149,22 @@ async fn a_suspension_shorter_than_the_election_timeout_leaves_a_gap_instead_of_
 
     let seconds = recorded_from(missed_s + 1).await;
     assert!(!seconds.contains_key(&missed_s), "{missed_s} is no gap: {seconds:?}");
+}
+
+#[tokio::test]
+async fn a_leader_that_was_replaced_while_suspended_shows_no_spike() {
+    let _machine = MachineLock::shared();
+    let cluster = Cluster::formed(3).await;
+    cluster.at(1).create("work", LIMITS.json()).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let load = Load::start(&cluster.urls([follower]), "work", 2);
+    run_for(&load, 2_800).await;
+    cluster.node(leader).suspend();
+    run_for(&load, 2_800).await;
+    cluster.node(leader).signal(Signal::CONT);
+    run_for(&load, 2_800).await;
+
+    let history = load.stop().await;
+    history.assert_no_failures();
+    assert_agrees(&cluster, leader, &spans(&history)).await;
 }

@@ -42,6 +42,8 @@ pub(super) struct Activities {
     pub(super) lag: Lag,
     /// The seconds before this one lack events, and are not sampled.
     pub(super) gap_until: u64,
+    /// The second in which sampling last started or resumed.
+    pub(super) skipped_until: u64,
     /// The second in which the history was last maintained.
     maintained_s: u64,
     /// The sum over all resources.

@@ -6,7 +6,7 @@
 //!
 //! A node counts as behind when it starts, has no leader, was suspended, or follows with a hung
 //! disk. It is also behind if an entry arrives much later than its timestamp predicts. It is current
-//! again after a read barrier, or once it applies an entry that it proposed.
+//! again after a read barrier, or once it applies its own entry while it still leads.
 
 use std::time::{Duration, Instant};
 
@@ -50,15 +50,19 @@ impl Lag {
         self.anchor = None;
     }
 
-    /// Classifies the next entry of the journal.
-    pub fn observe(&mut self, batch: &EventBatch, now: Instant) -> Arrival {
+    /// Classifies the next entry of the journal. `leads` means that a majority still follows this node.
+    pub fn observe(&mut self, batch: &EventBatch, now: Instant, leads: bool) -> Arrival {
         let Some(stamp) = batch.stamp else {
             // The clock of a new leader may resume from an earlier time.
             self.anchor = None;
             return Arrival::OnTime;
         };
         if batch.entry_source == EntrySource::Leader {
-            (self.current_from, self.anchor) = (Some(batch.index), None);
+            // A replaced leader applies its last entry just before its successor's backlog.
+            if leads {
+                self.current_from.get_or_insert(batch.index);
+            }
+            self.anchor = None;
             return Arrival::OnTime;
         }
         let decided = self.anchor.map(|(earlier, at)| {
@@ -97,7 +101,7 @@ mod tests {
             texts: Default::default(),
         });
         batches
-            .filter(|batch| lag.observe(batch, batch.at) != Arrival::OnTime)
+            .filter(|batch| lag.observe(batch, batch.at, false) != Arrival::OnTime)
             .map(|it| it.index)
             .collect()
     }
@@ -105,6 +109,24 @@ mod tests {
     #[test]
     fn entries_up_to_the_barrier_are_late() {
         assert_eq!(late(2, [(Some(0), 0), (Some(30_000), 1), (Some(30_010), 11)]), [1, 2]);
+    }
+
+    #[test]
+    fn a_nodes_own_entry_ends_its_lag_only_while_it_leads() {
+        let own = EventBatch {
+            index: 1,
+            at: Instant::now(),
+            stamp: Some(LogTime(0)),
+            entry_source: EntrySource::Leader,
+            what: JournalEntry::Events(Vec::new()),
+            texts: Default::default(),
+        };
+        for leads in [false, true] {
+            let mut lag = Lag::default();
+            // No other node adds this entry to the exported counters.
+            assert_eq!(lag.observe(&own, own.at, leads), Arrival::OnTime);
+            assert_eq!(lag.is_behind(), !leads);
+        }
     }
 
     #[test]

@@ -145,8 +145,8 @@ impl Stats {
                     if self.is_stalled() {
                         self.of(name, |activities| activities.lag.fall_behind());
                     }
-                    let now = Instant::now();
-                    batches.iter().for_each(|batch| self.take(group, batch, now));
+                    let (now, leads) = (Instant::now(), group.leader() == Some(group.node()));
+                    batches.iter().for_each(|batch| self.take(group, batch, now, leads));
                     if events.is_at_end() && !group.is_leader() {
                         tokio::time::sleep(COUNTED_EVERY).await;
                     }
@@ -190,8 +190,8 @@ impl Stats {
         act(groups.entry(group.to_owned()).or_insert_with(begin))
     }
 
-    fn take(&self, group: &Group, batch: &EventBatch, now: Instant) {
-        let arrival = self.of(group.name(), |activities| activities.lag.observe(batch, now));
+    fn take(&self, group: &Group, batch: &EventBatch, now: Instant, leads: bool) {
+        let arrival = self.of(group.name(), |activities| activities.lag.observe(batch, now, leads));
         let JournalEntry::Events(events) = &batch.what else {
             let is_new = batch.entry_source != EntrySource::Replay;
             return self
@@ -209,11 +209,14 @@ impl Stats {
             return self.take_late(group, events, decided);
         }
 
-        let unsampled = self.sampled.load(Ordering::Relaxed);
+        let (decided, unsampled) = (self.second_of(batch.at), self.sampled.load(Ordering::Relaxed));
         let (specs, at_ms) = (specs_of_lanes(group, events), self.ms_of(batch.at));
         let rejecting = over_budget::rejecting(group, events);
         self.of(group.name(), |activities| {
-            let second = activities.counted_in(self.second_of(batch.at), unsampled);
+            if decided < activities.skipped_until {
+                activities.gap_until = activities.gap_until.max(unsampled + 1);
+            }
+            let second = activities.counted_in(decided, unsampled);
             for Rejecting { budget, template, requests } in &rejecting {
                 let add = |counts: &mut Counts| counts.rejected_as_budget += requests;
                 activities.add(budget, template.as_ref(), second);

@@ -77,7 +77,7 @@ impl Stats {
         let second = self.second();
         for group in groups {
             self.of(group.name(), |activities| {
-                activities.gap_until = activities.gap_until.max(second);
+                activities.skipped_until = second;
                 activities.lag.fall_behind();
                 activities.maintain_history(second, self.start_s);
             });
