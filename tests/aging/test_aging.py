@@ -77,6 +77,8 @@ def test_long_nothing_grows_in_900_days(node):
         node.live(4)
         population.turn(node.api, today.date())
         node.live(2)
+        # The checkpoint can take a second interval, after which this turn's users are no longer listed.
+        scrape = node.metrics()
         # A restart would hide a leak, so the half that is compared has none.
         if quarter < 2 and turn % 60 == 30:
             node.restart(signal.SIGKILL if turn % 120 == 30 else signal.SIGTERM)
@@ -92,8 +94,8 @@ def test_long_nothing_grows_in_900_days(node):
             samples[f"{name} (MiB)"].append(size / MIB)
         samples["state, of its limit"].append(files / (8 * records + 32 * MIB))
         samples["descriptors"].append(metrics["process_open_fds"])
-        samples["series in a scrape"].append(len(metrics))
-        series[quarter].update(metrics)
+        samples["series in a scrape"].append(len(scrape))
+        series[quarter].update(scrape)
         if quarter >= 2 and turn % 11 == 0:
             samples["start (CPU s)"].append(node.start_cpu_s())
 
