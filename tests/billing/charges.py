@@ -88,6 +88,12 @@ def allowed_charges(request: Request, attempt: Attempt) -> Iterator[Charge | Non
         yield reservation(request, attempt.resource)
 
 
+def may_have_failed_to_connect(request: Request) -> bool:
+    """A suspension outlasts the proxy's connect timeout. Such an attempt pays the fee, and is not in the ledger."""
+    was_racing = (request.worker, request.fault) == ("proxy", "SIGSTOP") and not request.parked
+    return was_racing and len(request.attempts) < len(request.replies) and str(request.outcome).startswith("error")
+
+
 def explains(charges: list[Charge], row: Counter[str]) -> bool:
     estimates = [charge for charge in charges if charge.estimated]
     return (
@@ -114,6 +120,8 @@ def check_request(request: Request, rows: dict[str, Counter[str]]) -> Iterator[s
         choices = [list(allowed_charges(request, attempt)) for attempt in attempts]
         if request.may_lose_grant and resource in requested:
             choices.append([None, reservation(request, resource)])
+        if may_have_failed_to_connect(request) and resource in requested:
+            choices.append([None, Charge(FEE, FEE, estimated=False)])
         bills = [[charge for charge in bill if charge] for bill in itertools.product(*choices)]
         row = rows.get(resource, Counter())
         if not any(explains(bill, row) for bill in bills):
