@@ -33,6 +33,8 @@ WHEELS = ROOT / "target" / "readme"
 
 # Commands that stay in the foreground, and what they say once they are up.
 STAYING = {"make demo": "Ctrl-C stops the node", "make run": "Ctrl-C stops it", "make cluster": "Ctrl-C stops them"}
+# A server that the reader starts in another terminal, and its port. It runs in the background until the page ends.
+SERVER = re.compile(r"(?:python3 -m http\.server --bind 127\.0\.0\.1 |ratequeue proxy --listen 127\.0\.0\.1:)(\d+)(?:.*\\\n)*.*\n")
 # What runs this script.
 LEFT_OUT = {"make test"}
 
@@ -121,6 +123,13 @@ class Terminal:
             raise Wrong(f"{self.command} did not stop at Ctrl-C:\n{self.log.read_text()}") from None
 
 
+def in_background(text: str) -> str:
+    """Changes a block that is only a server, so that it returns once the server listens."""
+    if not (server := SERVER.fullmatch(text)):
+        return text
+    return f"{text.rstrip()} >&2 &\nuntil (: </dev/tcp/127.0.0.1/{server[1]}) 2>/dev/null; do kill -0 $!; sleep 0.05; done\n"
+
+
 class Shell:
     """The terminal in which the commands of a page are typed."""
 
@@ -137,7 +146,7 @@ class Shell:
         """Runs a block; gives what it printed. The shell ends at a command that fails."""
         suffix = "py" if block.kind == "python" else "sh"
         file = self.scratch / f"line-{block.line}.{suffix}"
-        file.write_text(block.text)
+        file.write_text(in_background(block.text))
         how = f"python3 {file}" if block.kind == "python" else f". {file}"
         assert self.process.stdin and self.process.stdout
         self.process.stdin.write(f"{how} </dev/null\necho\necho '{END}'\n")

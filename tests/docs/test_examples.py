@@ -2,6 +2,7 @@
 
 Each page starts with an empty node, and runs its `sh` and `python` blocks in order. A `text` or `json` block is the
 expected output of the one before, with exact numbers, and a Python example that prints must be followed by one.
+terminal.py has the waits, and the parts of an output that may vary.
 Building, installing and the local clusters are left to scripts/readme.py in the system tier.
 """
 
@@ -10,6 +11,7 @@ import re
 
 import pytest
 import readme
+import terminal
 from manual import OUTPUT_KINDS, ROOT, local_blocks
 
 # The number of requests that each page sends to a provider.
@@ -38,16 +40,17 @@ PAGES = {
 def test_the_examples_run(page, requests, node, account, shell, free_port):
     blocks = local_blocks(page, node, account, free_port)
     assert blocks
-    output = None
+    assert blocks[0].kind not in OUTPUT_KINDS
     for block, following in itertools.zip_longest(blocks, blocks[1:]):
+        shown = following if following and following.kind in OUTPUT_KINDS else None
+        if block.kind in OUTPUT_KINDS:
+            assert not shown, f"{page}:{following.line} is the output of nothing"
+            continue
         try:
-            if block.kind in OUTPUT_KINDS:
-                readme.check(block, output)
-                continue
-            output = shell.run(block)
+            output = terminal.run(shell, block, shown)
         except readme.Wrong as error:
             pytest.fail(f"{page}:{block.line}: {error}", pytrace=False)
-        if not following or following.kind not in OUTPUT_KINDS:
+        if not shown:
             assert "/problems/" not in output, f"{page}:{block.line} was rejected"
             assert block.kind != "python" or not output.strip(), f"{page}:{block.line} does not show its output"
     counts = account.counts()
