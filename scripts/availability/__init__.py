@@ -9,4 +9,6 @@ leaders.py   reads the elections from the nodes' logs
 record.py    the result of a run
 targets.py   judges availability
 safety.py    judges the guarantees
+shedding.py  reads the overload metrics
+overload/    a second sweep, whose fault is too much load
 """

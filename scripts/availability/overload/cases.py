@@ -1,0 +1,81 @@
+"""Draws a cluster, its clients and an overload from a seed."""
+
+from __future__ import annotations
+
+import dataclasses
+import random
+from dataclasses import dataclass
+from typing import Any
+
+# The values of each dimension. A repeated value is drawn more often.
+CHOICES: dict[str, tuple[Any, ...]] = {
+    "event": ("surge", "surge", "surge", "retry_loop", "suspension"),
+    "nodes": (1, 3),
+    "resource": ("regional", "relayed", "global", "fast"),
+    "client": ("blocking", "asyncio", "typescript", "proxy"),
+    "version": ("current", "current", "released"),
+    "call": ("try_acquire", "try_acquire", "try_acquire", "acquire"),
+    "outage": ("deny", "allow"),
+    "factor": (2, 2, 2, 2, 3, 4, 6, 10),
+    "instances": (1, 4),
+    "event_s": (3, 6, 10),
+}
+# The load around the event, as a share of the capacity.
+USUAL_LOAD = 0.6
+WARM_UP_S = 4.0
+# The calls that start in this time after the grace period show whether the cluster has recovered.
+MEASURED_S = 8.0
+
+_GRACE_S = {"current": 5.0, "released": 30.0}
+_DEFAULTS: dict[str, dict[str, Any]] = {
+    "surge": {"event_s": 10},
+    "suspension": {"factor": 0},
+    # A batched rejection costs the client ten times as much as the node, which must be slower to be the bottleneck.
+    "retry_loop": {"event_s": 10, "factor": 0, "call": "try_acquire", "instances": 16, "tasks": 4096, "slowdown": 40},
+}
+
+
+@dataclass(frozen=True)
+class Case:
+    """One combination. Times are seconds after the event begins."""
+
+    seed: int
+    event: str = "surge"
+    # The nodes of each region. A relayed resource needs a second region.
+    nodes: int = 1
+    resource: str = "regional"
+    client: str = "asyncio"
+    version: str = "current"
+    call: str = "try_acquire"
+    outage: str = "deny"
+    # The load of a surge, as a multiple of the capacity.
+    factor: float = 2
+    # The client objects or proxies that share the load. Each has its own connections.
+    instances: int = 1
+    event_s: float = 10
+    tasks: int = 0
+    # slowdown.py describes these two.
+    model: str = "cpu"
+    slowdown: int = 20
+
+    @property
+    def recovered_s(self) -> float:
+        """The time from which calls must succeed again."""
+        return self.event_s + _GRACE_S[self.version]
+
+    @property
+    def end_s(self) -> float:
+        return self.recovered_s + MEASURED_S
+
+    @property
+    def needs_baseline(self) -> bool:
+        return (self.version, self.outage) == ("released", "allow")
+
+    def __str__(self) -> str:
+        return " ".join(f"{name}={value}" for name, value in dataclasses.asdict(self).items() if value)
+
+
+def draw(seed: int, **pinned: Any) -> Case:
+    """Returns the case of a seed. Pinning one dimension does not change the draw of another."""
+    drawn = {name: random.Random(f"overload {name} {seed}").choice(values) for name, values in CHOICES.items()}
+    return Case(seed, **drawn | _DEFAULTS[pinned.get("event", drawn["event"])] | pinned)

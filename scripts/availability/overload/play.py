@@ -1,0 +1,131 @@
+"""Plays a case and its references at the same time, so that the machine's other load affects all of them alike.
+
+The "oracle" is the same run without the event. The "baseline" is the same run on the nodes of an older binary.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import json
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from launcher import Client, Failed, eventually
+
+from .. import safety, shedding
+from . import capacity, schedule
+from .cases import Case
+from .clients import Clients
+from .nodes import Nodes
+from .record import Probe, Record, Snapshot
+from .workers import Worker
+
+_PROBE_EVERY_S = 1.0
+# The default of a Kubernetes probe.
+_PROBE_TIMEOUT_S = 1.0
+# The nodes stay slow for this long after the last call has started.
+_TAIL_S = 1.0
+# The time for the remaining calls, and then for deferred releases and clean-ups, on nodes at full speed.
+_SETTLE_S = 40.0
+
+
+class Run:
+    """Its processes end when `stack` closes."""
+
+    def __init__(
+        self, stack: contextlib.ExitStack, case: Case, binary: Path, clients: Clients, directory: Path
+    ) -> None:
+        directory.mkdir()
+        self._case, self._directory = case, directory
+        self._has_event = directory.name != "oracle"
+        self.nodes = stack.enter_context(Nodes(binary, directory, case))
+        self._heavy = Worker(stack, clients, case.client, directory / "heavy")
+        self._bystanders = Worker(stack, clients, case.client, directory / "bystanders")
+        self._workers = self._heavy, self._bystanders
+        self._zero = 0.0
+
+    def play(self, calls_per_s: float) -> Record:
+        case, nodes = self._case, self.nodes
+        self._heavy.prepare(schedule.heavy_calls(case, calls_per_s, self._has_event), nodes.urls, case.outage)
+        # A degraded lease would look like a violation of the lock and the rate.
+        self._bystanders.prepare(schedule.bystander_calls(case), nodes.urls, "deny")
+        self._zero = time.monotonic() - schedule.START_S + 0.5
+        for worker in self._workers:
+            worker.start(self._zero)
+        contacted = nodes.contacted()
+        before = eventually("the holders and the waiters are in place", self._standing, -schedule.START_S, 0.2)
+        nodes.slowdown.start(case.model, case.slowdown)
+
+        with ThreadPoolExecutor() as pool:
+            probes = pool.map(self._probe, nodes.urls)
+            self._sleep_until(0)
+            busy = self._event(contacted)
+            self._sleep_until(case.end_s + _TAIL_S)
+        nodes.slowdown.stop()
+
+        record = Record(calls_per_s, [], before, nodes.snapshot(), [probe for each in probes for probe in each])
+        record.busy = busy
+        self._settle(record)
+        (self._directory / "result.json").write_text(json.dumps(dataclasses.asdict(record)))
+        return record
+
+    def _event(self, contacted: int) -> float:
+        """Returns the share of the event for which the busiest request thread worked."""
+        case, nodes = self._case, self.nodes
+        began = nodes.slowdown.busy_s()
+        is_suspension = self._has_event and case.event == "suspension"
+        with nodes.suspended(contacted) if is_suspension else contextlib.nullcontext():
+            self._sleep_until(case.event_s)
+        return max(now - then for now, then in zip(nodes.slowdown.busy_s(), began, strict=True)) / case.event_s
+
+    def _standing(self) -> Snapshot | None:
+        snapshot = self.nodes.snapshot()
+        expected = schedule.STANDING * len(self._workers)
+        return snapshot if len(snapshot.held) == len(snapshot.waiting) == expected else None
+
+    def _sleep_until(self, at_s: float) -> None:
+        time.sleep(max(0, self._zero + at_s - time.monotonic()))
+
+    def _probe(self, url: str) -> list[Probe]:
+        client, probes = Client(url, timeout_s=_PROBE_TIMEOUT_S), []
+        for step in range(round(self._case.end_s / _PROBE_EVERY_S)):
+            self._sleep_until(at_s := step * _PROBE_EVERY_S)
+            probes.append(Probe(at_s, client.try_request("GET", "/readyz")[0]))
+        return probes
+
+    def _settle(self, record: Record) -> None:
+        """Lets the clients finish, and completes the record."""
+        nodes = self.nodes
+        nodes.ask("POST", "resources/queue/resume", {})
+        for worker in self._workers:
+            worker.release_held()
+
+        def is_idle() -> bool:
+            is_busy = any(worker.has_open_calls() for worker in self._workers) or nodes.remaining_leases()
+            return not is_busy and not nodes.metrics().get(shedding.OVERLOADED)
+
+        deadline = time.monotonic() + _SETTLE_S
+        while not is_idle() and time.monotonic() < deadline:
+            time.sleep(0.5)
+        record.calls = [call for worker in self._workers for call in worker.history()]
+        record.leaked, record.counted, record.metrics = nodes.remaining_leases(), nodes.counted(), nodes.metrics()
+        record.violations += nodes.errors()
+        nodes.kill(*nodes.regions)
+        record.violations += safety.log_violations(nodes.binary, self._directory)
+
+
+def play(case: Case, binaries: dict[str, Path], clients: Clients, directory: Path) -> dict[str, Record]:
+    """Returns a record for each name in `binaries`. All runs get the load that the capacity of "run" determines."""
+    with contextlib.ExitStack() as stack, ThreadPoolExecutor() as pool:
+        runs = {name: Run(stack, case, binary, clients, directory / name) for name, binary in binaries.items()}
+        list(pool.map(lambda run: run.nodes.set_up(), runs.values()))
+        nodes = runs["run"].nodes
+        address = nodes.addresses[nodes.contacted()]
+        nodes.slowdown.start(case.model, case.slowdown)
+        calls_per_s = capacity.measure(address)
+        nodes.slowdown.stop()
+        if calls_per_s < schedule.CAPACITY_MIN:
+            raise Failed(f"the capacity is only {calls_per_s:.0f} calls a second: lower --slowdown")
+        return dict(zip(runs, pool.map(lambda run: run.play(calls_per_s), runs.values()), strict=True))

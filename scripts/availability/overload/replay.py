@@ -1,0 +1,52 @@
+"""Starts each call of a plan at its time, whether or not earlier calls have returned.
+
+Neither function returns, because a client may still be releasing leases in the background after its last call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections.abc import Awaitable, Callable
+
+from .protocol import RETRY_PAUSE_S, Call, Plan, Result, report
+
+
+def _pause_before_repeat(plan: Plan, call: Call, result: Result) -> float | None:
+    """Returns None if the call is not repeated."""
+    pause_s = 0 if result["outcome"] == "rejected" else RETRY_PAUSE_S
+    until = call["repeat_until"]
+    return pause_s if until is not None and time.monotonic() + pause_s < plan["zero"] + until else None
+
+
+def play_in_threads(plan: Plan, make: Callable[[Call], Result]) -> None:
+    def run(index: int, call: Call) -> None:
+        while True:
+            result = make(call)
+            report({**result, "call": index})
+            if (pause_s := _pause_before_repeat(plan, call, result)) is None:
+                return
+            time.sleep(pause_s)
+
+    for index, call in enumerate(plan["calls"]):
+        time.sleep(max(0, plan["zero"] + call["at"] - time.monotonic()))
+        threading.Thread(target=run, args=(index, call), daemon=True).start()
+    threading.Event().wait()
+
+
+async def play_in_tasks(plan: Plan, make: Callable[[Call], Awaitable[Result]]) -> None:
+    async def run(index: int, call: Call) -> None:
+        while True:
+            result = await make(call)
+            report({**result, "call": index})
+            if (pause_s := _pause_before_repeat(plan, call, result)) is None:
+                return
+            await asyncio.sleep(pause_s)
+
+    async with asyncio.TaskGroup() as tasks:
+        for index, call in enumerate(plan["calls"]):
+            if (early_s := plan["zero"] + call["at"] - time.monotonic()) > 0:
+                await asyncio.sleep(early_s)
+            tasks.create_task(run(index, call))
+        await asyncio.Event().wait()
