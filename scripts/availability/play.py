@@ -21,7 +21,7 @@ from launcher import end_on_signals
 from layout import Failed, Layout
 from stage import Nodes, Stage
 
-from . import leaders
+from . import leaders, shedding
 from .cases import Case
 from .record import Record
 from .sickness import Sickness, set_links
@@ -69,6 +69,7 @@ class Run:
         self._began_unix_s = time.time() - self._workers.now()
         self._stopped: int | None = None
         self._stopped_led: list[str] = []
+        self._shed = 0
 
     async def play(self) -> None:
         """Runs the workers through the fault, and then ends the fault."""
@@ -107,6 +108,9 @@ class Run:
 
         process = stage.nodes.processes[node]
         stage.require(process.poll() is None, f"node {node} has exited with {process.returncode}")
+        # The node's counters restart with it. One that is too sick to respond must still be stopped.
+        with contextlib.suppress(OSError):
+            self._count_shed(node)
         stage.down.add(node)
         process.send_signal(signal.Signals[case.stop])
         while process.poll() is None:
@@ -117,6 +121,11 @@ class Run:
             await asyncio.sleep(case.down_s)
             stage.start(node)
             sickness.restarted(node)
+
+    def _count_shed(self, node: int) -> None:
+        status, metrics = self._stage.nodes.get(self._stage.node(node), "/metrics")
+        self._stage.require(status == 200, f"GET /metrics of node {node} returned {status}")
+        self._shed += shedding.parse(str(metrics))[shedding.SHED]
 
     def _replicas_agree(self) -> bool:
         stage = self._stage
@@ -134,7 +143,9 @@ class Run:
             stage.until("all replicas have the same state", self._replicas_agree, _RECOVERY_S)
             for name in workers.ample:
                 counted[name] = stage.ask("GET", f"/v1/resources/{name}/usage")[1]["limits"]["limit"]["used"]
-        except Failed as error:
+            for node in stage.ids:
+                self._count_shed(node)
+        except (Failed, OSError) as error:
             stage.breaches.append(f"no recovery: {error}")
         for node, text in itertools.product(stage.ids, _ERRORS):
             stage.require(text not in stage.said(node), f"node {node} has logged {text!r}")
@@ -150,6 +161,7 @@ class Run:
             errors=workers.errors,
             probes=workers.probes,
             counted=counted,
+            shed=self._shed,
             violations=stage.breaches,
         )
 

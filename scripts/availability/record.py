@@ -41,5 +41,7 @@ class Record(TypedDict):
     probes: list[tuple[str, bool]]
     # The grants that each resource of `streams` has counted at the end.
     counted: dict[str, int]
+    # The acquires that the nodes have shed as overload.
+    shed: int
     # Violations that were found at the nodes.
     violations: list[str]

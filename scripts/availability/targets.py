@@ -23,6 +23,7 @@ class Figure(NamedTuple):
 
 def judge(case: Case, run: Record, reference: Record | None) -> Iterator[Figure]:
     """The reference is the oracle in the row `sick`, and the baseline's run, if any, in the row `healthy`."""
+    yield Figure(f"shed acquires: {run['shed']}", not run["shed"])
     match case.row:
         case "sick":
             assert reference is not None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import unittest
 from typing import Any
 
-from . import safety, targets
+from . import safety, shedding, targets
 from .cases import ROWS, Case, draw
 
 STREAMS = ["home/home", "home/global"]
@@ -17,7 +17,7 @@ def grant(resource: str, at: float, **fields: Any) -> dict[str, Any]:
 
 
 def record(*grants: dict[str, Any], **fields: Any) -> Any:
-    return {"grants": grants, "streams": STREAMS, "counted": {}, "elections": [], "stopped_led": []} | fields
+    return {"grants": grants, "streams": STREAMS, "counted": {}, "elections": [], "stopped_led": [], "shed": 0} | fields
 
 
 def steady(outage: range = range(0), **fields: Any) -> Any:
@@ -74,6 +74,17 @@ class Targets(unittest.TestCase):
     def test_every_probe_of_the_copies_must_pass(self) -> None:
         self.assertTrue(is_met("copies", record(probes=[("a", True)])))
         self.assertFalse(is_met("copies", record(probes=[("a", True), ("b", False)])))
+
+    def test_light_traffic_is_never_shed(self) -> None:
+        for row in ROWS:
+            passing, shed = (steady(probes=[("a", True)], shed=count) for count in (0, 1))
+            self.assertTrue(is_met(row, passing, passing))
+            self.assertFalse(is_met(row, shed, passing))
+
+    def test_shed_acquires_are_summed_over_their_labels(self) -> None:
+        lines = ["# TYPE {0} counter", "{0} 1", '{0}{{group="a"}} 2.0', "{0}_other 4", "ratequeue_overloaded 1"]
+        self.assertEqual(shedding.parse("\n".join(lines).format(shedding.SHED))[shedding.SHED], 3)
+        self.assertEqual(shedding.parse("")[shedding.SHED], 0)
 
     def test_the_first_five_seeds_cover_every_row(self) -> None:
         self.assertEqual(tuple(draw(seed).row for seed in range(1, 6)), ROWS)
