@@ -1,7 +1,8 @@
-//! Per-resource statistics and Prometheus metrics.
+//! Per-resource statistics, Prometheus metrics and the output of the log.
 
 pub mod fast;
 pub mod metrics;
 pub mod notices;
 pub mod relayed;
 pub mod stats;
+pub mod stderr;

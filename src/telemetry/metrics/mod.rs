@@ -11,6 +11,7 @@ pub mod table;
 #[cfg(test)]
 mod tests;
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -18,8 +19,10 @@ use parking_lot::Mutex;
 use ratequeue_raft::Group;
 
 use crate::telemetry::fast::FastCounters;
+use crate::telemetry::overload::OverloadReport;
 use crate::telemetry::relayed::RelayedGrants;
 use crate::telemetry::stats::Stats;
+use crate::telemetry::stderr;
 use exposition::{Exposition, MICROS};
 use instances::Listing;
 pub use process::open_files;
@@ -35,6 +38,7 @@ pub struct Sources<'a> {
     pub stats: &'a Stats,
     pub fast: &'a FastCounters,
     pub relayed: &'a RelayedGrants,
+    pub overload: &'a OverloadReport,
     /// The role and the expiry, in Unix milliseconds, of each loaded certificate.
     pub certificates: Vec<(&'static str, u64)>,
     /// `None` until the node has joined a cluster.
@@ -92,9 +96,15 @@ impl Sources<'_> {
         let mut out = Exposition::default();
         out.set(&table::BUILD_INFO, &[env!("CARGO_PKG_VERSION"), self.region], 1.0);
         process::expose(&mut out);
+        let lost = stderr::lost();
+        out.count(&table::LINES_LOST, &["audit"], lost.audit);
+        out.count(&table::LINES_LOST, &["other"], lost.other);
         for (role, expiry_ms) in &self.certificates {
             out.count(&table::CERTIFICATE_EXPIRY, &[role], expiry_ms / 1000);
         }
+        out.count(&table::OVERLOADED, &[], u64::from(self.overload.is_overloaded()));
+        out.count(&table::ACQUIRES_DELAYED, &[], self.overload.delayed.load(Relaxed));
+        out.count(&table::ACQUIRES_SHED, &[], self.overload.shed.load(Relaxed));
         out.count(&table::EVENTS_MISSED, &[], self.stats.gaps());
         out.histogram(&table::ACQUIRE_WAIT, &[], &self.stats.waits(), MICROS);
 

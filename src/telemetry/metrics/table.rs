@@ -164,6 +164,12 @@ table! {
         "Age of the region's unconfirmed report to the global budgets, or 0. Leader only.";
     DEFECTS: Counter "ratequeue_defects_total", "defects", ["group"],
         "Invariant violations that this node detected in the state. Always a bug in RateQueue.";
+    OVERLOADED: Gauge "ratequeue_overloaded", "boolean", [],
+        "1 once new acquires have been waiting for their turn for a second, and until none has for 5 s.";
+    ACQUIRES_DELAYED: Counter "ratequeue_acquires_delayed_total", "acquires", [],
+        "Acquires and new connections that waited for their turn, because the node had a backlog.";
+    ACQUIRES_SHED: Counter "ratequeue_acquires_shed_total", "acquires", [],
+        "Acquires rejected with too-many-requests, because their turn did not come in time.";
     EVENTS_MISSED: Counter "ratequeue_events_missed_total", "gaps", [],
         "Times that events were missed through overload or a snapshot, which leaves the resource counters too low.";
 
@@ -228,6 +234,8 @@ table! {
         "Expiry of a loaded certificate in Unix seconds: http, peer, or the CA that a port trusts, http_ca or peer_ca.";
     API_KEY_EXPIRY: Gauge "ratequeue_api_key_expiry_timestamp_seconds", "seconds", ["lifetime"],
         "Earliest expiry in Unix seconds among the API keys with a short lifetime (up to 14 days) or a long one. An expired key counts for seven days, or until it is revoked.";
+    LINES_LOST: Counter "ratequeue_stderr_lines_lost_total", "lines", ["kind"],
+        "Log lines lost because standard error was blocked or failed: audit for the records of changes, or other.";
     BUILD_INFO: Gauge "ratequeue_build_info", "boolean", ["version", "region"],
         "Always 1. The labels give the version and the region of the node.";
     CPU: Counter "process_cpu_seconds_total", "seconds", [],

@@ -68,6 +68,7 @@ fn metric_names_are_unique_and_follow_the_conventions() {
             "region",
             "version",
             "certificate",
+            "kind",
         ];
         assert!(metric.labels.iter().all(|label| known_labels.contains(label)), "{}", metric.name);
     }
