@@ -9,9 +9,11 @@ capacity.py       measures the capacity in a closed loop
 clients.py        builds the current or the released clients
 workers.py        starts the worker processes, and collects their results
 protocol.py       the input and output of a worker
-replay.py         starts the calls of a Python worker on time
+rebatch_loop.py     sends the batches of a large retry loop
+play.py         starts the calls of a Python worker on time
 python_worker.py  the worker of the Python clients
 proxy_worker.py   the worker of the proxy. That of TypeScript is sdk/typescript/test/overload-worker.ts
+batch_loop.py     sends the batches of a large retry loop
 play.py           plays a case beside its oracle
 record.py         the result of a run
 targets.py        judges a run

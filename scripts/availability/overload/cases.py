@@ -17,7 +17,8 @@ CHOICES: dict[str, tuple[Any, ...]] = {
     "call": ("try_acquire", "try_acquire", "try_acquire", "acquire"),
     "outage": ("deny", "allow"),
     "factor": (2, 2, 2, 2, 3, 4, 6, 10),
-    "instances": (1, 4),
+    # A client batches the calls that start together, so one instance absorbs more than the unbatched capacity.
+    "instances": (1, 4, 16, 16),
     "event_s": (3, 6, 10),
 }
 # The load around the event, as a share of the capacity.
@@ -30,8 +31,7 @@ _GRACE_S = {"current": 5.0, "released": 30.0}
 _DEFAULTS: dict[str, dict[str, Any]] = {
     "surge": {"event_s": 10},
     "suspension": {"factor": 0},
-    # A batched rejection costs the client ten times as much as the node, which must be slower to be the bottleneck.
-    "retry_loop": {"event_s": 10, "factor": 0, "call": "try_acquire", "instances": 16, "tasks": 4096, "slowdown": 40},
+    "retry_loop": {"event_s": 10, "factor": 0, "call": "try_acquire", "tasks": 4096, "client_tasks": 256},
 }
 
 
@@ -53,7 +53,9 @@ class Case:
     # The client objects or proxies that share the load. Each has its own connections.
     instances: int = 1
     event_s: float = 10
+    # The tasks of a retry loop, and those of them that run in the client. batch_loop.py runs the others.
     tasks: int = 0
+    client_tasks: int = 0
     # slowdown.py describes these two.
     model: str = "cpu"
     slowdown: int = 20

@@ -52,6 +52,7 @@ class Nodes(LocalCluster):
     def __init__(self, binary: Path, directory: Path, case: Case) -> None:
         super().__init__(binary, directory)
         self.slowdown = Slowdown(directory)
+        self.environment["TOKIO_WORKER_THREADS"] = "1"
         self._resources = _definitions(case)
         self.home = list(range(1, case.nodes + 1))
         self.describe("home", *self.home)

@@ -7,15 +7,17 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import itertools
 import json
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from launcher import Client, Failed, eventually
 
 from .. import safety, shedding
-from . import capacity, schedule
+from . import batch_loop, capacity, schedule
 from .cases import Case
 from .clients import Clients
 from .nodes import Nodes
@@ -58,15 +60,20 @@ class Run:
         before = eventually("the holders and the waiters are in place", self._standing, -schedule.START_S, 0.2)
         nodes.slowdown.start(case.model, case.slowdown)
 
-        with ThreadPoolExecutor() as pool:
+        batches = batch_loop.batch_sizes(case.tasks - case.client_tasks) if self._has_event else []
+        with ThreadPoolExecutor(len(nodes.urls) + len(batches)) as pool:
             probes = pool.map(self._probe, nodes.urls)
             self._sleep_until(0)
+            until = self._zero + case.event_s
+            # The loop uses every node, or the bystanders' client would avoid it by leaving the leader.
+            addresses = itertools.cycle(nodes.addresses[node] for node in nodes.home)
+            loops = [pool.submit(batch_loop.retry, next(addresses), size, until) for size in batches]
             busy = self._event(contacted)
             self._sleep_until(case.end_s + _TAIL_S)
         nodes.slowdown.stop()
 
         record = Record(calls_per_s, [], before, nodes.snapshot(), [probe for each in probes for probe in each])
-        record.busy = busy
+        record.busy, record.batched = busy, dict(sum((loop.result() for loop in loops), Counter()))
         self._settle(record)
         (self._directory / "result.json").write_text(json.dumps(dataclasses.asdict(record)))
         return record

@@ -60,6 +60,8 @@ class Record:
     probes: list[Probe] = field(default_factory=list)
     # The share of the event for which the busiest request thread worked.
     busy: float = 0
+    # The outcomes of the retry loop's tasks that run in no client.
+    batched: dict[str, int] = field(default_factory=dict)
     # The grants that each ample resource has counted at the end.
     counted: dict[str, int] = field(default_factory=dict)
     # The leases that each resource still has after the clients have finished.

@@ -33,7 +33,7 @@ _WAITER_WAIT_S = 600
 _LOCK_HOLD_S = 1.5
 # Calls a second. Without a load beside it, `resource` can afford enough calls for a steady median.
 _BYSTANDER_RATES = {"resource": 1.0, "lane": 1.0, "lock": 1.0, "rate": 1.0}
-_RETRY_LOOP_RATES = _BYSTANDER_RATES | {"resource": 3.0}
+_RETRY_LOOP_RATES = _BYSTANDER_RATES | {"resource": 5.0}
 
 
 def _call(stream: str, resource: str, at: float, instance: int = 0, wait_s: int = 0, hold_s: float | None = 0) -> Call:
@@ -72,7 +72,7 @@ def heavy_calls(case: Case, capacity: float, has_event: bool) -> list[Call]:
         wait_s = _WAIT_S if case.call == "acquire" else 0
         calls += [_call("load", "main", at, n % case.instances, wait_s) for n, at in enumerate(times)]
     elif has_event:
-        for n in range(case.tasks):
+        for n in range(min(case.tasks, case.client_tasks)):
             calls.append({**_call("loop", "exhausted", 0, n % case.instances), "repeat_until": case.event_s})
     return sorted(calls, key=lambda call: call["at"])
 

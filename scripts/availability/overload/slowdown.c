@@ -31,7 +31,7 @@ struct shared {
   uint32_t cpu_factor;
   // The thread sleeps for this long after it has read the start of a POST.
   uint32_t post_ms;
-  // The total that the thread has slept.
+  // The total that the request threads have slept.
   int64_t slept_ns;
 };
 
@@ -72,7 +72,7 @@ static int64_t charge(int64_t extra_ns) {
   int64_t began_ns = now_ns(CLOCK_MONOTONIC);
   nanosleep(&(struct timespec){debt_ns / (1000 * MS), debt_ns % (1000 * MS)}, NULL);
   int64_t slept_ns = now_ns(CLOCK_MONOTONIC) - began_ns;
-  shared->slept_ns += slept_ns;
+  __atomic_fetch_add(&shared->slept_ns, slept_ns, __ATOMIC_RELAXED);
   debt_ns = debt_ns - slept_ns < -CREDIT_MAX_NS ? -CREDIT_MAX_NS : debt_ns - slept_ns;
   charged_cpu_ns = now_ns(CLOCK_THREAD_CPUTIME_ID);
   errno = saved_errno;

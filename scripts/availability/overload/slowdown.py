@@ -30,7 +30,7 @@ class Slowdown:
         file = self._library.with_name(f"slowdown-{len(self._files) + 1}")
         file.write_bytes(bytes(_SETTINGS.size + _SLEPT.size))
         self._files.append(file)
-        return {"LD_PRELOAD": str(self._library), "SLOWDOWN_FILE": str(file), "TOKIO_WORKER_THREADS": "1"}
+        return {"LD_PRELOAD": str(self._library), "SLOWDOWN_FILE": str(file)}
 
     def start(self, model: str, cpu_factor: int) -> None:
         self._write(*{"cpu": (cpu_factor, 0), "post": (0, _POST_MS)}[model])

@@ -40,6 +40,7 @@ _NUMBERS = {
     "instances": (int, "the client objects or proxies that share the load"),
     "event_s": (float, "the duration of the event"),
     "tasks": (int, "the tasks of a retry loop"),
+    "client_tasks": (int, "those of the tasks that run in the client; the others send batches directly"),
     "slowdown": (int, "in the model `cpu`, the request thread sleeps for this multiple of its CPU time"),
 }
 

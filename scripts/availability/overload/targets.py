@@ -75,6 +75,8 @@ def describe(case: Case, run: Record) -> Iterator[str]:
         if calls := _started(run, stream, 0, case.event_s):
             outcomes = dict(Counter(call.error or call.outcome for call in calls).most_common())
             yield f"`{stream}` during the event: {outcomes}, median {_median_ms(calls):.0f} ms"
+    if run.batched:
+        yield f"batches of the retry loop: {run.batched}"
     lag_s = max((call.sent - call.at for call in run.calls if call.stream != "loop"), default=0)
     passed = sum(probe.status == 200 for probe in run.probes)
     shed, delayed = (run.metrics.get(name, 0) for name in (shedding.SHED, shedding.DELAYED))
@@ -124,7 +126,8 @@ def _goodput(case: Case, run: Record) -> Figure:
 
 def _latency(case: Case, run: Record, oracle: Record) -> Figure:
     """A call that is not granted counts as infinitely slow."""
-    if not any(call.outcome == "rejected" for call in _started(run, "loop", 0, case.event_s)):
+    is_rejected = any(call.outcome == "rejected" for call in _started(run, "loop", 0, case.event_s))
+    if not (is_rejected or run.batched.get("rejected")):
         return Figure("latency: the retry loop got no rejection", False)
     if run.busy < _LOOP_BUSY_MIN:
         return Figure(f"latency: the retry loop kept no node busy ({run.busy:.0%}); raise --slowdown", False)
