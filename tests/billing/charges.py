@@ -7,6 +7,7 @@ stream is measured if the client had read ahead to its usage, and estimated othe
 
 import itertools
 import math
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
@@ -18,6 +19,8 @@ from ledger import STORED_FACTOR
 COLUMNS = ("leases", "estimated", "spend", "estimated_spend")
 Rows = dict[str, dict[str, Counter[str]]]
 """The totals of COLUMNS, by lane and resource."""
+UPSTREAM_TIMEOUT = re.compile(r"error: .*\b504 .*RateQueue: .*\(upstream-timeout\)")
+"""An SDK's error for the proxy's response. No run lasts for the proxy's read timeout, so only connecting causes it."""
 
 
 @dataclass(frozen=True)
@@ -91,7 +94,8 @@ def allowed_charges(request: Request, attempt: Attempt) -> Iterator[Charge | Non
 def may_have_failed_to_connect(request: Request) -> bool:
     """A suspension outlasts the proxy's connect timeout. Such an attempt pays the fee, and is not in the ledger."""
     was_racing = (request.worker, request.fault) == ("proxy", "SIGSTOP") and not request.parked
-    return was_racing and len(request.attempts) < len(request.replies) and str(request.outcome).startswith("error")
+    has_timed_out = UPSTREAM_TIMEOUT.match(request.outcome or "") is not None
+    return was_racing and len(request.attempts) < len(request.replies) and has_timed_out
 
 
 def explains(charges: list[Charge], row: Counter[str]) -> bool:
