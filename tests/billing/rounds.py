@@ -19,6 +19,7 @@ from typing import Any
 
 import charges
 import httpx
+from availability.overload.slowdown import Slowdown
 from endings import (
     BACKLOGS,
     PRICES,
@@ -38,7 +39,7 @@ from endings import (
 from ledger import Provider
 from workers import DEADLINE_S, Setup, Worker
 
-FAULTS = ("leader", "outage", "SIGSTOP", "SIGTERM", "SIGKILL")
+FAULTS = ("leader", "outage", "surge", "SIGSTOP", "SIGTERM", "SIGKILL")
 DEATHS = ("SIGTERM", "SIGKILL")
 PAUSED_BACKLOG = ("outage", "SIGKILL")
 """On a busy machine a parked request can lose its lease, and these faults would then lose the next waiter's grant."""
@@ -48,14 +49,22 @@ LONG_BACKLOGS = {"asyncio": 70, "typescript": 145}
 """The backlogs at a SIGKILL, which exceed the long polls that these clients keep open."""
 RACING_WAVES = 4
 SETTLE_S = 60
+SURGE_S = 10
+SURGE_RATE = 8
+"""The requests that each worker starts in a second."""
+SURGE_SLOWDOWN = 150
+SURGE_BUSY_MIN = 0.8
 
 
 class Run:
-    def __init__(self, seed: int, cluster: Any, workload: Workload, provider: Provider, setup: Setup) -> None:
+    def __init__(
+        self, seed: int, cluster: Any, slowdown: Slowdown, workload: Workload, provider: Provider, setup: Setup
+    ) -> None:
         self.rows: charges.Rows = {}
         self.violations: list[str] = []
         self._random = random.Random(f"rounds {seed}")
         self._cluster = cluster
+        self._slowdown = slowdown
         self._workload = workload
         self._provider = provider
         self._workers = [Worker(kind, setup, workload.requests) for kind in WORKERS]
@@ -152,7 +161,7 @@ class Run:
         return racing
 
     async def _inject(self, fault: str, requests: list[Request]) -> None:
-        """Causes a fault, ends the parked requests during it, and repairs it."""
+        """Causes a fault, ends the parked requests during it, and repairs it. A surge adds to `requests`."""
         unfinished = [each for each in requests if not each.outcome]
         if fault in ("leader", "outage", *DEATHS):
             for each in unfinished:
@@ -169,6 +178,8 @@ class Run:
             await asyncio.gather(self._unpark(unfinished), asyncio.sleep(OUTAGE_S))
             for node in self._cluster.urls:
                 self._cluster.spawn(node)
+        elif fault == "surge":
+            requests += await self._surge(unfinished)
         else:
             await self._freeze_workers()
             await self._unpark(unfinished)
@@ -179,6 +190,30 @@ class Run:
             worker.send(cancel=[each.call.lane for each in cancelled if each.worker == worker.kind])
         await self._ended(cancelled)
         self._provider.unparked.set()
+
+    async def _surge(self, unfinished: list[Request]) -> list[Request]:
+        """Overloads slowed nodes with new requests, and returns those. The parked requests end halfway through.
+
+        A surge excuses no charge: a request that gives up must be free, and every report must arrive.
+        """
+        draw, surge = self._workload.draw, []
+
+        async def arrive(seconds: float) -> None:
+            for _ in range(round(seconds * SURGE_RATE)):
+                surge.extend(
+                    self._submit("surge", [draw(each, self._random.choice(UNTIMED_ENDINGS)) for each in WORKERS])
+                )
+                await asyncio.sleep(1 / SURGE_RATE)
+
+        self._slowdown.start("cpu", SURGE_SLOWDOWN)
+        await arrive(SURGE_S / 2)
+        await asyncio.gather(self._unpark(unfinished), arrive(SURGE_S / 2))
+        # The clients retry and clean up while the nodes are still slow.
+        await asyncio.sleep(SURGE_S)
+        self._slowdown.stop()
+        busy_s = max(self._slowdown.busy_s())
+        assert busy_s >= SURGE_BUSY_MIN * SURGE_S, f"the surge kept no node busy: {busy_s:.1f} s"
+        return surge
 
     async def _freeze_workers(self) -> None:
         """Suspends the workers until their leases have expired, including those that are granted meanwhile."""

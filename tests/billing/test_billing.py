@@ -21,6 +21,7 @@ import subprocess
 from collections import Counter
 
 import pytest
+from availability.overload.slowdown import Slowdown
 from endings import ENDINGS, WORKERS, Workload
 from ledger import Provider
 from ratequeue.testing import find_binary
@@ -31,6 +32,17 @@ from cluster import Cluster
 
 FIRST_SEED = int(os.environ.get("RATEQUEUE_BILLING_SEED", 1))
 SEEDS = int(os.environ.get("RATEQUEUE_BILLING_SEEDS", 20))
+
+
+class SlowedCluster(Cluster):
+    """A cluster whose request threads a surge can slow down. Otherwise they run at full speed."""
+
+    def __init__(self, directory, slowdown):
+        super().__init__(directory)
+        self._variables = {node: slowdown.add_node() for node in self.urls}
+
+    def spawn(self, node):
+        super().spawn(node, env=self._variables[node])
 
 
 @pytest.fixture(scope="session")
@@ -51,14 +63,16 @@ def test_long(seed, script, tmp_path):
 
 
 def check(seed, faults, script, directory):
-    workload, cluster = Workload(seed), Cluster(directory)
+    workload, slowdown = Workload(seed), Slowdown(directory)
+    cluster = SlowedCluster(directory, slowdown)
     in_background = seed % 4 >= 2 or os.environ.get("RATEQUEUE_BACKGROUND_RELEASE") == "1"
 
     async def play():
         provider = Provider(workload.requests)
         server = await asyncio.start_server(provider.serve, "127.0.0.1", 0, backlog=1024)
         url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        run = Run(seed, cluster, workload, provider, Setup(directory, script, url, cluster.url, in_background))
+        setup = Setup(directory, script, url, cluster.url, in_background)
+        run = Run(seed, cluster, slowdown, workload, provider, setup)
         try:
             await run.play(faults)
         finally:
