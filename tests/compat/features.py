@@ -6,16 +6,19 @@ while a node is down, so limits with a window of a day keep their usage in the a
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from launcher import Node, eventually, run
+from launcher import Client, Failed, LocalCluster, Node, eventually, run
 
 DAY_MS = 86_400_000
 USAGE_DAYS = 400
 PLACES = ("checkpoint", "log")
+REMOVED_REGIONS = {2: "in-the-checkpoint", 3: "in-the-log"}
+"""The regions that `remove_regions` closes, by the id of their only node."""
 PRESETS = {
     "openai": "--rpm 500 --tpm 90000 --rpd 50 --tpd 100",
     "azure": "--rpm 600 --tpm 100000",
@@ -71,7 +74,7 @@ def until(condition: Callable[[], object]) -> None:
     eventually("the condition holds", condition, every_s=0.02)
 
 
-def wait_for_highest_level(node: Node) -> None:
+def wait_for_highest_level(node: Client) -> None:
     highest = node.ok("GET", "/v1/cluster/nodes")["items"][0]["report"]["feature_level_max"]
     until(lambda: all(group["feature_level"] == highest for group in node.ok("GET", "/v1/cluster")["groups"].values()))
 
@@ -280,6 +283,39 @@ def renew(resources: Resources) -> None:
     _open_block(resources)
     [lease] = resources.leases("backoff", "held")
     resources.report(lease, "extend", outcome="throttled", retry_after_ms=5000)
+
+
+def remove_regions(cluster: LocalCluster) -> None:
+    """Bootstraps three regions, and closes two that have usage rows. Only node 1, in the region `local`, remains."""
+    cluster.describe("local", 1)
+    for number, region in REMOVED_REGIONS.items():
+        cluster.describe(region, number)
+    cluster.start(*cluster.regions)
+    cluster.form()
+    node = cluster.client(1)
+    wait_for_highest_level(node)
+    for number, region in REMOVED_REGIONS.items():
+        if region == "in-the-log":
+            # A clean stop writes a checkpoint. A backup might write it on another node.
+            cluster.stop(1)
+            cluster.start(1)
+            cluster.wait_for("/readyz", cluster.running())
+        path = f"/v1/resources/{region}"
+        node.ok("PUT", path, {"placement": region, "limits": {"day": DAILY}, "usage_days": USAGE_DAYS})
+        lease = node.ok("POST", f"{path}/acquire", {})
+        node.ok("POST", f"/v1/leases/{lease['id']}/release")
+        node.ok("DELETE", path)
+        code, output = cluster.command("remove-node", "--id", str(number), "--shrink").wait()
+        if code:
+            raise Failed(f"`remove-node` exited with {code}: {output}")
+        cluster.forget(number)
+
+
+def removal_warnings(node: Client) -> list[list[str]]:
+    """Returns the day and the region of each removal that a usage report warns of."""
+    warnings = node.ok("GET", "/v1/usage?from=2020-01-01")["warnings"]
+    found = (re.search(r"(\d{4}-\d\d-\d\d).* region (\S+) was removed", warning) for warning in warnings)
+    return [list(match.groups()) for match in found if match]
 
 
 def read(node: Node) -> dict[str, Any]:

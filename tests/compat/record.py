@@ -20,15 +20,18 @@ from typing import Any
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
 
 import features
+import history
 import replay
 import state
 import surface
 import traffic
-from launcher import Node, run, serve
+from launcher import LocalCluster, Node, run, serve
 from recorded import RELEASES
 
-# Before and after the checkpoint. The longest windows last a minute.
+# Before and after the checkpoint. The longest windows last a minute, and a node saves its history once a minute.
 TRAFFIC_S = (10, 75)
+# Ample time for a node to load its history, which it does in the background.
+HISTORY_LOAD_S = 3
 
 
 def create_keys(node: Node, admin: str, revoked: str) -> dict[str, str]:
@@ -86,6 +89,26 @@ def record_traffic(binary: Path, data: Path) -> None:
         traffic.send(node, TRAFFIC_S[1])
 
 
+def record_history(binary: Path, data: Path) -> None:
+    """Saves the time series that the release itself reads from the `history/` of a node that has just stopped."""
+    stopped_at, ranges = int(time.time()) + 1, {}
+    for range_, complete_after_s in history.RANGES.items():
+        with history.serve_at(binary, data, stopped_at + complete_after_s) as node:
+            time.sleep(HISTORY_LOAD_S)
+            ranges[range_] = history.read(node, range_, stopped_at)
+    data.with_suffix(".history.json").write_text(json.dumps({"stopped_at": stopped_at, "ranges": ranges}))
+
+
+def record_removals(binary: Path, data: Path) -> list[list[str]]:
+    """Writes the data directory of a node whose cluster has closed two regions, and returns the node's warnings."""
+    with tempfile.TemporaryDirectory() as scratch, LocalCluster(binary, Path(scratch)) as cluster:
+        features.remove_regions(cluster)
+        warnings = features.removal_warnings(cluster.client(1))
+        cluster.kill(1)
+        shutil.copytree(cluster.data_of(1), data)
+    return warnings
+
+
 def record_replay(binary: Path, data: Path) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         copy = shutil.copytree(data, Path(scratch, "data"))
@@ -101,8 +124,10 @@ def main() -> None:
         out = Path(directory)
         facts = record_data(binary, out)
         record_traffic(binary, out / "traffic")
-        record_replay(binary, out / "data")
-        record_replay(binary, out / "traffic")
+        record_history(binary, out / "traffic")
+        facts["removal_warnings"] = record_removals(binary, out / "removals")
+        for data in ("data", "traffic", "removals"):
+            record_replay(binary, out / data)
         facts["cli"] = sorted(set(surface.cli(binary)))
         facts["documented_metrics"] = sorted(surface.documented_metrics(page.read_text())) if page.exists() else []
         (out / "facts.json").write_text(json.dumps(facts, indent=1))
