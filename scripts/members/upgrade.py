@@ -5,10 +5,12 @@
 
 Builds the earlier version first, unless target/upgrade has a binary named by the first 12 digits of its commit.
 
-All nodes are upgraded one by one with the feature level held, rolled
-back, and upgraded again. Then the level rises, the earlier version must reject a data directory, and the whole cluster
-restarts from its disks. Every request must get a response, no lease or usage may be lost, and the limit must hold. Each
-version verifies a directory before it starts on it, because the peers would hide a loss. Exits with 1 on a breach.
+All nodes are upgraded one by one with the feature level held, rolled back, and upgraded again. Then the level rises, and
+the earlier version must reject a data directory. If both versions have the same level, a node must instead still be able
+to roll back. Finally the whole cluster restarts from its disks.
+
+Every request must get a response, no lease or usage may be lost, and the limit must hold. Each version verifies a
+directory before it starts on it, because the peers would hide a loss. Exits with 1 on a breach.
 
 From feature level 5, the mixed cluster also gets the traffic of tests/compat, and both versions must reach the same digest.
 """
@@ -107,6 +109,10 @@ class Run:
         self._compare_replicas(has_traffic=levels[REGION] >= _OVERDRAFT_LEVEL)
         if set(levels.values()) != {known}:
             self._is_refused(3)
+        else:
+            self._take(self._old, 3)
+            self._compare_replicas(has_traffic=False)
+            self._take(self._new, 3)
         self._restart_all()
         self.load.stop()
         if self.load.breaches:
