@@ -50,6 +50,8 @@ class Background:
 
     make: Callable[[], Generator[Any, Any, Any]]
     """Creates the flow. It is called again if the flow is cancelled because its event loop ends."""
+    in_thread: bool = False
+    """The flow must outlive its client and event loop."""
 
 
 @dataclass(frozen=True)

@@ -14,6 +14,7 @@ from ..errors import AuthError, LeaseLost, NotFound, RateQueueError, Rejected, U
 from . import admin, polls, probes, responses, retry, wire
 from .backlog import Backlog, Member
 from .clock import now
+from .deferred import DeferredCleanups
 from .effects import Background, Flow, Park, Probe, Progress, Reply, Send, Sleep
 from .feedback import Feedback, unused
 from .limits import FRESH_FOR, RESOURCES_MAX, RETRY_AFTER, LimitsCache, View
@@ -41,6 +42,8 @@ RELEASE_FOR = 3.0
 """Seconds for which a release blocks. It then continues in the background."""
 CLEANUP_TIMEOUT = 2.0
 """Seconds that an interrupted acquire, an ending event loop and an exiting process wait for their releases."""
+DEFERRED_FOR = 2 * retry.ATTEMPT_TIMEOUT
+"""Seconds for which a batch of deferred cleanups is retried, before the next has its turn."""
 HOLD_AFTER_INTERRUPT = 0.75
 """Length of the next long poll, as a fraction of the time after which a gateway interrupted the last one."""
 PARKED_MANY = 32
@@ -136,6 +139,7 @@ class Core:
         self.settings = settings
         self.nodes = Nodes(settings.urls)
         self.clock = clock
+        self.deferred = DeferredCleanups(clock)
         self.known = LimitsCache(clock)
         self._stats = LimitsCache(clock)
         """The stats of resources with open quotas, whose pace ``local()`` needs."""
@@ -157,6 +161,7 @@ class Core:
         self.known.after_fork()
         self._stats.after_fork()
         self.nodes = Nodes(self.settings.urls)
+        self.deferred = DeferredCleanups(self.clock)
 
     def send(
         self,
@@ -201,15 +206,16 @@ class Core:
         choice = self.settings.on_unavailable if choice is None else choice
         budget = self.settings.retry_timeout if request.retry_timeout is None else request.retry_timeout
         if choice != "deny":
-            if isinstance(choice, Local) or now < self._down(request.name):
+            if isinstance(choice, Local) or now < self._down(request, choice):
                 return None
             budget = min(budget, FALLBACK_AFTER)
         if now >= self.nodes.probe_at:
             return None
-        http = request.http(0)
-        return Send(
-            self.nodes.first(http.subject), http, max(retry.attempt_timeout(budget, 0), retry.ATTEMPT_TIMEOUT_MIN)
-        )
+        http = request.http(0, choice != "deny")
+        url = self.nodes.first(http.subject)
+        if self.nodes.overload.applies(url, now):
+            return None
+        return Send(url, http, max(retry.attempt_timeout(budget, 0), retry.ATTEMPT_TIMEOUT_MIN))
 
     def immediate_grant(self, request: AcquireRequest, attempt: Attempt, reply: Reply) -> Optional[Grant]:
         """Returns the grant in a reply that needs no further step. Any other reply is left to :meth:`open`."""
@@ -253,7 +259,7 @@ class Core:
         is_first = False
         attempt.has_fallback = True
         while True:
-            if attempt.first is not None or self.clock() >= self._down(request.name):
+            if attempt.first is not None or self.clock() >= self._down(request, choice):
                 try:
                     grant = yield from self._acquire(request, attempt, began, budget, wire.HOLD_MS_FALLBACK)
                 except Unavailable as unavailable:
@@ -292,6 +298,8 @@ class Core:
         try:
             while True:
                 started = self.clock() if attempt.first is None else began
+                # An overloaded node decides few acquires, so one that it decides at any time of this poll counts.
+                window = float("inf") if self._is_overloaded(request) else budget - retry.RESPONSE_TIME_MIN
                 try:
                     lease, response = yield from self._poll(request, attempt, hold_ms, budget, deadline)
                     if lease.state == "held":
@@ -311,7 +319,7 @@ class Core:
                     waiter, hold_ms, requeues = None, 0, requeues + 1
                     continue
                 except Unavailable as error:
-                    if not self._is_overload(request, error, started, budget):
+                    if not self._serves_others(request, error, started, window):
                         raise
                     failing_since, hold_ms = min(failing_since, started), 0
                     yield Sleep(self._overload_backoff(request, error, failing_since, deadline))
@@ -374,11 +382,11 @@ class Core:
         waiter.is_notified = False
         yield Park(waiter, min(PARK_MAX if rarely else PARK_MIN, left if left > 0 else PARK_MIN / 4))
 
-    def _is_overload(self, request: AcquireRequest, error: Unavailable, started: float, budget: float) -> bool:
+    def _serves_others(self, request: AcquireRequest, error: Unavailable, started: float, window: float) -> bool:
         """Returns True if nodes kept deciding other acquires of the resource while this one failed, so there is no outage."""
         with self._lock:
             served = self._served.get(request.name, float("-inf"))
-        is_recent = served > max(started, self.clock() - budget + retry.RESPONSE_TIME_MIN)
+        is_recent = served > max(started, self.clock() - window)
         return is_recent and error.code != wire.FEATURE_NOT_ENABLED
 
     def _overload_backoff(self, request: AcquireRequest, error: Unavailable, since: float, deadline: float) -> float:
@@ -403,8 +411,9 @@ class Core:
             now = self.clock() if first is None else first.sent
             # The process may have been busy until after the deadline, and the node still needs time to respond.
             until = min(max(deadline, now + LAST_POLL), now + hold_ms / 1000 + budget)
+            http = request.http(hold_ms, attempt.has_fallback)
             response = yield from self.send(
-                request.http(hold_ms), budget, until, began=now, first=first, has_fallback=attempt.has_fallback
+                http, budget, until, began=now, first=first, has_fallback=attempt.has_fallback
             )
         except Unavailable as error:
             attempt.outcome_unknown = attempt.outcome_unknown or not error.no_effect
@@ -487,25 +496,94 @@ class Core:
         """
         if (lease_id := attempt.lease_id) is None:
             return self._abandon_by_key(request, attempt, budget)
+        return self._release_abandoned(self._unused_release(request, lease_id, attempt.was_extended), attempt, budget)
+
+    def _unused_release(self, request: AcquireRequest, lease_id: str, was_extended: bool) -> Release:
         lease = LeaseView(lease_id, request.name, "waiting", 0, {}, 0.0, 0.0, 0, 0.0)
-        release = Release(lease, unused(request, attempt.was_extended))
+        release = Release(lease, unused(request, was_extended))
         # A key that the caller chose may be in use again by the time of a retry.
         if not request.has_given_key:
             OUTBOX.add(self, release, request.lane)
-        return self._release_abandoned(release, attempt, budget)
+        return release
 
     def _abandon_by_key(self, request: AcquireRequest, attempt: Attempt, budget: float) -> Flow[None]:
         """Abandons an acquire without a response. The same idempotency key returns the lease, if there is one."""
-        if not attempt.sent:
+        if not attempt.sent or (self._is_overloaded(request) and (yield from self._defer(request))):
             return
         try:
-            attempt.lease_id = self._lease(request, (yield from self.send(request.http(0), budget))).id
+            attempt.lease_id = yield from self._find(request, budget)
+        except Unavailable as error:
+            if not (yield from self._defer(request)):
+                log.debug("cannot abandon the acquire of %s: %s", request.name, error)
+        if attempt.lease_id is not None:
+            yield from self.abandon(request, attempt, budget)
+
+    def _find(self, request: AcquireRequest, budget: float, response: Optional[Response] = None) -> Flow[Optional[str]]:
+        """Repeats an acquire, unless a batch has its ``response``, and returns the lease id. Raises :class:`Unavailable`."""
+        try:
+            response = response or (yield from self.send(request.http(0), budget))
+            if response.status >= 300:
+                raise responses.error(response)
+            return self._lease(request, response).id
+        except Unavailable:
+            raise
         except RateQueueError as error:
             if request.has_given_key or error._expired_lease is None:
                 log.debug("nothing to abandon for %s: %s", request.name, error)
-                return
-            attempt.lease_id = error._expired_lease
-        yield from self.abandon(request, attempt, budget)
+                return None
+            return error._expired_lease
+
+    def _is_overloaded(self, request: AcquireRequest) -> bool:
+        return self.nodes.overload.applies(self.nodes.first(request.subject), self.clock())
+
+    def _defer(self, request: AcquireRequest) -> Flow[bool]:
+        """Leaves a cleanup by key to :mod:`.deferred`. Returns False if that does not accept it."""
+        if not self.deferred.add(request):
+            return False
+        if not self.deferred.is_running:
+            yield Background(self.send_deferred, in_thread=True)
+        return True
+
+    def send_deferred(self) -> Flow[None]:
+        return self.deferred.run(self._abandon_all, self._is_overloaded)
+
+    def _abandon_all(self, requests: list[AcquireRequest]) -> Flow[list[AcquireRequest]]:
+        """Abandons acquires by key, in batches if possible. Returns those for which no node responded."""
+        try:
+            items = yield from self._repeat_batch(requests)
+        except Unavailable:
+            return requests
+        failed: list[AcquireRequest] = []
+        groups: dict[str, list[Release]] = {}
+        for index, request in enumerate(requests):
+            item = items[index] if items else None
+            try:
+                if failed and item is None:
+                    failed.append(request)
+                elif lease_id := (yield from self._find(request, DEFERRED_FOR, item)):
+                    release = self._unused_release(request, lease_id, was_extended=False)
+                    groups.setdefault(wire.lease_subject(lease_id), []).append(release)
+            except Unavailable:
+                failed.append(request)
+        for releases in groups.values():
+            try:
+                yield from self.resend(releases, DEFERRED_FOR)
+            except Unavailable:
+                for release in releases:
+                    OUTBOX.retry(release.lease.id)
+        return failed
+
+    def _repeat_batch(self, requests: list[AcquireRequest]) -> Flow[Optional[list[Response]]]:
+        """Returns the response to each acquire, or None if they must be sent separately."""
+        if len(requests) == 1:
+            return None
+        batch = wire.batch(wire.ACQUIRE_BATCH, requests[0].subject, [request.item for request in requests])
+        try:
+            return responses.batch_items((yield from self.send(batch, DEFERRED_FOR)), len(requests))
+        except RateQueueError as error:
+            if isinstance(error, Unavailable) and error.status != 501:
+                raise
+            return None
 
     def _release_abandoned(self, release: Release, attempt: Attempt, budget: float) -> Flow[None]:
         try:
@@ -515,16 +593,26 @@ class Core:
         attempt.clear()
 
     def _abandon_in_background(self, request: AcquireRequest, attempt: Attempt) -> Flow[None]:
-        if attempt.needs_cleanup:
+        # A deferred cleanup needs no thread of its own.
+        may_defer = attempt.outcome_unknown and attempt.lease_id is None and self._is_overloaded(request)
+        if attempt.needs_cleanup and not (may_defer and (yield from self._defer(request))):
             yield Background(functools.partial(self.abandon, request, replace(attempt), self.settings.retry_timeout))
         attempt.clear()
 
     # Fallback
 
-    def _down(self, resource: str) -> float:
-        """Returns the time until which ``on_unavailable`` applies at once for a resource."""
+    def _down(self, request: AcquireRequest, choice: OnUnavailable) -> float:
+        """Returns the time until which ``on_unavailable`` applies at once to an acquire."""
         with self._lock:
-            return max(self._down_until.get(resource, float("-inf")), self._all_down())
+            own, total = self._down_until.get(request.name, float("-inf")), self._all_down()
+        # An acquire that the fallback would only fail tries the nodes, one of which may return in time.
+        return total if total > own and self._can_fall_back(request, choice) else own
+
+    def _can_fall_back(self, request: AcquireRequest, choice: OnUnavailable) -> bool:
+        if not isinstance(choice, Local):
+            return True
+        load = wire.without_reservation(request.load)
+        return any((found := self._limiter(name, choice)) and found.can_grant(load) for name in request.resources)
 
     def _all_down(self) -> float:
         """Returns the time until which it applies at once for all resources: an acquire has failed, and so have all nodes."""
@@ -576,7 +664,7 @@ class Core:
             if left <= 0:
                 raise WaitTimeout(f"{unavailable} and the wait for the local limit timed out.", retry_after=wait)
 
-            down_for = self._down(request.name) - self.clock()
+            down_for = self._down(request, choice) - self.clock()
             if down_for <= 0:
                 return None
             yield Sleep(min(wait, left, down_for))

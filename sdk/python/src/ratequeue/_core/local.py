@@ -205,6 +205,11 @@ class LocalLimiter:
                 limit.resize(view, fraction)
                 self._limits[name] = limit
 
+    def can_grant(self, load: Load) -> bool:
+        """Returns False if a load exceeds the share of a limit."""
+        with self._lock:
+            return all(cost(limit.view, load) <= limit.capacity for limit in self._limits.values())
+
     def acquire(self, load: Load, now: float) -> tuple[float, Charged]:
         """Charges all limits and returns 0, or charges none and returns the seconds to wait before a retry."""
         with self._lock:

@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 from typing import Optional
 
 from .lru import LruMap
+from .overload import SILENT_AFTER, Overload
 
 SUSPECT_FOR = 2.0
 """Seconds between the probes of a suspect node that responses name as the leader."""
@@ -42,6 +43,7 @@ class Nodes:
         self._reached_at: dict[str, float] = {}
         self._unreachable_at: dict[str, float] = {}
         self._check_at = float("-inf")
+        self.overload = Overload(self.urls)
         self.probing: dict[tuple[str, str], tuple[float]] = {}
         """The deadlines of the probes in flight, by URL and path. Each tuple also identifies its probe."""
         self.connect_times: dict[str, float] = {}
@@ -84,6 +86,14 @@ class Nodes:
         self.reachable(url, now)
         if url in self._suspect_until and sent >= self._failed_at[url]:
             self._suspect_until.pop(url, None)
+
+    def is_slow(self, url: str, now: float) -> bool:
+        """Returns True if a node is overloaded and still responds, so its timeouts are no sign of dead connections."""
+        return self.overload.applies(url, now) and now < self._reached_at.get(url, float("-inf")) + SILENT_AFTER
+
+    def deserves_patience(self, url: str, now: float) -> bool:
+        """Returns True if a node is overloaded, and an attempt need not leave time for another node."""
+        return self.overload.applies(url, now) if len(self.urls) == 1 else self.is_slow(url, now)
 
     def connected(self, url: str, seconds: float) -> None:
         self.connect_times[url] = seconds

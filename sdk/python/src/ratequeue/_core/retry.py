@@ -2,7 +2,8 @@
 
 The rules are shared with the other clients and listed in ``sdk/conformance``. A request keeps its idempotency key. After a
 transport failure, any 5xx or ``too-many-requests``, it goes to the next node, with exponential backoff and jitter. Once one
-attempt may have taken effect, the whole request may have.
+attempt may have taken effect, the whole request may have. At an overloaded node (see :mod:`.overload`), an attempt gets all
+of the time that is left.
 
 An attempt costs the budget at most its timeout, and a backoff at most its delay. Any more time was spent in this process,
 waiting for a connection or behind a busy event loop, and says nothing about the cluster.
@@ -59,6 +60,7 @@ class FirstAttempt(NamedTuple):
 def note_cancelled(nodes: Nodes, send: Send, sent: float, now: float) -> None:
     if now - sent >= send.request.hold + HUNG_AFTER:
         nodes.unresponsive(send.url, now)
+        nodes.overload.record_late(send.url, now)
 
 
 def backoff(jitter: Callable[[float, float], float] = random.uniform) -> Generator[float, None, None]:
@@ -113,12 +115,16 @@ def send(
         return now
 
     while True:
+        is_patient = False
         if first is not None:
             (attempt, sent, reply, _), first = first, None
         else:
             sent = allow_for_delay(due)
-            timeout = min(attempt_timeout(left, request.hold, attempts), until - sent)
-            attempt = Send(nodes.first(request.subject), request, max(timeout, ATTEMPT_TIMEOUT_MIN))
+            url = nodes.first(request.subject)
+            # Extends and long polls keep their shares, because a lease or a queue position depends on them.
+            is_patient = attempts == 2 and not request.hold and nodes.deserves_patience(url, sent)
+            timeout = min(attempt_timeout(left, request.hold, 1 if is_patient else attempts), until - sent)
+            attempt = Send(url, request, max(timeout, ATTEMPT_TIMEOUT_MIN))
             try:
                 reply = yield attempt
             except GeneratorExit:
@@ -128,6 +134,8 @@ def send(
         untried.discard(url)
 
         if isinstance(reply, Response):
+            if is_patient and clock() - reply.sent > timeout / 2:
+                nodes.overload.record_late(url, clock())
             # A gateway's error is no sign of the node behind it.
             if reply.status < 500 or not responses.from_gateway(responses.error(reply)):
                 nodes.responded(url, sent, clock())
@@ -146,6 +154,8 @@ def send(
             nodes.schedule_probe(clock())
         else:
             assert isinstance(reply, NoResponse)
+            if reply.timed_out and not reply.unsent:
+                nodes.overload.record_late(url, clock())
             if request.hold and not reply.unsent and not reply.timed_out:
                 raise PollInterrupted(url, clock() - sent)
             problem = f"Cannot connect to {url}" if reply.unsent else f"No response from {url}"

@@ -91,6 +91,8 @@ class Request:
     """The batch form, if the request can be batched."""
     final_codes: tuple[str, ...] = ()
     """Error codes that are normally retried, but that end this request at once."""
+    fails_fast: bool = False
+    """The request fails unsent if it has waited a whole timeout for a connection to an overloaded node."""
 
 
 @dataclass
@@ -177,7 +179,7 @@ class AcquireRequest:
         """The acquire as an item of a batch."""
         return self._item()
 
-    def http(self, hold_ms: int) -> Request:
+    def http(self, hold_ms: int, has_fallback: bool = False) -> Request:
         first, is_pool = self.resources[0], len(self.resources) > 1
         pool = f'"any_of":{_encode(self.resources)},' if is_pool else ""
         return Request(
@@ -189,6 +191,8 @@ class AcquireRequest:
             self.http(0) if hold_ms else None,
             resource_subject(first),
             None if hold_ms else BatchItem(ACQUIRE_BATCH, self._item),
+            # With a fallback, such a failure could start an outage.
+            fails_fast=self.wait <= 0 and not has_fallback,
         )
 
     def _item(self) -> str:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import functools
 import inspect
+import os
 import sys
 import threading
 import time
@@ -25,7 +26,7 @@ from .http1 import Endpoint
 from .pool import ConnectionPool
 from .proxied import AsyncProxiedConnection
 from .resolver import Resolver
-from .runner import Runner, Timer
+from .runner import Runner, Timer, clean_up_in_worker
 from .shared import after_fork
 from .streams import Countdown, StreamConnection
 from .threads import ThreadRunner, start_probe
@@ -90,10 +91,15 @@ class AsyncioRunner(Runner):
         # Lets releases that call_soon has scheduled start their tasks.
         await asyncio.sleep(0)
         self.closed = True
+        until = time.monotonic() + CLEANUP_TIMEOUT
+        self.core.deferred.hurry(CLEANUP_TIMEOUT)
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=CLEANUP_TIMEOUT)
             for task in self._tasks:
                 task.cancel()
+        if self._threads:
+            with contextlib.suppress(RuntimeError):  # The process is exiting, which waits for them too.
+                await self.loop.run_in_executor(None, self._join, until)
         await self._close_releaser()
         self._releases.give_up(self)
         await self._until_shutdown.aclose()
@@ -152,6 +158,16 @@ class AsyncioRunner(Runner):
         blocking.clean_up(until)
         blocking.close()
 
+    def _start_thread(self, make: MakeFlow) -> None:
+        def run() -> None:
+            with contextlib.closing(ThreadRunner(self.core)) as blocking:
+                blocking.run_logged(make)
+
+        clean_up_in_worker(os.getpid())
+        # If no thread can be started, the next such effect tries again.
+        with contextlib.suppress(RuntimeError):
+            self._in_thread(run)
+
     async def _run_to_completion(self, make: MakeFlow) -> None:
         try:
             await self.run(make())
@@ -200,7 +216,7 @@ class AsyncioRunner(Runner):
             elif isinstance(effect, Park):
                 await _park(effect)
             elif isinstance(effect, Background):
-                self.in_background(effect.make)
+                (self._start_thread if effect.in_thread else self.in_background)(effect.make)
             elif isinstance(effect, Probe):
                 start_probe(effect, self.core, self._endpoints)
             elif on_wait is not None:
@@ -212,8 +228,13 @@ class AsyncioRunner(Runner):
         if send.request.hold:
             return await self._exchange(send)
         permits = self._permits[send.url]
-        if not permits.take() and not await permits.wait(send.timeout, lambda: self._responses[send.url]):
-            return transport.all_busy(send)
+        if not permits.take():
+            since = self.core.clock()
+            if not await permits.wait(send.timeout, lambda: self._responses[send.url]):
+                return transport.all_busy(send)
+            if self._is_stale(send, since):
+                permits.put()
+                return transport.all_busy(send)
         try:
             return await self._exchange(send)
         finally:
@@ -227,8 +248,7 @@ class AsyncioRunner(Runner):
             if isinstance(reply, Response):
                 self._responses[send.url] += 1
                 to_close = self._connections.put(send.url, connection)
-            elif not send.request.hold:
-                # The idle connections are probably dead too, and each would cost an attempt.
+            elif self._suspects_connections(send):
                 to_close += self._connections.discard(send.url)
             return reply
         finally:

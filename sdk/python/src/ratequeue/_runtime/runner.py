@@ -17,7 +17,7 @@ from typing import Any, Callable, Optional, Protocol
 
 from .._core import descriptors, polls
 from .._core.backlog import Backlog
-from .._core.effects import MakeFlow
+from .._core.effects import MakeFlow, Send
 from .._core.flows import CLEANUP_TIMEOUT, RELEASE_FOR, Core, Release
 from .._core.outbox import OUTBOX
 from .http1 import Endpoint
@@ -96,6 +96,17 @@ class Runner:
         self.cleanups.clear()
         _runners.discard(self)
 
+    def _is_stale(self, send: Send, since: float) -> bool:
+        """Returns True if a request that has waited for a connection must fail, so that no backlog outlasts a surge."""
+        now = self.core.clock()
+        return (
+            send.request.fails_fast and now - since > send.timeout and self.core.nodes.overload.applies(send.url, now)
+        )
+
+    def _suspects_connections(self, send: Send) -> bool:
+        """Returns True if the idle connections are probably dead too after a failure. Each would cost an attempt."""
+        return not (send.request.hold or self.core.nodes.is_slow(send.url, self.core.clock()))
+
     def _next_cleanup(self) -> Optional[MakeFlow]:
         try:
             # No emptiness check first: another thread could take the last entry in between.
@@ -150,9 +161,13 @@ def clean_up_all(seconds: float = CLEANUP_TIMEOUT) -> None:
     # A runner sends one release at a time. If bills are at stake, it leaves half of the time to the outbox, which sends batches.
     has_bills = any(getattr(owner, "is_billed", False) for runner in runners for owner in runner.cleanups.copy())
     for runner in runners:
+        runner.core.deferred.hurry(seconds)
+    for runner in runners:
         runner.clean_up(until - seconds / 2 if has_bills or OUTBOX.entries else until)
     for clean_up in last_cleanups:
         clean_up(until)
+    for runner in runners:
+        runner.core.deferred.give_up("the process is exiting")
 
 
 @functools.lru_cache(maxsize=1)

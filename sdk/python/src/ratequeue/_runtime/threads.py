@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import os
 import queue
 import threading
 import time
@@ -19,7 +20,7 @@ from . import transport
 from .http1 import Endpoint
 from .pool import ConnectionPool
 from .proxied import ProxiedConnection
-from .runner import Runner, Timer
+from .runner import Runner, Timer, clean_up_in_worker
 from .shared import after_fork
 from .sockets import SocketConnection
 from .timers import Timers, in_thread
@@ -82,7 +83,7 @@ class ThreadRunner(Runner):
 
     def in_background(self, make: MakeFlow) -> threading.Thread:
         """Runs a flow in a new thread. Raises RuntimeError if no thread can be started."""
-        return self._in_thread(functools.partial(self._run_logged, make))
+        return self._in_thread(functools.partial(self.run_logged, make))
 
     def start_sender(self, make: MakeFlow) -> None:
         if not self._hand_over(make):
@@ -143,7 +144,7 @@ class ThreadRunner(Runner):
             return False
         return True
 
-    def _run_logged(self, make: MakeFlow) -> None:
+    def run_logged(self, make: MakeFlow) -> None:
         try:
             self.run(make())
         except Exception:
@@ -152,7 +153,7 @@ class ThreadRunner(Runner):
     def _run_and_linger(self, make: Optional[MakeFlow]) -> None:
         inbox: queue.SimpleQueue[Optional[MakeFlow]] = queue.SimpleQueue()
         while make is not None:
-            self._run_logged(make)
+            self.run_logged(make)
             self._idle.append(inbox)
             try:
                 make = inbox.get(timeout=0 if self._is_joining else LINGER)
@@ -192,6 +193,8 @@ class ThreadRunner(Runner):
             elif isinstance(effect, Park):
                 _park(effect)
             elif isinstance(effect, Background):
+                if effect.in_thread:
+                    clean_up_in_worker(os.getpid())
                 try:
                     self.in_background(effect.make)
                 except RuntimeError as error:
@@ -227,7 +230,7 @@ class ThreadRunner(Runner):
                 return True
             except queue.Empty:
                 pass
-        permits, token = line.permits, object()
+        permits, token, since = line.permits, object(), self.core.clock()
         is_asleep = len(line.waiting) >= self.requests_max
         try:
             line.waiting.add(token)
@@ -241,7 +244,8 @@ class ThreadRunner(Runner):
                         return False
         finally:
             line.waiting.discard(token)
-        if is_asleep and self.core.clock() - self._responded_at[send.url] > send.timeout:
+        is_silent = is_asleep and self.core.clock() - self._responded_at[send.url] > send.timeout
+        if is_silent or self._is_stale(send, since):
             permits.put(None)
             return False
         return True
@@ -257,8 +261,7 @@ class ThreadRunner(Runner):
                     self._responses[send.url] += 1
                     self._responded_at[send.url] = self.core.clock()
                     to_close = self._connections.put(send.url, connection)
-            elif not send.request.hold:
-                # The idle connections are probably dead too, and each would cost an attempt.
+            elif self._suspects_connections(send):
                 with self._lock:
                     to_close += self._connections.discard(send.url)
             return reply
@@ -330,6 +333,7 @@ class SyncRunners:
         return runner or self._runners.setdefault(threading.Lock, ThreadRunner(self._core))
 
     def close(self) -> None:
+        self._core.deferred.hurry(CLEANUP_TIMEOUT)
         self.current().close()
 
     def _after_fork(self) -> None:

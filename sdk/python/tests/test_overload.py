@@ -1,0 +1,237 @@
+"""Overloaded nodes: the cases of ``sdk/conformance`` (see the README there), and the end of a client with deferred cleanups."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, Callable
+
+import pytest
+from test_flows import HELD, RPM, Played, answer
+from test_rules import requests
+from waiting import eventually
+
+import ratequeue
+from ratequeue._core import overload
+from ratequeue._core.effects import Send
+from ratequeue._core.wire import NoResponse
+from ratequeue._runtime.threads import ThreadRunner
+from ratequeue.aio import AsyncClient
+
+CASES = json.loads((Path(__file__).parents[2] / "conformance" / "overload.json").read_text())
+CALL_INTERVAL = 0.01
+DEADLINE = 60.0
+
+
+class Nodes:
+    """The fake nodes of one case."""
+
+    def __init__(self, count: int) -> None:
+        self.modes: list[Any] = [0] * count
+        self.acquired: list[str] = []
+        """The lease id of each acquire received, in order."""
+        self.released: set[str] = set()
+        self._listeners = [socket.create_server(("127.0.0.1", 0), backlog=256) for _ in range(count)]
+        self.urls = [f"http://127.0.0.1:{listener.getsockname()[1]}" for listener in self._listeners]
+        for node in range(count):
+            threading.Thread(target=self._accept, args=(node,), daemon=True).start()
+
+    def close(self) -> None:
+        for listener in self._listeners:
+            listener.shutdown(socket.SHUT_RDWR)
+            listener.close()
+
+    def _accept(self, node: int) -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                connection, _ = self._listeners[node].accept()
+                threading.Thread(target=self._serve, args=(node, connection), daemon=True).start()
+
+    def _serve(self, node: int, connection: socket.socket) -> None:
+        with connection, connection.makefile("rb") as stream, contextlib.suppress(OSError):
+            for path, key, body in requests(stream):
+                mode = self.modes[node]
+                items = [self._receive(path, key, item, mode) for item in body.get("items", [body])]
+                if mode != "hang":
+                    time.sleep(mode / 1000 if "/acquire" in path else 0)
+                    content = json.dumps({"items": items} if "items" in body else items[0]).encode()
+                    connection.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(content), content))
+
+    def _receive(self, path: str, key: str, item: dict[str, Any], mode: Any) -> dict[str, Any]:
+        if "/acquire" in path:
+            self.acquired.append(lease_id := f"g.{item.get('key', key)}")
+            return {**HELD, "status": 200, "id": lease_id, "expires_in_ms": 600_000}
+        lease_id = item.get("id") or path.split("/")[3]
+        if mode != "hang":
+            self.released.add(lease_id)
+        return {"status": 200, "id": lease_id, "state": "released"}
+
+
+Calls = Callable[[int], list[str]]
+"""Makes a number of acquires, and returns their outcomes."""
+
+
+@contextlib.contextmanager
+def in_threads(urls: list[str], retry_timeout: float) -> Iterator[Calls]:
+    def call(nth: int) -> str:
+        time.sleep(nth * CALL_INTERVAL)
+        try:
+            with client.acquire("r", timeout=0):
+                return "held"
+        except ratequeue.Unavailable:
+            return "unavailable"
+
+    with ratequeue.Client(urls, retry_timeout=retry_timeout) as client, ThreadPoolExecutor(100) as threads:
+        yield lambda count: list(threads.map(call, range(count)))
+
+
+@contextlib.contextmanager
+def in_tasks(urls: list[str], retry_timeout: float) -> Iterator[Calls]:
+    client, loop = AsyncClient(urls, retry_timeout=retry_timeout), asyncio.new_event_loop()
+
+    async def call(nth: int) -> str:
+        await asyncio.sleep(nth * CALL_INTERVAL)
+        try:
+            async with client.acquire("r", timeout=0):
+                return "held"
+        except ratequeue.Unavailable:
+            return "unavailable"
+
+    def calls(count: int) -> list[str]:
+        return [each.result() for each in [asyncio.run_coroutine_threadsafe(call(n), loop) for n in range(count)]]
+
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    try:
+        yield calls
+    finally:
+        asyncio.run_coroutine_threadsafe(client.aclose(), loop).result()
+        loop.call_soon_threadsafe(loop.stop)
+        thread.join()
+        loop.close()
+
+
+def play(case: dict[str, Any], connect: Any) -> None:
+    count, retry_timeout = len(case["phases"][0]["nodes"]), case.get("retry_timeout_ms", 3000) / 1000
+    with contextlib.closing(Nodes(count)) as nodes, connect(nodes.urls, retry_timeout) as calls:
+        for phase in case["phases"]:
+            nodes.modes = phase["nodes"]
+            assert set(calls(phase["calls"])) == {phase["outcome"]}, case["name"]
+        before = len(nodes.acquired)
+        time.sleep(case.get("linger_ms", 0) / 1000)
+        assert len(set(nodes.acquired[before:])) <= case.get("cleanups_max", float("inf")), case["name"]
+        nodes.modes = [0] * count
+        eventually(f"{case['name']}: all are released", lambda: nodes.released >= set(nodes.acquired), DEADLINE)
+
+
+@pytest.mark.slow
+@pytest.mark.xdist_group("rules")
+@pytest.mark.parametrize("connect", [in_threads, in_tasks])
+def test_every_overload_case_holds(connect: Any) -> None:
+    assert CASES
+    with ThreadPoolExecutor(len(CASES)) as cases:
+        list(cases.map(lambda case: play(case, connect), CASES))
+
+
+def timed_out(send: Send) -> NoResponse:
+    return NoResponse(send.url, "timed out", unsent=False, timed_out=True)
+
+
+def test_slow_responses_prolong_an_overload_and_prompt_ones_let_it_end() -> None:
+    timeouts: list[float] = []
+
+    def grant(send: Send) -> Any:
+        timeouts.append(send.timeout)
+        return answer(send, HELD)
+
+    played = Played(timed_out, patience=1)
+    for _ in range(overload.LATE_MAX):
+        with pytest.raises(ratequeue.Unavailable):
+            played.open(timeout=0)
+    played.play = grant
+    for played.takes, last_timeout in (0.7, 1.0), (0.3, 0.5):
+        for _ in range(50):
+            played.open(timeout=0)
+        assert timeouts[-1] == pytest.approx(last_timeout)
+
+
+def test_a_backlog_for_connections_to_an_overloaded_node_fails_unsent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ThreadRunner, "requests_max", 1)
+    monkeypatch.setattr(overload, "WINDOW", 600)
+
+    def is_granted(_: int) -> bool:
+        with contextlib.suppress(ratequeue.Unavailable), client.try_acquire("r") as lease:
+            return lease is not None
+        return False
+
+    with contextlib.closing(Nodes(1)) as nodes, ratequeue.Client(nodes.urls) as client:
+        nodes.modes = [100]
+        for _ in range(overload.LATE_MAX):
+            client._core.nodes.overload.record_late(nodes.urls[0], client._core.clock())
+        with ThreadPoolExecutor(100) as threads:
+            granted = sum(threads.map(is_granted, range(100)))
+        assert 0 < granted <= len(set(nodes.acquired)) < 100
+
+
+SURGE = """
+import asyncio, sys, ratequeue, ratequeue.aio
+from concurrent.futures import ThreadPoolExecutor
+
+def call(client):
+    try:
+        client.try_acquire("r").open()
+    except ratequeue.Unavailable:
+        return "failed"
+
+async def in_task(client):
+    try:
+        await client.try_acquire("r").open()
+    except ratequeue.Unavailable:
+        return "failed"
+
+async def in_loop(client):
+    return await asyncio.gather(*[in_task(client) for _ in range(50)])
+
+if sys.argv[2] == "threads":
+    outcomes = list(ThreadPoolExecutor(50).map(call, [ratequeue.Client(sys.argv[1])] * 50))
+else:
+    outcomes = asyncio.run(in_loop(ratequeue.aio.AsyncClient(sys.argv[1])))
+print(*set(outcomes), flush=True)
+sys.stdin.read()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["threads", "tasks"])
+@pytest.mark.parametrize("recovers", [True, False])
+def test_deferred_cleanups_outlive_their_loop_and_are_logged_at_exit(kind: str, recovers: bool) -> None:
+    with contextlib.closing(Nodes(1)) as nodes:
+        nodes.modes = ["hang"]
+        command, pipe = [sys.executable, "-c", SURGE, nodes.urls[0], kind], subprocess.PIPE
+        with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as process:
+            assert process.stdout
+            assert process.stdout.readline() == "failed\n"
+            if recovers:
+                nodes.modes = [0]
+                eventually("all are released", lambda: len(nodes.released) == 50, DEADLINE)
+            log = process.communicate(timeout=DEADLINE)[1]
+    assert recovers or "failed acquires, such as one of r, were not cleaned up" in log
+
+
+@pytest.mark.parametrize("limits", [None, RPM], ids=["unknown limits", "a load above the share"])
+def test_an_acquire_that_the_fallback_cannot_grant_tries_the_nodes_in_an_outage_of_all(limits: Any) -> None:
+    played = Played(timed_out, ratequeue.local(0.5, limits))
+    with pytest.raises(ratequeue.Unavailable):
+        played.open("other")
+    played.core.nodes.unreachable("http://a", played.now, played.now)
+    played.play = lambda send: answer(send, HELD)
+    assert not played.open().degraded
