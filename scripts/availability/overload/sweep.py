@@ -2,7 +2,8 @@
 """Overloads slowed nodes on loopback, and checks that the overload ends when the load does.
 
     scripts/availability/overload/sweep.py --seeds 40 --baseline BINARY_OF_0.6.0
-    scripts/availability/overload/sweep.py --seed 7 --keep
+    scripts/availability/overload/sweep.py --seed 7 --version current --keep
+    scripts/availability/overload/sweep.py --event retry_loop --event-s 20 --client-tasks 1024 --version current
     scripts/availability/overload/sweep.py --event surge --factor 2 --nodes 3 --client asyncio --version current
 
 Exits with 1 if any run violates a guarantee, or if over 5 % of the seeds miss a target. Run sdk/python/install.sh and
@@ -59,19 +60,20 @@ class Verdict:
 
 def _run_case(args: argparse.Namespace, clients: dict[str, Clients], case: Case) -> Verdict:
     verdict = Verdict(Path(tempfile.mkdtemp(prefix=f"overload-{case.seed}-")))
-    binaries = {"run": args.binary, "oracle": args.binary} | (
-        {"baseline": args.baseline} if case.needs_baseline else {}
-    )
+    binaries = {"run": args.binary}
+    if not args.recovery_only:
+        binaries |= {"oracle": args.binary} | ({"baseline": args.baseline} if case.needs_baseline else {})
     try:
         records = play(case, binaries, clients[case.version], verdict.directory)
     except (Failed, OSError, HTTPException) as error:
         verdict.figures.append(Figure(f"the run did not finish: {error!r}", False))
         return verdict
-    verdict.figures += targets.judge(case, **records)
+    verdict.figures += (
+        [targets.recovery(case, records["run"])] if args.recovery_only else targets.judge(case, **records)
+    )
     verdict.notes += targets.describe(case, records["run"])
-    verdict.violations += [
-        f"{name}: {text}" for name in ("run", "oracle") for text in targets.violations(case, records[name])
-    ]
+    for name in sorted(records.keys() - {"baseline"}):
+        verdict.violations += [f"{name}: {text}" for text in targets.violations(case, records[name])]
     if verdict.is_met and not args.keep:
         shutil.rmtree(verdict.directory)
     return verdict
@@ -85,6 +87,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--seeds", type=int, default=1, help="the number of seeds from each --seed")
     parser.add_argument("--jobs", type=int, default=4, help="the most seeds at a time")
     parser.add_argument("--keep", action="store_true", help="keep the logs and records of seeds that pass, too")
+    parser.add_argument(
+        "--recovery-only", action="store_true", help="for a busy machine: judge only recovery and the guarantees"
+    )
     parser.add_argument("--list", action="store_true", help="print the cases without running them")
     pins = parser.add_argument_group("dimensions", "Each flag replaces the value that the seed draws.")
     for name, values in {**CHOICES, "model": MODELS}.items():

@@ -19,8 +19,8 @@ _SUCCESS_MIN = 0.95
 _PROMPT_S = 5.0
 _GOODPUT_MIN = 0.5
 _LATENCY_RATIO_MAX = 5
-# A retry loop that uses less of a node is limited by its own CPU time, and tests nothing.
-_LOOP_BUSY_MIN = 0.6
+# A retry loop tests nothing unless a node works this many times as long as in the oracle.
+_LOOP_WORK_MIN = 1.5
 # Up to this multiple of the capacity, the bystanders must keep what they have.
 _MILD_FACTOR = 2
 # Two runs of one binary differ in their degraded leases, so an excess within this share is not a miss.
@@ -32,7 +32,7 @@ _FAST_DISORDER_S = 2.0
 def judge(case: Case, run: Record, oracle: Record, baseline: Record | None = None) -> Iterator[Figure]:
     is_mild_surge = case.event == "surge" and case.factor <= _MILD_FACTOR
     yield _oracle(case, oracle)
-    yield _recovery(case, run)
+    yield recovery(case, run)
     if is_mild_surge and case.version == "current":
         yield _goodput(case, run)
     if case.event == "retry_loop":
@@ -42,6 +42,8 @@ def judge(case: Case, run: Record, oracle: Record, baseline: Record | None = Non
     if baseline:
         count, allowed = _degraded(run), _degraded(baseline)
         yield Figure(f"degraded leases: {count}, baseline: {allowed}", count <= allowed * (1 + _DEGRADED_NOISE))
+    if run.leaked and case.version == "released":
+        yield Figure(f"leaked leases: {run.leaked}", False)
     if shed := sum(probe.status == 429 for probe in run.probes):
         yield Figure(f"{shed} health checks were shed", False)
     if run.metrics.get(shedding.OVERLOADED):
@@ -50,7 +52,9 @@ def judge(case: Case, run: Record, oracle: Record, baseline: Record | None = Non
 
 def violations(case: Case, record: Record) -> Iterator[str]:
     yield from record.violations
-    yield from (f"{name}: {count} leases were leaked" for name, count in record.leaked.items())
+    # The released clients give up on a release, which only costs the slot until its TTL ends. `judge` reports that.
+    if case.version == "current":
+        yield from (f"{name}: {count} leases were leaked" for name, count in record.leaked.items())
     disorder_s = _FAST_DISORDER_S if case.resource == "fast" else 0
     grants = [
         lasting.Grant(
@@ -111,7 +115,7 @@ def _oracle(case: Case, oracle: Record) -> Figure:
     return Figure(text, successes.is_met and kept.is_met and not shed)
 
 
-def _recovery(case: Case, run: Record) -> Figure:
+def recovery(case: Case, run: Record) -> Figure:
     text, is_met = _successes(case, run, case.recovered_s)
     return Figure(f"recovery: from {case.recovered_s - case.event_s:g} s after the event, {text}", is_met)
 
@@ -129,13 +133,13 @@ def _latency(case: Case, run: Record, oracle: Record) -> Figure:
     is_rejected = any(call.outcome == "rejected" for call in _started(run, "loop", 0, case.event_s))
     if not (is_rejected or run.batched.get("rejected")):
         return Figure("latency: the retry loop got no rejection", False)
-    if run.busy < _LOOP_BUSY_MIN:
-        return Figure(f"latency: the retry loop kept no node busy ({run.busy:.0%}); raise --slowdown", False)
     beside, alone = (
         1000 * statistics.median(call.received - call.sent if call.is_granted else math.inf for call in calls)
         for calls in (_started(record, "resource", 0, case.event_s) for record in (run, oracle))
     )
     text = f"median of the other resource: {beside:.1f} ms, alone {alone:.1f} ms"
+    if run.busy < _LOOP_WORK_MIN * oracle.busy:
+        return Figure(f"{text}, but the retry loop kept no node busy", False)
     return Figure(text, beside <= _LATENCY_RATIO_MAX * alone < math.inf)
 
 

@@ -40,7 +40,7 @@ def beside_loop(took: float, outcome: str = "granted", **fields: Any) -> Record:
 class Targets(unittest.TestCase):
     def assert_misses(self, text: str | None, case: Case, run: Record, **references: Record) -> None:
         """Requires that only the figure with this text is missed, or none."""
-        figures = targets.judge(case, run, **{"oracle": beside_loop(0.01)} | references)
+        figures = targets.judge(case, run, **{"oracle": beside_loop(0.01, busy=0.25)} | references)
         missed = [figure.text for figure in figures if not figure.is_met]
         self.assertEqual([text and text in each for each in missed], [True] if text else [], missed)
 
@@ -95,6 +95,11 @@ class Targets(unittest.TestCase):
         self.assert_misses(None, case, within_noise, baseline=baseline)
         self.assert_misses("degraded", case, more, baseline=baseline)
         self.assert_misses("degraded", case, steady(bad=range(1), outcome="degraded"), baseline=steady())
+
+    def test_a_leak_of_a_released_client_is_a_miss_and_no_violation(self) -> None:
+        case, run = replace(SURGE, version="released"), steady(leaked={"main": 1})
+        self.assert_misses("leaked", case, run)
+        self.assertEqual(list(targets.violations(case, run)), [])
 
     def test_the_oracle_must_be_undisturbed(self) -> None:
         elected = steady(after=STANDING._replace(terms={"home": 2}))
