@@ -149,7 +149,7 @@ test-readme: ## Run the README, the quickstart and the manual's slow examples
 	sdk/python/install.sh
 	$(PYTEST_DOCS) -m slow --numprocesses 6
 
-test-sim: ## Test the chaos checker, and run a few simulations
+test-sim: ## Test the chaos checker, and run a few simulations and one surge
 	scripts/chaos/checker/selftest.py
 	cd scripts/chaos && python3 -m unittest checker.sharing.test_checks checker.budgets.test_checks checker.copies.test_checks
 	scripts/sim/selftest.py
@@ -157,9 +157,11 @@ test-sim: ## Test the chaos checker, and run a few simulations
 	scripts/sim/run --scenario founding --scenario names --scenario clients --seeds 3 --binary target/debug/ratequeue
 	scripts/sim/run --scenario steps --seeds 1 --twice --binary target/debug/ratequeue
 	scripts/distance/sweep.py --seeds 2 --binary target/debug/ratequeue
-	cd scripts && python3 -m unittest availability.test_checks
+	cd scripts && python3 -m unittest availability.test_checks availability.overload.test_checks
 	sdk/python/install.sh
 	scripts/availability/sweep.py --seed 2 3 48
+	scripts/availability/overload/sweep.py --recovery-only --model post --event surge --factor 2 --nodes 1 --resource regional \
+	  --client blocking --instances 1 --version current --call try_acquire --outage deny
 
 lint-dependencies: ## Check the licenses and sources of the dependencies
 	scripts/check/deny.sh
@@ -210,7 +212,7 @@ test-release: setup-system ## Test the packages and the npm tarball, and run the
 ##@ Tier 4: long runs
 
 # .github/workflows/nightly.yml runs each of these targets as a job.
-NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-workerd test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace test-distance test-availability aging billing sim fuzz members chaos-night mutants
+NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-workerd test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace test-distance test-availability test-overload aging billing sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -245,6 +247,7 @@ test-wan: debug-build ## Run the operator's commands with TLS and keys across di
 	sdk/python/.venv/bin/python -B -m pytest -q -rP -p no:cacheprovider tests/wan
 
 test-upgrade: debug-build ## Upgrade a cluster of each release under load, and roll it back
+	scripts/members/upgrade.py --from 3d48b592
 	scripts/members/upgrade.py --from 63cc6bdd
 	scripts/members/upgrade.py --from 61151e66
 	scripts/members/upgrade.py --from 1a4e3413
@@ -271,8 +274,8 @@ test-pace: setup-test ## Run the pace beside no limiter, against SEEDS=500 simul
 test-distance: debug-build ## Run SEEDS=200 simulated workloads across distant regions, beside their round trips
 	scripts/distance/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),200) --binary target/debug/ratequeue
 
-# Builds release 0.5.0, as test-upgrade does, and prints the path of its binary.
-BASELINE = PYTHONPATH=scripts/members python3 -B -c 'import upgrade; print(upgrade.build("63cc6bdd"))' | tail -n 1
+# Builds release 0.6.0, as test-upgrade does, and prints the path of its binary.
+BASELINE = PYTHONPATH=scripts/members python3 -B -c 'import upgrade; print(upgrade.build("3d48b592"))' | tail -n 1
 
 # The five real seeds are one of each row. They use the debug build, so that the baseline needs as much CPU time.
 test-availability: debug-build release-build ## Simulate SEEDS=100 lasting faults, and run five on real processes (needs root)
@@ -280,6 +283,11 @@ test-availability: debug-build release-build ## Simulate SEEDS=100 lasting fault
 	baseline=$$($(BASELINE)); status=0; \
 	  scripts/availability/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),100) --binary target/release/ratequeue --baseline "$$baseline" || status=1; \
 	  scripts/availability/sweep.py --real --seed 8 2 3 14 5 --baseline "$$baseline" && exit $$status
+
+test-overload: debug-build ## Take slowed nodes above their capacity and back, with every client: SEEDS=40
+	sdk/python/install.sh
+	sdk/typescript/check.sh prepare
+	scripts/availability/overload/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),40) --jobs $(or $(JOBS),4) --baseline "$$($(BASELINE))"
 
 aging: release-build ## Take a node through 900 simulated days, and check that nothing keeps growing
 	scripts/venv.sh
